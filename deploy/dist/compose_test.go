@@ -12,7 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The image runs as the file says, each container with a network and a volume of its own.
+// The image runs as the Compose file specifies, with a separate network and volume per container.
 func TestTheComposeFilesMembersAreACluster(t *testing.T) {
 	text, err := os.ReadFile("../compose/compose.yaml")
 	if err != nil {
@@ -43,7 +43,7 @@ func TestTheComposeFilesMembersAreACluster(t *testing.T) {
 		}
 		fmt.Fprintf(&containers, "container 10.9.0.%d %s; start %[2]s\n", i+1, name)
 	}
-	apart(t, `
+	runIsolated(t, `
 network
 `+containers.String()+`
 ctl() { chroot "$root" /usr/bin/muster ctl --endpoints 10.9.0.1:2379,10.9.0.2:2379,10.9.0.3:2379 "$@"; }

@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 )
 
-// writeForLaptops makes the archive for macOS or Windows, and its bill of materials.
-func (r *release) writeForLaptops(out, tool string) error {
+// writeDesktop writes the archive and the bill of materials for macOS or Windows.
+func (r *release) writeDesktop(out, tool string) error {
 	name := fmt.Sprintf("muster-%s-%s-%s", r.version, r.os, r.arch)
-	if err := r.writeBill(filepath.Join(out, name+".cdx.json")); err != nil {
+	if err := r.writeSBOM(filepath.Join(out, name+".cdx.json")); err != nil {
 		return err
 	}
 	if r.os == "windows" {
@@ -28,7 +28,7 @@ func (r *release) writeForLaptops(out, tool string) error {
 	return r.writeArchive(filepath.Join(out, name+".tar.gz"), name, stage)
 }
 
-// writeZip packs the program and what has to go with it, for who unpacks it anywhere.
+// writeZip writes a zip archive with the binary, the changelog and the licences.
 func (r *release) writeZip(path, name string) error {
 	program, err := os.ReadFile(r.binary)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestArchivesForLaptopsAreTheSameForEverybody(t *testing.T) {
+func TestDesktopArchivesAreReproducible(t *testing.T) {
 	for system, file := range map[string]string{"darwin": "*.tar.gz", "windows": "*.zip"} {
 		r, err := readRelease(binary)
 		if err != nil {
@@ -31,7 +31,7 @@ func TestArchivesForLaptopsAreTheSameForEverybody(t *testing.T) {
 			}
 		}
 		if !bytes.Equal(made[0], made[1]) {
-			t.Errorf("%s: made twice, the archives differ", system)
+			t.Errorf("%s: the archives of two builds differ", system)
 		}
 		if system != "windows" {
 			continue

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 )
 
-// What make dist has made is looked at.
+// The tests inspect the output of make dist.
 const (
 	made   = "../../dist"
 	binary = "../../bin/linux-" + runtime.GOARCH + "/muster"
@@ -24,10 +24,10 @@ const (
 
 var (
 	older = flag.String("older", "", "a program to upgrade from; the same if empty")
-	base  = flag.String("root", "/", "a root file system to install in: it is read alone, what is written goes to memory")
+	base  = flag.String("root", "/", "root file system to install into; it is mounted read-only under an in-memory overlay")
 )
 
-// only finds the one file that a pattern is for.
+// only returns the single file that matches pattern.
 func only(t *testing.T, dir, pattern string) string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(dir, pattern))
@@ -41,12 +41,12 @@ func only(t *testing.T, dir, pattern string) string {
 	return path
 }
 
-// apart runs a script with mounts, processes and a network of its own. $root is a writable
-// copy of the root file system, unless the script is given another.
-func apart(t *testing.T, script string, env ...string) {
+// runIsolated runs a script in new mount, PID and network namespaces. $root is a writable copy of
+// the root file system, unless env overrides it.
+func runIsolated(t *testing.T, script string, env ...string) {
 	t.Helper()
 	if os.Getuid() != 0 {
-		t.Skip("packages are installed as root")
+		t.Skip("installing packages requires root")
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "bash", "-euo", "pipefail", "-c", `
 ip link set lo up
@@ -65,14 +65,15 @@ fi
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
 	if cmd.ProcessState.ExitCode() == 77 {
-		t.Skip("there can be no writable layer over the root file system here")
+		t.Skip("cannot mount an overlay on the root file system")
 	}
 	if err != nil {
 		t.Error(err)
 	}
 }
 
-// What both kinds of package must do. They are installed, upgraded and removed by the functions before it.
+// life is the test script for both package formats. The caller prepends shell functions that
+// install, upgrade and remove the package.
 const life = `
 serve() {
   chroot --userspec=muster:muster --groups=muster "$root" env -i MUSTER_DATA_DIR=/var/lib/muster/data /usr/bin/muster server >>"$work/log" 2>&1 &
@@ -101,7 +102,7 @@ test ! -e "$root/usr/bin/muster"
 test -d "$root/var/lib/muster/data"
 `
 
-// packages are an older release's and this one's.
+// packages returns the packages of an older release and of this one.
 func packages(t *testing.T, pattern string) []string {
 	t.Helper()
 	r, err := readRelease(binary)
@@ -123,7 +124,7 @@ func packages(t *testing.T, pattern string) []string {
 }
 
 func TestTheDebianPackageInstallsStartsUpgradesWithDataAndIsPurged(t *testing.T) {
-	apart(t, `
+	runIsolated(t, `
 install_() { chroot "$root" dpkg -i "$1"; }
 upgrade() { install_ "$1"; }
 remove() { chroot "$root" dpkg -r muster; }`+life+`
@@ -137,19 +138,19 @@ func TestTheRPMInstallsStartsUpgradesWithDataAndIsErased(t *testing.T) {
 	if _, err := exec.LookPath("rpm"); err != nil {
 		t.Skip("rpm isn't here")
 	}
-	apart(t, `
+	runIsolated(t, `
 rpm_() { rpm --root "$root" --dbpath /var/lib/rpm "$@"; }
 install_() { rpm_ --initdb; rpm_ -i "$root$1"; }
 upgrade() { rpm_ -U "$root$1"; }
 remove() { rpm_ -e muster; }`+life, packages(t, "*."+map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]+".rpm")...)
 }
 
-func TestMadeAgainItHasTheSameSums(t *testing.T) {
+func TestBuildIsReproducible(t *testing.T) {
 	binaries, err := filepath.Glob("../../bin/linux-*/muster")
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Another clone's files are of another time.
+	// Files in another clone have different modification times.
 	for _, pattern := range []string{"*", "scripts/*", "../systemd/*", "../systemd/*/*"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil {
@@ -182,7 +183,7 @@ func TestTheImageRunsAsItsUser(t *testing.T) {
 	if c.User != user {
 		t.Errorf("the user is %q", c.User)
 	}
-	apart(t, `
+	runIsolated(t, `
 inside() { env -i $environment /usr/sbin/chroot --userspec="$user" --groups= "$root" "$@"; }
 inside $command >"$work/log" 2>&1 &
 healthy inside $health
@@ -199,7 +200,7 @@ func TestSkopeoReadsTheImageInBothForms(t *testing.T) {
 	}
 }
 
-// unpackedImage is the image's root file system, and how it wants to be run.
+// unpackedImage returns the image's root file system and its run configuration.
 func unpackedImage(t *testing.T) (root string, config v1.Config) {
 	t.Helper()
 	unpacked, root := t.TempDir(), t.TempDir()
@@ -265,11 +266,11 @@ func TestVersionsAreOrderedByAllPackages(t *testing.T) {
 		}
 	}
 	if _, err := packageVersion("(devel)"); err == nil {
-		t.Error("what has no version is released")
+		t.Error("a binary without a version was accepted")
 	}
 }
 
-func TestTheBillNamesWhatIsLinked(t *testing.T) {
+func TestSBOMListsLinkedModules(t *testing.T) {
 	text, err := os.ReadFile(only(t, made, "*-"+runtime.GOARCH+".cdx.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -288,7 +289,7 @@ func TestTheBillNamesWhatIsLinked(t *testing.T) {
 	t.Errorf("raft isn't in %s", text)
 }
 
-// An archive unpacks into one folder, whose files are root's.
+// An archive unpacks into one directory, with files owned by root.
 func TestTheArchiveHasOneFolder(t *testing.T) {
 	out, err := exec.Command("tar", "-tvzf", only(t, made, "*-"+runtime.GOARCH+".tar.gz")).Output()
 	if err != nil {

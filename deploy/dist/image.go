@@ -20,7 +20,7 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// The image's user; no distribution gives this number to anybody.
+// The image's user. No distribution assigns this UID.
 const (
 	uid  = 65532
 	user = "65532:65532"
@@ -32,7 +32,8 @@ type platformImage struct {
 	v1.Image
 }
 
-// image holds the program, the authorities that the world trusts, a user and a place for his data; no shell.
+// image builds an image with the binary, the public CA certificates, a user and a data directory.
+// It has no shell.
 func (r *release) image(stage string) (platformImage, error) {
 	files, err := r.layer(stage)
 	if err != nil {
@@ -72,7 +73,7 @@ func (r *release) image(stage string) (platformImage, error) {
 	return platformImage{r, image}, err
 }
 
-// layer is the image's file system.
+// layer returns the image's file system as a tar archive.
 func (r *release) layer(stage string) ([]byte, error) {
 	var b bytes.Buffer
 	t := tar.NewWriter(&b)
@@ -113,8 +114,8 @@ func (r *release) layer(stage string) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// writeImages writes one archive for all architectures. Docker's classic store takes only the first from it, so each other
-// architecture has an archive of its own, too.
+// writeImages writes one multi-architecture archive. Docker's classic image store loads only the
+// first architecture from it, so each of the others also gets its own archive.
 func writeImages(out string, images []platformImage) error {
 	name := filepath.Join(out, "muster-"+images[0].version+"-image")
 	err := writeArchive(name+".tar", images...)
@@ -124,7 +125,7 @@ func writeImages(out string, images []platformImage) error {
 	return err
 }
 
-// dockerManifest is the manifest.json by which Docker's classic store finds an image among the blobs.
+// dockerManifest returns the manifest.json that Docker's classic image store requires.
 func (i platformImage) dockerManifest() ([]byte, error) {
 	m, err := i.Manifest()
 	if err != nil {
@@ -138,7 +139,7 @@ func (i platformImage) dockerManifest() ([]byte, error) {
 	return json.Marshal(tarball.Manifest{entry})
 }
 
-// writeArchive writes images in OCI's layout, and the first in Docker's as well.
+// writeArchive writes images in the OCI layout, with a Docker manifest for the first.
 func writeArchive(name string, images ...platformImage) error {
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, i := range images {

@@ -1,8 +1,9 @@
-// Command dist makes a release of muster binaries: archives, packages for Debian, RPM
-// and Alpine, a container image, a bill of materials for each, and checksums.
+// Command dist builds a release from muster binaries: archives, packages for Debian, RPM and
+// Alpine, a container image, a bill of materials for each binary, and checksums.
 //
-// It runs in its own folder, and is given one binary an architecture; those for macOS and Windows make an archive each. What version they
-// are, from when and of which modules, they say themselves. The same binaries give the same bytes.
+// It must run in its own directory, with one binary per platform as arguments. For macOS and
+// Windows it builds only archives. The version, timestamp and module list come from each binary's
+// build information. The output is reproducible.
 package main
 
 import (
@@ -17,8 +18,8 @@ import (
 )
 
 func main() {
-	out := flag.String("out", "../../dist", "folder for the release, emptied first")
-	tool := flag.String("tool", "../../bin/muster", "a muster that runs here, to write manual pages and completions")
+	out := flag.String("out", "../../dist", "output directory, which is emptied first")
+	tool := flag.String("tool", "../../bin/muster", "muster binary for this machine, used to generate manual pages and completions")
 	flag.Usage = func() {
 		fmt.Fprintln(flag.CommandLine.Output(), "usage: dist [flags] BINARY...")
 		flag.PrintDefaults()
@@ -32,7 +33,7 @@ func main() {
 
 func run(out, tool string, binaries []string) (err error) {
 	if len(binaries) == 0 {
-		return errors.New("which binaries? make dist builds them and calls this")
+		return errors.New("no binaries given: run make dist, which builds them")
 	}
 	if err := os.RemoveAll(out); err != nil {
 		return err
@@ -48,7 +49,7 @@ func run(out, tool string, binaries []string) (err error) {
 		}
 		fmt.Println(r.version, r.os, r.arch)
 		if r.os != "linux" {
-			if err := r.writeForLaptops(out, tool); err != nil {
+			if err := r.writeDesktop(out, tool); err != nil {
 				return fmt.Errorf("%s, %s: %w", r.os, r.arch, err)
 			}
 			continue
@@ -67,7 +68,8 @@ func run(out, tool string, binaries []string) (err error) {
 	return writeSums(out)
 }
 
-// write makes all that there is one of for each architecture.
+// write writes the archive, packages and bill of materials for one Linux architecture, and returns
+// its image.
 func (r *release) write(out, tool string) (platformImage, error) {
 	stage, err := os.MkdirTemp("", "muster-dist-")
 	if err != nil {
@@ -84,13 +86,13 @@ func (r *release) write(out, tool string) (platformImage, error) {
 	if err := r.writePackages(out, stage); err != nil {
 		return platformImage{}, err
 	}
-	if err := r.writeBill(filepath.Join(out, name+".cdx.json")); err != nil {
+	if err := r.writeSBOM(filepath.Join(out, name+".cdx.json")); err != nil {
 		return platformImage{}, err
 	}
 	return r.image(stage)
 }
 
-// writeSums writes what sha256sum --check reads.
+// writeSums writes SHA256SUMS in the format of sha256sum.
 func writeSums(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	_ "github.com/goreleaser/nfpm/v2/rpm"
 )
 
-// writePackages makes what nfpm.yaml describes.
+// writePackages builds the packages that nfpm.yaml describes.
 func (r *release) writePackages(out, stage string) error {
 	scripts, err := os.MkdirTemp("", "muster-dist-")
 	if err != nil {
@@ -38,9 +38,9 @@ func (r *release) writePackages(out, stage string) error {
 			}
 			c.FileInfo.MTime = r.time
 		}
-		// Alpine's packages take the scripts' times from their files.
+		// Alpine packages record the modification times of the script files.
 		for _, script := range []*string{&info.Scripts.PreInstall, &info.Scripts.PostInstall, &info.Scripts.PreRemove, &info.Scripts.PostRemove} {
-			if *script, err = r.dated(scripts, *script); err != nil {
+			if *script, err = r.copyWithTime(scripts, *script); err != nil {
 				return err
 			}
 		}
@@ -63,8 +63,9 @@ func (r *release) writePackages(out, stage string) error {
 	return nil
 }
 
-// dated copies a file into a folder, as of the release's time, and returns the copy's path.
-func (r *release) dated(dir, path string) (string, error) {
+// copyWithTime copies a file into dir, sets its times to the release time, and returns the copy's
+// path.
+func (r *release) copyWithTime(dir, path string) (string, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return "", err

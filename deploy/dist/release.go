@@ -21,15 +21,15 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// release is one binary and what it says of itself.
+// A release is one binary with its build information.
 type release struct {
 	binary string
 	info   *buildinfo.BuildInfo
 	os     string // linux, darwin or windows
 	arch   string
-	time   time.Time // of all files
-	// version is 1.2.3, 1.2.3-rc1, or 1.2.4-git20260102150405 between two releases: every
-	// kind of package orders those alike.
+	time   time.Time // modification time of all files
+	// version is 1.2.3, 1.2.3-rc1 or, between releases, 1.2.4-git20260102150405. All package
+	// formats sort these the same way.
 	version string
 }
 
@@ -54,7 +54,7 @@ func readRelease(binary string) (*release, error) {
 			committed = s.Value
 		case "vcs.modified":
 			if s.Value == "true" {
-				fmt.Fprintln(os.Stderr, "dist: built with uncommitted changes: nobody can build this again")
+				fmt.Fprintln(os.Stderr, "dist: built with uncommitted changes, so the build is not reproducible")
 			}
 		}
 	}
@@ -64,12 +64,12 @@ func readRelease(binary string) (*release, error) {
 		return r, err
 	}
 	if r.time, err = time.Parse(time.RFC3339, committed); err != nil {
-		return nil, fmt.Errorf("%s doesn't say of which commit it is: build it in a git clone, or set SOURCE_DATE_EPOCH", binary)
+		return nil, fmt.Errorf("%s has no commit time: build it in a git clone, or set SOURCE_DATE_EPOCH", binary)
 	}
 	return r, nil
 }
 
-// packageVersion makes a module's version into one that all packages can order.
+// packageVersion converts a module version to one that all package formats sort correctly.
 func packageVersion(v string) (string, error) {
 	v, _, _ = strings.Cut(v, "+")
 	if module.IsPseudoVersion(v) {
@@ -78,7 +78,7 @@ func packageVersion(v string) (string, error) {
 		return strings.TrimPrefix(base, "v") + "-git" + at.Format("20060102150405"), err
 	}
 	if !semver.IsValid(v) {
-		return "", fmt.Errorf("%q is no version: build in a git clone", v)
+		return "", fmt.Errorf("%q is not a valid version: build in a git clone", v)
 	}
 	number, pre, tagged := strings.Cut(strings.TrimPrefix(v, "v"), "-")
 	if tagged {
@@ -87,7 +87,7 @@ func packageVersion(v string) (string, error) {
 	return number, nil
 }
 
-// services are what only Linux has a use for.
+// services maps the install paths of the Linux-only systemd files to their sources.
 var services = map[string]string{
 	"lib/systemd/system/muster.service":             "../systemd/muster.service",
 	"lib/systemd/system/muster-agent.service":       "../systemd/muster-agent.service",
@@ -98,7 +98,7 @@ var services = map[string]string{
 	"lib/tmpfiles.d/muster.conf":                    "../systemd/tmpfiles.d/muster.conf",
 }
 
-// stage lays out a release as it lies in /usr, or in /usr/local on macOS.
+// stage lays out a release in dir as it is installed under /usr, or /usr/local on macOS.
 func (r *release) stage(dir, tool string) error {
 	put := func(path string, data []byte, mode fs.FileMode) error {
 		path = filepath.Join(dir, path)
@@ -144,10 +144,10 @@ func (r *release) stage(dir, tool string) error {
 	if err := put("share/doc/muster/copyright", licences, 0o644); err != nil {
 		return err
 	}
-	if err := manual(tool, filepath.Join(dir, "share/man/man1")); err != nil {
+	if err := writeManPages(tool, filepath.Join(dir, "share/man/man1")); err != nil {
 		return err
 	}
-	// Whatever the umask and the clock of this machine are.
+	// Make modes and times independent of this machine's umask and clock.
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -160,8 +160,8 @@ func (r *release) stage(dir, tool string) error {
 	})
 }
 
-// manual writes the pages, compressed as distributions want them.
-func manual(tool, dir string) error {
+// writeManPages writes the manual pages, compressed with gzip as distributions require.
+func writeManPages(tool, dir string) error {
 	if _, err := output(tool, "man", dir); err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func output(program string, args ...string) ([]byte, error) {
 	return out, err
 }
 
-// writeArchive packs the stage into a folder of the given name, for who unpacks it into /usr.
+// writeArchive writes the staged files as a tar.gz with one top-level directory called name.
 func (r *release) writeArchive(path, name, stage string) error {
 	f, err := os.Create(path)
 	if err != nil {
@@ -219,7 +219,7 @@ func (r *release) writeArchive(path, name, stage string) error {
 	return errors.Join(t.Close(), z.Close(), f.Close())
 }
 
-// pack adds a folder's files, root's, in the order of their names.
+// pack adds the files in dir to t in lexical order, owned by root.
 func (r *release) pack(t *tar.Writer, name, dir string) error {
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// writeBill writes what the binary is made of, as CycloneDX, which scanners read.
-func (r *release) writeBill(path string) error {
+// writeSBOM writes the binary's software bill of materials in CycloneDX format.
+func (r *release) writeSBOM(path string) error {
 	component := func(kind cyclonedx.ComponentType, name, version string) cyclonedx.Component {
 		url := "pkg:golang/" + name + "@" + version
 		return cyclonedx.Component{Type: kind, Name: name, Version: version, PackageURL: url, BOMRef: url}
@@ -40,7 +40,7 @@ func (r *release) writeBill(path string) error {
 	return f.Close()
 }
 
-// modules are those that were linked.
+// modules returns the modules that are linked into the binary.
 func (r *release) modules() []*debug.Module {
 	all := slices.Clone(r.info.Deps)
 	for i, m := range all {
@@ -51,7 +51,8 @@ func (r *release) modules() []*debug.Module {
 	return all
 }
 
-// licences are muster's and those of all that is linked into it, which want to be passed on.
+// licences returns the licence texts of Muster and of all linked code, which must be redistributed
+// with the binary.
 func (r *release) licences() ([]byte, error) {
 	own, err := os.ReadFile("../../LICENSE")
 	if err != nil {
@@ -62,7 +63,7 @@ func (r *release) licences() ([]byte, error) {
 		return nil, err
 	}
 	goroot, cache, _ := strings.Cut(strings.TrimSpace(string(where)), "\n")
-	var order []string // of texts
+	var order []string // licence texts, in order of first use
 	users := map[string][]string{}
 	add := func(name, dir string) error {
 		entries, err := os.ReadDir(dir)
@@ -85,7 +86,7 @@ func (r *release) licences() ([]byte, error) {
 			users[string(text)] = append(users[string(text)], name)
 		}
 		if !found {
-			return fmt.Errorf("%s has no licence in %s: may it be shipped?", name, dir)
+			return fmt.Errorf("%s has no licence in %s: check that it may be redistributed", name, dir)
 		}
 		return nil
 	}

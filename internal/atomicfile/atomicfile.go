@@ -22,8 +22,8 @@ type Options struct {
 	FS vfs.FS
 	// Temp is the path of the temporary file, which must be in the destination's directory.
 	// Concurrent writers need different paths. Anything already at Temp is removed, never written
-	// to. The default, which is the destination plus ".tmp", is overwritten instead and is therefore
-	// only suitable for directories that other users cannot write to.
+	// to. The default, which is the destination plus ".tmp", is overwritten instead and is
+	// therefore only suitable for directories that other users cannot write to.
 	Temp string
 	// Mode, if not zero, is the file's exact mode, regardless of the umask.
 	Mode os.FileMode

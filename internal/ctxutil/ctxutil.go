@@ -1,5 +1,5 @@
-// Package ctxutil makes contexts for what has to be done although the caller's has ended, such as giving something back: that is
-// mostly deferred, and runs when the time for the work is over.
+// Package ctxutil provides contexts for cleanup, such as releasing a lock, that must run even after
+// the caller's context is done.
 package ctxutil
 
 import (
@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// Grace is how long a release is tried at least: mostly the process ends right after it.
+// Grace is the minimum time allowed for a release. It is short because the process usually exits
+// right afterwards.
 const Grace = time.Second
 
-// Context gives one that ends with ctx, but not before d has passed.
+// Context returns a context that is cancelled when ctx is done, but no earlier than d from now.
 func Context(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	begun := time.Now()

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestItEndsWithTheCallersButNotSooner(t *testing.T) {
+func TestContextOutlivesParentByMinimumDuration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for after, want := range map[time.Duration]time.Duration{0: time.Second, 300 * time.Millisecond: time.Second, 3 * time.Second: 3 * time.Second} {
 			caller, end := context.WithTimeout(t.Context(), after)
@@ -16,7 +16,7 @@ func TestItEndsWithTheCallersButNotSooner(t *testing.T) {
 			ctx, cancel := Context(caller, time.Second)
 			<-ctx.Done()
 			if took := time.Since(begun); took != want || !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-				t.Errorf("a caller's context of %v: it ended after %v, %v; want %v", after, took, context.Cause(ctx), want)
+				t.Errorf("parent timeout %v: cancelled after %v, %v; want %v", after, took, context.Cause(ctx), want)
 			}
 			cancel()
 			end()

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// alarm is a timerfd. Its file is nil if the kernel gave none.
+// An alarm is a timerfd. Its file is nil if the timerfd could not be created.
 type alarm struct{ file *os.File }
 
 func openAlarm() alarm {
@@ -19,7 +19,8 @@ func openAlarm() alarm {
 	return alarm{os.NewFile(uintptr(fd), "timerfd")}
 }
 
-// sleep reports whether it waited for d, which is positive. Its system calls are raw, so the monitor sleeps on.
+// sleep waits for d, which must be positive, and reports whether it succeeded. It uses raw system
+// calls, which do not wake the runtime's monitor thread.
 func (a alarm) sleep(d time.Duration) bool {
 	raw, err := a.file.SyscallConn()
 	if err != nil {
@@ -39,8 +40,8 @@ func (a alarm) sleep(d time.Duration) bool {
 	return err == nil && rang
 }
 
-// close ends a sleep.
+// close releases the alarm and interrupts sleep.
 func (a alarm) close() { _ = a.file.Close() }
 
-// wakeMonitor makes a system call that the runtime is told of.
+// wakeMonitor makes an ordinary system call, which wakes the runtime's monitor thread.
 func wakeMonitor() { _, _, _ = unix.Syscall(unix.SYS_GETPID, 0, 0, 0) }

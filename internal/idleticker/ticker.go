@@ -1,13 +1,15 @@
-// Package idleticker is a ticker that costs an idle process one wake-up a tick.
+// Package idleticker provides a ticker that wakes an idle process only once per tick.
 //
-// A time.Ticker costs four: the network poller sleeps in whole milliseconds and so wakes twice, and the runtime's monitor thread wakes
-// for each timer and once more to see that all is idle. After some quiet ticks this ticker dozes: it waits on a timer of the kernel,
-// which the runtime takes for a file.
+// A time.Ticker causes four wake-ups: two in the network poller, which sleeps in whole
+// milliseconds, and two in the runtime's monitor thread, which wakes for each timer and again to
+// find the process idle. After a few idle ticks, this ticker enters idle mode and waits on a kernel
+// timer, which the runtime treats as a file.
 //
-// The monitor then sleeps, and nothing would preempt a goroutine that computes for long. Ordinary system calls wake it, but those of
-// socket.Direct don't. Whoever begins work after such a read calls [Ticker.Stir].
+// The monitor thread then sleeps and cannot preempt long-running goroutines. Ordinary system calls
+// wake it, but those of socket.Direct do not. Code that starts work after such a read must call
+// [Ticker.Stir].
 //
-// Outside Linux, or without a free file descriptor, the ticker never dozes.
+// Idle mode requires Linux and a free file descriptor.
 package idleticker
 
 import (
@@ -16,25 +18,29 @@ import (
 	"time"
 )
 
-// patience is the number of quiet ticks before a ticker dozes. Waking the monitor costs about as much as two ticks save.
-const patience = 4
+// idleTicks is the number of ticks without activity before idle mode starts. Waking the monitor
+// costs about as much as two idle ticks save.
+const idleTicks = 4
 
-// Ticker is ready to use as the zero value. A nil Ticker never dozes.
+// A Ticker's zero value is ready to use. A nil Ticker never enters idle mode.
 type Ticker struct {
 	quiet  atomic.Int64 // ticks since the last Stir
 	period atomic.Int64
 }
 
-// Stir says that work begins. It may be called at any time, and costs one load while the process is busy.
+// Stir records activity and ends idle mode. It is safe for concurrent use, and costs one atomic
+// load while the process is busy.
 func (t *Ticker) Stir() {
-	if t != nil && t.quiet.Load() != 0 && t.quiet.Swap(0) >= patience {
-		// The monitor sleeps until the first timer that it knows of. By then Run uses the runtime's timers again.
+	if t != nil && t.quiet.Load() != 0 && t.quiet.Swap(0) >= idleTicks {
+		// The monitor sleeps until the next runtime timer, so set one. When it fires, Run is using
+		// runtime timers again.
 		time.AfterFunc(time.Duration(t.period.Load()), func() {})
 		wakeMonitor()
 	}
 }
 
-// Run sends on ticks once a period until ctx ends. Like time.Ticker it keeps its phase, and drops ticks that find no room.
+// Run sends on ticks once per period until ctx is done. Like time.Ticker, it keeps its phase and
+// drops ticks if the channel is full.
 func (t *Ticker) Run(ctx context.Context, period time.Duration, ticks chan<- time.Time) {
 	var kernel alarm
 	if t != nil {
@@ -47,7 +53,7 @@ func (t *Ticker) Run(ctx context.Context, period time.Duration, ticks chan<- tim
 	defer timer.Stop()
 	for began := time.Now(); ; {
 		wait := period - time.Since(began)%period
-		if t == nil || t.quiet.Add(1) < patience || !kernel.sleep(wait) {
+		if t == nil || t.quiet.Add(1) < idleTicks || !kernel.sleep(wait) {
 			timer.Reset(wait)
 			select {
 			case <-ctx.Done():

@@ -18,16 +18,16 @@ func run(t *testing.T, ticker *Ticker, period time.Duration) <-chan time.Time {
 	return ticks
 }
 
-func TestNoTickComesEarlyAwakeOrDozing(t *testing.T) {
+func TestTicksAreNeverEarly(t *testing.T) {
 	const period = 2 * time.Millisecond
 	var ticker Ticker
 	began := time.Now()
 	ticks := run(t, &ticker, period)
-	for n := time.Duration(1); n < 20*patience; n++ {
+	for n := time.Duration(1); n < 20*idleTicks; n++ {
 		if at := (<-ticks).Sub(began); at < n*period {
 			t.Fatalf("tick %d came after %v", n, at)
 		}
-		if n%(3*patience) == 0 {
+		if n%(3*idleTicks) == 0 {
 			ticker.Stir()
 		}
 	}
@@ -37,13 +37,13 @@ func TestWorkAfterAStirIsPreemptedForTicks(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	var ticker Ticker
 	ticks := run(t, &ticker, 20*time.Millisecond)
-	for range 3 * patience {
+	for range 3 * idleTicks {
 		<-ticks
 	}
 	ticker.Stir()
 	for began := time.Now(); len(ticks) == 0; {
-		if time.Since(began) > 20*time.Second { // a monitor without a timer sleeps for a minute
-			t.Fatal("no tick beside a goroutine that computes")
+		if time.Since(began) > 20*time.Second { // without a timer, the monitor sleeps for a minute
+			t.Fatal("no tick arrived while a goroutine was busy")
 		}
 	}
 }

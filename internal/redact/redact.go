@@ -24,7 +24,8 @@ var (
 // argument need not be valid.
 func URL(s string) string {
 	if scheme, rest, ok := strings.Cut(s, "://"); ok && !strings.ContainsAny(scheme, "?#") {
-		if u, err := url.Parse(s); err != nil || u.User != nil { // a password may have any character
+		// a password may have any character
+		if u, err := url.Parse(s); err != nil || u.User != nil {
 			if at := strings.LastIndexByte(rest, '@'); at >= 0 {
 				if strings.ContainsAny(rest[:at], "?#") {
 					return scheme + "://" + mark

@@ -9,12 +9,14 @@ import (
 )
 
 const (
-	busyShare  = 0.9 // of one core
+	busyShare  = 0.9 // fraction of one core
 	idleShare  = 0.05
 	stillShare = 0.01 // ticks and heartbeats alone stay below it
-	// busyQueue is a number of goroutines that wait for a processor. It tells load where other programs leave a member no whole core.
+	// busyQueue is the number of runnable goroutines that indicates load. It detects load when
+	// other programs leave the member less than a whole core.
 	busyQueue = 16
-	// busyGarbage, in bytes a second, is some ten thousand requests. They may come in bursts that no tick falls into.
+	// busyGarbage is the allocation rate, in bytes per second, of about ten thousand requests per
+	// second. It detects bursts that fall between ticks.
 	busyGarbage = 40 << 20
 	calmTime    = 2 * time.Second
 	urgentTime  = time.Minute // how long an urgent request keeps a second processor
@@ -23,7 +25,7 @@ const (
 // policy decides the mode.
 type policy struct{ calm time.Duration }
 
-// observe takes what happened since the last call, and reports whether the mode is light.
+// observe takes the usage since the last call and reports whether the mode should be light.
 func (p *policy) observe(elapsed, cpu time.Duration, runnable, allocated uint64) bool {
 	p.calm += elapsed
 	if float64(cpu) > busyShare*float64(elapsed) || runnable >= busyQueue || float64(allocated) > busyGarbage*elapsed.Seconds() {
@@ -32,16 +34,16 @@ func (p *policy) observe(elapsed, cpu time.Duration, runnable, allocated uint64)
 	return p.calm >= calmTime
 }
 
-// lull is how long the process has stayed below a share of one core.
-type lull time.Duration
+// A quietPeriod is how long CPU use has stayed below a fraction of one core.
+type quietPeriod time.Duration
 
-// reached reports the moment at which that has lasted for calmTime.
-func (l *lull) reached(share float64, elapsed, cpu time.Duration) bool {
+// reached updates l and returns true once, when it reaches calmTime.
+func (l *quietPeriod) reached(share float64, elapsed, cpu time.Duration) bool {
 	before := *l
-	if *l += lull(elapsed); float64(cpu) > share*float64(elapsed) {
+	if *l += quietPeriod(elapsed); float64(cpu) > share*float64(elapsed) {
 		*l = 0
 	}
-	return before < lull(calmTime) && *l >= lull(calmTime)
+	return before < quietPeriod(calmTime) && *l >= quietPeriod(calmTime)
 }
 
 // urgency remembers the last urgent request.
@@ -50,7 +52,8 @@ type urgency struct {
 	left  time.Duration
 }
 
-// observe takes the number of urgent requests so far, and reports whether one came within urgentTime.
+// observe takes the total number of urgent requests and reports whether one arrived within
+// urgentTime.
 func (u *urgency) observe(elapsed time.Duration, count uint64) bool {
 	if u.left -= elapsed; count != u.count {
 		u.count, u.left = count, urgentTime
@@ -58,27 +61,28 @@ func (u *urgency) observe(elapsed time.Duration, count uint64) bool {
 	return u.left > 0
 }
 
-// Governor switches between the modes. It begins busy.
+// A Governor switches between the modes. It starts in busy mode.
 type Governor struct {
-	// Urgent counts the requests that must not wait behind other work. It may be nil. Set it before Start.
+	// Urgent counts the requests that must not wait behind other work. It may be nil. Set it before
+	// Start.
 	Urgent func() uint64
 
 	ownsProcs bool
 	heap      *heap // nil if GOGC is set
 	started   atomic.Bool
 
-	// Tick's own:
+	// Used only by Tick.
 	policy      policy
-	idle, still lull
+	idle, still quietPeriod
 	light       bool
 	urgency     urgency
 	urgent      bool
 	at          time.Time
 	cpu         time.Duration
-	allocated   uint64 // in all, at the last tick; 0 if that was idle
+	allocated   uint64 // total at the last tick, or 0 if that tick was idle
 }
 
-// New applies the busy mode.
+// New returns a Governor and applies busy mode.
 func New() *Governor {
 	g := &Governor{ownsProcs: os.Getenv("GOMAXPROCS") == ""}
 	if os.Getenv("GOGC") == "" {
@@ -88,15 +92,15 @@ func New() *Governor {
 	return g
 }
 
-// Start allows the light mode. Call it once everything that takes its size from GOMAXPROCS has been made.
+// Start enables light mode. Call it after creating everything that is sized by GOMAXPROCS.
 func (g *Governor) Start() { g.started.Store(true) }
 
-// Tick looks at the load. One goroutine calls it, several times a second.
+// Tick samples the load and updates the mode. Call it several times a second, from one goroutine.
 func (g *Governor) Tick() {
 	cpu, known := processCPU()
 	now := time.Now()
 	first, elapsed, used := g.at.IsZero(), now.Sub(g.at), cpu-g.cpu
-	if elapsed < 50*time.Millisecond { // a late tick and the next one say nothing about the load
+	if elapsed < 50*time.Millisecond { // too short to measure, as after a late tick
 		return
 	}
 	g.at, g.cpu = now, cpu
@@ -105,7 +109,7 @@ func (g *Governor) Tick() {
 	}
 	var runnable, allocated uint64
 	if float64(used) > idleShare*float64(elapsed) {
-		runnable, allocated = read("/sched/goroutines/runnable:goroutines"), read("/gc/heap/allocs:bytes")
+		runnable, allocated = readMetric("/sched/goroutines/runnable:goroutines"), readMetric("/gc/heap/allocs:bytes")
 	}
 	before := min(cmp.Or(g.allocated, allocated), allocated)
 	g.allocated = allocated
@@ -114,9 +118,9 @@ func (g *Governor) Tick() {
 		g.light, g.urgent = light, urgent
 		g.apply()
 	}
-	// Under a light load, returning the light mode's own head-room would only delay requests: they fill it again.
+	// Under light load, releasing the normal headroom would only delay requests, which refill it.
 	idle, still := g.idle.reached(idleShare, elapsed, used), g.still.reached(stillShare, elapsed, used)
-	if g.heap != nil && (still || idle && spare() > 2*lightHeadroom) {
+	if g.heap != nil && (still || idle && reclaimable() > 2*lightHeadroom) {
 		g.heap.returnGarbage()
 	}
 }
@@ -129,7 +133,8 @@ func (g *Governor) apply() {
 	case g.light:
 		runtime.GOMAXPROCS(1)
 	default:
-		// Even on one core: with one processor, reads wait at each sync of the log, which costs 10 to 24 % of the throughput.
+		// Use two processors even on one core. With one, reads wait during each log sync, which
+		// costs 10 to 24 % of the throughput.
 		if runtime.SetDefaultGOMAXPROCS(); runtime.GOMAXPROCS(0) < 2 {
 			runtime.GOMAXPROCS(2)
 		}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestOneLoadedTickMakesBusyAndCalmMakesLight(t *testing.T) {
+func TestPolicySwitchesBetweenBusyAndLight(t *testing.T) {
 	const tick = 100 * time.Millisecond
 	var p policy
 	for _, load := range []struct {
@@ -24,9 +24,9 @@ func TestOneLoadedTickMakesBusyAndCalmMakesLight(t *testing.T) {
 	}
 }
 
-func TestALullIsReportedOnceAndALightLoadIsNotStill(t *testing.T) {
+func TestQuietPeriodIsReportedOnce(t *testing.T) {
 	const tick = 100 * time.Millisecond
-	var idle, still lull
+	var idle, still quietPeriod
 	for passed := tick; passed < 3*calmTime; passed += tick {
 		if got := idle.reached(idleShare, tick, tick/30); got != (passed == calmTime) || still.reached(stillShare, tick, tick/30) {
 			t.Errorf("after %v: idle is %t, or the process counts as still", passed, got)
@@ -42,13 +42,13 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 	const live = 100 << 20
 	ballast := make([]byte, live)
 	defer runtime.KeepAlive(ballast)
-	runtime.KeepAlive(make([]byte, 3*lightHeadroom)) // a burst's garbage
+	runtime.KeepAlive(make([]byte, 3*lightHeadroom)) // simulates the garbage of a burst
 	await := func(one bool, headroom uint64) {
 		t.Helper()
 		for began := time.Now(); ; {
 			<-time.After(100 * time.Millisecond)
 			g.Tick()
-			procs, room := runtime.GOMAXPROCS(0), read("/gc/heap/goal:bytes")-live
+			procs, room := runtime.GOMAXPROCS(0), readMetric("/gc/heap/goal:bytes")-live
 			if (procs == 1) == one && room > headroom*3/4 && room < headroom*5/4 {
 				return
 			}
@@ -58,7 +58,7 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 		}
 	}
 	await(true, lightHeadroom)
-	for began := time.Now(); read("/gc/cycles/forced:gc-cycles") == 0; await(true, lightHeadroom) {
+	for began := time.Now(); readMetric("/gc/cycles/forced:gc-cycles") == 0; await(true, lightHeadroom) {
 		if time.Since(began) > time.Minute {
 			t.Fatal("an idle process keeps its garbage")
 		}
@@ -77,7 +77,7 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 	await(false, busyHeadroom)
 }
 
-func TestTheEnvironmentWins(t *testing.T) {
+func TestEnvironmentOverridesGovernor(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "3")
 	t.Setenv("GOGC", "50")
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))

@@ -10,18 +10,19 @@ import (
 )
 
 const (
-	// A put leaves about 1.5 KB of garbage, and a collection has little to trace, as the store is free of pointers. So this is a
-	// cycle of some milliseconds every 40,000 puts; 96 MiB gained nothing.
+	// A put allocates about 1.5 KB, and a collection has little to trace because the store has no
+	// pointers. This headroom causes a collection of a few milliseconds every 40,000 puts. 96 MiB
+	// was no faster.
 	busyHeadroom  = 64 << 20
 	lightHeadroom = 16 << 20
 )
 
-// heap sets GOGC anew after each collection, to what gives the next one the mode's head-room.
+// heap adjusts GOGC after each collection, so that the next cycle has the mode's headroom.
 type heap struct {
 	mu        sync.Mutex
 	light     bool
 	percent   int
-	allocated uint64 // in all, when garbage was last returned
+	allocated uint64 // total when memory was last returned
 
 	ownsLimit     bool // GOMEMLIMIT is not set
 	limited       bool
@@ -34,7 +35,8 @@ func newHeap() *heap {
 	return h
 }
 
-// afterCollection adjusts GOGC and arranges its own next call: each collection finds the sentinel dead and runs its cleanup.
+// afterCollection adjusts GOGC and schedules itself again, as the cleanup of an unreachable object
+// that the next collection frees.
 func (h *heap) afterCollection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -50,11 +52,12 @@ func (h *heap) setLight(light bool) {
 	h.adjustLocked()
 }
 
-// returnGarbage gives free memory back to the system, in the background, if enough was allocated since the last time.
+// returnGarbage returns free memory to the operating system in the background, if enough has been
+// allocated since it last did.
 func (h *heap) returnGarbage() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if allocated := read("/gc/heap/allocs:bytes"); allocated-h.allocated > lightHeadroom/2 {
+	if allocated := readMetric("/gc/heap/allocs:bytes"); allocated-h.allocated > lightHeadroom/2 {
 		h.allocated = allocated
 		go func() {
 			runtime.GC() // a sync.Pool keeps its buffers through one collection
@@ -64,29 +67,29 @@ func (h *heap) returnGarbage() {
 }
 
 func (h *heap) adjustLocked() {
-	// Setting it stops the world for some microseconds, so small changes are left out.
-	if want := gcPercent(read("/gc/heap/live:bytes"), h.light); want < h.percent*9/10 || want > h.percent*11/10 {
+	// SetGCPercent briefly stops the world, so small changes are skipped.
+	if want := gcPercent(readMetric("/gc/heap/live:bytes"), h.light); want < h.percent*9/10 || want > h.percent*11/10 {
 		h.percent = want
 		debug.SetGCPercent(want)
 	}
 }
 
-// gcPercent is the GOGC value that lets the heap grow by the mode's head-room.
+// gcPercent returns the GOGC value that lets the heap grow by the mode's headroom.
 func gcPercent(live uint64, light bool) int {
 	headroom := uint64(busyHeadroom)
 	if light {
 		headroom = min(max(lightHeadroom, live/8), busyHeadroom)
 	}
-	const smallest = 4 << 20 // the runtime's smallest heap is this times GOGC/100
+	const smallest = 4 << 20 // the runtime's minimum heap is this times GOGC/100
 	return int(max(1, headroom*100/max(live, smallest)))
 }
 
-// spare is the heap's resident memory that a collection could free.
-func spare() int64 {
-	return int64(read("/memory/classes/heap/objects:bytes") + read("/memory/classes/heap/free:bytes") - read("/gc/heap/live:bytes"))
+// reclaimable returns the resident heap memory that a collection could free.
+func reclaimable() int64 {
+	return int64(readMetric("/memory/classes/heap/objects:bytes") + readMetric("/memory/classes/heap/free:bytes") - readMetric("/gc/heap/live:bytes"))
 }
 
-func read(metric string) uint64 {
+func readMetric(metric string) uint64 {
 	sample := []metrics.Sample{{Name: metric}}
 	metrics.Read(sample)
 	return sample[0].Value.Uint64()

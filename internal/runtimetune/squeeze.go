@@ -30,10 +30,10 @@ func (g *Governor) Squeeze() {
 // limitLocked sets the runtime's soft memory limit while the heap is squeezed, and lifts it after.
 func (h *heap) limitLocked() {
 	if time.Now().Before(h.squeezedUntil) {
-		other := read("/memory/classes/total:bytes") - read("/memory/classes/heap/released:bytes") -
-			read("/memory/classes/heap/free:bytes") - read("/memory/classes/heap/objects:bytes")
+		other := readMetric("/memory/classes/total:bytes") - readMetric("/memory/classes/heap/released:bytes") -
+			readMetric("/memory/classes/heap/free:bytes") - readMetric("/memory/classes/heap/objects:bytes")
 		h.limited = true
-		debug.SetMemoryLimit(memoryLimit(int64(read("/gc/heap/live:bytes")), int64(other)))
+		debug.SetMemoryLimit(memoryLimit(int64(readMetric("/gc/heap/live:bytes")), int64(other)))
 	} else if h.limited {
 		h.limited = false
 		debug.SetMemoryLimit(math.MaxInt64)

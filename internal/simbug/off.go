@@ -2,10 +2,10 @@
 
 package simbug
 
-// Enabled says whether this build can have bugs switched on.
+// Enabled reports whether this build can enable bugs.
 const Enabled = false
 
-// On reports whether a bug is switched on: never.
+// On reports whether a bug is enabled. It is always false in this build.
 func On(Bug) bool { return false }
 
 // Switch does nothing in this build.

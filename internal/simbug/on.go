@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// Enabled says whether this build can have bugs switched on.
+// Enabled reports whether this build can enable bugs.
 const Enabled = true
 
 // active is a global because the bugs are spread over the whole program, and
@@ -16,13 +16,13 @@ var active atomic.Pointer[Bug]
 
 func init() { Switch(Bug(os.Getenv(Env))) }
 
-// On reports whether a bug is switched on.
+// On reports whether b is enabled.
 func On(b Bug) bool {
 	a := active.Load()
 	return a != nil && *a == b
 }
 
-// Switch makes b the one bug that is on; the empty name switches it off.
+// Switch enables b and disables all other bugs. The empty name disables all.
 func Switch(b Bug) {
 	if b == "" {
 		active.Store(nil)

@@ -1,7 +1,6 @@
-// Package textfile reads text files as editors and shells of all systems save them: with a byte order mark or none, with any kind of line
-// ends. What isn't UTF-8 is refused with an error that says how to save it, rather than taken for something that its author didn't write.
-//
-// All functions are pure but Read, and may be called from anywhere.
+// Package textfile reads UTF-8 text files with or without a byte order mark and with any line
+// endings. It rejects other encodings, with an error that explains how to fix the file, rather than
+// misreading them.
 package textfile
 
 import (
@@ -13,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// Errors say what to do: they stand behind the file's name.
+// These errors are worded to follow a file name.
 var (
 	ErrUTF16   = errors.New("it is saved as UTF-16 (Windows calls that Unicode): save it as UTF-8")
 	ErrNotUTF8 = errors.New("it is not saved as UTF-8: save it so")
@@ -21,8 +20,8 @@ var (
 
 const utf8Mark = "\xef\xbb\xbf"
 
-// Unmark takes a byte order mark away and leaves the rest as it is. It is for files with lines of ASCII that may hold anything beside them,
-// as PEM files do.
+// Unmark removes a UTF-8 byte order mark and rejects a UTF-16 one. It does not validate the rest,
+// so it suits formats such as PEM, which allow arbitrary bytes between their ASCII lines.
 func Unmark(b []byte) ([]byte, error) {
 	if bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff")) {
 		return nil, ErrUTF16
@@ -30,13 +29,13 @@ func Unmark(b []byte) ([]byte, error) {
 	return bytes.TrimPrefix(b, []byte(utf8Mark)), nil
 }
 
-// Text gives what a file says, each line with \n at its end.
+// Text validates b and returns it without a byte order mark and with \n as the line ending.
 func Text(b []byte) (string, error) {
 	b, err := Unmark(b)
 	if err != nil {
 		return "", err
 	}
-	if bytes.IndexByte(b, 0) >= 0 { // in ASCII saved as UTF-16, every other byte
+	if bytes.IndexByte(b, 0) >= 0 { // ASCII encoded as UTF-16 contains NUL bytes
 		return "", ErrUTF16
 	}
 	if !utf8.Valid(b) {
@@ -52,7 +51,7 @@ func Text(b []byte) (string, error) {
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(b)), nil
 }
 
-// Read gives what the named file says.
+// Read returns the contents of the named file, normalized as by [Text].
 func Read(name string) (string, error) {
 	b, err := os.ReadFile(name)
 	if err != nil {
@@ -65,7 +64,7 @@ func Read(name string) (string, error) {
 	return text, nil
 }
 
-// FirstLine is for a secret that stands alone in a file.
+// FirstLine returns the first line of the named file, such as a password.
 func FirstLine(name string) (string, error) {
 	text, err := Read(name)
 	line, _, _ := strings.Cut(text, "\n")

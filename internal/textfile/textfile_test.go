@@ -8,14 +8,15 @@ import (
 	"testing"
 )
 
-func TestTextIsReadAsItIsSaved(t *testing.T) {
+func TestTextNormalizesMarksAndLineEndings(t *testing.T) {
 	for saved, want := range map[string]string{
-		"":                                  "",
-		"pässword":                          "pässword",
-		"pässword\r\nmore\r\n":              "pässword\nmore\n",
-		"\xef\xbb\xbfpässword\rmore":        "pässword\nmore",
-		"\xef\xbb\xbf":                      "",
-		"a\n\xef\xbb\xbfb\n":                "a\n\ufeffb\n", // a mark is one at the beginning alone
+		"":                           "",
+		"pässword":                   "pässword",
+		"pässword\r\nmore\r\n":       "pässword\nmore\n",
+		"\xef\xbb\xbfpässword\rmore": "pässword\nmore",
+		"\xef\xbb\xbf":               "",
+		// a byte order mark counts only at the start
+		"a\n\xef\xbb\xbfb\n":                "a\n\ufeffb\n",
 		"key: value # \u2014\r\n\tindented": "key: value # \u2014\n\tindented",
 	} {
 		if got, err := Text([]byte(saved)); got != want || err != nil {

@@ -1,20 +1,24 @@
 package vfs
 
-import "math/rand/v2"
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+)
 
-// CrashMode says what a crash leaves of the things that weren't synced.
+// CrashMode determines how much unsynced state survives a crash.
 type CrashMode uint8
 
 const (
 	// CrashDrop loses everything unsynced.
 	CrashDrop CrashMode = iota
-	// CrashRandom keeps a random part: any subset of the sectors, of the
-	// directory operations, and any size between the synced one and the last.
+	// CrashRandom keeps a random subset of the unsynced sectors and directory operations. A file's
+	// size is anywhere between its synced and its current size.
 	CrashRandom
-	// CrashTorn keeps, of each file and directory, a beginning: sectors up to
-	// a random one, which is half written; directory operations up to a random one.
+	// CrashTorn keeps a random prefix of each file's unsynced sectors, the last of them partly
+	// written, and a random prefix of each directory's unsynced operations.
 	CrashTorn
-	// CrashKeep keeps everything: the process died, the machine lived on.
+	// CrashKeep keeps everything, as when only the process dies.
 	CrashKeep
 )
 
@@ -32,9 +36,9 @@ func (m CrashMode) String() string {
 	return "unknown"
 }
 
-// Crash returns the file system a restart would find, all of it durable. m
-// itself is untouched and may be crashed again, in another way. Equal seeds
-// give equal results. Locks are released.
+// Crash returns the file system as it would be after a power cut, with all contents durable and no
+// locks held. It does not change the contents of m, which may be crashed again. Equal seeds give
+// equal results.
 func (m *Mem) Crash(rng *rand.Rand, mode CrashMode) *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -52,10 +56,7 @@ type crash struct {
 }
 
 func (c *crash) dir(d *memDir) *memDir {
-	left := make(map[string]memNode, len(d.durable))
-	for n, node := range d.durable {
-		left[n] = node
-	}
+	left := maps.Clone(d.durable)
 	prefix := len(d.pending)
 	if c.mode == CrashTorn {
 		prefix = c.rng.IntN(len(d.pending) + 1)
@@ -76,7 +77,8 @@ func (c *crash) dir(d *memDir) *memDir {
 		}
 	}
 	out := newMemDir()
-	for _, n := range names(left) {
+	// The names are sorted so that the random draws do not depend on map order.
+	for _, n := range slices.Sorted(maps.Keys(left)) {
 		var node memNode
 		switch old := left[n].(type) {
 		case *memDir:
@@ -115,8 +117,7 @@ func (c *crash) file(f *memFile) *memFile {
 		}
 		out.now = c.sectors(f, out.size)
 	}
-	// Pages of now that aren't in durable belong to the living file, which
-	// writes them in place.
+	// Pages that are not durable must be copied, because the original file modifies them in place.
 	shared := out.now
 	out.now = make([]*page, pages(out.size))
 	for i := range out.now {
@@ -149,12 +150,12 @@ func (c *crash) sectors(f *memFile, size int64) []*page {
 	type sector struct{ page, at int }
 	var changed []sector
 	for i := range out {
-		was, is := pageOf(f.durable, i), pageOf(f.now, i)
-		if was == is {
+		old, cur := pageOf(f.durable, i), pageOf(f.now, i)
+		if old == cur {
 			continue
 		}
 		for at := 0; at < pageSize; at += Sector {
-			if [Sector]byte(was[at:]) != [Sector]byte(is[at:]) {
+			if [Sector]byte(old[at:]) != [Sector]byte(cur[at:]) {
 				changed = append(changed, sector{i, at})
 			}
 		}
@@ -171,8 +172,8 @@ func (c *crash) sectors(f *memFile, size int64) []*page {
 		case c.mode == CrashTorn && i == end:
 			n = c.rng.IntN(Sector)
 		}
-		if was := pageOf(f.durable, s.page); out[s.page] == nil || s.page < len(f.durable) && out[s.page] == f.durable[s.page] {
-			cp := *was
+		if old := pageOf(f.durable, s.page); out[s.page] == nil || s.page < len(f.durable) && out[s.page] == f.durable[s.page] {
+			cp := *old
 			out[s.page] = &cp
 		}
 		copy(out[s.page][s.at:s.at+n], pageOf(f.now, s.page)[s.at:])

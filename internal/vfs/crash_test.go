@@ -48,7 +48,7 @@ func TestCrashNeverLosesWhatWasSynced(t *testing.T) {
 			}
 		case vfs.CrashKeep:
 			if tail != strings.Repeat("u", 3000) {
-				t.Errorf("bytes are gone though only the process died: %q", tail)
+				t.Errorf("data was lost although only the process died: %q", tail)
 			}
 		case vfs.CrashTorn:
 			if strings.Contains(tail, "su") {
@@ -111,7 +111,7 @@ func TestNamesAreDurableOnlyAfterSyncDir(t *testing.T) {
 	})
 }
 
-func TestUnsyncedDirectoryTakesItsFilesWithIt(t *testing.T) {
+func TestFilesInUnsyncedDirectoryAreLost(t *testing.T) {
 	m := vfs.NewMem()
 	must(t, m.MkdirAll("/d", vfs.DirPerm))
 	must(t, create(t, m, "/d/f", "x").Sync(), m.SyncDir("/d"))
@@ -121,8 +121,8 @@ func TestUnsyncedDirectoryTakesItsFilesWithIt(t *testing.T) {
 	}
 }
 
-// Whoever made a directory may have been killed before its name was durable.
-func TestADirectoryThatIsFoundIsMadeDurable(t *testing.T) {
+// The process that created a directory may have been killed before syncing its parent.
+func TestEnsureDirSyncsExistingDirectory(t *testing.T) {
 	m := vfs.NewMem()
 	must(t, m.MkdirAll("/d", vfs.DirPerm))
 	m.Kill()
@@ -155,7 +155,7 @@ func TestEqualSeedsGiveEqualCrashes(t *testing.T) {
 	}
 }
 
-func TestUnsyncedTruncateMayComeBack(t *testing.T) {
+func TestCrashMayUndoUnsyncedTruncate(t *testing.T) {
 	m := vfs.NewMem()
 	f := create(t, m, "f", strings.Repeat("a", 9000))
 	must(t, f.Sync(), m.SyncDir("/"), f.Truncate(100))

@@ -1,27 +1,23 @@
 // Package vfs is the file system interface for all of Muster's durable state.
 //
-// Everything whose durability matters (the log, the checkpoints, the lock on a data directory) goes through FS and
-// File, so that the same code runs on
+// The log, the checkpoints and the data directory's lock use FS and File, so the same code runs on
+// three implementations:
 //
-//   - OS, the operating system's files;
-//   - Mem, a file system in memory whose Crash returns what a power cut would have left: file contents only as far as
-//     File.Sync reached (with whole or half 512-byte sectors of the rest, by mode), names only as far as FS.SyncDir
-//     reached;
-//   - Fault, a wrapper that fails, shortens, stalls or falsifies single operations and counts them.
+//   - OS uses the operating system's files.
+//   - Mem is an in-memory file system whose Crash method simulates a power cut. Only contents
+//     synced by File.Sync and names synced by FS.SyncDir are certain to survive. Depending on the
+//     mode, whole or partial 512-byte sectors of the rest survive too.
+//   - Fault wraps another FS to count operations and to fail, shorten, stall or corrupt them.
 //
 // # Durability contract
 //
-// A write is durable once a later Sync of the same file returned nil. Creating, renaming or removing a name is durable
-// once a later SyncDir of its directory returned nil; syncing the file does not do it. A rename inside one directory is
-// atomic: after a crash either the old or the new name holds, never neither. A failed Sync means that nothing is known
-// about the data: never retry it.
+// A write is durable once a later Sync of the same file has returned nil. Creating, renaming or
+// removing a name is durable once a later SyncDir of its directory has returned nil; syncing the
+// file is not enough. A rename within one directory is atomic: after a crash, either the old or the
+// new name exists. After a failed Sync the state of the data is unknown, so the Sync must not be
+// retried.
 //
 // # Concurrency
 //
-// An FS may be used from any number of goroutines. A File belongs to one goroutine, except for ReadAt, which may be
-// called concurrently.
-//
-// # Refused
-//
-// A second Lock of the same name: ErrLocked, at once. EnsureDir refuses a file at the directory's path.
+// An FS is safe for concurrent use. A File is not, except for ReadAt.
 package vfs

@@ -10,7 +10,7 @@ import (
 // Kind names an operation of FS or File.
 type Kind uint8
 
-// The operations a Fault sees.
+// The operations that a Fault intercepts.
 const (
 	OpOpen Kind = iota
 	OpRead
@@ -42,7 +42,7 @@ func (k Kind) String() string {
 	return fmt.Sprintf("op(%d)", uint8(k))
 }
 
-// Changes says whether the operation may change what a crash leaves.
+// Changes reports whether the operation may affect the state after a crash.
 func (k Kind) Changes() bool {
 	switch k {
 	case OpWrite, OpSync, OpTruncate, OpPreallocate, OpMkdir, OpRemove, OpRename, OpSyncDir, OpLock, OpOpen:
@@ -51,8 +51,8 @@ func (k Kind) Changes() bool {
 	return false
 }
 
-// Op is one operation about to happen. For a rename Name is the old name; Off
-// and Len are those of reads, writes, Truncate and Preallocate (Len = size).
+// An Op describes an operation that is about to run. For a rename, Name is the old name. Off and
+// Len are set for reads and writes. For Truncate and Preallocate, Len is the size.
 type Op struct {
 	Seq  int64 // 1 for the first operation of this Fault
 	Kind Kind
@@ -61,8 +61,7 @@ type Op struct {
 	Len  int
 }
 
-// ShortWrite, returned by an injector, lets the first N bytes of a write
-// through and fails the write with Err.
+// ShortWrite, when returned by an injector, writes only the first N bytes and fails with Err.
 type ShortWrite struct {
 	N   int
 	Err error
@@ -71,8 +70,8 @@ type ShortWrite struct {
 func (e *ShortWrite) Error() string { return fmt.Sprintf("short write of %d bytes: %v", e.N, e.Err) }
 func (e *ShortWrite) Unwrap() error { return e.Err }
 
-// BitRot, returned by an injector, lets a read succeed with the byte at file
-// offset Off, if it was read, xored with Mask.
+// BitRot, when returned by an injector, lets a read succeed but XORs the byte at file offset Off
+// with Mask.
 type BitRot struct {
 	Off  int64
 	Mask byte
@@ -80,17 +79,16 @@ type BitRot struct {
 
 func (e *BitRot) Error() string { return fmt.Sprintf("bit rot %#02x at %d", e.Mask, e.Off) }
 
-// Misdirected, returned by an injector, lets a write succeed and puts its bytes
-// at file offset Off instead.
+// Misdirected, when returned by an injector, lets a write succeed but at file offset Off.
 type Misdirected struct{ Off int64 }
 
 func (e *Misdirected) Error() string { return fmt.Sprintf("misdirected write to %d", e.Off) }
 
-// Fault wraps an FS, asks an injector before each operation and counts them.
+// A Fault wraps an FS, counts its operations, and calls an injector before each.
 //
-// The injector returns nil to let the operation through, *ShortWrite,
-// *BitRot or *Misdirected, or any other error, which the operation returns without having had
-// an effect. It stalls an operation by blocking. It may be called concurrently.
+// The injector returns nil to allow the operation, or a *ShortWrite, *BitRot or *Misdirected to
+// alter it. Any other error fails the operation without effect. The injector can stall an operation
+// by blocking, and may be called concurrently.
 type Fault struct {
 	inner  FS
 	inject func(Op) error
@@ -103,10 +101,10 @@ func NewFault(inner FS, inject func(Op) error) *Fault {
 	return &Fault{inner: inner, inject: inject}
 }
 
-// Count returns how many operations of a kind there were, failed ones included.
+// Count returns the number of operations of a kind, including failed ones.
 func (f *Fault) Count(k Kind) int64 { return f.counts[k].Load() }
 
-// Ops returns how many operations there were.
+// Ops returns the total number of operations.
 func (f *Fault) Ops() int64 { return f.seq.Load() }
 
 func (f *Fault) before(op Op) error {

@@ -2,7 +2,7 @@ package vfs
 
 import "errors"
 
-// faultFile follows the position of sequential calls so that each Op has an offset.
+// A faultFile tracks the position of sequential reads and writes, so that each Op has an offset.
 type faultFile struct {
 	fs    *Fault
 	name  string
@@ -56,9 +56,9 @@ func (f *faultFile) write(b []byte, off int64, do func([]byte) (int, error)) (in
 		n, werr := do(b[:min(max(short.N, 0), len(b))])
 		return n, errors.Join(short, werr)
 	}
-	var astray *Misdirected
-	if errors.As(err, &astray) {
-		return f.inner.WriteAt(b, astray.Off)
+	var misdirected *Misdirected
+	if errors.As(err, &misdirected) {
+		return f.inner.WriteAt(b, misdirected.Off)
 	}
 	return 0, err
 }
@@ -91,7 +91,7 @@ func (f *faultFile) Size() (int64, error) {
 	return f.inner.Size()
 }
 
-// Close always closes: an injected error is what the caller sees, not a leak.
+// Close closes the underlying file even if an error is injected.
 func (f *faultFile) Close() error {
 	err := f.fs.before(Op{Kind: OpClose, Name: f.name})
 	return errors.Join(err, f.inner.Close())

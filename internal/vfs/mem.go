@@ -4,20 +4,19 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"syscall"
 )
 
-// Mem is a file system in memory that knows which of its state is durable.
+// Mem is an in-memory file system that tracks which of its state is durable.
 //
-// Each file has a current content and a durable one, each directory current
-// names and a list of operations not yet synced; see Crash. Relative names
-// count from the root. Mem may be used from any number of goroutines.
+// Each file has current and durable contents, and each directory has a list of unsynced operations;
+// see Crash. Relative names are resolved from the root. A Mem is safe for concurrent use.
 type Mem struct {
 	mu struct {
 		sync.Mutex
@@ -35,17 +34,16 @@ func NewMem() *Mem {
 	return m
 }
 
-// SetCapacity limits the sum of all file sizes; past it, growing a file fails
-// with ENOSPC. 0 lifts the limit.
+// SetCapacity limits the total size of all files. Growing a file beyond the limit fails with
+// ENOSPC. 0 removes the limit.
 func (m *Mem) SetCapacity(bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.capacity = bytes
 }
 
-// Kill is what the death of the process that used m leaves to the next one: all
-// that it wrote, synced or not, and no locks. Unlike after a Crash, what was not
-// synced may still be lost later.
+// Kill simulates the death of the process: it releases all locks and keeps all writes. Unlike after
+// Crash, unsynced writes may still be lost later.
 func (m *Mem) Kill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -58,10 +56,10 @@ type memNode interface{ bytes() int64 }
 type memDir struct {
 	now     map[string]memNode
 	durable map[string]memNode
-	pending []dirOp // what separates now from durable, in order
+	pending []dirOp // unsynced operations, in order
 }
 
-// dirOp binds name to node (nil: removes it) and, for a rename, removes from.
+// A dirOp binds name to node, or removes name if node is nil. A rename also removes from.
 type dirOp struct {
 	name, from string
 	node       memNode
@@ -107,7 +105,7 @@ func split(name string) []string {
 	return strings.Split(clean, "/")
 }
 
-// dirLocked finds the directory made of parts.
+// dirLocked returns the directory with the given path components.
 func (m *Mem) dirLocked(parts []string) (*memDir, error) {
 	d := m.mu.root
 	for _, p := range parts {
@@ -123,7 +121,7 @@ func (m *Mem) dirLocked(parts []string) (*memDir, error) {
 	return d, nil
 }
 
-// parentLocked finds the directory that holds name, and the base name in it.
+// parentLocked returns the parent directory and the base name of name.
 func (m *Mem) parentLocked(name string) (*memDir, string, error) {
 	parts := split(name)
 	if len(parts) == 0 {
@@ -133,7 +131,7 @@ func (m *Mem) parentLocked(name string) (*memDir, string, error) {
 	return d, parts[len(parts)-1], err
 }
 
-// OpenFile implements FS. O_APPEND is refused: no owner of ours needs it.
+// OpenFile implements FS. O_APPEND is not supported, because no caller needs it.
 func (m *Mem) OpenFile(name string, flag int, _ os.FileMode) (File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -207,8 +205,8 @@ func (m *Mem) Remove(name string) error {
 	return nil
 }
 
-// Rename implements FS. Between two directories it is two operations, each
-// durable with its own directory, as the worst file systems have it.
+// Rename implements FS. As on the weakest real file systems, a rename between directories is two
+// operations, each of which becomes durable with its own directory.
 func (m *Mem) Rename(oldname, newname string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -246,12 +244,7 @@ func (m *Mem) ReadDir(dir string) ([]string, error) {
 	if err != nil {
 		return nil, pathError("readdir", dir, err)
 	}
-	names := make([]string, 0, len(d.now))
-	for n := range d.now {
-		names = append(names, n)
-	}
-	sort.Strings(names)
-	return names, nil
+	return slices.Sorted(maps.Keys(d.now)), nil
 }
 
 // Stat implements FS.
@@ -334,21 +327,10 @@ func (m *Mem) Free(dir string) (uint64, error) {
 	return uint64(max(0, m.mu.capacity-m.mu.root.bytes())), nil
 }
 
-// roomLocked refuses growing by n bytes past the capacity.
-func (m *Mem) roomLocked(n int64) error {
+// checkSpaceLocked returns ENOSPC if n more bytes would exceed the capacity.
+func (m *Mem) checkSpaceLocked(n int64) error {
 	if n > 0 && m.mu.capacity > 0 && m.mu.root.bytes()+n > m.mu.capacity {
 		return syscall.ENOSPC
 	}
 	return nil
-}
-
-// names returns the keys of a directory map in order, so that a crash draws
-// from its random source in an order that doesn't depend on map iteration.
-func names(m map[string]memNode) []string {
-	out := make([]string, 0, len(m))
-	for n := range m {
-		out = append(out, n)
-	}
-	slices.Sort(out)
-	return out
 }

@@ -7,33 +7,32 @@ import (
 )
 
 const (
-	// Sector is the unit a disk writes whole: what a crash keeps or loses.
+	// Sector is the unit of atomic disk writes, which a crash keeps or loses.
 	Sector   = 512
 	pageSize = 4096
 )
 
 type page [pageSize]byte
 
-// memFile is the content of a file. A nil page reads as zeros.
+// A memFile holds the contents of a file. A nil page reads as zeros.
 //
-// Invariant: a page reachable from durable is never written to; a write to a
-// page that now and durable share clones it first. So crashed copies share
-// durable pages with their origin, and only while there are none may a page that
-// is no longer durable be used again.
+// Pages in durable are immutable: a write to a page that now and durable share copies it first.
+// Copies made by Crash therefore share durable pages with the original, and a replaced page may be
+// reused only if no such copy exists.
 type memFile struct {
 	now, durable      []*page
 	size, durableSize int64
 	dirty             []int // pages where now and durable may differ; may repeat
 	shrunk            bool  // truncated since the last sync
-	shared            bool  // with a crashed copy, or the origin of one
-	spare             *page // nobody else's
+	shared            bool  // shares pages with another file because of Crash
+	spare             *page // an unreferenced page for reuse
 }
 
 func (f *memFile) bytes() int64 { return f.size }
 
 func pages(size int64) int { return int((size + pageSize - 1) / pageSize) }
 
-// writable returns page i of now, private to it.
+// writable returns page i of now, copying it first if it is shared with durable.
 func (f *memFile) writable(i int) *page {
 	p := f.now[i]
 	switch {
@@ -125,7 +124,7 @@ func (f *memFile) sync() {
 	f.dirty, f.shrunk, f.durableSize = f.dirty[:0], false, f.size
 }
 
-// memHandle is an open file: a position and rights over a memFile.
+// A memHandle is an open memFile with a position and an access mode.
 type memHandle struct {
 	fs          *Mem
 	name        string
@@ -196,7 +195,7 @@ func (h *memHandle) writeAtLocked(b []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, pathError("write", h.name, fs.ErrInvalid)
 	}
-	if err := h.fs.roomLocked(off + int64(len(b)) - h.file.size); err != nil {
+	if err := h.fs.checkSpaceLocked(off + int64(len(b)) - h.file.size); err != nil {
 		return 0, pathError("write", h.name, err)
 	}
 	h.file.writeAt(b, off)
@@ -209,7 +208,7 @@ func (h *memHandle) Truncate(size int64) error {
 	if err := h.checkLocked("truncate", h.write && size >= 0); err != nil {
 		return err
 	}
-	if err := h.fs.roomLocked(size - h.file.size); err != nil {
+	if err := h.fs.checkSpaceLocked(size - h.file.size); err != nil {
 		return pathError("truncate", h.name, err)
 	}
 	h.file.truncate(size)
@@ -222,7 +221,7 @@ func (h *memHandle) Preallocate(size int64) error {
 	if err := h.checkLocked("preallocate", h.write); err != nil {
 		return err
 	}
-	if err := h.fs.roomLocked(size - h.file.size); err != nil {
+	if err := h.fs.checkSpaceLocked(size - h.file.size); err != nil {
 		return pathError("preallocate", h.name, err)
 	}
 	h.file.extend(size)

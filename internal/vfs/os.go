@@ -60,7 +60,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	return f, nil // closing the descriptor releases the lock
 }
 
-// osFile adds to *os.File what package os has no name for.
+// osFile adapts *os.File to File.
 type osFile struct{ *os.File }
 
 func (f osFile) Sync() error { return syncData(f.File) }
@@ -82,8 +82,8 @@ func (f osFile) Preallocate(size int64) error {
 	if err != nil || done {
 		return err
 	}
-	// No way to reserve space here, so write the zeros: the point of the call is
-	// that a later write inside size can't run out of space or move the end.
+	// The system cannot reserve space, so write zeros. Later writes within size must neither run
+	// out of space nor change the file's size.
 	zeros := make([]byte, min(size-have, 1<<20))
 	for off := have; off < size; {
 		n, err := f.WriteAt(zeros[:min(size-off, int64(len(zeros)))], off)

@@ -16,7 +16,7 @@ func syncData(f *os.File) error {
 	}
 }
 
-// allocate reserves [from, to); done is false where the file system can't.
+// allocate reserves the range [from, to). done is false if the file system does not support that.
 func allocate(f *os.File, from, to int64) (done bool, err error) {
 	for {
 		err := unix.Fallocate(int(f.Fd()), 0, from, to-from)

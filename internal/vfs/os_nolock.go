@@ -7,6 +7,6 @@ import (
 	"os"
 )
 
-// lockFile refuses: two members on one data directory would destroy it, and
-// there is nothing here that could keep the second one out.
+// lockFile always fails, because this system has no file lock, and two members would corrupt a
+// shared data directory.
 func lockFile(*os.File) error { return errors.ErrUnsupported }

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// openFile opens by way of the folder: files opened so can be renamed and removed while they are open, as elsewhere.
+// openFile opens a file through os.Root, which allows it to be renamed and removed while it is
+// open, as on Unix.
 func openFile(name string, flag int, perm os.FileMode) (*os.File, error) {
 	dir, err := os.OpenRoot(filepath.Dir(name))
 	if err != nil {
@@ -18,7 +19,7 @@ func openFile(name string, flag int, perm os.FileMode) (*os.File, error) {
 	return dir.OpenFile(filepath.Base(name), flag, perm)
 }
 
-// syncDir does nothing: there is no such call, and the file system keeps a journal of names.
+// syncDir does nothing. Windows has no such call, and its file system journals directory changes.
 func syncDir(string) error { return nil }
 
 func lockFile(f *os.File) error {

@@ -15,7 +15,7 @@ const (
 	FilePerm os.FileMode = 0o600
 )
 
-// ErrLocked says that another process (or another owner in this one) holds the lock.
+// ErrLocked means that the lock is already held, by this or another process.
 var ErrLocked = errors.New("file is locked by another process")
 
 // FS is a file system. Names are paths in the form of package filepath.
@@ -26,18 +26,19 @@ type FS interface {
 	MkdirAll(dir string, perm os.FileMode) error
 	// Remove removes a file or an empty directory.
 	Remove(name string) error
-	// Rename replaces newname by oldname, atomically inside one directory.
+	// Rename renames oldname to newname, replacing any file there. It is atomic within one
+	// directory.
 	Rename(oldname, newname string) error
-	// ReadDir returns the base names in dir, sorted, but for lost+found: a volume that was just made has it at its root,
-	// and is as good as empty.
+	// ReadDir returns the sorted base names in dir. It omits lost+found, so that the root of a new
+	// volume counts as empty.
 	ReadDir(dir string) ([]string, error)
 	Stat(name string) (Info, error)
 	// SyncDir makes the names in dir durable.
 	SyncDir(dir string) error
-	// Lock creates name if needed and locks it exclusively until the result is
-	// closed or the process ends. It never waits: ErrLocked.
+	// Lock creates name if needed and locks it exclusively until the result is closed or the
+	// process exits. If the lock is held, it returns ErrLocked without waiting.
 	Lock(name string) (io.Closer, error)
-	// Free returns the bytes still available to us on the file system holding dir.
+	// Free returns the number of bytes available to this process on the file system of dir.
 	Free(dir string) (uint64, error)
 }
 
@@ -48,22 +49,22 @@ type File interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
-	// Sync makes the content and the size durable (fdatasync where there is one).
+	// Sync makes the contents and size durable, using fdatasync where available.
 	Sync() error
 	Truncate(size int64) error
-	// Preallocate extends the file to size with space that is allocated and
-	// reads as zeros. It never shrinks a file or touches what it holds.
+	// Preallocate extends the file to size with allocated space that reads as zeros. It never
+	// shrinks the file or changes existing data.
 	Preallocate(size int64) error
 	Size() (int64, error)
 }
 
-// Info is what Stat knows about a name.
+// Info is the result of Stat.
 type Info struct {
 	Size  int64
 	IsDir bool
 }
 
-// IsFull reports whether an error is that of a disk, or a quota, without room.
+// IsFull reports whether err means that a disk is full or a disk quota is exceeded.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // EnsureDir creates dir and its missing parents and makes each new name durable.
@@ -71,7 +72,7 @@ func EnsureDir(fsys FS, dir string) error {
 	dir = filepath.Clean(dir)
 	switch info, err := fsys.Stat(dir); {
 	case err == nil && info.IsDir:
-		// Whoever made it may have died before its name was durable.
+		// The process that created dir may have died before syncing its parent.
 		if err := fsys.SyncDir(filepath.Dir(dir)); err != nil && !errors.Is(err, os.ErrPermission) {
 			return err
 		}

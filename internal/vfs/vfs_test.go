@@ -154,7 +154,7 @@ func TestLockExcludesASecondOwnerUntilClosed(t *testing.T) {
 	})
 }
 
-func TestFilesAreCreatedForTheOwnerAlone(t *testing.T) {
+func TestFilesHaveOwnerOnlyPermissions(t *testing.T) {
 	dir := t.TempDir()
 	must(t, vfs.EnsureDir(vfs.OS(), filepath.Join(dir, "d")))
 	must(t, create(t, vfs.OS(), filepath.Join(dir, "f"), "").Close())

@@ -12,37 +12,37 @@ import (
 	"github.com/musterhq/muster/internal/redact"
 )
 
-// Decode puts v into what into points to. Fields that nothing is said of stay as they are. A type with a method
-// UnmarshalYAML(func(any) error) error reads itself.
+// Decode stores v in the value that into points to. Fields that are absent from v are left
+// unchanged. A type with a method UnmarshalYAML(func(any) error) error decodes itself.
 func (v Value) Decode(into any) error { return v.decode("", into) }
 
 func (v Value) decode(field string, into any) error {
 	var d decoder
-	d.put(v, field, reflect.ValueOf(into).Elem())
-	return errors.Join(d.wrong...)
+	d.decodeValue(v, field, reflect.ValueOf(into).Elem())
+	return errors.Join(d.errs...)
 }
 
-type decoder struct{ wrong []error }
+type decoder struct{ errs []error }
 
-func (d *decoder) refuse(v Value, field, problem, remedy string) {
-	d.wrong = append(d.wrong, &Error{v.Line, field, problem, remedy})
+func (d *decoder) addError(v Value, field, problem, remedy string) {
+	d.errs = append(d.errs, &Error{v.Line, field, problem, remedy})
 }
 
-// selfReading is how the YAML libraries let a type read itself.
-type selfReading interface {
+// unmarshaler is the interface that YAML libraries use for custom decoding.
+type unmarshaler interface {
 	UnmarshalYAML(read func(any) error) error
 }
 
-func (d *decoder) put(v Value, field string, to reflect.Value) {
+func (d *decoder) decodeValue(v Value, field string, to reflect.Value) {
 	if v.Kind == Nothing {
 		return
 	}
-	if own, ok := to.Addr().Interface().(selfReading); ok {
-		if err := own.UnmarshalYAML(func(into any) error { return v.decode(field, into) }); err != nil {
+	if u, ok := to.Addr().Interface().(unmarshaler); ok {
+		if err := u.UnmarshalYAML(func(into any) error { return v.decode(field, into) }); err != nil {
 			if e := (*Error)(nil); !errors.As(err, &e) {
 				err = fmt.Errorf("line %d: %s: %w", v.Line, field, err)
 			}
-			d.wrong = append(d.wrong, err)
+			d.errs = append(d.errs, err)
 		}
 		return
 	}
@@ -50,50 +50,50 @@ func (d *decoder) put(v Value, field string, to reflect.Value) {
 	switch to.Kind() {
 	case reflect.Pointer:
 		fresh := reflect.New(to.Type().Elem())
-		d.put(v, field, fresh.Elem())
+		d.decodeValue(v, field, fresh.Elem())
 		to.Set(fresh)
 		return
 	case reflect.Struct, reflect.Map:
 		want = Section
 	case reflect.Slice:
 		if want = List; v.Kind == Text && to.Type().Elem().Kind() == reflect.String {
-			v = listed(v)
+			v = splitList(v)
 		}
 	}
 	if v.Kind != want {
-		there := v.Kind.String()
+		got := v.Kind.String()
 		if v.Kind == Text {
-			there = strconv.Quote(clip(v.Text))
+			got = strconv.Quote(clip(v.Text))
 		}
-		d.refuse(v, field, "it is "+there, map[Kind]string{
+		d.addError(v, field, "it is "+got, map[Kind]string{
 			Text: "write one value, in quotation marks if it has brackets", List: "write a list, as in [a, b] or with - before each item", Section: "write names with values, as in {name: value}",
 		}[want])
 		return
 	}
 	switch to.Kind() {
 	case reflect.Struct:
-		d.fields(v, field, to)
+		d.decodeFields(v, field, to)
 	case reflect.Map:
 		to.Set(reflect.MakeMapWithSize(to.Type(), len(v.Fields)))
 		for _, f := range v.Fields {
 			value := reflect.New(to.Type().Elem()).Elem()
-			d.put(f.Value, join(field, f.Name), value)
+			d.decodeValue(f.Value, join(field, f.Name), value)
 			to.SetMapIndex(reflect.ValueOf(f.Name).Convert(to.Type().Key()), value)
 		}
 	case reflect.Slice:
 		to.Set(reflect.MakeSlice(to.Type(), len(v.Items), len(v.Items)))
 		for i, item := range v.Items {
-			d.put(item, fmt.Sprintf("%s[%d]", field, i), to.Index(i))
+			d.decodeValue(item, fmt.Sprintf("%s[%d]", field, i), to.Index(i))
 		}
 	default:
-		if err := scalar(v.Text, to); err != nil {
-			d.refuse(v, field, strconv.Quote(clip(v.Text))+" can't be read", err.Error())
+		if err := decodeScalar(v.Text, to); err != nil {
+			d.addError(v, field, strconv.Quote(clip(v.Text))+" can't be read", err.Error())
 		}
 	}
 }
 
-// listed reads one line of items as a list.
-func listed(v Value) Value {
+// splitList converts a scalar that holds a list of items to a List. It returns v if that fails.
+func splitList(v Value) Value {
 	items, err := parse.List(v.Text)
 	if err != nil {
 		return v
@@ -105,7 +105,7 @@ func listed(v Value) Value {
 	return l
 }
 
-func (d *decoder) fields(v Value, at string, to reflect.Value) {
+func (d *decoder) decodeFields(v Value, at string, to reflect.Value) {
 	names := make([]string, 0, to.NumField())
 	places := map[string]int{}
 	for i := range to.NumField() {
@@ -118,15 +118,15 @@ func (d *decoder) fields(v Value, at string, to reflect.Value) {
 	for _, f := range v.Fields {
 		i, ok := places[f.Name]
 		if !ok {
-			d.wrong = append(d.wrong, &Error{f.Line, at, fmt.Sprintf("unknown field %q", clip(f.Name)), "there are " + strings.Join(names, ", ")})
+			d.errs = append(d.errs, &Error{f.Line, at, fmt.Sprintf("unknown field %q", clip(f.Name)), "there are " + strings.Join(names, ", ")})
 			continue
 		}
-		d.put(f.Value, join(at, f.Name), to.Field(i))
+		d.decodeValue(f.Value, join(at, f.Name), to.Field(i))
 	}
 }
 
-// scalar reads text as the kind of value that it is for.
-func scalar(text string, to reflect.Value) error {
+// decodeScalar parses text according to the type of to.
+func decodeScalar(text string, to reflect.Value) error {
 	if to.Type() == reflect.TypeFor[time.Duration]() {
 		n, err := parse.Duration(text)
 		to.SetInt(int64(n))
@@ -167,14 +167,14 @@ func scalar(text string, to reflect.Value) error {
 		}
 		to.SetUint(n)
 	default:
-		panic("yamlfile: a field of type " + to.Type().String()) // a mistake in the program
+		panic("yamlfile: unsupported field type " + to.Type().String()) // a programming error
 	}
 	return nil
 }
 
 func join(at, name string) string { return strings.TrimPrefix(at+"."+clip(name), ".") }
 
-// clip keeps a message readable.
+// clip redacts and truncates s for use in an error message.
 func clip(s string) string {
 	s = redact.Text(s)
 	const limit = 60

@@ -6,7 +6,7 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// Limits on what the aliases and merge keys of one document may add to it.
+// Limits on how much aliases and merge keys may add to one document.
 const (
 	maxAddedValues = 200_000
 	maxAddedBytes  = 8 << 20
@@ -45,7 +45,7 @@ type expansion struct {
 
 func (e *expansion) measure(n *yaml.Node) (extent, error) {
 	if n.Kind == yaml.AliasNode {
-		size := e.anchors[n.Alias] // zero within the anchor itself, which decoding refuses
+		size := e.anchors[n.Alias] // zero for a recursive alias, which decoding rejects
 		return size, e.add(n, size)
 	}
 	size := extent{1, len(n.Value)}
@@ -75,7 +75,7 @@ func (e *expansion) add(at *yaml.Node, size extent) error {
 		return nil
 	}
 	return &Error{
-		Line: at.Line, Problem: "the aliases (*) make too much of it",
+		Line: at.Line, Problem: "the aliases (*) expand to too much data",
 		Remedy: fmt.Sprintf("use fewer; aliases and merges (<<) may add %d values and %d MiB", maxAddedValues, maxAddedBytes>>20),
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"unicode/utf16"
 )
 
-// This file accepts input that the YAML library rejects but that has one clear meaning. Releases
-// up to 62f3652 read such files.
+// This file accepts input that the YAML library rejects but that has one clear meaning. Releases up
+// to 0.2.0 read such files.
 
-// marker is a private-use character that stands for a repair until the file has been parsed.
+// marker is a private-use character that marks a repair until the file has been parsed.
 const marker = "\U0010FFFD"
 
 var (
@@ -64,7 +64,7 @@ func (v Value) hasMarker() bool {
 		slices.ContainsFunc(v.Fields, func(f Field) bool { return strings.Contains(f.Name, marker) || f.hasMarker() })
 }
 
-// splitCompact reads {http:80}, which YAML takes for one key without a value, as {http: 80}.
+// splitCompact reads {http:80}, which YAML parses as one key without a value, as {http: 80}.
 func splitCompact(key, value Value) (Value, Value) {
 	name, text, found := strings.Cut(key.Text, ":")
 	if !found || name == "" || key.Quoted || value.Kind != Nothing {

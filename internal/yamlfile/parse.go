@@ -15,10 +15,10 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// Kind is what a Value is.
+// Kind is the type of a Value.
 type Kind uint8
 
-// The kinds of values. Nothing is said by a key alone, by ~ and by null.
+// The kinds of Value. Nothing represents a key without a value, ~ and null.
 const (
 	Nothing Kind = iota
 	Text
@@ -28,24 +28,24 @@ const (
 
 func (k Kind) String() string { return [...]string{"nothing", "a value", "a list", "a section"}[k] }
 
-// Value is one place in a file.
+// A Value is a node of a parsed document.
 type Value struct {
 	Kind   Kind
 	Line   int
-	Text   string  // as typed, without quotation marks
-	Quoted bool    // it had some, or was written as a block
-	Items  []Value // of a List
-	Fields []Field // of a Section, in their order
+	Text   string  // original text, without quotation marks
+	Quoted bool    // the scalar was quoted or written as a block
+	Items  []Value // elements of a List
+	Fields []Field // fields of a Section, in order
 }
 
-// Field is one of a section.
+// A Field is a key of a Section with its value.
 type Field struct {
 	Name string
 	Line int
 	Value
 }
 
-// Field finds one by its name.
+// Field returns the field with the given name.
 func (v *Value) Field(name string) (Field, bool) {
 	i := slices.IndexFunc(v.Fields, func(f Field) bool { return f.Name == name })
 	if i < 0 {
@@ -54,11 +54,11 @@ func (v *Value) Field(name string) (Field, bool) {
 	return v.Fields[i], true
 }
 
-// Error is one thing that is wrong in a file.
+// An Error describes one problem in a file.
 type Error struct {
 	Line    int
-	Field   string // services[0].weight; empty if it is none's
-	Problem string // with what is there
+	Field   string // such as services[0].weight; may be empty
+	Problem string // includes the offending value
 	Remedy  string
 }
 
@@ -82,7 +82,8 @@ func Parse(data []byte) (Value, error) {
 }
 
 func parseStrict(data []byte) (Value, error) {
-	if !bytes.HasPrefix(data, []byte("\xff\xfe")) && !bytes.HasPrefix(data, []byte("\xfe\xff")) { // YAML may be UTF-16, if it says so
+	// YAML allows UTF-16 with a byte order mark
+	if !bytes.HasPrefix(data, []byte("\xff\xfe")) && !bytes.HasPrefix(data, []byte("\xfe\xff")) {
 		text, err := textfile.Text(data)
 		if err != nil {
 			return Value{}, err
@@ -111,7 +112,7 @@ func parseStrict(data []byte) (Value, error) {
 			return Value{}, err
 		}
 		if v.Kind != Nothing && found.Kind != Nothing {
-			return Value{}, &Error{Line: v.Line, Problem: "a second document begins", Remedy: "write one, without --- in it"}
+			return Value{}, &Error{Line: v.Line, Problem: "a second document begins", Remedy: "remove the --- separator and keep one document"}
 		}
 		if v.Kind != Nothing {
 			found = v
@@ -119,28 +120,28 @@ func parseStrict(data []byte) (Value, error) {
 	}
 }
 
-// place is where the library found a mistake.
-var place = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)`)
+// libraryError matches the line number and message of the YAML library's errors.
+var libraryError = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)`)
 
-// syntaxError has the library's message, or a better one for what people do.
+// syntaxError converts a library error to an Error, with a clearer message for common mistakes.
 func syntaxError(err error) error {
-	m := place.FindStringSubmatch(err.Error())
+	m := libraryError.FindStringSubmatch(err.Error())
 	if m == nil {
 		return err
 	}
 	line, _ := strconv.Atoi(m[1])
-	e := &Error{Line: max(line, 1), Problem: m[2], Remedy: "see how the lines around it are written"}
-	for _, k := range []struct{ said, problem, remedy string }{
-		{"cannot start any token", "a tab, or one of @ ` %, begins something", "indent with spaces, and put text that begins so in quotation marks"},
-		{"unknown escape character", `a \ stands in "…"`, `write '…' around text with \ in it`},
-		{"mapping values are not allowed", "a colon with a space behind it stands within text, or the indentation is wrong", "put the text in quotation marks, or indent the line as its neighbours"},
-		{"did not find expected key", "the indentation is wrong, or something follows a closing quotation mark", "indent the line as its neighbours, and put quotation marks around the whole text"},
-		{"unexpected end of stream", "a quotation mark isn't closed", "write it twice to have it in the text"},
-		{"unknown anchor", "a * begins the name of an anchor (&) that there isn't", "put text that begins so in quotation marks"},
+	e := &Error{Line: max(line, 1), Problem: m[2], Remedy: "check the syntax of this line and the lines around it"}
+	for _, k := range []struct{ match, problem, remedy string }{
+		{"cannot start any token", "a tab, @, ` or % is not allowed here", "indent with spaces, and quote text that starts with one of these characters"},
+		{"unknown escape character", `a \ inside "…" is not a valid escape`, `write '…' around text that contains \`},
+		{"mapping values are not allowed", "a colon with a space after it appears in unquoted text, or the indentation is wrong", "put the text in quotation marks, or fix the indentation"},
+		{"did not find expected key", "the indentation is wrong, or something follows a closing quotation mark", "fix the indentation, or put quotation marks around the whole text"},
+		{"unexpected end of stream", "a quotation mark isn't closed", "close it, or double it to include it in the text"},
+		{"unknown anchor", "a * begins an alias, but there is no anchor (&) with that name", "put text that starts with * in quotation marks"},
 		{"could not find expected ':'", "a key has no colon", "write key: value, with a space between them"},
 		{"did not find expected ',' or", "a list or section in brackets isn't closed, or lacks a comma", "write [a, b] or {a: b, c: d}"},
 	} {
-		if strings.Contains(m[2], k.said) {
+		if strings.Contains(m[2], k.match) {
 			e.Problem, e.Remedy = k.problem, k.remedy
 		}
 	}
@@ -149,12 +150,12 @@ func syntaxError(err error) error {
 
 // resolver turns the library's nodes into Values.
 type resolver struct {
-	open map[*yaml.Node]bool // those that are being resolved
+	open map[*yaml.Node]bool // nodes being resolved, to detect cycles
 }
 
 func (r *resolver) value(n *yaml.Node) (Value, error) {
 	if r.open[n] {
-		return Value{}, &Error{Line: n.Line, Problem: "an anchor (&) contains itself", Remedy: "write it out"}
+		return Value{}, &Error{Line: n.Line, Problem: "an anchor (&) contains itself", Remedy: "replace the alias with its value"}
 	}
 	r.open[n] = true
 	defer delete(r.open, n)
@@ -189,10 +190,10 @@ func (r *resolver) value(n *yaml.Node) (Value, error) {
 	return v, nil
 }
 
-// section reads a mapping. What it says itself goes before what it merges (<<).
+// section resolves a mapping. Its own keys take precedence over merged keys (<<).
 func (r *resolver) section(n *yaml.Node, v *Value) error {
 	var merged []Value
-	own := map[string]int{} // the line of each
+	seen := map[string]int{} // line of each key
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key, err := r.value(n.Content[i])
 		if err != nil {
@@ -214,11 +215,11 @@ func (r *resolver) section(n *yaml.Node, v *Value) error {
 			}
 			continue
 		case key.Kind == List || key.Kind == Section:
-			return &Error{Line: key.Line, Problem: key.Kind.String() + " stands where a name should", Remedy: "write name: value, and {{…}} in quotation marks"}
-		case own[key.Text] != 0:
-			return &Error{Line: key.Line, Field: key.Text, Problem: fmt.Sprintf("it is in line %d already", own[key.Text]), Remedy: "write it once"}
+			return &Error{Line: key.Line, Problem: key.Kind.String() + " cannot be used as a key", Remedy: "write name: value, and {{…}} in quotation marks"}
+		case seen[key.Text] != 0:
+			return &Error{Line: key.Line, Field: key.Text, Problem: fmt.Sprintf("it is in line %d already", seen[key.Text]), Remedy: "write it once"}
 		}
-		own[key.Text] = key.Line
+		seen[key.Text] = key.Line
 		v.Fields = append(v.Fields, Field{key.Text, key.Line, value})
 	}
 	for _, m := range merged {
@@ -226,8 +227,8 @@ func (r *resolver) section(n *yaml.Node, v *Value) error {
 			return &Error{Line: m.Line, Field: "<<", Problem: "it is " + m.Kind.String(), Remedy: "name a section's anchor, as in <<: *name"}
 		}
 		for _, f := range m.Fields {
-			if own[f.Name] == 0 {
-				own[f.Name] = f.Line
+			if seen[f.Name] == 0 {
+				seen[f.Name] = f.Line
 				v.Fields = append(v.Fields, f)
 			}
 		}

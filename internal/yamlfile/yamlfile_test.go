@@ -26,7 +26,7 @@ type sample struct {
 	} `yaml:"inner"`
 }
 
-func TestTextStaysText(t *testing.T) {
+func TestScalarsKeepTheirText(t *testing.T) {
 	for file, want := range map[string]sample{
 		"version: 1.10":        {Version: "1.10"},
 		"version: 0123456":     {Version: "0123456"},
@@ -67,7 +67,7 @@ func TestTextStaysText(t *testing.T) {
 	}
 }
 
-// saved is a file as programs save it.
+// saved holds the encodings in which editors save a file.
 var saved = map[string]func(string) []byte{
 	"as it is": func(s string) []byte { return []byte(s) },
 	"Notepad":  func(s string) []byte { return []byte("\ufeff" + strings.ReplaceAll(s, "\n", "\r\n")) },
@@ -91,7 +91,7 @@ func TestAnchorsAndMergesAreResolved(t *testing.T) {
 	}
 }
 
-func TestWhatIsWrongIsNamedWithItsLine(t *testing.T) {
+func TestErrorsNameLineAndField(t *testing.T) {
 	var bomb strings.Builder
 	bomb.WriteString("a: &a [x, x, x, x, x, x, x, x, x, x]\n")
 	for c := 'b'; c < 'k'; c++ {
@@ -99,7 +99,7 @@ func TestWhatIsWrongIsNamedWithItsLine(t *testing.T) {
 	}
 	for file, want := range map[string]string{
 		"a: &a [*a]":                     "line 1: an anchor (&) contains itself",
-		bomb.String():                    "the aliases (*) make too much of it",
+		bomb.String():                    "the aliases (*) expand to too much data",
 		"\nwait: soon":                   `line 2: wait: "soon" can't be read: write a duration such as`,
 		"inner:\n  zon: a":               `line 2: inner: unknown field "zon": there are zone`,
 		"rise: 200":                      `rise: "200" can't be read: write a smaller number`,
@@ -109,7 +109,7 @@ func TestWhatIsWrongIsNamedWithItsLine(t *testing.T) {
 		"meta: [a=b]":                    "line 1: meta: it is a list: write names with values",
 		"meta: text":                     `line 1: meta: it is "text": write names with values`,
 		"version: {a: b}":                "version: it is a section: write one value",
-		"version: {{ x }}":               "stands where a name should",
+		"version: {{ x }}":               "cannot be used as a key",
 		"version: !env X":                "line 1: !env is not supported: write the value out",
 		"version: 'a":                    "line 1: a quotation mark isn't closed",
 		"version: *":                     "line 1: ",
@@ -118,7 +118,7 @@ func TestWhatIsWrongIsNamedWithItsLine(t *testing.T) {
 		"rise: 1\nrise: 2":               "line 2: rise: it is in line 1 already",
 		"rise: 1\n---\nrise: 2":          "line 3: a second document begins",
 		"inner:\n\tzone: a":              "line 2: a tab",
-		`version: "C:\muster\ca.pem"`:    `line 1: a \ stands in "…": write '…'`,
+		`version: "C:\muster\ca.pem"`:    `line 1: a \ inside "…" is not a valid escape: write '…'`,
 		"rise: 1\nversion: a: b":         "line 2: a colon with a space",
 		"inner:\n  zone: a\n zone: b":    "line 3: the indentation is wrong",
 		"tags: [a, b\nrise: 1":           "line 2: a list or section in brackets isn't closed",
@@ -141,7 +141,7 @@ func TestWhatIsWrongIsNamedWithItsLine(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := v.Decode(new(sample)); err == nil || strings.Count(err.Error(), "can't be read") != 2 {
-		t.Errorf("%v; want both mistakes", err)
+		t.Errorf("%v; want both errors", err)
 	}
 }
 

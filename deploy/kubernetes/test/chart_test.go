@@ -1,5 +1,5 @@
-// Package kubernetes tests the Helm chart without a Kubernetes: Helm's own engine renders it, Kubernetes' own
-// types take the result, and real processes live the pods' lives.
+// Package kubernetes tests the Helm chart without a Kubernetes cluster. Helm's engine renders the
+// chart, the Kubernetes API types validate the result, and local processes simulate the pods.
 package kubernetes
 
 import (
@@ -42,10 +42,11 @@ var (
 	token  = flag.String("api-token", "", "an administrator's token there")
 )
 
-// render gives the objects that an installation with these values makes.
+// render returns the objects that an installation with these values creates.
 func render(values string) ([]runtime.Object, error) { return renderWith(engine.Engine{}, values) }
 
-// renderWith takes an engine that may look into a cluster. Argo CD's doesn't.
+// renderWith is like render with a given engine, which may support cluster lookups. Argo CD's does
+// not.
 func renderWith(helm engine.Engine, values string) ([]runtime.Object, error) {
 	chart, err := loader.Load("../muster")
 	if err != nil {
@@ -90,10 +91,10 @@ const (
 	  podAnnotations: {a: b}, nodeSelector: {disk: flash}, tolerations: [{key: x, operator: Exists}], imagePullSecrets: [{name: pull}], image: {tag: "1.2"}}`
 )
 
-func TestTheChartRendersWhatKubernetesTakes(t *testing.T) {
+func TestChartRendersValidObjects(t *testing.T) {
 	for values, want := range map[string]int{
 		"":            6,
-		"replicas: 1": 5, // nothing to keep from disruption
+		"replicas: 1": 5, // no PodDisruptionBudget
 		secured:       6,
 		thorough:      4,
 	} {
@@ -124,7 +125,7 @@ func TestEnvReplacesTheChartsSettingsAndLeavesTheOthers(t *testing.T) {
 	}
 }
 
-func TestWhatTheChartCantDoIsRefused(t *testing.T) {
+func TestUnsupportedValuesAreRejected(t *testing.T) {
 	for values, want := range map[string]string{
 		"replica: 1":           "replica",
 		"tls: {enabled: true}": "tls.secret: name a secret",
@@ -136,8 +137,8 @@ func TestWhatTheChartCantDoIsRefused(t *testing.T) {
 	}
 }
 
-// An API server takes each installation, and what an upgrade may change of it, as Helm sends them.
-func TestAnAPIServerTakesInstallationsAndUpgrades(t *testing.T) {
+// A real API server must accept each installation and upgrade as Helm sends it.
+func TestAnAPIServerAcceptsInstallationsAndUpgrades(t *testing.T) {
 	if *api == "" {
 		t.Skip("make ecosystem starts an API server")
 	}
@@ -194,13 +195,14 @@ func TestAnAPIServerTakesInstallationsAndUpgrades(t *testing.T) {
 		if len(tokens) > 1 {
 			t.Error("an upgrade changed the join token")
 		}
-		if err := install("storage: {size: 99Gi}"); !apierrors.IsInvalid(err) { // the chart's README has what to do instead
-			t.Errorf("volumes grow by an upgrade: %v", err)
+		// the chart's README explains how to resize volumes
+		if err := install("storage: {size: 99Gi}"); !apierrors.IsInvalid(err) {
+			t.Errorf("an upgrade that grows the volumes was not rejected as invalid: %v", err)
 		}
 	}
 }
 
-// joinToken waits until Kubernetes has made the token.
+// joinToken waits until Kubernetes has created the token.
 func joinToken(t *testing.T, config *rest.Config, namespace string) string {
 	t.Helper()
 	secrets := kubernetes.NewForConfigOrDie(config).CoreV1().Secrets(namespace)
@@ -239,7 +241,7 @@ func TestAnAPIServerKeepsTheTokenOfAnEarlierChart(t *testing.T) {
 	}
 }
 
-// pods writes the variables of each pod as kubelet would make them, and returns the command.
+// pods writes each pod's environment as the kubelet would, and returns the container's command.
 func pods(t *testing.T, dir, values string) (command string) {
 	t.Helper()
 	objects, err := render(values)
@@ -275,10 +277,10 @@ func pods(t *testing.T, dir, values string) (command string) {
 	return command
 }
 
-// What befalls pods: they are founded, deleted, lose their volumes, go away and come back, become more, are upgraded.
-func TestThePodsLiveThroughWhatKubernetesDoesToThem(t *testing.T) {
+// The pods are bootstrapped, deleted, wiped, stopped and restarted, scaled up, and upgraded.
+func TestPodsSurviveLifecycleEvents(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("networks are made as root")
+		t.Skip("creating networks requires root")
 	}
 	for name, tls := range map[string]string{"plain": "", "TLS": secured} {
 		t.Run(name, func(t *testing.T) {

@@ -72,10 +72,6 @@ func (n *Node) admit(ctx context.Context, urls []string, a join.Application) err
 
 // isConcurrentChange reports whether err means that the membership changed in the meantime.
 func isConcurrentChange(err error) bool {
-	for _, e := range []error{membership.ErrIDExists, membership.ErrIDRemoved, membership.ErrIDNotFound, membership.ErrPeerURLExists} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
+	return errors.Is(err, membership.ErrIDExists) || errors.Is(err, membership.ErrIDRemoved) ||
+		errors.Is(err, membership.ErrIDNotFound) || errors.Is(err, membership.ErrPeerURLExists)
 }

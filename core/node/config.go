@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -157,21 +158,13 @@ func (c *Config) setDefaults() error {
 	if c.FS == nil {
 		c.FS = vfs.OS()
 	}
-	if c.Tick == 0 {
-		c.Tick = 100 * time.Millisecond
-	}
-	if c.ElectionTicks == 0 {
-		c.ElectionTicks = 10
-	}
+	c.Tick = cmp.Or(c.Tick, 100*time.Millisecond)
+	c.ElectionTicks = cmp.Or(c.ElectionTicks, 10)
 	if c.ElectionTicks < 2 {
 		return fmt.Errorf("election timeout of %d ticks is too short: use at least 5 heartbeat intervals", c.ElectionTicks)
 	}
-	if c.PaceBytes == 0 {
-		c.PaceBytes = 64 << 20
-	}
-	if c.HealthInterval == 0 {
-		c.HealthInterval = 5 * time.Second
-	}
+	c.PaceBytes = cmp.Or(c.PaceBytes, 64<<20)
+	c.HealthInterval = cmp.Or(c.HealthInterval, 5*time.Second)
 	if c.Ask == nil {
 		c.Ask = func(ctx context.Context, url string) ([]byte, error) { return transport.Ask(ctx, url, c.Dial) }
 	}
@@ -180,12 +173,8 @@ func (c *Config) setDefaults() error {
 			return transport.Introduce(ctx, url, c.InitialCluster[c.Name], request, c.Dial)
 		}
 	}
-	if c.MaxPending == 0 {
-		c.MaxPending = 20_000
-	}
-	if c.RequestTimeout == 0 {
-		c.RequestTimeout = 5*time.Second + 2*c.electionTimeout()
-	}
+	c.MaxPending = cmp.Or(c.MaxPending, 20_000)
+	c.RequestTimeout = cmp.Or(c.RequestTimeout, 5*time.Second+2*c.electionTimeout())
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

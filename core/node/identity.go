@@ -192,13 +192,7 @@ const defaultToken = "etcd-cluster"
 func (n *Node) Peers() map[uint64][]string {
 	peers := n.Member.Peers()
 	if at, ok := peers[n.Member.ID]; ok && len(n.movedTo) > 0 {
-		at = slices.Clone(at)
-		for _, u := range n.movedTo {
-			if !slices.Contains(at, u) {
-				at = append(at, u)
-			}
-		}
-		peers[n.Member.ID] = at
+		peers[n.Member.ID] = transport.MergeURLs(at, n.movedTo)
 	}
 	return peers
 }

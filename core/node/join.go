@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/wal"
 )
@@ -68,8 +67,7 @@ func (n *Node) promoteSelf() {
 	retry := time.NewTicker(n.cfg.Tick * 5)
 	defer retry.Stop()
 	for lastReason := ""; n.ctx.Err() == nil; {
-		i := slices.IndexFunc(n.Members(), func(m membership.Member) bool { return m.ID == n.Member.ID })
-		if i < 0 || !n.Members()[i].IsLearner {
+		if !n.IsLearner() {
 			return
 		}
 		_, err := n.PromoteMember(n.ctx, n.Member.ID)

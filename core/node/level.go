@@ -120,16 +120,13 @@ func (n *Node) Allow(ctx context.Context, what string, since machine.Level) erro
 	if allowed() {
 		return nil
 	}
-	timeout := time.NewTimer(n.cfg.RequestTimeout)
-	defer timeout.Stop()
-	if err := n.poll(ctx, timeout.C, func() bool { return allowed() || n.Leader() != 0 }); err != nil {
+	if err := n.poll(ctx, n.cfg.RequestTimeout, func() bool { return allowed() || n.Leader() != 0 }); err != nil {
 		return err
 	}
 	if !allowed() && n.Leader() == 0 {
 		return ErrNoLeader
 	}
-	timeout.Reset(2 * n.cfg.electionTimeout())
-	if err := n.poll(ctx, timeout.C, allowed); err != nil {
+	if err := n.poll(ctx, 2*n.cfg.electionTimeout(), allowed); err != nil {
 		return err
 	}
 	if allowed() {
@@ -156,10 +153,8 @@ func (n *Node) logBehind(s *Stepper) {
 	names := make([]string, len(behind))
 	for i, id := range behind {
 		names[i] = formatID(id)
-		for _, m := range n.Members() {
-			if m.ID == id && m.Name != "" {
-				names[i] += " (" + m.Name + ")"
-			}
+		if m, _ := n.findMember(id); m.Name != "" {
+			names[i] += " (" + m.Name + ")"
 		}
 	}
 	n.cfg.Logger.Warn("members hold the cluster's feature level back: they run an earlier release or are unreachable; new features are unavailable until they are upgraded, started or removed",

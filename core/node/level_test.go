@@ -30,7 +30,7 @@ func (m *member) awaitLevel(t *testing.T, want machine.Level) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := m.poll(ctx, nil, func() bool { return m.View().Level == want }); err != nil {
+	if err := m.poll(ctx, noTimeout, func() bool { return m.View().Level == want }); err != nil {
 		t.Fatalf("%s stays at level %d, want %d: %v", m.cfg.Name, m.View().Level, want, err)
 	}
 }
@@ -82,7 +82,7 @@ func TestAllowWithoutLeaderReturnsErrNoLeader(t *testing.T) {
 		})
 		ms[1].stop(t)
 		ms[2].stop(t)
-		if err := ms[0].poll(soon(t), nil, func() bool { return ms[0].Leader() == 0 }); err != nil {
+		if err := ms[0].poll(soon(t), noTimeout, func() bool { return ms[0].Leader() == 0 }); err != nil {
 			t.Fatal(err)
 		}
 		if err := ms[0].Allow(t.Context(), "a new thing", machine.Latest); !errors.Is(err, ErrNoLeader) {

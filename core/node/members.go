@@ -131,13 +131,12 @@ func (n *Node) confirm(ctx context.Context) error {
 
 // awaitLeaderOtherThan waits until another member leads or raft must have aborted the transfer.
 func (n *Node) awaitLeaderOtherThan(ctx context.Context, id uint64) error {
-	timeout := time.NewTimer(2 * n.cfg.electionTimeout())
-	defer timeout.Stop()
-	return n.poll(ctx, timeout.C, func() bool { l := n.Leader(); return l != 0 && l != id })
+	return n.poll(ctx, 2*n.cfg.electionTimeout(), func() bool { l := n.Leader(); return l != 0 && l != id })
 }
 
-// poll waits until done returns true or end fires, and returns nil in both cases.
-func (n *Node) poll(ctx context.Context, end <-chan time.Time, done func() bool) error {
+// poll waits until done returns true or timeout has passed, and returns nil in both cases.
+func (n *Node) poll(ctx context.Context, timeout time.Duration, done func() bool) error {
+	end := time.After(timeout)
 	ticker := time.NewTicker(max(n.cfg.Tick/10, time.Millisecond))
 	defer ticker.Stop()
 	for !done() {
@@ -159,14 +158,11 @@ func (n *Node) TransferLeader(ctx context.Context, to uint64) error {
 	if n.Leader() != n.Member.ID {
 		return ErrNotLeader
 	}
-	i := slices.IndexFunc(n.Members(), func(m membership.Member) bool { return m.ID == to })
-	if i < 0 || n.Members()[i].IsLearner {
+	if m, ok := n.findMember(to); !ok || m.IsLearner {
 		return fmt.Errorf("%w: %s", ErrBadTransferee, formatID(to))
 	}
 	n.inbox.post(event{call: func(s *Stepper) { s.TransferLeader(to) }})
-	timeout := time.NewTimer(n.cfg.RequestTimeout)
-	defer timeout.Stop()
-	if err := n.poll(ctx, timeout.C, func() bool { return n.Leader() == to }); err != nil {
+	if err := n.poll(ctx, n.cfg.RequestTimeout, func() bool { return n.Leader() == to }); err != nil {
 		return err
 	}
 	if n.Leader() != to {
@@ -177,6 +173,15 @@ func (n *Node) TransferLeader(ctx context.Context, to uint64) error {
 
 // Members returns the member list in this member's current view.
 func (n *Node) Members() []membership.Member { return n.View().Members }
+
+func (n *Node) findMember(id uint64) (membership.Member, bool) {
+	for _, m := range n.Members() {
+		if m.ID == id {
+			return m, true
+		}
+	}
+	return membership.Member{}, false
+}
 
 // maxLeaveTimeouts is how many election timeouts a removed member keeps running while its vote may
 // be needed.

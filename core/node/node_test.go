@@ -22,6 +22,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+// noTimeout makes poll wait until its context is done.
+const noTimeout = 100 * 365 * 24 * time.Hour
+
 type member struct {
 	cfg  Config
 	addr string
@@ -59,7 +62,7 @@ func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 	}
 	for _, m := range ms {
 		m.get(t, "") // ensures that it has applied all members' names
-		if err := m.poll(soon(t), nil, func() bool { return len(m.Status().ConnectedPeers) == n-1 }); err != nil {
+		if err := m.poll(soon(t), noTimeout, func() bool { return len(m.Status().ConnectedPeers) == n-1 }); err != nil {
 			t.Fatalf("%s does not connect to all others: %v", m.cfg.Name, err)
 		}
 	}

@@ -35,17 +35,9 @@ func (m *Member) Peers() map[uint64][]string {
 		return peers
 	}
 	for _, to := range m.tail.movesAfter(v.Index) {
-		urls, ok := peers[to.id]
-		if !ok {
-			continue
+		if urls, ok := peers[to.id]; ok {
+			peers[to.id] = transport.MergeURLs(urls, to.urls)
 		}
-		urls = slices.Clone(urls) // do not modify the view
-		for _, u := range to.urls {
-			if !slices.Contains(urls, u) {
-				urls = append(urls, u)
-			}
-		}
-		peers[to.id] = urls
 	}
 	return peers
 }

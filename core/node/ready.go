@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
@@ -24,11 +25,17 @@ func (n *Node) WaitReady(ctx context.Context) error {
 }
 
 // Alive returns nil once the loop responds. It needs neither a leader nor a working disk.
-func (n *Node) Alive(ctx context.Context) error {
-	answered := make(chan struct{})
-	n.inbox.post(event{call: func(*Stepper) { close(answered) }})
+func (n *Node) Alive(ctx context.Context) error { return n.runOnLoop(ctx, func(*Stepper) {}) }
+
+// runOnLoop calls f on the loop goroutine and waits for it. After an error, f may still run.
+func (n *Node) runOnLoop(ctx context.Context, f func(*Stepper)) error {
+	finished := make(chan struct{})
+	n.inbox.post(event{call: func(s *Stepper) {
+		defer close(finished)
+		f(s)
+	}})
 	select {
-	case <-answered:
+	case <-finished:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -68,26 +75,10 @@ func (n *Node) publishSelf() {
 }
 
 func (n *Node) isPublished() bool {
-	for _, m := range n.Members() {
-		if m.ID == n.Member.ID {
-			return m.Name == n.cfg.Name && equalSets(m.ClientURLs, n.cfg.ClientURLs)
-		}
+	m, ok := n.findMember(n.Member.ID)
+	if !ok {
+		return n.Removed() // a removed member has nothing to publish
 	}
-	return n.Removed() // a removed member has nothing to publish
-}
-
-func equalSets(a, b []string) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	have := map[string]bool{}
-	for _, s := range a {
-		have[s] = true
-	}
-	for _, s := range b {
-		if !have[s] {
-			return false
-		}
-	}
-	return true
+	missing := func(u string) bool { return !slices.Contains(m.ClientURLs, u) }
+	return m.Name == n.cfg.Name && len(m.ClientURLs) == len(n.cfg.ClientURLs) && !slices.ContainsFunc(n.cfg.ClientURLs, missing)
 }

@@ -52,6 +52,8 @@ type node struct {
 	applied []string // index and data of the applied entries
 }
 
+func (n *node) IsLeader() bool { return n.Role() == raft.StateLeader }
+
 // boot starts a replica from its disk.
 func boot(t testing.TB, id uint64, d disk, change ...func(*Config)) *node {
 	t.Helper()

@@ -111,21 +111,14 @@ func (w *Window) append(ents []*raftpb.Entry) {
 	for _, e := range w.ents[keep:] {
 		w.bytes -= len(e.GetData())
 	}
-	// The full slice expression forces a copy on overwrite, because raft may still hold slices of
-	// the old entries.
-	w.ents = append(w.ents[:keep:max(int(keep), appendable(w, keep))], ents...)
+	if keep < uint64(len(w.ents)) {
+		// Force a copy, because raft may still hold slices of the overwritten entries.
+		w.ents = w.ents[:keep:keep]
+	}
+	w.ents = append(w.ents, ents...)
 	for _, e := range ents {
 		w.bytes += len(e.GetData())
 	}
-}
-
-// appendable returns the capacity that append may use in place: all of it if nothing is
-// overwritten, and only the kept part otherwise.
-func appendable(w *Window, keep uint64) int {
-	if keep == uint64(len(w.ents)) {
-		return cap(w.ents)
-	}
-	return int(keep)
 }
 
 // reset discards everything: the log starts over after p.

@@ -22,9 +22,7 @@ var ErrNoQueries = errors.New("the peer's release does not support queries")
 // Query sends a request to a peer's Config.Answer and returns the response. It uses a separate
 // connection, so that raft messages never wait behind it.
 func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]byte, error) {
-	t.mu.Lock()
-	p := t.mu.peers[to]
-	t.mu.Unlock()
+	p := t.peer(to)
 	since := t.ActiveSince(to)
 	if p == nil || since.IsZero() {
 		return nil, errors.New("not connected")

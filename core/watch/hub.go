@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -90,13 +91,8 @@ func NewHub(rev int64, view func() *mvcc.View, cfg Config) *Hub {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	if cfg.StreamBudget == 0 {
-		cfg.StreamBudget = defaultStreamBudget
-	}
-	cfg.StreamBudget = max(cfg.StreamBudget, minStreamBudget)
-	if cfg.MaxWatchers == 0 {
-		cfg.MaxWatchers = defaultMaxWatchers
-	}
+	cfg.StreamBudget = max(cmp.Or(cfg.StreamBudget, defaultStreamBudget), minStreamBudget)
+	cfg.MaxWatchers = cmp.Or(cfg.MaxWatchers, defaultMaxWatchers)
 	h := &Hub{
 		view:          view,
 		log:           cfg.Logger,

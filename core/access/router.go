@@ -168,7 +168,7 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 			return
 		}
 	} else if err := httpx.NoCrossOriginWrites.Check(q); err != nil {
-		Deny(w, q, "refused: another web site is behind this request: "+err.Error(), http.StatusForbidden)
+		Deny(w, q, "refused a request from another web site: "+err.Error(), http.StatusForbidden)
 		return
 	}
 	if r.partial.Load() && (strings.HasPrefix(q.URL.Path, apiPrefix) || routeFor(q.URL.Path, nil).Access != Closed) {

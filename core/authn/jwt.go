@@ -2,9 +2,7 @@ package authn
 
 import (
 	"crypto"
-	"crypto/ecdsa"
 	"crypto/ed25519"
-	"crypto/rsa"
 	"errors"
 	"fmt"
 	"math"
@@ -129,12 +127,6 @@ func (s *signer) parsePrivate(pem []byte) (crypto.Signer, error) {
 
 // publicKey is implemented by all public key types of the standard library.
 type publicKey interface{ Equal(crypto.PublicKey) bool }
-
-var (
-	_ publicKey = (*rsa.PublicKey)(nil)
-	_ publicKey = (*ecdsa.PublicKey)(nil)
-	_ publicKey = ed25519.PublicKey(nil)
-)
 
 func (s *signer) parsePublic(pem []byte) (publicKey, error) {
 	switch s.method.(type) {

@@ -102,7 +102,7 @@ func TestOnlyWrongPasswordsAreIncreasinglyDelayed(t *testing.T) {
 			t.Errorf("the right password: %v after %v", err, took)
 		}
 		if took, _ := try("alice", "guess"); took != 0 {
-			t.Errorf("a mistake after it took %v", took)
+			t.Errorf("a wrong password after a successful login took %v", took)
 		}
 		if _, err := try("cert", ""); !errors.Is(err, authn.ErrNoPassword) {
 			t.Errorf("a user without password: %v", err)
@@ -152,7 +152,7 @@ func TestFailedLoginsAreLoggedWithAddress(t *testing.T) {
 	c := withUsers(t, g)
 	for _, name := range []string{"alice", "cert", "nobody"} {
 		if err := g.Check(t.Context(), c.state, authn.Attempt{Name: name, Password: "hunter2", From: "10.0.0.66:5"}); err == nil {
-			t.Errorf("%s was let in", name)
+			t.Errorf("%s was authenticated", name)
 		}
 		if line := log.String(); !strings.Contains(line, "user="+name+" from=10.0.0.66:5") || strings.Contains(line, "hunter2") {
 			t.Errorf("%s: %s", name, line)

@@ -253,7 +253,7 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 		said, err = m.post(ctx, http.MethodPost, "/v3/auth/authenticate", "", fmt.Sprintf(`{"name":%q,"password":%q}`, name, password))
 		h.Say("%s shows %s: %.80v", name, how, err)
 		if (err == nil) != (known && m.on) {
-			return fmt.Errorf("he is let in: %v", err == nil)
+			return fmt.Errorf("authenticated: %v", err == nil)
 		}
 		var r struct{ Token string }
 		if err == nil && json.Unmarshal([]byte(said), &r) == nil {
@@ -263,7 +263,7 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 	}
 	h.Say("%s reads %s with %s: %.80v", name, key, how, err)
 	if want := !m.on || known && m.may(name, key); (err == nil) != want {
-		return fmt.Errorf("he may: %v", want)
+		return fmt.Errorf("permitted: %v", want)
 	}
 	return nil
 }
@@ -289,7 +289,7 @@ func (m *loginModel) watch(ctx context.Context, h *modeltest.History, p pass, ke
 	h.Say("%s watches %s: %s %v", p.name, key, r.GetCancelReason(), err)
 	if err != nil || r.Canceled == m.may(p.name, key) {
 		p.end()
-		return fmt.Errorf("he may: %v", m.may(p.name, key))
+		return fmt.Errorf("permitted: %v", m.may(p.name, key))
 	}
 	if p.events, p.key = w, key; r.Canceled {
 		p.end()
@@ -312,7 +312,7 @@ func (m *loginModel) write(h *modeltest.History, key string) error {
 		}
 		r, ended := w.events.Recv()
 		if got := ended == nil && !r.Canceled; got == w.over {
-			err = fmt.Errorf("%s, who watches it, is sent %v %w; permitted: %v", w.name, r, ended, !w.over)
+			err = fmt.Errorf("watcher %s received %v %w; permitted: %v", w.name, r, ended, !w.over)
 		} else if (ended == nil) != m.isCurrent(*w) {
 			// a lost permission ends one watcher, a lost identity the whole stream
 			err = fmt.Errorf("the stream of %s goes on: %t, want %t", w.name, ended == nil, m.isCurrent(*w))
@@ -478,7 +478,7 @@ func (m *loginModel) checkAllReads(ctx context.Context) error {
 			_, err := pb.NewKVClient(m.certs[name]).Range(ctx, &pb.RangeRequest{Key: []byte(key)})
 			_, there := m.password[name]
 			if want := !m.on || there && m.may(name, key); (err == nil) != want {
-				return fmt.Errorf("%s reads %s with a certificate: %s; he may: %v", name, key, fmt.Sprint(err), want)
+				return fmt.Errorf("%s reads %s with a certificate: %s; permitted: %v", name, key, fmt.Sprint(err), want)
 			}
 		}
 	}
@@ -487,7 +487,7 @@ func (m *loginModel) checkAllReads(ctx context.Context) error {
 
 // recreateRole deletes a role and adds one with the same name and permissions, which no user has.
 func (m *loginModel) recreateRole(h *modeltest.History, role string) error {
-	h.Say("role %s is deleted, and added anew", role)
+	h.Say("role %s is deleted, and added again", role)
 	c := pb.NewAuthClient(m.plain)
 	if _, err := c.RoleDelete(m.root, &pb.AuthRoleDeleteRequest{Role: role}); err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
+	"maps"
 	"strconv"
 	"strings"
 	"sync"
@@ -72,11 +73,7 @@ func (s *sessions) add(digest []byte, user, password string, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.known) >= s.sweepAt {
-		for d, old := range s.known {
-			if s.expired(old) {
-				delete(s.known, d)
-			}
-		}
+		maps.DeleteFunc(s.known, func(_ string, old *session) bool { return s.expired(old) })
 		s.sweepAt = max(minSweep, 2*len(s.known))
 	}
 	s.known[string(digest)] = n

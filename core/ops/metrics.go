@@ -191,12 +191,16 @@ func statRows(cfg Config) []row {
 	counter("etcd_debugging_lease_renewed_total", "The number of renewed leases seen by the leader.", func(s *Stats) float64 { return float64(s.LeasesRenewed) })
 	gauge("muster_leases_suspect", "Number of expired leases that are kept because revoking them would remove too many registrations.", func(s *Stats) float64 { return float64(s.LeasesSuspect) })
 	counter("etcd_debugging_server_lease_expired_total", "The total number of expired leases.", func(s *Stats) float64 { return float64(s.LeasesExpired) })
-	free, size := diskSpace(cfg.DataDir)
-	gauge("muster_disk_free_bytes", "Bytes available to the member in the file system of its data directory.", func(*Stats) float64 { return free() })
-	gauge("muster_disk_size_bytes", "Total size in bytes of the file system of the member's data directory.", func(*Stats) float64 { return size() })
-	used, limit := fileDescriptors()
-	gauge("os_fd_used", "The number of used file descriptors.", func(*Stats) float64 { return used() })
-	gauge("os_fd_limit", "The file descriptor limit.", func(*Stats) float64 { return limit() })
+	gauge("muster_disk_free_bytes", "Bytes available to the member in the file system of its data directory.", func(*Stats) float64 {
+		free, _ := Disk(cfg.DataDir)
+		return float64(free)
+	})
+	gauge("muster_disk_size_bytes", "Total size in bytes of the file system of the member's data directory.", func(*Stats) float64 {
+		_, size := Disk(cfg.DataDir)
+		return float64(size)
+	})
+	gauge("os_fd_used", "The number of used file descriptors.", func(*Stats) float64 { return openFiles() })
+	gauge("os_fd_limit", "The file descriptor limit.", func(*Stats) float64 { return openFilesLimit() })
 	return rows
 }
 

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -50,9 +51,7 @@ type Ops struct {
 
 // New returns an Ops and registers the metrics that are read from the member.
 func New(cfg Config) (*Ops, error) {
-	if cfg.CheckTimeout == 0 {
-		cfg.CheckTimeout = 5 * time.Second
-	}
+	cfg.CheckTimeout = cmp.Or(cfg.CheckTimeout, 5*time.Second)
 	if cfg.Registry == nil {
 		cfg.Registry = prometheus.NewRegistry()
 	}
@@ -148,10 +147,4 @@ func requireGet(w http.ResponseWriter, r *http.Request) bool {
 	w.Header().Set("Allow", http.MethodGet)
 	http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
 	return false
-}
-
-// Disk returns the free and the total bytes of a directory's file system, or zeros.
-func Disk(dir string) (free, size int64) {
-	readFree, readSize := diskSpace(dir)
-	return int64(readFree()), int64(readSize())
 }

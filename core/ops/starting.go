@@ -25,7 +25,7 @@ func NewStarting(version, storageVersion string, registry *prometheus.Registry) 
 		version: mustJSON(versions{version, "not_decided", storageVersion}),
 		metrics: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
 	}
-	s.WaitsFor("it reads its data")
+	s.WaitsFor("loading its data")
 	return s
 }
 

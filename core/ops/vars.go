@@ -17,8 +17,7 @@ func (o *Ops) serveVars(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	all := map[string]json.RawMessage{}
 	expvar.Do(func(v expvar.KeyValue) { all[v.Key] = json.RawMessage(v.Value.String()) })
-	_, limit := fileDescriptors()
-	all["file_descriptor_limit"] = json.RawMessage(fmt.Sprintf("%.0f", limit()))
+	all["file_descriptor_limit"] = json.RawMessage(fmt.Sprintf("%.0f", openFilesLimit()))
 	all["raft.status"] = json.RawMessage(o.raftStatus())
 	_, _ = io.WriteString(w, mustJSON(all)) // fails only if the client has disconnected
 }

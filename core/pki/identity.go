@@ -1,12 +1,14 @@
 package pki
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,9 +40,7 @@ func Open(cfg Config, hosts ...string) (*Identity, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	if cfg.AutoValid == 0 {
-		cfg.AutoValid = 365 * 24 * time.Hour
-	}
+	cfg.AutoValid = cmp.Or(cfg.AutoValid, 365*24*time.Hour)
 	id := &Identity{cfg: cfg, hosts: hosts}
 	id.mu.stamps = id.statFiles()
 	var err error
@@ -64,16 +64,12 @@ func (id *Identity) statFiles() []os.FileInfo {
 	return stamps
 }
 
-func sameFiles(a, b []os.FileInfo) bool {
-	for i := range a {
-		if (a[i] == nil) != (b[i] == nil) {
-			return false
-		}
-		if a[i] != nil && (!os.SameFile(a[i], b[i]) || a[i].Size() != b[i].Size() || !a[i].ModTime().Equal(b[i].ModTime())) {
-			return false
-		}
+// sameFile reports whether a and b describe the same, unchanged file, or are both nil.
+func sameFile(a, b os.FileInfo) bool {
+	if a == nil || b == nil {
+		return a == b
 	}
-	return true
+	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
 // current reloads the files if they have changed, and returns the last valid material.
@@ -82,7 +78,7 @@ func (id *Identity) current() *material {
 	defer id.mu.Unlock()
 	stamps := id.statFiles()
 	old := id.mu.now
-	if sameFiles(stamps, id.mu.stamps) && !old.needsRenewal() {
+	if slices.EqualFunc(stamps, id.mu.stamps, sameFile) && !old.needsRenewal() {
 		return old
 	}
 	id.mu.stamps = stamps
@@ -91,7 +87,7 @@ func (id *Identity) current() *material {
 		id.cfg.Logger.Warn("cannot load the changed TLS files, keeping the previous configuration", "error", err)
 		return old
 	}
-	id.cfg.Logger.Info("read changed TLS files", "certificate", subject(m.own), "valid-until", m.own.Leaf.NotAfter)
+	id.cfg.Logger.Info("read changed TLS files", "certificate", m.own.Leaf.Subject.String(), "valid-until", m.own.Leaf.NotAfter)
 	id.mu.now = m
 	return m
 }
@@ -101,8 +97,11 @@ func (m *material) needsRenewal() bool {
 	return m.own.Leaf.Issuer.CommonName == autoName && time.Until(m.own.Leaf.NotAfter) < time.Hour
 }
 
+// Leaf returns the current server certificate.
+func (id *Identity) Leaf() *x509.Certificate { return id.current().own.Leaf }
+
 // IsFor reports whether the server certificate is valid for host.
-func (id *Identity) IsFor(host string) bool { return id.current().own.Leaf.VerifyHostname(host) == nil }
+func (id *Identity) IsFor(host string) bool { return id.Leaf().VerifyHostname(host) == nil }
 
 func (id *Identity) load(old *material) (*material, error) {
 	c, m := &id.cfg, &material{}

@@ -169,7 +169,7 @@ func TestChangedFilesAreReloadedOnceValid(t *testing.T) {
 	next.issue(t, "m", time.Hour, "127.0.0.1")
 	server, client := old.open(t, "m", nil), next.open(t, "m", nil)
 	if served, _ := handshake(t, server, client); served == nil {
-		t.Fatal("a foreign client was let in")
+		t.Fatal("a client from an untrusted CA was accepted")
 	}
 	// Replace one file at a time, as an operator would, with a half-written file in between.
 	copyFile := func(from, to string) {
@@ -184,7 +184,7 @@ func TestChangedFilesAreReloadedOnceValid(t *testing.T) {
 	}
 	copyFile(next.path("m.crt"), old.path("m.crt"))
 	if served, connected := handshake(t, server, old.open(t, "m", func(c *Config) { c.Cert, c.Key = "", ""; c.Auto = true })); connected == nil || served == nil {
-		t.Error("somebody without a genuine certificate was let in")
+		t.Error("a client without a valid certificate was accepted")
 	}
 	if got := server.current().own.Leaf.Issuer.CommonName; got != "old" {
 		t.Errorf("a certificate without its key is used, from %q", got)

@@ -41,7 +41,7 @@ func readRevoked(file string) (revoked, error) {
 func readLists(file string) (lists []*x509.RevocationList, err error) {
 	b, err := readPEM(file)
 	if err != nil {
-		return nil, fmt.Errorf("revoked certificates: %w", err)
+		return nil, fmt.Errorf("cannot read the revocation list: %w", err)
 	}
 	ders := [][]byte{b}
 	if block, rest := pem.Decode(b); block != nil {
@@ -53,7 +53,7 @@ func readLists(file string) (lists []*x509.RevocationList, err error) {
 	for _, der := range ders {
 		l, err := x509.ParseRevocationList(der)
 		if err != nil {
-			return nil, fmt.Errorf("revoked certificates %s: %w", file, err)
+			return nil, fmt.Errorf("cannot parse the revocation list %s: %w", file, err)
 		}
 		lists = append(lists, l)
 	}
@@ -130,11 +130,4 @@ func Why(err error) error {
 		}
 	}
 	return err
-}
-
-func subject(c *tls.Certificate) string {
-	if c.Leaf == nil {
-		return ""
-	}
-	return c.Leaf.Subject.String()
 }

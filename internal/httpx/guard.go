@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Credentials are what a request presents to identify its caller.
+// Credentials identify the caller of a request.
 type Credentials struct {
 	// Basic reports whether the request has a Name and a Password.
 	Basic          bool
@@ -23,13 +23,15 @@ type Credentials struct {
 func CredentialsOf(r *http.Request) Credentials {
 	c := Credentials{Token: strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")}
 	c.Name, c.Password, c.Basic = r.BasicAuth()
-	if token, ok := strings.CutPrefix(r.Header.Get("Sec-WebSocket-Protocol"), "Bearer,"); ok && isWebSocket(r) {
+	if token, ok := strings.CutPrefix(r.Header.Get("Sec-WebSocket-Protocol"), "Bearer,"); ok && IsWebSocket(r) {
 		c.Token = strings.TrimSpace(token)
 	}
 	return c
 }
 
-func isWebSocket(r *http.Request) bool {
+// IsWebSocket reports whether r is a WebSocket handshake. A handler that accepts WebSockets must
+// use this test, so that it agrees with the origin check.
+func IsWebSocket(r *http.Request) bool {
 	return strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
 }
 
@@ -53,7 +55,7 @@ var (
 // Check returns an error if the policy rejects the request.
 func (p BrowserPolicy) Check(r *http.Request) error {
 	if p == NoCrossOriginWrites {
-		if isWebSocket(r) { // it starts as a GET, which any site may send, and then writes
+		if IsWebSocket(r) { // it starts as a GET, which any site may send, and then writes
 			write := *r
 			write.Method = http.MethodPost
 			r = &write

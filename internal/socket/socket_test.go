@@ -59,7 +59,7 @@ func TestBytesArriveWholeWhateverTheSizesOfReadsAndWrites(t *testing.T) {
 		t.Errorf("%d bytes of %d, then %v", len(got), len(sent), err)
 	}
 	if r.(*buffered).large != nil {
-		t.Error("the large buffer wasn't given back")
+		t.Error("the large buffer was not released")
 	}
 }
 

@@ -2,7 +2,6 @@ package v2http
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -44,50 +43,33 @@ const (
 	codeCleared        = 401
 )
 
-// codeTable returns the message and the HTTP status for an error code.
-func codeTable(code int) (message string, httpStatus int) {
-	switch code {
-	case codeNotFound:
-		return "Key not found", http.StatusNotFound
-	case codeCompareFailed:
-		return "Compare failed", http.StatusPreconditionFailed
-	case codeNotFile:
-		return "Not a file", http.StatusForbidden
-	case codeNotDir:
-		return "Not a directory", http.StatusBadRequest
-	case codeExists:
-		return "Key already exists", http.StatusPreconditionFailed
-	case codeRootReadOnly:
-		return "Root is read only", http.StatusBadRequest
-	case codeDirNotEmpty:
-		return "Directory not empty", http.StatusForbidden
-	case codeUnauthorized:
-		return "The request requires user authentication", http.StatusUnauthorized
-	case codeQuota:
-		return "Prefix quota exceeded", http.StatusForbidden // v2 clients retry every 5xx
-	case codePrevValue:
-		return "PrevValue is Required in POST form", http.StatusBadRequest
-	case codeTTLNotNumber:
-		return "The given TTL in POST form is not a number", http.StatusBadRequest
-	case codeIndexNotNumber:
-		return "The given index in POST form is not a number", http.StatusBadRequest
-	case codeInvalidField:
-		return "Invalid field", http.StatusBadRequest
-	case codeInvalidForm:
-		return "Invalid POST form", http.StatusBadRequest
-	case codeRefreshValue:
-		return "Value provided on refresh", http.StatusBadRequest
-	case codeRefreshTTL:
-		return "A TTL must be provided on refresh", http.StatusBadRequest
-	case codeCleared:
-		return "The event in requested index is outdated and cleared", http.StatusBadRequest
-	}
-	return "Raft Internal Error", http.StatusInternalServerError
+// errorCodes holds the message and the HTTP status of each error code.
+var errorCodes = map[int]struct {
+	message string
+	status  int
+}{
+	codeNotFound:       {"Key not found", http.StatusNotFound},
+	codeCompareFailed:  {"Compare failed", http.StatusPreconditionFailed},
+	codeNotFile:        {"Not a file", http.StatusForbidden},
+	codeNotDir:         {"Not a directory", http.StatusBadRequest},
+	codeExists:         {"Key already exists", http.StatusPreconditionFailed},
+	codeRootReadOnly:   {"Root is read only", http.StatusBadRequest},
+	codeDirNotEmpty:    {"Directory not empty", http.StatusForbidden},
+	codeUnauthorized:   {"The request requires user authentication", http.StatusUnauthorized},
+	codeQuota:          {"Prefix quota exceeded", http.StatusForbidden}, // v2 clients retry every 5xx
+	codePrevValue:      {"PrevValue is Required in POST form", http.StatusBadRequest},
+	codeTTLNotNumber:   {"The given TTL in POST form is not a number", http.StatusBadRequest},
+	codeIndexNotNumber: {"The given index in POST form is not a number", http.StatusBadRequest},
+	codeInvalidField:   {"Invalid field", http.StatusBadRequest},
+	codeInvalidForm:    {"Invalid POST form", http.StatusBadRequest},
+	codeRefreshValue:   {"Value provided on refresh", http.StatusBadRequest},
+	codeRefreshTTL:     {"A TTL must be provided on refresh", http.StatusBadRequest},
+	codeCleared:        {"The event in requested index is outdated and cleared", http.StatusBadRequest},
+	codeInternal:       {"Raft Internal Error", http.StatusInternalServerError},
 }
 
 func newError(code int, cause string, index int64) *Error {
-	message, _ := codeTable(code)
-	return &Error{Code: code, Message: message, Cause: cause, Index: index}
+	return &Error{Code: code, Message: errorCodes[code].message, Cause: cause, Index: index}
 }
 
 // toError converts any error to a v2 error.
@@ -112,9 +94,6 @@ func toError(err error) *Error {
 
 // writeTo writes e as the response.
 func (e *Error) writeTo(w http.ResponseWriter) {
-	_, code := codeTable(e.Code)
-	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Etcd-Index", fmt.Sprint(e.Index))
-	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(e) // fails only if the client has disconnected
+	writeJSON(w, errorCodes[e.Code].status, e)
 }

@@ -47,7 +47,7 @@ type exchange struct {
 
 // differences lists the intended differences from etcd, with their reasons.
 var differences = map[string]string{
-	"updatedir-rm-ttl": "a new TTL of a directory changes its modifiedIndex for good, and not in that answer alone",
+	"updatedir-rm-ttl": "a new TTL of a directory changes its modifiedIndex permanently, not only in that response",
 	"delete-empty-dir": "likewise",
 	"version":          "that of etcd 3.7, whose v3 API this is",
 	"health":           "likewise, it has a reason",
@@ -57,10 +57,10 @@ var differences = map[string]string{
 
 	"auth-user-grant-missing-role": "a role that isn't there can't be granted",
 	"auth-user-get":                "hence the user can still be shown",
-	"auth-user-revoke-200":         "hence he has no role left",
-	"auth-guest-get":               "nobody is a guest",
-	"auth-guest-put":               "nobody is a guest",
-	"auth-guest-members-get":       "nobody is a guest",
+	"auth-user-revoke-200":         "the user therefore has no role left",
+	"auth-guest-get":               "there is no guest access",
+	"auth-guest-put":               "there is no guest access",
+	"auth-guest-members-get":       "there is no guest access",
 
 	"leader GET /v2/stats/self":                     "as for one member",
 	"follower GET /v2/stats/self":                   "as for one member",
@@ -73,7 +73,7 @@ var differences = map[string]string{
 func TestResponsesMatchEtcd(t *testing.T) {
 	t.Parallel()
 	m := start(t)
-	r := &replay{member: m, t: t, background: map[string]*writeJSON{}}
+	r := &replay{member: m, t: t, background: map[string]*pendingResponse{}}
 	r.ours.first = index(t, m.do(t, exchange{Method: "GET", Path: "/v2/keys"}))
 	r.etcds.first = 3
 	for _, x := range recorded(t, "testdata/etcd-3.4.23.jsonl") {
@@ -102,7 +102,7 @@ func recorded(t testing.TB, file string) (all []exchange) {
 type replay struct {
 	*member
 	t           *testing.T
-	background  map[string]*writeJSON
+	background  map[string]*pendingResponse
 	ours, etcds indices
 	written     string // the last write's path and index, to check that watchers received it
 	at          int
@@ -161,7 +161,7 @@ func (r *replay) step(x exchange) {
 	}
 }
 
-func (r *replay) compare(a *writeJSON) {
+func (r *replay) compare(a *pendingResponse) {
 	r.t.Helper()
 	a.read()
 	want := normal(a.of.Status, a.of.Headers, a.of.Body, &r.etcds)
@@ -296,8 +296,8 @@ func masked(v any, name string, i *indices) any {
 	return v
 }
 
-// writeJSON is one that is perhaps still coming.
-type writeJSON struct {
+// A pendingResponse is a response whose body may still be arriving.
+type pendingResponse struct {
 	of     exchange
 	status int
 	header http.Header
@@ -307,12 +307,12 @@ type writeJSON struct {
 }
 
 // read reads the whole body or, for a stream, as many lines as etcd sent.
-func (a *writeJSON) read() {
+func (a *pendingResponse) read() {
 	<-a.done
 	a.cancel()
 }
 
-func index(t *testing.T, a *writeJSON) int {
+func index(t *testing.T, a *pendingResponse) int {
 	t.Helper()
 	n, err := strconv.Atoi(a.header.Get("X-Etcd-Index"))
 	if err != nil {
@@ -322,7 +322,7 @@ func index(t *testing.T, a *writeJSON) int {
 }
 
 // await is like do, but retries if the response may take a few seconds to match.
-func (m *member) await(t *testing.T, x exchange) *writeJSON {
+func (m *member) await(t *testing.T, x exchange) *pendingResponse {
 	t.Helper()
 	a := m.do(t, x)
 	for end := time.Now().Add(20 * time.Second); x.Await && a.status != x.Status && time.Now().Before(end); {
@@ -334,7 +334,7 @@ func (m *member) await(t *testing.T, x exchange) *writeJSON {
 }
 
 // do sends a request and returns once the response has begun.
-func (m *member) do(t *testing.T, x exchange) *writeJSON {
+func (m *member) do(t *testing.T, x exchange) *pendingResponse {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	var form io.Reader
@@ -358,7 +358,7 @@ func (m *member) do(t *testing.T, x exchange) *writeJSON {
 	if err != nil {
 		t.Fatalf("%s: %v", x.ID, err)
 	}
-	a := &writeJSON{of: x, status: resp.StatusCode, header: resp.Header, done: make(chan struct{}), cancel: cancel}
+	a := &pendingResponse{of: x, status: resp.StatusCode, header: resp.Header, done: make(chan struct{}), cancel: cancel}
 	go func() {
 		defer close(a.done)
 		defer resp.Body.Close()

@@ -1,6 +1,7 @@
 package v2http
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -52,9 +54,7 @@ type Handler struct {
 
 // New returns a Handler.
 func New(cfg Config) *Handler {
-	if cfg.Timeout == 0 {
-		cfg.Timeout = 7 * time.Second
-	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, 7*time.Second)
 	return &Handler{
 		cfg: cfg, start: time.Now(),
 		kv: pb.NewKVClient(cfg.Conn), lease: pb.NewLeaseClient(cfg.Conn), events: pb.NewWatchClient(cfg.Conn),
@@ -79,15 +79,11 @@ type route struct{ http.HandlerFunc }
 
 // Refuse implements access.Refuser.
 func (route) Refuse(w http.ResponseWriter, _ *http.Request, code int, err error) {
-	if isTransient(code) { // the credentials could not be checked yet
+	if httpx.IsTransient(code) { // the credentials could not be checked yet
 		writeError(w, code, "%v", err)
 		return
 	}
 	writeError(w, http.StatusUnauthorized, "Insufficient credentials")
-}
-
-func isTransient(code int) bool {
-	return code == http.StatusServiceUnavailable || code == http.StatusTooManyRequests
 }
 
 // A keysRoute is a route that reports authorization errors in the format of /v2/keys.
@@ -99,7 +95,7 @@ type keysRoute struct {
 // Refuse implements access.Refuser.
 func (r keysRoute) Refuse(w http.ResponseWriter, q *http.Request, code int, err error) {
 	r.h.setClusterID(w)
-	if isTransient(code) {
+	if httpx.IsTransient(code) {
 		r.route.Refuse(w, q, code, err)
 		return
 	}

@@ -49,12 +49,10 @@ func parse(q *http.Request, p string) (*request, error) {
 	}
 	r.noValue = f.flag("noValueOnSuccess", `"noValueOnSuccess"`)
 	if f.Get("ttl") != "" {
-		ttl := f.number("ttl", codeTTLNotNumber)
-		r.ttl = &ttl
+		r.ttl = new(f.number("ttl", codeTTLNotNumber))
 	}
 	if f.Has("prevExist") {
-		exist := f.flag("prevExist", "prevExist")
-		r.prevExist = &exist
+		r.prevExist = new(f.flag("prevExist", "prevExist"))
 	}
 	r.refresh = f.flag("refresh", "refresh")
 	if r.refresh && r.value != "" {

@@ -146,7 +146,7 @@ func TestOnlyRefusedCredentialsAreCalledInsufficient(t *testing.T) {
 				w, q := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/v2/"+path, nil)
 				h, _ := s.mux.Handler(q)
 				if h.(access.Refuser).Refuse(w, q, code, errors.New("refused")); w.Code != want {
-					s.Errorf("%s: the door's %d became %d", path, code, w.Code)
+					s.Errorf("%s: the router's status %d became %d", path, code, w.Code)
 				}
 			}
 		}

@@ -342,7 +342,7 @@ func (v *versions) compare(ctx context.Context, p string) error {
 		}
 		want := slices.DeleteFunc(slices.Clone(m.events[m.seen:]), func(e modelEvent) bool { return !m.visible(e, f.path, f.recursive) })
 		if !slices.Equal(got, want) {
-			return fmt.Errorf("who follows %s is told %v, want %v", f.path, got, want)
+			return fmt.Errorf("the watcher of %s received %v, want %v", f.path, got, want)
 		}
 	}
 	m.seen = len(m.events)
@@ -406,7 +406,7 @@ func TestDirectoryRefreshLeaksNoLease(t *testing.T) {
 		}
 		synctest.Wait()
 		if got, err := v.follows[0].newEvents(); err != nil || !slices.Equal(got, []modelEvent{{2, "create", "/a", 0}, {3, "set", "/b/", 0}}) {
-			t.Errorf("who follows is told %+v, %v", got, err)
+			t.Errorf("the watcher received %+v, %v", got, err)
 		}
 		if n := v.node.View().Leases.Len(); n != 2 {
 			t.Errorf("there are %d leases", n)

@@ -100,10 +100,10 @@ func TestAWatcherWithFewPermissionsIsServedUntilTheyEnd(t *testing.T) {
 	if _, refused := user.ask(t, "GET", "/closed?wait=true&waitIndex=1", ""); refused.Code != 110 {
 		t.Errorf("a closed key before the compaction: %+v", refused)
 	}
-	watch := func(path string) *writeJSON {
+	watch := func(path string) *pendingResponse {
 		return user.do(t, exchange{Method: "GET", Path: "/v2/keys" + path + "?wait=true&stream=true"})
 	}
-	endsEmpty := func(a *writeJSON, path string) {
+	endsEmpty := func(a *pendingResponse, path string) {
 		t.Helper()
 		m.ask(t, "PUT", path, "")
 		select {

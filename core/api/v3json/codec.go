@@ -60,12 +60,7 @@ func dropSpaces(b []byte) []byte {
 }
 
 func (c *codec) NewDecoder(r io.Reader) runtime.Decoder {
-	values := newSplitter(r)
-	return newDecoder(r, func(v any) error {
-		raw, err := values.next()
-		if err != nil {
-			return err
-		}
+	return newDecoder(r, func(raw []byte, v any) error {
 		if m, ok := v.(proto.Message); ok {
 			return c.UnmarshalOptions.Unmarshal(raw, m)
 		}
@@ -91,10 +86,15 @@ func (s *splitter) next() (raw json.RawMessage, err error) {
 	return raw, err
 }
 
-// newDecoder wraps decode so that its errors are explained and end the request.
-func newDecoder(r io.Reader, decode func(any) error) runtime.Decoder {
+// newDecoder passes each JSON value in r to decode. Errors are explained and end the request.
+func newDecoder(r io.Reader, decode func(raw []byte, v any) error) runtime.Decoder {
+	values := newSplitter(r)
 	return runtime.DecoderFunc(func(v any) error {
-		err := explain(decode(v))
+		raw, err := values.next()
+		if err == nil {
+			err = decode(raw, v)
+		}
+		err = explain(err)
 		b, ok := r.(*body)
 		switch {
 		case !ok:
@@ -121,7 +121,7 @@ func explain(err error) error {
 	}
 	text := strings.ReplaceAll(err.Error(), "\u00a0", " ")
 	if strings.Contains(text, badBytes) {
-		text += ` (bytes are written as base64, or as text beside the header "` + BytesHeader + `: text")`
+		text += ` (bytes are written as base64, or as text with the header "` + BytesHeader + `: text")`
 	}
 	return errors.New(text)
 }
@@ -166,12 +166,7 @@ func (c *textCodec) Marshal(v any) ([]byte, error) {
 }
 
 func (c *textCodec) NewDecoder(r io.Reader) runtime.Decoder {
-	values := newSplitter(r)
-	return newDecoder(r, func(v any) error {
-		raw, err := values.next()
-		if err != nil {
-			return err
-		}
+	return newDecoder(r, func(raw []byte, v any) error {
 		m, ok := v.(proto.Message)
 		if !ok {
 			return json.Unmarshal(raw, v)

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // A Service registers a service's routes on the mux, like the generated Register…Handler functions.
@@ -121,7 +122,7 @@ func (g *Gateway) Register(mux Mux) {
 
 // ServeHTTP implements http.Handler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, q *http.Request) {
-	if isSocket(q) {
+	if httpx.IsWebSocket(q) {
 		g.serveSocket(w, q, g.serve)
 		return
 	}
@@ -150,7 +151,7 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	defer cancel(nil)
 	q = q.WithContext(ctx)
 	b := &body{ReadCloser: q.Body, cancel: cancel, maxBytes: g.maxBytes}
-	if slices.Contains(bidiPaths, q.URL.Path) && !isSocket(q) { // other bodies are metered already
+	if slices.Contains(bidiPaths, q.URL.Path) && !httpx.IsWebSocket(q) { // other bodies are metered already
 		b.meter = budget.NewMeter(ctx, q.Body)
 		defer b.meter.Close()
 	}
@@ -201,7 +202,7 @@ func clientError(ctx context.Context, err error) error {
 // Refuse implements access.Refuser. It reports err as the equivalent gRPC call would.
 func (g *Gateway) Refuse(w http.ResponseWriter, q *http.Request, _ int, err error) {
 	handler := func(w http.ResponseWriter, q *http.Request) { g.writeError(w, q, g.status(err)) }
-	if isSocket(q) {
+	if httpx.IsWebSocket(q) {
 		g.serveSocket(w, q, handler) // browsers hide a failed handshake's response from the page
 		return
 	}

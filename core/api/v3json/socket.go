@@ -6,18 +6,11 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/coder/websocket"
 
 	"github.com/musterhq/muster/internal/budget"
 )
-
-// isSocket reports whether q is a WebSocket handshake. It must agree with the origin check in
-// core/access; otherwise any site could open a WebSocket.
-func isSocket(q *http.Request) bool {
-	return strings.EqualFold(q.Header.Get("Upgrade"), "websocket")
-}
 
 // serveSocket serves a WebSocket with h, as etcd does. The client's messages become the lines of a
 // POST body, and each line of the response becomes a message.

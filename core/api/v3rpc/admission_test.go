@@ -51,7 +51,7 @@ func TestTapRejectsWritesWhenOverloaded(t *testing.T) {
 		pb.Watch_Watch_FullMethodName, pb.Maintenance_Status_FullMethodName, pb.KV_Compact_FullMethodName,
 	} {
 		if err := try(method); err != nil {
-			t.Errorf("%s: %v; want it let in", method, err)
+			t.Errorf("%s: %v; want it admitted", method, err)
 		}
 	}
 	// One call has started and used its capacity; the other's client has disconnected.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
@@ -32,30 +33,28 @@ type authServer struct {
 	remote    func(context.Context) string // the client's address
 }
 
-// change proposes a change to users or roles and writes it to the audit log.
-func change[Resp proto.Message](ctx context.Context, a *authServer, r *pb.InternalRaftRequest, newResponse func(*pb.ResponseHeader) Resp) (none Resp, _ error) {
+// change proposes a change to users or roles and writes it to the audit log. It returns resp
+// with its header, the only field of such a response.
+func change[Resp proto.Message](ctx context.Context, a *authServer, r *pb.InternalRaftRequest, resp Resp) (none Resp, _ error) {
 	if err := checkAuthLimits(a.node.View().Auth, r); err != nil {
 		return none, err
 	}
-	// every such response has only a header
-	hdr, err := a.executeInto(ctx, machine.AuthChange, r, new(pb.AuthEnableResponse))
+	hdr, err := a.executeInto(ctx, machine.AuthChange, r, resp)
 	a.audit(ctx, r, err)
 	if err != nil {
 		return none, err
 	}
-	return newResponse(hdr), nil
+	m := resp.ProtoReflect()
+	m.Set(m.Descriptor().Fields().ByName("header"), protoreflect.ValueOfMessage(hdr.ProtoReflect()))
+	return resp, nil
 }
 
 func (a *authServer) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthEnable: r}, func(h *pb.ResponseHeader) *pb.AuthEnableResponse {
-		return &pb.AuthEnableResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthEnable: r}, new(pb.AuthEnableResponse))
 }
 
 func (a *authServer) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthDisable: r}, func(h *pb.ResponseHeader) *pb.AuthDisableResponse {
-		return &pb.AuthDisableResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthDisable: r}, new(pb.AuthDisableResponse))
 }
 
 // errHashSent rejects a password hash sent by a client. etcd stores it unchanged; ignoring it here
@@ -76,15 +75,11 @@ func (a *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb
 		}
 		stored.HashedPassword = base64.StdEncoding.EncodeToString(hash)
 	}
-	return change(ctx, a, &pb.InternalRaftRequest{AuthUserAdd: stored}, func(h *pb.ResponseHeader) *pb.AuthUserAddResponse {
-		return &pb.AuthUserAddResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserAdd: stored}, new(pb.AuthUserAddResponse))
 }
 
 func (a *authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthUserDelete: r}, func(h *pb.ResponseHeader) *pb.AuthUserDeleteResponse {
-		return &pb.AuthUserDeleteResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserDelete: r}, new(pb.AuthUserDeleteResponse))
 }
 
 func (a *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (*pb.AuthUserChangePasswordResponse, error) {
@@ -99,45 +94,31 @@ func (a *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChang
 		}
 		stored.HashedPassword = base64.StdEncoding.EncodeToString(hash)
 	}
-	return change(ctx, a, &pb.InternalRaftRequest{AuthUserChangePassword: stored}, func(h *pb.ResponseHeader) *pb.AuthUserChangePasswordResponse {
-		return &pb.AuthUserChangePasswordResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserChangePassword: stored}, new(pb.AuthUserChangePasswordResponse))
 }
 
 func (a *authServer) UserGrantRole(ctx context.Context, r *pb.AuthUserGrantRoleRequest) (*pb.AuthUserGrantRoleResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthUserGrantRole: r}, func(h *pb.ResponseHeader) *pb.AuthUserGrantRoleResponse {
-		return &pb.AuthUserGrantRoleResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserGrantRole: r}, new(pb.AuthUserGrantRoleResponse))
 }
 
 func (a *authServer) UserRevokeRole(ctx context.Context, r *pb.AuthUserRevokeRoleRequest) (*pb.AuthUserRevokeRoleResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthUserRevokeRole: r}, func(h *pb.ResponseHeader) *pb.AuthUserRevokeRoleResponse {
-		return &pb.AuthUserRevokeRoleResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserRevokeRole: r}, new(pb.AuthUserRevokeRoleResponse))
 }
 
 func (a *authServer) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (*pb.AuthRoleAddResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleAdd: r}, func(h *pb.ResponseHeader) *pb.AuthRoleAddResponse {
-		return &pb.AuthRoleAddResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleAdd: r}, new(pb.AuthRoleAddResponse))
 }
 
 func (a *authServer) RoleDelete(ctx context.Context, r *pb.AuthRoleDeleteRequest) (*pb.AuthRoleDeleteResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleDelete: r}, func(h *pb.ResponseHeader) *pb.AuthRoleDeleteResponse {
-		return &pb.AuthRoleDeleteResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleDelete: r}, new(pb.AuthRoleDeleteResponse))
 }
 
 func (a *authServer) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGrantPermissionRequest) (*pb.AuthRoleGrantPermissionResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleGrantPermission: r}, func(h *pb.ResponseHeader) *pb.AuthRoleGrantPermissionResponse {
-		return &pb.AuthRoleGrantPermissionResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleGrantPermission: r}, new(pb.AuthRoleGrantPermissionResponse))
 }
 
 func (a *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRevokePermissionRequest) (*pb.AuthRoleRevokePermissionResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleRevokePermission: r}, func(h *pb.ResponseHeader) *pb.AuthRoleRevokePermissionResponse {
-		return &pb.AuthRoleRevokePermissionResponse{Header: h}
-	})
+	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleRevokePermission: r}, new(pb.AuthRoleRevokePermissionResponse))
 }
 
 // read returns the users and roles after a read barrier. The caller must have the root role, unless

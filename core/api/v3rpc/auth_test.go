@@ -222,7 +222,7 @@ func TestEveryCallEnforcesItsAccessRule(t *testing.T) {
 		for _, m := range info.Methods {
 			short := service[strings.LastIndex(service, ".")+1:] + "/" + m.Name
 			if _, ok := rows[short]; !ok {
-				t.Errorf("%s has no row: who may call it?", short)
+				t.Errorf("%s is missing from accessRows", short)
 				continue
 			}
 			calls = append(calls, "/"+service+"/"+m.Name)
@@ -232,7 +232,7 @@ func TestEveryCallEnforcesItsAccessRule(t *testing.T) {
 	for _, full := range calls {
 		if r := rows[row(full)]; !strings.Contains(full, "Auth/") && !strings.Contains(full, "LeaseRevoke") {
 			if got := a.outcome(t.Context(), full, r.req); got != 'o' {
-				t.Errorf("%s by nobody while users are off: %c", full, got)
+				t.Errorf("%s called anonymously with authentication disabled: %c", full, got)
 			}
 		}
 	}
@@ -353,7 +353,7 @@ func TestPasswordsAreNeitherLoggedNorStored(t *testing.T) {
 			}
 		}
 		if strings.Contains(log.String(), s) || strings.Contains(err.Error(), s) {
-			t.Errorf("%q was told: %s %v", s, log, err)
+			t.Errorf("%q was disclosed: %s %v", s, log, err)
 		}
 	}
 	if !strings.Contains(log.String(), "a login was refused") {

@@ -176,7 +176,7 @@ func TestAMountedServiceActsForItsCaller(t *testing.T) {
 	}
 	err := conn.Invoke(t.Context(), "/v3lockpb.Lock/Lock", put, new(pb.PutResponse))
 	if !strings.Contains(status.Convert(err).Message(), "user name is empty") {
-		t.Errorf("called by nobody: %v", err)
+		t.Errorf("anonymous call: %v", err)
 	}
 }
 

@@ -64,7 +64,7 @@ func (g *guard) localHistory(ctx context.Context, m *method) (historyid.ID, erro
 	}
 	if err := g.node.CatchUp(ctx); err != nil {
 		if ctx.Err() == nil && g.node.Leader() == 0 {
-			// tells a writer that nothing was proposed
+			// Unlike a timeout, this error proves that nothing was proposed.
 			return historyid.ID{}, rpctypes.ErrGRPCNoLeader
 		}
 		return historyid.ID{}, toStatus(err)

@@ -8,8 +8,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
@@ -293,8 +291,4 @@ func (k *kvServer) serveCompact(ctx context.Context, decode func(any) error) (an
 		return nil, err
 	}
 	return k.executeMessage(ctx, machine.Compact, r)
-}
-
-func unsupported(what string) error {
-	return status.Errorf(codes.Unimplemented, "muster: %s is not supported yet", what)
 }

@@ -320,7 +320,7 @@ func TestRestartedMemberCatchesUpBeforeLocalReads(t *testing.T) {
 		sameStatus(t, err, rpctypes.ErrGRPCNoLeader)
 	}
 	if _, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}); err != nil {
-		t.Errorf("its status tells why: %v", err)
+		t.Errorf("Status: %v", err)
 	}
 	n.refuse.Store(nil)
 	if _, err := kv.Range(ctx, key); err != nil || n.barriers.Load() == 0 {

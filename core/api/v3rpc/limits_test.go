@@ -156,7 +156,7 @@ func TestAnUnreadReplyHasADeadline(t *testing.T) {
 				<-time.After(time.Second + checkInterval)
 				c.expectEmpty()
 				if err := s.RecvMsg(new(pb.DeleteRangeResponse)); err == nil || errors.Is(err, io.EOF) {
-					t.Errorf("the client is told %v", err)
+					t.Errorf("the client received %v", err)
 				}
 			})
 		})

@@ -80,10 +80,7 @@ func (g *guard) serveMetered(ctx context.Context, refusal error, serve hotHandle
 
 // countEvents counts a watch response for the prefix that was watched.
 func (g *guard) countEvents(ctx context.Context, st *watch.Stream, r *watch.Response) {
-	size := 0
-	for _, e := range r.Events {
-		size += len(e.Wire)
-	}
+	size := eventsSize(r.Events)
 	g.count(ctx, []byte(st.Key(r.WatchID)), reqstats.Counts{BytesOut: float64(size)})
 }
 

@@ -1,8 +1,8 @@
 package v3rpc
 
 import (
+	"maps"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -102,7 +102,7 @@ func (m *metrics) resolve(row access.Method) *method {
 		sent:     m.sent.WithLabelValues(l...),
 	}
 	for c := range r.handled {
-		labels := append(slices.Clone(l), codeName(codes.Code(c)))
+		labels := append(slices.Clone(l), codes.Code(c).String())
 		r.handled[c] = m.handled.WithLabelValues(labels...)
 	}
 	if r.full == pb.KV_Range_FullMethodName {
@@ -144,13 +144,6 @@ func (r *method) done(err error, took time.Duration) {
 	}
 }
 
-func codeName(c codes.Code) string {
-	if c > codes.Unauthenticated {
-		return strconv.Itoa(int(c))
-	}
-	return c.String()
-}
-
 // maxClientVersions bounds the label values a client can create.
 const maxClientVersions = 64
 
@@ -189,10 +182,7 @@ func (c *clientCounters) add(version string) *clientCounter {
 			return cc
 		}
 	}
-	next := make(map[string]*clientCounter, len(old)+1)
-	for k, v := range old {
-		next[k] = v
-	}
+	next := maps.Clone(old)
 	cc := &clientCounter{
 		unary:  c.vec.WithLabelValues("unary", version),
 		stream: c.vec.WithLabelValues("stream", version),

@@ -63,7 +63,7 @@ func TestTheTapRefusesOnlyTheCallerThatIsAboveItsShare(t *testing.T) {
 		a.admitted.Store(100) // a burst takes the remaining capacity before any handler has run
 		for i := range 2 * graceCalls {
 			if a.refuses(heavy, put) != (i >= graceCalls) {
-				t.Errorf("call %d of a burst; want the first %d let in", i, graceCalls)
+				t.Errorf("call %d of a burst; want the first %d admitted", i, graceCalls)
 			}
 		}
 		if a.refuses(light, put) {

@@ -47,7 +47,6 @@ func (r *putRequest) release() {
 func (r *putRequest) decode(body []byte) error {
 	*r = putRequest{body: body}
 	var value []byte
-	var prevKV bool
 	var last protowire.Number
 	canonical, size := true, 0
 	for rest := body; len(rest) > 0; {
@@ -69,7 +68,7 @@ func (r *putRequest) decode(body []byte) error {
 		case f.Num == 3 && f.Type == protowire.VarintType:
 			r.lease = int64(f.Uint)
 		case f.Num == 4 && f.Type == protowire.VarintType:
-			prevKV = f.Uint != 0
+			r.prevKV = f.Uint != 0
 			canonical = canonical && f.Uint == 1
 		case f.Num == 5 && f.Type == protowire.VarintType:
 			r.ignoreValue = f.Uint != 0
@@ -81,7 +80,7 @@ func (r *putRequest) decode(body []byte) error {
 			canonical = false
 		}
 	}
-	r.valueLen, r.prevKV = len(value), prevKV
+	r.valueLen = len(value)
 	// A message with padded tags, lengths or numbers is longer than its canonical size.
 	if !canonical || size != len(body) {
 		b := make([]byte, 0, len(body))
@@ -92,7 +91,7 @@ func (r *putRequest) decode(body []byte) error {
 			b = pbwire.AppendBytes(b, 2, value)
 		}
 		b = pbwire.AppendInt(b, 3, r.lease)
-		b = pbwire.AppendBool(b, 4, prevKV)
+		b = pbwire.AppendBool(b, 4, r.prevKV)
 		b = pbwire.AppendBool(b, 5, r.ignoreValue)
 		r.body = pbwire.AppendBool(b, 6, r.ignoreLease)
 	}

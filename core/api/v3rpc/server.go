@@ -1,6 +1,7 @@
 package v3rpc
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -18,9 +19,11 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/authn"
@@ -93,28 +96,15 @@ func (c *Config) defaults() error {
 	if c.Node == nil || c.Users == nil {
 		return errors.New("v3rpc: Config.Node and Config.Users are required")
 	}
-	def := func(v *time.Duration, d time.Duration) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	def(&c.ElectionTimeout, time.Second)
-	def(&c.WarnAfter, 300*time.Millisecond)
-	def(&c.KeepaliveMinTime, 5*time.Second)
-	def(&c.KeepaliveInterval, 2*time.Hour)
-	def(&c.KeepaliveTimeout, 20*time.Second)
-	if c.Version == "" {
-		c.Version = "3.7.3"
-	}
-	if c.StorageVersion == "" {
-		c.StorageVersion = "3.7.0"
-	}
-	if c.MaxMessageBytes == 0 {
-		c.MaxMessageBytes = DefaultMaxMessageBytes
-	}
-	if c.MaxConcurrentStreams == 0 {
-		c.MaxConcurrentStreams = DefaultMaxConcurrentStreams
-	}
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, time.Second)
+	c.WarnAfter = cmp.Or(c.WarnAfter, 300*time.Millisecond)
+	c.KeepaliveMinTime = cmp.Or(c.KeepaliveMinTime, 5*time.Second)
+	c.KeepaliveInterval = cmp.Or(c.KeepaliveInterval, 2*time.Hour)
+	c.KeepaliveTimeout = cmp.Or(c.KeepaliveTimeout, 20*time.Second)
+	c.Version = cmp.Or(c.Version, "3.7.3")
+	c.StorageVersion = cmp.Or(c.StorageVersion, "3.7.0")
+	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, DefaultMaxMessageBytes)
+	c.MaxConcurrentStreams = cmp.Or(c.MaxConcurrentStreams, DefaultMaxConcurrentStreams)
 	if c.Room == nil {
 		c.Room = func() (int, int) { return math.MaxInt, math.MaxInt }
 	}
@@ -317,4 +307,6 @@ func (s *Server) Shutdown(ctx context.Context) {
 // noWatch is the watch service if none is configured.
 type noWatch struct{ pb.UnimplementedWatchServer }
 
-func (noWatch) Watch(pb.Watch_WatchServer) error { return unsupported("Watch") }
+func (noWatch) Watch(pb.Watch_WatchServer) error {
+	return status.Error(codes.Unimplemented, "muster: Watch is not supported yet")
+}

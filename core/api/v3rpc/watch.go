@@ -1,6 +1,7 @@
 package v3rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,13 +71,8 @@ type WatchServer struct {
 // NewWatchServer returns a watch service. It must be registered with a server that uses this
 // package's codec.
 func NewWatchServer(cfg WatchConfig) *WatchServer {
-	if cfg.ProgressInterval == 0 {
-		cfg.ProgressInterval = defaultProgressInterval
-	}
-	cfg.ProgressInterval = max(cfg.ProgressInterval, minProgressInterval)
-	if cfg.MaxFragmentBytes == 0 {
-		cfg.MaxFragmentBytes = DefaultMaxMessageBytes
-	}
+	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, defaultProgressInterval), minProgressInterval)
+	cfg.MaxFragmentBytes = cmp.Or(cfg.MaxFragmentBytes, DefaultMaxMessageBytes)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -312,7 +308,11 @@ func (m *watchReply) size() int {
 	if m.Err != nil {
 		n += 1 + 10 + len(cancelReason(m.Err))
 	}
-	for _, e := range m.events {
+	return n + eventsSize(m.events)
+}
+
+func eventsSize(events []*watch.Encoded) (n int) {
+	for _, e := range events {
 		n += len(e.Wire)
 	}
 	return n

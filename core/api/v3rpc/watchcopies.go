@@ -14,10 +14,7 @@ func (p *watchPacer) reserveCopies(ctx context.Context, r *watch.Response) error
 	if !p.inProcess {
 		return nil
 	}
-	size := 0
-	for _, e := range r.Events {
-		size += len(e.Wire)
-	}
+	size := eventsSize(r.Events)
 	if size <= budget.Small || p.sender.Reserved() { // historical events are already reserved
 		return nil
 	}

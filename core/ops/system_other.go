@@ -1,0 +1,9 @@
+//go:build !linux
+
+package ops
+
+// Disk returns zeros outside Linux.
+func Disk(string) (free, size int64) { return 0, 0 }
+
+func openFiles() float64      { return 0 }
+func openFilesLimit() float64 { return 0 }

@@ -358,7 +358,7 @@ func TestInvalidTokenOptionsAreRejected(t *testing.T) {
 		"jwt,sign-method=ES256,pub-key=" + public + ",priv-key=" + private: "not a key pair",
 		"jwt,sign-method=ES256,ttl=soon,priv-key=" + private:               "ttl=soon",
 		"jwt,sign-method=ES256,tll=5m,priv-key=" + private:                 "no such option",
-		"jwt,sign-method=ES256,sign-method=RS256":                          "twice",
+		"jwt,sign-method=ES256,sign-method=RS256":                          "is repeated",
 	} {
 		if _, err := c.users(t, spec); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", spec, err)

@@ -141,12 +141,12 @@ func TestUsersAndRolesOfV2AreThoseOfV3(t *testing.T) {
 	if !slices.Equal(perms, want) {
 		t.Errorf("v3 has %q, want %q", perms, want)
 	}
-	expect(`400 {"message":"auth: No key can match \"x*\": a path begins with a slash, and * for all keys"}`,
+	expect(`400 {"message":"auth: No key can match \"x*\": a path begins with a slash, or is * for all keys"}`,
 		"PUT", "roles/r", `{"role":"r","grant":{"kv":{"read":["x*"]}}}`)
 
 	many := strings.Repeat(`"/c",`, maxChanges) + `"/c"`
-	expect(`400 {"message":"auth: One request may name 1000 roles or permissions: split it"}`, "PUT", "roles/r", `{"role":"r","grant":{"kv":{"read":[`+many+`]}}}`)
-	expect(`400 {"message":"auth: One request may name 1000 roles or permissions: split it"}`, "PUT", "users/u", `{"user":"u","password":"p","roles":[`+many+`]}`)
+	expect(`400 {"message":"auth: A request may name at most 1000 roles or permissions: split it into several requests"}`, "PUT", "roles/r", `{"role":"r","grant":{"kv":{"read":[`+many+`]}}}`)
+	expect(`400 {"message":"auth: A request may name at most 1000 roles or permissions: split it into several requests"}`, "PUT", "users/u", `{"user":"u","password":"p","roles":[`+many+`]}`)
 	expect(`404 {"message":"auth: Role none does not exist."}`, "PUT", "users/u", `{"user":"u","password":"p","roles":["none"]}`)
 	expect(`404 {"message":"auth: User u does not exist."}`, "GET", "users/u", "")
 	expect(`201 {"user":"u","roles":["r"]}`, "PUT", "users/u", `{"user":"u","password":"p","roles":["r"]}`)

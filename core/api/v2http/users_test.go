@@ -89,7 +89,7 @@ func TestUserChangeIsStoredUnlessRejected(t *testing.T) {
 
 func TestEachListOfARequestCountsTowardsTheLimit(t *testing.T) {
 	withScript(t, func(s *scripted) {
-		for n, want := range map[int]string{maxChanges: "400 …both…", maxChanges + 1: "400 …send several}"} {
+		for n, want := range map[int]string{maxChanges: "400 …both…", maxChanges + 1: "400 …split it into several requests}"} {
 			rest := strings.Repeat(`"/a",`, n-3) + `"/a"`
 			s.play(`PUT auth/users/u {"user":"u","roles":["a"],"grant":["a"],"revoke":[` + rest + `]} => ` + want)
 			s.play(`PUT auth/roles/r {"role":"r","permissions":{"kv":{"read":["/a"]}},"grant":{"kv":{"read":["/a"]}},"revoke":{"kv":{"write":[` + rest + `]}}} => ` + want)

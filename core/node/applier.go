@@ -22,16 +22,14 @@ type Hub interface {
 	Reset(rev int64)
 }
 
-// An Applier owns the state machine and applies committed entries to it. Only one goroutine may
-// call Run.
+// An Applier applies committed entries to the machine that it owns. One goroutine calls Run.
 type Applier struct {
 	Machine *machine.Machine
 	Hub     Hub
 	// Self and FirstID identify the commands proposed by this process. Only those have waiters, so
 	// only their responses are built.
 	Self, FirstID uint64
-	// Publish makes a view visible to readers. It is called before the hub and the waiters are
-	// notified.
+	// Publish makes a view visible to readers, before the hub and the waiters are notified.
 	Publish func(*machine.View)
 	// Restore loads the checkpoint at an index.
 	Restore func(index uint64) (*machine.Machine, error)

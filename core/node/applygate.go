@@ -10,8 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// applyGate holds back a membership change, and the apply tasks behind it, until the change's
-// commit index is on disk.
+// applyGate delays a membership change, and later apply tasks, until its commit is durable.
 type applyGate struct {
 	*base
 	waiting []*replica.ApplyTask // the first task contains a membership change
@@ -35,8 +34,7 @@ func (g *applyGate) apply(t *replica.ApplyTask) {
 	g.eff.Apply = append(g.eff.Apply, t)
 }
 
-// applyDurable schedules the first waiting membership change and the tasks that follow it, up to
-// the next change.
+// applyDurable schedules the waiting tasks up to, but excluding, the second membership change.
 func (g *applyGate) applyDurable() {
 	waited := g.waiting
 	n := 1

@@ -78,8 +78,7 @@ func (n *Node) pace(ctx context.Context, written int) error {
 	return ctx.Err()
 }
 
-// sendSnapshot starts a goroutine that streams the view announced in m to a follower. Only the loop
-// may call it.
+// sendSnapshot streams the view announced in m from a new goroutine. Only the loop may call it.
 func (n *Node) sendSnapshot(m *raftpb.Message) {
 	to, v := m.GetTo(), n.Offered(m)
 	if v == nil {
@@ -99,8 +98,7 @@ func (n *Node) sendSnapshot(m *raftpb.Message) {
 	})
 }
 
-// ReceiveSnapshot verifies and durably stores a checkpoint from the leader, and only then passes
-// its MsgSnap to raft.
+// ReceiveSnapshot verifies and syncs the leader's checkpoint before passing its MsgSnap to raft.
 func (p *peerHandler) ReceiveSnapshot(ctx context.Context, from uint64, header []byte, body io.Reader) error {
 	m := new(raftpb.Message)
 	if err := proto.Unmarshal(header, m); err != nil {

@@ -53,8 +53,7 @@ type changes struct {
 	restored    uint64 // index of the last snapshot that raft accepted
 }
 
-// A changeRequest is a membership change requested by another member or, if from is 0, by a local
-// caller.
+// A changeRequest is a membership change from another member, or a local one if from is 0.
 type changeRequest struct {
 	from    uint64
 	seq     uint64 // identifies the request in a rejection

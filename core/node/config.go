@@ -52,8 +52,7 @@ type Config struct {
 	SeekOnce bool
 	// WaitsFor is called with the reason that startup is blocked, whenever the reason changes.
 	WaitsFor func(what string)
-	// Ask returns the JSON-encoded join.Info of the member at a peer URL. The default is
-	// transport.FetchInfo.
+	// Ask returns the encoded join.Info of the member at a peer URL (default transport.FetchInfo).
 	Ask        func(ctx context.Context, peerURL string) ([]byte, error)
 	ClientURLs []string // advertised; published to the cluster
 
@@ -65,8 +64,7 @@ type Config struct {
 
 	Tick          time.Duration // heartbeat interval, default 100 ms
 	ElectionTicks int           // default 10
-	// Ticker generates the raft ticks; client activity wakes it from idle mode. If nil, the ticks
-	// never idle.
+	// Ticker generates raft ticks; client activity wakes it from idling. A nil one never idles.
 	Ticker *idleticker.Ticker
 
 	Machine machine.Config
@@ -75,8 +73,7 @@ type Config struct {
 	// Suspects selects the leases that are retained when too many expire at once.
 	Suspects SuspectConfig
 
-	// NoStrictReconfig allows membership changes requested through this member even if they could
-	// lose the quorum.
+	// NoStrictReconfig skips the quorum checks for changes requested through this member.
 	NoStrictReconfig bool
 	// HealthInterval is how long members must have been connected before the
 	// membership may change (default 5 s, as etcd).
@@ -87,24 +84,19 @@ type Config struct {
 	// CheckpointBytes is the log growth that triggers a checkpoint. The default is the larger of
 	// 256 MiB and a quarter of the data size.
 	CheckpointBytes int64
-	// CheckpointEntries, if not 0, is a number of entries that also triggers a checkpoint while the
-	// data is small.
+	// CheckpointEntries, if not 0, also triggers a checkpoint by entry count while data is small.
 	CheckpointEntries uint64
-	// PaceBytes bounds how fast a checkpoint is written, in bytes per second
-	// (default 64 MiB/s).
+	// PaceBytes limits the write rate of a checkpoint, in bytes per second (default 64 MiB/s).
 	PaceBytes int64
 
 	// SegmentBytes is the size of the log's segments (default 64 MiB).
 	SegmentBytes int64
-	// FlushBytes is how much log data is buffered before it is written even without a sync (default
-	// 4 MiB).
+	// FlushBytes is how much unsynced log data is buffered before it is written (default 4 MiB).
 	FlushBytes int
-	// KeepBytes is the size of the applied entries kept in memory for slow followers (default 16
-	// MiB).
+	// KeepBytes bounds the applied entries kept in memory for slow followers (default 16 MiB).
 	KeepBytes int
 
-	// MaxPending is how many client commands may wait for their result before more are refused
-	// (default 20,000).
+	// MaxPending is how many commands may be pending before more are rejected (default 20,000).
 	MaxPending     int
 	RequestTimeout time.Duration // default 5 s + 2 election timeouts, as in etcd
 
@@ -112,8 +104,7 @@ type Config struct {
 	Metrics Metrics
 	Wall    func() time.Time // default time.Now
 
-	// ConnectedSince returns when the connection to a peer was established, on the stepper's clock.
-	// Open sets it.
+	// ConnectedSince is passed to StepperConfig.ConnectedSince. Open sets it.
 	ConnectedSince func(id uint64) (time.Duration, bool)
 
 	// Journal, if not nil, records the origin of each revision and the absences of members.
@@ -122,8 +113,7 @@ type Config struct {
 	Answer func(question []byte) []byte
 }
 
-// Metrics holds instrumentation callbacks, which must be fast and safe for concurrent use. Nil
-// fields are skipped.
+// Metrics holds optional callbacks, which must be fast and safe for concurrent use.
 type Metrics struct {
 	// Tick is called by the loop at each raft tick.
 	Tick     func()

@@ -6,8 +6,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// contacts is the failure detector. It tracks the last message from each member and detects pauses
-// of this process.
+// contacts is the failure detector. It tracks each peer's last message and local process pauses.
 type contacts struct {
 	*base
 	lastHeard   map[uint64]time.Duration // time of the last message from each member

@@ -60,8 +60,7 @@ func (d *hashChecker) ownHash(index uint64) (uint64, bool) {
 // forgetChecks drops the hashes of a state that a checkpoint has replaced.
 func (d *hashChecker) forgetChecks() { d.checked, d.differs = nil, false }
 
-// proposeHashCheck proposes a comparison of the members' hashes if entries were applied since the
-// last one.
+// proposeHashCheck proposes a hash check if entries were applied since the last one.
 func (d *hashChecker) proposeHashCheck(v *machine.View) {
 	if d.advanceDispute(v) || v.Index == d.checkedAt && !d.recheckDue(v) || len(v.Members) == 1 && !v.Disputed {
 		return
@@ -216,8 +215,7 @@ func (d *hashChecker) advanceDispute(v *machine.View) bool {
 	return true
 }
 
-// recheckDue reports whether an undecided dispute is due for another check, which may reach another
-// voter.
+// recheckDue reports whether an undecided dispute is due for another check.
 func (d *hashChecker) recheckDue(v *machine.View) bool {
 	return v.Disputed && d.now >= d.began+disputeTimeout
 }

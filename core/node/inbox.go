@@ -29,8 +29,7 @@ type inbox struct {
 	nextID  uint64
 }
 
-// An event is any input to the loop other than a client command. Exactly one of message, appended,
-// applied and call is set.
+// An event is any input to the loop other than a client command. Exactly one pointer field is set.
 type event struct {
 	message  *Message // from a peer
 	from     uint64

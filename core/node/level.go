@@ -49,8 +49,7 @@ func (l *levels) reportsIn(m *raftpb.Message) bool {
 	}
 }
 
-// record stores the level reported in m. It ignores late responses that reach a member that is not
-// the leader.
+// record stores the level reported in m. Late responses that reach a non-leader are ignored.
 func (l *levels) record(from uint64, m *Message) {
 	if l.role == raft.StateLeader && (m.level != 0 || m.Raft.GetType() == raftpb.MessageType_MsgHeartbeatResp) {
 		l.reported[from] = max(m.level, machine.FirstLevel)

@@ -36,8 +36,7 @@ func (n *Node) AddMember(ctx context.Context, peerURLs []string, learner bool) (
 	return c.Member, all, err
 }
 
-// RemoveMember removes a member permanently; its ID is never reused. A leader transfers leadership
-// before it is removed.
+// RemoveMember removes a member; its ID is never reused. A leader first transfers leadership.
 func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]membership.Member, error) {
 	return n.changeMembers(ctx, membership.Change{Op: membership.Remove, Member: membership.Member{ID: id}})
 }
@@ -183,8 +182,7 @@ func (n *Node) findMember(id uint64) (membership.Member, bool) {
 	return membership.Member{}, false
 }
 
-// maxLeaveTimeouts is how many election timeouts a removed member keeps running while its vote may
-// be needed.
+// maxLeaveTimeouts is how many election timeouts a removed member may stay up for its vote.
 const maxLeaveTimeouts = 30
 
 // leave stops a removed member after a delay, so that its peers can learn the commit index and its

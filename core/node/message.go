@@ -46,8 +46,7 @@ type content struct {
 	hash  uint64
 }
 
-// replyCode is the leader's reason for rejecting a request. Its values are part of the peer
-// protocol.
+// replyCode is the leader's reason for a rejection. Its values are part of the peer protocol.
 type replyCode uint8
 
 const (
@@ -79,8 +78,7 @@ func replyErrors() map[replyCode]error {
 	}
 }
 
-// errorForCode returns the error for c. An unknown code from a newer release still means that
-// nothing was proposed.
+// errorForCode returns the error for c. An unknown code also means that nothing was proposed.
 func errorForCode(c replyCode) error {
 	if err, ok := replyErrors()[c]; ok {
 		return err

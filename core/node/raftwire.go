@@ -118,8 +118,7 @@ func appendOptional(b []byte, num protowire.Number, v *uint64) []byte {
 	return appendField(b, num, *v)
 }
 
-// received holds a raft message and the targets of its pointer fields, except the entries, in one
-// allocation.
+// received holds a raft message and the targets of its scalar pointers in one allocation.
 type received struct {
 	Message
 	raft                                   raftpb.Message
@@ -222,8 +221,7 @@ func (r *received) decode(b []byte) bool {
 	return true
 }
 
-// shortTag decodes a one-byte tag, as all known fields have. The first byte of a longer tag yields
-// an unknown field number.
+// shortTag decodes a one-byte tag, as all known fields have. Longer tags yield an unknown field.
 func shortTag(b byte) (protowire.Number, protowire.Type) {
 	return protowire.Number(b >> 3), protowire.Type(b & 7)
 }

@@ -76,8 +76,7 @@ func (r *reads) sendNext() {
 }
 
 func (r *reads) sendRequest() {
-	// The ID must be unique across restarts too. A delayed response to an earlier incarnation would
-	// carry a stale index.
+	// The ID must be unique across restarts, or a delayed response could supply a stale index.
 	r.ctx, r.age = r.nextID(), 0
 	if simbug.On(simbug.ReusedReadID) {
 		r.ctx = r.ctx%2 + 1
@@ -140,8 +139,7 @@ func (r *reads) dropOverdue(now time.Duration) {
 	}
 }
 
-// leaderChanged abandons the batch in flight: its tickets go to the front of
-// the next one.
+// leaderChanged abandons the batch in flight and moves its tickets to the front of the next.
 func (r *reads) leaderChanged(leads bool) {
 	if !leads {
 		r.deferred = nil // the followers will resend to the new leader

@@ -8,8 +8,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// WaitReady waits until this member has a leader, has passed a read barrier and has published its
-// name.
+// WaitReady waits until this member has passed a read barrier and has published its name.
 func (n *Node) WaitReady(ctx context.Context) error {
 	select {
 	case <-n.ready:

@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	// maxPendingBytes bounds the size of the pending commands, as Config.MaxPending bounds their
-	// number.
+	// maxPendingBytes bounds the total size of the pending commands.
 	maxPendingBytes = 64 << 20
 	// slotBytes is the size of a slot in the window. A command takes at least one.
 	slotBytes = 8 << 10
@@ -211,8 +210,7 @@ func (s *shares) waiting() int {
 
 type workKey struct{}
 
-// slotWork is the number of bytes that take about as long to copy as a small command takes to
-// apply.
+// slotWork is how many bytes can be copied in the time that a small command takes to apply.
 const slotWork = 32 << 10
 
 // WithWork returns a context whose commands take extra window slots, because applying them costs as

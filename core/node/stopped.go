@@ -27,8 +27,7 @@ func StoppedState(ctx context.Context, fs vfs.FS, dir string) (*machine.View, er
 	return s.View, err
 }
 
-// Salvage is like StoppedState, but applies the whole log, including entries not known to be
-// committed.
+// Salvage is like StoppedState, but also applies the entries not known to be committed.
 func Salvage(ctx context.Context, fs vfs.FS, dir string) (Stopped, error) {
 	return readStopped(ctx, fs, dir, true)
 }

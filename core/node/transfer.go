@@ -17,8 +17,7 @@ type leaderTransfer struct {
 	removalTerm uint64        // the term in which leadership was transferred for a removal
 }
 
-// votersAhead returns the most up-to-date of the other active voters whose match index exceeds
-// index, and their number.
+// votersAhead counts the other active voters beyond index, and returns the most up-to-date one.
 func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
 	var match uint64
 	for id, p := range h.r.Status().Progress {
@@ -77,8 +76,7 @@ func (h *leaderTransfer) transferBeforeRemoval(c membership.Change) bool {
 // TransferLeader starts a leadership transfer to another voter.
 func (s *Stepper) TransferLeader(to uint64) { s.r.TransferLeader(to) }
 
-// BestFollower returns the most up-to-date active voter, or 0 if there is none. It is valid only on
-// the leader.
+// BestFollower returns the leader's most up-to-date active voter, or 0 if there is none.
 func (s *Stepper) BestFollower() uint64 {
 	best, _ := s.transfer.votersAhead(0)
 	return best

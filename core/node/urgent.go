@@ -20,8 +20,7 @@ func isUrgent(kind machine.Kind, body []byte) bool {
 	return kind != machine.LeaseGrant
 }
 
-// hasStatusKey reports whether an encoded put or delete targets a key that has reserved capacity;
-// see internal/reserve.
+// hasStatusKey reports whether an encoded put or delete targets a key with reserved capacity.
 func hasStatusKey(request []byte) bool {
 	return anyField(request, func(field protowire.Number, value []byte) bool {
 		const key = 1

@@ -41,8 +41,7 @@ func (w *window) contend() {
 	w.contended = time.Now()
 }
 
-// observe records the latency of a command that had to queue, and resizes the window after each
-// round.
+// observe records the latency of a queued command, and resizes the window after each round.
 func (w *window) observe(took time.Duration, slots int, alone bool) {
 	w.slots += slots
 	w.total += took * time.Duration(slots)

@@ -89,8 +89,7 @@ func (w *Window) Snapshot() (*raftpb.Snapshot, error) { return w.snapshot() }
 
 func (w *Window) last() uint64 { return w.first.Index + uint64(len(w.ents)) }
 
-// append adds durable entries. An entry with an existing index replaces that entry and all later
-// ones.
+// append adds durable entries. An existing index is overwritten, along with all later ones.
 func (w *Window) append(ents []*raftpb.Entry) {
 	if len(ents) == 0 {
 		return

@@ -145,8 +145,7 @@ func Answer(ctx context.Context, listeners []net.Listener, tokens Tokens, info [
 	}
 }
 
-// acceptUntilStopped passes connections from the listeners to serve until stop is called. It leaves
-// the listeners open.
+// acceptUntilStopped passes connections to serve until stop is called. The listeners stay open.
 func acceptUntilStopped(listeners []net.Listener, serve func(net.Conn)) (stop func()) {
 	var open []interface{ SetDeadline(time.Time) error }
 	var wg sync.WaitGroup

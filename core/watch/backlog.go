@@ -42,8 +42,7 @@ func (d Debt) Paid() bool {
 	return d.flushedLocked()
 }
 
-// flushedLocked implements Flushed. The reader takes a response only after sending the previous
-// one.
+// flushedLocked relies on the reader taking a response only after sending the previous one.
 func (d Debt) flushedLocked() bool {
 	m := &d.stream.mu
 	return m.closed || m.behind == 0 && (m.waiting || m.queue.head > d.last)

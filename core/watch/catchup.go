@@ -15,8 +15,7 @@ import (
 // held and how long a cancellation goes unnoticed.
 const maxScan = 4096
 
-// takeOverLocked transfers the watchers that fell behind to the reader goroutine, and drops the
-// canceled ones.
+// takeOverLocked moves watchers that fell behind to the reader goroutine, and drops canceled ones.
 func (s *Stream) takeOverLocked() {
 	for _, w := range s.mu.fallen {
 		if !w.gone {

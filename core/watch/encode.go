@@ -29,8 +29,7 @@ const (
 	typeDelete = 1
 )
 
-// asSlice returns a one-element slice holding e, without allocating. Its capacity is one, so
-// appending to it copies.
+// asSlice returns a slice holding e without allocating. Its capacity is one, so appending copies.
 func (e *Encoded) asSlice() []*Encoded { return e.self[:] }
 
 // Shared returns how many bytes of Wire are charged to the event's other watchers.
@@ -85,8 +84,7 @@ func encode(ev *mvcc.Event, prev mvcc.Record) *Encoded {
 	return e
 }
 
-// firstRevision returns the number and the cost of the leading events in evs that have the same
-// revision.
+// firstRevision returns the number and cost of the leading events in evs that share a revision.
 func firstRevision(evs []*Encoded) (n, cost int) {
 	for n < len(evs) && evs[n].Rev == evs[0].Rev {
 		cost += evs[n].cost()

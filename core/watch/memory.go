@@ -10,8 +10,7 @@ import (
 const (
 	// pausedBudget is the cost of the live events that all paused streams together may queue.
 	pausedBudget = 16 << 20
-	// pausedAllowance is the cost that each paused stream may queue even if pausedBudget is used
-	// up.
+	// pausedAllowance is the cost that each paused stream may queue regardless of pausedBudget.
 	pausedAllowance = 16 << 10
 	// freeHistory is the size up to which a batch of history needs no reservation.
 	freeHistory = 32 << 10
@@ -31,8 +30,7 @@ type Memory interface {
 	Release()
 }
 
-// Room accounts for the memory of a stream's watchers. Its methods are called with locks held and
-// must not block.
+// Room accounts for the memory of watchers. Its methods run with locks held and must not block.
 type Room interface {
 	// Take reserves n bytes and reports whether they were available.
 	Take(n int) bool
@@ -52,8 +50,7 @@ func (s *Stream) wantsHistoryLocked() bool {
 	return s.mu.history < s.hub.historyBudget/2
 }
 
-// reserve waits until memory is available for the next batch of history. It holds no view while it
-// waits.
+// reserve waits, without holding a view, until memory is available for a batch of history.
 func (s *Stream) reserve(ctx context.Context, target int64, room int) error {
 	if s.Memory == nil {
 		return nil
@@ -140,8 +137,7 @@ func (s *Stream) Resume() {
 	s.hub.paused.Add(-int64(s.mu.live))
 }
 
-// overPaused reports whether adding more to a paused stream that already has cost held would exceed
-// the limits.
+// overPaused reports whether a paused stream would exceed its limits by adding more to held.
 func (h *Hub) overPaused(held, more int) bool {
 	return held+more > pausedAllowance && h.paused.Load()+int64(more) > pausedBudget
 }

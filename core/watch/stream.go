@@ -65,8 +65,7 @@ type Stream struct {
 	reserved     bool       // Memory holds a reservation
 }
 
-// maxControls is how many created, canceled and progress responses may be queued before Admit
-// blocks.
+// maxControls is how many control responses may be queued before Admit blocks.
 const maxControls = 256
 
 // maxCompacted is how many ids canceled by compaction a stream remembers.
@@ -417,8 +416,7 @@ func (s *Stream) poll(ctx context.Context, wait bool) (Response, bool, error) {
 			s.mu.Unlock()
 			return Response{}, false, ErrClosed
 		}
-		// Read one batch of history at a time, interleaved with live events, so that neither
-		// starves the other.
+		// Alternate between history batches and live events, so that neither starves the other.
 		if (s.mu.behind > 0 || len(s.mu.dropped) > 0) && s.wantsHistoryLocked() {
 			room := s.hub.historyBudget - s.mu.history
 			s.takeOverLocked()

@@ -73,8 +73,7 @@ type watcher struct {
 	overflow int64      // first revision of the batch that is not to be queued, 0 if none
 }
 
-// wants reports whether an event with a matching key passes the watcher's filters and start
-// revision.
+// wants reports whether an event with a matching key passes the filters and start revision.
 func (w *watcher) wants(ev *mvcc.Event) bool {
 	if ev.Delete {
 		return !w.noDelete && ev.Rev >= w.next

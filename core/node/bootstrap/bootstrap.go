@@ -104,8 +104,7 @@ func (f *Founder) Sought(ctx context.Context, self, clusterID uint64, urls []str
 	return nil
 }
 
-// Begin writes the first checkpoint of an initial member, which holds the initial membership at
-// datadir.FirstPosition.
+// Begin writes an initial member's first checkpoint, which holds the initial membership.
 func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Config, ckpts *checkpoint.Dir) (*machine.Machine, error) {
 	members, self, _, err := membership.InitialMembers(cfg.InitialCluster, token, cfg.Name)
 	if err != nil {

@@ -51,8 +51,7 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64
 	if _, _, _, err := membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name); err != nil {
 		return 0, err
 	}
-	// Put the temporary file inside the directory, which may be a separate volume: its parent may
-	// have no free space.
+	// Keep the temporary file inside the directory: its parent may be on a full volume.
 	if err := restore.Begin(&cfg); err != nil {
 		return 0, err
 	}

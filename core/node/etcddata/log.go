@@ -99,8 +99,7 @@ func eachEtcdRecord(b []byte, do func(kind uint64, data []byte) error) (whole bo
 	return true, nil
 }
 
-// errUnlessTorn returns nil if only zeros follow a bad record, which indicates a torn write, and
-// err otherwise.
+// errUnlessTorn returns err unless only zeros follow a bad record, which indicates a torn write.
 func errUnlessTorn(rest []byte, err error) error {
 	if slices.ContainsFunc(rest, func(c byte) bool { return c != 0 }) {
 		return err

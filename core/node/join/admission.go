@@ -57,8 +57,7 @@ func Admission(v *machine.View, name string, urls []string, visitor string) (c m
 		return c, false, err
 	}
 	set.SetMaxLearners(int(v.Settings.MaxLearners))
-	// The joiner retries several times a second. Proposing each attempt would block other
-	// membership changes.
+	// Reject this early: proposing each retry would block other membership changes.
 	if err := set.Check(c); errors.Is(err, membership.ErrTooManyLearners) {
 		return c, false, err
 	}

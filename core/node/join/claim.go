@@ -165,8 +165,7 @@ func joinerName(cfg *Config) (string, error) {
 	return string(b), nil
 }
 
-// Joined deletes the joiner's random name, so that it counts as another host if it ever loses its
-// log.
+// Joined deletes the joiner's random name, so that it counts as a new host if it loses its log.
 func Joined(cfg *Config) error {
 	err := cfg.FS.Remove(filepath.Join(cfg.Dir, datadir.Joiner))
 	if errors.Is(err, os.ErrNotExist) {

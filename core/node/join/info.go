@@ -39,8 +39,7 @@ type Info struct {
 	// and the first of its JoinPeers.
 	Visitor string `json:"visitor,omitempty"`
 	Founder string `json:"founder,omitempty"`
-	// Start is the random ID of a responder that has data and is still starting. Only Version is
-	// set with it.
+	// Start is the random ID of a starting responder that has data. Only Version is set with it.
 	Start string `json:"start,omitempty"`
 
 	At string `json:"-"` // the URL that was queried

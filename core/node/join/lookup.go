@@ -86,8 +86,7 @@ func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info
 	}
 }
 
-// FindSelf returns the member that was added with this member's peer URLs, and checks that its ID
-// is unused.
+// FindSelf returns the added member with this member's peer URLs, if its ID is unused.
 func FindSelf(cfg *Config, infos []Info) (membership.Member, Info, error) {
 	info := mostAdvanced(infos)
 	for _, other := range infos {

@@ -21,8 +21,7 @@ var (
 	ErrTwoLists  = errors.New("the members disagree on the first URL in --join, which selects the member that bootstraps the cluster: give all members the same list")
 )
 
-// Seek waits until the cluster has added this member, or returns true if this member must bootstrap
-// the cluster.
+// Seek waits until the cluster has added this member, or returns true if it must bootstrap.
 func Seek(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	if len(cfg.InitialCluster[cfg.Name]) == 0 {
 		return false, fmt.Errorf("member name %q is not in --initial-cluster: add it, or correct --name", cfg.Name)
@@ -155,8 +154,7 @@ func sendRequest(ctx context.Context, cfg *Config, url string, request []byte) (
 	return a, nil
 }
 
-// JoinerInfo returns the encoded Info of a member that has not joined yet: its random name and the
-// first of its JoinPeers.
+// JoinerInfo returns the encoded Info of a member that has not joined yet.
 func VisitorInfo(visitor, founder string) ([]byte, error) {
 	return json.Marshal(Info{Version: FirstInfoVersion, Visitor: visitor, Founder: founder})
 }

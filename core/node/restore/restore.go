@@ -64,8 +64,7 @@ type Options struct {
 	// BumpRevision is added to the revision, so that clients do not confuse new revisions with
 	// those that the old cluster made after the snapshot.
 	BumpRevision int64
-	// MarkCompacted compacts the history, so that existing watches restart. It must be set if and
-	// only if BumpRevision is.
+	// MarkCompacted makes existing watches restart. It must be set exactly when BumpRevision is.
 	MarkCompacted bool
 	// AdvanceRevision makes the cluster's first leader raise the revision according to its clock,
 	// so that no restore repeats the revisions of an earlier one. It replaces the two options

@@ -88,8 +88,7 @@ type Status struct {
 	Verified  bool   `json:"-"`       // the file has a valid digest; a copied database has none
 }
 
-// ReadStatus reads a whole snapshot file and verifies its digest, if any. A truncated digest is an
-// error.
+// ReadStatus reads a snapshot file and verifies its digest, if any. A partial digest is an error.
 func ReadStatus(fs vfs.FS, file string) (Status, error) {
 	r, err := checkpoint.Open(fs, file)
 	if err != nil {
@@ -173,8 +172,7 @@ func Save(ctx context.Context, d *checkpoint.Dir, v *machine.View, pace checkpoi
 	return err
 }
 
-// bucketsOf converts the buckets of v to checkpoint's type. Packages machine and checkpoint do not
-// import each other.
+// bucketsOf converts the buckets of v, because machine and checkpoint do not import each other.
 func bucketsOf(v *machine.View) ([]checkpoint.Bucket, error) {
 	parts, err := v.Buckets()
 	if err != nil {

@@ -95,18 +95,9 @@ func (c *Check) Normalize() {
 	if c.Kind == CheckContainer || c.Kind == CheckAlias { // these only read state from memory
 		c.Interval, c.Rise, c.Fall = cmp.Or(c.Interval, time.Second), cmp.Or(c.Rise, 1), cmp.Or(c.Fall, 1)
 	}
-	if c.Interval == 0 {
-		c.Interval = DefaultCheckInterval
-	}
-	if c.Timeout == 0 {
-		c.Timeout = min(DefaultCheckTimeout, c.Interval)
-	}
-	if c.Rise == 0 {
-		c.Rise = DefaultRise
-	}
-	if c.Fall == 0 {
-		c.Fall = DefaultFall
-	}
+	c.Interval = cmp.Or(c.Interval, DefaultCheckInterval)
+	c.Timeout = cmp.Or(c.Timeout, min(DefaultCheckTimeout, c.Interval))
+	c.Rise, c.Fall = cmp.Or(c.Rise, DefaultRise), cmp.Or(c.Fall, DefaultFall)
 }
 
 // Validate reports all invalid fields of a normalized check.

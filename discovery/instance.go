@@ -160,12 +160,7 @@ func (i *Instance) Ref() Ref { return Ref{NS: i.NS, Svc: i.Svc, ID: i.ID} }
 // names to lower case, because DNS is case-insensitive.
 func (i *Instance) Normalize() {
 	i.ID, i.NS, i.Svc, i.Node = strings.ToLower(i.ID), strings.ToLower(i.NS), strings.ToLower(i.Svc), strings.ToLower(i.Node)
-	if i.NS == "" {
-		i.NS = DefaultNamespace
-	}
-	if i.State == StateUnset {
-		i.State = StateUp
-	}
+	i.NS, i.State = cmp.Or(i.NS, DefaultNamespace), cmp.Or(i.State, StateUp)
 	if i.Weight == 0 && !i.Zero.Weight {
 		i.Weight = DefaultWeight
 	}
@@ -213,12 +208,8 @@ func (i *Instance) PriorityOrDefault() uint32 {
 // KeepUnknown copies the unknown fields of old into i, which is about to replace it. Endpoints are
 // matched by name, protocol and address. Unknown fields that i already has take precedence.
 func (i *Instance) KeepUnknown(old *Instance) {
-	if i.unknown == "" {
-		i.unknown = old.unknown
-	}
-	if i.Locality.unknown == "" {
-		i.Locality.unknown = old.Locality.unknown
-	}
+	i.unknown = cmp.Or(i.unknown, old.unknown)
+	i.Locality.unknown = cmp.Or(i.Locality.unknown, old.Locality.unknown)
 	for k := range i.Endpoints {
 		e := &i.Endpoints[k]
 		for j := range old.Endpoints {

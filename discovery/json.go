@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -25,7 +26,7 @@ var ErrUndecodable = errors.New("undecodable value")
 // eachMember calls fn for each member of the object s, which must be valid JSON. Like protojson, it
 // treats null members as absent.
 func eachMember(s string, fn func(key, val string) error) error {
-	s = strings.TrimLeft(s, jsonSpace)
+	s = skipSpace(s)
 	if s == "" || s[0] != '{' {
 		return fmt.Errorf("%w: want an object, got %s", ErrUndecodable, clip(s))
 	}
@@ -68,8 +69,6 @@ func eachElement(s string, fn func(val string) error) error {
 	}
 	return nil
 }
-
-const jsonSpace = " \t\r\n"
 
 func skipSpace(s string) string {
 	for len(s) > 0 && (s[0] == ' ' || s[0] == '\n' || s[0] == '\t' || s[0] == '\r') {
@@ -203,10 +202,8 @@ func parseFloat(v string) (float64, error) {
 func parseEnum(v string, names []string, newer uint8) (uint8, error) {
 	if v[0] == '"' {
 		s, err := parseString(v)
-		for k, name := range names {
-			if s == name {
-				return uint8(k), err //nolint:gosec // a handful of names
-			}
+		if k := slices.Index(names, s); k >= 0 {
+			return uint8(k), err //nolint:gosec // a handful of names
 		}
 		return newer, err
 	}
@@ -226,31 +223,28 @@ func appendUnknown(unknown *string, key, val string) {
 	*unknown += string(k) + ":" + val
 }
 
-// validateJSON checks that data is a JSON object in UTF-8 and returns it as a string.
-func validateJSON(data []byte) (string, error) {
+// decodeObject checks that data is a JSON object in UTF-8 and calls fn for each of its members.
+func decodeObject(data []byte, fn func(key, val string) error) error {
 	switch {
 	case len(data) == 0:
-		return "", fmt.Errorf("%w: empty", ErrUndecodable)
+		return fmt.Errorf("%w: empty", ErrUndecodable)
 	case data[0] == 0:
-		return "", fmt.Errorf("%w: the binary form (first byte 0x00) is not supported yet: write JSON", ErrUndecodable)
+		return fmt.Errorf("%w: the binary form (first byte 0x00) is not supported yet: write JSON", ErrUndecodable)
 	case data[0] != '{':
-		return "", fmt.Errorf("%w: want a JSON object beginning with {", ErrUndecodable)
+		return fmt.Errorf("%w: want a JSON object beginning with {", ErrUndecodable)
 	case !json.Valid(data):
-		return "", fmt.Errorf("%w: not JSON", ErrUndecodable)
+		return fmt.Errorf("%w: not JSON", ErrUndecodable)
 	case !utf8.Valid(data):
-		return "", fmt.Errorf("%w: not UTF-8", ErrUndecodable)
+		return fmt.Errorf("%w: not UTF-8", ErrUndecodable)
 	}
-	return string(data), nil
+	return eachMember(string(data), fn)
 }
 
 // DecodeInstance decodes the value stored at ref's instance key. Missing names are taken from ref.
 // A name that contradicts ref is an error.
 func DecodeInstance(ref Ref, data []byte) (Instance, error) {
 	var i Instance
-	s, err := validateJSON(data)
-	if err == nil {
-		err = eachMember(s, i.decodeMember)
-	}
+	err := decodeObject(data, i.decodeMember)
 	if err == nil {
 		err = errors.Join(fillName("ns", &i.NS, ref.NS), fillName("svc", &i.Svc, ref.Svc), fillName("id", &i.ID, ref.ID))
 	}
@@ -263,11 +257,7 @@ func DecodeInstance(ref Ref, data []byte) (Instance, error) {
 // DecodeHealth reads the value stored at ref's health key.
 func DecodeHealth(ref Ref, data []byte) (Health, error) {
 	var h Health
-	s, err := validateJSON(data)
-	if err == nil {
-		err = eachMember(s, h.decodeMember)
-	}
-	if err != nil {
+	if err := decodeObject(data, h.decodeMember); err != nil {
 		return Health{}, fmt.Errorf("health of %s: %w", ref, err)
 	}
 	return h, nil
@@ -276,10 +266,7 @@ func DecodeHealth(ref Ref, data []byte) (Health, error) {
 // DecodeService reads the value stored at a service's key.
 func DecodeService(ns, name string, data []byte) (Service, error) {
 	var v Service
-	s, err := validateJSON(data)
-	if err == nil {
-		err = eachMember(s, v.decodeMember)
-	}
+	err := decodeObject(data, v.decodeMember)
 	if err == nil {
 		err = errors.Join(fillName("ns", &v.NS, ns), fillName("name", &v.Name, name))
 	}

@@ -145,6 +145,7 @@ func ParseKey(key string) (Kind, Ref, error) {
 	default:
 		return KindOther, Ref{}, nil
 	}
+	prefix := strings.TrimSuffix(key, rest)
 	var ref Ref
 	var ok bool
 	ref.NS, rest, ok = strings.Cut(rest, "/")
@@ -155,22 +156,7 @@ func ParseKey(key string) (Kind, Ref, error) {
 		ok = ok && isName(ref.ID)
 	}
 	if !ok || !isName(ref.NS) || !isName(ref.Svc) {
-		return kind, Ref{}, fmt.Errorf("key %q: %w: want %s<ns>/<svc>[/<id>] of lower-case LDH labels", key, ErrInvalid, Prefix+kind.segment()+"/")
+		return kind, Ref{}, fmt.Errorf("key %q: %w: want %s<ns>/<svc>[/<id>] of lower-case LDH labels", key, ErrInvalid, prefix)
 	}
 	return kind, ref, nil
-}
-
-func (k Kind) segment() string {
-	switch k {
-	case KindService:
-		return "svc"
-	case KindInstance:
-		return "inst"
-	case KindHealth:
-		return "health"
-	case KindOverride:
-		return "ovr"
-	default:
-		return "other"
-	}
 }

@@ -49,22 +49,19 @@ func (n *Note) encode() []byte {
 }
 
 func decodeNote(key string, data []byte) (n Note, err error) {
-	s, err := validateJSON(data)
-	if err == nil {
-		err = eachMember(s, func(key, val string) (err error) {
-			switch key {
-			case "did":
-				n.Did, err = parseString(val)
-			case "by":
-				n.By, err = parseString(val)
-			case "reason":
-				n.Reason, err = parseString(val)
-			case "at_unix_ms", "atUnixMs":
-				n.AtUnixMS, err = i64(val)
-			}
-			return err
-		})
-	}
+	err = decodeObject(data, func(key, val string) (err error) {
+		switch key {
+		case "did":
+			n.Did, err = parseString(val)
+		case "by":
+			n.By, err = parseString(val)
+		case "reason":
+			n.Reason, err = parseString(val)
+		case "at_unix_ms", "atUnixMs":
+			n.AtUnixMS, err = i64(val)
+		}
+		return err
+	})
 	if err != nil {
 		err = fmt.Errorf("note %s: %w", key, err)
 	}

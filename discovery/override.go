@@ -111,11 +111,7 @@ const adminUnreadable = "unreadable"
 // override that takes the instance out of traffic, because the operator's intent is unknown.
 func DecodeOverride(ref Ref, data []byte) (Override, error) {
 	var o Override
-	s, err := validateJSON(data)
-	if err == nil {
-		err = eachMember(s, o.decodeMember)
-	}
-	if err != nil {
+	if err := decodeObject(data, o.decodeMember); err != nil {
 		return Override{Admin: adminUnreadable}, fmt.Errorf("override of %s: %w", ref, err)
 	}
 	return o, nil

@@ -3,6 +3,7 @@ package discovery
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/musterhq/muster/sdk"
 )
@@ -61,22 +62,20 @@ func (rec *Record) setOverride(kv sdk.KV) {
 // instances that have neither an instance key nor a health key.
 func (r *Registry) Fetch(ctx context.Context, refs ...Ref) (map[Ref]Record, error) {
 	out := make(map[Ref]Record, len(refs))
-	for len(refs) > 0 {
-		n := min(len(refs), max(1, r.cfg.MaxOps/opsPerWrite))
+	for batch := range slices.Chunk(refs, max(1, r.cfg.MaxOps/opsPerWrite)) {
 		t := sdk.Txn{}
-		for _, ref := range refs[:n] {
+		for _, ref := range batch {
 			t.Then = append(t.Then, sdk.OpGet(ref.InstanceKey()), sdk.OpGet(ref.HealthKey()))
 		}
 		res, err := r.cfg.Store.Txn(ctx, t)
 		if err != nil {
 			return nil, err
 		}
-		for k, ref := range refs[:n] {
+		for k, ref := range batch {
 			if rec := newRecord(ref, res.Results[2*k].Get, res.Results[2*k+1].Get); rec.Rev != 0 || rec.Health != nil {
 				out[ref] = rec
 			}
 		}
-		refs = refs[n:]
 	}
 	return out, nil
 }
@@ -171,7 +170,7 @@ func (r *Registry) scan(ctx context.Context, prefix string, rev int64, fn func(R
 // readPages reads a prefix page by page at revision *rev. If *rev is 0, it is set to the current
 // revision.
 func (r *Registry) readPages(ctx context.Context, prefix string, rev *int64, fn func(sdk.KV)) error {
-	start, end := prefix, prefix[:len(prefix)-1]+"0" // '0' follows '/'
+	start, end := prefix, sdk.PrefixEnd(prefix)
 	for {
 		res, err := r.cfg.Store.Get(ctx, start, sdk.WithRange(end), sdk.WithLimit(listPage), sdk.WithRev(*rev))
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/musterhq/muster/internal/ctxutil"
@@ -148,7 +149,7 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 	var invalid []error
 	seen := make(map[Ref]bool, len(regs))
 	for _, reg := range regs {
-		w := write{ref: reg.Instance.Ref(), in: reg.Instance, health: reg.Health}
+		w := write{in: reg.Instance, health: reg.Health}
 		w.in.Normalize() // copies the endpoints, which KeepUnknown may modify
 		w.ref = w.in.Ref()
 		if err := w.in.Validate(r.cfg.Naming); err != nil {
@@ -168,8 +169,8 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 		}
 		items = append(items, w)
 	}
-	if err := errors.Join(invalid...); err != nil && !onlyConflicts(invalid) {
-		return err
+	if slices.ContainsFunc(invalid, func(err error) bool { return !errors.Is(err, ErrConflict) }) {
+		return errors.Join(invalid...)
 	}
 	problems := invalid
 	var full error
@@ -196,15 +197,6 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 		items = items[n:]
 	}
 	return errors.Join(append(problems, full)...)
-}
-
-func onlyConflicts(errs []error) bool {
-	for _, err := range errs {
-		if !errors.Is(err, ErrConflict) {
-			return false
-		}
-	}
-	return true
 }
 
 // A write is one pending registration.
@@ -338,10 +330,7 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 // to it, that transaction writes nothing and SetHealth returns ErrNotHeld. For a full store, see
 // ErrRemoved.
 func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]Health) error {
-	refs := make([]Ref, 0, len(health))
-	for ref := range health {
-		refs = append(refs, ref)
-	}
+	refs := slices.Collect(maps.Keys(health))
 	var full error
 	singly := 0 // as in Register
 	for len(refs) > 0 {
@@ -379,12 +368,10 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 func (r *Registry) Deregister(ctx context.Context, lease int64, refs ...Ref) error {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
-	for len(refs) > 0 {
-		n := min(len(refs), max(1, r.cfg.MaxOps/r.opsPerInstance()))
-		if err := r.remove(ctx, lease, refs[:n]); err != nil {
+	for batch := range slices.Chunk(refs, max(1, r.cfg.MaxOps/r.opsPerInstance())) {
+		if err := r.remove(ctx, lease, batch); err != nil {
 			return err
 		}
-		refs = refs[n:]
 	}
 	return nil
 }

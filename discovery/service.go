@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -66,9 +67,7 @@ const MaxAliases = 16
 
 // KeepUnknown copies the unknown fields of old into s, unless s has its own.
 func (s *Service) KeepUnknown(old *Service) {
-	if s.unknown == "" {
-		s.unknown = old.unknown
-	}
+	s.unknown = cmp.Or(s.unknown, old.unknown)
 }
 
 // Validate reports all invalid fields of the policy.
@@ -144,15 +143,9 @@ func (p *problems) dc(field, v string) {
 
 // oneOf checks that v is empty or one of the known values.
 func (p *problems) oneOf(field, v string, known ...string) {
-	if v == "" {
-		return
+	if v != "" && !slices.Contains(known, v) {
+		p.add(field, fmt.Sprintf("%q is unknown", clip(v)), "use "+strings.Join(known, ", "))
 	}
-	for _, k := range known {
-		if v == k {
-			return
-		}
-	}
-	p.add(field, fmt.Sprintf("%q is unknown", clip(v)), "use "+strings.Join(known, ", "))
 }
 
 // alias validates a name relative to the zone. It must not end in a reserved label.

@@ -1,6 +1,10 @@
 package discovery
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"maps"
+)
 
 // Status is the outcome of a check, the worst of an instance's checks, or an instance's effective
 // state.
@@ -81,9 +85,7 @@ type Health struct {
 
 // KeepUnknown copies the unknown fields of old into h, unless h has its own.
 func (h *Health) KeepUnknown(old *Health) {
-	if h.unknown == "" {
-		h.unknown = old.unknown
-	}
+	h.unknown = cmp.Or(h.unknown, old.unknown)
 }
 
 // MaxReason bounds Health.Reason.
@@ -95,15 +97,7 @@ func (h *Health) SameStatus(o *Health) bool {
 	if h == nil || o == nil {
 		return h == o
 	}
-	if h.Status != o.Status || len(h.Checks) != len(o.Checks) {
-		return false
-	}
-	for id, s := range h.Checks {
-		if t, ok := o.Checks[id]; !ok || t != s {
-			return false
-		}
-	}
-	return true
+	return h.Status == o.Status && maps.Equal(h.Checks, o.Checks)
 }
 
 // Effective returns the status of an instance. In order of precedence, it is the status forced by

@@ -1,10 +1,10 @@
 package discovery
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
-	"sort"
 	"strings"
 	"unicode/utf8"
 )
@@ -112,12 +112,7 @@ func (p *problems) meta(field string, m map[string]string) {
 		p.add(field, fmt.Sprintf("has %d pairs", len(m)), fmt.Sprintf("use at most %d", MaxMeta))
 		return
 	}
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	sort.Strings(keys)
-	for _, k := range keys {
+	for _, k := range sortedKeys(m) {
 		if k == "" || len(k) > MaxMetaKey || strings.ContainsRune(k, '=') || !isPrintable(k) {
 			p.add(field, fmt.Sprintf("key %q is invalid", clip(k)), fmt.Sprintf("use 1 to %d printable ASCII characters without =", MaxMetaKey))
 		}
@@ -249,14 +244,8 @@ func checkAddr(addr string) (problem, remedy string) {
 // fqdn checks the length of the instance's longest DNS name,
 // _<endpoint>._tcp.<id>.<svc>.<ns>.svc.<dc>.dc.<zone>.
 func (p *problems) fqdn(i *Instance, n Naming) {
-	zone := strings.Trim(n.Zone, ".")
-	if zone == "" {
-		zone = strings.Trim(DefaultZone, ".")
-	}
-	dc := n.DC
-	if dc == "" {
-		dc = "dc1"
-	}
+	zone := cmp.Or(strings.Trim(n.Zone, "."), strings.Trim(DefaultZone, "."))
+	dc := cmp.Or(n.DC, "dc1")
 	longest := 0
 	for k := range i.Endpoints {
 		e := &i.Endpoints[k]
@@ -276,12 +265,7 @@ func (p *problems) fqdn(i *Instance, n Naming) {
 func isControl(r rune) bool { return r < 0x20 || r == 0x7f }
 
 func isPrintable(s string) bool {
-	for i := 0; i < len(s); i++ {
-		if s[i] < 0x20 || s[i] > 0x7e {
-			return false
-		}
-	}
-	return true
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < 0x20 || r > 0x7e })
 }
 
 // clip truncates s to 80 bytes for use in an error message.

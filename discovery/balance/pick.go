@@ -3,6 +3,7 @@ package balance
 import (
 	"math"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -41,7 +42,7 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 		}
 	}
 	if healthy > 0 { // otherwise an ejected endpoint is better than none
-		all = filter(all, func(s candidate) bool { return !s.ejected })
+		all = slices.DeleteFunc(all, func(s candidate) bool { return s.ejected })
 	}
 	if len(all) == 0 {
 		return nil
@@ -50,7 +51,7 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 	for _, s := range all {
 		first = min(first, s.priority)
 	}
-	all = g.nearest(filter(all, func(s candidate) bool { return s.priority == first }))
+	all = g.nearest(slices.DeleteFunc(all, func(s candidate) bool { return s.priority != first }))
 	switch g.policy {
 	case "rr":
 		return pickRoundRobin(all, func(s candidate) float64 { return s.share / s.weight })
@@ -70,17 +71,6 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 	}
 }
 
-// filter keeps the candidates that ok accepts, in place.
-func filter(all []candidate, ok func(candidate) bool) []candidate {
-	kept := all[:0]
-	for _, s := range all {
-		if ok(s) {
-			kept = append(kept, s)
-		}
-	}
-	return kept
-}
-
 // nearest keeps the candidates at one distance. It picks the smallest distance with a probability
 // that depends on the healthy weight there, and otherwise moves on to the next.
 func (g *group) nearest(all []candidate) []candidate {
@@ -98,7 +88,7 @@ func (g *group) nearest(all []candidate) []candidate {
 			break
 		}
 	}
-	return filter(all, func(s candidate) bool { return s.distance == at })
+	return slices.DeleteFunc(all, func(s candidate) bool { return s.distance != at })
 }
 
 // pickRandom returns a random candidate, weighted by share.

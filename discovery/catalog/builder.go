@@ -1,9 +1,9 @@
 package catalog
 
 import (
+	"maps"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -36,11 +36,7 @@ func (b *builder) publish(rev int64, syncedAt time.Time) *Snapshot {
 
 // changedServices returns the services changed so far.
 func (b *builder) changedServices() []ServiceName {
-	out := make([]ServiceName, 0, len(b.changed))
-	for n := range b.changed {
-		out = append(out, n)
-	}
-	return out
+	return slices.AppendSeq(make([]ServiceName, 0, len(b.changed)), maps.Keys(b.changed))
 }
 
 // reuse compares a full listing at revision rev with the previous snapshot. Unchanged services keep
@@ -357,12 +353,4 @@ func (b *builder) removeFromNode(n *InstanceView) {
 	}
 }
 
-func compareViews(a, b *InstanceView) int {
-	if c := strings.Compare(a.Instance.NS, b.Instance.NS); c != 0 {
-		return c
-	}
-	if c := strings.Compare(a.Instance.Svc, b.Instance.Svc); c != 0 {
-		return c
-	}
-	return strings.Compare(a.Instance.ID, b.Instance.ID)
-}
+func compareViews(a, b *InstanceView) int { return compareRefs(a.Instance.Ref(), b.Instance.Ref()) }

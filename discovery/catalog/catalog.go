@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -119,12 +120,10 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 }
 
 func newCatalog(cfg Config) *Catalog {
-	c := &Catalog{cfg: cfg, logger: cfg.Logger, updates: make(chan struct{}, 1), synced: make(chan struct{}), named: make(chan struct{}, 1)}
-	c.retaining = make(chan struct{}, 1)
-	if c.logger == nil {
-		c.logger = slog.New(slog.DiscardHandler)
+	return &Catalog{
+		cfg: cfg, logger: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), synced: make(chan struct{}),
+		updates: make(chan struct{}, 1), named: make(chan struct{}, 1), retaining: make(chan struct{}, 1),
 	}
-	return c
 }
 
 // Close stops the catalog and waits for its goroutines. The last snapshot stays readable. Close may

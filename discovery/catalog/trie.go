@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"iter"
+	"slices"
 	"sort"
 )
 
@@ -102,8 +103,7 @@ func (t *trie[V]) set(e *edit, key string, v V) {
 	i, ok := b.find(key)
 	if !ok {
 		t.n++
-		b.entries = append(b.entries, entry[V]{})
-		copy(b.entries[i+1:], b.entries[i:])
+		b.entries = slices.Insert(b.entries, i, entry[V]{})
 	}
 	b.entries[i] = entry[V]{key, v}
 }
@@ -114,9 +114,7 @@ func (t *trie[V]) remove(e *edit, key string) {
 	}
 	b := t.bucketFor(e, key)
 	i, _ := b.find(key)
-	copy(b.entries[i:], b.entries[i+1:])
-	b.entries[len(b.entries)-1] = entry[V]{}
-	b.entries = b.entries[:len(b.entries)-1]
+	b.entries = slices.Delete(b.entries, i, i+1)
 	t.n--
 }
 

@@ -94,11 +94,3 @@ func (a *API) isSuspect(ref discovery.Ref) bool {
 	v := s.Instance(ref.NS, ref.Svc, ref.ID)
 	return v != nil && v.Suspect
 }
-
-// recordOrNil returns rec, or nil if the instance does not exist.
-func recordOrNil(rec *discovery.Record) *discovery.Record {
-	if rec.Rev == 0 {
-		return nil
-	}
-	return rec
-}

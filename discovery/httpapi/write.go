@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,9 +105,7 @@ func (a *API) leaseFor(ctx context.Context, r *Registration) (sdk.Lease, error) 
 		}
 		return a.keepAlive(ctx, r.Lease)
 	}
-	if r.TTL == 0 {
-		r.TTL = defaultTTL
-	}
+	r.TTL = cmp.Or(r.TTL, defaultTTL)
 	if r.TTL < 1 || r.TTL > maxTTL {
 		return sdk.Lease{}, httpx.Errorf(http.StatusBadRequest, "ttl: %d is out of range: use 1 to %d seconds", r.TTL, maxTTL)
 	}
@@ -159,7 +158,11 @@ func (a *API) getOwned(ctx context.Context, r *discovery.Registry, ref discovery
 	if lease != "" {
 		id, err := parseLeaseID(lease)
 		if err == nil && rec.Lease != id {
-			err = a.lossError(id, []discovery.Loss{{Ref: ref, Now: recordOrNil(&rec)}})
+			loss := discovery.Loss{Ref: ref}
+			if ok {
+				loss.Now = &rec
+			}
+			err = a.lossError(id, []discovery.Loss{loss})
 		}
 		return rec, err
 	}

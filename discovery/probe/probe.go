@@ -36,13 +36,7 @@ func failed(err error) Result {
 }
 
 // Clip truncates s to at most n bytes and removes invalid UTF-8.
-func Clip(s string, n int) string {
-	if len(s) > n {
-		s = s[:n]
-	}
-	s = strings.ToValidUTF8(s, "")
-	return s
-}
+func Clip(s string, n int) string { return strings.ToValidUTF8(s[:min(len(s), n)], "") }
 
 // A Prober runs single probes. The zero value is ready to use.
 type Prober struct {

@@ -114,9 +114,7 @@ func Open(ctx context.Context, cfg Config) (*Runner, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Parallel <= 0 {
 		cfg.Parallel = DefaultParallel
 	}

@@ -1,6 +1,7 @@
 package binding
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,9 +34,7 @@ func (id Identity) Extends(earlier Identity) bool { return earlier.completedBy(i
 
 // completedBy returns id with its unknown fields taken from other.
 func (id Identity) completedBy(other Identity) Identity {
-	if id.Cluster == 0 {
-		id.Cluster = other.Cluster
-	}
+	id.Cluster = cmp.Or(id.Cluster, other.Cluster)
 	if !id.History.Known() {
 		id.History = other.History
 	}

@@ -190,4 +190,6 @@ var statuses = []httpstatus.Rule{
 	{Err: discovery.ErrNotHeld, Status: http.StatusNotFound},
 	{Err: discovery.ErrNotRegistered, Status: http.StatusNotFound},
 	{Err: catalog.ErrUnknownDC, Status: http.StatusNotFound},
+	// Registry writes are idempotent, so an unknown outcome is an ordinary transient failure.
+	{Err: sdk.ErrUnknownOutcome, Status: http.StatusServiceUnavailable},
 }

@@ -37,6 +37,7 @@ type member struct {
 
 var storeErrors = map[string]error{
 	"down": sdk.ErrUnavailable, "restored": sdk.ErrFutureRevision, "full": sdk.ErrNoSpace, "busy": sdk.ErrTooManyRequests,
+	"uncertain": sdk.ErrUnknownOutcome,
 }
 
 type (

@@ -26,11 +26,9 @@ type Credentials struct {
 
 // Users authenticates callers.
 type Users interface {
-	// Enabled reports whether authentication is enabled. It is called for every request and must
-	// cost one atomic load.
+	// Enabled reports whether authentication is enabled. It must cost only one atomic load.
 	On() bool
-	// Authenticate returns the caller that c identifies. Empty credentials yield an anonymous
-	// caller and no error.
+	// Authenticate returns the caller that c identifies, which is anonymous if c is empty.
 	Who(ctx context.Context, c Credentials) (Caller, error)
 	// CheckAdmin returns an error unless the caller has the root role.
 	CheckAdmin(c Caller) error
@@ -61,8 +59,7 @@ func (d *Door) Enter(ctx context.Context, a Access, creds Credentials) (context.
 	return d.EnterAs(ctx, a, c)
 }
 
-// AuthorizeAs is like Authorize, for a caller that has already been authenticated, such as by a
-// mounted service.
+// AuthorizeAs is like Authorize, for a caller that has already been authenticated.
 func (d *Door) EnterAs(ctx context.Context, a Access, c Caller) (context.Context, error) {
 	if !d.Asks(a) {
 		return ctx, nil

@@ -9,8 +9,7 @@ type Caller struct {
 	// Revision is the auth revision at which the caller was authenticated. It is stored in the log
 	// entry with User, so that a permission revoked in the meantime is detected.
 	Revision uint64
-	// Reads is set instead of User for an internal component, which may only read the keys with
-	// this prefix.
+	// Reads replaces User for an internal component, which may only read keys with this prefix.
 	Reads string
 }
 
@@ -33,8 +32,7 @@ func From(ctx context.Context) Caller {
 // HasCaller reports whether ctx carries a caller, even an anonymous one.
 func Entered(ctx context.Context) bool { return ctx.Value(callerKey{}) != nil }
 
-// A Part identifies an internal component. It is the remote address of the component's in-process
-// connections.
+// A Part names an internal component. It is the remote address of its in-process connections.
 type Part struct {
 	Name  string // such as dns
 	Reads string // see Caller.Reads; empty grants no access

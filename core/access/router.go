@@ -27,14 +27,11 @@ type RouterConfig struct {
 	// Identify, if set, returns a request's context with its caller. An agent uses it, because
 	// there the cluster checks the credentials instead of Authorizer.
 	Identify func(*http.Request) context.Context
-	// Hosts are the accepted host names, in addition to localhost and IP addresses. "*" accepts any
-	// name.
+	// Hosts are the accepted host names, besides localhost and IP addresses. "*" accepts any name.
 	Hosts []string
-	// Known reports whether to accept a host name that is not in Hosts. If nil, such names are
-	// rejected.
+	// Known, if set, reports whether to accept a host name that is not in Hosts.
 	Known func(ctx context.Context, host string) bool
-	// Origins are the web origins (scheme://host:port) whose pages may call this member. "*" allows
-	// any origin.
+	// Origins lists the sites (scheme://host:port) whose pages may call this member, or "*".
 	Origins []string
 	// Basic authenticates HTTP basic credentials. If nil, they are not accepted.
 	Basic func(ctx context.Context, name, password string) (Caller, error)
@@ -42,15 +39,13 @@ type RouterConfig struct {
 	Room func() (free, of int)
 	// Message is the maximum size of a gRPC message.
 	Message int64
-	// Carry, if set, derives a context whose in-process calls use the identity of the request's
-	// caller.
+	// Carry, if set, derives a context whose in-process calls use the caller's identity.
 	Carry func(context.Context) context.Context
 	// Budget bounds the memory and work of all requests. Nil means no bound.
 	Budget *budget.Budget
 }
 
-// A Refuser is a handler with its own error format. The router calls it to report requests that it
-// rejects.
+// A Refuser is a handler that writes the router's rejections in its own error format.
 type Refuser interface {
 	// Refuse writes an error response with the given HTTP status code.
 	Refuse(w http.ResponseWriter, q *http.Request, code int, err error)
@@ -142,8 +137,7 @@ func connOf(q *http.Request) *Conn {
 	return c
 }
 
-// Remote returns the client address of the HTTP request that ctx belongs to, or "" if there is
-// none.
+// Remote returns the client address of the HTTP request that ctx belongs to, or "".
 func Remote(ctx context.Context) string {
 	if c, ok := ctx.Value(connKey{}).(*Conn); ok {
 		return c.Conn.RemoteAddr().String()
@@ -235,8 +229,7 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 		}
 		q = q.WithContext(ctx)
 	}
-	// Carry is needed even without authentication, because the journal records the client's
-	// address.
+	// Call Carry even without authentication, because the journal needs the client's address.
 	if r.cfg.Carry != nil && row.Access != Public {
 		q = q.WithContext(r.cfg.Carry(q.Context()))
 	}

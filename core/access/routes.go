@@ -18,8 +18,7 @@ type Route struct {
 	Access Access
 	// Body is the maximum size of a request body in bytes, or Message, or Stream.
 	Body int64
-	// AnyHost accepts any host name. Monitors and load balancers often use their own names for a
-	// member.
+	// AnyHost accepts any host name, since monitors and load balancers often use their own.
 	AnyHost bool
 	// Writes marks a route whose methods other than GET and HEAD may write. Like Put and Txn, such
 	// requests are rejected immediately while the member is overloaded.

@@ -1,7 +1,6 @@
 package access
 
-// Access determines which callers may make a call while authentication is enabled. Every method and
-// route must declare one.
+// Access determines which callers may use a method or route while authentication is enabled.
 type Access uint8
 
 const (

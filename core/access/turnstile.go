@@ -25,8 +25,7 @@ func NewTurnstile() *Turnstile {
 	return &Turnstile{turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
 }
 
-// Conn wraps a client connection once its protocol is known. Handlers reach the returned Conn
-// through its RemoteAddr.
+// Conn wraps a client connection once its protocol is known. See [Conn.RemoteAddr].
 func (t *Turnstile) Conn(c net.Conn, client Client) *Conn {
 	return &Conn{Conn: c, Client: client, turnstile: t, closed: make(chan struct{})}
 }

@@ -28,8 +28,7 @@ const (
 	DefaultCost = bcrypt.DefaultCost
 )
 
-// ErrNoPassword rejects a password for a user that authenticates only by certificate. The text is
-// etcd's.
+// ErrNoPassword rejects a password for a certificate-only user. The text is etcd's.
 var ErrNoPassword = errors.New("auth: authentication failed, password was given for no password user")
 
 // A Guard hashes and verifies passwords. After a few failures for one user from one network, it
@@ -61,11 +60,9 @@ type Attempt struct {
 	From           string // the client's address, with or without a port
 }
 
-// A source is the throttling key of a login: a user name and a network whose addresses one host
-// might control.
+// A source is a login's throttling key: a user name and a network that one host might control.
 type source struct {
-	// name is empty for all unknown users. Otherwise a host could avoid throttling by using a new
-	// name each time.
+	// name is empty for all unknown users, so that inventing names does not avoid throttling.
 	name    string
 	network netip.Prefix
 }
@@ -73,8 +70,7 @@ type source struct {
 // failures counts a source's failed logins since its last successful one.
 type failures struct {
 	count int
-	// turns bounds the attempts that are being verified or delayed, so that parallel attempts
-	// cannot defeat the delay.
+	// turns bounds concurrent attempts, so that parallel guesses cannot defeat the delay.
 	turns chan struct{}
 }
 
@@ -84,18 +80,15 @@ const (
 	maxDelay              = 5 * time.Second
 	maxConcurrentAttempts = 4 // per source
 	maxSources            = 1 << 14
-	// maxPending is the number of pending logins beyond which each source is limited to
-	// maxConcurrentAttempts.
+	// Beyond maxPending pending logins, each source is limited to maxConcurrentAttempts.
 	maxPending = 4096
 	// guesserTimeout is how long a login may be queued once its source has exceeded freeFailures.
 	guesserTimeout = maxDelay + time.Second
-	// responseMargin is the minimum time left for a response to reach the client before its
-	// deadline.
+	// responseMargin is the minimum time reserved for a response before the client's deadline.
 	responseMargin = 10 * time.Millisecond
 )
 
-// NewGuard returns a Guard with the given bcrypt cost, or DefaultCost if it is 0. Failed logins are
-// logged to log.
+// NewGuard returns a Guard with the given bcrypt cost (0 for DefaultCost) that logs failed logins.
 func NewGuard(cost int, log *slog.Logger) *Guard {
 	if cost == 0 {
 		cost = DefaultCost

@@ -12,8 +12,7 @@ import (
 	"time"
 )
 
-// As in etcd, a simple token is a random part, a dot, and the index of the log entry that
-// registered it.
+// As in etcd, a simple token is a random part, a dot, and the log index of the login.
 
 // newToken returns the random part of a token, 256 bits.
 func newToken() string {
@@ -40,8 +39,7 @@ func splitToken(token string) (random string, index uint64, ok bool) {
 // A session is the login that a simple token refers to.
 type session struct {
 	user string
-	// password is the user's password hash at login. The session ends when the hash changes or the
-	// user is deleted.
+	// password is the hash at login. The session ends when it changes or the user is deleted.
 	password string
 	used     atomic.Int64 // unix nanoseconds
 }

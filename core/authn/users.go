@@ -82,8 +82,7 @@ func parseToken(spec string) (kind string, options map[string]string, err error)
 // Enabled reports whether authentication is enabled.
 func (u *Users) On() bool { return u.cfg.State().Enabled }
 
-// Authenticate returns the caller that c identifies. A token takes precedence over a certificate,
-// as in etcd.
+// Authenticate returns the caller that c identifies. As in etcd, a token overrides a certificate.
 func (u *Users) Who(ctx context.Context, c access.Credentials) (access.Caller, error) {
 	if c.Token != "" {
 		return u.byToken(ctx, c.Token)
@@ -164,8 +163,7 @@ func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (in
 	return fmt.Sprintf("%s.%d", random, index), nil
 }
 
-// Learn records a login that was applied from the log. at is the time of the login, and s is the
-// state after it.
+// Learn records a login from the log, made at the given time. s is the state after that entry.
 func (u *Users) Learn(s *auth.State, name string, digest []byte, at time.Time) {
 	if user := s.User(name); user != nil {
 		u.sessions.add(digest, name, string(user.Password), at)

@@ -122,8 +122,7 @@ func (o *Ops) nonLearner(context.Context) error {
 	return nil
 }
 
-// serveProbe runs the checks that ?exclude does not name. It lists their results on failure, or if
-// ?verbose is set.
+// serveProbe runs the checks not named by ?exclude, and lists them on failure or with ?verbose.
 func (o *Ops) serveProbe(w http.ResponseWriter, r *http.Request, p probe) {
 	if !requireGet(w, r) {
 		return

@@ -36,13 +36,11 @@ type Stats struct {
 	WatchersFellBehind          uint64
 	DivergedMembers             uint64
 	Diverged                    []uint64 // diverged members that are still in the cluster
-	// FeatureLevel is the cluster's feature level, and OwnFeatureLevel the highest that this member
-	// supports.
+	// FeatureLevel is the cluster's level, and OwnFeatureLevel the highest this member supports.
 	FeatureLevel, OwnFeatureLevel uint8
 }
 
-// Instruments are the metrics that a member updates as events happen. They are safe for concurrent
-// use.
+// Instruments are the metrics that a member updates directly. They are safe for concurrent use.
 type Instruments struct {
 	WALFsync, WALWrite prometheus.Observer // seconds
 	WALBytes           prometheus.Gauge    // total bytes written; a gauge, as in etcd

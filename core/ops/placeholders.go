@@ -93,8 +93,7 @@ func Inert() map[string]string {
 	return all
 }
 
-// placeholderVectors returns the labelled placeholders. Each has a child, because an empty vector
-// is not exported.
+// placeholderVectors returns the labelled placeholders. Each needs a child to be exported.
 func placeholderVectors() []prometheus.Collector {
 	apply := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "etcd_server_apply_duration_seconds", Help: "The latency distributions of v2 apply called by backend.",

@@ -35,8 +35,7 @@ func (s *Starting) WaitsFor(what string) { s.waits.Store(&what) }
 // Reason returns a message that says that the member is starting, and why it is not ready.
 func (s *Starting) Reason() string { return "this member is starting: " + *s.waits.Load() }
 
-// ServeHTTP serves the version, health and metrics endpoints, and responds to all other requests
-// with status 503.
+// ServeHTTP serves the version, health and metrics endpoints. Other requests get status 503.
 func (s *Starting) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	top, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	switch top {

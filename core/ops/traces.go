@@ -17,11 +17,9 @@ import (
 type TracesConfig struct {
 	// Collector is the host:port that receives spans, by OTLP over gRPC without TLS.
 	Collector string
-	// Service and Instance are the spans' service name and instance ID. An empty Instance is
-	// omitted.
+	// Service and Instance are the spans' service name and optional instance ID.
 	Service, Instance string
-	// PerMillion is the sampling rate per million calls, for calls whose client has made no
-	// sampling decision.
+	// PerMillion is the number of calls per million to sample, unless the client has decided.
 	PerMillion int
 	Logger     *slog.Logger // nil: no logs
 }
@@ -64,8 +62,7 @@ func NewTraces(ctx context.Context, cfg TracesConfig) (*Traces, error) {
 // Provider returns the provider of tracers.
 func (t *Traces) Provider() trace.TracerProvider { return t.provider }
 
-// Close sends the queued spans and stops the exporter. Spans still unsent when ctx ends are
-// dropped.
+// Close sends the queued spans until ctx ends, drops the rest and stops the exporter.
 func (t *Traces) Close(ctx context.Context) {
 	// Shut down the queue directly: the provider's Shutdown does nothing once ctx has ended.
 	if err := t.queue.Shutdown(ctx); err != nil {

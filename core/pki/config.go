@@ -16,8 +16,7 @@ type Config struct {
 	// outgoing connections, and default to Cert and Key.
 	Cert, Key             string
 	ClientCert, ClientKey string
-	// Auto generates a self-signed certificate if Cert is empty. It provides encryption but no
-	// authentication.
+	// Auto generates a self-signed certificate if Cert is empty. That only provides encryption.
 	Auto bool
 	// AutoValid is the lifetime of the generated certificate. The default is one year.
 	AutoValid time.Duration
@@ -43,8 +42,7 @@ func (c *Config) Used() bool { return c.Cert != "" || c.Key != "" || c.Auto }
 // Demands reports whether clients must present a certificate. As in etcd, setting CA implies it.
 func (c *Config) Demands() bool { return c.ClientAuth || c.CA != "" }
 
-// Validate reports invalid settings. Errors use the names of etcd's flags with this listener's
-// prefix, such as "peer-".
+// Validate reports invalid settings by etcd's flag names, with a listener prefix such as "peer-".
 func (c *Config) Validate(prefix string) error {
 	var errs []error
 	bad := func(flag, format string, args ...any) {
@@ -82,8 +80,7 @@ func (c *Config) Validate(prefix string) error {
 	return errors.Join(errs...)
 }
 
-// parseCipherSuites converts IANA cipher suite names to IDs. Like etcd, it also accepts two older
-// names.
+// parseCipherSuites converts IANA names, and two older names that etcd accepts, to suite IDs.
 func parseCipherSuites(names []string) ([]uint16, error) {
 	known := map[string]uint16{
 		"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305":   tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,

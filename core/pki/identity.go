@@ -194,8 +194,7 @@ func (id *Identity) serverConfig(m *material) *tls.Config {
 	return t
 }
 
-// Server returns a listener's configuration. protocols are the ALPN protocols, most preferred
-// first.
+// Server returns a listener's configuration with the ALPN protocols, most preferred first.
 func (id *Identity) Server(protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
@@ -215,8 +214,7 @@ func (id *Identity) Server(protocols ...string) *tls.Config {
 func (id *Identity) Client(host string) *tls.Config {
 	m := id.current()
 	t := id.baseConfig()
-	// Present the certificate regardless of which CAs the server accepts, so that the server can
-	// report why it is invalid.
+	// Present the certificate even if the server does not list its CA, so that it can say why.
 	t.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.client, nil }
 	t.ServerName, t.RootCAs = host, m.authorities
 	t.InsecureSkipVerify = id.cfg.Auto && id.cfg.Cert == "" && id.cfg.CA == ""

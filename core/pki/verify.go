@@ -69,8 +69,7 @@ func (r revoked) check(chain []*x509.Certificate) error {
 	return nil
 }
 
-// verifyClient checks a verified client certificate against the revocation list and the allowed
-// names.
+// verifyClient checks a client certificate against the revocation list and the allowed names.
 func (id *Identity) verifyClient(m *material, s tls.ConnectionState) error {
 	if err := m.revoked.check(s.PeerCertificates); err != nil {
 		return err

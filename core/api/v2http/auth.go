@@ -31,12 +31,10 @@ func authError(status int, format string, args ...any) error {
 	return &authAPIError{status, "auth: " + fmt.Sprintf(format, args...)}
 }
 
-// An authCall handles one kind of request for the named user or role. A nil body means an empty
-// response.
+// An authCall handles a request for the named user or role. A nil body is an empty response.
 type authCall func(q *http.Request, name string) (status int, body any, err error)
 
-// authCalls returns the handlers for a path below /v2/auth by method. ok is false if the path does
-// not exist.
+// authCalls returns the handlers by method for a path below /v2/auth, if the path exists.
 func (h *Handler) authCalls(kind, name string) (calls map[string]authCall, allowed string, ok bool) {
 	all := name == ""
 	switch {

@@ -23,8 +23,7 @@ type Config struct {
 	// Conn is a connection to the member's v3 services. A call with a request's context uses the
 	// identity of the request's caller.
 	Conn grpc.ClientConnInterface
-	// Own is a connection with the server's own identity, which may read all keys that begin with a
-	// slash.
+	// Own is a connection with the server's identity, which may read all keys under "/".
 	Own grpc.ClientConnInterface
 	// ClusterID is sent in the X-Etcd-Cluster-Id header.
 	ClusterID uint64

@@ -105,8 +105,7 @@ func (h *Handler) listMembers(w http.ResponseWriter, q *http.Request, name strin
 	writeJSON(w, http.StatusOK, all[i])
 }
 
-// readPeerURLs reads the peer URLs from the request body. On failure it writes the error response
-// and returns false.
+// readPeerURLs parses the request body, or writes an error response and returns false.
 func readPeerURLs(w http.ResponseWriter, q *http.Request) ([]string, bool) {
 	given := q.Header.Get("Content-Type")
 	if kind, _, err := mime.ParseMediaType(given); err != nil || kind != "application/json" {

@@ -111,8 +111,7 @@ func makeDirs(nodes map[string]*Node, at, top string, kv *mvccpb.KeyValue) *Node
 	return d
 }
 
-// prune sorts the children of n and removes hidden ones. Unless recursive is set, it also removes
-// all grandchildren.
+// prune sorts the children of n and removes hidden ones, and grandchildren unless recursive.
 func (n *Node) prune(recursive bool) {
 	n.Nodes = slices.DeleteFunc(n.Nodes, func(c *Node) bool { return strings.HasPrefix(path.Base(c.Key), "_") })
 	slices.SortFunc(n.Nodes, func(a, b *Node) int { return cmp.Compare(a.Key, b.Key) })

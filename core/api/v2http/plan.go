@@ -255,8 +255,7 @@ func (p *plan) remove(key, end string, o machine.Origin) {
 	p.ops = append(p.ops, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: o.MarkDelete(r)}})
 }
 
-// preserveParent gives the node's parent directory a marker key if deleting the keys in [from, end)
-// would leave it empty.
+// preserveParent gives the parent directory a marker key if deleting [from, end) would empty it.
 func (p *plan) preserveParent(from, end string) {
 	dir := path.Dir(p.key)
 	if dir == "/" {

@@ -33,8 +33,7 @@ func (g *grants) len() int {
 	return len(g.KV.Read) + len(g.KV.Write)
 }
 
-// maxChanges bounds the changes to users and roles in one request, since each is a separate
-// proposal.
+// maxChanges bounds the auth changes in one request, since each is a separate proposal.
 const maxChanges = 1000
 
 var errTooManyChanges = authError(http.StatusBadRequest, "A request may name at most %d roles or permissions: split it into several requests", maxChanges)
@@ -256,8 +255,7 @@ func (h *Handler) changeRole(q *http.Request, c role) (int, any, error) {
 		return 0, nil, err
 	}
 	maps.DeleteFunc(after, func(_ span, k kind) bool { return k == 0 })
-	// Revoking the guest role's permissions is a standard setup step in etcd. It succeeds although
-	// the role has none.
+	// Revoking the guest role's permissions is a standard etcd setup step, so let it succeed.
 	if maps.Equal(before, after) && c.Role != guest {
 		return 0, nil, authError(http.StatusBadRequest, "Role not updated. Use grant/revoke to update the role.")
 	}

@@ -94,8 +94,7 @@ func (h *Handler) serveStats(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// self returns the body of /v2/stats/self. Unlike etcd it omits append counts; /metrics reports the
-// traffic to each member.
+// self returns the body of /v2/stats/self, without etcd's append counts (see /metrics).
 func (h *Handler) self(now Status) any {
 	state := "StateFollower"
 	if now.Leader == now.ID {
@@ -116,8 +115,7 @@ type Followers struct {
 	all map[uint64]*follower
 }
 
-// follower holds one member's response times in seconds, with Welford's running mean and sum of
-// squared deviations.
+// follower holds one member's response times in seconds, using Welford's online variance.
 type follower struct {
 	current, mean, deviation, least, most float64
 	success, fail                         int64

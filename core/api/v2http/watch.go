@@ -18,8 +18,7 @@ import (
 func (h *Handler) watch(w http.ResponseWriter, q *http.Request, r *request) {
 	ctx, cancel := context.WithCancel(q.Context())
 	defer cancel()
-	// One range covers the node and its descendants in order, plus a few siblings that are filtered
-	// out below.
+	// One range covers the node and its descendants in order, plus siblings that are skipped below.
 	stream, got, err := h.openWatch(ctx, r, dirEnd(r.path))
 	if status.Code(err) == codes.PermissionDenied && !r.recursive {
 		stream, got, err = h.openWatch(ctx, r, "") // the caller may have access to the value only
@@ -78,11 +77,10 @@ func (h *Handler) openWatch(ctx context.Context, r *request, end string) (pb.Wat
 // isCompacted reports whether index has been compacted.
 func (h *Handler) isCompacted(ctx context.Context, index int64) bool {
 	_, err := h.ownKV.Range(withoutCaller(ctx), &pb.RangeRequest{Key: []byte("/"), Revision: index, CountOnly: true, Serializable: true})
-	return status.Convert(err).Message() == rpctypes.ErrCompacted.Error()
+	return isRPCError(err, rpctypes.ErrGRPCCompacted)
 }
 
-// resolveDirDelete adds a deleted directory's previous state to e. It returns false if the
-// directory still exists.
+// resolveDirDelete adds a directory's previous state to e, and reports whether it was deleted.
 func (h *Handler) resolveDirDelete(ctx context.Context, e *Event, now time.Time) bool {
 	own := &pb.RangeRequest{Key: []byte(dirKey(e.Node.Key)), Revision: e.Node.Modified, Serializable: true}
 	inside := &pb.RangeRequest{

@@ -31,8 +31,7 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 			return out, err
 		}
 	}
-	// A stale read is enough for the first attempt, but an error must be confirmed by a
-	// linearizable read.
+	// The first attempt may use a stale read, but an error needs a linearizable one.
 	s, err := h.readPathState(ctx, r.path, true)
 	if err != nil {
 		return out, err
@@ -89,8 +88,7 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 	}
 }
 
-// commit executes txn with keepParent appended, or without it if the caller may not write the
-// parent directory.
+// commit executes txn, adding keepParent if the caller may write the parent directory.
 func (h *Handler) commit(ctx context.Context, txn *pb.TxnRequest, keepParent *pb.RequestOp) (*pb.TxnResponse, error) {
 	if keepParent != nil {
 		more := &pb.TxnRequest{Compare: txn.Compare, Success: append(slices.Clip(txn.Success), keepParent), Failure: txn.Failure}

@@ -27,8 +27,7 @@ func newCodec() *codec {
 	}}
 }
 
-// Marshal removes the spaces that protojson inserts at random, because some scripts parse the
-// output with grep.
+// Marshal removes protojson's random spaces, because some scripts parse the output with grep.
 func (c *codec) Marshal(v any) ([]byte, error) {
 	m, ok := v.(proto.Message)
 	if !ok {

@@ -80,8 +80,7 @@ func New(cfg Config) (*Gateway, error) {
 	return g, nil
 }
 
-// matchHeader selects the headers that become gRPC metadata: the library's defaults and the trace
-// propagation headers.
+// matchHeader forwards the trace propagation headers and the library's defaults as gRPC metadata.
 func matchHeader(header string) (string, bool) {
 	switch header {
 	case "Traceparent", "Tracestate", "Baggage":
@@ -102,8 +101,7 @@ func (g *Gateway) Wait() { g.sockets.Wait() }
 // bidiPaths are the paths of the bidirectional streams.
 var bidiPaths = []string{"/v3/watch", "/v3/lease/keepalive"}
 
-// Register mounts the gateway. Requests under etcd's older prefixes are rewritten to /v3/ and
-// routed again.
+// Register mounts the gateway. Requests under etcd's older prefixes are rerouted to /v3/.
 func (g *Gateway) Register(mux Mux) {
 	mux.Handle("/v3/", g)
 	for _, both := range bidiPaths {
@@ -151,7 +149,8 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	defer cancel(nil)
 	q = q.WithContext(ctx)
 	b := &body{ReadCloser: q.Body, cancel: cancel, maxBytes: g.maxBytes}
-	if slices.Contains(bidiPaths, q.URL.Path) && !httpx.IsWebSocket(q) { // other bodies are metered already
+	// other bodies are metered already
+	if slices.Contains(bidiPaths, q.URL.Path) && !httpx.IsWebSocket(q) {
 		b.meter = budget.NewMeter(ctx, q.Body)
 		defer b.meter.Close()
 	}

@@ -21,8 +21,7 @@ type textTypes struct {
 	files protoregistry.Files // guarded by mu
 }
 
-// newMessage returns an empty message of the text type for d, or nil for Google's own types, which
-// need no conversion.
+// newMessage returns an empty message of the text type for d, or nil for Google's own types.
 func (t *textTypes) newMessage(d protoreflect.MessageDescriptor) (proto.Message, error) {
 	if isWellKnown(d.ParentFile()) {
 		return nil, nil //nolint:nilnil // no text type is needed

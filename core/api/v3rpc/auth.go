@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
@@ -33,20 +32,14 @@ type authServer struct {
 	remote    func(context.Context) string // the client's address
 }
 
-// change proposes a change to users or roles and writes it to the audit log. It returns resp
-// with its header, the only field of such a response.
+// change proposes a change to users or roles and writes it to the audit log.
 func change[Resp proto.Message](ctx context.Context, a *authServer, r *pb.InternalRaftRequest, resp Resp) (none Resp, _ error) {
 	if err := checkAuthLimits(a.node.View().Auth, r); err != nil {
 		return none, err
 	}
-	hdr, err := a.executeInto(ctx, machine.AuthChange, r, resp)
+	resp, err := executeInto(ctx, a.member, machine.AuthChange, r, resp)
 	a.audit(ctx, r, err)
-	if err != nil {
-		return none, err
-	}
-	m := resp.ProtoReflect()
-	m.Set(m.Descriptor().Fields().ByName("header"), protoreflect.ValueOfMessage(hdr.ProtoReflect()))
-	return resp, nil
+	return resp, err
 }
 
 func (a *authServer) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
@@ -121,8 +114,7 @@ func (a *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRev
 	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleRevokePermission: r}, new(pb.AuthRoleRevokePermissionResponse))
 }
 
-// read returns the users and roles after a read barrier. The caller must have the root role, unless
-// allowed returns true.
+// read returns the auth state after a read barrier, if the caller is root or allowed returns true.
 func (a *authServer) read(ctx context.Context, allowed func(s *auth.State, caller string) bool) (*auth.State, error) {
 	if err := a.node.ReadBarrier(ctx); err != nil {
 		return nil, toStatus(err)

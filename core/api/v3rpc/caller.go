@@ -118,8 +118,7 @@ func snapshotUser(state *auth.State, c access.Caller) userSnapshot {
 	return userSnapshot{state.Revision, u != nil, string(u.GetPassword())}
 }
 
-// matches reports whether the user is unchanged: not deleted, not recreated, and with the same
-// password.
+// matches reports whether the user has not been deleted, recreated or given a new password.
 func (p userSnapshot) matches(state *auth.State, c access.Caller) bool {
 	u := state.User(c.User)
 	return (u != nil) == p.exists && string(u.GetPassword()) == p.password && state.Added(c.User) <= p.revision

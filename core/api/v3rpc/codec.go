@@ -22,8 +22,7 @@ type wireRequest interface {
 	unmarshalWire(data mem.BufferSlice) error
 }
 
-// errMalformed reports invalid protobuf. The client receives it with code Internal, as from any
-// gRPC server.
+// errMalformed reports invalid protobuf. grpc sends it to the client with code Internal.
 var errMalformed = errors.New("malformed protobuf message")
 
 // codec lets frequent messages encode and decode themselves, and uses ordinary protobuf for the

@@ -13,8 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// errNoDowngrade rejects a downgrade that etcd would accept. An earlier etcd release could not read
-// Muster's data.
+// errNoDowngrade rejects a valid downgrade, because an earlier etcd cannot read Muster's data.
 var errNoDowngrade = status.Error(codes.Unimplemented, "muster: a cluster cannot be downgraded to an earlier etcd in place: restore a snapshot into a new etcd cluster instead")
 
 // Downgrade validates the target version as etcd does. A downgrade is never in progress, so

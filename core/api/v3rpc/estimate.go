@@ -13,8 +13,7 @@ import (
 // skipsPerKey is how many deleted keys a scan passes in the time that it takes to examine one key.
 const skipsPerKey = 16
 
-// keysExamined estimates how many keys a range has to examine in view, including deleted ones. It
-// takes logarithmic time.
+// keysExamined estimates in logarithmic time how many keys, live or deleted, a range examines.
 func keysExamined(view *mvcc.View, o mvcc.RangeOptions) int64 {
 	if o.Rev == view.Rev() {
 		o.Rev = 0

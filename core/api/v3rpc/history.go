@@ -72,8 +72,7 @@ func (g *guard) localHistory(ctx context.Context, m *method) (historyid.ID, erro
 	return g.node.View().History, nil
 }
 
-// describesMember reports whether a method is used to diagnose a member, and so must not wait for a
-// quorum.
+// describesMember reports whether a method diagnoses a member, and so must not wait for a quorum.
 func describesMember(full string) bool {
 	switch full {
 	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Cluster_MemberList_FullMethodName,

@@ -34,8 +34,7 @@ func (s *Server) MayRead(ctx context.Context, prefix string) error {
 	return access.ErrNobody
 }
 
-// Permit returns the permissions of the caller of an HTTP request in v. An error means that the
-// caller must log in.
+// Permit returns an HTTP caller's permissions in v, or an error if the caller must log in.
 func (s *Server) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	return permit(ctx, v)
 }

@@ -62,8 +62,7 @@ func (o origin) waitForIntake(ctx context.Context) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// An origin is the remote address of a client connection. It also holds the state that the
-// connection's calls share.
+// An origin is a client connection's remote address, plus the state that its calls share.
 type origin struct {
 	access.Addr
 	intake    *semaphore.Weighted

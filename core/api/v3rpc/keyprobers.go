@@ -48,8 +48,7 @@ func (s *keyProbers) note(ctx context.Context, key []byte) {
 	}
 }
 
-// KeyProbers returns the sorted addresses of the clients that have read Config.ProbeKey since the
-// given time.
+// KeyProbers returns the sorted addresses of the clients that read Config.ProbeKey after since.
 func (s *Server) Seekers(since time.Time) []string {
 	s.probers.mu.Lock()
 	defer s.probers.mu.Unlock()

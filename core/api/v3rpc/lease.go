@@ -50,23 +50,11 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	for r.ID == 0 {
 		r.ID = l.nextID()
 	}
-	resp := new(pb.LeaseGrantResponse)
-	hdr, err := l.executeInto(ctx, machine.LeaseGrant, r, resp)
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = hdr
-	return resp, nil
+	return executeInto(ctx, l.member, machine.LeaseGrant, r, new(pb.LeaseGrantResponse))
 }
 
 func (l *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	resp := new(pb.LeaseRevokeResponse)
-	hdr, err := l.executeInto(ctx, machine.LeaseRevoke, r, resp)
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = hdr
-	return resp, nil
+	return executeInto(ctx, l.member, machine.LeaseRevoke, r, new(pb.LeaseRevokeResponse))
 }
 
 // LeaseTimeToLive returns TTL -1 and no error for an unknown lease, as etcd does. The keys are read

@@ -14,8 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// maxWaiting bounds the bytes of stream messages that were built without a reservation and now wait
-// for one.
+// maxWaiting bounds the bytes of built stream messages that are waiting for a reservation.
 const maxWaiting = 32 << 20
 
 // limitedStream sends and receives within the budget. The guard's stream wraps it.

@@ -79,8 +79,7 @@ func (l *limits) accountOfRequest(ctx context.Context) string {
 	return l.account(ctx)
 }
 
-// budgetStatus converts an error from a budget wait to a status. Clients retry on etcd's "too many
-// requests".
+// budgetStatus converts a budget error to a status. Clients retry on "too many requests".
 func budgetStatus(err error) error {
 	if errors.Is(err, budget.ErrExhausted) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
@@ -254,8 +253,7 @@ func takeListTurn(ctx context.Context, items int64) error {
 	return nil
 }
 
-// marshal encodes a message like the codec, but not into a pooled buffer, which may be thirty times
-// as large.
+// marshal is like codec.Marshal, but avoids pooled buffers, which may be thirty times too large.
 func marshal(message any) (bufs mem.BufferSlice, err error) {
 	if m, ok := message.(proto.Message); ok {
 		var b []byte

@@ -61,13 +61,7 @@ func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	if err := m.node.View().Auth.CheckAdmin(access.From(ctx).User); err != nil {
 		return nil, toStatus(err)
 	}
-	resp := new(pb.AlarmResponse)
-	hdr, err := m.executeInto(ctx, machine.Alarm, r, resp)
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = hdr
-	return resp, nil
+	return executeInto(ctx, m.member, machine.Alarm, r, new(pb.AlarmResponse))
 }
 
 // Defragment does nothing, because each checkpoint rewrites the state compactly. It succeeds so

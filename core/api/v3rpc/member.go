@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/journal"
@@ -55,20 +56,22 @@ func (m *member) execute(ctx context.Context, kind machine.Kind, body []byte) (a
 	return m.id.splice(res.Rev, m.node.Term(), res.Body), nil
 }
 
-// executeInto proposes r and decodes the result into resp, for services that use generated code.
-func (m *member) executeInto(ctx context.Context, kind machine.Kind, r, resp proto.Message) (*pb.ResponseHeader, error) {
+// executeInto proposes r and returns resp with the result and a header. It is for services that use
+// generated code.
+func executeInto[Resp proto.Message](ctx context.Context, m *member, kind machine.Kind, r proto.Message, resp Resp) (none Resp, _ error) {
 	res, err := m.submitMessage(ctx, kind, r)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	if err := proto.Unmarshal(res.Body, resp); err != nil {
-		return nil, status.Errorf(codes.Internal, "muster: cannot decode the reply to %v: %v", kind, err)
+		return none, status.Errorf(codes.Internal, "muster: cannot decode the reply to %v: %v", kind, err)
 	}
-	return m.id.header(res.Rev, m.node.Term()), nil
+	msg, header := resp.ProtoReflect(), m.id.header(res.Rev, m.node.Term()).ProtoReflect()
+	msg.Set(msg.Descriptor().Fields().ByName("header"), protoreflect.ValueOfMessage(header))
+	return resp, nil
 }
 
-// submit proposes a client's request. All client proposals go through it, so that none exceeds the
-// cluster's size limit.
+// submit enforces the cluster's size limit and proposes a request. All client proposals use it.
 func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, caller access.Caller) (machine.Result, error) {
 	if err := m.checkSize(len(body)); err != nil {
 		return machine.Result{}, err

@@ -72,8 +72,7 @@ func (s quotaServer) change(kind machine.Kind) quotaHandler {
 	}
 }
 
-// list returns the quotas whose whole prefix the caller may read. Such a caller could count the
-// keys anyway.
+// list returns the quotas whose whole prefix the caller may read, and so could measure anyway.
 func (s quotaServer) list(ctx context.Context, _ []byte) ([]byte, error) {
 	if err := s.node.ReadBarrier(ctx); err != nil {
 		return nil, err

@@ -10,8 +10,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// quotaCollector reports the use and limits of prefix quotas. A limit that is not set has no
-// series.
+// quotaCollector reports the use and limits of prefix quotas. An unset limit has no series.
 type quotaCollector struct {
 	node                                       Node
 	usedBytes, usedKeys, limitBytes, limitKeys *prometheus.Desc

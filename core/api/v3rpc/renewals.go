@@ -152,8 +152,7 @@ func (r *renewals) receive(ctx context.Context) error {
 	}
 }
 
-// end ends the stream with err, which is nil if all requests were served. Only the first call has
-// an effect.
+// end ends the stream with err, which is nil on success. Only the first call has an effect.
 func (r *renewals) end(err error) {
 	select {
 	case r.ended <- err:

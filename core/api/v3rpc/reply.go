@@ -45,8 +45,7 @@ func (id *identity) header(rev int64, term uint64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: id.clusterID, MemberId: id.memberID, Revision: rev, RaftTerm: term}
 }
 
-// encoded is an encoded reply. A short reply is stored inline, so that the reply to a put needs one
-// allocation.
+// encoded is an encoded reply. Short ones are stored inline, so a put's needs one allocation.
 type encoded struct {
 	bufs   mem.BufferSlice
 	first  [1]mem.Buffer
@@ -70,8 +69,7 @@ func (e *encoded) setBytes(b []byte) *encoded {
 // the copy, and a slow client could pin a 1 MiB storage chunk for a small part of it.
 const byReference = 64 << 10
 
-// splice builds a reply from a header and body, which the state machine encoded when it applied the
-// command.
+// splice builds a reply from a header and a body that the state machine has encoded.
 func (id *identity) splice(rev int64, term uint64, body []byte) *encoded {
 	e := new(encoded)
 	if len(body) >= byReference {

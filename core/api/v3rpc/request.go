@@ -182,8 +182,7 @@ func (r *rangeRequest) options() mvcc.RangeOptions {
 	}
 }
 
-// isPointRead reports whether the request reads one key at the current revision, which needs only
-// an index lookup.
+// isPointRead reports whether the request reads one key at the current revision.
 func (r *rangeRequest) isPointRead() bool {
 	return len(r.end) == 0 && r.rev <= 0 && !r.countOnly &&
 		r.minMod == 0 && r.maxMod == 0 && r.minCreate == 0 && r.maxCreate == 0

@@ -65,8 +65,7 @@ func (a *reservation) reserve(size int) error {
 	return budgetStatus(a.sender.Reserve(a.ctx, size))
 }
 
-// prepareTxn takes a turn and reserves memory for a txn if necessary. It returns the expected size
-// of the reply.
+// prepareTxn takes a turn and reserves memory as needed, and returns the reply's expected size.
 func (a *reservation) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err error) {
 	if size, _, err = a.measureTxn(view, r); err != nil {
 		return 0, err
@@ -87,8 +86,7 @@ func mayRun(ctx context.Context, view *machine.View, r *pb.TxnRequest) bool {
 	return err == nil && p.Txn(r) == nil
 }
 
-// measureTxn returns the expected size of the reply to a txn, and its work (see keyWork). It takes
-// a turn as needed.
+// measureTxn returns a txn's expected reply size and work (see keyWork). It may take a turn.
 func (a *reservation) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, work int64, err error) {
 	if !mayRun(a.ctx, view, r) {
 		return 0, 0, nil // executing the txn reports the permission error
@@ -124,8 +122,7 @@ func (a *reservation) reserveCopy(size int) error {
 	return err
 }
 
-// collectGarbage forces a garbage collection before a huge buffer is allocated, if the earlier ones
-// add up to the budget.
+// collectGarbage forces a collection before a huge allocation once earlier ones total the budget.
 func (a *reservation) collectGarbage() {
 	if l := a.limits; a.second != nil && l.copied.Load() >= l.budget.Stats().Limit {
 		l.copied.Store(0)

@@ -71,8 +71,7 @@ type Config struct {
 	// WarnAfter is how long a unary call may take before it is logged.
 	// Default 300 ms; negative: never.
 	WarnAfter time.Duration
-	// Keepalive rules for clients, as etcd's --grpc-keepalive-* flags.
-	// Defaults 5 s, 2 h, 20 s.
+	// These match etcd's --grpc-keepalive-* flags. The defaults are 5 s, 2 h and 20 s.
 	KeepaliveMinTime, KeepaliveInterval, KeepaliveTimeout time.Duration
 
 	// LatencyHistogram adds grpc_server_handling_seconds, a histogram for
@@ -176,14 +175,12 @@ func NewServer(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Transport tuning. Together these values were measured to use 37 to 41 % less CPU per call than
-// grpc-go's defaults.
+// Transport tuning, measured to use 37 to 41 % less CPU per call than grpc-go's defaults.
 const (
 	// streamWorkers is the number of worker goroutines, which reuse their grown stacks. Long
 	// streams occupy workers; when none is free, grpc starts a goroutine per call.
 	streamWorkers = 1024
-	// writeBuffer is the size of grpc's pooled write buffers. A connection holds one only while it
-	// is writing or stalled.
+	// writeBuffer is the size of the pooled buffer that a connection holds while it writes.
 	writeBuffer = 64 << 10
 	// window is how many bytes of a call may arrive before it is read; a larger message needs
 	// another round trip. Both windows are static, because bandwidth estimation costs a ping per

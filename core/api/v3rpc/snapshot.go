@@ -64,8 +64,7 @@ const snapshotChunk = 32 << 10
 // snapshotBuffers is charged for the pages and messages of a snapshot that is being sent.
 const snapshotBuffers = 2 << 20
 
-// Snapshot streams the current state as an etcd database, followed by its SHA-256 in a separate
-// message.
+// Snapshot streams the current state as an etcd database, then its SHA-256 in a separate message.
 func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, s grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	if err := m.node.CatchUp(s.Context()); err != nil {
 		if s.Context().Err() != nil {

@@ -68,8 +68,7 @@ type WatchServer struct {
 	guard *guard // counts the load; set by NewServer
 }
 
-// NewWatchServer returns a watch service. It must be registered with a server that uses this
-// package's codec.
+// NewWatchServer returns a watch service. Its gRPC server must use this package's codec.
 func NewWatchServer(cfg WatchConfig) *WatchServer {
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, defaultProgressInterval), minProgressInterval)
 	cfg.MaxFragmentBytes = cmp.Or(cfg.MaxFragmentBytes, DefaultMaxMessageBytes)
@@ -139,8 +138,7 @@ type watchChecks struct {
 	revoked []int64     // watchers revoked since the sender last checked; it may hold their events
 }
 
-// withCheckedView rechecks the stream's watchers against the latest view if necessary, and then
-// calls f with that view.
+// withCheckedView calls f with the latest view, after checking the watchers against that view.
 func (s *WatchServer) withCheckedView(ctx context.Context, st *watch.Stream, c *watchChecks, f func(*machine.View)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -65,18 +65,9 @@ func (a *authenticator) forget() {
 	a.drop(t)
 }
 
-// token returns the cached token, or fetches one through the failover connection.
-func (a *authenticator) token(ctx context.Context, f *failover) (string, error) {
-	return a.fetch(ctx, f, nil, f.cfg)
-}
-
-// tokenFrom is like token but logs in at m only.
-func (a *authenticator) tokenFrom(ctx context.Context, m *member, cfg Config) (string, error) {
-	return a.fetch(ctx, nil, m, cfg)
-}
-
-// fetch logs in at m, or through f if m is nil.
-func (a *authenticator) fetch(ctx context.Context, f *failover, m *member, cfg Config) (string, error) {
+// token returns the token for a call. If necessary, it logs in at m, or through f if m is nil.
+func (a *authenticator) token(ctx context.Context, f *failover, m *member) (string, error) {
+	cfg := &f.cfg
 	if cfg.Tokens != nil {
 		return cfg.Tokens.Token(ctx)
 	}
@@ -140,7 +131,7 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 }
 
 // password returns the password for a login. The caller holds a.account.
-func (a *authenticator) password(cfg Config) string {
+func (a *authenticator) password(cfg *Config) string {
 	if cfg.PasswordFrom == nil {
 		return cfg.Password
 	}

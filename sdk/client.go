@@ -129,7 +129,7 @@ func (c *Client) Close() error {
 }
 
 // Endpoints returns the configured endpoints.
-func (c *Client) Endpoints() []string { return c.conn.endpoints() }
+func (c *Client) Endpoints() []string { return c.conn.Endpoints() }
 
 // SetEndpoints replaces the endpoints. Connections to endpoints that remain stay open, and calls in
 // progress on removed endpoints fail over.
@@ -142,5 +142,9 @@ func (c *Client) Conn() grpc.ClientConnInterface { return c.conn }
 // ConnTo returns a connection to one endpoint, which need not be configured. Its calls do not fail
 // over, are not retried and do not require a leader. It is closed with the client.
 func (c *Client) ConnTo(endpoint string) (grpc.ClientConnInterface, error) {
-	return c.conn.pinned(endpoint)
+	m, err := c.conn.memberFor(endpoint)
+	if err != nil {
+		return nil, err
+	}
+	return &pinned{f: c.conn, m: m}, nil
 }

@@ -61,31 +61,26 @@ var (
 	ErrInvalid = errors.New("sdk: invalid argument")
 )
 
-// sentinelFor returns the sentinel error for a status, or nil. The messages are part of the
-// protocol.
+// sentinels maps the messages of members, which are part of the protocol, to sentinel errors.
+var sentinels = map[string]error{
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted):              ErrCompacted,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCFutureRev):              ErrFutureRevision,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCLeaseNotFound):          ErrLeaseNotFound,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCLeaseExist):             ErrLeaseExists,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCPermissionDenied):       ErrPermissionDenied,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed):             ErrUnauthenticated,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCUserEmpty):              ErrUnauthenticated,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCInvalidAuthToken):       ErrUnauthenticated,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCNoSpace):                ErrNoSpace,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooManyRequests): ErrTooManyRequests,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCKeyNotFound):            ErrKeyNotFound,
+	rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader):               ErrNoLeader,
+}
+
+// sentinelFor returns the sentinel error for a status, or nil.
 func sentinelFor(s *status.Status) error {
-	switch s.Message() {
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted):
-		return ErrCompacted
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCFutureRev):
-		return ErrFutureRevision
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCLeaseNotFound):
-		return ErrLeaseNotFound
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCLeaseExist):
-		return ErrLeaseExists
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCPermissionDenied):
-		return ErrPermissionDenied
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed), rpctypes.ErrorDesc(rpctypes.ErrGRPCUserEmpty),
-		rpctypes.ErrorDesc(rpctypes.ErrGRPCInvalidAuthToken):
-		return ErrUnauthenticated
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCNoSpace):
-		return ErrNoSpace
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooManyRequests):
-		return ErrTooManyRequests
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCKeyNotFound):
-		return ErrKeyNotFound
-	case rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader):
-		return ErrNoLeader
+	if err, ok := sentinels[s.Message()]; ok {
+		return err
 	}
 	switch s.Code() {
 	case codes.ResourceExhausted:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -70,10 +71,7 @@ func (f *failover) signal() {
 func (f *failover) close() error {
 	f.mu.Lock()
 	f.mu.closed = true
-	all := f.mu.members
-	for _, m := range f.mu.side {
-		all = append(all, m)
-	}
+	all := slices.AppendSeq(f.mu.members, maps.Values(f.mu.side))
 	f.mu.members, f.mu.side = nil, nil
 	f.mu.Unlock()
 	f.signal()
@@ -84,7 +82,8 @@ func (f *failover) close() error {
 	return errors.Join(errs...)
 }
 
-func (f *failover) endpoints() []string {
+// Endpoints implements [binding.Conn].
+func (f *failover) Endpoints() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := make([]string, 0, len(f.mu.members))
@@ -267,7 +266,7 @@ func (f *failover) waitReady(ctx context.Context) error {
 			m.pending(true)
 		}
 		if err := wait(ctx, time.Second, changed); err != nil {
-			return fmt.Errorf("%w: none of %q accepted a connection: %w", ErrUnavailable, f.endpoints(), err)
+			return fmt.Errorf("%w: none of %q accepted a connection: %w", ErrUnavailable, f.Endpoints(), err)
 		}
 	}
 }

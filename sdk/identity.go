@@ -203,9 +203,6 @@ func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answe
 // Binding implements [binding.Conn].
 func (f *failover) Binding() *binding.Binding { return f.binding }
 
-// Endpoints implements [binding.Conn].
-func (f *failover) Endpoints() []string { return f.endpoints() }
-
 // Probe implements [binding.Conn]. Unless the member is connected, it uses a temporary connection,
 // which is not delayed by reconnection backoff and does not stay open at the member.
 func (f *failover) Probe(ctx context.Context, endpoint string) binding.Answer {

@@ -16,26 +16,13 @@ const (
 	onWatch
 	onCompact
 	onGrant
-	onTxn
 )
 
-func (k kind) String() string {
-	switch k {
-	case onPut:
-		return "put"
-	case onGet:
-		return "get"
-	case onDelete:
-		return "delete"
-	case onWatch:
-		return "watch"
-	case onCompact:
-		return "compact"
-	case onGrant:
-		return "grant"
-	}
-	return "txn"
+var kindNames = map[kind]string{
+	onPut: "put", onGet: "get", onDelete: "delete", onWatch: "watch", onCompact: "compact", onGrant: "grant",
 }
+
+func (k kind) String() string { return kindNames[k] }
 
 // An Option modifies a call or an [Op]. If it does not apply to the operation, the call fails with
 // [ErrInvalid].

@@ -153,7 +153,7 @@ func (r relay) eachMember(ctx context.Context, try func(*member) (verdict, error
 			return nil
 		}
 		r.demoteOnFailure(ctx, m, err)
-		if v != tryNext || ctx.Err() != nil || attempt >= len(r.f.endpoints()) {
+		if v != tryNext || ctx.Err() != nil || attempt >= len(r.f.Endpoints()) {
 			return err
 		}
 	}

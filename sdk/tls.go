@@ -45,10 +45,10 @@ func LoadTLS(ca, cert, key string) (*tls.Config, error) {
 	}
 	c, err := readPEM(cert)
 	k, keyErr := readPEM(key)
-	if err = errors.Join(err, keyErr); err != nil {
-		return nil, fmt.Errorf("client certificate %s with key %s: %w", cert, key, err)
+	var pair tls.Certificate
+	if err = errors.Join(err, keyErr); err == nil {
+		pair, err = tls.X509KeyPair(c, k)
 	}
-	pair, err := tls.X509KeyPair(c, k)
 	if err != nil {
 		return nil, fmt.Errorf("client certificate %s with key %s: %w", cert, key, err)
 	}

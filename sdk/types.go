@@ -80,8 +80,7 @@ func kvPointer(kv *mvccpb.KeyValue) *KV {
 	if kv == nil {
 		return nil
 	}
-	out := kvFrom(kv)
-	return &out
+	return new(kvFrom(kv))
 }
 
 func kvsFrom(kvs []*mvccpb.KeyValue) []KV {

@@ -52,5 +52,5 @@ func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 // again, because another refusal might not arrive before the deadline.
 func (f *failover) tooLateToResend(ctx context.Context, attempts int) bool {
 	deadline, _ := ctx.Deadline()
-	return time.Until(deadline) < replyTime && attempts >= len(f.endpoints())
+	return time.Until(deadline) < replyTime && attempts >= len(f.Endpoints())
 }

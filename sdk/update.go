@@ -160,11 +160,7 @@ func startOver(ctx context.Context, err error) error {
 func (u *update) read(ctx context.Context, rev int64) (map[string]KV, int64, error) {
 	var t Txn
 	for _, key := range u.keys {
-		if rev == 0 {
-			t.Then = append(t.Then, OpGet(key))
-		} else {
-			t.Then = append(t.Then, OpGet(key, WithRev(rev)))
-		}
+		t.Then = append(t.Then, OpGet(key, WithRev(rev)))
 	}
 	r, err := u.client.Txn(ctx, t)
 	kvs := make(map[string]KV, len(u.keys))

@@ -12,7 +12,7 @@ import (
 
 var (
 	// ErrLocked is returned by TryLock if the lock has a holder or a waiter.
-	ErrLocked = errors.New("lock: held by another")
+	ErrLocked = errors.New("lock: held by another client")
 	// ErrNotHeld reports that the lock has been lost or released.
 	ErrNotHeld = errors.New("lock: not held any more")
 	// ErrUnlocked is the cause of a lock's context after Unlock.

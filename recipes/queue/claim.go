@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -105,7 +104,7 @@ func (w *window) recordResult(p pick, untried []sdk.KV, missed, got int) {
 	defer w.mu.Unlock()
 	if w.read.Equal(p.readAt) {
 		w.kvs = append(w.kvs, untried...)
-		slices.SortFunc(w.kvs, func(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) })
+		slices.SortFunc(w.kvs, byKey)
 	}
 	switch {
 	case missed > 0:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -210,7 +211,7 @@ func (c *Consumer) Claim(ctx context.Context) (*Item, error) {
 
 // ClaimUpTo is like Claim, but returns up to n items, at most 30, if more than one is ready.
 func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
-	ctx, cancel := c.joinContext(ctx)
+	ctx, cancel := waitqueue.JoinContext(ctx, c.ctx)
 	defer cancel()
 	n = max(1, min(n, batchLen))
 	for first := true; ; first = false {
@@ -248,7 +249,7 @@ func (c *Consumer) claim(ctx context.Context, n int, first bool) (some []*Item, 
 // TryClaim claims up to n items, at most 30, without waiting. It returns no items and no error if
 // none is ready.
 func (c *Consumer) TryClaim(ctx context.Context, n int) ([]*Item, error) {
-	ctx, cancel := c.joinContext(ctx)
+	ctx, cancel := waitqueue.JoinContext(ctx, c.ctx)
 	defer cancel()
 	n = max(1, min(n, batchLen))
 	some, err := c.claimReady(ctx, n)
@@ -268,16 +269,6 @@ func (c *Consumer) TryClaim(ctx context.Context, n int) ([]*Item, error) {
 		return nil, c.q.describe(err)
 	}
 	return nil, nil
-}
-
-// joinContext returns a context that ends when ctx or the consumer does.
-func (c *Consumer) joinContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(c.ctx, func() { cancel(context.Cause(c.ctx)) })
-	return ctx, func() {
-		stop()
-		cancel(nil)
-	}
 }
 
 // terminalError returns the error that ends a retry loop, or nil if the loop should continue.

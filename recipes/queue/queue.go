@@ -20,9 +20,9 @@ var (
 	// its work time expired.
 	ErrNotHeld = errors.New("queue: item not held any more")
 	// ErrSettled is the cause of an item's context after Ack or Nack.
-	ErrSettled = errors.New("queue: item acked or given back")
-	// ErrOverdue is the cause of an item's context after [WithWorkTime].
-	ErrOverdue = errors.New("queue: time for work is over")
+	ErrSettled = errors.New("queue: item was acked or nacked")
+	// ErrOverdue is the cause of an item's context after the time set by [WithWorkTime].
+	ErrOverdue = errors.New("queue: work time exceeded")
 	// ErrClosed reports that the consumer is closed.
 	ErrClosed = errors.New("queue: consumer is closed")
 )

@@ -11,7 +11,7 @@ import (
 
 var (
 	// ErrLocked is returned by TryLock and TryRLock if they would have to wait.
-	ErrLocked = errors.New("rwlock: held by another")
+	ErrLocked = errors.New("rwlock: held by another client")
 	// ErrNotHeld reports that the lock has been lost or released.
 	ErrNotHeld = errors.New("rwlock: not held any more")
 	// ErrUnlocked is the cause of a lock's context after Unlock.

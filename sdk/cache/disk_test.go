@@ -108,8 +108,8 @@ func TestUnusableFileIsIgnored(t *testing.T) {
 		says  string
 	}{
 		{"Damaged", func(file string) error { return os.Truncate(file, 100) }, cache.Config{}, true, "damaged"},
-		{"Foreign", func(file string) error { return os.WriteFile(file, []byte("my diary"), 0o600) }, cache.Config{}, true, "no file of this program's"},
-		{"OfOtherKeys", func(string) error { return nil }, cache.Config{Prefix: "other/"}, true, "keys that begin with"},
+		{"Foreign", func(file string) error { return os.WriteFile(file, []byte("my diary"), 0o600) }, cache.Config{}, true, "not a cache file"},
+		{"OfOtherKeys", func(string) error { return nil }, cache.Config{Prefix: "other/"}, true, "caches the prefix"},
 		{"TooOld", func(string) error { return nil }, cache.Config{MaxAge: 1}, false, "too old"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

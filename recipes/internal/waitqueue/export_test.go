@@ -42,3 +42,6 @@ func TestStallDetectorRemembersSuspension(t *testing.T) {
 		}
 	})
 }
+
+// Sweep is [SweepFor] with the server's own permissions.
+func Sweep(ctx context.Context, c *sdk.Client) { SweepFor(ctx, c, Users{}) }

@@ -19,7 +19,7 @@ import (
 // sweepRetry separates the attempts of a server that may not read or write marks.
 const sweepRetry = time.Minute
 
-// sweepers maps the client of each running [Sweep] to its *sweeper.
+// sweepers maps the client of each running [SweepFor] to its *sweeper.
 var sweepers sync.Map
 
 // Users lets a server keep marks with the permissions of its callers. The zero value uses the
@@ -37,9 +37,6 @@ type sweeper struct {
 	users   Users
 	backlog backlog
 }
-
-// Sweep is [SweepFor] with the server's own permissions.
-func Sweep(ctx context.Context, c *sdk.Client) { SweepFor(ctx, c, Users{}) }
 
 // SweepFor deletes the shared keys of waiters whose servers have died, until ctx ends. While it
 // runs, calls on c with Config.Borrowed mark their keys; see [waitkey.MarksPrefix]. It does nothing

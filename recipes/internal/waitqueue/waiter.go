@@ -218,8 +218,13 @@ func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (
 
 // Join returns a context that ends when ctx or the session does.
 func Join(ctx context.Context, s *sdk.Session) (context.Context, context.CancelFunc) {
+	return JoinContext(ctx, s.Context())
+}
+
+// JoinContext returns a child of ctx that also ends, with the same cause, when other does.
+func JoinContext(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(s.Context(), func() { cancel(context.Cause(s.Context())) })
+	stop := context.AfterFunc(other, func() { cancel(context.Cause(other)) })
 	return ctx, func() {
 		stop()
 		cancel(nil)

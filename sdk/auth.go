@@ -24,7 +24,6 @@ type TokenSource interface {
 	Refused(ctx context.Context, token string) (retry bool)
 }
 
-// canRenewToken reports whether a rejected token can be replaced by a new one.
 func (f *failover) canRenewToken(ctx context.Context, refused string) bool {
 	if f.cfg.Tokens != nil {
 		return f.cfg.Tokens.Refused(ctx, refused)
@@ -59,7 +58,6 @@ func (a *authenticator) drop(token string) {
 	}
 }
 
-// forget discards the cached token.
 func (a *authenticator) forget() {
 	t, _ := a.cachedToken()
 	a.drop(t)

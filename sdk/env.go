@@ -49,7 +49,6 @@ func lookupEnv(flag string) (v variable) {
 	return v
 }
 
-// agentEnv returns the agent's variable for a flag.
 func agentEnv(flag string) variable {
 	name := "MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 	if value := os.Getenv(name); value != "" {

@@ -77,7 +77,6 @@ var sentinels = map[string]error{
 	rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader):               ErrNoLeader,
 }
 
-// sentinelFor returns the sentinel error for a status, or nil.
 func sentinelFor(s *status.Status) error {
 	if err, ok := sentinels[s.Message()]; ok {
 		return err

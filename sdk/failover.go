@@ -145,7 +145,6 @@ func (f *failover) swap(parsed []endpoint) (removed []*member, err error) {
 	return removed, nil
 }
 
-// memberFor returns the member for an endpoint, creating it if necessary.
 func (f *failover) memberFor(name string) (*member, error) {
 	name = normalizeEndpoint(name)
 	e, err := parseEndpoint(name, f.cfg.usesTLS())
@@ -172,7 +171,6 @@ func (f *failover) memberFor(name string) (*member, error) {
 	return m, err
 }
 
-// demote makes calls avoid m for demotionPeriod.
 func (f *failover) demote(m *member, cause error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -192,7 +190,6 @@ func (f *failover) prefer(m *member) {
 	}
 }
 
-// membersExcept returns the configured members other than m.
 func (f *failover) membersExcept(m *member) []*member {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -253,7 +250,6 @@ func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error
 	return failing, nil, nil
 }
 
-// waitReady waits until any member is connected.
 func (f *failover) waitReady(ctx context.Context) error {
 	for {
 		f.mu.Lock()

@@ -61,7 +61,6 @@ func withHistory(ctx context.Context, e *binding.Epoch) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, historyid.Key, cmp.Or(e.ID, historyid.Query))
 }
 
-// historyIn returns the history in a header or trailer.
 func historyIn(md metadata.MD) (id historyid.ID) {
 	if values := md[historyid.Key]; len(values) > 0 {
 		id, _ = historyid.Parse(values[0]) // an invalid ID is unknown
@@ -69,7 +68,6 @@ func historyIn(md metadata.MD) (id historyid.ID) {
 	return id
 }
 
-// clusterIn returns the cluster ID in a response, or 0.
 func clusterIn(response any) uint64 {
 	if r, ok := response.(interface{ GetHeader() *pb.ResponseHeader }); ok {
 		return r.GetHeader().GetClusterId()

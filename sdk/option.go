@@ -32,7 +32,6 @@ type Option struct {
 	apply func(*request)
 }
 
-// request holds the arguments and options of a call.
 type request struct {
 	kind       kind
 	key, value []byte

@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// verdict classifies a failed attempt.
 type verdict uint8
 
 const (
@@ -72,7 +71,6 @@ func classify(err error, sent, read bool) verdict {
 	return final
 }
 
-// isLearner reports whether a member rejected the call because it is a learner.
 func isLearner(err error) bool {
 	s, _ := status.FromError(err)
 	return s.Message() == rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner)

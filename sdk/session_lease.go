@@ -54,7 +54,6 @@ func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 	}
 }
 
-// revokeLater hands a lease to the client's revoker.
 func (s *Session) revokeLater(v revocation) {
 	if s.client != nil {
 		s.client.revoker.add(v)

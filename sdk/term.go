@@ -40,7 +40,6 @@ func (t *term) failed(now time.Duration) {
 	t.failures++
 }
 
-// expired reports whether the deadline has passed.
 func (t *term) expired(now time.Duration) bool { return now >= t.deadline }
 
 // attempt returns the timeout of a renewal sent now: half of the TTL, which leaves time to try

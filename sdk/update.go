@@ -172,7 +172,6 @@ func (u *update) read(ctx context.Context, rev int64) (map[string]KV, int64, err
 	return kvs, r.Header.Revision, err
 }
 
-// plan calls change and records the differences.
 func (u *update) plan(change func(map[string][]byte) error) error {
 	values := make(map[string][]byte, len(u.keys))
 	for key, kv := range u.before {

@@ -46,7 +46,7 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 		return rev, err
 	}
 	// If only another key has changed, its guard may hold again later: a key can be created and
-	// deleted. Touching the witness stops delayed copies for good.
+	// deleted. Touching the witness permanently blocks delayed copies.
 	fence, err := u.client.Txn(ctx, Txn{
 		If:   []Cmp{CmpMod(u.witness, "=", u.before[u.witness].ModRevision)},
 		Then: []Op{opTouch(u.witness)},

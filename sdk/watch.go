@@ -300,7 +300,6 @@ func invalidWatchRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}}
 }
 
-// cancelError returns the error for a response that cancels a watch.
 func cancelError(ctx context.Context, resp *pb.WatchResponse) error {
 	if rev := resp.GetCompactRevision(); rev != 0 {
 		return &CompactedError{CompactRevision: rev}

@@ -20,7 +20,7 @@ type watchdog struct {
 
 	mu struct {
 		sync.Mutex
-		armed, asked bool
+		armed, probed bool
 	}
 }
 
@@ -34,7 +34,7 @@ func newWatchdog(probe func(), cancel context.CancelCauseFunc) *watchdog {
 func (d *watchdog) arm() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mu.armed, d.mu.asked = true, false
+	d.mu.armed, d.mu.probed = true, false
 	d.timer.Reset(watchIdleTime)
 }
 
@@ -60,11 +60,11 @@ func (d *watchdog) due() bool {
 	switch {
 	case !d.mu.armed:
 		return false
-	case d.mu.asked:
+	case d.mu.probed:
 		d.cancel(errSilent)
 		return false
 	}
-	d.mu.asked = true
+	d.mu.probed = true
 	d.timer.Reset(progressTimeout)
 	return true
 }

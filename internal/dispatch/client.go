@@ -62,7 +62,6 @@ type stream struct {
 	active     bool // since the last check, a reply arrived or a request was made on an idle stream
 }
 
-// waiter is a call that awaits its reply.
 type waiter struct {
 	replies chan<- reply
 	due     time.Time // zero if the call's context has a deadline
@@ -247,7 +246,6 @@ func (c *Client) untilDue(s *stream) time.Duration {
 	return left
 }
 
-// send writes the requests of s to conn until ctx ends or the stream fails.
 func (c *Client) send(ctx context.Context, s *stream, conn grpc.ClientStream) {
 	for {
 		select {
@@ -266,7 +264,6 @@ func (c *Client) send(ctx context.Context, s *stream, conn grpc.ClientStream) {
 	}
 }
 
-// deliver passes the replies in b to their callers.
 func (c *Client) deliver(s *stream, b []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -75,7 +75,6 @@ type peer struct {
 	closed   bool   // no more requests are admitted
 }
 
-// call is a request that awaits its reply.
 type call struct {
 	Request
 	peer    *peer

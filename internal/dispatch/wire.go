@@ -71,7 +71,6 @@ func (r *Request) valid() bool {
 	return (r.Kind == Ack || r.Kind == Wait) && r.Owner != "" && r.Rev > 0
 }
 
-// outcome is the result of a request.
 type outcome uint8
 
 const (
@@ -81,7 +80,6 @@ const (
 	unknown
 )
 
-// reply answers the request with the sequence number seq.
 type reply struct {
 	seq     uint64
 	outcome outcome

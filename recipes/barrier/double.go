@@ -271,7 +271,6 @@ func (i *Inside) leave(ctx context.Context) error {
 	}
 }
 
-// mayEndRound reports whether e can end the wait in Leave.
 func (d *Double) mayEndRound(e sdk.Event) bool {
 	return e.KV.Key == d.name || e.Type == sdk.Delete && strings.HasPrefix(e.KV.Key, d.prefix)
 }

@@ -119,7 +119,6 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	}
 }
 
-// recordValue stores the value that a failed transaction read.
 func (c *Counter) recordValue(r sdk.TxnResult) (err error) {
 	kv, _ := r.Results[0].Get.First()
 	c.mod = kv.ModRevision

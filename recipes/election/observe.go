@@ -49,7 +49,6 @@ func (o *Observer) Leader(ctx context.Context) (Leader, bool, error) {
 	return *o.leader(kv, r.Header.Revision), true, nil
 }
 
-// read returns the leader's key, if there is one.
 func (o *Observer) read(ctx context.Context) (sdk.GetResult, error) {
 	r, err := o.client.Get(ctx, o.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
 	if err != nil {

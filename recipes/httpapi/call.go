@@ -23,7 +23,6 @@ const (
 	maxValue = 1 << 20
 )
 
-// param is a query parameter.
 type param struct {
 	name, doc string
 	kind      kind

@@ -34,7 +34,6 @@ func holdOf(token sdk.Token, lease sdk.Lease, key string) hold {
 
 func leaseOf(s *sdk.Session) sdk.Lease { return sdk.Lease{ID: s.Lease(), TTL: s.TTL()} }
 
-// acquired is the result of an acquisition.
 type acquired struct {
 	response any
 	verify   func(context.Context) error
@@ -53,7 +52,6 @@ func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, 
 	}
 }
 
-// waitDeadline returns the time at which the request stops waiting, if it has a limit.
 func (c *call) waitDeadline() (deadline time.Time, limited bool) {
 	return c.begun.Add(c.duration(wait)), c.duration(wait) >= 0
 }

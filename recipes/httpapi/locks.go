@@ -69,7 +69,6 @@ func (c *call) acquirePermits(ctx context.Context) error {
 	})
 }
 
-// findHeldKey returns the key in the wait queue that belongs to the request's lease.
 func (c *call) findHeldKey(ctx context.Context) (sdk.KV, error) {
 	r, err := c.cfg.Client.Get(ctx, fmt.Sprintf("%s/%x-", c.name, c.numbers[lease]), sdk.WithPrefix(), sdk.WithLimit(1))
 	kv, ok := r.First()

@@ -32,7 +32,6 @@ type dispatcher struct {
 	moreSlots bool // unknown wait slots may exist
 }
 
-// recordEvent records a change under ready/ or waiting/.
 func (d *dispatcher) recordEvent(e sdk.Event) {
 	if e.KV.ModRevision <= d.rev {
 		return

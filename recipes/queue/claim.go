@@ -142,7 +142,6 @@ func (c *Consumer) claimOnce(ctx context.Context, n int) (some []*Item, found bo
 	return some, true, err
 }
 
-// choose picks candidates for n items from a fresh read.
 func (c *Consumer) choose(n int, fresh []sdk.KV) (p pick) {
 	if !c.q.strict {
 		return c.window.take(n, fresh)
@@ -210,7 +209,6 @@ func (c *Consumer) claimPick(ctx context.Context, p pick, rev int64) ([]*Item, e
 	return c.claimedItems(p, r), nil
 }
 
-// claimedItems returns the items that a claim transaction obtained.
 func (c *Consumer) claimedItems(p pick, r sdk.TxnResult) (some []*Item) {
 	var untried []sdk.KV
 	missed := 0

@@ -37,7 +37,6 @@ type Item struct {
 	acked, doubt bool       // an attempt succeeded, or may have
 }
 
-// claimID uniquely identifies a claim.
 type claimID struct {
 	key string
 	rev int64
@@ -133,7 +132,6 @@ func (i *Item) Extend(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// overdue cancels the item's context and requeues the item.
 func (i *Item) overdue() {
 	i.c.spawn(func() {
 		if !i.end(ErrOverdue) {
@@ -242,7 +240,6 @@ func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) err
 // release requeues the item without counting the attempt.
 func (i *Item) release(ctx context.Context) error { return i.requeue(ctx, 0, i.state.reason, false) }
 
-// releaseWithRetry is like release, but waits through an outage.
 func (i *Item) releaseWithRetry(ctx context.Context) error {
 	for {
 		if err := i.release(ctx); !unresolved(err) || !retry.Sleep(ctx, 50*time.Millisecond) {

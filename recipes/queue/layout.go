@@ -30,7 +30,6 @@ const (
 	delayed = "time/"
 )
 
-// key joins parts into a key of the queue.
 func (q *Queue) key(parts ...string) string { return q.prefix + strings.Join(parts, "") }
 
 // handed encloses the wait slot in the key of an assigned item, held/MARKER/+SLOT+ID. A direct
@@ -50,7 +49,6 @@ const (
 // offers returns the prefix of the items that are offered to a consumer.
 func (q *Queue) offers(marker string) string { return q.key(held, marker, "/", handed, standby) }
 
-// markerOf returns the lease marker of a key under held/.
 func (q *Queue) markerOf(key string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(dir(key), q.key(held)), "/")
 }
@@ -59,7 +57,6 @@ func (q *Queue) markerOf(key string) string {
 // applies no matter which client requeues its claims. The markers of earlier releases have none.
 const limitTag = "-max"
 
-// limitOf returns the limit of attempts for the claims under a marker.
 func (q *Queue) limitOf(marker string) int {
 	_, tag, _ := strings.Cut(marker, limitTag)
 	if n, err := strconv.Atoi(tag); err == nil {
@@ -80,7 +77,6 @@ func anyMarker(string) bool { return true }
 // base returns the item ID at the end of key.
 func base(key string) string { return key[strings.LastIndexAny(key, "/"+handed)+1:] }
 
-// dir returns key up to and including its last slash.
 func dir(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
 
 // priorityLen is the length of an ID's first part.

@@ -32,7 +32,6 @@ type merger struct {
 	open *merged // accepts more transactions
 }
 
-// merged is one request.
 type merged struct {
 	txns   []sdk.Txn
 	ctx    context.Context
@@ -56,7 +55,7 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 		}
 	}
 	if ctx.Done() != nil {
-		// Cancelling the request makes its error tell every caller whether it was sent.
+		// The error of the canceled request shows every caller whether it was sent.
 		defer context.AfterFunc(ctx, b.cancelSoon)()
 	}
 	if i == 0 {
@@ -119,7 +118,6 @@ func (m *merger) send(b *merged) {
 	b.result, b.err = m.client.Txn(b.ctx, all)
 }
 
-// cancelSoon cancels the request unless it ends within mergeGrace.
 func (b *merged) cancelSoon() {
 	defer time.AfterFunc(mergeGrace, b.cancel).Stop()
 	<-b.done

@@ -56,7 +56,6 @@ func (q *Queue) Put(ctx context.Context, ms ...Message) ([]string, error) {
 	return ids, nil
 }
 
-// batch is one put transaction.
 type batch struct {
 	txn   sdk.Txn
 	ids   []string

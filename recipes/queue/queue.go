@@ -100,7 +100,6 @@ func unresolved(err error) bool {
 	return sdk.IsTransient(err) || errors.Is(err, sdk.ErrUnknownOutcome)
 }
 
-// observeRevision records a revision that the store has reached.
 func (q *Queue) observeRevision(rev int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -40,7 +40,6 @@ func (c *Consumer) releaseClaim(claim sdk.KV) {
 	}
 }
 
-// releaseAsync releases an undelivered item in the background.
 func (c *Consumer) releaseAsync(item *Item) {
 	item.end(ErrSettled)
 	c.spawn(func() { // otherwise Close releases it

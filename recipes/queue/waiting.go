@@ -23,7 +23,6 @@ type waitSlots struct {
 	served    time.Time // when a waiter last received an item
 }
 
-// assignment is the result of a wait: a claim or an error.
 type assignment struct {
 	claim sdk.KV
 	err   error
@@ -41,7 +40,6 @@ const (
 	busyTime = time.Second
 )
 
-// wait is the state of one goroutine that waits at a slot.
 type wait struct {
 	slot     string
 	result   <-chan assignment

@@ -73,7 +73,6 @@ func (s *Semaphore) enter(ctx context.Context, n int, block bool) (*Permit, erro
 	return &Permit{h}, nil
 }
 
-// wait blocks until p holds its permits.
 func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte, n int, block bool) error {
 	for first := true; ; first = false {
 		v, err := s.readView(ctx, p, n)
@@ -106,7 +105,6 @@ func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte,
 	}
 }
 
-// mayFreePermits reports whether e is a release or a change of the limit.
 func (s *Semaphore) mayFreePermits(e sdk.Event) bool {
 	return e.KV.Key == s.name || e.Type == sdk.Delete && strings.HasPrefix(e.KV.Key, s.prefix)
 }
@@ -196,7 +194,6 @@ func parsePermits(kv sdk.KV) (int, error) {
 	return n, nil
 }
 
-// storeLimit stores the limit unless one exists.
 func (s *Semaphore) storeLimit(ctx context.Context) error {
 	if s.limit == 0 {
 		return fmt.Errorf("%w: none is stored; specify one, or put the key %q", ErrLimit, s.name)

@@ -108,7 +108,6 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 	return t.tail.Seq, nil
 }
 
-// tailUnchanged returns the conditions that the tail is as last seen.
 func (t *Topic) tailUnchanged() []sdk.Cmp {
 	same := []sdk.Cmp{sdk.CmpMod(t.prefix+"tail", "=", t.mod)}
 	if t.raw != nil { // another history of the store may have another tail at the same revision

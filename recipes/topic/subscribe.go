@@ -170,7 +170,6 @@ func (s *subscription) deliver(kv sdk.KV) error {
 // of its own, and a gap that ends within a batch has the revision before the batch.
 func (s *subscription) wasRecreated(rev int64) bool { return rev > s.rev+1 }
 
-// gap yields a gap that ends at seq.
 func (s *subscription) gap(seq, missed, rev int64) error {
 	s.seq, s.rev, s.unproven = seq, rev, false
 	if simbug.On(simbug.GapUntold) {

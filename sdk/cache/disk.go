@@ -83,7 +83,6 @@ func remember(m Mirror, head cachefile.Head) {
 	m.Commit(head.Revision)
 }
 
-// teeMirror forwards each call to two mirrors.
 type teeMirror struct{ first, second Mirror }
 
 func (b teeMirror) Begin(reset bool) {
@@ -101,7 +100,6 @@ func (b teeMirror) Commit(rev int64) {
 	b.second.Commit(rev)
 }
 
-// read returns the file's content and reports whether it is usable.
 func (k *diskCache) read() (cachefile.Head, []sdk.KV, bool) {
 	head, keys, err := cachefile.Read(k.path, k.prefix)
 	now := time.Now()

@@ -209,7 +209,6 @@ func (f *Feed) commit(rev int64) {
 	f.mirror.Commit(rev)
 }
 
-// setIdentity tells the mirror which history the listing in progress belongs to.
 func (f *Feed) setIdentity(id binding.Identity) {
 	if f.observer != nil {
 		f.observer.ObserveHistory(id.History.String(), id.Conflicts(f.identity))
@@ -294,7 +293,6 @@ func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	return epoch, nil
 }
 
-// item is one result of the watch.
 type item struct {
 	batch sdk.WatchBatch
 	err   error

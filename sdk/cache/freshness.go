@@ -20,7 +20,7 @@ const (
 
 var errBehind = errors.New("the watch is behind the store")
 
-// freshness is what a feed knows about the age of its mirror.
+// freshness tracks the age of a feed's mirror.
 type freshness struct {
 	rev      int64          // of the last commit
 	advanced time.Time      // when rev last changed
@@ -56,7 +56,6 @@ func (s *freshness) listed(epoch *binding.Epoch, rev int64, start time.Time) {
 	s.confirm(start)
 }
 
-// advance records a commit of the watch.
 func (s *freshness) advance(rev int64) {
 	s.rev, s.advanced = rev, time.Now()
 	if s.target != 0 && rev >= s.target {
@@ -94,7 +93,6 @@ func (f *Feed) Err() error {
 	return nil
 }
 
-// lastConfirmed returns when the mirror was last known to be current.
 func (f *Feed) lastConfirmed() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,7 +109,6 @@ func (f *Feed) recordResponse() {
 	}
 }
 
-// recordFailure records the end of a listing or a watch.
 func (f *Feed) recordFailure(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -20,14 +20,12 @@ type Source interface {
 	Revision(ctx context.Context) (int64, error)
 }
 
-// clientSource reads all keys that begin with prefix.
 type clientSource struct {
 	client *sdk.Client
 	prefix string
 	single bool // only the key that equals prefix
 }
 
-// options returns opts and the option that selects the source's keys.
 func (s clientSource) options(opts ...sdk.Option) []sdk.Option {
 	if s.single {
 		return opts

@@ -30,7 +30,6 @@ func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, er
 	}
 }
 
-// uncertain wraps err in sdk.ErrUnknownOutcome if doubt is set.
 func uncertain(doubt bool, err error) error {
 	if err == nil || !doubt || errors.Is(err, sdk.ErrUnknownOutcome) {
 		return err

@@ -14,7 +14,6 @@ import (
 // random is the source of jitter. Tests replace it.
 var random = rand.Float64
 
-// newBackoff returns jittered delays that grow from first to one second.
 func newBackoff(first time.Duration) retry.Backoff {
 	b := retry.Jittered(first, time.Second)
 	b.Rand = random

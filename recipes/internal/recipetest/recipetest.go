@@ -26,7 +26,6 @@ func OnEach(t *testing.T, test func(*testing.T, *mustertest.Cluster)) {
 	})
 }
 
-// root returns the module's root directory.
 func root(t *testing.T) string {
 	dir, err := os.Getwd()
 	if err != nil {

@@ -199,8 +199,8 @@ func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 	}
 	answer := new(emptypb.Empty)
 	ctx := context.WithoutCancel(client.Context())
-	if asked := metadata.ValueFromIncomingContext(ctx, historyid.Key); len(asked) > 0 && !w.NoHistory.Load() {
-		ctx = metadata.AppendToOutgoingContext(ctx, historyid.Key, asked[0])
+	if ids := metadata.ValueFromIncomingContext(ctx, historyid.Key); len(ids) > 0 && !w.NoHistory.Load() {
+		ctx = metadata.AppendToOutgoingContext(ctx, historyid.Key, ids[0])
 	}
 	var header metadata.MD
 	if err := fault(func() error { return w.member.Invoke(ctx, method, request, answer, grpc.Header(&header)) }); err != nil {
@@ -252,7 +252,6 @@ func (w *Wire) admit(ctx context.Context, end context.CancelFunc) {
 	}
 }
 
-// keys describes the keys of a request.
 func keys(request any) (s string) {
 	switch r := request.(type) {
 	case *pb.RangeRequest:

@@ -86,7 +86,6 @@ func asRoot(ctx context.Context, c *sdk.Client) (context.Context, bool) {
 	return running.(*sweeper).users.As(ctx, "root"), true
 }
 
-// marks returns the prefix of the key's marks.
 func (p *Waiter) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
 
 // signer returns a context of the user who wrote a mark, or ctx if the mark has no signature.
@@ -130,7 +129,6 @@ func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.M
 	return deleted(r), err
 }
 
-// marking is the state of a call's mark.
 type marking struct {
 	key    string
 	lease  *shortLease

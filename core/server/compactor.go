@@ -14,56 +14,55 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// compactor decides when to compact and up to where. It is pure: time and
-// revision are arguments.
+// A compactor decides when to compact and up to which revision. It does no I/O; the caller supplies
+// the time and the revision.
 //
-// By period it remembers what the revision was at each look, and compacts to
-// what it was a period ago; a restart or a new leader begins to remember anew,
-// so that history is kept too long rather than too short. By revisions it keeps
-// the last so many.
+// In periodic mode it samples the revision and compacts to the sample taken one period ago. A
+// restart or a leader change discards the samples, so history is kept too long rather than too
+// briefly. In revision mode it keeps a fixed number of revisions.
 type compactor struct {
-	keep  Retention
-	seen  []sighting
-	until int64 // compacted up to here, by us
+	keep      Retention
+	samples   []revisionSample
+	compacted int64 // revision of this compactor's last compaction
 }
 
-type sighting struct {
+type revisionSample struct {
 	at  time.Time
 	rev int64
 }
 
-// every is how often to look: a tenth of the period, as etcd, within reason.
-func (c *compactor) every() time.Duration {
+// interval returns the time between checks. As in etcd, it is a tenth of the period, within bounds.
+func (c *compactor) interval() time.Duration {
 	if c.keep.Period == 0 {
 		return 5 * time.Minute
 	}
 	return max(min(c.keep.Period, time.Hour)/10, 100*time.Millisecond)
 }
 
-// look returns the revision to compact to, 0 for none.
-func (c *compactor) look(now time.Time, rev int64) int64 {
+// nextTarget returns the revision to compact to, or 0 if no compaction is due.
+func (c *compactor) nextTarget(now time.Time, rev int64) int64 {
 	target := rev - c.keep.Revisions
 	if c.keep.Period > 0 {
 		target = 0
-		c.seen = append(c.seen, sighting{now, rev})
-		for len(c.seen) > 0 && now.Sub(c.seen[0].at) >= c.keep.Period {
-			target = c.seen[0].rev
-			c.seen = c.seen[1:]
+		c.samples = append(c.samples, revisionSample{now, rev})
+		for len(c.samples) > 0 && now.Sub(c.samples[0].at) >= c.keep.Period {
+			target = c.samples[0].rev
+			c.samples = c.samples[1:]
 		}
 	}
-	if target <= c.until || target <= 1 {
+	if target <= c.compacted || target <= 1 {
 		return 0
 	}
 	return target
 }
 
-// forget is called while another member leads.
-func (c *compactor) forget() { c.seen = nil }
+// reset discards the samples. It is called while another member is the leader.
+func (c *compactor) reset() { c.samples = nil }
 
-// runCompactor compacts as long as this member leads.
+// runCompactor compacts the history on schedule whenever this member is the leader.
 func runCompactor(ctx context.Context, n Node, keep Retention, log *slog.Logger) {
 	c := &compactor{keep: keep}
-	tick := time.NewTicker(c.every())
+	tick := time.NewTicker(c.interval())
 	defer tick.Stop()
 	for {
 		select {
@@ -71,21 +70,21 @@ func runCompactor(ctx context.Context, n Node, keep Retention, log *slog.Logger)
 			return
 		case now := <-tick.C:
 			if n.Leader() != n.ID() {
-				c.forget()
+				c.reset()
 				continue
 			}
-			if target := c.look(now, n.View().KV.Rev()); target != 0 && compactTo(ctx, n, target, log) {
-				c.until = target
+			if target := c.nextTarget(now, n.View().KV.Rev()); target != 0 && compactTo(ctx, n, target, log) {
+				c.compacted = target
 			}
 		}
 	}
 }
 
-// compactTo reports whether the store is compacted up to target.
+// compactTo proposes a compaction and reports whether the store is now compacted up to target.
 func compactTo(ctx context.Context, n Node, target int64, log *slog.Logger) bool {
 	body, err := proto.Marshal(&pb.CompactionRequest{Revision: target})
 	if err != nil {
-		log.Error("automatic compaction", "error", err)
+		log.Error("cannot encode the automatic compaction request", "error", err)
 		return false
 	}
 	switch _, err := n.Propose(ctx, machine.Compact, body, auth.Root, 0); {
@@ -93,7 +92,7 @@ func compactTo(ctx context.Context, n Node, target int64, log *slog.Logger) bool
 		log.Info("completed auto compaction", "revision", target)
 		return true
 	case errors.Is(err, mvcc.ErrCompacted):
-		return true // someone was faster
+		return true // already compacted by another request
 	case ctx.Err() == nil:
 		log.Warn("automatic compaction failed; trying again later", "revision", target, "error", err)
 	}

@@ -7,15 +7,15 @@ import (
 
 func TestPeriodicCompactionKeepsAtLeastThePeriod(t *testing.T) {
 	c := &compactor{keep: Retention{Period: time.Hour}}
-	if c.every() != 6*time.Minute {
-		t.Errorf("looks every %v", c.every())
+	if c.interval() != 6*time.Minute {
+		t.Errorf("looks every %v", c.interval())
 	}
 	start := time.Unix(0, 0)
 	var got []int64
 	for i := range 15 {
-		target := c.look(start.Add(time.Duration(i)*c.every()), int64(100+i))
+		target := c.nextTarget(start.Add(time.Duration(i)*c.interval()), int64(100+i))
 		got = append(got, target)
-		c.until = max(c.until, target)
+		c.compacted = max(c.compacted, target)
 	}
 	for i, target := range got {
 		want := int64(0)
@@ -26,8 +26,8 @@ func TestPeriodicCompactionKeepsAtLeastThePeriod(t *testing.T) {
 			t.Errorf("look %d compacts to %d, want %d", i, target, want)
 		}
 	}
-	c.forget()
-	if target := c.look(start.Add(24*time.Hour), 1000); target != 0 {
+	c.reset()
+	if target := c.nextTarget(start.Add(24*time.Hour), 1000); target != 0 {
 		t.Errorf("a new leader compacts to %d at once", target)
 	}
 }
@@ -35,10 +35,10 @@ func TestPeriodicCompactionKeepsAtLeastThePeriod(t *testing.T) {
 func TestCompactionByRevisionKeepsTheLastOnes(t *testing.T) {
 	c := &compactor{keep: Retention{Revisions: 100}}
 	for _, step := range []struct{ rev, want int64 }{{1, 0}, {100, 0}, {101, 0}, {102, 2}, {102, 0}, {500, 400}} {
-		got := c.look(time.Time{}, step.rev)
+		got := c.nextTarget(time.Time{}, step.rev)
 		if got != step.want {
 			t.Errorf("at revision %d: compact to %d, want %d", step.rev, got, step.want)
 		}
-		c.until = max(c.until, got)
+		c.compacted = max(c.compacted, got)
 	}
 }

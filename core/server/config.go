@@ -21,59 +21,63 @@ import (
 	"github.com/musterhq/muster/internal/idleticker"
 )
 
-// Config is all there is to say about a member. The flags, environment
-// variables and configuration file of `muster server` fill exactly this;
-// Default has etcd's defaults. The fields from Services on are for programs
-// that mount something of their own.
+// Config holds all settings of a member. The flags, environment variables and configuration file of
+// `muster server` fill it in, and [Default] returns etcd's defaults. The fields from Services
+// onward are for programs that embed a member and mount their own components.
 type Config struct {
 	Name    string
 	DataDir string // default <name>.muster
 	WALDir  string // default in DataDir
-	// SnapshotCount is how many log entries make a small checkpoint due; 0: bytes decide alone.
+	// SnapshotCount is the number of log entries that triggers a checkpoint while checkpoints are
+	// small. If it is 0, only the size of the log triggers checkpoints.
 	SnapshotCount uint64
 
 	ListenClientURLs, AdvertiseClientURLs    []string
 	ListenPeerURLs, InitialAdvertisePeerURLs []string
 	ListenMetricsURLs                        []string
-	// ListenClientHTTPURLs take HTTP/1 away from ListenClientURLs.
+	// ListenClientHTTPURLs, if set, serve HTTP/1, and ListenClientURLs then serve only gRPC.
 	ListenClientHTTPURLs []string
-	// CORS are the web sites whose pages may talk to this member; "*" is any.
+	// CORS lists the web origins that may send requests to this member; "*" allows all.
 	CORS                                []string
 	SocketReusePort, SocketReuseAddress bool
-	// TLS is for clients and metrics, PeerTLS for the other members. The latter has the former's
-	// cipher suites and versions.
+	// TLS configures the client and metrics listeners, and PeerTLS the connections between members.
+	// PeerTLS inherits the cipher suites and protocol versions of TLS.
 	TLS, PeerTLS pki.Config
-	// PeerSkipSAN lets members in whose certificate isn't good for their host.
+	// PeerSkipSAN accepts peers whose certificate is not valid for their host.
 	PeerSkipSAN bool
-	// HostWhitelist are names that HTTP clients may know this member by, beside its advertised ones.
+	// HostWhitelist lists the host names that HTTP clients may use besides the advertised ones.
 	HostWhitelist []string
-	// InitialRootPasswordFile founds a cluster with users on. Its first line is the password of the user root.
+	// InitialRootPasswordFile, if set, bootstraps the cluster with authentication enabled. The
+	// first line of the file is the root user's password.
 	InitialRootPasswordFile string
-	// AllowInsecure lets listeners beyond loopback do without TLS.
+	// AllowInsecure permits listeners without TLS on addresses other than loopback.
 	AllowInsecure                            bool
 	InitialCluster                           string // name=url,name=url…; default this member alone
 	InitialClusterState, InitialClusterToken string
-	// Join are peer URLs of the members: this one takes its place among them by itself.
+	// Join lists peer URLs of the cluster's members. This member uses them to add itself.
 	Join []string
-	// ForceNewCluster makes this member a new cluster of its own, with its data, once.
+	// ForceNewCluster turns this member into a new single-member cluster that keeps its data. It
+	// takes effect only once.
 	ForceNewCluster bool
-	// JoinTokenFile has a secret that members prove to know.
-	JoinTokenFile                      string
-	Founders                           Founders // where they are, if InitialCluster doesn't say
+	// JoinTokenFile names a file with a shared secret that members use to authenticate each other.
+	JoinTokenFile string
+	// discovery settings, an alternative to InitialCluster
+	Founders                           Founders
 	HeartbeatInterval, ElectionTimeout time.Duration
-	// QuotaBackendBytes, MaxTxnOps, MaxRequestBytes and MaxLearners are the
-	// cluster's: a leader makes its own everybody's. 0 leaves them as they are,
-	// which is at first as machine.DefaultSettings has them.
+	// QuotaBackendBytes, MaxTxnOps, MaxRequestBytes and MaxLearners are cluster-wide: the leader's
+	// values apply to all members. 0 keeps the cluster's current value, which is initially the one
+	// in machine.DefaultSettings.
 	QuotaBackendBytes                       int64
 	MaxTxnOps, MaxRequestBytes, MaxLearners uint
 
 	MaxConcurrentStreams uint32
-	// A client may ping every KeepaliveMinTime, and is pinged itself after KeepaliveInterval of
-	// silence; without an answer within KeepaliveTimeout its connection is closed. 0: never.
+	// KeepaliveMinTime is the minimum time between a client's pings. The member pings a client that
+	// has been idle for KeepaliveInterval, and closes the connection if no reply arrives within
+	// KeepaliveTimeout. 0 disables the respective limit.
 	KeepaliveMinTime, KeepaliveInterval, KeepaliveTimeout time.Duration
 
-	MaxPendingRequests uint // writes under way before more are refused
-	// StrictReconfigCheck refuses membership changes that could cost the quorum.
+	MaxPendingRequests uint // limit on writes in progress
+	// StrictReconfigCheck rejects membership changes that could cause a loss of quorum.
 	StrictReconfigCheck                         bool
 	AutoCompactionMode, AutoCompactionRetention string
 	WatchProgressNotifyInterval                 time.Duration
@@ -82,17 +86,17 @@ type Config struct {
 	// InitialAutoCompactionRetention, if "auto", becomes the default retention of a cluster that
 	// this member bootstraps. An existing cluster ignores it.
 	InitialAutoCompactionRetention string
-	// AuthToken is what users get for their password: simple, or jwt with options.
+	// AuthToken is the type of token issued at login: simple, or jwt with options.
 	AuthToken  string
 	BcryptCost int
-	// AuthTokenTTL is how long a simple token lasts that isn't used, in seconds.
+	// AuthTokenTTL is the number of seconds after which an unused simple token expires.
 	AuthTokenTTL        uint
 	LogLevel, LogFormat string
-	// EnableV2 serves etcd's v2 API, see core/api/v2http.
+	// EnableV2 serves etcd's v2 API; see core/api/v2http.
 	EnableV2 bool
-	// EnableGRPCGateway serves the API as JSON, too.
+	// EnableGRPCGateway also serves the v3 API as JSON over HTTP.
 	EnableGRPCGateway bool
-	// LogOutputs are stderr, stdout or files; LogRotation is for a single file.
+	// LogOutputs lists stderr, stdout or file names. Log rotation requires a single file.
 	LogOutputs        []string
 	EnableLogRotation bool
 	LogRotation       string // JSON, as for --log-rotation-config-json
@@ -103,53 +107,57 @@ type Config struct {
 	EnableDistributedTracing bool
 	Traces                   ops.TracesConfig
 
-	ignored []error // see Flags.Resolve
+	ignoredFlagErrs []error // invalid values of ignored flags
 
-	ownRetention bool          // a retention was given: even 0 overrides the cluster's default
-	filling      chan struct{} // set by Open: signalled while the store is more than half full
+	retentionSet bool          // retention was set explicitly, even to 0
+	filling      chan struct{} // signalled while the store is over half full
 
-	// Logged are further names and values for the log's first line: etcd's settings that change nothing here, and those of mounted parts.
+	// Logged holds extra key-value pairs for the startup log line: ignored etcd settings and the
+	// settings of mounted components.
 	Logged []any
 
-	// Suspects says which leases are kept when too many would expire at once. The zero value keeps none.
+	// Suspects selects the leases to keep when too many would expire at once. The zero value keeps
+	// none.
 	Suspects node.SuspectConfig
 
-	// SoughtKey is a key that isn't there. Who looks for it is remembered, see InProcess.Seekers.
+	// SoughtKey is a nonexistent key. The member records the clients that read it; see
+	// [InProcess.Seekers].
 	SoughtKey string
 
-	// Services are registered beside etcd's; their methods must be in the
-	// access table, see door.Methods.
+	// Services registers additional gRPC services. Their methods must be listed in the method table
+	// of core/access.
 	Services []func(grpc.ServiceRegistrar)
-	// Gateway has the JSON routes of Services.
+	// Gateway holds the JSON routes of Services.
 	Gateway []v3json.Service
-	// Background runs once the client port is served, until Close. An error
-	// before that ends the server. HTTP is mounted from here, too.
-	// Each calls InProcess.Serving once it serves: the member says then that it is ready.
+	// Background functions run from the time the client port is served until Close, and may mount
+	// HTTP routes. An error returned before Close stops the server. Each function calls
+	// [InProcess.Serving] once it is serving; the member waits for that before it reports
+	// readiness.
 	Background []func(ctx context.Context, local InProcess) error
 	// BeforeClose runs at the start of Close, while the member still serves. Each function must
 	// return within a few seconds.
 	BeforeClose []func()
 
-	// OnTick, if set, is called at each raft tick. It must be quick.
+	// OnTick, if set, is called on each raft tick. It must return quickly.
 	OnTick func()
 	// OnMemoryPressure, if set, is called with OnTick while clients hold much of the memory budget.
 	OnMemoryPressure func()
 	ticker           *idleticker.Ticker // set by Open
 
-	Logger *slog.Logger // nil: no logs
-	// Registry is what /metrics shows. Default: a new one.
+	Logger *slog.Logger // nil disables logging
+	// Registry holds the metrics served at /metrics. If it is nil, Open creates a registry.
 	Registry *prometheus.Registry
-	// OpenNode starts the member. Default: node.Open.
+	// OpenNode starts the node. If it is nil, node.Open is used.
 	OpenNode func(context.Context, node.Config) (Node, error)
 }
 
-// The defaults that are etcd's, and the two ports everyone's fingers know.
+// The default URLs use etcd's well-known ports.
 const (
 	defaultClientURL = "http://127.0.0.1:2379"
 	defaultPeerURL   = "http://127.0.0.1:2380"
 )
 
-// Default returns what a member does when it is told nothing.
+// Default returns the default configuration of a member.
 func Default() Config {
 	return Config{
 		Name:                        "default",
@@ -184,29 +192,29 @@ func Default() Config {
 	}
 }
 
-// Founding is what a member's data directory is founded with: where it is, and
-// who the founding members are, of which this one need not be the only one. What
-// makes directories from elsewhere, as from a snapshot, has to take it from here:
-// a member that is started with the same settings, or none, then knows its own.
+// Founding validates c and returns the settings needed to bootstrap a data directory: its path and
+// the initial members. Code that creates a data directory, for example from a snapshot, must use
+// these settings so that a member started with the same configuration recognizes the directory as
+// its own.
 func (c *Config) Founding() (restore.Config, error) {
 	if err := c.Validate(); err != nil {
 		return restore.Config{}, err
 	}
 	filled := *c
-	filled.fill()
+	filled.applyDefaults()
 	members, err := parseCluster(filled.InitialCluster)
 	return restore.Config{Name: filled.Name, Dir: filled.DataDir, InitialCluster: members, Token: filled.InitialClusterToken}, err
 }
 
-// founding is that of a Config that is filled.
-func (c *Config) founding() (node.Config, error) {
+// bootstrapConfig returns the node's bootstrap settings. applyDefaults must have been called.
+func (c *Config) bootstrapConfig() (node.Config, error) {
 	members, err := parseCluster(c.InitialCluster)
 	return node.Config{Name: c.Name, Dir: c.DataDir, InitialCluster: members, Token: c.InitialClusterToken}, err
 }
 
-// fill works out what is left open from what is given. It comes after binding:
-// a port that was asked for as 0 is known then, and advertised as it is.
-func (c *Config) fill() {
+// applyDefaults derives unset fields from the others. Open calls it after binding the listeners, so
+// that the port assigned for port 0 is advertised.
+func (c *Config) applyDefaults() {
 	if c.DataDir == "" {
 		c.DataDir = c.Name + ".muster"
 	}

@@ -64,8 +64,8 @@ snapshot-count: 5000
 	}
 }
 
-// Releases up to 62f3652 read numbers in the file as such: name: 0123 led to 83.muster.
-func TestDataIsFoundWhereAnEarlierReleaseReadANumber(t *testing.T) {
+// Releases up to 0.2.0 parsed numbers in the file, so "name: 0123" gave the directory 83.muster.
+func TestLegacyNumericDataDirIsUsed(t *testing.T) {
 	for _, c := range []struct {
 		file, exist string
 		args        []string
@@ -96,7 +96,7 @@ func TestDataIsFoundWhereAnEarlierReleaseReadANumber(t *testing.T) {
 	}
 }
 
-func TestFlagsTakeEtcdsForms(t *testing.T) {
+func TestFlagsAcceptEtcdSyntax(t *testing.T) {
 	cfg, _, _, err := parseArgs(t, []string{"-name", "x", "-data-dir=/d", "--unsafe-no-fsync=false", "--snapshot-count", "100", "--max-wals", "3", "--logger", "zap", "--listen-client-urls", "http://127.0.0.1:1,http://127.0.0.1:2"}, nil)
 	if err != nil || cfg.Name != "x" || cfg.DataDir != "/d" || len(cfg.ListenClientURLs) != 2 {
 		t.Errorf("%+v, %v", cfg, err)
@@ -116,7 +116,7 @@ func TestWrongSettingsNameTheirSource(t *testing.T) {
 		want      []string
 	}{
 		{[]string{"--cert-colour=x"}, nil, []string{"--cert-colour"}},
-		{[]string{"--proxy=on"}, nil, []string{"--proxy", `"on" is not supported`, "write off"}},
+		{[]string{"--proxy=on"}, nil, []string{"--proxy", `"on" is not supported`, "set it to off"}},
 		{[]string{"--heartbeat-interval=1s"}, nil, []string{"heartbeat-interval", "milliseconds"}},
 		{nil, []string{"ETCD_ELECTION_TIMEOUT=x"}, []string{"ETCD_ELECTION_TIMEOUT"}},
 		{[]string{"--config-file=" + file}, nil, []string{`"naem"`, `"heartbeat-interval"`, `"peer-colour"`, "remove it"}},
@@ -152,7 +152,7 @@ func TestValidateNamesTheFlagAndTheRemedy(t *testing.T) {
 		{func(c *Config) { c.ListenClientURLs = []string{"ftp://127.0.0.1:2379"} }, []string{`"ftp"`}},
 		{func(c *Config) { c.ListenClientURLs = []string{"http://0.0.0.0:2379"} }, []string{"--advertise-client-urls", "is needed"}},
 		{func(c *Config) { c.ListenPeerURLs = []string{"http://[::]:2380"} }, []string{"--initial-advertise-peer-urls", "is needed"}},
-		{func(c *Config) { c.ListenPeerURLs = c.ListenClientURLs }, []string{"--listen-peer-urls", "a port each"}},
+		{func(c *Config) { c.ListenPeerURLs = c.ListenClientURLs }, []string{"--listen-peer-urls", "separate ports"}},
 		{func(c *Config) { c.ListenMetricsURLs = []string{"https://127.0.0.1:1"} }, []string{"client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"}},
 		{func(c *Config) { c.ListenPeerURLs = []string{"http://192.0.2.1:2380"} }, []string{"--listen-peer-urls http://192.0.2.1:2380", "muster pki", "--allow-insecure"}},
 		{func(c *Config) { c.TLS.Cert = "x" }, []string{"--cert-file", "--key-file"}},
@@ -188,22 +188,22 @@ func TestValidateNamesTheFlagAndTheRemedy(t *testing.T) {
 	}
 }
 
-func TestWhatIsLeftOpenFollowsFromTheRest(t *testing.T) {
+func TestUnsetFieldsAreDerived(t *testing.T) {
 	c := Default()
 	c.Name = "n1"
 	c.ListenPeerURLs = []string{"http://127.0.0.1:5", "http://127.0.0.1:6"}
 	bound := c
 	bound.AdvertiseClientURLs = []string{"http://192.0.2.1:0"}
-	if bound.fill(); bound.AdvertiseClientURLs[0] != "http://192.0.2.1:2379" {
+	if bound.applyDefaults(); bound.AdvertiseClientURLs[0] != "http://192.0.2.1:2379" {
 		t.Errorf("advertises %q", bound.AdvertiseClientURLs)
 	}
-	c.fill()
+	c.applyDefaults()
 	if c.DataDir != "n1.muster" || c.InitialCluster != "n1=http://127.0.0.1:5,n1=http://127.0.0.1:6" || c.AdvertiseClientURLs[0] != defaultClientURL {
 		t.Errorf("%q %q %q", c.DataDir, c.InitialCluster, c.AdvertiseClientURLs)
 	}
 }
 
-func TestAMemberThatIsToldNothingIsFoundedWhereItListens(t *testing.T) {
+func TestDefaultInitialClusterUsesListenURLs(t *testing.T) {
 	peer := Default().ListenPeerURLs
 	for _, c := range []struct {
 		name           string
@@ -245,7 +245,7 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-func TestLogLinesHaveEtcdsForm(t *testing.T) {
+func TestLogLinesUseEtcdFormat(t *testing.T) {
 	var out bytes.Buffer
 	l, err := NewLogger(&out, "warn", "json")
 	if err != nil {

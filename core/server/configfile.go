@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
-// readFile takes from the configuration file what neither a flag nor a variable gives.
+// readFile applies the settings in the configuration file that no flag or variable has set.
 func (f *Flags) readFile(given map[string]bool) error {
 	b, err := os.ReadFile(f.file)
 	if err != nil {
@@ -23,16 +23,16 @@ func (f *Flags) readFile(given map[string]bool) error {
 	}
 	all, err := yamlfile.Parse(b)
 	if err == nil && all.Kind != yamlfile.Section && all.Kind != yamlfile.Nothing {
-		err = &yamlfile.Error{Line: all.Line, Problem: "it is " + all.Kind.String(), Remedy: "write settings, as in name: m1"}
+		err = &yamlfile.Error{Line: all.Line, Problem: "the file is " + all.Kind.String(), Remedy: "write settings, as in name: m1"}
 	}
 	if err != nil {
 		return fmt.Errorf("--config-file %s: %w", f.file, err)
 	}
 	var errs []error
-	for _, s := range unfold(all.Fields) {
+	for _, s := range flattenSections(all.Fields) {
 		fl := f.set.Lookup(s.Name)
-		if fl == nil && saysNothing(s.Value) {
-			continue // etcd's sample file has all its fields
+		if fl == nil && isEmptyValue(s.Value) {
+			continue // etcd's sample file lists every field
 		}
 		if fl == nil || s.Name == "config-file" || s.Name == "help" || s.Name == "version" {
 			errs = append(errs, fmt.Errorf("--config-file %s: line %d: unknown field %q: remove it, or see `muster server --help` for the names", f.file, s.Line, s.Name))
@@ -41,7 +41,7 @@ func (f *Flags) readFile(given map[string]bool) error {
 		if given[s.Name] || s.Kind == yamlfile.Nothing {
 			continue
 		}
-		text, err := typedAs(fl, s.Value)
+		text, err := flagText(fl, s.Value)
 		if err == nil {
 			err = config.SetFlag(f.set, s.Name, text)
 		}
@@ -52,12 +52,12 @@ func (f *Flags) readFile(given map[string]bool) error {
 	return errors.Join(errs...)
 }
 
-// keepDirectory goes on with the data that 62f3652 and its predecessor left under another name. They read numbers in the file
-// as such, so that name: 0123 led to 83.muster.
-func (f *Flags) keepDirectory(given map[string]bool) (warnings []string) {
-	written, read := f.cfg.DataDir, asNumber(f.cfg.DataDir)
+// useLegacyDataDir selects the data directory that releases up to 0.2.0 used, if only that one
+// exists. Those releases parsed numbers in the file, so "name: 0123" gave the directory 83.muster.
+func (f *Flags) useLegacyDataDir(given map[string]bool) (warnings []string) {
+	written, read := f.cfg.DataDir, normalizeNumber(f.cfg.DataDir)
 	if written == "" {
-		written, read = f.cfg.Name+".muster", asNumber(f.cfg.Name)+".muster"
+		written, read = f.cfg.Name+".muster", normalizeNumber(f.cfg.Name)+".muster"
 	}
 	if given["data-dir"] || f.cfg.DataDir == "" && given["name"] || read == written {
 		return nil
@@ -69,10 +69,10 @@ func (f *Flags) keepDirectory(given map[string]bool) (warnings []string) {
 		return nil
 	}
 	f.cfg.DataDir = read
-	return []string{fmt.Sprintf("the data directory is %s, as an earlier release read the number in the configuration file: write data-dir: %q there", read, read)}
+	return []string{fmt.Sprintf("using the data directory %s, which an earlier release derived from a number in the configuration file: set data-dir: %q in that file", read, read)}
 }
 
-func asNumber(text string) string {
+func normalizeNumber(text string) string {
 	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
 		return strconv.FormatInt(n, 10)
 	}
@@ -82,8 +82,9 @@ func asNumber(text string) string {
 	return text
 }
 
-// unfold takes the settings out of the two sections that etcd's file has, under their flags' names.
-func unfold(settings []yamlfile.Field) (flat []yamlfile.Field) {
+// flattenSections replaces the two TLS sections of etcd's file with top-level fields named after
+// the corresponding flags.
+func flattenSections(settings []yamlfile.Field) (flat []yamlfile.Field) {
 	prefixes := map[string]string{"client-transport-security": "", "peer-transport-security": "peer-"}
 	for _, s := range settings {
 		prefix, known := prefixes[s.Name]
@@ -102,21 +103,21 @@ func unfold(settings []yamlfile.Field) (flat []yamlfile.Field) {
 	return flat
 }
 
-// saysNothing tells whether a field might as well be left out.
-func saysNothing(v yamlfile.Value) bool {
+// isEmptyValue reports whether v is equivalent to omitting the field.
+func isEmptyValue(v yamlfile.Value) bool {
 	for _, f := range v.Fields {
-		if !saysNothing(f.Value) {
+		if !isEmptyValue(f.Value) {
 			return false
 		}
 	}
 	return len(v.Items) == 0 && (v.Text == "" || v.Text == "false")
 }
 
-// nanos is a number that nobody means as seconds.
+// nanos matches a number too large to be meant as seconds.
 var nanos = regexp.MustCompile(`^\d{7,}$`)
 
-// typedAs is a value of the file as it would be typed behind its flag.
-func typedAs(fl *pflag.Flag, v yamlfile.Value) (string, error) {
+// flagText converts a value from the file to the text that its flag accepts.
+func flagText(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 	switch v.Kind {
 	case yamlfile.Section:
 		return "{…}", errors.New("write one value, in quotation marks if it has brackets")

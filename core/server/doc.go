@@ -1,41 +1,48 @@
-// Package server assembles a member: the one [Config], the listeners, the node, the services on the client port, and
-// the components mounted beside them.
+// Package server assembles a member: the one [Config], the listeners, the node, the services on the
+// client port, and the components mounted beside them.
 //
 // # Main types
 //
-//   - [Config] is filled from flags, environment and file ([Config.AddFlags], [Flags.Resolve]), or in code from
-//     [Default]. Precedence: flag, then MUSTER_*, then ETCD_*, then the file. Errors from Validate name the flag and
-//     the remedy.
-//   - [Server] is the running member. [Open] starts its components in order, and Close stops them in reverse.
-//   - portMux shares the client port between gRPC and HTTP/1, with and without TLS, by the first bytes of each
-//     connection.
-//   - [InProcess] lets components mounted by Config.Background call the services without a network, with their own
-//     identity or their caller's.
+//   - [Config] is filled from flags, environment and file ([Config.AddFlags], [Flags.Resolve]), or
+//     in code from [Default]. Precedence: flag, then MUSTER_*, then ETCD_*, then the file. Errors
+//     from Validate name the flag and the remedy.
+//   - [Server] is the running member. [Open] starts its components in order, and Close stops them
+//     in reverse.
+//   - portMux shares the client port between gRPC and HTTP/1, with and without TLS, by the first
+//     bytes of each connection.
+//   - [InProcess] lets components mounted by Config.Background call the services without a network,
+//     with their own identity or their caller's.
 //
 // # Adding a setting
 //
 //  1. Add a field to [Config], with its default in [Default] (config.go).
-//  2. Add a line to [Config.AddFlags] (flags.go). The environment variable and the file's field are derived from it.
+//  2. Add a line to [Config.AddFlags] (flags.go). The environment variable and the file's field are
+//     derived from it.
 //  3. Reject invalid values in Config.Validate (validate.go).
-//  4. Pass it to the member in nodeConfig (node.go), or to the services in Server.rpcConfig (server.go).
+//  4. Pass it to the member in nodeConfig (node.go), or to the services in Server.rpcConfig
+//     (server.go).
 //
-// An etcd flag without effect here belongs in mootSettings (flags_moot.go).
+// An etcd flag without effect here belongs in ignoredFlags (flags_ignored.go).
 //
 // # Concurrency
 //
-// Open starts all goroutines: an accept loop per listener, a short-lived one per new connection, one per server, one
-// per background task, one for automatic compaction if it is configured, and two that watch the member. Close waits for
-// them, and may be called repeatedly from any goroutine. No lock is held across I/O.
+// Open starts all goroutines: an accept loop per listener, a short-lived one per new connection,
+// one per server, one per background task, one for automatic compaction if it is configured, and
+// two that watch the member. Close waits for them, and may be called repeatedly from any goroutine.
+// No lock is held across I/O.
 //
 // # Invariants
 //
-//   - Listeners are bound before the data directory is touched, so a port in use causes one clear error and no side
-//     effect.
-//   - A connection holds one slot from accept to close. A silent or garbled connection holds nothing else.
+//   - Listeners are bound before the data directory is touched, so a port in use causes one clear
+//     error and no side effect.
+//   - A connection holds one slot from accept to close. A silent or garbled connection holds
+//     nothing else.
 //
-// # Refused by name
+// # Rejected configurations
 //
-//   - A new cluster that listens beyond this machine without TLS or without client authentication, unless
-//     Config.AllowInsecure is set (validate_tls.go). A member that has served before starts with a warning.
-//   - Unknown fields in the configuration file. Unknown ETCD_* and MUSTER_* variables cause a warning.
+//   - A new cluster that listens beyond this machine without TLS or without client authentication,
+//     unless Config.AllowInsecure is set (validate_tls.go). A member that has served before starts
+//     with a warning.
+//   - Unknown fields in the configuration file. Unknown ETCD_* and MUSTER_* variables cause a
+//     warning.
 package server

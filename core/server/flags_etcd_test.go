@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var rewrite = flag.Bool("write", false, "write docs/reference/etcd-flags.md anew")
+var rewrite = flag.Bool("write", false, "regenerate docs/reference/etcd-flags.md")
 
 const flagsPage = "../../docs/reference/etcd-flags.md"
 
-// etcdFlags are the flags in the text that `etcd --help` prints, by heading, in its order.
+// etcdFlags returns the headings and flags in the recorded output of `etcd --help`, in order.
 func etcdFlags(t *testing.T) (headings []string, flags map[string][]string) {
 	t.Helper()
 	help, err := os.ReadFile("testdata/etcd-3.7.3-help.txt")
@@ -37,9 +37,9 @@ func etcdFlags(t *testing.T) (headings []string, flags map[string][]string) {
 	return headings, flags
 }
 
-// TestThePageOfEtcdsFlagsIsTrue holds three against each other: what etcd's help lists, what
-// this program takes, and what the page says. `go test ./core/server -run FlagsIsTrue -write`
-// writes the page.
+// TestThePageOfEtcdsFlagsIsTrue checks that the server accepts every flag in etcd's help and that
+// the reference page is up to date. To regenerate the page, run `go test ./core/server -run
+// FlagsIsTrue -write`.
 func TestThePageOfEtcdsFlagsIsTrue(t *testing.T) {
 	cfg := Default()
 	ours := pflag.NewFlagSet("server", pflag.ContinueOnError)
@@ -47,24 +47,28 @@ func TestThePageOfEtcdsFlagsIsTrue(t *testing.T) {
 	headings, flags := etcdFlags(t)
 
 	var page strings.Builder
-	page.WriteString(`# etcd's flags
+	page.WriteString(`# etcd flags
 
-Every flag of ` + "`etcd --help`" + ` 3.7, under its headings, and what it does in ` + "`muster server`" + `. Each is also an environment variable
-(` + "`MUSTER_DATA_DIR`, else `ETCD_DATA_DIR`" + `) and a field of the file given by ` + "`--config-file`" + `; a flag wins over the environment, that over the file.
-*No effect*: it is taken, and whoever asks for something else than what happens anyway finds a warning with the reason in the log.
-This page is generated; a test holds it against the program and against etcd's own help.
+This page lists every flag of etcd 3.7, grouped as in ` + "`etcd --help`" + `, and its effect in ` + "`muster server`" + `.
+Each flag can also be set with an environment variable
+(` + "`MUSTER_DATA_DIR`, else `ETCD_DATA_DIR`" + `) or in the file given by ` + "`--config-file`" + `.
+A flag overrides the environment, and the environment overrides the file.
+
+A flag marked *no effect* is accepted. If its value requests behaviour that differs from Muster's, the member logs a warning with the reason.
+
+This page is generated. To update it, run ` + "`go test ./core/server -run FlagsIsTrue -write`" + `.
 `)
 	known := 0
 	for _, h := range headings {
-		fmt.Fprintf(&page, "\n## %s\n\n| flag | here |\n|---|---|\n", h)
+		fmt.Fprintf(&page, "\n## %s\n\n| Flag | Effect in Muster |\n|---|---|\n", h)
 		for _, name := range flags[h] {
 			fl := ours.Lookup(name)
 			if fl == nil {
-				t.Errorf("--%s: etcd has it and this program doesn't take it", name)
+				t.Errorf("--%s: this etcd flag is not accepted", name)
 				continue
 			}
 			known++
-			fmt.Fprintf(&page, "| `--%s` | %s |\n", name, strings.NewReplacer("|", "\\|", "<", "&lt;").Replace(state(fl)))
+			fmt.Fprintf(&page, "| `--%s` | %s |\n", name, strings.NewReplacer("|", "\\|", "<", "&lt;").Replace(describeFlag(fl)))
 		}
 	}
 	if known < 110 {
@@ -84,20 +88,20 @@ This page is generated; a test holds it against the program and against etcd's o
 	}
 }
 
-func state(fl *pflag.Flag) string {
+func describeFlag(fl *pflag.Flag) string {
 	switch v := fl.Value.(type) {
-	case *moot:
-		if v.only != nil {
-			return "refused, but for its default: " + v.why
+	case *ignoredFlag:
+		if v.allowed != nil {
+			return "only the default is accepted: " + v.reason
 		}
-		return "no effect: " + v.why
+		return "no effect: " + v.reason
 	case gates:
-		return "no effect: what these gates are for is always so here, or never: `" + featureGates().String() + "`"
+		return "no effect: each feature is permanently on or off: `" + featureGates().String() + "`"
 	}
 	return fl.Usage
 }
 
-func TestASettingWithoutEffectIsWarnedOfOnceIfItAsksForSomething(t *testing.T) {
+func TestIgnoredFlagWarnsOnlyForNonDefaultValues(t *testing.T) {
 	for _, c := range []struct {
 		args []string
 		env  []string
@@ -107,7 +111,8 @@ func TestASettingWithoutEffectIsWarnedOfOnceIfItAsksForSomething(t *testing.T) {
 		{args: []string{"--max-wals", "3"}, want: []string{"--max-wals: it has no effect: the log is kept"}},
 		{args: []string{"--pre-vote=false"}, want: []string{"--pre-vote: it has no effect: it is always on"}},
 		{env: []string{"ETCD_BACKEND_BATCH_LIMIT=9"}, want: []string{"--backend-batch-limit: "}},
-		{args: []string{"--bootstrap-defrag-threshold-megabytes=1"}, want: []string{"Skipping defragmentation"}}, // etcd's words, looked for by its tests
+		// etcd's tests match this text
+		{args: []string{"--bootstrap-defrag-threshold-megabytes=1"}, want: []string{"Skipping defragmentation"}},
 		{args: []string{"--feature-gates=SetMemberLocalAddr=true"}, want: []string{"--feature-gates: SetMemberLocalAddr is always false"}},
 	} {
 		cfg, _, warnings, err := parseArgs(t, c.args, c.env)
@@ -121,12 +126,12 @@ func TestASettingWithoutEffectIsWarnedOfOnceIfItAsksForSomething(t *testing.T) {
 			}
 		}
 		if len(c.args) == 2 && !slices.Equal(cfg.Logged, []any{"max-wals", int64(3)}) && c.args[0] == "--max-wals" {
-			t.Errorf("the log's first line will have %v", cfg.Logged)
+			t.Errorf("startup log attributes = %v", cfg.Logged)
 		}
 	}
 	for _, args := range [][]string{{"--discovery=https://discovery.etcd.io/x"}, {"--proxy=on"}, {"--feature-gates=Nonsense=true"}, {"--pre-vote=maybe"}} {
 		if _, _, _, err := parseArgs(t, args, nil); err == nil {
-			t.Errorf("%v was taken", args)
+			t.Errorf("%v was accepted", args)
 		}
 	}
 }

@@ -4,18 +4,18 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// addListenerFlags puts on where the member is reached, and how it treats connections.
+// addListenerFlags defines the flags for addresses and client connections.
 func (c *Config) addListenerFlags(fs *pflag.FlagSet) {
-	fs.Var(List(&c.ListenClientURLs, "urls"), "listen-client-urls", "where clients are served")
-	fs.Var(List(&c.ListenClientHTTPURLs, "urls"), "listen-client-http-urls", "where HTTP/1 is served to clients, which --listen-client-urls then doesn't do")
-	fs.Var(List(&c.AdvertiseClientURLs, "urls"), "advertise-client-urls", "where clients find this member (default: the listening URLs)")
-	fs.Var(List(&c.ListenPeerURLs, "urls"), "listen-peer-urls", "where other members are heard")
-	fs.Var(List(&c.ListenMetricsURLs, "urls"), "listen-metrics-urls", "where /metrics and /health are served beside --listen-client-urls")
-	fs.Var(List(&c.CORS, "origins"), "cors", "web sites, such as https://example.com, whose pages may talk to this member (*: any; default: none)")
-	fs.Var(streamCount{&c.MaxConcurrentStreams}, "max-concurrent-streams", "calls a client connection may have open at a time")
-	fs.DurationVar(&c.KeepaliveMinTime, "grpc-keepalive-min-time", c.KeepaliveMinTime, "how long a client has to wait between two pings")
-	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "how long a client may be silent before it is asked whether it is there (0: for ever)")
-	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "how long a client may take to answer that it is there (0: for ever)")
-	fs.BoolVar(&c.SocketReusePort, "socket-reuse-port", c.SocketReusePort, "listen beside another process that does so too (SO_REUSEPORT)")
-	fs.BoolVar(&c.SocketReuseAddress, "socket-reuse-address", c.SocketReuseAddress, "listen where connections of a former process are still closing (SO_REUSEADDR), which Unix allows anyway")
+	fs.Var(List(&c.ListenClientURLs, "urls"), "listen-client-urls", "URLs to listen on for client traffic")
+	fs.Var(List(&c.ListenClientHTTPURLs, "urls"), "listen-client-http-urls", "URLs to listen on for HTTP/1 clients; --listen-client-urls then serves only gRPC")
+	fs.Var(List(&c.AdvertiseClientURLs, "urls"), "advertise-client-urls", "URLs to advertise to clients (default: --listen-client-urls)")
+	fs.Var(List(&c.ListenPeerURLs, "urls"), "listen-peer-urls", "URLs to listen on for peer traffic")
+	fs.Var(List(&c.ListenMetricsURLs, "urls"), "listen-metrics-urls", "additional URLs on which to serve /metrics and /health")
+	fs.Var(List(&c.CORS, "origins"), "cors", "origins, such as https://example.com, allowed to make cross-origin requests (*: any; default: none)")
+	fs.Var(streamCount{&c.MaxConcurrentStreams}, "max-concurrent-streams", "maximum number of concurrent calls on one client connection")
+	fs.DurationVar(&c.KeepaliveMinTime, "grpc-keepalive-min-time", c.KeepaliveMinTime, "minimum time that a client must wait between pings")
+	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "idle time after which the member pings a client (0: never)")
+	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "time to wait for a ping reply before closing the connection (0: no limit)")
+	fs.BoolVar(&c.SocketReusePort, "socket-reuse-port", c.SocketReusePort, "set SO_REUSEPORT on listeners, so that other processes can share the port")
+	fs.BoolVar(&c.SocketReuseAddress, "socket-reuse-address", c.SocketReuseAddress, "set SO_REUSEADDR on listeners, to bind a port whose old connections are still closing (always set on Unix)")
 }

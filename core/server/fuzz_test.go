@@ -16,22 +16,21 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// deafHub hears nothing.
-type deafHub struct{}
+// nopHub discards all events.
+type nopHub struct{}
 
-func (deafHub) Notify(int64, []mvcc.Event) {}
-func (deafHub) Reset(int64)                {}
+func (nopHub) Notify(int64, []mvcc.Event) {}
+func (nopHub) Reset(int64)                {}
 
-// serves fails the test unless what Validate let through is a member that
-// starts, and starts again.
-func serves(t *testing.T, cfg Config) {
+// checkStarts fails the test unless a member with the validated cfg can start and restart.
+func checkStarts(t *testing.T, cfg Config) {
 	t.Helper()
 	for _, u := range slices.Concat(cfg.ListenClientURLs, cfg.ListenPeerURLs, cfg.ListenMetricsURLs) {
 		if _, err := url.Parse(u); err != nil {
 			t.Fatalf("would listen on %q: %v", u, err)
 		}
 	}
-	cfg.fill()
+	cfg.applyDefaults()
 	nc, err := nodeConfig(&cfg, nil, new(ops.Instruments))
 	if err != nil {
 		t.Fatalf("validated, but: %v", err)
@@ -51,10 +50,10 @@ func serves(t *testing.T, cfg Config) {
 	}
 	nc.FS, nc.SegmentBytes, nc.Metrics = vfs.NewMem(), 1<<14, node.Metrics{}
 	if strings.HasSuffix(nc.Dir, "/member") || strings.ContainsRune(nc.Dir, 0) {
-		return // taken for etcd's directory; no name of a file
+		return // rejected as an etcd directory, or not a valid file name
 	}
 	for range 2 {
-		m, err := node.OpenMember(t.Context(), nc, func(*node.Member) node.Hub { return deafHub{} },
+		m, err := node.OpenMember(t.Context(), nc, func(*node.Member) node.Hub { return nopHub{} },
 			func(first uint64) func() uint64 { return func() uint64 { first++; return first } })
 		if err != nil {
 			t.Fatalf("validated, but: %v\n%+v", err, nc)
@@ -65,8 +64,8 @@ func serves(t *testing.T, cfg Config) {
 	}
 }
 
-// FuzzConfig gives arguments and environment, a line each, and a configuration
-// file: they are refused, or make a member that starts.
+// FuzzConfig generates arguments and variables, one per line, and a configuration file. The
+// settings must either be rejected or yield a member that starts.
 func FuzzConfig(f *testing.F) {
 	file := filepath.Join(f.TempDir(), "muster.yml")
 	f.Add("--name=a\n--data-dir=/x", "MUSTER_LOG_LEVEL=debug\nETCD_X=1", "heartbeat-interval: 50\nlisten-client-urls: [http://127.0.0.1:1]\n")
@@ -82,7 +81,7 @@ func FuzzConfig(f *testing.F) {
 	f.Add("", "", "dns-zone: !!binary aGk=\n? {a: b}\n: c\n")
 	f.Fuzz(func(t *testing.T, args, environ, yaml string) {
 		if strings.Contains(strings.ToLower(args+environ), "config") {
-			return // another file of this machine
+			return // never read other files on this machine
 		}
 		var list []string
 		if args != "" {
@@ -99,14 +98,14 @@ func FuzzConfig(f *testing.F) {
 			err = cfg.Validate()
 		}
 		if err == nil {
-			serves(t, cfg)
+			checkStarts(t, cfg)
 		} else if err.Error() == "" {
 			t.Fatal("refused without a word")
 		}
 	})
 }
 
-func TestLimitsThatNoStateCanHoldAreRefused(t *testing.T) {
+func TestOutOfRangeLimitsAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		want   string
 		change func(*Config)
@@ -114,7 +113,8 @@ func TestLimitsThatNoStateCanHoldAreRefused(t *testing.T) {
 		{"--max-txn-ops", func(c *Config) { c.MaxTxnOps = math.MaxInt32 + 1 }},
 		{"--max-learners", func(c *Config) { c.MaxLearners = math.MaxUint }},
 		{"--auto-compaction-retention", func(c *Config) { c.AutoCompactionRetention = "9223372036854775807" }},
-		{"--auto-compaction-retention", func(c *Config) { c.AutoCompactionRetention = "-9223372036854775808" }}, // 0 ns, times an hour
+		// overflows to 0 ns
+		{"--auto-compaction-retention", func(c *Config) { c.AutoCompactionRetention = "-9223372036854775808" }},
 		{"--watch-progress-notify-interval", func(c *Config) { c.WatchProgressNotifyInterval = math.MaxInt64 }},
 		{"--watch-progress-notify-interval", func(c *Config) { c.WatchProgressNotifyInterval = -1 }},
 	} {
@@ -129,5 +129,5 @@ func TestLimitsThatNoStateCanHoldAreRefused(t *testing.T) {
 	if err := cfg.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	serves(t, cfg)
+	checkStarts(t, cfg)
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/core/ops"
 )
 
-// post sends a request as curl does; headers are pairs.
+// post sends a POST request. headers holds alternating names and values.
 func post(t *testing.T, url, body string, headers ...string) (int, string) {
 	t.Helper()
 	q, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(body))
@@ -48,7 +48,7 @@ func TestJSONMayHaveTextForBytesAndErrorsNameTheField(t *testing.T) {
 	for _, c := range []struct {
 		path, body, bytes string
 		code              int
-		want              string // in the answer
+		want              string // substring of the response
 	}{
 		{"kv/put", `{"key":"grün","value":"an \"apple\""}`, "text", 200, `"revision":"2"`},
 		{"kv/range", `{"key":"grün"}`, "text", 200, `"kvs":[{"key":"grün","create_revision":"2","mod_revision":"2","version":"1","value":"an \"apple\""}]`},
@@ -57,7 +57,7 @@ func TestJSONMayHaveTextForBytesAndErrorsNameTheField(t *testing.T) {
 		{"kv/range", `{"key":"grün"}`, "", 400, `invalid value for bytes field key: \"grün\" (bytes are written as base64, or as text beside the header \"Muster-Bytes: text\")`},
 		{"kv/range", `{"keys":"grün"}`, "text", 400, `unknown field \"keys\"`},
 		{"kv/range", `{"key":"grün"}`, "utf8", 400, `header Muster-Bytes: \"utf8\" is neither text nor base64`},
-		// A stream says so, too, instead of waiting for a request that makes sense.
+		// A stream also reports the error instead of waiting for a valid request.
 		{"watch", `{"create_request":{"key":7}}`, "", 400, `{"error":{"code":3,"message":"proto: (line 1:26): invalid value for bytes field key: 7`},
 		{"kv/put", `{"key":"/w==","value":"/w=="}`, "", 200, `"revision":"3"`},
 		{"kv/range", `{"key":"a","range_end":"\u0000"}`, "text", 400, `mvccpb.KeyValue.key contains invalid UTF-8: ask for it without the header Muster-Bytes`},
@@ -69,7 +69,7 @@ func TestJSONMayHaveTextForBytesAndErrorsNameTheField(t *testing.T) {
 	}
 }
 
-func TestJSONIsBoundedAsGRPCIsAndComesFromNoOtherSite(t *testing.T) {
+func TestJSONAPIEnforcesSizeLimitAndOrigin(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	url, kv := s.ClientURLs()[0], pb.NewKVClient(client(t, s))
@@ -85,7 +85,7 @@ func TestJSONIsBoundedAsGRPCIsAndComesFromNoOtherSite(t *testing.T) {
 	if code, body := post(t, url+"/v3/kv/put", `{"key":"a","value":"`+value+value[:3<<18]+`"}`, "Muster-Bytes", "text"); code != 400 || !strings.Contains(body, "request is too large") {
 		t.Errorf("a value of 1.75 MiB: %d %.200s", code, body)
 	}
-	// As etcd does, a member doesn't read a message that is more than 512 KiB over the limit.
+	// Like etcd, a member does not read a message that is more than 512 KiB over the limit.
 	if code, body := post(t, url+"/v3/kv/put", `{"key":"a","value":"`+value+value+`"}`, "Muster-Bytes", "text"); code != 429 || !strings.Contains(body, "larger than max") {
 		t.Errorf("a value of 2 MiB: %d %.200s", code, body)
 	}
@@ -104,7 +104,8 @@ func TestJSONIsBoundedAsGRPCIsAndComesFromNoOtherSite(t *testing.T) {
 
 func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
 	cfg, _ := testConfig(t)
-	cfg.EnableDistributedTracing, cfg.Traces.PerMillion = true, ops.MaxPerMillion // nobody collects them, and nobody notices
+	// a missing collector must be harmless
+	cfg.EnableDistributedTracing, cfg.Traces.PerMillion = true, ops.MaxPerMillion
 	cfg.Traces.Collector = "127.0.0.1:1"
 	url := open(t, cfg).ClientURLs()[0]
 	requests, say := io.Pipe()
@@ -113,7 +114,7 @@ func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := make(chan error, 1)
-	go func() { // the header of the answer comes with the answer to this
+	go func() { // the response header arrives only with the first reply
 		_, err := io.WriteString(say, `{"create_request":{"key":"YQ=="}}`)
 		first <- err
 	}()
@@ -143,8 +144,8 @@ func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
 	}
 }
 
-// What a WebSocket says is held against etcd in internal/test/differential.
-func TestAWebSocketIsOpenedByNoOtherSitesPage(t *testing.T) {
+// internal/test/differential compares the WebSocket messages with those of etcd.
+func TestCrossOriginWebSocketIsRejected(t *testing.T) {
 	cfg, _ := testConfig(t)
 	cfg.CORS = []string{"https://console.example"}
 	url := open(t, cfg).ClientURLs()[0]
@@ -163,7 +164,7 @@ func TestAWebSocketIsOpenedByNoOtherSitesPage(t *testing.T) {
 	}
 }
 
-func TestAWebSocketIsAnsweredWhateverItAsksForAndToldWhyNot(t *testing.T) {
+func TestWebSocketRepliesWithResultOrError(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	kv, auth := pb.NewKVClient(client(t, s)), pb.NewAuthClient(client(t, s))
@@ -183,7 +184,7 @@ func TestAWebSocketIsAnsweredWhateverItAsksForAndToldWhyNot(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", path, err)
 		}
-		for err == nil { // a snapshot has several
+		for err == nil { // a snapshot has several messages
 			_, _, err = conn.Read(t.Context())
 		}
 		if websocket.CloseStatus(err) != websocket.StatusNormalClosure {
@@ -216,17 +217,17 @@ func TestAWebSocketIsAnsweredWhateverItAsksForAndToldWhyNot(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-func TestThereIsNoGatewayIfItIsSwitchedOff(t *testing.T) {
+func TestDisabledGatewayIsNotMounted(t *testing.T) {
 	cfg, _ := testConfig(t)
 	cfg.EnableGRPCGateway = false
 	s := open(t, cfg)
-	<-s.Ready() // before it is, no route is called missing
+	<-s.Ready() // unknown routes return 404 only after readiness
 	if code, _ := post(t, s.ClientURLs()[0]+"/v3/kv/range", `{"key":"YQ=="}`); code != 404 {
 		t.Errorf("%d", code)
 	}
 }
 
-// Clients know by its lease that a lock is held, and ask for keys alone.
+// Clients read keys without values and rely on the lease field to see that a lock is held.
 func TestKeysOnlyLeavesOutValuesAndNothingElse(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)

@@ -11,34 +11,33 @@ import (
 	"github.com/musterhq/muster/core/pki"
 )
 
-// Names that HTTP requests without TLS may be for, beside the configured ones: the router asks when it meets another one.
-
-// knows tells whether a host name is in this member's certificates or is this machine's.
-func (s *Server) knows(ctx context.Context, host string) bool {
+// isOwnHost reports whether host is in this member's certificates or is this machine's name. The
+// router calls it for plain HTTP requests whose host is not among the configured names.
+func (s *Server) isOwnHost(ctx context.Context, host string) bool {
 	certified := func(id *pki.Identity) bool { return id != nil && id.IsFor(host) }
-	return certified(s.ids.client) || certified(s.ids.peer) || s.machine.is(ctx, host)
+	return certified(s.ids.client) || certified(s.ids.peer) || s.machine.matches(ctx, host)
 }
 
-// machineName is what this machine calls itself, alone and with its domain.
+// machineName resolves and caches this machine's short and fully qualified host names.
 type machineName struct {
-	short     func() (string, error)                                 // default os.Hostname
-	canonical func(ctx context.Context, host string) (string, error) // default the system's resolver
+	short     func() (string, error)                                 // os.Hostname, except in tests
+	canonical func(ctx context.Context, host string) (string, error) // CNAME lookup
 
-	turn  chan struct{} // held by who reads or writes the fields below
-	full  string        // with a dot at its end
-	until time.Time     // it is asked for again after that: a machine that boots may have no resolver yet
+	lock    chan struct{} // cancellable mutex for the fields below
+	full    string        // with a trailing dot
+	expires time.Time     // expiry of full; a booting machine may have no resolver yet
 }
 
 func newMachineName() *machineName {
-	return &machineName{short: os.Hostname, canonical: net.DefaultResolver.LookupCNAME, turn: make(chan struct{}, 1)}
+	return &machineName{short: os.Hostname, canonical: net.DefaultResolver.LookupCNAME, lock: make(chan struct{}, 1)}
 }
 
 const (
-	nameTime     = 2 * time.Second // for the resolver to answer
-	nameLifetime = time.Minute
+	resolveTimeout = 2 * time.Second
+	nameLifetime   = time.Minute
 )
 
-func (m *machineName) is(ctx context.Context, host string) bool {
+func (m *machineName) matches(ctx context.Context, host string) bool {
 	own, err := m.short()
 	if err != nil || own == "" {
 		return false
@@ -47,35 +46,35 @@ func (m *machineName) is(ctx context.Context, host string) bool {
 	if strings.EqualFold(host, own) || strings.EqualFold(host, label) {
 		return true
 	}
-	// Only names that begin like this machine's are worth a question to the resolver.
+	// Query the resolver only for names that start with this machine's short name.
 	first, _, _ := strings.Cut(host, ".")
-	return strings.EqualFold(first, label) && strings.EqualFold(host+".", m.withDomain(ctx, own))
+	return strings.EqualFold(first, label) && strings.EqualFold(host+".", m.fqdn(ctx, own))
 }
 
-// withDomain is what `hostname --fqdn` says.
-func (m *machineName) withDomain(ctx context.Context, own string) string {
+// fqdn returns the fully qualified name, like `hostname --fqdn` but with a trailing dot.
+func (m *machineName) fqdn(ctx context.Context, own string) string {
 	select {
-	case m.turn <- struct{}{}:
+	case m.lock <- struct{}{}:
 	case <-ctx.Done():
 		return ""
 	}
-	defer func() { <-m.turn }()
-	if time.Now().Before(m.until) {
+	defer func() { <-m.lock }()
+	if time.Now().Before(m.expires) {
 		return m.full
 	}
-	asking, done := context.WithTimeout(ctx, nameTime)
+	lookupCtx, done := context.WithTimeout(ctx, resolveTimeout)
 	defer done()
-	full, err := m.canonical(asking, own)
+	full, err := m.canonical(lookupCtx, own)
 	if ctx.Err() != nil {
-		return "" // this request has ended: the next one asks
+		return "" // the request was cancelled; the next one retries
 	}
-	if m.until = time.Now().Add(nameLifetime); err == nil {
+	if m.expires = time.Now().Add(nameLifetime); err == nil {
 		m.full = strings.TrimSuffix(full, ".") + "."
 	}
 	return m.full
 }
 
-// knownHosts are the names that the settings give.
+// knownHosts returns the advertised and whitelisted host names.
 func (c *Config) knownHosts() []string {
 	return slices.Concat(hostsOf(c.AdvertiseClientURLs), hostsOf(c.InitialAdvertisePeerURLs), c.HostWhitelist)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/pki"
 )
 
-func TestAMachineKnowsItsName(t *testing.T) {
+func TestMachineNameMatches(t *testing.T) {
 	asked := 0
 	m := newMachineName()
 	m.short = func() (string, error) { return "db1", nil }
@@ -23,7 +23,7 @@ func TestAMachineKnowsItsName(t *testing.T) {
 		"db1": true, "DB1": true, "db1.corp.example": true, "db1.Corp.example": true,
 		"db1.evil.example": false, "db1.corp.example.evil.example": false, "db2": false, "corp.example": false, "evil.example": false,
 	} {
-		if got := m.is(t.Context(), host); got != want {
+		if got := m.matches(t.Context(), host); got != want {
 			t.Errorf("%s: %t", host, got)
 		}
 	}
@@ -34,16 +34,16 @@ func TestAMachineKnowsItsName(t *testing.T) {
 	m = newMachineName()
 	m.short = func() (string, error) { return "db1.corp.example", nil }
 	m.canonical = func(context.Context, string) (string, error) { return "", errors.New("no resolver yet") }
-	if !m.is(t.Context(), "db1") || !m.is(t.Context(), "db1.corp.example") || m.is(t.Context(), "db1.evil.example") {
+	if !m.matches(t.Context(), "db1") || !m.matches(t.Context(), "db1.corp.example") || m.matches(t.Context(), "db1.evil.example") {
 		t.Error("a machine whose name has its domain doesn't know it")
 	}
 	m.canonical = func(context.Context, string) (string, error) { return "db1.other.example.", nil }
-	if m.until = (time.Time{}); !m.is(t.Context(), "db1.other.example") {
+	if m.expires = (time.Time{}); !m.matches(t.Context(), "db1.other.example") {
 		t.Error("the resolver isn't asked again")
 	}
 }
 
-func TestHTTPIsServedUnderTheMembersNamesAlone(t *testing.T) {
+func TestHTTPRejectsUnknownHostNames(t *testing.T) {
 	cfg, _ := testConfig(t)
 	dir := t.TempDir()
 	a, err := pki.NewAuthority("test", time.Hour)

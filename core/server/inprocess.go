@@ -19,11 +19,13 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// InProcess connects to this member's own client port without a network, and mounts what is served beside it.
+// InProcess gives a mounted component access to its member without a network: it opens connections
+// to the member's services and mounts HTTP routes on the client port.
 type InProcess struct {
 	queue  *connQueue
 	router *access.Router
-	// forCaller makes a context whose calls are those of the request it belongs to.
+	// forCaller returns a context whose calls run as the caller of the request in the given
+	// context.
 	forCaller func(context.Context) context.Context
 	ready     func(context.Context) error
 	serving   func()
@@ -32,27 +34,30 @@ type InProcess struct {
 	insight   *Insight
 }
 
-// MayRead tells whether the caller of a request may read all keys that begin so, as a range or a watch of his would be told now.
+// MayRead returns nil if the caller in ctx may currently read all keys with the prefix. It applies
+// the same check as a range or watch request.
 func (p InProcess) MayRead(ctx context.Context, prefix string) error {
 	return p.rpc.MayRead(ctx, prefix)
 }
 
-// Stand makes the context of a request that lasts: with it, MayRead follows its caller through changes of users and roles.
+// Stand returns a context for a long-running request. With it, MayRead keeps identifying the caller
+// after users or roles change.
 func (p InProcess) Stand(ctx context.Context) context.Context { return p.rpc.Stand(ctx) }
 
-// Owed lists who watches keys that begin so at this member and has yet to be sent something.
+// Owed returns the watchers of prefix on this member that have undelivered events.
 func (p InProcess) Owed(prefix string) []watch.Debt {
 	return p.hub.Owed(interval.Prefix([]byte(prefix)))
 }
 
-// Seekers are the addresses of those who have looked for Config.SoughtKey at this member since.
+// Seekers returns the addresses of the clients that have read Config.SoughtKey from this member
+// since the given time.
 func (p InProcess) Seekers(since time.Time) []string { return p.rpc.Seekers(since) }
 
-// WaitReady returns once the member serves.
+// WaitReady blocks until the member is serving or ctx is done.
 func (p InProcess) WaitReady(ctx context.Context) error { return p.ready(ctx) }
 
-// Serving tells that what is mounted serves as well, for which the member waits a
-// moment before it says that it is ready.
+// Serving signals that the mounted component is serving. The member waits a limited time for this
+// signal before it reports readiness.
 func (p InProcess) Serving() { p.serving() }
 
 // Handle serves HTTP requests at a pattern of [http.ServeMux] on the client port. The handler must
@@ -60,11 +65,12 @@ func (p InProcess) Serving() { p.serving() }
 // an error. The request's context carries its caller, and so does each call made with it.
 func (p InProcess) Handle(pattern string, h http.Handler) error { return p.router.Mount(pattern, h) }
 
-// Conn is a gRPC connection as part; calls with the context of a request are made for its caller, whatever
-// metadata came along.
+// Conn returns a gRPC connection that acts as part. A call made with a request's context runs as
+// the caller of that request, regardless of the call's metadata.
 func (p InProcess) Conn(part access.Part) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///in-process", append(grpcbudget.ReplyMeter{Converts: true}.DialOptions(),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)), // as servers' replies are: as long as it takes
+		// replies have no size limit
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithContextDialer(p.Dial(part)), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			return next(p.forCaller(ctx), method, req, reply, cc, opts...)
@@ -74,10 +80,9 @@ func (p InProcess) Conn(part access.Part) (*grpc.ClientConn, error) {
 		}))...)
 }
 
-// Dial connects as a part of this program, which may read what it says and
-// nothing else once users are on. A call that comes with the context of somebody's
-// request is made for him instead. The address is not looked at: the
-// function has the form that clients take a dialer in.
+// Dial returns a dialer whose connections act as part. With authentication enabled, part may read
+// only the prefix that it declares. A call made with a request's context runs as the caller of that
+// request instead. The dialer ignores its address argument.
 func (p InProcess) Dial(part access.Part) func(ctx context.Context, addr string) (net.Conn, error) {
 	return func(ctx context.Context, _ string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
@@ -92,7 +97,7 @@ func (p InProcess) Dial(part access.Part) func(ctx context.Context, addr string)
 	}
 }
 
-// inProcessConn says who is at the other end in its remote address.
+// An inProcessConn identifies the calling component through its remote address.
 type inProcessConn struct {
 	net.Conn
 	part access.Part

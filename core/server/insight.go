@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/core/reqstats"
 )
 
-// Insight gives a mounted part read access to the member's state and bookkeeping. It checks no permissions: the part must hold
-// everything that it passes on against Permit.
+// Insight gives a mounted component read access to the member's state and statistics. It checks no
+// permissions: the component must check everything that it exposes with Permit.
 type Insight struct {
 	Journal journal.Journal
 
@@ -28,10 +28,11 @@ type Insight struct {
 	answers atomic.Pointer[func([]byte) []byte]
 }
 
-// Insight returns the member's.
+// Insight returns the member's Insight.
 func (p InProcess) Insight() *Insight { return p.insight }
 
-// attach has the node that is about to be opened keep the journal and pass on its peers' questions.
+// attach configures the node to record events in the journal and to forward queries from peers. It
+// must be called before the node is opened.
 func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instruments) {
 	in.server, in.syncs = s, instruments.WALFsync
 	nc.Journal = &in.Journal
@@ -43,24 +44,25 @@ func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instrumen
 	}
 }
 
-// AnswerWith sets what answers other members' Node.Query. Until then they get an empty answer.
+// AnswerWith sets the handler for Node.Query calls from other members. Until it is set, they
+// receive an empty response.
 func (in *Insight) AnswerWith(answer func(question []byte) []byte) { in.answers.Store(&answer) }
 
-// Node is the member.
+// Node returns the member's node.
 func (in *Insight) Node() Node { return in.server.node }
 
-// Permit says what the caller of a request may do by a view, as it is decided for a range.
+// Permit returns the permissions of the caller in ctx as of view v, as a range request would.
 func (in *Insight) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	return in.server.rpc.Permit(ctx, v)
 }
 
-// Load is rpc.Server.Load.
+// Load returns the member's request statistics; see [v3rpc.Server.Load].
 func (in *Insight) Load() (reqstats.Tally, time.Duration) { return in.server.rpc.Load() }
 
-// Requests is rpc.Server.Requests.
+// Requests returns the member's request count; see [v3rpc.Server.Requests].
 func (in *Insight) Requests() float64 { return in.server.rpc.Requests() }
 
-// Syncs returns how often the log has been synced, and how many seconds that took in all.
+// Syncs returns the number of log syncs and their total duration in seconds.
 func (in *Insight) Syncs() (count uint64, seconds float64) {
 	var sample dto.Metric
 	if m, ok := in.syncs.(prometheus.Metric); !ok || m.Write(&sample) != nil {
@@ -72,11 +74,12 @@ func (in *Insight) Syncs() (count uint64, seconds float64) {
 // Disk returns the free and the total bytes of the data directory's file system, or zeros.
 func (in *Insight) Disk() (free, size int64) { return ops.Disk(in.server.cfg.DataDir) }
 
-// Certificates returns the certificates that the member presents to clients and to peers, each under one of its URLs.
+// Certificates returns the certificates that the member presents to clients and to peers, each
+// under one of its URLs.
 func (in *Insight) Certificates() map[string]*x509.Certificate {
 	s, found := in.server, map[string]*x509.Certificate{}
 	add := func(id *pki.Identity, urls []string) {
-		if i := slices.IndexFunc(urls, secure); id != nil && i >= 0 {
+		if i := slices.IndexFunc(urls, isTLS); id != nil && i >= 0 {
 			found[urls[i]] = id.Leaf()
 		}
 	}

@@ -14,13 +14,13 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// How a member comes into its cluster without anybody adding it: core/node/join.
+// addJoinFlags defines the flags with which a member adds itself to a cluster; see core/node/join.
 
 func (c *Config) addJoinFlags(fs *pflag.FlagSet) {
-	fs.Var(List(&c.Join, "urls"), "join", "peer URLs of the cluster's members: this one adds itself there, with an empty data directory also in place of its lost self, and votes once it has caught up. "+
-		"The same list, own URL included, may be given to all members: the first of it founds the cluster, once all of them run")
-	fs.StringVar(&c.JoinTokenFile, "join-token-file", c.JoinTokenFile, "file with a secret that all members share; each line is one, the first is shown and all are taken. "+
-		"Without it, or certificates (--peer-client-cert-auth), only members on this machine can --join")
+	fs.Var(List(&c.Join, "urls"), "join", "peer URLs of the cluster to join. The member adds itself, or replaces its old entry if it lost its data, and becomes a voter once it has caught up. "+
+		"All members may use the same list, including their own URLs; the first one listed bootstraps the cluster once all are running")
+	fs.StringVar(&c.JoinTokenFile, "join-token-file", c.JoinTokenFile, "file with secrets shared by all members, one per line; the first is sent and all are accepted. "+
+		"Without this flag or --peer-client-cert-auth, only members on this machine can use --join")
 }
 
 func (c *Config) validateJoin() (errs []error) {
@@ -33,7 +33,7 @@ func (c *Config) validateJoin() (errs []error) {
 		return errs
 	}
 	if c.InitialCluster != "" || c.Founders.SRV != "" || c.Founders.Token != "" {
-		errs = append(errs, errors.New("--join: says where the cluster is, as --initial-cluster, --discovery-srv and --discovery-token do: give one of them"))
+		errs = append(errs, errors.New("--join: cannot be combined with --initial-cluster, --discovery-srv or --discovery-token: set only one"))
 	}
 	for _, u := range c.Join {
 		if err := checkURL(u, false); err != nil {
@@ -43,7 +43,7 @@ func (c *Config) validateJoin() (errs []error) {
 	return errs
 }
 
-// joinTokens are the lines of --join-token-file.
+// joinTokens returns the secrets in --join-token-file, one per line.
 func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
 	if c.JoinTokenFile == "" {
 		return nil, nil
@@ -52,7 +52,7 @@ func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("--join-token-file: %w", err)
 	}
-	if _, err := textfile.Unmark(b); err != nil && !c.served() {
+	if _, err := textfile.Unmark(b); err != nil && !c.hasData() {
 		return nil, fmt.Errorf("--join-token-file %s: %w", c.JoinTokenFile, err)
 	}
 	for line := range bytes.Lines(b) {
@@ -60,16 +60,16 @@ func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
 		if len(line) == 0 {
 			continue
 		}
-		if len(line) < shortestToken {
-			return nil, fmt.Errorf("--join-token-file %s: a line of %d characters can be guessed: write at least %d, as `openssl rand -hex 32` does", c.JoinTokenFile, len(line), shortestToken)
+		if len(line) < minTokenLength {
+			return nil, fmt.Errorf("--join-token-file %s: a secret of %d characters can be guessed: use at least %d, for example from `openssl rand -hex 32`", c.JoinTokenFile, len(line), minTokenLength)
 		}
 		tokens = append(tokens, line)
 	}
 	if len(tokens) == 0 {
-		return nil, fmt.Errorf("--join-token-file %s is empty: write a secret there, as `openssl rand -hex 32` makes one", c.JoinTokenFile)
+		return nil, fmt.Errorf("--join-token-file %s is empty: add a secret, for example from `openssl rand -hex 32`", c.JoinTokenFile)
 	}
-	// One member's file may have been saved with a byte order mark and another's without. Earlier releases take the mark for a part of the
-	// first secret, and so must hear it as it is.
+	// Members' files may differ by a byte order mark. Earlier releases treat the mark as part of
+	// the first secret, so send that secret unchanged and accept both forms.
 	const mark = "\ufeff"
 	if bare, marked := bytes.CutPrefix(tokens[0], []byte(mark)); marked {
 		return append(tokens, bare), nil
@@ -77,24 +77,25 @@ func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
 	return append(tokens, append([]byte(mark), tokens[0]...)), nil
 }
 
-const shortestToken = 16
+const minTokenLength = 16
 
-// joins settles how a member finds its cluster and who may come to it that way: on a network
-// only who proves that he may.
-func (c *Config) joins(nc *node.Config) (err error) {
+// configureJoin sets how the node finds its cluster and whether it accepts join requests. It
+// accepts them over a network only if peers authenticate with a token or a certificate.
+func (c *Config) configureJoin(nc *node.Config) (err error) {
 	if nc.Tokens, err = c.joinTokens(); err != nil {
 		return err
 	}
 	nc.Dial = nc.Tokens.Dial(nc.Dial)
 	nc.JoinPeers = c.Join
 	nc.Admits = len(nc.Tokens) > 0 || !slices.ContainsFunc(c.ListenPeerURLs, func(u string) bool {
-		return !onThisMachine(u) && !(secure(u) && c.PeerTLS.Demands())
+		return !isLocalURL(u) && !(isTLS(u) && c.PeerTLS.Demands())
 	})
 	return nil
 }
 
-// founds tells whether this member may be the one that founds the cluster of --join.
-func (c *Config) founds() bool {
+// mayBootstrap reports whether the settings allow this member to bootstrap a cluster. With --join,
+// only the first member in the list may.
+func (c *Config) mayBootstrap() bool {
 	if len(c.Join) == 0 {
 		return c.InitialClusterState == "new"
 	}

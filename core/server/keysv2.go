@@ -16,17 +16,17 @@ import (
 
 // mountV2 serves etcd's v2 API.
 func (s *Server) mountV2() error {
-	conn, err := s.inside("v2")
+	conn, err := s.dialInternal("v2")
 	if err != nil {
 		return err
 	}
-	// A call on this one is never made for a request's caller.
+	// Calls on this connection always run as the v2 component, never as a request's caller.
 	own, err := grpc.NewClient("passthrough:///in-process",
 		grpc.WithContextDialer(s.InProcess().Dial(access.Part{Name: "v2", Reads: "/"})), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return err
 	}
-	s.inner = append(s.inner, own)
+	s.internalConns = append(s.internalConns, own)
 	return v2http.New(v2http.Config{
 		Conn: conn, Own: own, ClusterID: s.node.ClusterID(),
 		Status: s.statusV2, Followers: &s.followers,
@@ -44,8 +44,8 @@ func (s *Server) statusV2() v2http.Status {
 	}
 }
 
-// timeFollowers has f hear of what m does.
-func timeFollowers(m *node.Metrics, f *v2http.Followers) {
+// recordFollowerStats extends the callbacks in m to also update the v2 follower statistics in f.
+func recordFollowerStats(m *node.Metrics, f *v2http.Followers) {
 	answered, lost := m.PeerRoundTrip, m.Peers.Lost
 	m.PeerRoundTrip = func(peer uint64, d time.Duration) {
 		answered(peer, d)

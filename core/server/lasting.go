@@ -2,5 +2,6 @@ package server
 
 import "context"
 
-// Lasting returns a request's context whose calls follow the caller through changes of users and roles. See rpc.Server.Lasting.
+// Lasting returns a context for a request whose calls keep the caller's identity after users or
+// roles change. See [v3rpc.Server.Lasting].
 func (p InProcess) Lasting(ctx context.Context) context.Context { return p.rpc.Lasting(ctx) }

@@ -1,4 +1,4 @@
 package server
 
-// defaultMaxConns bounds client connections where descriptors don't.
+// defaultMaxConns caps client connections when the file descriptor limit is higher or unknown.
 const defaultMaxConns = 1 << 16

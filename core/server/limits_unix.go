@@ -4,9 +4,9 @@ package server
 
 import "syscall"
 
-// maxConns leaves a fifth of the file descriptors for the log, checkpoints,
-// peers and whatever else the process opens. Go has raised the soft limit to
-// the hard one by now.
+// maxConns returns the limit on client connections. It reserves a fifth of the file descriptors for
+// the log, checkpoints, peers and other uses. The Go runtime has already raised the soft limit to
+// the hard limit.
 func maxConns() int {
 	var r syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err != nil {

@@ -29,7 +29,7 @@ func (c *Config) logSettings() config.Log {
 	return config.Log{Level: c.LogLevel, Format: c.LogFormat, Outputs: c.LogOutputs, Rotate: c.EnableLogRotation, Rotation: c.LogRotation}
 }
 
-// startAttrs is the start-up line: the whole configuration under etcd's names.
+// startAttrs returns the attributes of the startup log line: the configuration under etcd's names.
 func (c *Config) startAttrs(versionLine string) []any {
 	return append([]any{
 		"etcd-version", versionLine, "go-version", runtime.Version(), "go-os", runtime.GOOS, "go-arch", runtime.GOARCH,

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// Node is the member as the server sees it; *node.Node is one.
+// Node is the part of a raft member that the server uses. *node.Node implements it.
 type Node interface {
 	v3rpc.Node
 	ID() uint64
@@ -25,18 +25,19 @@ type Node interface {
 	// Bootstrapping reports whether the member was opened as an initial member with an empty log.
 	Bootstrapping() bool
 	Hub() *watch.Hub
-	// Room is how many more writes the member takes on, out of how many.
+	// Room returns the number of additional writes that the member accepts, and its limit.
 	Room() (free, of int)
-	// Allow returns once the cluster is at the feature level that something needs.
+	// Allow returns nil once the cluster has reached the feature level since. what describes the
+	// feature in errors.
 	Allow(ctx context.Context, what string, since machine.Level) error
-	// WaitReady returns once the member serves: it knows a leader and has
-	// caught up.
+	// WaitReady blocks until the member knows a leader and has caught up.
 	WaitReady(ctx context.Context) error
-	// Alive returns once the member has shown that it doesn't hang.
+	// Alive returns nil once the member has shown that it is responsive.
 	Alive(ctx context.Context) error
-	// Query asks another member about what is not replicated; see Insight.AnswerWith.
+	// Query requests unreplicated state from another member; see Insight.AnswerWith.
 	Query(ctx context.Context, member uint64, question []byte) ([]byte, error)
-	// Done is closed when the member stops, Err says why if by itself.
+	// Done returns a channel that is closed when the member stops. Err returns the cause, unless
+	// Close stopped it.
 	Done() <-chan struct{}
 	Err() error
 	Close(ctx context.Context) error
@@ -45,14 +46,14 @@ type Node interface {
 func openNode(ctx context.Context, cfg node.Config) (Node, error) {
 	n, err := node.Open(ctx, cfg)
 	if err != nil {
-		return nil, err // not n: a nil *node.Node isn't a nil Node
+		return nil, err // a nil *node.Node is not a nil Node
 	}
 	return n, nil
 }
 
-// nodeConfig is the one place where a server's settings become a node's.
+// nodeConfig converts the server's settings to the node's configuration.
 func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Config, error) {
-	nc, err := c.founding()
+	nc, err := c.bootstrapConfig()
 	if err != nil {
 		return node.Config{}, err
 	}
@@ -68,7 +69,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 			Quota:           c.QuotaBackendBytes,
 			MaxTxnOps:       int64(c.MaxTxnOps),
 			MaxRequestBytes: int64(c.MaxRequestBytes),
-			// A lease survives a change of leader.
+			// A lease must outlive a leader election.
 			MinLeaseTTL: int64(math.Ceil(1.5 * c.ElectionTimeout.Seconds())),
 			MaxLearners: int64(c.MaxLearners),
 		},
@@ -92,7 +93,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	return nc, nil
 }
 
-// nodeMetrics shows an operator what a member measures.
+// nodeMetrics connects the node's measurement callbacks to the Prometheus instruments.
 func nodeMetrics(in *ops.Instruments) node.Metrics {
 	sent, received := byPeer(in.PeerSentBytes.WithLabelValues), byPeer(in.PeerRecvBytes.WithLabelValues)
 	failed, roundTrip := byPeer(in.PeerSentFailed.WithLabelValues), byPeer(in.PeerRoundTrip.WithLabelValues)
@@ -115,18 +116,20 @@ func nodeMetrics(in *ops.Instruments) node.Metrics {
 		},
 		PeerRoundTrip: func(peer uint64, d time.Duration) {
 			roundTrip(peer).Observe(d.Seconds())
-			failed(peer) // there from the start, at 0
+			failed(peer) // creates the series with value 0
 		},
 	}
 }
 
-// opsMember tells ops what it asks about a Node.
+// opsMember adapts a Node to the interface that package ops needs.
 type opsMember struct{ Node }
 
 func (m opsMember) Alarms() []string {
 	var names []string
 	for _, a := range m.View().Alarms {
-		if a.Type != machine.AlarmSuspect { // it says that others are not well: who restarts ill members must leave this one alone
+		// The suspect alarm concerns other hosts. It must not make a supervisor restart this
+		// member.
+		if a.Type != machine.AlarmSuspect {
 			names = append(names, a.Type.String())
 		}
 	}
@@ -177,7 +180,7 @@ func (m opsMember) Stats() ops.Stats {
 	return s
 }
 
-// byPeer remembers each peer's series, which every message between members needs.
+// byPeer caches the series of each peer, because every message between members looks one up.
 func byPeer[T any](labelled func(...string) T) func(peer uint64) T {
 	var mu sync.Mutex
 	known := map[uint64]T{}

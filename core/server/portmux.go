@@ -20,33 +20,34 @@ import (
 )
 
 const (
-	// preface is how every HTTP/2 connection begins (RFC 9113, 3.4). No
-	// HTTP/1 request does: PRI is reserved for it.
+	// preface starts every HTTP/2 connection (RFC 9113, 3.4). No HTTP/1 request starts with it,
+	// because the method PRI is reserved.
 	preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-	// tlsRecord is the first byte of a TLS handshake, and of no HTTP request.
+	// tlsRecord is the first byte of a TLS handshake. No HTTP request starts with it.
 	tlsRecord = 0x16
-	// sniffTimeout is how long a connection may keep silent about what it is.
+	// sniffTimeout is how long a new connection may take to send the bytes that identify its
+	// protocol.
 	sniffTimeout = 10 * time.Second
-	// acceptBackoff is the longest pause after a failed accept.
+	// acceptBackoff is the maximum delay after a failed accept.
 	acceptBackoff = time.Second
 )
 
-// portMux shares a port between gRPC and HTTP/1, with TLS and without: each
-// connection is told apart by its first bytes, on a goroutine of its own, so that a
-// silent or a garbled one holds up nobody. gRPC connections go to grpc's own transport,
-// which is a good deal faster than net/http's HTTP/2, and sees plain text either way.
+// A portMux shares a port between gRPC and HTTP/1, with and without TLS. It classifies each
+// connection by its first bytes in a separate goroutine, so a silent or malformed connection blocks
+// no other. gRPC connections go to grpc's own transport, which is much faster than HTTP/2 in
+// net/http. The mux terminates TLS, so both servers see plaintext.
 type portMux struct {
-	log        *slog.Logger
-	tls        *tls.Config // nil: none
-	names      bool        // a client certificate's common name says who calls
-	turns      *access.Turnstile
-	ticker     *idleticker.Ticker
-	slots      chan struct{} // one a connection
-	grpc, http *connQueue
-	admits     chan struct{} // closed once gRPC clients are let in; nil: they always are
-	received   prometheus.Counter
-	sent       prometheus.Counter
-	timeout    time.Duration
+	log           *slog.Logger
+	tls           *tls.Config // nil without TLS
+	useCommonName bool        // identify callers by the certificate's common name
+	turns         *access.Turnstile
+	ticker        *idleticker.Ticker
+	slots         chan struct{} // semaphore with one slot per connection
+	grpc, http    *connQueue
+	serving       chan struct{} // closed once gRPC clients are served; nil means always
+	received      prometheus.Counter
+	sent          prometheus.Counter
+	timeout       time.Duration
 
 	wg sync.WaitGroup
 	mu struct {
@@ -57,7 +58,7 @@ type portMux struct {
 	}
 	hosts struct {
 		sync.Mutex
-		conns map[netip.Addr]int // how many slots a host has
+		conns map[netip.Addr]int // slots in use per host
 	}
 }
 
@@ -72,17 +73,18 @@ func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent pr
 	return m
 }
 
-// ofOneHost is how many connections a host may have: one that leaks them doesn't keep out all others.
-func (m *portMux) ofOneHost() int { return (cap(m.slots)*3 + 3) / 4 }
+// maxPerHost returns the connection limit for one host, which keeps a host that leaks connections
+// from locking out all others.
+func (m *portMux) maxPerHost() int { return (cap(m.slots)*3 + 3) / 4 }
 
 var errTooMany = errors.New("too many connections")
 
-// admit gives a connection its slot.
-func (m *portMux) admit(host netip.Addr) error {
+// acquireSlot reserves a connection slot for host.
+func (m *portMux) acquireSlot(host netip.Addr) error {
 	m.hosts.Lock()
 	defer m.hosts.Unlock()
-	if m.hosts.conns[host] >= m.ofOneHost() {
-		return fmt.Errorf("%w from one host, which may have %d", errTooMany, m.ofOneHost())
+	if m.hosts.conns[host] >= m.maxPerHost() {
+		return fmt.Errorf("%w from one host (limit %d)", errTooMany, m.maxPerHost())
 	}
 	select {
 	case m.slots <- struct{}{}:
@@ -93,7 +95,7 @@ func (m *portMux) admit(host netip.Addr) error {
 	}
 }
 
-func (m *portMux) leave(host netip.Addr) {
+func (m *portMux) releaseSlot(host netip.Addr) {
 	m.hosts.Lock()
 	defer m.hosts.Unlock()
 	if m.hosts.conns[host]--; m.hosts.conns[host] == 0 {
@@ -102,7 +104,7 @@ func (m *portMux) leave(host netip.Addr) {
 	<-m.slots
 }
 
-// hostOf is a peer's address without its port. All that come by a socket file are one host.
+// hostOf returns the remote IP address of c. All Unix socket clients count as one host.
 func hostOf(c net.Conn) netip.Addr {
 	if a, ok := c.RemoteAddr().(*net.TCPAddr); ok {
 		return a.AddrPort().Addr()
@@ -110,14 +112,14 @@ func hostOf(c net.Conn) netip.Addr {
 	return netip.Addr{}
 }
 
-// speaks says whom a listener is for.
-type speaks struct {
+// protocols describes the connections that a listener accepts.
+type protocols struct {
 	plain, secure      bool
-	onlyGRPC, onlyHTTP bool // where the two have ports of their own
+	onlyGRPC, onlyHTTP bool // set if gRPC and HTTP/1 have separate ports
 }
 
-// serve accepts from lis until close.
-func (m *portMux) serve(lis net.Listener, as speaks) {
+// serve accepts connections from lis in the background until close is called.
+func (m *portMux) serve(lis net.Listener, protos protocols) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.closed {
@@ -125,10 +127,10 @@ func (m *portMux) serve(lis net.Listener, as speaks) {
 		return
 	}
 	m.mu.listeners = append(m.mu.listeners, lis)
-	m.wg.Go(func() { m.accept(lis, as) })
+	m.wg.Go(func() { m.accept(lis, protos) })
 }
 
-func (m *portMux) accept(lis net.Listener, as speaks) {
+func (m *portMux) accept(lis net.Listener, protos protocols) {
 	backoff := retry.Backoff{First: 5 * time.Millisecond, Max: acceptBackoff}
 	for {
 		conn, err := lis.Accept()
@@ -136,7 +138,7 @@ func (m *portMux) accept(lis net.Listener, as speaks) {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			// Out of descriptors, most likely: others may close theirs.
+			// The process has probably run out of file descriptors. Wait for connections to close.
 			pause := backoff.Next()
 			m.log.Warn("cannot accept client connections", "error", err, "retry-in", pause)
 			select {
@@ -148,39 +150,39 @@ func (m *portMux) accept(lis net.Listener, as speaks) {
 		}
 		backoff.Reset()
 		host := hostOf(conn)
-		if err := m.admit(host); err != nil {
+		if err := m.acquireSlot(host); err != nil {
 			m.log.Warn("rejected connection on client endpoint", "remote-addr", conn.RemoteAddr().String(),
 				"error", err, "limit", cap(m.slots))
 			conn.Close()
 			continue
 		}
-		m.wg.Go(func() { m.route(&clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: host}, as) })
+		m.wg.Go(func() { m.route(&clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: host}, protos) })
 	}
 }
 
-// route hands a connection to whom it is for.
-func (m *portMux) route(c *clientConn, as speaks) {
-	if !m.watch(c) {
+// route passes a connection to the gRPC or the HTTP server.
+func (m *portMux) route(c *clientConn, protos protocols) {
+	if !m.track(c) {
 		c.Close()
 		return
 	}
-	conn, isHTTP2, err := m.greet(c, as)
-	if err == nil && (as.onlyGRPC && !isHTTP2 || as.onlyHTTP && isHTTP2) {
+	conn, isHTTP2, err := m.detectProtocol(c, protos)
+	if err == nil && (protos.onlyGRPC && !isHTTP2 || protos.onlyHTTP && isHTTP2) {
 		err = errWrongPort
 	}
-	m.unwatch(c)
+	m.untrack(c)
 	if err != nil {
-		say := m.log.Debug // a probe that connects and leaves, a silent client, a port scanner
+		logf := m.log.Debug // probes, silent clients and port scanners
 		if errors.As(err, new(handshakeError)) {
-			say = m.log.Warn
+			logf = m.log.Warn
 		}
-		say("rejected connection on client endpoint", "remote-addr", c.RemoteAddr().String(), "error", err)
+		logf("rejected connection on client endpoint", "remote-addr", c.RemoteAddr().String(), "error", err)
 		c.Close()
 		return
 	}
 	to := m.http
 	if isHTTP2 {
-		if !m.held() {
+		if !m.waitUntilServing() {
 			c.Close()
 			return
 		}
@@ -193,24 +195,25 @@ func (m *portMux) route(c *clientConn, as speaks) {
 	}
 }
 
-// holdTime is how long a gRPC client is kept waiting for a member that starts: longer than most wait for a connection, so that few
-// are held that are gone.
+// holdTime is how long a gRPC connection waits for a starting member. It exceeds the connect
+// timeout of most clients, and bounds the number of abandoned connections that are held.
 const holdTime = 30 * time.Second
 
-// held returns once clients are let in; false if one has waited long enough, and has to connect again.
-func (m *portMux) held() bool {
-	if m.admits == nil {
+// waitUntilServing blocks until the member serves gRPC clients. It returns false after holdTime or
+// when the mux is closed; the client must then reconnect.
+func (m *portMux) waitUntilServing() bool {
+	if m.serving == nil {
 		return true
 	}
 	select {
-	case <-m.admits:
+	case <-m.serving:
 		return true
 	default:
 	}
 	giveUp := time.NewTimer(holdTime)
 	defer giveUp.Stop()
 	select {
-	case <-m.admits:
+	case <-m.serving:
 		return true
 	case <-m.grpc.done:
 	case <-giveUp.C:
@@ -218,30 +221,31 @@ func (m *portMux) held() bool {
 	return false
 }
 
-// handshakeError is a client that wanted TLS and did not come through.
+// A handshakeError is a failed TLS handshake with a client.
 type handshakeError struct{ error }
 
 func (e handshakeError) Unwrap() error { return e.error }
 
-var errWrongPort = errors.New("gRPC and HTTP/1 have ports of their own here: see --listen-client-http-urls")
+var errWrongPort = errors.New("gRPC and HTTP/1 are served on separate ports: see --listen-client-http-urls")
 
-var errPlainText = errors.New("it speaks plain text and only TLS is served here: use https")
+var errPlainText = errors.New("the client sent plain text to a TLS port: use https")
 
-var errTLS = errors.New("it speaks TLS and only plain text is served here: use http")
+var errTLS = errors.New("the client sent a TLS handshake to a plain text port: use http")
 
-// greet finds out what a connection speaks, and who is at its other end.
-func (m *portMux) greet(c *clientConn, as speaks) (conn net.Conn, isHTTP2 bool, err error) {
+// detectProtocol determines the protocol of c, performs the TLS handshake if needed, and attaches
+// the client's identity.
+func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn, isHTTP2 bool, err error) {
 	if isHTTP2, err = c.sniff(m.timeout); err != nil {
 		return nil, false, err
 	}
-	if wantsTLS := len(c.seen) > 0 && c.seen[0] == tlsRecord; !wantsTLS || !as.secure {
-		if wantsTLS { // which no HTTP server would ever see the end of
-			c.refuse("Client sent a TLS handshake to an HTTP server.")
+	if wantsTLS := len(c.seen) > 0 && c.seen[0] == tlsRecord; !wantsTLS || !protos.secure {
+		if wantsTLS { // an HTTP server would wait forever for a request line
+			c.reject("Client sent a TLS handshake to an HTTP server.")
 			return nil, false, errTLS
 		}
-		if !as.plain {
+		if !protos.plain {
 			if !isHTTP2 {
-				c.refuse("Client sent an HTTP request to an HTTPS server.")
+				c.reject("Client sent an HTTP request to an HTTPS server.")
 			}
 			return nil, false, errPlainText
 		}
@@ -262,15 +266,16 @@ func (m *portMux) greet(c *clientConn, as speaks) (conn net.Conn, isHTTP2 bool, 
 	if isHTTP2, err = inner.sniff(m.timeout); err != nil {
 		return nil, false, err
 	}
-	who := access.Client{Secure: true}
-	if m.names {
-		who.CommonName = pki.CommonName(t.ConnectionState())
+	client := access.Client{Secure: true}
+	if m.useCommonName {
+		client.CommonName = pki.CommonName(t.ConnectionState())
 	}
-	return m.turns.Conn(inner, who), isHTTP2, nil
+	return m.turns.Conn(inner, client), isHTTP2, nil
 }
 
-// watch remembers a connection nobody else knows yet, for close to end it.
-func (m *portMux) watch(c net.Conn) bool {
+// track records a connection that no server owns yet, so that close can close it. It returns false
+// if the mux is closed.
+func (m *portMux) track(c net.Conn) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.mu.closed {
@@ -279,13 +284,13 @@ func (m *portMux) watch(c net.Conn) bool {
 	return !m.mu.closed
 }
 
-func (m *portMux) unwatch(c net.Conn) {
+func (m *portMux) untrack(c net.Conn) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.mu.sniffing, c)
 }
 
-// close stops accepting. Connections already handed over are their server's.
+// close stops accepting connections. Connections that were already routed belong to their server.
 func (m *portMux) close() {
 	m.mu.Lock()
 	m.mu.closed = true
@@ -301,14 +306,13 @@ func (m *portMux) close() {
 	m.wg.Wait()
 }
 
-// sniffed is a connection that gives the bytes read while finding out what it is
-// to its server.
+// A sniffed connection replays the bytes that were read to detect its protocol.
 type sniffed struct {
 	net.Conn
 	seen []byte
 }
 
-// sniff reads until the bytes decide.
+// sniff reads until the bytes either complete the HTTP/2 preface or differ from it.
 func (c *sniffed) sniff(timeout time.Duration) (isHTTP2 bool, err error) {
 	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return false, err
@@ -366,19 +370,19 @@ func (c *clientConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// refuse says why, as HTTP, and has the client read it.
-func (c *clientConn) refuse(why string) {
-	_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\n"+why+"\n")
+// reject sends an HTTP 400 response and gives the client time to read it.
+func (c *clientConn) reject(reason string) {
+	_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\n"+reason+"\n")
 	pki.Refuse(c.Conn)
 }
 
 func (c *clientConn) Close() error {
 	err := c.Conn.Close()
-	c.closed.Do(func() { c.mux.leave(c.host) })
+	c.closed.Do(func() { c.mux.releaseSlot(c.host) })
 	return err
 }
 
-// connQueue is a net.Listener fed by hand.
+// A connQueue is a net.Listener that accepts the connections passed to put.
 type connQueue struct {
 	addr  net.Addr
 	conns chan net.Conn

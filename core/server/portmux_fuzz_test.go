@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// slicedConn is a connection whose peer has sent all it will, in pieces.
+// A slicedConn returns fixed input in a series of short reads.
 type slicedConn struct {
 	net.Conn
 	pieces [][]byte
@@ -42,7 +42,7 @@ func (c *slicedConn) Close() error                    { c.closed = true; return 
 func (c *slicedConn) SetReadDeadline(time.Time) error { return nil }
 func (c *slicedConn) RemoteAddr() net.Addr            { return access.Part{Name: "test"} }
 
-// tally is a counter that can be read.
+// A tally is a counter whose value the test can read.
 type tally struct {
 	prometheus.Counter
 	sum float64
@@ -50,9 +50,9 @@ type tally struct {
 
 func (c *tally) Add(n float64) { c.sum += n }
 
-// FuzzPortMux sends any bytes to the port that gRPC and HTTP share, cut at any
-// places: the one they are for gets each of them once, and the connection's slot is
-// free when it is closed. Whoever begins with TLS is told that there is none.
+// FuzzPortMux sends arbitrary bytes, split at arbitrary points, to the shared port. The selected
+// server must receive each byte once, and closing the connection must free its slot. A TLS
+// handshake must be rejected.
 func FuzzPortMux(f *testing.F) {
 	f.Add([]byte(preface+"\x00\x00\x00\x04"), []byte{3, 5, 0, 40})
 	f.Add([]byte(preface), []byte{1, 1, 1, 1})
@@ -65,7 +65,7 @@ func FuzzPortMux(f *testing.F) {
 		for rest := sent; len(rest) > 0; {
 			n := len(rest)
 			if len(cuts) > 0 {
-				n, cuts = min(n, int(cuts[0])), cuts[1:] // 0: a read may give nothing
+				n, cuts = min(n, int(cuts[0])), cuts[1:] // a read may return 0 bytes
 			}
 			conn.pieces, rest = append(conn.pieces, bytes.Clone(rest[:n])), rest[n:]
 		}
@@ -73,7 +73,10 @@ func FuzzPortMux(f *testing.F) {
 		m := newPortMux(slog.New(slog.DiscardHandler), 1, access.Part{Name: "port"}, received, new(tally))
 		m.slots <- struct{}{}
 		routed := make(chan struct{})
-		go func() { m.route(&clientConn{sniffed: sniffed{Conn: conn}, mux: m}, speaks{plain: true}); close(routed) }()
+		go func() {
+			m.route(&clientConn{sniffed: sniffed{Conn: conn}, mux: m}, protocols{plain: true})
+			close(routed)
+		}()
 		var to *connQueue
 		var got net.Conn
 		select {
@@ -106,7 +109,7 @@ func FuzzPortMux(f *testing.F) {
 			if err != nil || !bytes.Equal(b, sent) || received.sum != float64(len(sent)) {
 				t.Fatalf("sent %q, handed on %q, counted %v: %v", sent, b, received.sum, err)
 			}
-			for range 2 { // whoever gives up first, and whoever cleans up
+			for range 2 { // closing twice must be safe
 				if err := got.Close(); err != nil {
 					t.Fatal(err)
 				}

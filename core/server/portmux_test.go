@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// muxFixture is a port whose gRPC side echoes lines and whose HTTP side says hello.
+// muxFixture starts a mux whose gRPC side echoes lines and whose HTTP side responds with hello.
 func muxFixture(t *testing.T, slots int, timeout time.Duration) (m *portMux, addr string) {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
@@ -28,7 +28,7 @@ func muxFixture(t *testing.T, slots int, timeout time.Duration) (m *portMux, add
 	counter := func() prometheus.Counter { return prometheus.NewCounter(prometheus.CounterOpts{Name: "x"}) }
 	m = newPortMux(slog.New(slog.DiscardHandler), slots, lis.Addr(), counter(), counter())
 	m.timeout = timeout
-	m.serve(lis, speaks{plain: true})
+	m.serve(lis, protocols{plain: true})
 	web := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "hello") })}
 	done := make(chan struct{}, 2)
 	go func() { web.Serve(m.http); done <- struct{}{} }()
@@ -84,7 +84,7 @@ func getHello(t *testing.T, addr string) {
 func TestOnePortServesGRPCAndHTTP(t *testing.T) {
 	_, addr := muxFixture(t, 100, time.Minute)
 	c := dial(t, addr)
-	// The preface in two pieces: nothing may be lost, whatever TCP does to it.
+	// No bytes may be lost when the preface arrives in two pieces.
 	for _, piece := range []string{preface[:7], preface[7:] + "rest"} {
 		if _, err := io.WriteString(c, piece); err != nil {
 			t.Fatal(err)
@@ -95,7 +95,7 @@ func TestOnePortServesGRPCAndHTTP(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 	getHello(t, addr)
-	// PUT and PATCH share a letter with the preface.
+	// These methods start with the same letter as the preface.
 	for _, method := range []string{"PUT", "PATCH", "PRI"} {
 		c := dial(t, addr)
 		if _, err := io.WriteString(c, method+" / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"); err != nil {
@@ -109,7 +109,7 @@ func TestOnePortServesGRPCAndHTTP(t *testing.T) {
 	}
 }
 
-func TestSilentAndGarbledConnectionsHoldUpNobody(t *testing.T) {
+func TestSilentAndMalformedConnectionsDoNotBlockOthers(t *testing.T) {
 	m, addr := muxFixture(t, 100, 50*time.Millisecond)
 	var silent []net.Conn
 	for range 30 {
@@ -132,7 +132,7 @@ func TestSilentAndGarbledConnectionsHoldUpNobody(t *testing.T) {
 	waitFor(t, func() bool { return len(m.slots) == 0 }, "all slots to be free again")
 }
 
-// As in Consul, CVE-2020-7219.
+// Consul lacked this limit (CVE-2020-7219).
 func TestConnectionsBeyondTheLimitAreClosedAtOnce(t *testing.T) {
 	m, addr := muxFixture(t, 2, time.Minute)
 	first, second := dial(t, addr), dial(t, addr)
@@ -156,16 +156,16 @@ func TestOneHostDoesNotTakeAllConnections(t *testing.T) {
 	if _, err := dial(t, addr).Read(make([]byte, 1)); err == nil {
 		t.Error("a seventh was served")
 	}
-	if err := m.admit(netip.MustParseAddr("10.0.0.1")); err != nil {
+	if err := m.acquireSlot(netip.MustParseAddr("10.0.0.1")); err != nil {
 		t.Errorf("another host: %v", err)
 	}
-	m.leave(netip.MustParseAddr("10.0.0.1"))
+	m.releaseSlot(netip.MustParseAddr("10.0.0.1"))
 	leaked[0].Close()
 	waitFor(t, func() bool { return len(m.slots) == 5 }, "a slot to be free again")
 	getHello(t, addr)
 }
 
-func TestClosingEndsConnectionsThatNeverSaidWhatTheyAre(t *testing.T) {
+func TestCloseEndsUnclassifiedConnections(t *testing.T) {
 	m, addr := muxFixture(t, 10, time.Hour)
 	c := dial(t, addr)
 	waitFor(t, func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.mu.sniffing) == 1 }, "the connection")

@@ -16,28 +16,28 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// forceNewCluster does what --force-new-cluster asks for, once: with the flag still there at a later start, the members that
-// joined meanwhile would be given up, too.
+// forceNewCluster implements --force-new-cluster. It acts only once; otherwise a restart with the
+// flag still set would drop the members that have joined since.
 func (c *Config) forceNewCluster(ctx context.Context) error {
 	if !c.ForceNewCluster {
 		return nil
 	}
-	const done = "--force-new-cluster: take it out of this member's flags"
+	const done = "--force-new-cluster: remove this flag from the member's configuration"
 	kept := filepath.Join(c.DataDir, datadir.BeforeRecovery)
 	_, err := os.Stat(kept)
 	if _, half := os.Stat(filepath.Join(c.DataDir, datadir.Restoring)); err == nil && half != nil {
-		c.Logger.Warn(done+"; it did its work at an earlier start", "to-do-it-again-delete", kept)
+		c.Logger.Warn(done+"; it was already applied at an earlier start", "to-do-it-again-delete", kept)
 		return nil
 	}
 	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, restore.Options{AdvanceRevision: true})
 	switch {
 	case errors.Is(err, node.ErrNoMember), errors.Is(err, recovery.ErrAlone):
-		c.Logger.Warn(done + "; this member has no others to give up")
+		c.Logger.Warn(done + "; there are no other members to drop")
 		return nil
 	case err != nil:
 		return fmt.Errorf("--force-new-cluster: %w", err)
 	}
-	c.Logger.Warn(done+"; this member is a new cluster of its own", "given-up", strings.Join(s.OthersNames(), ","),
-		"may-be-lost", "what they acknowledged without this one after "+s.LastHeard.UTC().Format(time.RFC3339), "revision", revision, "kept", kept)
+	c.Logger.Warn(done+"; this member is now a new single-member cluster", "given-up", strings.Join(s.OthersNames(), ","),
+		"may-be-lost", "writes that the other members acknowledged after "+s.LastHeard.UTC().Format(time.RFC3339), "revision", revision, "kept", kept)
 	return nil
 }

@@ -30,8 +30,8 @@ import (
 	"github.com/musterhq/muster/internal/idleticker"
 )
 
-// What this release says it is on etcd's wire: clients parse it as a plain
-// version and switch features by it.
+// The etcd versions that this release reports. Clients parse them as plain version numbers and
+// enable features accordingly.
 const (
 	EtcdVersion    = "3.7.3"
 	clusterVersion = "3.7.0"
@@ -42,47 +42,47 @@ const (
 // and the cost of connections, it fits into the 256 MiB that docs/operate/sizing.md plans.
 const budgetBytes = 60 << 20
 
-// Server is one running member with its listeners.
+// A Server is a running member and its listeners.
 type Server struct {
-	cfg       Config
-	log       *slog.Logger
-	node      Node
-	users     *authn.Users
-	passwords *authn.Guard
-	basic     *authn.Basic
-	listeners *listeners
-	ids       identities
-	machine   *machineName
-	door      *access.Door
-	budget    *budget.Budget // shared by all listeners
-	router    *access.Router
-	mux       *portMux
-	doorman   *doorman // who answers until clients are let in
-	rpc       *v3rpc.Server
-	inner     []*grpc.ClientConn // of what is mounted beside rpc and reaches it in process
-	insight   Insight
-	followers v2http.Followers
-	gateway   *v3json.Gateway // nil: there is none
-	traces    *ops.Traces     // nil: none are made
-	http      []*http.Server
-	mounted   []<-chan struct{} // closed once what Config.Background started serves
+	cfg           Config
+	log           *slog.Logger
+	node          Node
+	users         *authn.Users
+	passwords     *authn.Guard
+	basic         *authn.Basic
+	listeners     *listeners
+	ids           identities
+	machine       *machineName
+	accessControl *access.Door
+	budget        *budget.Budget // shared by all listeners
+	router        *access.Router
+	mux           *portMux
+	startup       *startupHandler // handles HTTP until the member serves clients
+	rpc           *v3rpc.Server
+	internalConns []*grpc.ClientConn // in-process connections of the JSON and v2 APIs
+	insight       Insight
+	followers     v2http.Followers
+	gateway       *v3json.Gateway // nil if disabled
+	traces        *ops.Traces     // nil if disabled
+	http          []*http.Server
+	mounted       []<-chan struct{} // one per background task, closed once it serves
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // everything this package started
+	wg     sync.WaitGroup // all goroutines of this package
 
-	open      chan struct{} // closed once clients are let in
-	ready     chan struct{} // closed with the line that says so
-	failed    chan struct{} // closed with err set
-	failOnce  sync.Once
-	err       error
-	closeOnce sync.Once
-	closeErr  error
+	clientsServed chan struct{} // closed once clients are served
+	ready         chan struct{} // closed once readiness is logged
+	failed        chan struct{} // closed after err is set
+	failOnce      sync.Once
+	err           error
+	closeOnce     sync.Once
+	closeErr      error
 }
 
-// Open starts a member: it returns once everything is bound, recovered and
-// being served. Whether the cluster has a leader yet is another matter: the
-// line "ready to serve client requests" says when.
+// Open starts a member. It returns once the listeners are bound, the data is recovered and the
+// servers are running. The cluster may not have a leader yet; [Server.Ready] and the log line
+// "ready to serve client requests" signal readiness.
 func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -94,37 +94,37 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		cfg.OpenNode = openNode
 	}
 	cfg.ticker = new(idleticker.Ticker)
-	if err := cfg.checkFounding(); err != nil {
-		if !cfg.AllowInsecure || !errors.Is(err, errAnybody) {
+	if err := cfg.checkBootstrap(); err != nil {
+		if !cfg.AllowInsecure || !errors.Is(err, errNoClientAuth) {
 			return nil, err
 		}
-		cfg.Logger.Warn("founding a cluster that lets anybody in", "remedy", "--client-cert-auth or --initial-root-password-file")
+		cfg.Logger.Warn("bootstrapping a cluster that does not authenticate clients", "remedy", "--client-cert-auth or --initial-root-password-file")
 	}
 	if !cfg.FoundsNow() {
-		for _, err := range cfg.doubts() {
-			cfg.Logger.Warn("a new cluster would be refused with these settings; this one goes on", "reason-and-remedy", strings.ReplaceAll(err.Error(), "\n", "; "))
+		for _, err := range cfg.bootstrapErrors() {
+			cfg.Logger.Warn("these settings would be rejected for a new cluster; continuing with the existing one", "reason-and-remedy", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 	}
-	for _, w := range cfg.plainAfterAll() {
+	for _, w := range cfg.plaintextWarnings() {
 		cfg.Logger.Warn(w)
 	}
-	s := &Server{cfg: cfg, log: cfg.Logger, machine: newMachineName(), open: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{})}
+	s := &Server{cfg: cfg, log: cfg.Logger, machine: newMachineName(), clientsServed: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	defer func() {
 		if err != nil {
-			s.abandon(ctx)
+			s.abortOpen(ctx)
 		}
 	}()
 
-	// Ports first: what is taken is found out before a file is touched.
+	// Bind the ports first, so that a conflict is detected before any file is touched.
 	if s.listeners, err = bind(ctx, &s.cfg); err != nil {
 		return nil, err
 	}
-	s.cfg.ListenClientURLs = bound(s.cfg.ListenClientURLs, s.listeners.client)
-	s.cfg.ListenClientHTTPURLs = bound(s.cfg.ListenClientHTTPURLs, s.listeners.http)
-	s.cfg.ListenPeerURLs = bound(s.cfg.ListenPeerURLs, s.listeners.peer)
-	s.cfg.ListenMetricsURLs = bound(s.cfg.ListenMetricsURLs, s.listeners.metrics)
-	s.cfg.fill()
+	s.cfg.ListenClientURLs = boundURLs(s.cfg.ListenClientURLs, s.listeners.client)
+	s.cfg.ListenClientHTTPURLs = boundURLs(s.cfg.ListenClientHTTPURLs, s.listeners.http)
+	s.cfg.ListenPeerURLs = boundURLs(s.cfg.ListenPeerURLs, s.listeners.peer)
+	s.cfg.ListenMetricsURLs = boundURLs(s.cfg.ListenMetricsURLs, s.listeners.metrics)
+	s.cfg.applyDefaults()
 	if s.ids, err = s.cfg.identities(); err != nil {
 		return nil, err
 	}
@@ -151,26 +151,26 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, fmt.Errorf("register the metrics of the memory budget: %w", err)
 	}
 
-	s.answerWhileStarting(registry, instruments)
+	s.serveDuringStartup(registry, instruments)
 
-	// Who is who: told of logins by the member's machine, and asked only once that is there.
+	// The state machine reports logins to s.users, which is not queried until the node is open.
 	if s.users, err = s.newUsers(); err != nil {
 		return nil, err
 	}
 
-	// The member: locks the data directory, reads the checkpoint, replays the log.
+	// Open the node: lock the data directory, read the checkpoint and replay the log.
 	nc, err := nodeConfig(&s.cfg, s.listeners.peer, instruments)
 	if err != nil {
 		return nil, err
 	}
 	securePeers(&nc, &s.cfg, s.ids.peer)
-	if err := s.cfg.joins(&nc); err != nil {
+	if err := s.cfg.configureJoin(&nc); err != nil {
 		return nil, err
 	}
-	nc.WaitsFor = s.doorman.WaitsFor
+	nc.WaitsFor = s.startup.WaitsFor
 	s.insight.attach(s, &nc, instruments)
-	timeFollowers(&nc.Metrics, &s.followers)
-	if err := s.cfg.placeLog(); err != nil {
+	recordFollowerStats(&nc.Metrics, &s.followers)
+	if err := s.cfg.linkWALDir(); err != nil {
 		return nil, err
 	}
 	if err := s.cfg.forceNewCluster(ctx); err != nil {
@@ -181,10 +181,10 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 
-	// What clients and operators talk to.
+	// Create the services for clients and operators.
 	s.passwords = authn.NewGuard(s.cfg.BcryptCost, s.log)
 	s.basic = authn.NewBasic(s.users, s.passwords)
-	s.door = access.New(s.users)
+	s.accessControl = access.New(s.users)
 	if s.cfg.EnableDistributedTracing {
 		s.cfg.Traces.Logger = s.log
 		if s.traces, err = ops.NewTraces(ctx, s.cfg.Traces); err != nil {
@@ -225,7 +225,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 
-	password, err := s.foundingPassword()
+	password, err := s.bootstrapPassword()
 	if err != nil {
 		return nil, err
 	}
@@ -234,12 +234,12 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 
-	// From here on it is served.
-	s.wg.Go(func() { s.check("gRPC", s.rpc.Serve(s.mux.grpc)) })
+	// Start serving.
+	s.wg.Go(func() { s.failUnlessClosing("gRPC", s.rpc.Serve(s.mux.grpc)) })
 	if password == "" {
-		s.letClientsIn("")
+		s.openClientPort("")
 	} else {
-		s.wg.Go(func() { s.letClientsIn(password) })
+		s.wg.Go(func() { s.openClientPort(password) })
 	}
 	s.serveMetrics(operators)
 	s.startBackground()
@@ -262,14 +262,14 @@ func (s *Server) newUsers() (*authn.Users, error) {
 	return users, nil
 }
 
-// longestRequest is what the bounds for messages go by. They are settled at the start for good; what a request may
-// be is the cluster's to say at any time.
-func (s *Server) longestRequest() int {
+// maxRequestBytes returns the request size from which message size limits are derived. Those limits
+// are fixed at startup, although the cluster can change its request limit at any time.
+func (s *Server) maxRequestBytes() int {
 	return max(int(s.cfg.MaxRequestBytes), int(s.node.View().Settings.MaxRequestBytes))
 }
 
 func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
-	longest := s.longestRequest()
+	maxRequest := s.maxRequestBytes()
 	var traces trace.TracerProvider
 	if s.traces != nil {
 		traces = s.traces.Provider()
@@ -279,19 +279,19 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		Node:      s.node,
 		Journal:   &s.insight.Journal,
 		Budget:    s.budget,
-		Door:      s.door,
+		Door:      s.accessControl,
 		Users:     s.users,
 		ClusterID: s.node.ClusterID(), MemberID: s.node.ID(),
 		Watch: v3rpc.NewWatchServer(v3rpc.WatchConfig{
 			Hub: s.node.Hub(), ClusterID: s.node.ClusterID(), MemberID: s.node.ID(), Term: s.node.Term, View: s.node.View,
 			ProgressInterval: s.cfg.WatchProgressNotifyInterval,
-			MaxFragmentBytes: longest + 512<<10,
+			MaxFragmentBytes: maxRequest + 512<<10,
 			Logger:           s.log,
 		}),
 		Services: s.cfg.Services,
 		Sought:   s.cfg.SoughtKey,
 		Version:  EtcdVersion, StorageVersion: storageVersion,
-		MaxMessageBytes:      longest + 512<<10,
+		MaxMessageBytes:      maxRequest + 512<<10,
 		MaxConcurrentStreams: s.cfg.MaxConcurrentStreams,
 		KeepaliveMinTime:     cmp.Or(s.cfg.KeepaliveMinTime, 1),
 		KeepaliveInterval:    cmp.Or(s.cfg.KeepaliveInterval, math.MaxInt64),
@@ -307,7 +307,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 }
 
 func (s *Server) startBackground() {
-	ctx := dialopt.With(s.ctx, grpcbudget.ReplyMeter{}.DialOptions()...) // for the SDK clients that they open
+	ctx := dialopt.With(s.ctx, grpcbudget.ReplyMeter{}.DialOptions()...) // for their SDK clients
 	for _, run := range s.cfg.Background {
 		serving := make(chan struct{})
 		s.mounted = append(s.mounted, serving)
@@ -322,8 +322,8 @@ func (s *Server) startBackground() {
 	}
 }
 
-// check ends the server if serving ended for another reason than Close.
-func (s *Server) check(what string, err error) {
+// failUnlessClosing stops the server if serving ended with an error before Close.
+func (s *Server) failUnlessClosing(what string, err error) {
 	if err != nil && s.ctx.Err() == nil {
 		s.fail(fmt.Errorf("serving %s to clients: %w", what, err))
 	}
@@ -336,7 +336,7 @@ func (s *Server) fail(err error) {
 	})
 }
 
-// watchNode ends the server when the member has stopped by itself.
+// watchNode stops the server if the node fails.
 func (s *Server) watchNode() {
 	select {
 	case <-s.node.Done():
@@ -351,22 +351,22 @@ func (s *Server) announceReady() {
 	if err := s.node.WaitReady(s.ctx); err != nil {
 		return
 	}
-	patience := time.NewTimer(mountedPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(mountTimeout)
+	defer timeout.Stop()
 	for _, serving := range s.mounted {
 		if s.node.IsLearner() {
-			break // they read what a learner doesn't serve, and begin when it votes
+			break // mounted components cannot read until this learner is promoted
 		}
 		select {
 		case <-serving:
-		case <-patience.C:
-			patience.Reset(0)
+		case <-timeout.C:
+			timeout.Reset(0)
 		case <-s.ctx.Done():
 			return
 		}
 	}
 	select {
-	case <-s.open:
+	case <-s.clientsServed:
 	case <-s.ctx.Done():
 		return
 	}
@@ -376,34 +376,34 @@ func (s *Server) announceReady() {
 	close(s.ready)
 }
 
-// mountedPatience is how long the member waits for what is mounted beside it before
-// it says that it is ready: clients of etcd's services have no use for DNS.
-const mountedPatience = 10 * time.Second
+// mountTimeout bounds the wait for mounted components before the member reports readiness. Clients
+// of etcd's services do not depend on components such as DNS.
+const mountTimeout = 10 * time.Second
 
-// InProcess reaches the member's services without a network.
+// InProcess returns a handle that reaches the member's services without a network.
 func (s *Server) InProcess() InProcess {
 	return InProcess{queue: s.mux.grpc, router: s.router, forCaller: s.rpc.ForCaller, ready: s.node.WaitReady, serving: func() {}, hub: s.node.Hub(), rpc: s.rpc, insight: &s.insight}
 }
 
-// ClientURLs are where clients are served, with the ports that were chosen for 0.
+// ClientURLs returns the client listen URLs, with port 0 replaced by the assigned port.
 func (s *Server) ClientURLs() []string { return s.cfg.ListenClientURLs }
 
-// MetricsURLs likewise.
+// MetricsURLs returns the metrics listen URLs, with port 0 replaced by the assigned port.
 func (s *Server) MetricsURLs() []string { return s.cfg.ListenMetricsURLs }
 
-// Routes are the HTTP patterns that clients are served.
+// Routes returns the HTTP patterns mounted on the client port.
 func (s *Server) Routes() []string { return s.router.Patterns() }
 
-// Ready is closed once the member serves its clients.
+// Ready returns a channel that is closed once the member serves clients.
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
-// Alive returns nil once the member has shown that it doesn't hang, with a quorum or without.
+// Alive returns nil once the member has shown that it is responsive. It does not need a quorum.
 func (s *Server) Alive(ctx context.Context) error { return s.node.Alive(ctx) }
 
-// Failed is closed when the member can't go on; Err says why.
+// Failed returns a channel that is closed when the member fails. Err then returns the cause.
 func (s *Server) Failed() <-chan struct{} { return s.failed }
 
-// Err is why the member stopped by itself. It is nil until Failed is closed.
+// Err returns the error that stopped the member, or nil until the Failed channel is closed.
 func (s *Server) Err() error {
 	select {
 	case <-s.failed:
@@ -413,25 +413,25 @@ func (s *Server) Err() error {
 	}
 }
 
-// drainTime is what calls under way get before they are broken off.
+// drainTime is how long calls in progress may run during shutdown before they are cancelled.
 const drainTime = 400 * time.Millisecond
 
-// Close hands leadership over, lets calls under way finish within ctx and
-// releases everything. It may be called again.
+// Close transfers leadership, lets calls in progress finish within ctx, and releases all resources.
+// It may be called more than once.
 func (s *Server) Close(ctx context.Context) error {
 	s.closeOnce.Do(func() {
 		s.log.Info("closing the member", "name", s.cfg.Name)
 		for _, stop := range s.cfg.BeforeClose {
 			stop()
 		}
-		// No new callers; what runs beside the services goes before them.
+		// Stop the mounted components and new connections before the services that they use.
 		s.cancel()
 		s.mux.close()
 		drain, done := context.WithTimeout(ctx, drainTime)
 		defer done()
 		s.rpc.Shutdown(drain)
 		s.closeHTTP(drain)
-		s.closeInner()
+		s.closeInternalConns()
 		s.closeTraces(ctx)
 		s.closeErr = s.node.Close(ctx)
 		s.wg.Wait()
@@ -440,7 +440,7 @@ func (s *Server) Close(ctx context.Context) error {
 	return s.closeErr
 }
 
-// closeTraces sends the last of them while the member closes.
+// closeTraces flushes the remaining traces in the background.
 func (s *Server) closeTraces(ctx context.Context) {
 	if s.traces != nil {
 		s.wg.Go(func() {
@@ -462,20 +462,20 @@ func (s *Server) closeHTTP(ctx context.Context) {
 	}
 }
 
-// abandon undoes a half-finished Open, latest first.
-func (s *Server) abandon(ctx context.Context) {
+// abortOpen undoes a failed Open in reverse order.
+func (s *Server) abortOpen(ctx context.Context) {
 	s.cancel()
-	s.closeInner()
+	s.closeInternalConns()
 	if s.rpc != nil {
 		s.rpc.Shutdown(ctx)
 	}
 	s.closeTraces(ctx)
 	if s.node != nil {
 		if err := s.node.Close(ctx); err != nil {
-			s.log.Warn("closing the member", "error", err)
+			s.log.Warn("cannot close the member", "error", err)
 		}
 	}
-	if s.doorman != nil {
+	if s.startup != nil {
 		s.mux.close()
 		drain, done := context.WithTimeout(context.WithoutCancel(ctx), drainTime)
 		defer done()

@@ -60,11 +60,11 @@ func open(t *testing.T, cfg Config) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { shut(t, s) })
+	t.Cleanup(func() { closeServer(t, s) })
 	return s
 }
 
-func shut(t *testing.T, s *Server) {
+func closeServer(t *testing.T, s *Server) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -98,7 +98,7 @@ func get(t *testing.T, url string) (int, string) {
 	return r.StatusCode, string(b)
 }
 
-func TestAMemberServesStopsAndComesBack(t *testing.T) {
+func TestMemberServesStopsAndRestarts(t *testing.T) {
 	cfg, log := testConfig(t)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local InProcess) error {
 		return local.Handle("/debug/pprof/mounted", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "here") }))
@@ -141,8 +141,8 @@ func TestAMemberServesStopsAndComesBack(t *testing.T) {
 			}
 		}
 	}
-	shut(t, s)
-	// The peer URL is part of who the member is.
+	closeServer(t, s)
+	// The peer URL is part of the member's identity.
 	cfg.ListenPeerURLs = s.cfg.ListenPeerURLs
 
 	again := open(t, cfg)
@@ -152,12 +152,12 @@ func TestAMemberServesStopsAndComesBack(t *testing.T) {
 	}
 }
 
-// Suites that know etcd wait for this line, and look at what is left then.
-func TestTheFirstWritesByV2AreKnownForWhatTheyWere(t *testing.T) {
+func TestFirstV2WritesKeepTheirAction(t *testing.T) {
 	cfg, _ := testConfig(t)
 	cfg.EnableV2 = true
 	url := open(t, cfg).ClientURLs()[0] + "/v2/keys/first"
-	for _, change := range []string{"value=1", "prevExist=true&value=2"} { // they wait for the leader
+	// these block until there is a leader
+	for _, change := range []string{"value=1", "prevExist=true&value=2"} {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, url+"?"+change, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -173,7 +173,8 @@ func TestTheFirstWritesByV2AreKnownForWhatTheyWere(t *testing.T) {
 	}
 }
 
-func TestACompactionIsToldOnceItsWorkIsDone(t *testing.T) {
+// Test suites written for etcd wait for the compaction's log line and then inspect the store.
+func TestCompactionIsLoggedWhenFinished(t *testing.T) {
 	cfg, log := testConfig(t)
 	kv := pb.NewKVClient(client(t, open(t, cfg)))
 	for range 3 {
@@ -218,7 +219,7 @@ func TestALockedDataDirectoryIsRefused(t *testing.T) {
 	}
 }
 
-// whoami is a service that tells who calls.
+// whoami is a service that records the address of each caller.
 type whoami struct{ seen chan net.Addr }
 
 func (w whoami) register(s grpc.ServiceRegistrar) {
@@ -262,7 +263,7 @@ func TestBackgroundReachesTheServicesInItsOwnName(t *testing.T) {
 	case <-s.Failed():
 		t.Fatal(s.Err())
 	}
-	shut(t, s)
+	closeServer(t, s)
 	<-ended
 	if err := s.Err(); err != nil {
 		t.Errorf("ending in order is a failure: %v", err)
@@ -280,7 +281,7 @@ func TestAFailingBackgroundTaskEndsTheServer(t *testing.T) {
 	}
 }
 
-func TestUnixSocketsAreServedAndALeftOverOneTakenOver(t *testing.T) {
+func TestUnixSocketIsServedAndStaleFileReplaced(t *testing.T) {
 	cfg, _ := testConfig(t)
 	path := filepath.Join(t.TempDir(), "s")
 	stale, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})

@@ -7,7 +7,8 @@ import (
 	"syscall"
 )
 
-// socketOptions refuses what this system doesn't have.
+// socketOptions returns a control function that fails if a socket option is requested, because this
+// system supports none.
 func (c *Config) socketOptions() func(network, address string, raw syscall.RawConn) error {
 	if !c.SocketReusePort && !c.SocketReuseAddress {
 		return nil

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socketOptions sets on a listener what was asked for; nil if nothing was.
+// socketOptions returns a control function that sets the requested socket options, or nil if there
+// are none.
 func (c *Config) socketOptions() func(network, address string, raw syscall.RawConn) error {
 	if !c.SocketReusePort && !c.SocketReuseAddress {
 		return nil

@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// identities are what a member shows to clients and to other members. One without certificates is nil.
+// identities holds the member's TLS identities for clients and for peers. An identity is nil if it
+// has no certificate.
 type identities struct{ client, peer *pki.Identity }
 
 func (c *Config) identities() (ids identities, err error) {
@@ -37,8 +38,8 @@ func (c *Config) identities() (ids identities, err error) {
 		switch {
 		case err == nil:
 			*l.to = id
-		case len(l.side.secure) == 0 && !c.FoundsNow(): // it served before without
-			c.Logger.Warn(l.flag+": there is no TLS here", "error", err)
+		case len(l.side.secure) == 0 && !c.FoundsNow(): // existing member without TLS listeners
+			c.Logger.Warn(l.flag+": cannot load the certificate; continuing without TLS", "error", err)
 		default:
 			return ids, fmt.Errorf("%s: %w", l.flag, err)
 		}
@@ -46,7 +47,7 @@ func (c *Config) identities() (ids identities, err error) {
 	return ids, nil
 }
 
-// hostsOf are the names and addresses in URLs, each once.
+// hostsOf returns the distinct host names and addresses in urls.
 func hostsOf(urls []string) (hosts []string) {
 	for _, s := range urls {
 		if u, err := url.Parse(s); err == nil && u.Hostname() != "" && !slices.Contains(hosts, u.Hostname()) {
@@ -56,25 +57,26 @@ func hostsOf(urls []string) (hosts []string) {
 	return hosts
 }
 
-// securePeers has the member speak TLS with the others where their URLs say so.
+// securePeers enables TLS for peer listeners and connections whose URLs require it.
 func securePeers(nc *node.Config, c *Config, id *pki.Identity) {
 	if id == nil {
 		return
 	}
 	for i, u := range c.ListenPeerURLs {
-		if secure(u) {
+		if isTLS(u) {
 			nc.PeerListeners[i] = tlsListener{nc.PeerListeners[i], id.Server()}
 		}
 	}
 	nc.Dial = transport.DialTLS(id.Client)
 	if c.PeerTLS.Demands() && !c.PeerSkipSAN && len(c.PeerTLS.AllowedNames) == 0 && len(c.PeerTLS.AllowedHosts) == 0 {
-		nc.Vouch = vouch
+		nc.Vouch = verifyPeerHost
 	}
 }
 
-// vouch refuses a member whose certificate isn't good for the host that it says it is at: other holders of a
-// certificate of the same authority, clients say, are no members.
-func vouch(conn net.Conn, urls []string) error {
+// verifyPeerHost rejects a peer whose certificate is not valid for any host in its claimed URLs.
+// This keeps other holders of certificates from the same CA, such as clients, from acting as
+// members.
+func verifyPeerHost(conn net.Conn, urls []string) error {
 	t, ok := conn.(*tls.Conn)
 	if !ok {
 		return nil // a listener without TLS
@@ -83,11 +85,11 @@ func vouch(conn net.Conn, urls []string) error {
 	if len(certs) == 0 {
 		return pki.ErrName
 	}
-	err := errors.New("it says no URL")
+	err := errors.New("the peer sent no URL")
 	for _, host := range hostsOf(urls) {
 		if err = certs[0].VerifyHostname(host); err == nil {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: a member's is good for the host of its peer URL, or --peer-cert-allowed-cn has its name: %w", pki.ErrName, err)
+	return fmt.Errorf("%w: a peer certificate must be valid for the host in the peer URL, or its name must be in --peer-cert-allowed-cn: %w", pki.ErrName, err)
 }

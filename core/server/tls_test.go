@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/pki"
 )
 
-// certificates writes an authority and what a server at 127.0.0.1 needs.
+// certificates writes a CA and a server certificate for 127.0.0.1.
 func certificates(t *testing.T) pki.Config {
 	t.Helper()
 	dir := t.TempDir()
@@ -36,12 +36,12 @@ func certificates(t *testing.T) pki.Config {
 	return c
 }
 
-func TestANewClusterOnANetworkKnowsItsClients(t *testing.T) {
+func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 	cfg := Default()
 	cfg.DataDir = t.TempDir()
 	cfg.ListenClientURLs = []string{"https://192.0.2.1:2379"}
 	cfg.TLS.Auto = true
-	if err := cfg.checkFounding(); err == nil || !strings.Contains(err.Error(), "--client-cert-auth") {
+	if err := cfg.checkBootstrap(); err == nil || !strings.Contains(err.Error(), "--client-cert-auth") {
 		t.Errorf("encrypted for anybody: %v", err)
 	}
 	for name, change := range map[string]func(*Config){
@@ -52,7 +52,7 @@ func TestANewClusterOnANetworkKnowsItsClients(t *testing.T) {
 	} {
 		c := cfg
 		change(&c)
-		if err := c.checkFounding(); err != nil {
+		if err := c.checkBootstrap(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -61,7 +61,7 @@ func TestANewClusterOnANetworkKnowsItsClients(t *testing.T) {
 		"\xff\xfep\x00": "save it as UTF-8", "p\xe4ssword": "save it so",
 	} {
 		cfg.InitialRootPasswordFile = passwordFile(t, content)
-		if err := cfg.checkFounding(); err == nil || !strings.Contains(err.Error(), cfg.InitialRootPasswordFile) || !strings.Contains(err.Error(), want) {
+		if err := cfg.checkBootstrap(); err == nil || !strings.Contains(err.Error(), cfg.InitialRootPasswordFile) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", content, err, want)
 		}
 	}
@@ -73,8 +73,9 @@ func TestANewClusterOnANetworkKnowsItsClients(t *testing.T) {
 	}
 }
 
-// One member's file has a byte order mark, another's has none: they know each other all the same, and those of earlier releases, too.
-func TestJoinTokensAreTheSameHoweverTheyAreSaved(t *testing.T) {
+// Members must authenticate each other, and members of earlier releases, even if only some of their
+// token files have a byte order mark.
+func TestJoinTokensIgnoreByteOrderMark(t *testing.T) {
 	const secret = "0123456789abcdef0123"
 	cfg := Default()
 	cfg.DataDir = t.TempDir()
@@ -99,10 +100,10 @@ func makeDirs(t *testing.T, dir, path string) {
 	}
 }
 
-// A setting that a new cluster is refused for must not keep one from serving that was founded before the rule.
-func TestWhatServedBeforeServesWithAWarning(t *testing.T) {
+// A setting that is rejected for a new cluster must not stop an existing cluster from serving.
+func TestExistingMemberStartsDespiteBootstrapErrors(t *testing.T) {
 	cfg, log := testConfig(t)
-	makeDirs(t, cfg.DataDir, "lost+found") // a volume's root is as good as empty
+	makeDirs(t, cfg.DataDir, "lost+found") // the root of a new volume counts as empty
 	cfg.ListenPeerURLs = []string{"unix://" + filepath.Join(t.TempDir(), "peer")}
 	settings := map[string]struct {
 		change func(*Config)
@@ -123,27 +124,27 @@ func TestWhatServedBeforeServesWithAWarning(t *testing.T) {
 			t.Fatalf("a new cluster %s: %v, want it refused for %s", name, err, c.says)
 		}
 	}
-	shut(t, open(t, cfg))
+	closeServer(t, open(t, cfg))
 	for name, c := range settings {
 		now := cfg
 		c.change(&now)
-		shut(t, open(t, now))
+		closeServer(t, open(t, now))
 		if !log.has(c.says) {
 			t.Errorf("%s: no warning names %s", name, c.says)
 		}
 	}
 	cfg.WALDir = filepath.Join(t.TempDir(), "elsewhere")
-	shut(t, open(t, cfg))
+	closeServer(t, open(t, cfg))
 	if !log.has("--wal-dir") {
 		t.Error("no warning says where the log is")
 	}
 }
 
-func TestTLSThatIsntSpokenIsToldOf(t *testing.T) {
+func TestIneffectiveTLSSettingsWarn(t *testing.T) {
 	files := certificates(t)
 	for name, c := range map[string]struct {
 		change func(*Config)
-		want   string // empty: nothing to say
+		want   string // empty if no warning is expected
 	}{
 		"certificates, and http":        {func(c *Config) { c.TLS = files }, "--cert-file, --key-file, --trusted-ca-file: no effect on --listen-client-urls http://127.0.0.1:2379"},
 		"peers' certificates, and http": {func(c *Config) { c.PeerTLS = files }, "--peer-trusted-ca-file: no effect on --listen-peer-urls"},
@@ -170,28 +171,28 @@ func TestTLSThatIsntSpokenIsToldOf(t *testing.T) {
 	} {
 		cfg := Default()
 		c.change(&cfg)
-		got := strings.Join(cfg.plainAfterAll(), "\n")
+		got := strings.Join(cfg.plaintextWarnings(), "\n")
 		if c.want == "" && got != "" || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
-	// Demanded certificates don't guard a listener without TLS.
+	// Requiring certificates does not protect a listener without TLS.
 	cfg := Default()
 	cfg.DataDir, cfg.TLS, cfg.ListenClientURLs = t.TempDir(), files, []string{"http://192.0.2.1:2379"}
-	if err := cfg.checkFounding(); !errors.Is(err, errAnybody) {
+	if err := cfg.checkBootstrap(); !errors.Is(err, errNoClientAuth) {
 		t.Errorf("a new cluster for anybody: %v", err)
 	}
 }
 
-func TestWhoFoundsAClusterForAnybodyIsWarned(t *testing.T) {
+func TestInsecureBootstrapWarns(t *testing.T) {
 	cfg, log := testConfig(t)
 	cfg.ListenClientURLs, cfg.AdvertiseClientURLs, cfg.TLS.Auto = []string{"https://0.0.0.0:0"}, []string{"https://127.0.0.1:0"}, true
-	if _, err := Open(t.Context(), cfg); !errors.Is(err, errAnybody) {
+	if _, err := Open(t.Context(), cfg); !errors.Is(err, errNoClientAuth) {
 		t.Fatalf("not told to: %v", err)
 	}
 	cfg.AllowInsecure = true
 	open(t, cfg)
-	if !log.has("lets anybody in") {
+	if !log.has("does not authenticate clients") {
 		t.Error("no warning")
 	}
 }
@@ -205,8 +206,8 @@ func passwordFile(t *testing.T, content string) string {
 	return file
 }
 
-// A list of revoked certificates must count wherever somebody may come in, and whoever begins a handshake
-// and falls silent must hold up nobody (CVE-2026-59818).
+// The revocation list must apply to every listener, and a stalled handshake must not block other
+// clients (CVE-2026-59818).
 func TestARevokedCertificateIsRefusedOnEveryListener(t *testing.T) {
 	cfg, log := testConfig(t)
 	files := certificates(t)
@@ -241,7 +242,8 @@ func TestARevokedCertificateIsRefusedOnEveryListener(t *testing.T) {
 		if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
 			return err
 		}
-		// Who is let in is waited for; with TLS 1.3 only now is he told that he is not.
+		// An accepted client times out here. With TLS 1.3, a rejected client sees the error only on
+		// this read.
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
@@ -266,8 +268,9 @@ func TestARevokedCertificateIsRefusedOnEveryListener(t *testing.T) {
 	}
 }
 
-// A peer port is no place for whoever has a certificate of the same authority (as in Consul, CVE-2021-37219).
-func TestAPeersCertificateIsForTheHostThatItSaysItIsAt(t *testing.T) {
+// A certificate from the same CA must not be enough to use the peer port (as in Consul's
+// CVE-2021-37219).
+func TestPeerCertificateMustMatchPeerURL(t *testing.T) {
 	id, err := pki.Open(certificates(t))
 	if err != nil {
 		t.Fatal(err)
@@ -282,13 +285,13 @@ func TestAPeersCertificateIsForTheHostThatItSaysItIsAt(t *testing.T) {
 		t.Fatal(err)
 	}
 	for url, want := range map[string]string{
-		"https://127.0.0.1:2380": "", "https://192.0.2.1:2380": "certificate is valid for 127.0.0.1, not 192.0.2.1", "": "it says no URL",
+		"https://127.0.0.1:2380": "", "https://192.0.2.1:2380": "certificate is valid for 127.0.0.1, not 192.0.2.1", "": "the peer sent no URL",
 	} {
-		if err := vouch(conn, []string{url}); (want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), want) {
+		if err := verifyPeerHost(conn, []string{url}); (want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("at %q: %v, want %q", url, err, want)
 		}
 	}
-	if err := vouch(ours, nil); err != nil {
+	if err := verifyPeerHost(ours, nil); err != nil {
 		t.Errorf("without TLS: %v", err)
 	}
 }

@@ -16,8 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// Validate reports everything that can't work, each with the flag's name and
-// what to do about it.
+// Validate returns an error that lists every invalid setting, with the flag's name and a remedy.
 func (c *Config) Validate() error {
 	var errs []error
 	bad := func(flag, format string, a ...any) {
@@ -27,7 +26,7 @@ func (c *Config) Validate() error {
 		bad("name", "is empty: give this member a name")
 	}
 	if strings.ContainsAny(c.Name, "=,") {
-		bad("name", "%q contains '=' or ',', which --initial-cluster can't express: choose another name", c.Name)
+		bad("name", "%q contains '=' or ',', which --initial-cluster uses as separators: choose another name", c.Name)
 	}
 	for _, l := range []struct {
 		flag string
@@ -45,7 +44,8 @@ func (c *Config) Validate() error {
 			bad(l.flag, "is empty: give at least one URL, such as http://127.0.0.1:2379")
 		}
 		for _, u := range l.urls {
-			// A member may advertise the port that it will be given: fill puts it in.
+			// An advertised client URL may have port 0, which applyDefaults replaces with the
+			// assigned port.
 			given := l.flag == "advertise-client-urls" && strings.HasSuffix(u, ":0")
 			if err := checkURL(u, given || strings.HasPrefix(l.flag, "listen-")); err != nil {
 				bad(l.flag, "%w", err)
@@ -53,19 +53,19 @@ func (c *Config) Validate() error {
 		}
 	}
 	if len(c.AdvertiseClientURLs) == 0 && anyWildcard(c.ListenClientURLs) {
-		bad("advertise-client-urls", "is needed when --listen-client-urls listens on every address: say at which one clients find this member")
+		bad("advertise-client-urls", "is needed when --listen-client-urls listens on every address: set it to a URL that clients can reach")
 	}
 	if len(c.InitialAdvertisePeerURLs) == 0 && anyWildcard(c.ListenPeerURLs) {
-		bad("initial-advertise-peer-urls", "is needed when --listen-peer-urls listens on every address: say at which one the others find this member")
+		bad("initial-advertise-peer-urls", "is needed when --listen-peer-urls listens on every address: set it to a URL that the other members can reach")
 	}
-	if both := shared(c.ListenClientURLs, c.ListenPeerURLs); both != "" {
-		bad("listen-peer-urls", "%s is in --listen-client-urls too: clients and peers need a port each", both)
+	if both := commonURL(c.ListenClientURLs, c.ListenPeerURLs); both != "" {
+		bad("listen-peer-urls", "%s is also in --listen-client-urls: clients and peers need separate ports", both)
 	}
 	for _, l := range [][]string{c.ListenClientURLs, c.ListenPeerURLs} {
-		if both := shared(l, c.ListenClientHTTPURLs); both != "" {
+		if both := commonURL(l, c.ListenClientHTTPURLs); both != "" {
 			bad("listen-client-http-urls", "%s is taken by another listener: choose another port", both)
 		}
-		if both := shared(l, c.ListenMetricsURLs); both != "" {
+		if both := commonURL(l, c.ListenMetricsURLs); both != "" {
 			bad("listen-metrics-urls", "%s is taken by another listener: choose another port", both)
 		}
 	}
@@ -78,7 +78,7 @@ func (c *Config) Validate() error {
 	errs = append(errs, c.logSettings().Validate())
 	errs = append(errs, c.validateJoin()...)
 	if c.FoundsNow() {
-		errs = append(errs, c.doubts()...)
+		errs = append(errs, c.bootstrapErrors()...)
 	}
 	return errors.Join(errs...)
 }
@@ -107,7 +107,7 @@ func (c *Config) validateCluster() []error {
 				return []error{fmt.Errorf("--initial-cluster: %s=%w", name, err)}
 			}
 			if other, dup := seen[u]; dup && other != name {
-				return []error{fmt.Errorf("--initial-cluster: %s is given for %s and %s: each member needs its own", u, other, name)}
+				return []error{fmt.Errorf("--initial-cluster: %s is given for %s and %s: each member needs its own URL", u, other, name)}
 			}
 			seen[u] = name
 		}
@@ -115,7 +115,7 @@ func (c *Config) validateCluster() []error {
 	return nil
 }
 
-// maxProgressInterval is a year: long enough, and far from where durations end.
+// maxProgressInterval is long enough for any use and far from overflowing a time.Duration.
 const maxProgressInterval = 365 * 24 * time.Hour
 
 func (c *Config) validateLimits() []error {
@@ -130,13 +130,12 @@ func (c *Config) validateLimits() []error {
 		bad("election-timeout", "%v is less than five heartbeat intervals (%v): raise it, or lower --heartbeat-interval", c.ElectionTimeout, c.HeartbeatInterval)
 	}
 	if c.ElectionTimeout > 50*time.Second {
-		bad("election-timeout", "%v is too long: at most 50000", c.ElectionTimeout)
+		bad("election-timeout", "%v is too long: use at most 50000 milliseconds", c.ElectionTimeout)
 	}
 	if c.QuotaBackendBytes < 0 {
-		bad("quota-backend-bytes", "must not be negative: 0 leaves it as the cluster has it, which is 2 GiB at first")
+		bad("quota-backend-bytes", "must not be negative: use 0 to keep the cluster's current quota, initially 2 GiB")
 	}
-	// What the cluster's settings cannot hold would be refused by every member
-	// that reads it back.
+	// Every member would fail to decode cluster settings beyond these limits.
 	if c.MaxTxnOps > math.MaxInt32 {
 		bad("max-txn-ops", "%d is above %d", c.MaxTxnOps, math.MaxInt32)
 	}
@@ -181,8 +180,7 @@ func (c *Config) validateLimits() []error {
 	return errs
 }
 
-// Retention is how much history automatic compaction keeps; the zero value
-// keeps all.
+// Retention is the amount of history that automatic compaction keeps. The zero value keeps all.
 type Retention struct {
 	Period    time.Duration
 	Revisions int64
@@ -202,13 +200,13 @@ func (c *Config) retention() (r Retention, err error) {
 	switch c.AutoCompactionMode {
 	case "revision":
 		if numErr != nil || n < 0 {
-			return r, fmt.Errorf("--auto-compaction-retention: %q is not a number of revisions, as mode revision needs, nor auto", text)
+			return r, fmt.Errorf("--auto-compaction-retention: %q is not a number of revisions or auto, which revision mode requires", text)
 		}
 		r.Revisions = n
 	case "periodic", "":
 		if numErr == nil {
 			if n < 0 || n > int64(math.MaxInt64/time.Hour) {
-				return r, fmt.Errorf("--auto-compaction-retention: %q hours cannot be counted: 0 keeps all history", text)
+				return r, fmt.Errorf("--auto-compaction-retention: %q hours is out of range: use 0 to keep all history", text)
 			}
 			r.Period = time.Duration(n) * time.Hour
 		} else if r.Period, err = parse.Duration(text); err != nil || strings.Trim(text, ".0123456789") == "" {
@@ -223,14 +221,13 @@ func (c *Config) retention() (r Retention, err error) {
 	return r, nil
 }
 
-// CheckPeerURL says what is wrong with a URL that a member is to be reached at by
-// the others.
+// CheckPeerURL returns an error if s is not a valid advertised peer URL.
 func CheckPeerURL(s string) error { return checkURL(s, false) }
 
-// checkURL accepts what can be listened on or dialled today.
+// checkURL returns an error if s cannot be dialled or, if listen is true, listened on.
 func checkURL(s string, listen bool) error {
 	if _, rest, _ := strings.Cut(s, "://"); strings.HasPrefix(s, "http") && strings.Count(rest, ":") > 1 && !strings.Contains(rest, "[") {
-		return fmt.Errorf("%q: an IPv6 address stands in brackets: write http://[::1]:2379", s)
+		return fmt.Errorf("%q: an IPv6 address must be in brackets: write http://[::1]:2379", s)
 	}
 	u, err := url.Parse(s)
 	if err != nil || u.Scheme == "" || !strings.Contains(s, "://") {
@@ -256,8 +253,8 @@ func checkURL(s string, listen bool) error {
 	if u.Path != "" && u.Path != "/" || u.RawQuery != "" || u.User != nil {
 		return fmt.Errorf("%q has more than a host and a port: write http://host:port", s)
 	}
-	// A name could resolve to another address after the next restart; etcd
-	// refuses it too, but for localhost.
+	// A name could resolve to a different address after a restart. etcd also rejects all names
+	// except localhost.
 	if listen && host != "" && host != "localhost" && net.ParseIP(strings.SplitN(host, "%", 2)[0]) == nil {
 		return fmt.Errorf("%q: listen on an IP address, not on a name", s)
 	}
@@ -277,8 +274,8 @@ func anyWildcard(urls []string) bool {
 	return false
 }
 
-// shared is a URL that stands in both lists, unless its port is left open.
-func shared(a, b []string) string {
+// commonURL returns a URL with a nonzero port that is in both lists, or "" if there is none.
+func commonURL(a, b []string) string {
 	for _, u := range a {
 		if slices.Contains(b, u) && !strings.HasSuffix(u, ":0") {
 			return u
@@ -287,19 +284,19 @@ func shared(a, b []string) string {
 	return ""
 }
 
-// parseCluster reads name=url,name=url; a name may come again for another URL.
+// parseCluster parses name=url,name=url. A name may be repeated to give a member several URLs.
 func parseCluster(s string) (map[string][]string, error) {
 	members := map[string][]string{}
 	for _, part := range strings.Split(s, ",") {
 		if part = strings.TrimSpace(part); part == "" {
-			continue // a comma at the end
+			continue // trailing comma
 		}
 		name, u, ok := strings.Cut(part, "=")
 		name, u = strings.TrimSpace(name), strings.TrimSpace(u)
 		if !ok || name == "" || u == "" {
 			return nil, fmt.Errorf("%q is not name=url", part)
 		}
-		members[name] = append(members[name], plainURL(u))
+		members[name] = append(members[name], normalizeURL(u))
 	}
 	return members, nil
 }

@@ -14,32 +14,32 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// validateTLS reports what can't work.
+// validateTLS returns the errors in the TLS settings.
 func (c *Config) validateTLS() (errs []error) {
 	for _, s := range c.tlsSides() {
 		if len(s.secure) > 0 {
 			errs = append(errs, s.cfg.Validate(s.prefix))
 		}
 	}
-	if i := slices.IndexFunc(c.ListenClientURLs, secure); i >= 0 && !c.TLS.Used() {
-		errs = append(errs, fmt.Errorf("--listen-client-urls: %s needs a certificate: give --cert-file and --key-file (muster pki makes them), or --auto-tls", c.ListenClientURLs[i]))
+	if i := slices.IndexFunc(c.ListenClientURLs, isTLS); i >= 0 && !c.TLS.Used() {
+		errs = append(errs, fmt.Errorf("--listen-client-urls: %s needs a certificate: give --cert-file and --key-file ('muster pki' creates them), or --auto-tls", c.ListenClientURLs[i]))
 	}
-	if i := slices.IndexFunc(c.ListenClientHTTPURLs, secure); i >= 0 && !c.TLS.Used() {
+	if i := slices.IndexFunc(c.ListenClientHTTPURLs, isTLS); i >= 0 && !c.TLS.Used() {
 		errs = append(errs, fmt.Errorf("--listen-client-http-urls: %s needs a certificate: give --cert-file and --key-file, or --auto-tls", c.ListenClientHTTPURLs[i]))
 	}
-	if i := slices.IndexFunc(c.ListenPeerURLs, secure); i >= 0 && !c.PeerTLS.Used() {
-		errs = append(errs, fmt.Errorf("--listen-peer-urls: %s needs a certificate: give --peer-cert-file and --peer-key-file (muster pki makes them), or --peer-auto-tls", c.ListenPeerURLs[i]))
+	if i := slices.IndexFunc(c.ListenPeerURLs, isTLS); i >= 0 && !c.PeerTLS.Used() {
+		errs = append(errs, fmt.Errorf("--listen-peer-urls: %s needs a certificate: give --peer-cert-file and --peer-key-file ('muster pki' creates them), or --peer-auto-tls", c.ListenPeerURLs[i]))
 	}
-	if slices.ContainsFunc(c.ListenMetricsURLs, secure) && !c.TLS.Used() {
+	if slices.ContainsFunc(c.ListenMetricsURLs, isTLS) && !c.TLS.Used() {
 		errs = append(errs, errors.New("--listen-metrics-urls: client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"))
 	}
 	return errs
 }
 
-// tlsSide is one of the two kinds of connections, with the settings of TLS for it and the listeners that they are for, each as its
-// flag and URL.
+// A tlsSide holds the TLS settings for either clients or peers, and the listeners that they apply
+// to, each formatted as "flag URL".
 type tlsSide struct {
-	prefix        string // of the flags
+	prefix        string // flag name prefix
 	cfg           *pki.Config
 	plain, secure []string
 }
@@ -58,7 +58,7 @@ func (c *Config) tlsSides() []tlsSide {
 	} {
 		for _, u := range l.urls {
 			to := &l.side.plain
-			if secure(u) {
+			if isTLS(u) {
 				to = &l.side.secure
 			}
 			*to = append(*to, l.flag+" "+u)
@@ -67,8 +67,8 @@ func (c *Config) tlsSides() []tlsSide {
 	return sides
 }
 
-// given are the flags that say something about TLS on this side.
-func (s *tlsSide) given() (flags []string) {
+// setFlags returns the TLS flags that are set for this side.
+func (s *tlsSide) setFlags() (flags []string) {
 	for _, f := range []struct {
 		name  string
 		given bool
@@ -89,19 +89,20 @@ func (s *tlsSide) given() (flags []string) {
 	return flags
 }
 
-// plainAfterAll says where TLS was asked for and isn't spoken. etcd warns of it, too: a member that is on its way from http to https
-// has both for a while.
-func (c *Config) plainAfterAll() (warnings []string) {
+// plaintextWarnings returns a warning for each TLS setting that a plaintext URL makes ineffective.
+// As in etcd these are not errors, because a member that migrates from http to https has both for a
+// while.
+func (c *Config) plaintextWarnings() (warnings []string) {
 	for _, s := range c.tlsSides() {
-		switch given := s.given(); {
+		switch given := s.setFlags(); {
 		case len(s.secure) == 0 && len(given) > 0:
-			warnings = append(warnings, fmt.Sprintf("%s: no effect on %s, which is without TLS: write https:// there", strings.Join(given, ", "), strings.Join(s.plain, " and ")))
+			warnings = append(warnings, fmt.Sprintf("%s: no effect on %s, which does not use TLS: change the URL to https://", strings.Join(given, ", "), strings.Join(s.plain, " and ")))
 		case s.cfg.Demands():
 			open := slices.DeleteFunc(s.plain, func(l string) bool {
 				return !strings.Contains(l, " http://") || strings.HasPrefix(l, "--listen-metrics-urls")
 			})
 			if len(open) > 0 {
-				warnings = append(warnings, fmt.Sprintf("--%sclient-cert-auth: no effect on %s, where anybody is let in without a certificate: write https:// there", s.prefix, strings.Join(open, " and ")))
+				warnings = append(warnings, fmt.Sprintf("--%sclient-cert-auth: no effect on %s, which accepts connections without a certificate: change the URL to https://", s.prefix, strings.Join(open, " and ")))
 			}
 		}
 	}
@@ -112,48 +113,49 @@ func (c *Config) plainAfterAll() (warnings []string) {
 		{"--advertise-client-urls", c.ListenClientURLs, c.AdvertiseClientURLs},
 		{"--initial-advertise-peer-urls", c.ListenPeerURLs, c.InitialAdvertisePeerURLs},
 	} {
-		plain := func(u string) bool { return !secure(u) }
+		plain := func(u string) bool { return !isTLS(u) }
 		if i := slices.IndexFunc(l.announce, plain); i >= 0 && !slices.ContainsFunc(l.listen, plain) {
-			warnings = append(warnings, fmt.Sprintf("%s: %s is without TLS, which this member demands: write https:// there", l.flag, l.announce[i]))
+			warnings = append(warnings, fmt.Sprintf("%s: %s does not use TLS, but this member's listeners require it: change the URL to https://", l.flag, l.announce[i]))
 		}
 	}
 	return warnings
 }
 
-// doubts are reasons to refuse a new cluster. One that served before goes on serving, and its log has them as warnings.
-func (c *Config) doubts() []error {
-	errs := append(c.validateFounders(), c.ignored...)
+// bootstrapErrors returns the problems that prevent bootstrapping a new cluster. An existing member
+// logs them as warnings and keeps serving.
+func (c *Config) bootstrapErrors() []error {
+	errs := append(c.validateDiscovery(), c.ignoredFlagErrs...)
 	for _, s := range c.tlsSides() {
 		if err := s.cfg.Validate(s.prefix); err != nil && len(s.secure) == 0 {
 			errs = append(errs, err)
 		}
 	}
 	if open := c.Exposed(); len(open) > 0 && !c.AllowInsecure {
-		errs = append(errs, fmt.Errorf("%s: whoever reaches that address could read and write everything: use https with certificates "+
-			"('muster pki init' and 'muster pki issue' make them), listen on 127.0.0.1, or say --allow-insecure", strings.Join(open, " and ")))
+		errs = append(errs, fmt.Errorf("%s: anyone who can reach this address could read and write all data: use https with certificates "+
+			"('muster pki init' and 'muster pki issue' create them), listen on 127.0.0.1, or set --allow-insecure", strings.Join(open, " and ")))
 	}
 	return errs
 }
 
-// FoundsNow tells that this start would found a cluster.
-func (c *Config) FoundsNow() bool { return c.founds() && !c.served() }
+// FoundsNow reports whether starting with c would bootstrap a new cluster.
+func (c *Config) FoundsNow() bool { return c.mayBootstrap() && !c.hasData() }
 
-// served tells that a member has run in the data directory.
-func (c *Config) served() bool {
+// hasData reports whether the data directory already holds a member.
+func (c *Config) hasData() bool {
 	where := Config{Name: c.Name, DataDir: c.DataDir}
-	where.fill()
+	where.applyDefaults()
 	return datadir.HasMember(vfs.OS(), where.DataDir)
 }
 
-// Exposed lists what listens beyond this machine without TLS, each URL with its flag. Metrics don't count: they tell
-// how a member fares and nothing of what it stores.
+// Exposed returns the non-loopback listeners that do not use TLS, each as "flag URL". It omits
+// metrics listeners, which reveal no stored data.
 func (c *Config) Exposed() (open []string) {
 	for _, l := range []struct {
 		flag string
 		urls []string
 	}{{"--listen-client-urls", c.ListenClientURLs}, {"--listen-client-http-urls", c.ListenClientHTTPURLs}, {"--listen-peer-urls", c.ListenPeerURLs}} {
 		for _, s := range l.urls {
-			if !secure(s) && !onThisMachine(s) {
+			if !isTLS(s) && !isLocalURL(s) {
 				open = append(open, l.flag+" "+s)
 			}
 		}
@@ -161,12 +163,12 @@ func (c *Config) Exposed() (open []string) {
 	return open
 }
 
-var errAnybody = errors.New("--client-cert-auth: a new cluster on a network has to know who its clients are: give it, and --trusted-ca-file, " +
-	"or --initial-root-password-file, or say --allow-insecure")
+var errNoClientAuth = errors.New("--client-cert-auth: a new cluster on a network must authenticate its clients: set this flag with --trusted-ca-file, " +
+	"or set --initial-root-password-file, or set --allow-insecure")
 
-// checkFounding refuses to found a cluster on a network whose clients would be let in whoever they are: that is
-// errAnybody, which --allow-insecure makes a warning. One that was founded otherwise, or before this rule, goes on.
-func (c *Config) checkFounding() error {
+// checkBootstrap returns errNoClientAuth if a new cluster would accept unauthenticated clients from
+// the network. --allow-insecure turns that error into a warning. Existing clusters are not checked.
+func (c *Config) checkBootstrap() error {
 	if !c.FoundsNow() {
 		return nil
 	}
@@ -175,14 +177,14 @@ func (c *Config) checkFounding() error {
 		return err
 	}
 	urls := slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs)
-	if slices.ContainsFunc(urls, func(s string) bool { return !onThisMachine(s) && !(secure(s) && c.TLS.Demands()) }) {
-		return errAnybody
+	if slices.ContainsFunc(urls, func(s string) bool { return !isLocalURL(s) && !(isTLS(s) && c.TLS.Demands()) }) {
+		return errNoClientAuth
 	}
 	return nil
 }
 
-// onThisMachine tells that nobody else reaches a listener.
-func onThisMachine(s string) bool {
+// isLocalURL reports whether a listen URL is reachable only from this machine.
+func isLocalURL(s string) bool {
 	u, err := url.Parse(s)
 	if err != nil || strings.HasPrefix(u.Scheme, "unix") || u.Hostname() == "localhost" {
 		return true

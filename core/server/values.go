@@ -15,24 +15,25 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// Kinds of values that this program's flags have beside pflag's. What they take is internal/parse's grammar, and what etcd takes. Their
-// errors stand behind the flag's name and the value.
+// This file defines flag value types. They accept the forms of internal/parse and of etcd. Their
+// errors are printed after the flag's name and value.
 
-// List returns the value of a flag that takes a comma-separated list; of names the items in help.
-// The configuration file may give it as a YAML list.
+// List returns the value of a flag that takes a comma-separated list. The argument of names the
+// items in help text. The configuration file may use a YAML list instead.
 func List(to *[]string, of string) pflag.Value {
 	l := config.List{To: to, Of: of}
 	if of == "urls" {
-		l.Clean = plainURL
+		l.Clean = normalizeURL
 	}
 	return l
 }
 
-// zone is that of an IPv6 address as people write it, where a URL wants %25.
+// zone matches an IPv6 address with a zone, whose % must be escaped as %25 in a URL.
 var zone = regexp.MustCompile(`(\[[0-9A-Fa-f:.]+)%([^\]]+\])`)
 
-// plainURL is a URL in the form in which all of the program compares them. What is no URL stays, to be refused.
-func plainURL(s string) string {
+// normalizeURL returns the canonical form in which URLs are compared. It returns other strings
+// unchanged, for Validate to reject.
+func normalizeURL(s string) string {
 	scheme, rest, ok := strings.Cut(s, "://")
 	if !ok {
 		return s
@@ -43,7 +44,7 @@ func plainURL(s string) string {
 	return strings.ToLower(scheme) + "://" + rest
 }
 
-// millis is a duration given in whole milliseconds, as etcd's timing flags.
+// millis is a duration flag in whole milliseconds, like etcd's timing flags.
 type millis struct{ to *time.Duration }
 
 func (m millis) String() string {
@@ -61,7 +62,7 @@ func (m millis) Set(s string) error {
 		}
 		return errors.New("write milliseconds, such as 100")
 	}
-	n, err := between(digits, 0, math.MaxUint32)
+	n, err := parseInRange(digits, 0, math.MaxUint32)
 	if err == nil {
 		*m.to = time.Duration(n) * time.Millisecond
 	}
@@ -70,8 +71,8 @@ func (m millis) Set(s string) error {
 
 func (m millis) Type() string { return "milliseconds" }
 
-// between reads a whole number within limits.
-func between(s string, low, high uint64) (uint64, error) {
+// parseInRange parses an integer between low and high, inclusive.
+func parseInRange(s string, low, high uint64) (uint64, error) {
 	digits, err := parse.Count(s)
 	if err != nil {
 		return 0, err
@@ -83,7 +84,7 @@ func between(s string, low, high uint64) (uint64, error) {
 	return n, nil
 }
 
-// years is a duration given in whole years, as etcd has it.
+// years is a duration flag in whole years, as in etcd.
 type years struct{ to *time.Duration }
 
 const year = 365 * 24 * time.Hour
@@ -96,7 +97,7 @@ func (y years) String() string {
 }
 
 func (y years) Set(s string) error {
-	n, err := between(s, 1, math.MaxUint8)
+	n, err := parseInRange(s, 1, math.MaxUint8)
 	if err == nil {
 		*y.to = time.Duration(n) * year
 	}
@@ -105,8 +106,8 @@ func (y years) Set(s string) error {
 
 func (y years) Type() string { return "years" }
 
-// streamCount takes etcd's default, which is beyond what 32 bits of a stream
-// window make sense of, for "no limit of mine".
+// streamCount is the value of --max-concurrent-streams. It accepts values up to etcd's default,
+// math.MaxUint32, which effectively means no limit.
 type streamCount struct{ to *uint32 }
 
 func (n streamCount) String() string {
@@ -117,7 +118,7 @@ func (n streamCount) String() string {
 }
 
 func (n streamCount) Set(s string) error {
-	v, err := between(s, 1, math.MaxUint32)
+	v, err := parseInRange(s, 1, math.MaxUint32)
 	if err == nil {
 		*n.to = uint32(v)
 	}

@@ -9,11 +9,11 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// placeLog has the log written to --wal-dir: a link in the data directory leads there. So
-// a later start finds the log without being told, and nobody else has to know of it.
-func (c *Config) placeLog() error {
+// linkWALDir implements --wal-dir with a symbolic link in the data directory. Later starts then
+// find the log without the flag, and no other code needs to know its location.
+func (c *Config) linkWALDir() error {
 	if _, err := os.Stat(filepath.Join(c.DataDir, "member")); c.WALDir == "" || err == nil {
-		return nil // etcd's own directory is refused by whoever opens it, and left as it is
+		return nil // leave an etcd data directory untouched; the node rejects it
 	}
 	want, err := filepath.Abs(c.WALDir)
 	if err != nil {
@@ -25,15 +25,15 @@ func (c *Config) placeLog() error {
 	case err == nil && has == want:
 		return nil
 	case err == nil:
-		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, as the log of %s is in %s: leave the flag out, or stop the member, move the log and correct the link %s", want, c.DataDir, has, link))
+		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, because the log of %s is in %s: remove the flag, or stop the member, move the log and correct the link %s", want, c.DataDir, has, link))
 		return nil
 	case !errors.Is(err, os.ErrNotExist):
-		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, as there is a log in %s already: leave the flag out, or stop the member and run `mkdir -p %s && mv %s/* %s && rmdir %s && ln -s %s %s`",
+		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, because %s already holds a log: remove the flag, or stop the member and run `mkdir -p %s && mv %s/* %s && rmdir %s && ln -s %s %s`",
 			want, link, want, link, want, link, want, link))
 		return nil
 	}
 	if files, err := vfs.OS().ReadDir(want); err == nil && len(files) > 0 {
-		return fmt.Errorf("--wal-dir %s: is not empty, and %s has no log there: choose another directory", want, c.DataDir)
+		return fmt.Errorf("--wal-dir %s: is not empty and does not belong to the data directory %s: choose another directory", want, c.DataDir)
 	}
 	for _, dir := range []string{want, c.DataDir} {
 		if err := vfs.EnsureDir(vfs.OS(), dir); err != nil {

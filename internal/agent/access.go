@@ -64,7 +64,7 @@ func (a *agent) reloadCredentials() (apply func(), err error) {
 			a.client.RenewTLS()
 			a.callers.client.RenewTLS()
 		}
-		a.callers.permits.RecheckDefault()
+		a.callers.authCache.RecheckDefault()
 	}, nil
 }
 
@@ -85,7 +85,7 @@ func (a *agent) history() historyid.ID {
 }
 
 // authEpoch returns the cluster's version of users and roles. It first tries the connection that
-// feeds the copy, so that after an outage the copy cannot recover before the permissions do.
+// feeds the cache, so that after an outage the cache cannot recover before the permissions do.
 func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
 	epoch, _, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) { return a.authStatus(ctx) })
 	if status.Code(err) == codes.Unimplemented { // the release has no authentication
@@ -126,7 +126,7 @@ func (a *agent) reportAccess() {
 }
 
 func (a *agent) accessStatus() partStatus {
-	own, cluster := a.cfg.access, a.callers.permits.Status()
+	own, cluster := a.cfg.access, a.callers.authCache.Status()
 	user, _, _ := strings.Cut(own.User, ":")
 	s := partStatus{Name: "access", Summary: "no user"}
 	switch {
@@ -134,7 +134,7 @@ func (a *agent) accessStatus() partStatus {
 		s.Summary = "user " + user
 	case own.Cert != "":
 		s.Summary = "certificate " + own.Cert
-	case cluster.UsersOn && (a.copy.catalog.Load() != nil || a.registrar != nil && len(a.registrar.Services()) > 0):
+	case cluster.UsersOn && (a.cache.catalog.Load() != nil || a.registrar != nil && len(a.registrar.Services()) > 0):
 		s.addProblem(true, "the cluster has authentication enabled, and the agent has no user: set --user and --password-file, or --cert and --key")
 	}
 	if a.credentials.failures.Load() >= refusedAfter {
@@ -155,7 +155,7 @@ func (a *agent) accessStatus() partStatus {
 }
 
 func (a *agent) permissionStatus() partStatus {
-	cache := a.callers.permits.Status()
+	cache := a.callers.authCache.Status()
 	s := partStatus{Name: "permissions", Summary: "confirmed"}
 	switch {
 	case !cache.Usable:

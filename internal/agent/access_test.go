@@ -139,7 +139,7 @@ func TestAnAgentWithoutAUserReportsThatItNeedsOne(t *testing.T) {
 	f.start(withService)
 	f.awaitProblem("access", "the agent has no user")
 	f.start("etcd-listen: 127.0.0.1:0\n") // a plain proxy needs none
-	f.await("the agent knows of the users", func() bool { return f.agent.callers.permits.Status().UsersOn })
+	f.await("the agent knows of the users", func() bool { return f.agent.callers.authCache.Status().UsersOn })
 	f.awaitNoProblem("access")
 }
 

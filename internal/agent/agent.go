@@ -20,24 +20,28 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// agent is what the parts share. Parts call its methods from prepare and start only, unless a method says otherwise.
+// agent holds the state that the parts share. Parts may call its methods only from prepare and
+// start, unless a method says otherwise.
 type agent struct {
-	cfg     *settings // as it was at the start
+	cfg     *settings // the settings at startup
 	log     *slog.Logger
 	metrics *prometheus.Registry
 	budget  *budget.Budget // shared by all listeners
-	// client acts as the agent's own user. It must never carry out a caller's request: callers.client does that.
+	// client acts as the agent's own user. It must never carry out a caller's request:
+	// callers.client does that.
 	client  *sdk.Client
 	callers *callers
-	// registrarOptions may be changed in prepare; registrar is there from start on.
+	// Parts may change registrarOptions in prepare. registrar is set once registrarPart has
+	// started.
 	registrarOptions registrar.Options
 	registrar        *registrar.Registrar
 	// router serves --http-listen. It is nil without that flag.
 	router *access.Router
-	// control serves the socket in the data directory, which only the agent's own account and root can open.
+	// control serves the socket in the data directory, which only the agent's own account and root
+	// can open.
 	control *http.ServeMux
 
-	copy        registryCopy
+	cache       registryCache
 	credentials credentialState
 	sockets     systemd.Store
 	listeners   []listener
@@ -50,7 +54,8 @@ type agent struct {
 	reloaded    atomic.Pointer[partStatus] // nil unless the last reload failed
 }
 
-// open starts the parts of a validated configuration. The agent runs until close, whatever happens to ctx.
+// open starts the parts of a validated configuration. The agent runs until close is called, even if
+// ctx is cancelled.
 func open(ctx context.Context, cfg *settings, log *slog.Logger) (*agent, error) {
 	a := &agent{cfg: cfg, log: log, metrics: prometheus.NewRegistry(), control: http.NewServeMux(), failed: make(chan error, 1)}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -72,7 +77,7 @@ func (a *agent) start(ctx context.Context) error {
 	if err := a.connect(a.openBudget(ctx)); err != nil {
 		return err
 	}
-	a.spawn(ctx, func(ctx context.Context) error { a.callers.permits.Run(ctx); return nil })
+	a.spawn(ctx, func(ctx context.Context) error { a.callers.authCache.Run(ctx); return nil })
 	a.registrarOptions = registrar.Options{Store: registrar.NewStore(a.client), Logger: a.log}
 	for _, p := range a.cfg.parts {
 		if p, ok := p.(preparer); ok {
@@ -103,7 +108,8 @@ func (a *agent) start(ctx context.Context) error {
 // onStop adds a step to the shutdown. The steps run in reverse order.
 func (a *agent) onStop(stop func() error) { a.stops = append(a.stops, stop) }
 
-// spawn runs a goroutine, which the shutdown cancels and awaits in its turn. An earlier error ends the agent.
+// spawn runs a goroutine and adds a shutdown step that cancels it and waits for it. An error
+// returned before the shutdown stops the agent.
 func (a *agent) spawn(ctx context.Context, run func(context.Context) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -115,7 +121,7 @@ func (a *agent) spawn(ctx context.Context, run func(context.Context) error) {
 	a.onStop(func() error { cancel(); wg.Wait(); return nil })
 }
 
-// fail ends the agent with an error. Any goroutine may call it.
+// fail stops the agent with err. It is safe for concurrent use.
 func (a *agent) fail(err error) {
 	select {
 	case a.failed <- err:

@@ -85,7 +85,7 @@ func acceptCluster(ctx context.Context, conn binding.Conn, q acceptRequest) (str
 }
 
 func acceptClusterCommand() *cobra.Command {
-	var r remote
+	var r controlClient
 	cmd := &cobra.Command{
 		Use:   "accept-cluster ENDPOINT",
 		Short: "Move the running agent to the cluster at one of its endpoints",

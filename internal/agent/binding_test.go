@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// startStranger starts another cluster and returns its endpoint and a client.
-func startStranger(f *fixture) (string, *sdk.Client) {
+// startOtherCluster starts a second cluster and returns its endpoint and a client.
+func startOtherCluster(f *fixture) (string, *sdk.Client) {
 	cfg := server.Default()
 	cfg.DataDir, cfg.UnsafeNoFsync, cfg.Logger = f.path("stranger"), true, slog.New(slog.DiscardHandler)
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
@@ -43,7 +43,7 @@ func TestAgentStaysWithItsClusterUntilAnotherIsAccepted(t *testing.T) {
 	f := newFixture(t)
 	f.enableAuth() // probes must work without a token
 	own := f.endpoint
-	wrong, stranger := startStranger(f)
+	wrong, stranger := startOtherCluster(f)
 	key, value := discovery.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey(), `{"endpoints":[{"addr":"10.0.0.9","port":80}]}`
 	f.done(f.root.Put(f.ctx, key, []byte(value)))
 	const settings = asHostUser + asDefaultUser + withHTTP + withService

@@ -24,20 +24,20 @@ func (a *agent) openBudget(ctx context.Context) context.Context {
 	return dialopt.With(ctx, append(relaylimit.DialOptions(a.budget), grpcbudget.ReplyMeter{}.DialOptions()...)...)
 }
 
-// withAccount puts a request on the account of its caller, whom ctx carries. A caller counts by
-// address until the cluster has accepted its credentials.
+// withAccount charges a request to the memory budget of the caller in ctx. A caller is identified
+// by its address until the cluster has accepted its credentials.
 func (a *agent) withAccount(ctx context.Context, q *http.Request) context.Context {
 	user := a.callers.verifiedUser(ctx)
 	return relaylimit.ForClient(access.With(ctx, access.Caller{User: user}), a.budget, budget.Account(user, q.RemoteAddr))
 }
 
-// identified is a handler whose requests have callers.
+// identified is a handler with a function that identifies the caller of each request.
 type identified struct {
 	http.Handler
 	identify func(*http.Request) context.Context
 }
 
-// withinBudget returns h within the budget. A door.Router applies the budget itself.
+// withinBudget wraps h to enforce the memory budget. An access.Router enforces it already.
 func (a *agent) withinBudget(h http.Handler) http.Handler {
 	if _, ok := h.(*access.Router); ok {
 		return h
@@ -49,10 +49,12 @@ func (a *agent) withinBudget(h http.Handler) http.Handler {
 			q = q.WithContext(a.withAccount(h.identify(q), q))                      //nolint:contextcheck // it derives from the request's context
 			p.Account = budget.Account(access.From(q.Context()).User, q.RemoteAddr) //nolint:contextcheck // it derives from the request's context
 		} else {
-			p.Account = budget.Account("", q.RemoteAddr) + "\x00public" // as on a router's public routes
+			// as on a router's public routes
+			p.Account = budget.Account("", q.RemoteAddr) + "\x00public"
 		}
 		if q.ContentLength != 0 {
-			// net/http reads the rest of a body that the handler has left, and sets no deadline for that.
+			// net/http reads the rest of a body that the handler has left, and sets no deadline for
+			// that.
 			defer func() { _ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(budget.StallTime)) }()
 		}
 		a.budget.Serve(w, q, p, h)

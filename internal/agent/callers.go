@@ -29,29 +29,30 @@ import (
 )
 
 const (
-	// noToken is sent for an anonymous caller. A call without any token would count as the user of the agent's client certificate.
+	// noToken is sent for an anonymous caller. A call without any token would count as the user of
+	// the agent's client certificate.
 	noToken   = "anonymous"
 	maxLogins = 256
 	// maxCredentials is more than any token or password needs, and less than a member accepts.
 	maxCredentials = 16 << 10
 )
 
-// callerConfig says how the agent's HTTP ports treat their callers.
+// callerConfig holds the access settings of the agent's HTTP ports.
 type callerConfig struct {
 	hosts, origins     []string
 	user, passwordFile string
 }
 
 func (c *callerConfig) declare(f *pflag.FlagSet) {
-	f.StringSliceVar(&c.hosts, "host-whitelist", nil, "host names that HTTP requests may use, besides localhost and addresses")
-	f.StringSliceVar(&c.origins, "cors", nil, "web sites, as scheme://host:port, whose pages may call the HTTP API")
+	f.StringSliceVar(&c.hosts, "host-whitelist", nil, "host names that HTTP requests may use, besides localhost and IP addresses")
+	f.StringSliceVar(&c.origins, "cors", nil, "origins, as scheme://host:port, allowed to make cross-origin requests to the HTTP API")
 	f.StringVar(&c.user, "default-user", "", "user for HTTP requests without credentials; it must differ from --user")
 	f.StringVar(&c.passwordFile, "default-password-file", "", "file with the password of --default-user")
 }
 
 func (c *callerConfig) validate(own connect.Access) error {
 	if (c.user == "") != (c.passwordFile == "") {
-		return errors.New("--default-user and --default-password-file belong together: give both or neither")
+		return errors.New("--default-user and --default-password-file must be set together")
 	}
 	if name, _, _ := strings.Cut(own.User, ":"); c.user != "" && c.user == name {
 		return fmt.Errorf("--default-user %q is the agent's own user, which every program on this host could then use: add another user", name)
@@ -59,16 +60,17 @@ func (c *callerConfig) validate(own connect.Access) error {
 	return nil
 }
 
-// callers makes calls to the cluster in the name of the programs that call the agent. Any goroutine may use it.
+// callers makes calls to the cluster on behalf of the agent's clients. It is safe for concurrent
+// use.
 type callers struct {
-	// client acts as the caller that a call's context carries, and as nobody if there is none.
-	client   *sdk.Client
-	permits  *authcache.Cache
-	fallback *caller // for requests without credentials
-	// logins has the names and passwords that the cluster has accepted, and attempts all others.
+	// client acts as the caller in a call's context, or anonymously if there is none.
+	client    *sdk.Client
+	authCache *authcache.Cache
+	fallback  *caller // for requests without credentials
+	// logins holds the credentials that the cluster has accepted, and attempts holds all others.
 	logins   *fairshare.Table[loginKey, *caller]
 	attempts *lru.Cache[loginKey, *caller]
-	// registrants has the caller with which each user last changed a registration.
+	// registrants maps each user to the caller with which it last changed a registration.
 	registrants *fairshare.Table[string, *caller]
 	gate        *signin.Gate // for the logins of all ports
 }
@@ -90,8 +92,8 @@ type callerKey struct{}
 
 // callerOf returns nil for a context that belongs to no request.
 func callerOf(ctx context.Context) *caller {
-	who, _ := ctx.Value(callerKey{}).(*caller)
-	return who
+	cl, _ := ctx.Value(callerKey{}).(*caller)
+	return cl
 }
 
 func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, err error) {
@@ -99,7 +101,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 	if c.attempts, err = lru.New[loginKey, *caller](maxLogins); err != nil {
 		return nil, err
 	}
-	cfg := authcache.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.copy.revision, History: a.history, Logger: a.log}
+	cfg := authcache.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.cache.revision, History: a.history, Logger: a.log}
 	c.fallback = c.newCaller(authcache.Caller{Name: a.cfg.callers.user, Configured: true})
 	if c.fallback.Name != "" {
 		c.fallback.passwordFile = a.cfg.callers.passwordFile
@@ -108,7 +110,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		}
 		cfg.Default, cfg.Usual = &c.fallback.Caller, authcache.Question{Key: discovery.Prefix}
 	}
-	// The agent's own logins don't pass the gate, so callers get no shortcut to guess its password.
+	// The agent's own logins bypass the gate, so callers get no shortcut for guessing its password.
 	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
 	c.gate = signin.NewGate(fallback.matches)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
@@ -116,7 +118,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		return nil, err
 	}
 	a.onStop(c.client.Close)
-	c.permits = authcache.New(cfg)
+	c.authCache = authcache.New(cfg)
 	return c, nil
 }
 
@@ -137,15 +139,15 @@ func (u configuredUser) matches(name, password string) bool {
 }
 
 func (c *callers) newCaller(credentials authcache.Caller) *caller {
-	who := &caller{Caller: credentials, password: credentials.Password}
-	if who.Name != "" {
-		who.account = signin.NewAccount()
+	cl := &caller{Caller: credentials, password: credentials.Password}
+	if cl.Name != "" {
+		cl.account = signin.NewAccount()
 	}
-	if who.Token != "" {
-		who.Whose = func(ctx context.Context) string { return c.askWhose(ctx, who) }
+	if cl.Token != "" {
+		cl.Whose = func(ctx context.Context) string { return c.lookUpUser(ctx, cl) }
 	}
-	who.Ask = func(ctx context.Context, q authcache.Question) (err error) {
-		ctx = context.WithValue(ctx, callerKey{}, who)
+	cl.Ask = func(ctx context.Context, q authcache.Question) (err error) {
+		ctx = context.WithValue(ctx, callerKey{}, cl)
 		if q.Write { // the branch never runs, but the cluster checks its permission
 			_, err = c.client.Txn(ctx, sdk.Txn{Else: []sdk.Op{sdk.OpDelete(q.Key)}})
 		} else {
@@ -156,15 +158,15 @@ func (c *callers) newCaller(credentials authcache.Caller) *caller {
 		}
 		return err
 	}
-	return who
+	return cl
 }
 
 func isEtcdError(err, want error) bool {
 	return err != nil && status.Convert(err).Message() == rpctypes.ErrorDesc(want)
 }
 
-// enter returns a request's context with the caller that its Authorization header names.
-func (c *callers) enter(q *http.Request) context.Context {
+// identify returns the request's context with the caller from its Authorization header.
+func (c *callers) identify(q *http.Request) context.Context {
 	credentials := httpx.CredentialsOf(q)
 	if credentials.Basic {
 		return c.withToken(q.Context(), credentials.Name+":"+credentials.Password)
@@ -172,90 +174,93 @@ func (c *callers) enter(q *http.Request) context.Context {
 	return c.withToken(q.Context(), credentials.Token)
 }
 
-// withToken returns a context whose caller is given by a token or by NAME:PASSWORD. An empty token means the default user.
+// withToken returns a context whose caller is given by a token or by NAME:PASSWORD. An empty token
+// means the default user.
 func (c *callers) withToken(ctx context.Context, token string) context.Context {
-	who := c.fallback
+	cl := c.fallback
 	switch name, password, isLogin := strings.Cut(token, ":"); {
-	case len(token) > maxCredentials || !utf8.ValidString(token): // no member would take it
-		who = c.newCaller(authcache.Caller{})
+	case len(token) > maxCredentials || !utf8.ValidString(token): // no member would accept it
+		cl = c.newCaller(authcache.Caller{})
 	case isLogin:
-		who = c.withPassword(sha256.Sum256([]byte(token)), name, password)
-	case strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }): // gRPC can't carry it, so it is nobody's
-		who = c.newCaller(authcache.Caller{})
+		cl = c.withPassword(sha256.Sum256([]byte(token)), name, password)
+	case strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }):
+		// gRPC cannot send this token
+		cl = c.newCaller(authcache.Caller{})
 	case token != "":
-		who = c.newCaller(authcache.Caller{Token: token})
+		cl = c.newCaller(authcache.Caller{Token: token})
 	}
-	return fairshare.WithUser(context.WithValue(ctx, callerKey{}, who), c.registrant)
+	return fairshare.WithUser(context.WithValue(ctx, callerKey{}, cl), c.registrant)
 }
 
 // withPassword returns the caller that all requests with this name and password share.
 func (c *callers) withPassword(key loginKey, name, password string) *caller {
-	if who, ok := c.logins.Get(key); ok {
-		return who
+	if cl, ok := c.logins.Get(key); ok {
+		return cl
 	}
-	who := c.newCaller(authcache.Caller{Name: name, Password: password})
-	who.key = key
-	c.attempts.ContainsOrAdd(key, who)
+	cl := c.newCaller(authcache.Caller{Name: name, Password: password})
+	cl.key = key
+	c.attempts.ContainsOrAdd(key, cl)
 	if shared, ok := c.attempts.Get(key); ok {
 		return shared
 	}
-	return who
+	return cl
 }
 
-// keep protects a caller whose password has proved right from other users' attempts.
-func (c *callers) keep(who *caller) {
-	if who.key != (loginKey{}) && !c.logins.Contains(who.key) {
-		c.logins.Add(who.Name, who.key, who)
-		c.attempts.Remove(who.key)
-		c.gate.Accept(who.Name, who.Password)
+// markVerified moves a caller with a verified password to logins, where other users' attempts
+// cannot evict it.
+func (c *callers) markVerified(cl *caller) {
+	if cl.key != (loginKey{}) && !c.logins.Contains(cl.key) {
+		c.logins.Add(cl.Name, cl.key, cl)
+		c.attempts.Remove(cl.key)
+		c.gate.Accept(cl.Name, cl.Password)
 	}
 }
 
 // verifiedUser returns the user of a context's caller, or "" while the credentials are unproven.
 func (c *callers) verifiedUser(ctx context.Context) string {
-	who := callerOf(ctx)
-	if who == nil || who.key != (loginKey{}) && !c.logins.Contains(who.key) {
+	cl := callerOf(ctx)
+	if cl == nil || cl.key != (loginKey{}) && !c.logins.Contains(cl.key) {
 		return ""
 	}
-	return c.permits.User(&who.Caller)
+	return c.authCache.User(&cl.Caller)
 }
 
 // Token implements sdk.TokenSource.
 func (c *callers) Token(ctx context.Context) (string, error) {
-	who := callerOf(ctx)
-	if who == nil {
+	cl := callerOf(ctx)
+	if cl == nil {
 		return noToken, nil
 	}
-	if who.Name == "" {
-		return cmp.Or(who.Token, noToken), nil
+	if cl.Name == "" {
+		return cmp.Or(cl.Token, noToken), nil
 	}
-	if token := who.session.Load(); token != nil {
+	if token := cl.session.Load(); token != nil {
 		return *token, nil
 	}
-	return c.logIn(ctx, who)
+	return c.logIn(ctx, cl)
 }
 
 // logIn exchanges a caller's password for a token.
-func (c *callers) logIn(ctx context.Context, who *caller) (string, error) {
+func (c *callers) logIn(ctx context.Context, cl *caller) (string, error) {
 	auth := pb.NewAuthClient(c.client.Conn())
 	var token *string
-	err := who.account.LogIn(ctx, signin.Login{
-		Done:     func() bool { token = who.session.Load(); return token != nil },
-		Password: who.currentPassword,
+	err := cl.account.LogIn(ctx, signin.Login{
+		Done:     func() bool { token = cl.session.Load(); return token != nil },
+		Password: cl.currentPassword,
 		Authenticate: func(ctx context.Context, password string) error {
 			var r *pb.AuthenticateResponse
-			err := c.gate.Do(ctx, who.Name, password, func() (err error) {
-				r, err = auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: who.Name, Password: password})
+			err := c.gate.Do(ctx, cl.Name, password, func() (err error) {
+				r, err = auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: cl.Name, Password: password})
 				return err
 			})
 			if err != nil && !isEtcdError(err, rpctypes.ErrGRPCAuthNotEnabled) {
 				return err
 			}
 			if err == nil {
-				c.keep(who)
+				c.markVerified(cl)
 			}
 			token = new(cmp.Or(r.GetToken(), noToken))
-			who.session.Store(token)
+			cl.session.Store(token)
 			return nil
 		},
 		Status: func(ctx context.Context) (*pb.AuthStatusResponse, error) {
@@ -275,28 +280,30 @@ func (c *callers) logIn(ctx context.Context, who *caller) (string, error) {
 	return "", err
 }
 
-func (who *caller) currentPassword() string {
-	if who.passwordFile != "" {
-		if password, err := connect.ReadPassword(who.passwordFile); err == nil { // the status reports a failure
-			who.password = password
+func (cl *caller) currentPassword() string {
+	if cl.passwordFile != "" {
+		// the status reports a failure
+		if password, err := connect.ReadPassword(cl.passwordFile); err == nil {
+			cl.password = password
 		}
 	}
-	return who.password
+	return cl.password
 }
 
 // Refused implements sdk.TokenSource. Only a caller with a password can get another token.
 func (c *callers) Refused(ctx context.Context, token string) bool {
-	who := callerOf(ctx)
-	if who == nil || who.Name == "" {
+	cl := callerOf(ctx)
+	if cl == nil || cl.Name == "" {
 		return false
 	}
-	if current := who.session.Load(); current != nil && (token == "" || token == *current) {
-		who.session.CompareAndSwap(current, nil)
+	if current := cl.session.Load(); current != nil && (token == "" || token == *current) {
+		cl.session.CompareAndSwap(current, nil)
 	}
 	return true
 }
 
-// mayRead returns nil if the context's caller may read the keys with a prefix. Call it after taking the snapshot to be shown.
+// mayRead returns nil if the context's caller may read the keys with a prefix. Call it after taking
+// the snapshot that will be returned to the caller.
 func (c *callers) mayRead(ctx context.Context, prefix string) error {
 	return c.check(ctx, authcache.Question{Key: prefix})
 }
@@ -307,21 +314,22 @@ func (c *callers) mayWrite(ctx context.Context, key string) error {
 }
 
 func (c *callers) check(ctx context.Context, q authcache.Question) error {
-	who := callerOf(ctx)
-	if who == nil {
-		return c.permits.Check(ctx, &authcache.Caller{}, q)
+	cl := callerOf(ctx)
+	if cl == nil {
+		return c.authCache.Check(ctx, &authcache.Caller{}, q)
 	}
-	err := c.permits.Check(ctx, &who.Caller, q)
-	if err == nil && who.key != (loginKey{}) && who.session.Load() == nil && c.permits.Status().UsersOn {
-		c.keep(who) // a stored verdict has proved the password
+	err := c.authCache.Check(ctx, &cl.Caller, q)
+	if err == nil && cl.key != (loginKey{}) && cl.session.Load() == nil && c.authCache.Status().UsersOn {
+		c.markVerified(cl) // a cached decision has verified the password
 	}
 	return err
 }
 
-// newRouter returns a router with the members' guards against web pages. Its handlers find the caller in the request's context.
+// newRouter returns a router with the same origin and host checks as a member's. Its handlers find
+// the caller in the request's context.
 func (a *agent) newRouter() *access.Router {
 	return access.NewRouter(access.RouterConfig{
 		Door: access.New(nil), Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Message: 2 << 20, Budget: a.budget,
-		Identify: func(q *http.Request) context.Context { return a.withAccount(a.callers.enter(q), q) },
+		Identify: func(q *http.Request) context.Context { return a.withAccount(a.callers.identify(q), q) },
 	})
 }

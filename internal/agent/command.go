@@ -7,17 +7,17 @@ import (
 	"github.com/musterhq/muster/internal/config"
 )
 
-// Command is `muster agent`.
+// Command returns the `muster agent` command.
 func Command() *cobra.Command {
 	commandLine := assignments{}
 	cmd := &cobra.Command{
 		Use:   "agent",
-		Short: "Register this host's services and answer its lookups, also while the cluster is down",
-		Long: `Runs on every host. It keeps the host's services registered, and serves DNS, HTTP and etcd clients on the addresses that you
-give it. It keeps a copy of the registry on disk, so lookups go on without the cluster, also after a reboot.
+		Short: "Register this host's services and answer its lookups, even while the cluster is down",
+		Long: `Run the agent on every host. It keeps the host's services registered and serves DNS, HTTP and etcd clients on the configured
+addresses. It caches the registry on disk, so lookups keep working without the cluster, even after a reboot.
 
-Every flag is also a variable and a key of the file: --dns-listen, MUSTER_DNS_LISTEN, dns-listen. A flag overrides a variable,
-and a variable the file. Services are listed in the file.
+Every flag can also be set as an environment variable or in the configuration file: --dns-listen, MUSTER_DNS_LISTEN, dns-listen.
+Flags override variables, and variables override the file. Services are listed in the file.
 
 SIGTERM leaves the services registered, and the next process takes them over. Run 'muster agent drain --wait' before the host
 shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server'.`,
@@ -31,7 +31,7 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
     - {name: web, ports: {http: 8080}, checks: [{http: /healthz}]}`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return run(cmd, func() (*settings, error) { return read(commandLine, config.Getenv) })
+			return run(cmd, func() (*settings, error) { return loadSettings(commandLine, config.Getenv) })
 		},
 	}
 	newConfig(allParts()...).schema.flags.VisitAll(func(f *pflag.Flag) {
@@ -45,7 +45,8 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 	return cmd
 }
 
-// recorded notes what the command line gives a flag, so that each reload can apply it again.
+// recorded wraps a flag value to record its command-line arguments, which each reload applies
+// again.
 type recorded struct {
 	pflag.Value
 	name string

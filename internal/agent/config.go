@@ -21,20 +21,21 @@ import (
 
 const systemDataDir = "/var/lib/muster-agent"
 
-// settings holds the settings that parts share, and the parts with their own.
+// settings holds the shared settings and the parts, each of which has its own settings.
 type settings struct {
-	file     string // empty: none
-	dataDir  string // empty in the single-part commands: nothing is kept on disk
+	file     string // empty if there is no configuration file
+	dataDir  string // empty in single-part commands, which store nothing
 	log      config.Log
 	zone     string
 	maxStale time.Duration
 	access   connect.Access
-	store    registrar.StoreConfig // the registrar's way to write access
+	store    registrar.StoreConfig // alternative to access, in the registrar's format
 	callers  callerConfig
 	parts    []part
 	schema   *schema
 
-	untrusted error                     // why the file may not name commands; nil if only root can change it
+	// why the file may not run commands; nil if only root can edit it
+	untrusted error
 	level     slog.LevelVar             // the current log level
 	load      func() (*settings, error) // reads the configuration again
 }
@@ -44,10 +45,10 @@ func newConfig(parts ...part) *settings {
 	c := &settings{log: config.DefaultLog(), parts: parts, schema: newSchema(), untrusted: errors.New("there is no configuration file")}
 	f := c.schema.flags
 	f.StringVar(&c.file, "config", "", "configuration file (YAML)")
-	f.StringVar(&c.dataDir, "data-dir", "", "directory for the registry's copy, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
+	f.StringVar(&c.dataDir, "data-dir", "", "directory for the registry cache, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
 	c.log.AddFlags(f)
 	f.StringVar(&c.zone, "dns-zone", discovery.DefaultZone, "DNS zone of the services")
-	f.DurationVar(&c.maxStale, "max-stale", 24*time.Hour, "how long to answer from the copy while the cluster is unreachable")
+	f.DurationVar(&c.maxStale, "max-stale", 24*time.Hour, "how long to answer from the cache while the cluster is unreachable")
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", nil, "members of the cluster, host:port or URL (default "+registrar.DefaultEndpoint+")")
 	c.access.AddFlags(f)
 	c.access.Said = "--cacert, --cert and --key"
@@ -62,8 +63,9 @@ func newConfig(parts ...part) *settings {
 	return c
 }
 
-// read builds a configuration from the command line, the variables and the file, in that order of precedence.
-func read(commandLine assignments, getenv func(string) string) (*settings, error) {
+// loadSettings builds a configuration from the command line, the environment and the file, in that
+// order of precedence.
+func loadSettings(commandLine assignments, getenv func(string) string) (*settings, error) {
 	c := newConfig(allParts()...)
 	name := getenv(variableOf("config"))
 	if files := commandLine["config"].values; len(files) > 0 {
@@ -106,7 +108,7 @@ func (c *settings) readFile(name string) (assignments, error) {
 	return c.schema.readFile(name, file)
 }
 
-// useStore fills in what the flags leave open from a registrar's store section.
+// useStore fills in the access settings that no flag has set from the store section of the file.
 func (c *settings) useStore(s registrar.StoreConfig) {
 	a := &c.access
 	if len(a.Endpoints) == 0 {
@@ -124,7 +126,7 @@ func defaultDataDir(getenv func(string) string) string {
 	return filepath.Join(cmp.Or(getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-agent")
 }
 
-// path names a file in the data directory. It is empty if there is no such directory.
+// path returns the path of a file in the data directory, or "" if there is no data directory.
 func (c *settings) path(name string) string {
 	if c.dataDir == "" {
 		return ""
@@ -132,14 +134,14 @@ func (c *settings) path(name string) string {
 	return filepath.Join(c.dataDir, name)
 }
 
-// validate reports every mistake that shows without starting.
+// validate returns all errors that can be detected without starting the agent.
 func (c *settings) validate() error {
 	endpoints, err := sdk.ParseEndpoints(c.access.Endpoints...)
 	if err != nil {
 		return fmt.Errorf("--endpoints: %w", err)
 	}
 	if c.access.Endpoints = endpoints; len(endpoints) == 0 {
-		return errors.New("--endpoints: is empty: name the members")
+		return errors.New("--endpoints: is empty: list the members of the cluster")
 	}
 	errs := []error{c.callers.validate(c.access), c.log.Validate()}
 	if c.maxStale < time.Second {

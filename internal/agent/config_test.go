@@ -13,7 +13,9 @@ func configFrom(t *testing.T, text string, variables map[string]string, flags as
 		t.Fatal(err)
 	}
 	flags["config"] = assignment{values: []string{file}}
-	return validated(func() (*settings, error) { return read(flags, func(name string) string { return variables[name] }) })
+	return loadAndValidate(func() (*settings, error) {
+		return loadSettings(flags, func(name string) string { return variables[name] })
+	})
 }
 
 func TestAFlagOverridesAVariableAndAVariableTheFile(t *testing.T) {
@@ -32,7 +34,7 @@ func TestAFlagOverridesAVariableAndAVariableTheFile(t *testing.T) {
 	}
 }
 
-func TestMistakesInTheAgentsFileAreNamed(t *testing.T) {
+func TestConfigFileErrorsNameTheSetting(t *testing.T) {
 	for text, want := range map[string]string{
 		"[a]":                       "the file is",
 		"\ndns-lisen: x":            `line 2: unknown setting "dns-lisen"`,
@@ -47,7 +49,7 @@ func TestMistakesInTheAgentsFileAreNamed(t *testing.T) {
 		"http-listen: 0.0.0.0:1":    "not a loopback address",
 		"http-listen: ':1'":         "not a loopback address",
 		"max-stale: 0":              "--max-stale",
-		"default-user: a":           "belong together",
+		"default-user: a":           "must be set together",
 		"user: a":                   "has no password",
 		"user: a:b\ndefault: {user: a, password-file: f}": "the agent's own user",
 	} {

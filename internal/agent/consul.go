@@ -47,7 +47,7 @@ func (q *changeQueue) deliverTo(deliver func(catalog.Change)) {
 }
 
 func (p *consulPart) declare(s *schema) {
-	s.flags.StringSliceVar(&p.listen, "consul-listen", nil, "serve Consul's HTTP API here: a loopback host:port (clients expect 127.0.0.1:8500), unix:PATH, or several")
+	s.flags.StringSliceVar(&p.listen, "consul-listen", nil, "addresses on which to serve Consul's HTTP API: a loopback host:port (clients expect 127.0.0.1:8500) or unix:PATH")
 }
 
 func (p *consulPart) validate(*settings) (err error) {
@@ -57,8 +57,8 @@ func (p *consulPart) validate(*settings) (err error) {
 	return err
 }
 
-// prepare subscribes before any part opens the catalog. The API must see the copy from disk, to
-// notice a history that began while the agent was down.
+// prepare subscribes to changes before any part opens the catalog. The API must see the cache
+// loaded from disk, to detect a cluster history that began while the agent was down.
 func (p *consulPart) prepare(_ context.Context, a *agent) error {
 	if len(p.listen) > 0 {
 		a.onChange(p.changes.add)
@@ -68,7 +68,7 @@ func (p *consulPart) prepare(_ context.Context, a *agent) error {
 
 func (p *consulPart) start(ctx context.Context, a *agent) error {
 	if len(p.listen) == 0 {
-		// An earlier process may have had the port, and registered its clients' services.
+		// Remove any services that an earlier process registered through this API.
 		return a.registrar.Set(consul.Source, nil)
 	}
 	services, err := a.catalog(ctx)
@@ -77,7 +77,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 	}
 	identify := func(q *http.Request, token string) context.Context {
 		if token == "" {
-			return a.callers.enter(q)
+			return a.callers.identify(q)
 		}
 		return a.callers.withToken(q.Context(), token)
 	}

@@ -18,8 +18,8 @@ import (
 
 const controlSocket = "agent.sock"
 
-// controlPart serves the subcommands of `muster agent` on a socket in the data directory. They act as the agent's own user, so only the
-// agent's account and root can open the socket.
+// controlPart serves the subcommands of `muster agent` on a socket in the data directory. They act
+// as the agent's own user, so only the agent's account and root can open the socket.
 type controlPart struct{ agent *agent }
 
 type agentStatus struct {
@@ -45,7 +45,7 @@ type drainRequest struct {
 }
 
 type maintenanceRequest struct {
-	Action string        `json:"action"` // on, off, or empty to ask
+	Action string        `json:"action"` // on, off, or empty to query
 	For    time.Duration `json:"for"`
 	By     string        `json:"by"`
 	Reason string        `json:"reason"`
@@ -69,7 +69,8 @@ func (p *controlPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// procedure serves a function with JSON in both directions. An error travels as plain text.
+// procedure returns a handler that calls do with a JSON request and writes its result as JSON.
+// Errors are written as plain text.
 func procedure[In, Out any](do func(context.Context, In) (Out, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, q *http.Request) {
 		var in In
@@ -125,7 +126,7 @@ func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if !q.Wait {
-		cancel() // the drain begins all the same
+		cancel() // start the drain without waiting
 	}
 	switch err := r.Drain(ctx); {
 	case ctx.Err() != nil:
@@ -138,7 +139,8 @@ func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error)
 	return "drained", nil
 }
 
-// maintenance sets the node's override in the cluster, the same that `muster ctl node drain --maintenance` sets.
+// maintenance sets or clears the node's override in the cluster, like `muster ctl node drain
+// --maintenance`.
 func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ string, err error) {
 	client, node := p.agent.client, p.agent.registrar.Config().Node.Name
 	switch q.Action {

@@ -18,7 +18,8 @@ const lockFile = "lock"
 // stateFiles are patterns for the regular files in the data directory.
 var stateFiles = []string{"permits", "etcd-accounts", "*.copy", "*.copy.far", "lease.json", "*-services.json"}
 
-// openDataDir creates and locks the data directory, and clears the names of the state files.
+// openDataDir creates and locks the data directory, and moves aside entries of the wrong type that
+// have the name of a state file.
 func (a *agent) openDataDir() error {
 	if err := vfs.EnsureDir(vfs.OS(), a.cfg.dataDir); err != nil {
 		return err
@@ -83,7 +84,8 @@ func (p *diskProbe) status() partStatus {
 	}
 	entries, _ := os.ReadDir(p.dir) // the probe reports an unusable directory
 	for _, e := range entries {
-		// A regular file was set aside for its contents, and its owner reports it.
+		// A regular file was set aside because of its contents, and the part that owns it reports
+		// that.
 		if name, _, ok := strings.Cut(e.Name(), ".unusable"); ok && (!e.Type().IsRegular() || name == controlSocket) {
 			s.addProblem(false, "%s had the wrong file type and was set aside, so any state in it is lost: delete %s to clear this message",
 				name, filepath.Join(p.dir, e.Name()))

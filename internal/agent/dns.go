@@ -18,35 +18,36 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// hostCacheBytes bounds the packed answers of an agent, which serves one host.
+// hostCacheBytes limits the DNS response cache of an agent, which serves only one host.
 const hostCacheBytes = 4 << 20
 
-// dnsPart answers DNS from the copy.
+// dnsPart serves DNS from the cached registry.
 type dnsPart struct {
-	alone                        bool // in `muster dns`: always on, sized for many hosts, and its flags have no prefix
+	// `muster dns`: always on, sized for many hosts, flags without prefix
+	standalone                   bool
 	server                       dnsserver.Config
 	advertise, forward, networks []string
 }
 
 func (p *dnsPart) flag(name string) string {
-	if p.alone {
+	if p.standalone {
 		return name
 	}
 	return "dns-" + name
 }
 
 func (p *dnsPart) declare(s *schema) {
-	s.flags.StringVar(&p.server.Listen, "dns-listen", "", "answer DNS on this address, over UDP and TCP, such as 127.0.0.1:8600")
+	s.flags.StringVar(&p.server.Listen, "dns-listen", "", "address on which to serve DNS over UDP and TCP, such as 127.0.0.1:8600")
 	p.addFlags(s.flags)
 }
 
 func (p *dnsPart) addFlags(f *pflag.FlagSet) {
-	f.StringSliceVar(&p.advertise, p.flag("advertise"), nil, "addresses of this server for ns.dns.<zone>; the listening address if empty")
-	f.DurationVar(&p.server.TTL, p.flag("ttl"), 5*time.Second, "TTL of answers whose service states none")
-	f.DurationVar(&p.server.NegativeTTL, p.flag("negative-ttl"), 5*time.Second, "how long resolvers may remember that a name isn't there")
-	f.StringSliceVar(&p.forward, p.flag("forward"), nil, "resolvers to ask about names outside the zone, as addresses with or without port; none if empty")
-	f.StringSliceVar(&p.networks, p.flag("networks"), nil, "your own networks, such as 10.0.0.0/8: they may use forwarding and have no rate limit; loopback and private ones if empty")
-	f.IntVar(&p.server.RateLimit, p.flag("rate-limit"), 200, "replies a second over UDP to a /24 or /56 outside your own networks; 0 for no limit")
+	f.StringSliceVar(&p.advertise, p.flag("advertise"), nil, "addresses to return for ns.dns.<zone> (default: the listening address)")
+	f.DurationVar(&p.server.TTL, p.flag("ttl"), 5*time.Second, "TTL of answers for services that do not set one")
+	f.DurationVar(&p.server.NegativeTTL, p.flag("negative-ttl"), 5*time.Second, "TTL of negative answers")
+	f.StringSliceVar(&p.forward, p.flag("forward"), nil, "resolvers to which queries outside the zone are forwarded, as IP or IP:port (default: none)")
+	f.StringSliceVar(&p.networks, p.flag("networks"), nil, "trusted networks, such as 10.0.0.0/8, which may use forwarding and have no rate limit (default: loopback and private networks)")
+	f.IntVar(&p.server.RateLimit, p.flag("rate-limit"), 200, "maximum UDP replies per second to each untrusted /24 or /56 (0: no limit)")
 }
 
 func (p *dnsPart) validate(*settings) (err error) {
@@ -73,7 +74,7 @@ func (p *dnsPart) validate(*settings) (err error) {
 
 func (p *dnsPart) start(ctx context.Context, a *agent) error {
 	cfg := p.server
-	if !p.alone {
+	if !p.standalone {
 		if cfg.Listen == "" {
 			return nil
 		}
@@ -116,7 +117,7 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	a.onStop(server.Close)
-	a.listening(p.flag("listen"), server.Addr().String())
+	a.recordListener(p.flag("listen"), server.Addr().String())
 	return nil
 }
 
@@ -124,7 +125,7 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 func (a *agent) listenDNS(address string) (*net.TCPListener, *net.UDPConn, error) {
 	family := ""
 	if at, _ := netip.ParseAddrPort(address); at.Addr().Is4() {
-		family = "4" // or 0.0.0.0 would take IPv6 too
+		family = "4" // otherwise 0.0.0.0 would also bind IPv6
 	}
 	tcp, err := a.sockets.Listen("dns", "tcp"+family, address, 0)
 	if err != nil {
@@ -138,38 +139,38 @@ func (a *agent) listenDNS(address string) (*net.TCPListener, *net.UDPConn, error
 	return tcp.(*net.TCPListener), udp.(*net.UDPConn), nil
 }
 
-// DNSCommand is `muster dns`: the agent with only DNS on.
+// DNSCommand returns the `muster dns` command, which runs the agent with only DNS enabled.
 func DNSCommand() *cobra.Command {
-	p := &dnsPart{alone: true}
+	p := &dnsPart{standalone: true}
 	c := newConfig(p, new(metricsPart))
 	var verbose bool
 	cmd := &cobra.Command{
 		Use:   "dns",
-		Short: "Answer DNS questions about registered services",
-		Long: `Answer DNS questions about registered services over UDP and TCP.
+		Short: "Answer DNS queries for registered services",
+		Long: `Answer DNS queries for registered services over UDP and TCP.
 
 Names are <service>[.<namespace>].svc.<zone> (A, AAAA, SRV), _<port>._<proto>.<service>[.<namespace>].svc.<zone>
-(SRV) and <instance>.<service>.<namespace>.svc.<zone> (A, AAAA, TXT). Only healthy instances are answered. While the
-store is out of reach the last known state is answered, marked stale, for --max-stale.
+(SRV) and <instance>.<service>.<namespace>.svc.<zone> (A, AAAA, TXT). Answers contain only healthy instances. While the
+cluster is unreachable, the last known state is served, marked stale, for up to --max-stale.
 
-Names outside the zone are refused, or with --forward asked of other resolvers, for clients in --networks alone.
-docs/guides/dns.md lists all names there are, and how Unbound, BIND, dnsmasq, systemd-resolved and CoreDNS ask here.`,
+Queries outside the zone are refused, unless --forward is set and the client is in --networks.
+docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmasq, systemd-resolved and CoreDNS.`,
 		Example: `  muster dns --endpoints 127.0.0.1:2379
   dig -p 8600 @127.0.0.1 web.svc.muster.internal SRV`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAlone(cmd, c, verbose)
+			return runStandalone(cmd, c, verbose)
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "the store's members")
+	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "client addresses of the members")
 	c.access.AddFlags(f)
-	f.StringVar(&p.server.Listen, "listen", "127.0.0.1:8600", "address for UDP and TCP")
-	f.StringVar(&c.zone, "zone", discovery.DefaultZone, "zone to answer for")
+	f.StringVar(&p.server.Listen, "listen", "127.0.0.1:8600", "address on which to serve DNS over UDP and TCP")
+	f.StringVar(&c.zone, "zone", discovery.DefaultZone, "DNS zone of the services")
 	p.addFlags(f)
 	f.AddFlag(c.schema.flags.Lookup("max-stale"))
 	f.AddFlag(c.schema.flags.Lookup("metrics-listen"))
 	c.log.AddFlags(f)
-	f.BoolVar(&verbose, "verbose", false, "log more")
+	f.BoolVar(&verbose, "verbose", false, "log at debug level")
 	return cmd
 }

@@ -67,7 +67,7 @@ func (p *etcdPart) validate(c *settings) error {
 		case strings.HasPrefix(address, "http://") && p.tls.CA != "":
 			errs = append(errs, fmt.Errorf("--%s %q would accept clients without the certificate that --%strusted-ca-file requires: use https://", listen, address, prefix))
 		case slices.ContainsFunc(c.access.Endpoints, func(e string) bool { return sameSocket(bare, e) }):
-			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so calls would go in a circle: set --endpoints to the members' addresses", listen, address))
+			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so the agent would call itself: set --endpoints to the members' addresses", listen, address))
 		case !p.asGRPCProxy && c.access.Cert != "" && p.tls.CA == "" && checkLocal(listen, bare) != nil:
 			errs = append(errs, fmt.Errorf("--%s %q would let other hosts reach the cluster without a client certificate: "+
 				"use a loopback address, or add --%strusted-ca-file", listen, address, prefix))

@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-func TestEtcdEndpointRefusesSettingsThatCannotWorkOrLetStrangersIn(t *testing.T) {
+func TestEtcdEndpointRejectsInvalidOrInsecureSettings(t *testing.T) {
 	const secure = " --etcd-cert-file c --etcd-key-file k --etcd-trusted-ca-file ca"
 	for flags, want := range map[string]string{
 		"--etcd-prefixes a/":                              "add --etcd-listen",
 		"--etcd-listen https://127.0.0.1:1":               "needs --etcd-cert-file",
 		"--etcd-listen :1 --etcd-cert-file c":             "--etcd-key-file",
 		"--etcd-listen :1 --etcd-trusted-ca-file ca":      "needs TLS",
-		"--etcd-listen :1 --endpoints http://localhost:1": "in a circle",
+		"--etcd-listen :1 --endpoints http://localhost:1": "would call itself",
 		"--etcd-listen :1 --cert c":                       "other hosts",
 		"--etcd-listen http://:1" + secure:                "use https://",
 		"--etcd-listen :1 --cert c" + secure:              "<nil>",

@@ -123,8 +123,8 @@ func (f *fixture) configure(settings string) {
 }
 
 func (f *fixture) open() (*agent, error) {
-	cfg, err := validated(func() (*settings, error) {
-		return read(assignments{"config": {values: []string{f.path("agent.yaml")}}}, func(string) string { return "" })
+	cfg, err := loadAndValidate(func() (*settings, error) {
+		return loadSettings(assignments{"config": {values: []string{f.path("agent.yaml")}}}, func(string) string { return "" })
 	})
 	if err != nil {
 		return nil, err

@@ -16,9 +16,10 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// gatewayPart passes TCP connections on to the members. TLS ends at the members, so client certificates work through it.
+// gatewayPart proxies TCP connections to the members. TLS terminates at the members, so client
+// certificates work through it.
 type gatewayPart struct {
-	alone          bool // in `muster gateway start`: always on
+	standalone     bool // in `muster gateway start`: always on
 	listen         string
 	retry          time.Duration
 	domain, suffix string
@@ -26,20 +27,20 @@ type gatewayPart struct {
 }
 
 func (p *gatewayPart) declare(s *schema) {
-	s.flags.StringVar(&p.listen, "gateway-listen", "", "pass TCP connections from this address on to the members")
+	s.flags.StringVar(&p.listen, "gateway-listen", "", "address on which to accept TCP connections and proxy them to the members")
 	p.addFlags(s.flags, "gateway-")
 }
 
 func (p *gatewayPart) addFlags(f *pflag.FlagSet, prefix string) {
-	f.DurationVar(&p.retry, prefix+"retry-delay", time.Minute, "how long a member that can't be reached is asked last")
-	f.StringVar(&p.domain, prefix+"discovery-srv", "", "a domain whose SRV records _etcd-client-ssl._tcp name the members, instead of --endpoints")
-	f.StringVar(&p.suffix, prefix+"discovery-srv-name", "", "a suffix to that name: x for _etcd-client-ssl-x._tcp")
-	f.BoolVar(&p.insecure, prefix+"insecure-discovery", false, "take members without TLS, too: _etcd-client._tcp")
+	f.DurationVar(&p.retry, prefix+"retry-delay", time.Minute, "how long an unreachable member is tried only after all others")
+	f.StringVar(&p.domain, prefix+"discovery-srv", "", "domain whose _etcd-client-ssl._tcp SRV records list the members; replaces --endpoints")
+	f.StringVar(&p.suffix, prefix+"discovery-srv-name", "", "suffix for the SRV service name; x selects _etcd-client-ssl-x._tcp")
+	f.BoolVar(&p.insecure, prefix+"insecure-discovery", false, "also use members without TLS, from _etcd-client._tcp records")
 }
 
 func (p *gatewayPart) start(ctx context.Context, a *agent) error {
 	flag := "gateway-listen"
-	if p.alone {
+	if p.standalone {
 		flag = "listen-addr"
 	} else if p.listen == "" {
 		return nil
@@ -83,32 +84,33 @@ func (p *gatewayPart) members(ctx context.Context, endpoints []string) (members 
 	return members, nil
 }
 
-// GatewayCommand is `muster gateway`: the agent with only the gateway on.
+// GatewayCommand returns the `muster gateway` command, which runs the agent with only the TCP proxy
+// enabled.
 func GatewayCommand() *cobra.Command {
-	p := &gatewayPart{alone: true}
+	p := &gatewayPart{standalone: true}
 	c := newConfig(p)
 	c.log.Format, c.log.EtcdConsole = "json", true // like etcd's gateway
 	start := &cobra.Command{
 		Use:   "start",
-		Short: "Run the gateway until a signal",
-		Long: `Pass each TCP connection on to one of the members, in turn, and on to the next one if it can't be reached. TLS ends at
-the members: their certificates have to be good for the gateway's name. Clients of etcd's and the SDK don't need it: they
-know all members.`,
+		Short: "Run the TCP gateway",
+		Long: `Proxy TCP connections to the members in round-robin order, skipping unreachable members. TLS terminates at the members,
+so their certificates must be valid for the gateway's name. etcd's client and the SDK do not need a gateway, because
+they accept a list of members.`,
 		Example: `  muster gateway start --listen-addr 127.0.0.1:23790 --endpoints a:2379,b:2379,c:2379`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if p.domain != "" { // --endpoints means nothing then, and may be empty
+			if p.domain != "" { // --endpoints is unused and may be empty
 				c.access.Endpoints = []string{registrar.DefaultEndpoint}
 			}
-			return runAlone(cmd, c, false)
+			return runStandalone(cmd, c, false)
 		},
 	}
 	f := start.Flags()
-	f.StringVar(&p.listen, "listen-addr", "127.0.0.1:23790", "where programs connect")
+	f.StringVar(&p.listen, "listen-addr", "127.0.0.1:23790", "address to listen on for clients")
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "the members' client addresses")
 	p.addFlags(f, "")
 	c.log.AddFlags(f)
-	cmd := &cobra.Command{Use: "gateway", Short: "Pass connections on to the members, for programs that know one address"}
+	cmd := &cobra.Command{Use: "gateway", Short: "Proxy TCP connections to the members, for clients that accept only one address"}
 	cmd.AddCommand(start)
 	return cmd
 }

@@ -14,22 +14,24 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// refusedProxyFlags are flags of etcd's proxy that change what clients see, and what to do instead.
-var refusedProxyFlags = map[string]string{
+// unsupportedProxyFlags maps the flags of etcd's proxy that change client-visible behaviour to an
+// alternative.
+var unsupportedProxyFlags = map[string]string{
 	"namespace":                          "put the prefix in the clients, as with etcd's package client/v3/namespace",
 	"resolver-prefix":                    "register the proxy as a service with 'muster agent'",
 	"experimental-leasing-prefix":        "use 'muster agent --etcd-prefixes' with serializable reads",
 	"experimental-serializable-ordering": "use linearizable reads, or etcd's package client/v3/ordering",
 }
 
-// ignoredProxyFlags only tune etcd's proxy.
+// ignoredProxyFlags are tuning flags of etcd's proxy that have no effect here.
 var ignoredProxyFlags = []string{
 	"data-dir", "dial-keepalive-time", "dial-keepalive-timeout", "enable-pprof", "endpoints-auto-sync-interval", "experimental-enable-grpc-logging",
 	"grpc-keepalive-interval", "grpc-keepalive-min-time", "grpc-keepalive-timeout", "max-concurrent-streams", "max-recv-bytes",
 	"permit-without-stream", "resolver-ttl",
 }
 
-// grpcProxy is an agent with only the etcd endpoint, configured by the flags of `etcd grpc-proxy start`.
+// grpcProxy is an agent with only the etcd endpoint, configured by the flags of `etcd grpc-proxy
+// start`.
 type grpcProxy struct {
 	part            etcdPart
 	cfg             *settings
@@ -38,22 +40,22 @@ type grpcProxy struct {
 	years           uint
 }
 
-// GRPCProxyCommand is `muster grpc-proxy`.
+// GRPCProxyCommand returns the `muster grpc-proxy` command.
 func GRPCProxyCommand() *cobra.Command {
 	g := &grpcProxy{part: etcdPart{asGRPCProxy: true}}
 	g.cfg = newConfig(&g.part)
 	start := &cobra.Command{
 		Use:   "start",
-		Short: "Run the proxy until a signal",
-		Long: `Serve etcd's v3 API and pass calls on to the cluster, each in its caller's name. Equal watches of one user become one watch at the
-cluster, and that user's keep-alives share a stream. This is 'muster agent --etcd-listen' alone, with the flags of etcd's proxy.`,
+		Short: "Run the gRPC proxy",
+		Long: `Serve etcd's v3 API and forward each call to the cluster with its caller's identity. Identical watches of one user are merged,
+and that user's keep-alives share a stream. This is the --etcd-listen feature of 'muster agent', with the flags of etcd's proxy.`,
 		Example: `  muster grpc-proxy start --listen-addr 127.0.0.1:23790 --endpoints a:2379,b:2379,c:2379`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := g.complete(cmd); err != nil {
 				return err
 			}
-			return runAlone(cmd, g.cfg, g.debug)
+			return runStandalone(cmd, g.cfg, g.debug)
 		},
 	}
 	g.declare(start.Flags())
@@ -73,26 +75,26 @@ func (g *grpcProxy) declare(f *pflag.FlagSet) {
 		f.AddFlag(&renamed)
 	}
 	p := &g.part
-	f.StringSliceVar(&p.listen, "listen-addr", []string{"127.0.0.1:23790"}, "where clients connect")
+	f.StringSliceVar(&p.listen, "listen-addr", []string{"127.0.0.1:23790"}, "addresses to listen on for clients")
 	f.StringSliceVar(&g.cfg.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "the members' client addresses")
 	f.StringVar(&p.metricsAddr, "metrics-addr", "", "serve /metrics and /health at this address too")
 	f.StringVar(&g.domain, "discovery-srv", "", "domain whose SRV records name the members, instead of --endpoints")
-	f.StringVar(&g.suffix, "discovery-srv-name", "", "suffix of those records' service name")
+	f.StringVar(&g.suffix, "discovery-srv-name", "", "suffix for the SRV service name")
 	f.BoolVar(&g.insecure, "insecure-discovery", false, "also use discovered members without TLS")
 	f.BoolVar(&g.cfg.access.AnyCertificate, "insecure-skip-tls-verify", false, "do not verify the members' certificates")
 	f.BoolVar(&p.tls.Auto, "auto-tls", false, "serve TLS with a self-signed certificate")
-	f.UintVar(&g.years, "self-signed-cert-validity", 1, "years that this certificate is valid")
+	f.UintVar(&g.years, "self-signed-cert-validity", 1, "validity in years of the --auto-tls certificate")
 	f.StringSliceVar(&p.tls.CipherSuites, "listen-cipher-suites", nil, "cipher suites for clients that use TLS 1.2")
-	f.StringVar(&p.tls.MinVersion, "tls-min-version", "TLS1.2", "oldest TLS version for clients")
-	f.StringVar(&p.tls.MaxVersion, "tls-max-version", "", "newest TLS version for clients")
+	f.StringVar(&p.tls.MinVersion, "tls-min-version", "TLS1.2", "minimum TLS version for clients")
+	f.StringVar(&p.tls.MaxVersion, "tls-max-version", "", "maximum TLS version for clients")
 	g.cfg.log.AddFlags(f)
 	f.BoolVar(&g.debug, "debug", false, "log at level debug")
-	for _, name := range slices.AppendSeq(slices.Clone(ignoredProxyFlags), maps.Keys(refusedProxyFlags)) {
+	for _, name := range slices.AppendSeq(slices.Clone(ignoredProxyFlags), maps.Keys(unsupportedProxyFlags)) {
 		switch name {
 		case "enable-pprof", "experimental-enable-grpc-logging", "experimental-serializable-ordering", "permit-without-stream":
-			f.Bool(name, false, "a flag of etcd's proxy")
+			f.Bool(name, false, "accepted for compatibility with etcd's proxy")
 		default:
-			f.String(name, "", "a flag of etcd's proxy")
+			f.String(name, "", "accepted for compatibility with etcd's proxy")
 		}
 		f.Lookup(name).Hidden = true
 	}
@@ -101,7 +103,7 @@ func (g *grpcProxy) declare(f *pflag.FlagSet) {
 // complete applies the flags that don't set a field of the configuration directly.
 func (g *grpcProxy) complete(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		if remedy := refusedProxyFlags[f.Name]; remedy != "" && f.Value.String() != f.DefValue {
+		if remedy := unsupportedProxyFlags[f.Name]; remedy != "" && f.Value.String() != f.DefValue {
 			err = errors.Join(err, fmt.Errorf("--%s is not supported: %s", f.Name, remedy))
 		} else if slices.Contains(ignoredProxyFlags, f.Name) {
 			cmd.PrintErrf("--%s has no effect here\n", f.Name)

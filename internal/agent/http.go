@@ -16,7 +16,7 @@ import (
 type httpPart struct{ listen []string }
 
 func (p *httpPart) declare(s *schema) {
-	s.flags.StringSliceVar(&p.listen, "http-listen", nil, "serve the HTTP API here: a loopback host:port, unix:PATH, or several")
+	s.flags.StringSliceVar(&p.listen, "http-listen", nil, "addresses on which to serve the HTTP API: a loopback host:port or unix:PATH")
 }
 
 func (p *httpPart) validate(*settings) (err error) {
@@ -53,16 +53,17 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 	return api.Mount(a.router.Mount)
 }
 
-// mayLookUp decides on each answer and each event that comes from the copy.
+// mayLookUp authorizes each response and event that is served from the cache.
 func (a *agent) mayLookUp(ctx context.Context, prefix string) error {
-	if err := a.copy.usable(); errors.Is(err, errTooOld) {
+	if err := a.cache.usable(); errors.Is(err, errTooOld) {
 		return fmt.Errorf("%w: the cluster has been unreachable for more than --max-stale (%v)", err, a.cfg.maxStale)
 	}
 	return a.callers.mayRead(ctx, prefix)
 }
 
-// registryClient acts as the request's caller. The API also reads without a caller, for revisions that the copy lacks, and filters the
-// result as it filters the copy. Those reads use the agent's own user.
+// registryClient acts as the request's caller. The API also reads without a caller, for revisions
+// that the cache lacks, and filters those results by the caller's permissions. Such reads use the
+// agent's own user.
 type registryClient struct {
 	*sdk.Client
 	own      *sdk.Client
@@ -82,7 +83,8 @@ func (c registryClient) Get(ctx context.Context, key string, opts ...sdk.Option)
 // History returns the history that the reads without a caller belong to.
 func (c registryClient) History() string { return c.own.History() }
 
-// noHistoryError counts as a compaction, so that a stream resumed during an outage begins with a new snapshot instead of failing.
+// noHistoryError counts as a compaction, so that a stream resumed during an outage begins with a
+// new snapshot instead of failing.
 type noHistoryError struct{}
 
 func (noHistoryError) Error() string {

@@ -14,14 +14,16 @@ import (
 )
 
 const (
-	// requestGrace is how old a request may get before a stopping agent cuts it off. Streams and long polls are usually older already.
+	// requestGrace is the age at which a stopping agent aborts a request. Streams and long polls
+	// are usually older than this already.
 	requestGrace = 2 * time.Second
-	// cleanupGrace is how long the handlers of cut requests may take to give back what they hold.
+	// cleanupGrace is how long the handlers of aborted requests may take to release their
+	// resources.
 	cleanupGrace = 3 * time.Second
 )
 
-// httpServer answers the requests that it has accepted before it stops. http.Server.Shutdown would drop those that it hasn't read yet,
-// and wait for streams without end.
+// An httpServer finishes the requests that it has accepted before it stops. http.Server.Shutdown
+// would drop unread requests and wait indefinitely for streams.
 type httpServer struct {
 	http.Server
 	changed chan struct{}
@@ -30,13 +32,15 @@ type httpServer struct {
 	busy map[net.Conn]time.Time
 }
 
-// serveHTTP serves a listener within the budget from the moment that all parts have started, and stops before they do.
+// serveHTTP serves h on l within the memory budget. Serving begins after all parts have started and
+// ends before they stop.
 func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
 	s := &httpServer{changed: make(chan struct{}, 1), busy: map[net.Conn]time.Time{}}
 	s.Server = http.Server{
 		Handler: a.withinBudget(h), ConnState: s.track, BaseContext: func(net.Listener) context.Context { return ctx },
 		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes,
-		WriteTimeout: budget.StallTime, // for answers outside the budget, which sets its own deadlines
+		// for answers outside the budget, which sets its own deadlines
+		WriteTimeout: budget.StallTime,
 		ErrorLog:     slog.NewLogLogger(a.log.Handler(), slog.LevelWarn),
 	}
 	a.serving = append(a.serving, func() {
@@ -74,7 +78,8 @@ func (s *httpServer) track(c net.Conn, state http.ConnState) {
 	}
 }
 
-// awaitIdle waits until no request is under way, or until a deadline that depends on when the newest one began.
+// awaitIdle waits until no request is under way, or until a deadline that depends on when the
+// newest one began.
 func (s *httpServer) awaitIdle(deadline func(newest time.Time) time.Time) {
 	for {
 		var newest time.Time

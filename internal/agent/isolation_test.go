@@ -63,7 +63,8 @@ func (f *fixture) call(port, credentials, line string, want int) string {
 	return string(body)
 }
 
-// awaitCheck waits until the status and output of a check, named as in `muster agent checks`, contain text.
+// awaitCheck waits until the status and output of a check, named as in `muster agent checks`,
+// contain text.
 func (f *fixture) awaitCheck(check, text string) {
 	f.Helper()
 	f.await(check+" shows "+text, func() bool {
@@ -121,7 +122,7 @@ func TestFreshTokensAndMadeUpNamesDisplaceNoOtherUser(t *testing.T) {
 		t.Error("ann's login was forgotten")
 	}
 	f.stopMember()
-	f.await("the outage is noticed", func() bool { f.get("/v1/services/pay", ""); return c.permits.Status().ConfirmErr != nil })
+	f.await("the outage is noticed", func() bool { f.get("/v1/services/pay", ""); return c.authCache.Status().ConfirmErr != nil })
 	for _, credentials := range others {
 		f.wantCode("/v1/services/pay", credentials, http.StatusOK)
 	}
@@ -204,7 +205,8 @@ func TestAnAliasCheckKeepsItsUserWhenAnotherChangesTheService(t *testing.T) {
 			}
 		}
 	}
-	f.call("consul", root, `PUT /v1/agent/service/register {"Name": "blog"}`, http.StatusOK) // keeps the checks
+	// keeps the checks
+	f.call("consul", root, `PUT /v1/agent/service/register {"Name": "blog"}`, http.StatusOK)
 	f.call("consul", bob, `PUT /v1/agent/check/register {"Name": "second", "ServiceID": "blog", "AliasService": "pay"}`, http.StatusOK)
 	f.start(settings) // so that all results are new
 	f.awaitCheck("default/blog/h1-blog/roots", "passing: pay is PASSING")

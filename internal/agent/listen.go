@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// splitAddress reads host:port, unix:PATH, unix://PATH or an absolute path.
+// splitAddress parses host:port, unix:PATH, unix://PATH or an absolute path.
 func splitAddress(address string) (network, rest string) {
 	if path, ok := strings.CutPrefix(address, "unix:"); ok {
 		return "unix", strings.TrimPrefix(path, "//")
@@ -20,7 +20,7 @@ func splitAddress(address string) (network, rest string) {
 	return "tcp", strings.TrimPrefix(address, "http://")
 }
 
-// checkLocal refuses an address that other hosts could reach.
+// checkLocal returns an error if other hosts could reach address.
 func checkLocal(flag, address string) error {
 	network, rest := splitAddress(address)
 	host, _, _ := net.SplitHostPort(rest)
@@ -36,7 +36,8 @@ type listener struct {
 	Address string `json:"address"`
 }
 
-// listen binds the address that a flag names. A socket file is open to the agent's group. The shutdown closes the listener.
+// listen binds the address given by a flag and closes the listener at shutdown. A socket file is
+// accessible to the agent's group.
 func (a *agent) listen(flag, address string) (net.Listener, error) {
 	network, address := splitAddress(address)
 	l, err := a.sockets.Listen(flag, network, address, 0o660)
@@ -46,7 +47,7 @@ func (a *agent) listen(flag, address string) (net.Listener, error) {
 	if network == "tcp" {
 		address = l.Addr().String()
 	}
-	a.listening(flag, address)
+	a.recordListener(flag, address)
 	a.onStop(func() error { l.Close(); return nil })
 	return shortQueueListener{l}, nil
 }
@@ -62,7 +63,7 @@ func (l shortQueueListener) Accept() (net.Conn, error) {
 	return c, err
 }
 
-func (a *agent) listening(flag, address string) {
+func (a *agent) recordListener(flag, address string) {
 	a.log.Info("listening", "for", flag, "address", address)
 	a.listeners = append(a.listeners, listener{flag, address})
 }

@@ -166,7 +166,8 @@ func TestReadersActAsTheirCallers(t *testing.T) {
 		f.wantReply("consul-listen", "GET /v1/health/service/web?consistent", code, "", "X-Consul-Token", token)
 		f.wantReply("consul-listen", register, 403, "", "X-Consul-Token", token)
 	}
-	f.wantReply("consul-listen", "GET /v1/catalog/services", 200, "web", "Authorization", "Basic Z3Vlc3Q6Z3Vlc3QtMQ==") // guest
+	// guest
+	f.wantReply("consul-listen", "GET /v1/catalog/services", 200, "web", "Authorization", "Basic Z3Vlc3Q6Z3Vlc3QtMQ==")
 	f.grant("host", authpb.Permission_READWRITE, "app/")
 	f.wantReply("consul-listen", "PUT /v1/kv/app/a?token=guest:guest-1 1", 403, "Permission denied")
 	for credentials, code := range map[string]int{"": 401, "nobody:nobody-1": 403, "guest:guest-1": 200} {

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// thriftyGCPercent lets the heap grow by a quarter between collections. Go's default lets it double.
+	// thriftyGCPercent lets the heap grow by a quarter between collections. Go's default lets it
+	// double.
 	thriftyGCPercent = 25
 	// maxHeadroom is the most garbage that is allowed beyond that quarter.
 	maxHeadroom = 12 << 20
@@ -19,10 +20,10 @@ const (
 	minMemoryLimit = 96 << 20
 )
 
-// saveMemory trades processor time for memory, unless GOGC is set. The single-part commands may
-// serve a whole network, and each call to an etcd endpoint makes garbage, so these keep Go's default
-// while their heap is small.
-func saveMemory(c *settings) {
+// tuneGC trades CPU time for memory, unless GOGC is set. Single-part commands may serve a whole
+// network, and calls to an etcd endpoint create much garbage, so both keep Go's default while their
+// heap is small.
+func tuneGC(c *settings) {
 	proxies := slices.ContainsFunc(c.parts, func(p part) bool {
 		etcd, ok := p.(*etcdPart)
 		return ok && len(etcd.listen) > 0
@@ -36,9 +37,9 @@ func saveMemory(c *settings) {
 	}
 }
 
-// limitMemory keeps the runtime's soft limit, which is now limit, a little above the memory in use,
-// and runs again after the next collection. Without a limit, the pages that a burst of large answers
-// has freed stay resident for minutes.
+// limitMemory sets the runtime's soft memory limit slightly above the memory in use, and runs again
+// after the next collection. limit is the current value. Without a limit, pages freed after a burst
+// of large responses stay resident for minutes.
 func limitMemory(b *budget.Budget, limit int64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
 	metrics.Read(samples)
@@ -61,7 +62,8 @@ func memoryLimit(live, fixed int64, pressed bool) int64 {
 	return max(minMemoryLimit, (live+garbage+fixed+runtimeOwn)/step*step)
 }
 
-// limitHeadroom adjusts GOGC, which is now percent, and runs again after the next collection.
+// limitHeadroom adjusts GOGC and runs again after the next collection. percent is the current
+// value.
 func limitHeadroom(percent int) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
 	metrics.Read(samples)

@@ -9,11 +9,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// metricsPart serves metrics and health on the HTTP API's port, and on a port of its own that other hosts may reach.
+// metricsPart serves metrics and health on the HTTP API's port, and on a port of its own that other
+// hosts may reach.
 type metricsPart struct{ listen string }
 
 func (p *metricsPart) declare(s *schema) {
-	s.flags.StringVar(&p.listen, "metrics-listen", "", "address for HTTP /metrics, /livez and /readyz; none if empty")
+	s.flags.StringVar(&p.listen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
 }
 
 func (p *metricsPart) start(ctx context.Context, a *agent) error {

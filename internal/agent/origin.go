@@ -22,7 +22,8 @@ import (
 // sampleSize is the number of a copy's keys that are compared with a cluster's.
 const sampleSize = 8
 
-// storedData is what a data directory without a usable binding file says about its cluster.
+// storedData holds the evidence that identifies the cluster of a data directory without a usable
+// binding file.
 type storedData struct {
 	identity binding.Identity // zero for the files of earlier releases
 	lease    int64
@@ -30,7 +31,8 @@ type storedData struct {
 	sample   []sdk.KV // that copy's oldest keys, which are the most likely to still exist
 }
 
-// readStoredData reads the copies and the lease file. Their owners report the unusable ones.
+// readStoredData reads the cache files and the lease file. It skips unusable files, which the parts
+// that own them report.
 func readStoredData(dir string) (d storedData) {
 	if dir == "" {
 		return d
@@ -97,7 +99,7 @@ func (d storedData) compare(ctx context.Context, client *sdk.Client, doubtful bi
 		}
 	}
 	if len(d.sample) == 0 {
-		// An empty copy identifies no cluster. It only rules out one that is behind it.
+		// An empty cache identifies no cluster. It only rules out clusters with a lower revision.
 		r, err := client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
 		if err != nil || r.Header.Revision < d.revision {
 			return binding.NoMatch

@@ -19,7 +19,7 @@ import (
 func TestAgentWithoutABindingFindsItsClusterInStoredData(t *testing.T) {
 	f := newFixture(t)
 	own, history := f.endpoint, f.root.History
-	wrong, stranger := startStranger(f)
+	wrong, stranger := startOtherCluster(f)
 	key := discovery.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey()
 	f.done(f.root.Put(f.ctx, key, []byte(`{"endpoints":[{"addr":"10.0.0.9","port":80}]}`)))
 	lease, err := f.root.Grant(f.ctx, time.Hour)

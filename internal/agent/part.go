@@ -2,12 +2,13 @@ package agent
 
 import "context"
 
-// A part is one feature of the agent. Its zero value is switched off. A part may also implement validator, preparer and reloader.
+// A part is one feature of the agent. Its zero value is switched off. A part may also implement
+// validator, preparer and reloader.
 type part interface {
 	// declare binds the part's fields to flags and to sections of the file.
 	declare(s *schema)
-	// start runs the part if its settings turn it on. It must not wait for the cluster. ctx ends after all parts have stopped;
-	// the part stops through agent.onStop or agent.spawn.
+	// start runs the part if its settings turn it on. It must not wait for the cluster. ctx ends
+	// after all parts have stopped; the part stops through agent.onStop or agent.spawn.
 	start(ctx context.Context, a *agent) error
 }
 
@@ -21,8 +22,9 @@ type preparer interface {
 	prepare(ctx context.Context, a *agent) error
 }
 
-// A reloader takes over the settings of next, a validated part of the same type that is never started. The agent calls apply only if
-// no part returned an error. A reload that changes the sections of any other part is refused.
+// A reloader adopts the settings of next, a validated part of the same type that is never started.
+// The agent calls apply only if no part returned an error. A reload fails if it changes the
+// sections of a part that is not a reloader.
 type reloader interface {
 	reload(next part) (apply func(), err error)
 }

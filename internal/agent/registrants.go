@@ -17,11 +17,12 @@ import (
 
 var errNoRegistrant = errors.New("the permissions of the user who registered this check cannot be confirmed: register the service again")
 
-// askWhose asks the cluster for the user of a caller's token. It returns "" if there is no answer.
-func (c *callers) askWhose(ctx context.Context, who *caller) string {
-	ctx = metadata.AppendToOutgoingContext(context.WithValue(ctx, callerKey{}, who), v3rpc.WhoAmIKey, "1")
+// lookUpUser queries the cluster for the user that owns a caller's token. It returns "" on failure.
+func (c *callers) lookUpUser(ctx context.Context, cl *caller) string {
+	ctx = metadata.AppendToOutgoingContext(context.WithValue(ctx, callerKey{}, cl), v3rpc.WhoAmIKey, "1")
 	var trailer metadata.MD
-	_, _ = pb.NewAuthClient(c.client.Conn()).UserGet(ctx, &pb.AuthUserGetRequest{}, grpc.Trailer(&trailer)) // only the trailer matters
+	// only the trailer matters
+	_, _ = pb.NewAuthClient(c.client.Conn()).UserGet(ctx, &pb.AuthUserGetRequest{}, grpc.Trailer(&trailer))
 	return cmp.Or(trailer.Get(v3rpc.WhoAmIKey)...)
 }
 
@@ -29,7 +30,7 @@ func (c *callers) askWhose(ctx context.Context, who *caller) string {
 // authentication is disabled. Call it after a permission check has succeeded.
 func (c *callers) registrant(ctx context.Context) string {
 	user := c.verifiedUser(ctx)
-	if user == "" || !c.permits.Status().UsersOn {
+	if user == "" || !c.authCache.Status().UsersOn {
 		return ""
 	}
 	c.registrants.Add(user, user, callerOf(ctx))
@@ -38,23 +39,23 @@ func (c *callers) registrant(ctx context.Context) string {
 
 // mayFollow returns nil if a user may read the service that one of its alias checks follows.
 func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Ref) error {
-	who := &authcache.Caller{Name: user, Registrant: true, Ask: func(ctx context.Context, q authcache.Question) error {
-		return a.askForRegistrant(ctx, user, q)
+	cl := &authcache.Caller{Name: user, Registrant: true, Ask: func(ctx context.Context, q authcache.Question) error {
+		return a.checkRegistrant(ctx, user, q)
 	}}
 	for _, prefix := range []string{service.InstanceKey(), service.HealthKey()} {
-		if err := a.callers.permits.Check(ctx, who, authcache.Question{Key: prefix}); err != nil {
+		if err := a.callers.authCache.Check(ctx, cl, authcache.Question{Key: prefix}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// askForRegistrant asks whether a user may read a prefix. It needs that user's credentials only if
-// the member is of an earlier release, or if the agent's own user may not write the prefix.
-func (a *agent) askForRegistrant(ctx context.Context, user string, q authcache.Question) error {
+// checkRegistrant queries whether a user may read a prefix. It needs that user's credentials only
+// if the member runs an earlier release, or if the agent's own user may not write the prefix.
+func (a *agent) checkRegistrant(ctx context.Context, user string, q authcache.Question) error {
 	var trailer metadata.MD
-	asking := metadata.AppendToOutgoingContext(ctx, v3rpc.MayReadKey, q.Key, v3rpc.MayReadKey, sdk.PrefixEnd(q.Key))
-	_, err := pb.NewAuthClient(a.client.Conn()).UserGet(asking, &pb.AuthUserGetRequest{Name: user}, grpc.Trailer(&trailer))
+	queryCtx := metadata.AppendToOutgoingContext(ctx, v3rpc.MayReadKey, q.Key, v3rpc.MayReadKey, sdk.PrefixEnd(q.Key))
+	_, err := pb.NewAuthClient(a.client.Conn()).UserGet(queryCtx, &pb.AuthUserGetRequest{Name: user}, grpc.Trailer(&trailer))
 	switch answer := cmp.Or(trailer.Get(v3rpc.MayReadKey)...); {
 	case answer == "true":
 		return nil
@@ -63,11 +64,11 @@ func (a *agent) askForRegistrant(ctx context.Context, user string, q authcache.Q
 	case sdk.IsTransient(err):
 		return err
 	}
-	who, ok := a.callers.registrants.Get(user)
+	cl, ok := a.callers.registrants.Get(user)
 	if !ok {
 		return errNoRegistrant
 	}
-	if err = who.Ask(ctx, q); errors.Is(err, sdk.ErrUnauthenticated) {
+	if err = cl.Ask(ctx, q); errors.Is(err, sdk.ErrUnauthenticated) {
 		a.callers.registrants.Remove(user)
 		return errNoRegistrant
 	}

@@ -19,7 +19,8 @@ import (
 // deregisterTimeout bounds the last write of a drained agent.
 const deregisterTimeout = 5 * time.Second
 
-// registrarPart keeps the host's services registered. Its sections are those of the registrar's own file.
+// registrarPart keeps the host's services registered. Its sections are those of the registrar's own
+// file.
 type registrarPart struct {
 	cfg   registrar.Config
 	agent *agent
@@ -34,7 +35,7 @@ func (p *registrarPart) declare(s *schema) {
 	s.section("services", &p.cfg.Services)
 	f := s.flags
 	f.StringVar(&p.cfg.Node.Name, "node-name", "", "this host's name in the registry (default the first label of its host name, or the pod's name)")
-	f.StringVar(&p.cfg.Node.Addr, "node-addr", "", "address of this host's services: IP, host name, iface:NAME or cidr:PREFIX (default the one that reaches the cluster)")
+	f.StringVar(&p.cfg.Node.Addr, "node-addr", "", "address of this host's services: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
 	f.DurationVar(&p.cfg.Lease.TTL, "lease-ttl", registrar.DefaultTTL, "how long services stay registered after the agent stops")
 	f.StringVar(&p.cfg.Lease.File, "lease-file", "", "file that passes the lease to the next process (default lease.json in --data-dir)")
 	f.StringVar(&p.cfg.API.HTTP, "api-http", "", "loopback host:port where services report to their ttl checks")
@@ -48,7 +49,7 @@ func (p *registrarPart) validate(c *settings) error {
 	}
 	p.cfg.Store.Endpoints = c.access.Endpoints
 	p.cfg.Lease.File = cmp.Or(p.cfg.Lease.File, c.path("lease.json"))
-	if isSidecar(c) { // the host name may be cut short, or be that of the Kubernetes node
+	if isSidecar(c) { // the host name may be truncated or be the Kubernetes node's
 		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, podNodeName(os.Getenv("POD_NAME")))
 	}
 	if err := p.cfg.Normalize(); err != nil {
@@ -62,7 +63,7 @@ func (p *registrarPart) validate(c *settings) error {
 	return err
 }
 
-// TrustFile lets the services of a file run commands, unless rootcmd found a reason against it.
+// TrustFile allows the services in cfg to run commands, unless untrusted is not nil.
 func TrustFile(cfg *registrar.Config, untrusted error) {
 	if untrusted != nil {
 		return
@@ -88,12 +89,12 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	a.serving = append(a.serving, a.registrar.Batch()) // a service may have moved between sources
-	a.onStop(func() error { p.leave(ctx); return nil })
+	a.onStop(func() error { p.stop(ctx); return nil })
 	for _, l := range listeners {
 		a.serveHTTP(ctx, l, a.registrar.API())
 	}
 	if a.cfg.dataDir != "" {
-		p.clash = clashDetector{registrar: a.registrar, client: a.client, catalog: &a.copy.catalog, log: a.log, mayScan: !isSidecar(a.cfg)}
+		p.clash = clashDetector{registrar: a.registrar, client: a.client, catalog: &a.cache.catalog, log: a.log, mayScan: !isSidecar(a.cfg)}
 		a.spawn(ctx, p.clash.run)
 	}
 	a.report(p.status)
@@ -121,8 +122,9 @@ func (p *registrarPart) listen() (listeners []net.Listener, url string, err erro
 	return listeners, url, nil
 }
 
-// leave lets the services stay registered under the lease, for the next process. Only after a drain does it deregister them.
-func (p *registrarPart) leave(ctx context.Context) {
+// stop leaves the services registered under the lease, for the next process. It deregisters them
+// only after a drain.
+func (p *registrarPart) stop(ctx context.Context) {
 	r := p.agent.registrar
 	if !r.Status().Draining {
 		r.Abandon()
@@ -131,7 +133,7 @@ func (p *registrarPart) leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
 	defer cancel()
 	if err := r.Close(ctx); err != nil && !errors.Is(err, registrar.ErrClosed) {
-		p.agent.log.Warn("not deregistered; the lease will expire", "error", err)
+		p.agent.log.Warn("cannot deregister the services; they expire with the lease", "error", err)
 	}
 }
 
@@ -153,7 +155,7 @@ func (p *registrarPart) status() partStatus {
 			out.Problems = append(out.Problems, key.String()+" fails: see 'muster agent checks'")
 		}
 	}
-	if services := p.agent.copy.catalog.Load(); services != nil && services.Snapshot() != nil {
+	if services := p.agent.cache.catalog.Load(); services != nil && services.Snapshot() != nil {
 		for _, v := range services.Snapshot().Node(p.cfg.Node.Name) {
 			if v.Override != nil && v.Override.Admin != "" {
 				out.Problems = append(out.Problems, v.Instance.Ref().String()+": "+describeOverride(v.Override))
@@ -175,7 +177,8 @@ func (p *registrarPart) reload(next part) (func(), error) {
 	if cfg.Services == nil && len(running.Config().Services) > 0 { // the file may be half written
 		return nil, errors.New("the file names no services: write services: [] to deregister all")
 	}
-	cfg.Store = running.Config().Store // the agent's client decides which of these changes it accepts
+	// the agent's client decides which of these changes it accepts
+	cfg.Store = running.Config().Store
 	return func() {
 		if err := running.Reload(cfg); err != nil {
 			p.agent.notApplied(fmt.Errorf("services: %w", err))
@@ -183,8 +186,9 @@ func (p *registrarPart) reload(next part) (func(), error) {
 	}, nil
 }
 
-// OpenRegistrar starts the agent with only the registrar on, for `muster registrar`, which handles signals its own way. cfg must be
-// valid. before runs once the API listens and before anything is registered.
+// OpenRegistrar starts the agent with only the registrar enabled, for `muster registrar`, which
+// does its own signal handling. cfg must be valid. before runs once the API is listening and before
+// anything is registered.
 func OpenRegistrar(ctx context.Context, cfg registrar.Config, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
 	p := &registrarPart{before: before}
 	c := newConfig(p)

@@ -21,12 +21,12 @@ import (
 const (
 	clashPoll    = 2 * time.Second
 	clashTimeout = 30 * time.Second
-	rescanAfter  = time.Minute // a failed scan
+	rescanAfter  = time.Minute // delay after a failed scan
 )
 
 // clashDetector finds another host that registers services under this agent's node name. It looks
-// for a lease that is being renewed and whose instances are all at addresses of other hosts, because
-// several registrars on one host may share the name.
+// for a lease that is being renewed and whose instances are all at addresses of other hosts,
+// because several registrars on one host may share the name.
 type clashDetector struct {
 	registrar *registrar.Registrar
 	client    *sdk.Client
@@ -53,7 +53,7 @@ func (d *clashDetector) run(ctx context.Context) error {
 	return nil
 }
 
-// check updates the problem. It changes nothing while the cluster cannot be read.
+// check updates d.problem. It changes nothing while the cluster cannot be read.
 func (d *clashDetector) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clashTimeout)
 	defer cancel()
@@ -87,8 +87,8 @@ func (d *clashDetector) check(ctx context.Context) {
 	}
 }
 
-// nodeRecords returns the node's instances. Without a catalog it follows only those that its one scan
-// found, so only the later of two hosts reports the clash.
+// nodeRecords returns the node's instances. Without a catalog it tracks only the instances found by
+// its single scan, so only the host that started later reports the clash.
 func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records []discovery.Record, err error) {
 	if c := d.catalog.Load(); c != nil {
 		snapshot := c.Snapshot()

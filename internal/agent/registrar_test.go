@@ -114,7 +114,8 @@ func TestReloadAppliesNodeAndDrainSettingsOrFails(t *testing.T) {
 	if delay := *f.agent.registrar.Config().Drain.Delay; delay != time.Second {
 		t.Errorf("drain.delay is %v", delay)
 	}
-	f.configure(flagged + "node: {addr: 10.0.0.2, tagged_addrs: {'': ''}}\nservices: []\n") // invalid only for a service
+	// invalid only for a service
+	f.configure(flagged + "node: {addr: 10.0.0.2, tagged_addrs: {'': ''}}\nservices: []\n")
 	f.wantFailure(`service "db"`, "reload")
 }
 

@@ -19,7 +19,7 @@ func (a *agent) reloadAndLog() error {
 	a.reloading.Lock()
 	defer a.reloading.Unlock()
 	a.unapplied = nil
-	next, err := validated(a.cfg.load)
+	next, err := loadAndValidate(a.cfg.load)
 	if err == nil {
 		err = a.reload(next)
 	}
@@ -45,7 +45,7 @@ func (a *agent) notApplied(err error) { a.unapplied = errors.Join(a.unapplied, e
 // reload applies a validated configuration. If it returns an error, it has changed nothing.
 func (a *agent) reload(next *settings) error {
 	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
-		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
+		return fmt.Errorf("a reload cannot change %s: restart the agent, which keeps its services in traffic", strings.Join(names, ", "))
 	}
 	if err := a.checkRemovals(next); err != nil {
 		return err
@@ -105,7 +105,7 @@ func (a *agent) checkRemovals(next *settings) error {
 		}
 		for _, bad := range neverLoaded(dir.dir.Check()) {
 			if !slices.ContainsFunc(dir.knownBad, func(known *fs.PathError) bool { return known.Path == bad.Path }) {
-				return fmt.Errorf("%s would be removed while a new file of --services-dir has a mistake: correct or remove that file: %w", ref, bad)
+				return fmt.Errorf("%s would be removed while a new file of --services-dir is invalid: correct or remove that file: %w", ref, bad)
 			}
 		}
 		break

@@ -15,14 +15,15 @@ import (
 	"github.com/musterhq/muster/internal/systemd"
 )
 
-// settleTime is how long after its start the agent gives back the memory that only the start needed.
+// settleTime is the delay after which the agent returns its startup memory to the operating system.
 const settleTime = 5 * time.Second
 
-// run runs an agent until a signal stops it. It calls load at the start and, if there is a data directory, for each reload.
+// run runs an agent until a signal stops it. It calls load at the start and, if there is a data
+// directory, for each reload.
 func run(cmd *cobra.Command, load func() (*settings, error)) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	cfg, err := validated(load)
+	cfg, err := loadAndValidate(load)
 	if err != nil {
 		return err
 	}
@@ -35,7 +36,7 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 	if err != nil {
 		return err
 	}
-	saveMemory(cfg)
+	tuneGC(cfg)
 	a, err := open(ctx, cfg, log)
 	if err != nil {
 		return err
@@ -63,9 +64,9 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 	}
 }
 
-// runAlone runs a single-part command. Of its flags, only the logging flags have variables. verbose
-// overrides the log level.
-func runAlone(cmd *cobra.Command, c *settings, verbose bool) error {
+// runStandalone runs a single-part command. Only its logging flags have environment variables.
+// verbose overrides the log level.
+func runStandalone(cmd *cobra.Command, c *settings, verbose bool) error {
 	if err := config.BindLog(cmd.Flags()); err != nil {
 		return err
 	}
@@ -75,7 +76,7 @@ func runAlone(cmd *cobra.Command, c *settings, verbose bool) error {
 	return run(cmd, func() (*settings, error) { return c, nil })
 }
 
-func validated(load func() (*settings, error)) (*settings, error) {
+func loadAndValidate(load func() (*settings, error)) (*settings, error) {
 	cfg, err := load()
 	if err != nil {
 		return nil, err

@@ -77,7 +77,7 @@ func TestAFailingPartEndsTheProcessWithItsError(t *testing.T) {
 	}
 }
 
-func TestOnlyAddressesWrittenWithHTTPSpeakPlainTextBesideTLS(t *testing.T) {
+func TestOnlyHTTPAddressesAcceptPlaintextWhenTLSIsEnabled(t *testing.T) {
 	p, secure := &etcdPart{listen: []string{"a:1", "https://b:1", "http://c:1", "d:1", "http://d:1"}}, new(tls.Config)
 	for address, want := range map[string][2]bool{"a:1": {false, true}, "b:1": {false, true}, "c:1": {true, false}, "d:1": {true, true}} {
 		if port := p.ports(secure)[address]; port.Plain != want[0] || (port.TLS != nil) != want[1] {

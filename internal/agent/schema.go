@@ -14,12 +14,13 @@ import (
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
-// schema lists the settings. Every flag is also a variable and a key of the file; sections exist only in the file.
+// schema lists the settings. Every flag is also a variable and a key of the file; sections exist
+// only in the file.
 type schema struct {
 	flags    *pflag.FlagSet
 	sections map[string]*section
 	live     map[string]bool // flags that a reload may change
-	owner    part            // the part that is declaring
+	owner    part            // the part whose declare method is running
 }
 
 type section struct {
@@ -32,8 +33,9 @@ func newSchema() *schema {
 	return &schema{flags: pflag.NewFlagSet("agent", pflag.ContinueOnError), sections: map[string]*section{}, live: map[string]bool{}}
 }
 
-// section decodes the file's top-level key name into a value with yaml tags, or copies it to a *yamlfile.Value. Keys of the section
-// that spell a flag (listen in consul, for --consul-listen) go to that flag instead.
+// section decodes the file's top-level key name into a value with yaml tags, or copies it to a
+// *yamlfile.Value. Keys of the section that spell a flag (listen in consul, for --consul-listen) go
+// to that flag instead.
 func (s *schema) section(name string, into any) {
 	s.sections[name] = &section{into: into, owner: s.owner}
 }
@@ -45,7 +47,7 @@ func (s *schema) reloadable(flags ...string) {
 	}
 }
 
-// An assignment gives a flag its values, and remembers where they were written.
+// An assignment holds the values of a flag and their source, for error messages.
 type assignment struct {
 	where  string
 	values []string
@@ -74,7 +76,7 @@ func (s *schema) assign(all assignments) error {
 
 func variableOf(flag string) string { return config.Variable(config.Prefix, flag) }
 
-// readFile decodes the sections and returns what the file says about flags.
+// readFile decodes the sections and returns the flag assignments in the file.
 func (s *schema) readFile(name string, file yamlfile.Value) (assignments, error) {
 	if file.Kind != yamlfile.Section && file.Kind != yamlfile.Nothing {
 		return nil, &yamlfile.Error{Line: file.Line, Problem: "the file is " + file.Kind.String(), Remedy: "write names with values, as in dns-listen: 127.0.0.1:8600"}
@@ -83,21 +85,21 @@ func (s *schema) readFile(name string, file yamlfile.Value) (assignments, error)
 	for _, f := range r.takeFlags("", file.Fields) {
 		sec := s.sections[f.Name]
 		if sec == nil {
-			r.refuseUnknown("", f)
+			r.rejectUnknown("", f)
 			continue
 		}
 		sec.value = f.Value
 		if raw, ok := sec.into.(*yamlfile.Value); ok {
 			*raw = f.Value
 		} else if err := f.Decode(sec.into); err != nil {
-			r.errs = append(r.errs, within(f.Name, err))
+			r.errs = append(r.errs, qualifyErrors(f.Name, err))
 		}
 	}
 	return r.found, errors.Join(r.errs...)
 }
 
-// within puts a section's name before the fields that its errors name.
-func within(section string, err error) error {
+// qualifyErrors prefixes the field names in err with the section's name.
+func qualifyErrors(section string, err error) error {
 	var joined interface{ Unwrap() []error }
 	var one *yamlfile.Error
 	if errors.As(err, &joined) {
@@ -123,13 +125,13 @@ type fileReader struct {
 
 func flagOf(path string) string { return strings.NewReplacer("_", "-", ".", "-").Replace(path) }
 
-// takeFlags collects the fields that spell flags, and returns the others.
+// takeFlags records the fields that correspond to flags and returns the others.
 func (r *fileReader) takeFlags(prefix string, fields []yamlfile.Field) (rest []yamlfile.Field) {
 	for _, f := range fields {
 		path := prefix + f.Name
 		flag := r.flags.Lookup(flagOf(path))
 		switch {
-		case f.Kind == yamlfile.Section && (flag == nil || r.sections[path] != nil || len(r.below(path+".")) > 0):
+		case f.Kind == yamlfile.Section && (flag == nil || r.sections[path] != nil || len(r.keysUnder(path+".")) > 0):
 			f.Fields = r.takeFlags(path+".", f.Fields)
 			rest = append(rest, f)
 		case flag == nil || flag.Name == "config" || f.Kind == yamlfile.List && r.sections[path] != nil:
@@ -166,8 +168,8 @@ func (r *fileReader) take(flag *pflag.Flag, path string, f yamlfile.Field) {
 	r.found[flag.Name] = a
 }
 
-// below lists the keys that spell flags after a prefix such as "dns.".
-func (r *fileReader) below(prefix string) (keys []string) {
+// keysUnder returns the flag keys that follow a prefix such as "dns.".
+func (r *fileReader) keysUnder(prefix string) (keys []string) {
 	r.flags.VisitAll(func(f *pflag.Flag) {
 		if key, ok := strings.CutPrefix(f.Name, flagOf(prefix)); ok {
 			keys = append(keys, key)
@@ -176,27 +178,27 @@ func (r *fileReader) below(prefix string) (keys []string) {
 	return keys
 }
 
-func (r *fileReader) refuseUnknown(prefix string, f yamlfile.Field) {
+func (r *fileReader) rejectUnknown(prefix string, f yamlfile.Field) {
 	path := prefix + f.Name
-	keys := r.below(path + ".")
+	keys := r.keysUnder(path + ".")
 	e := &yamlfile.Error{Line: f.Line, Problem: fmt.Sprintf("unknown setting %.80q", path)}
 	switch {
 	case len(keys) > 0 && (f.Kind == yamlfile.Section || f.Kind == yamlfile.Nothing):
 		for _, inner := range f.Fields {
-			r.refuseUnknown(path+".", inner)
+			r.rejectUnknown(path+".", inner)
 		}
 		return
 	case len(keys) > 0:
 		e.Problem, e.Remedy = path+" is a section", "its keys are "+strings.Join(keys, ", ")
 	case prefix != "":
-		e.Remedy = "there are " + strings.Join(r.below(prefix), ", ")
+		e.Remedy = "valid keys are " + strings.Join(r.keysUnder(prefix), ", ")
 	default:
 		e.Remedy = "use a flag's name from 'muster agent --help', or one of " + strings.Join(slices.Sorted(maps.Keys(r.sections)), ", ")
 	}
 	r.errs = append(r.errs, e)
 }
 
-// needRestart names the settings that differ in next and that a reload cannot change.
+// needRestart returns the settings that differ in next and that a reload cannot change.
 func (s *schema) needRestart(next *schema) (names []string) {
 	s.flags.VisitAll(func(f *pflag.Flag) {
 		if !s.live[f.Name] && f.Value.String() != next.flags.Lookup(f.Name).Value.String() {
@@ -204,7 +206,7 @@ func (s *schema) needRestart(next *schema) (names []string) {
 		}
 	})
 	for name, sec := range s.sections {
-		if _, ok := sec.owner.(reloader); !ok && content(sec.value) != content(next.sections[name].value) {
+		if _, ok := sec.owner.(reloader); !ok && canonicalText(sec.value) != canonicalText(next.sections[name].value) {
 			names = append(names, name)
 		}
 	}
@@ -212,15 +214,15 @@ func (s *schema) needRestart(next *schema) (names []string) {
 	return names
 }
 
-// content renders a value without line numbers and key order.
-func content(v yamlfile.Value) string {
+// canonicalText renders v without line numbers and with sorted keys, for comparison.
+func canonicalText(v yamlfile.Value) string {
 	var inner []string
 	for _, f := range v.Fields {
-		inner = append(inner, strconv.Quote(f.Name)+content(f.Value))
+		inner = append(inner, strconv.Quote(f.Name)+canonicalText(f.Value))
 	}
 	slices.Sort(inner)
 	for _, item := range v.Items {
-		inner = append(inner, content(item))
+		inner = append(inner, canonicalText(item))
 	}
 	return fmt.Sprintf("%q%s", v.Text, inner)
 }

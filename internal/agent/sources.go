@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/registrar/source"
 )
 
-// A source that is switched off still says that it wants nothing, which removes what an earlier process registered for it.
+// A disabled source still sets an empty list of services, which removes any that an earlier process
+// registered for it.
 
 // reportSource adds a source to `muster agent status`.
 func (a *agent) reportSource(name, from string, problems func() []string) {
@@ -123,7 +124,7 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	p.dir = source.ResumeDir(p.path, a.cfg.path("services-dir.json"), a.registrar, a.log)
 	p.knownBad = neverLoaded(p.dir.Check())
-	// The second reading takes over the instances that the later sources no longer claim.
+	// The second reload takes over the instances that later sources no longer claim.
 	a.serving = append(a.serving, p.dir.Reload, a.registrar.Batch())
 	a.spawn(ctx, p.dir.Run)
 	a.reportSource(source.DirName, p.path, p.dir.Problems)
@@ -172,7 +173,7 @@ func podNodeName(pod string) string {
 }
 
 func (p *podPart) declare(s *schema) {
-	s.flags.StringVar(&p.annotations, "kubernetes-annotations", "", "as a sidecar: register this pod by the muster.* annotations in this downward API file")
+	s.flags.StringVar(&p.annotations, "kubernetes-annotations", "", "downward API file whose muster.* annotations describe the services of the agent's pod")
 }
 
 func (p *podPart) validate(*settings) error {
@@ -201,7 +202,8 @@ func (p *podPart) start(_ context.Context, a *agent) error {
 	return nil
 }
 
-// register registers the valid services of from. It returns their number, and the errors of the others.
+// register registers the valid services of from. It returns their number, and the errors of the
+// others.
 func (p *podPart) register(from *podPart) (accepted int, err error) {
 	var services []registrar.ServiceConfig
 	seen, err := map[discovery.Ref]bool{}, from.invalid
@@ -235,7 +237,7 @@ func (p *podPart) reload(next part) (func(), error) {
 	}, nil
 }
 
-// serviceAPIPart takes services over --http-listen.
+// serviceAPIPart accepts service registrations on --http-listen.
 type serviceAPIPart struct{ on bool }
 
 func (p *serviceAPIPart) declare(s *schema) {

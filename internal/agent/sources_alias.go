@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// aliasPart answers the alias checks that name a service on another host. It is idle until such a check runs.
+// aliasPart answers the alias checks that name a service on another host. It is idle until such a
+// check runs.
 type aliasPart struct{ agent *agent }
 
 func (*aliasPart) declare(*schema) {}
@@ -31,7 +32,8 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 	}
 	service, err := p.lookUp(ctx, ns, svc)
 	switch {
-	case errors.Is(err, sdk.ErrPermissionDenied): // waiting would keep the last status for ever
+	case errors.Is(err, sdk.ErrPermissionDenied):
+		// an undecided result would keep the last status forever
 		return probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("%s can't be looked up: grant the agent's user read on %s", c.Target, discovery.Prefix)}
 	case err != nil: // an outage of the cluster says nothing about the service
 		return probe.Result{Undecided: true, Output: fmt.Sprintf("%s can't be looked up: %v", c.Target, err)}
@@ -49,9 +51,10 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 	return probe.Result{Status: best, Output: fmt.Sprintf("%s is %s", c.Target, best)}
 }
 
-// lookUp uses the registry's copy if another part has loaded one, and the cluster otherwise.
+// lookUp reads a service from the cached registry if another part has loaded it, and from the
+// cluster otherwise.
 func (p *aliasPart) lookUp(ctx context.Context, ns, svc string) (*catalog.ServiceView, error) {
-	if services := p.agent.copy.catalog.Load(); services != nil && services.Snapshot() != nil {
+	if services := p.agent.cache.catalog.Load(); services != nil && services.Snapshot() != nil {
 		if services.Staleness() > 0 {
 			return nil, errNotSynced
 		}

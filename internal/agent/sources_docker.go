@@ -29,7 +29,7 @@ func (p *dockerPart) declare(s *schema) {
 	f.BoolVar(&p.cfg.All, "docker-all", false, "register the ports of containers without labels too")
 }
 
-// host is the engine's address, or empty if the part is off.
+// host returns the container engine's address, or "" if the part is disabled.
 func (p *dockerPart) host() string {
 	host := p.cfg.Host
 	if p.on {

@@ -10,7 +10,8 @@ import (
 type partStatus struct {
 	Name    string `json:"name"`
 	Summary string `json:"summary"`
-	// Problems are what an operator should look at, one line each. muster_agent_problems counts them.
+	// Problems lists conditions that need an operator's attention, one line each. The metric
+	// muster_agent_problems counts them.
 	Problems []string `json:"problems,omitempty"`
 	// Unready, if set, is the reason why the part fails /readyz and `status --ready`.
 	Unready string `json:"unready,omitempty"`
@@ -44,7 +45,7 @@ func (a *agent) partStatuses() (parts []partStatus) {
 // checkReady returns the reason why the agent cannot serve its host, or nil. The error names only
 // the part, because /readyz needs no credentials.
 func (a *agent) checkReady(parts []partStatus) error {
-	if err := a.copy.usable(); err != nil {
+	if err := a.cache.usable(); err != nil {
 		return err
 	}
 	for _, p := range parts {

@@ -20,7 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Each request goes to every server that has its route: the member, the agent or its control socket.
+// Each request goes to every server that has its route: the member, the agent or its control
+// socket.
 func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 	f := newHostFixture(t)
 	cfg, parts, flags := server.Default(), member.DefaultParts(), pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -52,7 +53,8 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 		requests []string
 	}{
 		{"missing credentials", nil, "", 401, guarded},
-		{"wrong password", nil, "guest:wrong", 401, guarded[:1]}, // more attempts would be throttled
+		// more attempts would be throttled
+		{"wrong password", nil, "guest:wrong", 401, guarded[:1]},
 		{"invalid token", nil, "invalid.1", 401, guarded},
 		{"permission denied", nil, "nobody:nobody-1", 403, guarded},
 		{"malformed JSON", nil, root, 400, []string{instance + "{", instance + "{}}", local + "{", "PUT /v1/agent/services/web/checks/c {}}", "POST /drain {"}},

@@ -22,7 +22,7 @@ type format string
 
 func (f *format) addFlag(cmd *cobra.Command) {
 	*f = "simple"
-	cmd.Flags().VarP(f, "write-out", "w", "simple or json")
+	cmd.Flags().VarP(f, "write-out", "w", "output format: simple or json")
 }
 
 func (f *format) String() string { return string(*f) }
@@ -36,7 +36,7 @@ func (f *format) Set(s string) error {
 	return nil
 }
 
-// print writes v as JSON, or has table write columns separated by tabs.
+// print writes v as JSON, or calls table to write tab-separated columns.
 func (f *format) print(w io.Writer, v any, table func(io.Writer)) error {
 	if *f == "json" {
 		text, err := json.Marshal(v)
@@ -52,13 +52,13 @@ func (f *format) print(w io.Writer, v any, table func(io.Writer)) error {
 
 func statusCommand() *cobra.Command {
 	var (
-		r     remote
+		r     controlClient
 		out   format
 		ready bool
 	)
 	cmd := &cobra.Command{
 		Use:     "status",
-		Short:   "Show the running agent's listeners, services, copy and problems",
+		Short:   "Show the running agent's listeners, services, cache and problems",
 		Example: "  muster agent status\n  muster agent status --ready -w json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -93,7 +93,7 @@ func (s *agentStatus) table(w io.Writer) {
 }
 
 func checksCommand() *cobra.Command {
-	var r remote
+	var r controlClient
 	var out format
 	cmd := &cobra.Command{
 		Use:     "checks",
@@ -119,12 +119,12 @@ func checksCommand() *cobra.Command {
 }
 
 func drainCommand() *cobra.Command {
-	var r remote
+	var r controlClient
 	var q drainRequest
 	cmd := &cobra.Command{
 		Use:   "drain",
 		Short: "Take this host's services out of traffic before a shutdown",
-		Long: `Marks all services of this agent as DRAINING. The agent goes on answering lookups, and deregisters the services when it stops.
+		Long: `Marks all services of this agent as DRAINING. The agent keeps answering lookups, and deregisters the services when it stops.
 The drain ends when the agent stops cleanly. To keep a host out of traffic across reboots, use 'muster agent maintenance on'.`,
 		Example: "  muster agent drain --wait && poweroff\n  muster agent drain --cancel",
 		Args:    cobra.NoArgs,
@@ -138,11 +138,11 @@ The drain ends when the agent stops cleanly. To keep a host out of traffic acros
 }
 
 func reloadCommand() *cobra.Command {
-	var r remote
+	var r controlClient
 	cmd := &cobra.Command{
 		Use:     "reload",
 		Short:   "Make the running agent read its configuration again",
-		Long:    "Does what SIGHUP does, and reports the result. An invalid configuration or credential file, or a setting that needs a restart,\nchanges nothing.",
+		Long:    "Reloads the configuration like SIGHUP and reports the result. Nothing changes if the configuration or a credential file is\ninvalid, or if a changed setting needs a restart.",
 		Example: "  muster agent reload",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return r.print(cmd, "reload", nil) },
@@ -152,7 +152,7 @@ func reloadCommand() *cobra.Command {
 }
 
 func maintenanceCommand() *cobra.Command {
-	var r remote
+	var r controlClient
 	var q maintenanceRequest
 	cmd := &cobra.Command{
 		Use:   "maintenance [on|off]",
@@ -172,7 +172,7 @@ argument it shows the current state. 'muster ctl node drain --maintenance' and '
 	}
 	r.addFlags(cmd, controlTimeout)
 	cmd.Flags().DurationVar(&q.For, "for", 24*time.Hour, "how long the maintenance lasts")
-	cmd.Flags().StringVar(&q.Reason, "reason", "", "shown to other operators")
-	cmd.Flags().StringVar(&q.By, "by", "", "who decided (default your login name)")
+	cmd.Flags().StringVar(&q.Reason, "reason", "", "reason to show to other operators")
+	cmd.Flags().StringVar(&q.By, "by", "", "operator name to record (default your login name)")
 	return cmd
 }

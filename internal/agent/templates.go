@@ -33,7 +33,8 @@ func (p *templatePart) validate(c *settings) error {
 			}
 		}
 	}
-	return template.ValidateSettings(p.files) // a broken template or an unknown owner fails only its own file
+	// a broken template or an unknown owner fails only its own file
+	return template.ValidateSettings(p.files)
 }
 
 func (p *templatePart) start(ctx context.Context, a *agent) error {
@@ -68,7 +69,7 @@ func (p *templatePart) reload(next part) (func(), error) {
 		return func() { p.replace(files) }, nil
 	}
 	if len(files) > 0 {
-		return nil, errors.New("a reload cannot add the section templates: restart the agent, which takes nothing out of traffic")
+		return nil, errors.New("a reload cannot add the section templates: restart the agent, which keeps its services in traffic")
 	}
 	return nil, nil
 }

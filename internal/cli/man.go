@@ -9,8 +9,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// manCommand writes manual pages in the words of --help. cobra's own writer takes
-// those for markdown, in which <service> vanishes and an underscore slants the rest.
+// manCommand returns the command that writes manual pages from the help texts. cobra's generator is
+// unsuitable because it parses them as Markdown, which drops <service> and italicizes text after an
+// underscore.
 func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "man DIR",
@@ -26,9 +27,9 @@ func manCommand() *cobra.Command {
 	}
 }
 
-// writePages writes the page of cmd and those of all below it.
+// writePages writes the pages of cmd and all its subcommands.
 func writePages(dir string, cmd *cobra.Command) error {
-	if err := os.WriteFile(filepath.Join(dir, pageName(cmd)+".1"), []byte(page(cmd)), 0o644); err != nil { //nolint:gosec // for everybody to read
+	if err := os.WriteFile(filepath.Join(dir, pageName(cmd)+".1"), []byte(renderPage(cmd)), 0o644); err != nil { //nolint:gosec // manual pages are world-readable
 		return err
 	}
 	for _, sub := range cmd.Commands() {
@@ -43,15 +44,15 @@ func writePages(dir string, cmd *cobra.Command) error {
 
 func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
-// page is a command's help in man(7)'s form.
-func page(cmd *cobra.Command) string {
+// renderPage returns the help of cmd in man(7) format.
+func renderPage(cmd *cobra.Command) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, ".TH %s 1 \"\" \"muster %s\" \"Muster\"\n", strings.ToUpper(roff(pageName(cmd))), roff(version()))
 	fmt.Fprintf(&b, ".SH NAME\n%s \\- %s\n", roff(pageName(cmd)), roff(cmd.Short))
 	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n", roff(cmd.UseLine()))
 	if cmd.Long != "" {
 		b.WriteString(".SH DESCRIPTION\n")
-		prose(&b, cmd.Long)
+		writeParagraphs(&b, cmd.Long)
 	}
 	if cmd.HasAvailableSubCommands() {
 		b.WriteString(".SH COMMANDS\n")
@@ -67,40 +68,40 @@ func page(cmd *cobra.Command) string {
 			if flag, usage, ok := strings.Cut(strings.TrimSpace(line), "   "); ok {
 				fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", roff(flag), roff(strings.TrimSpace(usage)))
 			} else {
-				b.WriteString(roff(flag) + "\n") // the usage goes on
+				b.WriteString(roff(flag) + "\n") // continuation of the previous usage text
 			}
 		}
 	}
 	if cmd.Example != "" {
 		b.WriteString(".SH EXAMPLES\n")
-		verbatim(&b, cmd.Example)
+		writeVerbatim(&b, cmd.Example)
 	}
 	if cmd.HasParent() {
 		fmt.Fprintf(&b, ".SH SEE ALSO\n.BR %s (1)\n", roff(pageName(cmd.Parent())))
 		if cmd.HasAvailableInheritedFlags() {
-			b.WriteString("has the options that every command takes.\n")
+			b.WriteString("describes the inherited options.\n")
 		}
 	}
 	return b.String()
 }
 
-// prose fills paragraphs, and leaves lines that are indented as they are.
-func prose(b *strings.Builder, text string) {
+// writeParagraphs writes text as filled paragraphs, keeping indented blocks verbatim.
+func writeParagraphs(b *strings.Builder, text string) {
 	for part := range strings.SplitSeq(text, "\n\n") {
 		b.WriteString(".PP\n")
 		if strings.Contains("\n"+part, "\n ") {
-			verbatim(b, part)
+			writeVerbatim(b, part)
 			continue
 		}
 		b.WriteString(roff(part) + "\n")
 	}
 }
 
-func verbatim(b *strings.Builder, text string) {
+func writeVerbatim(b *strings.Builder, text string) {
 	b.WriteString(".nf\n" + roff(strings.TrimRight(text, "\n")) + "\n.fi\n")
 }
 
-// roff keeps text from being taken for requests.
+// roff escapes text so that roff does not interpret it.
 func roff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n.", "\n\\&.", "\n'", "\n\\&'").Replace(text)
 	if strings.HasPrefix(text, ".") || strings.HasPrefix(text, "'") {

@@ -8,14 +8,15 @@ import (
 	"github.com/musterhq/muster/internal/config"
 )
 
-// registrarCommand says why there is none: it ends and looks after commands by signals and process groups.
+// registrarCommand returns a stub that fails, because the registrar needs Unix signals and process
+// groups.
 func registrarCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                "registrar",
 		Short:              "Keep this host's services registered (not on Windows)",
 		DisableFlagParsing: true,
 		RunE: func(*cobra.Command, []string) error {
-			return config.Usage(errors.New("registrar doesn't run on Windows: register over HTTP (PUT /v1/services/...), or by the SDK's discovery.Announce"))
+			return config.Usage(errors.New("registrar doesn't run on Windows: register over HTTP (PUT /v1/services/...), or with the SDK's discovery.Announce"))
 		},
 	}
 }

@@ -24,17 +24,18 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// serving is a member, and what its answers offer.
+// serving holds a running member and the API surface found in its responses.
 type serving struct {
 	program       string
 	endpoint      string
 	http, metrics compat.Offer
-	refused       [][2]string // requests, and what they were answered
+	refused       [][2]string // failed requests and their responses
 }
 
-// TestReleasedAnswersStay asks a real member, a registrar and a DNS server all that earlier releases could be asked.
+// TestReleasedAnswersStay sends every request that earlier releases supported to a real member,
+// registrar and DNS server.
 func TestReleasedAnswersStay(t *testing.T) {
-	if os.Getenv("MUSTER_TEST_SERVER") == "" { // an earlier release, to record what it offered
+	if os.Getenv("MUSTER_TEST_SERVER") == "" { // may name an earlier release to record
 		self, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
@@ -54,20 +55,20 @@ func TestReleasedAnswersStay(t *testing.T) {
 		}
 		method, rest, _ := strings.Cut(line, " ")
 		path, body, _ := strings.Cut(rest, " ")
-		s.ask(t, "", s.endpoint, method, path, body)
+		s.probe(t, "", s.endpoint, method, path, body)
 	}
-	s.ask(t, "", s.endpoint, "GET", "/metrics", "")
+	s.probe(t, "", s.endpoint, "GET", "/metrics", "")
 
 	api, metrics := cluster.FreeAddr(t), cluster.FreeAddr(t)
 	await := s.start(t, "registrar", "run", "--endpoints", s.endpoint, "--node=h1", "--name=web", "--port=http=80", "--check=ttl:10m", "--drain-delay=0s", "--api-http", api, "--", "sleep", "1000")
 	await("PUT", "http://"+api+"/v1/pass/h1-web/ttl")
 	await("GET", "http://"+api+"/ready")
-	s.ask(t, "muster registrar: ", "http://"+api, "PUT", "/v1/pass/h1-web/ttl", "")
-	s.ask(t, "muster registrar: ", "http://"+api, "GET", "/v1/status", "")
+	s.probe(t, "muster registrar: ", "http://"+api, "PUT", "/v1/pass/h1-web/ttl", "")
+	s.probe(t, "muster registrar: ", "http://"+api, "GET", "/v1/status", "")
 	await = s.start(t, "dns", "--endpoints", s.endpoint, "--listen=127.0.0.1:0", "--metrics-listen", metrics)
 	await("GET", "http://"+metrics+"/readyz")
-	s.ask(t, "muster dns: ", "http://"+metrics, "GET", "/metrics", "")
-	s.askAgent(t)
+	s.probe(t, "muster dns: ", "http://"+metrics, "GET", "/metrics", "")
+	s.probeAgent(t)
 
 	t.Run("HTTP", func(t *testing.T) {
 		var served map[string]bool
@@ -79,15 +80,15 @@ func TestReleasedAnswersStay(t *testing.T) {
 				t.Errorf("%s is refused, which earlier releases served: %s.\n\t%s", r[0], compat.HTTP.Breaks, r[1])
 			}
 		}
-		if !t.Failed() { // later answers lack what a refused request would have written
+		if !t.Failed() { // later responses depend on the failed writes
 			compat.Hold(t, compat.HTTP, s.http, nil)
 		}
 	})
 	t.Run("metrics", func(t *testing.T) { compat.Hold(t, compat.Metrics, s.metrics, nil) })
 }
 
-// askAgent records the routes and metrics that only an agent serves.
-func (s *serving) askAgent(t *testing.T) {
+// probeAgent records the routes and metrics that only an agent serves.
+func (s *serving) probeAgent(t *testing.T) {
 	t.Helper()
 	const who = "muster agent: "
 	api, consul := cluster.FreeAddr(t), cluster.FreeAddr(t)
@@ -95,25 +96,27 @@ func (s *serving) askAgent(t *testing.T) {
 		"--http-listen", api, "--consul-listen", consul, "--dns-listen=127.0.0.1:0", "--etcd-listen=127.0.0.1:0", "--etcd-prefixes=config/")
 	api, consul = "http://"+api, "http://"+consul
 	await("GET", api+"/readyz")
-	s.ask(t, who, api, "PUT", "/v1/agent/services/mailer", `{"ports": {"smtp": 25}, "tags": ["v1"], "checks": [{"ttl": "5m"}]}`)
-	s.ask(t, who, api, "PUT", "/v1/agent/services/mailer/checks/ttl", "")
-	s.ask(t, who, consul, "PUT", "/v1/kv/config/a", "1")
+	s.probe(t, who, api, "PUT", "/v1/agent/services/mailer", `{"ports": {"smtp": 25}, "tags": ["v1"], "checks": [{"ttl": "5m"}]}`)
+	s.probe(t, who, api, "PUT", "/v1/agent/services/mailer/checks/ttl", "")
+	s.probe(t, who, consul, "PUT", "/v1/kv/config/a", "1")
 	await("GET", api+"/v1/services/mailer/instances/h2-mailer")
-	s.ask(t, who, api, "GET", "/v1/agent/services", "")
+	s.probe(t, who, api, "GET", "/v1/agent/services", "")
 	for _, path := range []string{"agent/services", "agent/checks", "catalog/service/mailer", "health/service/mailer", "kv/config/a"} {
-		s.ask(t, who+"Consul: ", consul, "GET", "/v1/"+path, "")
+		s.probe(t, who+"Consul: ", consul, "GET", "/v1/"+path, "")
 	}
-	s.ask(t, who, api, "GET", "/metrics", "")
+	s.probe(t, who, api, "GET", "/metrics", "")
 }
 
-// start runs another of the program's commands until the test ends. What it returns waits until a request succeeds.
+// start runs another muster command until the test ends. It returns a function that waits until a
+// request succeeds.
 func (s *serving) start(t *testing.T, args ...string) (await func(method, url string)) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	cmd := exec.CommandContext(ctx, s.program, args...)
 	var output strings.Builder
 	cmd.Stderr = &output
-	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, 10*time.Second // it ends its command first
+	// lets it stop its child first
+	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, 10*time.Second
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +124,7 @@ func (s *serving) start(t *testing.T, args ...string) (await func(method, url st
 	go func() {
 		defer close(ended)
 		defer cancel()
-		_ = cmd.Wait() // the test kills it, or else it says why it ended
+		_ = cmd.Wait() // killed by the test, or it logs the cause
 	}()
 	t.Cleanup(func() {
 		cancel()
@@ -151,8 +154,8 @@ func (s *serving) start(t *testing.T, args ...string) (await func(method, url st
 	}
 }
 
-// ask notes what a request offers, if it is served: its code, each field of its answer, each metric.
-func (s *serving) ask(t *testing.T, who, server, method, path, body string) {
+// probe sends a request and, if it succeeds, records its status code, response fields and metrics.
+func (s *serving) probe(t *testing.T, component, server, method, path, body string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -171,17 +174,17 @@ func (s *serving) ask(t *testing.T, who, server, method, path, body string) {
 	defer a.Body.Close()
 	if a.StatusCode >= 300 {
 		text, _ := io.ReadAll(a.Body)
-		s.refused = append(s.refused, [2]string{who + method + " " + path, fmt.Sprintf("%s: %.200s", a.Status, text)})
+		s.refused = append(s.refused, [2]string{component + method + " " + path, fmt.Sprintf("%s: %.200s", a.Status, text)})
 		return
 	}
 	kind, _, _ := mime.ParseMediaType(a.Header.Get("Content-Type"))
-	name := who + method + " " + path
+	name := component + method + " " + path
 	s.http[name] = fmt.Sprint(a.StatusCode, " ", kind)
-	from := io.Reader(a.Body) // of a stream the first answer will do
+	from := io.Reader(a.Body) // only the first message of a stream is read
 	switch kind {
 	case "text/plain":
 		if strings.HasPrefix(path, "/metrics") {
-			s.addMetrics(t, who, a.Body)
+			s.addMetrics(t, component, a.Body)
 		}
 		return
 	case "text/event-stream":
@@ -195,7 +198,7 @@ func (s *serving) ask(t *testing.T, who, server, method, path, body string) {
 	}
 	var answer any
 	switch err := json.NewDecoder(from).Decode(&answer); {
-	case err != nil: // it isn't JSON
+	case err != nil: // not JSON
 	case path == "/v1/openapi.json":
 		doc := answer.(map[string]any)
 		s.addDescribed("openapi", doc["paths"], doc["components"].(map[string]any)["schemas"].(map[string]any))
@@ -204,7 +207,8 @@ func (s *serving) ask(t *testing.T, who, server, method, path, body string) {
 	}
 }
 
-// addDescribed notes the routes, parameters and types of an OpenAPI document. What a type is called there is nobody's concern.
+// addDescribed records the routes, parameters and types of an OpenAPI document. Type names are not
+// part of the API.
 func (s *serving) addDescribed(path string, v any, types map[string]any) {
 	switch v := v.(type) {
 	case map[string]any:
@@ -232,7 +236,7 @@ func (s *serving) addFields(path string, v any) {
 	switch v := v.(type) {
 	case map[string]any:
 		for name, field := range v {
-			if name != "memstats" { // Go's own
+			if name != "memstats" { // defined by the Go runtime
 				s.addFields(path+"."+name, field)
 			}
 		}
@@ -246,7 +250,7 @@ func (s *serving) addFields(path string, v any) {
 	}
 }
 
-func (s *serving) addMetrics(t *testing.T, who string, text io.Reader) {
+func (s *serving) addMetrics(t *testing.T, component string, text io.Reader) {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(text)
@@ -254,10 +258,10 @@ func (s *serving) addMetrics(t *testing.T, who string, text io.Reader) {
 		t.Fatal(err)
 	}
 	for name, f := range families {
-		s.metrics[who+name] = strings.ToLower(f.GetType().String())
+		s.metrics[component+name] = strings.ToLower(f.GetType().String())
 		for _, m := range f.GetMetric() {
 			for _, l := range m.GetLabel() {
-				s.metrics[who+name+" "+l.GetName()] = "label"
+				s.metrics[component+name+" "+l.GetName()] = "label"
 			}
 		}
 	}

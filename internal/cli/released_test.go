@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// offered walks a tree of commands. Flags that a command inherits are implied by those above it.
+// offered records the commands and flags under cmd. Inherited flags are recorded in implied.
 func offered(cmd *cobra.Command, path string, now, implied compat.Offer) {
 	cmd.InitDefaultHelpFlag()
 	now[path] = "command"
@@ -39,7 +39,7 @@ func offeredFlag(f *pflag.Flag, path string, to compat.Offer) {
 }
 
 func TestReleasedCommandsAndFlagsStay(t *testing.T) {
-	root, _ := program([]string{"muster"})
+	root, _ := buildCommand([]string{"muster"})
 	now, implied := compat.Offer{}, compat.Offer{}
 	offered(root, "muster", now, implied)
 	offered(ctlv2.Command("", ""), "muster ctl --api 2", now, implied)
@@ -63,7 +63,8 @@ func TestReleasedFieldsOfTheRegistrarsFileStay(t *testing.T) {
 		default:
 			for f := range of.Fields() {
 				name, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
-				// A field tagged "-" is not part of the file. The records list these two under that name.
+				// A field tagged "-" is not part of the file. The records list these two under that
+				// name.
 				if name == "-" && f.Name != "Zero" && f.Name != "Trust" {
 					continue
 				}

@@ -27,7 +27,7 @@ import (
 // Run executes a command line and returns the exit code: 0 for success, 1 for a failure, 2 for a
 // usage error, or the code that the error specifies.
 func Run(argv []string) int {
-	root, args := program(argv)
+	root, args := buildCommand(argv)
 	err := unknownSubcommand(root, args)
 	if err == nil {
 		for _, c := range root.Commands() {
@@ -37,14 +37,14 @@ func Run(argv []string) int {
 		root.SetArgs(args)
 		err = root.ExecuteContext(context.Background())
 		if _, _, unknown := root.Find(args); unknown != nil && err != nil {
-			err = config.Usage(err) // a command that there isn't
+			err = config.Usage(err) // unknown command
 		}
 	}
 	if err == nil {
 		return 0
 	}
-	var told interface{ Reported() bool }
-	if !errors.As(err, &told) || !told.Reported() {
+	var reported interface{ Reported() bool }
+	if !errors.As(err, &reported) || !reported.Reported() {
 		termescape.Fprintf(os.Stderr, "%s: %s\n", root.Name(), oneLine(err.Error()))
 	}
 	var coded interface{ ExitCode() int }
@@ -54,32 +54,33 @@ func Run(argv []string) int {
 	return 1
 }
 
-// ofConsul has the first words of Consul's command line, and what takes their place.
-var ofConsul = map[string]string{
+// consulEquivalents maps Consul's subcommands to the corresponding Muster commands.
+var consulEquivalents = map[string]string{
 	"catalog": "'muster ctl service list'", "kv": "'muster ctl put', 'get' and 'del'",
 	"maint": "'muster ctl service drain' and 'node drain'", "members": "'muster ctl member list'", "services": "'muster agent'",
 }
 
-// unknownSubcommand refuses a word that isn't one of a group's commands. Cobra would answer with help and success.
+// unknownSubcommand returns a usage error if args names a subcommand that a command group does not
+// have. Cobra would print help and exit successfully.
 func unknownSubcommand(root *cobra.Command, args []string) error {
 	root.InitDefaultCompletionCmd(args...) // cobra would add it later
 	group, rest, err := root.Find(args)
 	if err != nil && root.Name() == "muster" {
-		if here := ofConsul[args[0]]; here != "" {
-			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": in place of Consul's there is %s", args[0], here))
+		if here := consulEquivalents[args[0]]; here != "" {
+			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": instead of this Consul command, use %s", args[0], here))
 		}
 		if known, _, found := ctl.Command().Find(args); found == nil && known.HasParent() {
 			word := strings.Fields(known.CommandPath())[1]
-			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": what talks to a cluster is below ctl: 'muster %s'", word, known.CommandPath()))
+			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": client commands are under ctl: use 'muster %s'", word, known.CommandPath()))
 		}
 	}
 	if err != nil || group == root || group.Runnable() || len(rest) == 0 || strings.HasPrefix(rest[0], "-") {
-		return nil //nolint:nilerr // cobra says so itself
+		return nil //nolint:nilerr // cobra reports the error
 	}
 	return config.Usage(fmt.Errorf("unknown command %q for %q: see '%s --help'", rest[0], group.CommandPath(), group.CommandPath()))
 }
 
-// checkArgs has a wrong number of arguments count as a mistake, and say where help is.
+// checkArgs makes argument errors of cmd and its subcommands usage errors that point to --help.
 func checkArgs(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -95,7 +96,7 @@ func checkArgs(cmd *cobra.Command) {
 	}
 }
 
-// oneLine is a message in one line, whatever was joined or wrapped in it.
+// oneLine joins the lines of a message into one.
 func oneLine(message string) string {
 	var lines []string
 	for line := range strings.Lines(message) {
@@ -106,30 +107,31 @@ func oneLine(message string) string {
 	return strings.ReplaceAll(strings.Join(lines, "; "), "?; ", "? ")
 }
 
-// program is the tree of commands and the arguments for it.
-func program(argv []string) (root *cobra.Command, args []string) {
+// buildCommand returns the command tree for the program name in argv, and the arguments to pass to
+// it.
+func buildCommand(argv []string) (root *cobra.Command, args []string) {
 	args = argv[1:]
 	if ctl.AsEtcdctl(argv[0]) {
-		return control(true, args)
+		return ctlCommand(true, args)
 	}
 	if ctl.AsEtcdutl(argv[0]) {
 		return ctl.Etcdutl(), args
 	}
 	root = &cobra.Command{
 		Use:           "muster",
-		Short:         "Coordination store, service registry and DNS, speaking etcd's wire",
+		Short:         "An etcd-compatible coordination store, service registry and DNS server",
 		Version:       version(),
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.SetVersionTemplate(versions())
+	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		var unknown *pflag.NotExistError
 		if cmd == root && errors.As(err, &unknown) && ctl.Command().PersistentFlags().Lookup(unknown.GetSpecifiedName()) != nil {
 			err = fmt.Errorf("%w: it belongs to 'muster ctl'", err)
 		}
 		if cmd.Name() == "agent" && errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) > 1 {
-			err = fmt.Errorf("%w: flags have two dashes; in place of Consul's -dev and -server there is 'muster server'", err)
+			err = fmt.Errorf("%w: flags have two dashes; instead of Consul's -dev and -server, use 'muster server'", err)
 		}
 		return config.Usage(err)
 	})
@@ -138,7 +140,7 @@ func program(argv []string) (root *cobra.Command, args []string) {
 	root.AddCommand(agent.Command(), registrarCommand(), agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
 	checkArgs(root)
 	if len(args) > 0 && args[0] == "ctl" {
-		command, rest := control(false, args[1:])
+		command, rest := ctlCommand(false, args[1:])
 		root.AddCommand(command)
 		return root, append([]string{"ctl"}, rest...)
 	}
@@ -153,7 +155,7 @@ func program(argv []string) (root *cobra.Command, args []string) {
 	return root, args
 }
 
-// etcdArgs makes `etcd --name x` into `muster server --name x`.
+// etcdArgs converts `etcd --name x` to `muster server --name x`.
 func etcdArgs(args []string) []string {
 	if len(args) > 0 && (args[0] == "gateway" || args[0] == "grpc-proxy") {
 		return args
@@ -164,21 +166,21 @@ func etcdArgs(args []string) []string {
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Print what this is",
+		Short: "Print version information",
 		Args:  cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) {
-			fmt.Fprint(cmd.OutOrStdout(), versions())
+			fmt.Fprint(cmd.OutOrStdout(), versionText())
 		},
 	}
 }
 
-// versions is all that a report of a fault needs to have.
-func versions() string {
+// versionText returns the version information that a bug report needs.
+func versionText() string {
 	return fmt.Sprintf("muster Version: %s\netcd Version: %s\nGo Version: %s\nGo OS/Arch: %s/%s\n",
 		version(), core.EtcdVersion, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
-// version is what the module was built as: a tag, or the commit.
+// version returns the module version of this build: a tag or a pseudo-version.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || info.Main.Version == "" {

@@ -14,8 +14,7 @@ import (
 	"time"
 )
 
-// The test binary stands in for muster: started with this variable set, it runs
-// the program and nothing else.
+// If this variable is set, the test binary runs as muster instead of running tests.
 const asProgram = "MUSTER_TEST_RUN_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
@@ -25,8 +24,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// command prepares a run under the given name, in an empty directory and an
-// environment of nothing but PATH and env.
+// command prepares to run the program under the given name, in an empty directory and with only
+// PATH and env in its environment.
 func command(t *testing.T, name string, env []string, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -54,17 +53,17 @@ func TestExitCodesAndMessages(t *testing.T) {
 		name       string
 		args       []string
 		code       int
-		out, stage string // what stdout has, what the one line on stderr has
+		out, stage string // expected in stdout and in the single stderr line
 	}{
 		{"muster", []string{"version"}, 0, "etcd Version: 3.7.3", ""},
 		{"muster", []string{"--version"}, 0, "muster Version: ", ""},
 		{"muster", []string{"completion", "bash"}, 0, "bash completion", ""},
 		{"muster", []string{"help", "server"}, 0, "--data-dir", ""},
-		{"muster", []string{"get", "x"}, 2, "", "muster: unknown command \"get\" for \"muster\": what talks to a cluster is below ctl: 'muster ctl get'\n"},
+		{"muster", []string{"get", "x"}, 2, "", "muster: unknown command \"get\" for \"muster\": client commands are under ctl: use 'muster ctl get'\n"},
 		{"muster", []string{"put", "a", "b"}, 2, "", "'muster ctl put'\n"},
 		{"muster", []string{"member", "list"}, 2, "", "'muster ctl member list'\n"},
-		{"muster", []string{"agent", "-dev"}, 2, "", "there is 'muster server'\n"},
-		{"muster", []string{"kv", "put", "a", "b"}, 2, "", "muster: unknown command \"kv\" for \"muster\": in place of Consul's there is 'muster ctl put', 'get' and 'del'\n"},
+		{"muster", []string{"agent", "-dev"}, 2, "", "use 'muster server'\n"},
+		{"muster", []string{"kv", "put", "a", "b"}, 2, "", "muster: unknown command \"kv\" for \"muster\": instead of this Consul command, use 'muster ctl put', 'get' and 'del'\n"},
 		{"muster", []string{"--endpoints", "a:1", "get", "x"}, 2, "", "'muster ctl get'\n"},
 		{"muster", []string{"--endpoints", "a:1"}, 2, "", "it belongs to 'muster ctl'\n"},
 		{"muster", []string{"dns", "--ttl", "soon"}, 2, "", "write a duration such as 5s"},
@@ -73,16 +72,16 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"muster", []string{"server", "--help"}, 0, "--data-dir", ""},
 		{"muster", []string{"server", "--no-such"}, 2, "", "unknown flag: --no-such"},
 		{"muster", []string{"server", "--listen-client-urls=https://127.0.0.1:1"}, 2, "", "needs a certificate: give --cert-file"},
-		{"muster", []string{"server", "x"}, 2, "", `muster: unexpected argument "x": a member is told everything by flags`},
+		{"muster", []string{"server", "x"}, 2, "", `muster: unexpected argument "x": this command accepts only flags`},
 		{"muster", []string{"serve"}, 2, "", "muster: unknown command \"serve\" for \"muster\"; Did you mean this? server\n"},
 		{"muster", []string{"pki", "isue", "client", "anne"}, 2, "", "muster: unknown command \"isue\" for \"muster pki\": see 'muster pki --help'\n"},
 		{"muster", []string{"pki", "issue", "member", "m1"}, 2, "", "see 'muster pki issue member --help'\n"},
-		{"muster", []string{"pki", "issue"}, 0, "For a member", ""},
+		{"muster", []string{"pki", "issue"}, 0, "Issue a member's certificates", ""},
 		{"muster", []string{"registrar", "run", "--name", "web"}, 2, "", "give --name and --port"},
 		{"muster", []string{"server", "--log-level=error", "--dns-zone=a..b", "--listen-peer-urls=http://127.0.0.1:0", "--listen-client-urls=http://127.0.0.1:0"}, 1, "", "is not a label"},
 		{"etcd", []string{"-heartbeat-interval", "x"}, 2, "", "heartbeat-interval"},
 		{"etcd", []string{"grpc-proxy", "start", "--namespace=x"}, 1, "", "--namespace is not supported"},
-		{"muster", []string{"grpc-proxy", "start", "--listen-addr=localhost:1", "--endpoints=127.0.0.1:1"}, 1, "", "in a circle"},
+		{"muster", []string{"grpc-proxy", "start", "--listen-addr=localhost:1", "--endpoints=127.0.0.1:1"}, 1, "", "would call itself"},
 		{"etcd", []string{"gateway", "start", "--endpoints=nowhere"}, 1, "", "has no port; write nowhere:2379"},
 		{"etcdutl", []string{"version"}, 0, "etcdutl version: 3.7.3\n", ""},
 		{"etcdutl", []string{"defrag", "--data-dir=x"}, 0, "nothing to do", ""},
@@ -103,7 +102,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 	}
 }
 
-func TestBothGrammarsOfEtcdctlAreSpoken(t *testing.T) {
+func TestCtlSupportsV2AndV3Syntax(t *testing.T) {
 	for _, c := range []struct {
 		name, env, args, says string
 	}{
@@ -155,12 +154,12 @@ func TestAMemberStartedAsEtcdStopsOnSIGTERM(t *testing.T) {
 		t.Fatal(err)
 	}
 	rest, _ := io.ReadAll(stderr)
-	// As etcd: it has died of the signal, which a shell calls 143.
+	// Like etcd, the process dies from the signal, which a shell reports as 143.
 	err = cmd.Wait()
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || status.Signal() != syscall.SIGTERM {
 		t.Errorf("%v\n%s", err, rest)
 	}
-	// Supervisors expect 1.5 s, which a busy machine and the race detector can't promise.
+	// Supervisors expect 1.5 s, but a loaded machine or the race detector may need longer.
 	if took := time.Since(start); took > 10*time.Second {
 		t.Errorf("stopping took %v", took)
 	}
@@ -194,7 +193,7 @@ func TestEachCommandHasAManualPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Mistakes in the pages' language are told, and are no failure.
+	// man prints roff errors as warnings and still exits successfully.
 	cmd := exec.Command(man, append([]string{"--warnings", "--local-file", "--encoding=UTF-8"}, pages...)...)
 	cmd.Env = append(os.Environ(), "MANWIDTH=100", "LC_ALL=C.UTF-8")
 	var complaints bytes.Buffer

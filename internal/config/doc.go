@@ -1,4 +1,4 @@
-// Package config holds what all commands share in handling their settings.
+// Package config provides the settings code that all commands share.
 //
 //   - [Flags] and [Set] make flags accept the forms of internal/parse, such as 5 or 5s, 2MiB and
 //     yes.

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// Flags has the flags of a command, and of all below it, read as people type them.
+// Flags applies [Set] to the flags of cmd and all its subcommands.
 func Flags(cmd *cobra.Command) {
 	for _, set := range []*pflag.FlagSet{cmd.PersistentFlags(), cmd.Flags()} {
 		Set(set)
@@ -24,66 +24,67 @@ func Flags(cmd *cobra.Command) {
 	}
 }
 
-// Set does it for one set of flags.
+// Set makes the flags accept the syntax of internal/parse, such as 2d, 2MiB and yes.
 func Set(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		if _, done := f.Value.(value); done {
+		if _, done := f.Value.(lenientValue); done {
 			return
 		}
-		if read := readerOf(f); read != nil {
-			f.Value = value{f.Value, read}
+		if read := normalizerFor(f); read != nil {
+			f.Value = lenientValue{f.Value, read}
 			if f.DefValue == "0s" || f.DefValue == "[]" {
-				f.DefValue = "" // by which help knows that there is nothing to tell
+				f.DefValue = "" // so that help omits the default
 			}
 		}
 	})
 }
 
-// value reads what was typed, and sets the flag to it in the form that its type has.
-type value struct {
+// A lenientValue converts its input to the canonical syntax of the wrapped value before setting it.
+type lenientValue struct {
 	pflag.Value
-	read func(string) (string, error)
+	normalize func(string) (string, error)
 }
 
-func (v value) Set(typed string) error {
-	s, err := v.read(typed)
+func (v lenientValue) Set(typed string) error {
+	s, err := v.normalize(typed)
 	if err != nil {
 		return err
 	}
-	if err := v.Value.Set(s); err != nil { // the form was right
+	if err := v.Value.Set(s); err != nil { // the syntax is valid at this point
 		if errors.Is(err, strconv.ErrRange) {
-			return fmt.Errorf("%s is more, or less, than there can be", s)
+			return fmt.Errorf("%s is out of range", s)
 		}
 		return err
 	}
 	return nil
 }
 
-// readerOf goes by a flag's type and by what it counts; nil is for text.
-func readerOf(f *pflag.Flag) func(string) (string, error) {
+// normalizerFor returns the conversion for a flag, chosen by its type and name, or nil for plain
+// text.
+func normalizerFor(f *pflag.Flag) func(string) (string, error) {
 	switch f.Value.Type() {
 	case "duration":
-		return written(parse.Duration, time.Duration.String)
+		return normalizer(parse.Duration, time.Duration.String)
 	case "bool":
-		return written(parse.Bool, strconv.FormatBool)
+		return normalizer(parse.Bool, strconv.FormatBool)
 	case "float64":
-		return written(parse.Number, func(n float64) string { return strconv.FormatFloat(n, 'g', -1, 64) })
+		return normalizer(parse.Number, func(n float64) string { return strconv.FormatFloat(n, 'g', -1, 64) })
 	case "stringSlice":
-		return written(parse.List, JoinList)
+		return normalizer(parse.List, JoinList)
 	case "int", "int8", "int32", "int64", "uint", "uint16", "uint32", "uint64":
 		switch {
 		case strings.HasSuffix(f.Name, "bytes"):
-			return written(parse.Size, digits)
+			return normalizer(parse.Size, formatInt)
 		case strings.HasSuffix(f.Name, "ttl"):
-			return written(parse.Seconds, digits)
+			return normalizer(parse.Seconds, formatInt)
 		}
 		return parse.Count
 	}
 	return nil
 }
 
-// written reads a value and writes it in the form that pflag's types take.
-func written[T any](read func(string) (T, error), write func(T) string) func(string) (string, error) {
+// normalizer returns a function that parses a value with read and formats it with write.
+func normalizer[T any](read func(string) (T, error), write func(T) string) func(string) (string, error) {
 	return func(s string) (string, error) {
 		v, err := read(s)
 		if err != nil {
@@ -93,7 +94,7 @@ func written[T any](read func(string) (T, error), write func(T) string) func(str
 	}
 }
 
-func digits(n int64) string { return strconv.FormatInt(n, 10) }
+func formatInt(n int64) string { return strconv.FormatInt(n, 10) }
 
 // JoinList returns items as they would be typed after a flag, quoted where necessary.
 func JoinList(items []string) string {
@@ -102,7 +103,7 @@ func JoinList(items []string) string {
 	}
 	var b strings.Builder
 	w := csv.NewWriter(&b)
-	_ = w.Write(items) // a Builder takes all
+	_ = w.Write(items) // writing to a Builder cannot fail
 	w.Flush()
 	return strings.TrimSuffix(b.String(), "\n")
 }

@@ -39,11 +39,11 @@ func DefaultLog() Log {
 
 // LogFlags defines the logging flags on fs. The current values are the defaults.
 func LogFlags(fs *pflag.FlagSet, level, format *string, outputs *[]string, rotate *bool, rotation *string) {
-	fs.Var(Word(level), "log-level", "the least that is logged: debug, info, warn or error")
-	fs.Var(Word(format), "log-format", "how the log is written: json or console")
-	fs.Var(List{To: outputs, Of: "outputs"}, "log-outputs", "where the log goes: stderr (also called default and systemd/journal, as systemd passes it on), stdout, or files")
-	fs.BoolVar(rotate, "enable-log-rotation", *rotate, "begin a new log file when the one of --log-outputs is full")
-	fs.StringVar(rotation, "log-rotation-config-json", *rotation, "when a log file is full (maxsize, in MB), and how long (maxage, in days) and how many (maxbackups) older ones are kept")
+	fs.Var(Word(level), "log-level", "minimum log level: debug, info, warn or error")
+	fs.Var(Word(format), "log-format", "log format: json or console")
+	fs.Var(List{To: outputs, Of: "outputs"}, "log-outputs", "log destinations: stderr (aliases: default, systemd/journal), stdout, or file names")
+	fs.BoolVar(rotate, "enable-log-rotation", *rotate, "rotate the log file given in --log-outputs")
+	fs.StringVar(rotation, "log-rotation-config-json", *rotation, "log rotation settings as JSON: maxsize (MB per file), maxage (days to keep old files) and maxbackups (number of old files)")
 }
 
 // AddFlags defines the logging flags on fs and binds them to l.

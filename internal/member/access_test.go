@@ -28,11 +28,13 @@ import (
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
-// Who asks, in the order of the rows' letters. alice has the keys below /app and those of the registry, bob has none.
-var askers = []string{"", "bob", "alice", "root"}
+// testUsers lists the callers in the order of the letters in each row. alice may access /app and
+// the registry; bob has no permissions.
+var testUsers = []string{"", "bob", "alice", "root"}
 
-// A row says what becomes of a request for each of them while users are on: "-" he has to say who he is, "x" it is
-// not for him, "o" it is served. NAME is the asker's, so that nobody waits for another's lock.
+// A route holds the expected result for each caller with authentication enabled: "-" for
+// unauthenticated, "x" for permission denied and "o" for success. NAME is replaced by the caller's
+// name, so that callers do not contend for locks.
 type route struct{ want, path, body string }
 
 func routes() map[string]route {
@@ -89,13 +91,14 @@ func routes() map[string]route {
 		"/v2/members/": {"-ooo", "/v2/members/leader", ""},
 		"/v2/stats":    {"-ooo", "/v2/stats", ""},
 		"/v2/stats/":   {"-ooo", "/v2/stats/self", ""},
-		"/v2/auth":     {"oooo", "/v2/auth", ""}, // there is nothing
-		// v2 has the same answer for who isn't known and who may not.
+		"/v2/auth":     {"oooo", "/v2/auth", ""}, // no such route
+		// v2 returns the same status for unauthenticated and unauthorized callers.
 		"/v2/auth/": {"---o", "/v2/auth/users", ""},
 		"/v2/keys":  {"---o", "/v2/keys?recursive=true", ""},
 		"/v2/keys/": {"--oo", "/v2/keys/app/k", ""},
 
-		"/v1/":                                                  {"oooo", "/v1/nothing", ""}, // there is nothing
+		// no such route
+		"/v1/":                                                  {"oooo", "/v1/nothing", ""},
 		"GET /v1/openapi.json":                                  {"oooo", "/v1/openapi.json", ""},
 		"GET /v1/sd/prometheus":                                 {"-xoo", "/v1/sd/prometheus", ""},
 		"GET /v1/services":                                      {"-xoo", "/v1/services", ""},
@@ -118,7 +121,8 @@ func routes() map[string]route {
 	}
 }
 
-// calls are those to what is mounted; core/api/v3rpc's test has the core's own.
+// calls returns the gRPC calls of the mounted services. The tests in core/api/v3rpc cover the core
+// services.
 func calls(name string) map[string]struct {
 	want      string
 	req, resp proto.Message
@@ -141,17 +145,17 @@ func calls(name string) map[string]struct {
 	}
 }
 
-// whole is a member with all that this program mounts.
-type whole struct {
+// A testMember is a member with all parts mounted.
+type testMember struct {
 	*testing.T
 	url    string
 	client *clientv3.Client
 	tokens map[string]string
-	// metrics has what it declares, shown or not.
+	// metrics holds all registered collectors, including those without samples.
 	metrics *prometheus.Registry
 }
 
-func startWhole(t *testing.T) (*whole, *server.Server) {
+func startTestMember(t *testing.T) (*testMember, *server.Server) {
 	cfg, parts := server.Default(), DefaultParts()
 	cfg.DataDir, parts.dns.listen, cfg.UnsafeNoFsync, cfg.EnablePprof, cfg.BcryptCost = t.TempDir(), "", true, true, 4
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
@@ -174,11 +178,11 @@ func startWhole(t *testing.T) (*whole, *server.Server) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	return &whole{t, s.ClientURLs()[0], c, map[string]string{}, cfg.Registry}, s
+	return &testMember{t, s.ClientURLs()[0], c, map[string]string{}, cfg.Registry}, s
 }
 
-// turnUsersOn has them all log in, too.
-func (w *whole) turnUsersOn() {
+// enableAuth enables authentication and logs all users in.
+func (w *testMember) enableAuth() {
 	w.Helper()
 	ctx, c := w.Context(), w.client
 	var errs []error
@@ -187,7 +191,7 @@ func (w *whole) turnUsersOn() {
 	for _, prefix := range []string{"/app", discovery.Prefix} {
 		did(c.RoleGrantPermission(ctx, "app", prefix, clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite)))
 	}
-	for _, name := range askers[1:] {
+	for _, name := range testUsers[1:] {
 		did(c.UserAdd(ctx, name, "secret"))
 	}
 	did(c.UserGrantRole(ctx, "alice", "app"))
@@ -195,7 +199,7 @@ func (w *whole) turnUsersOn() {
 	did(pb.NewLeaseClient(c.ActiveConnection()).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 600}))
 	did(c.Put(ctx, "root's", "", clientv3.WithLease(7)))
 	did(c.AuthEnable(ctx))
-	for _, name := range askers[1:] {
+	for _, name := range testUsers[1:] {
 		r, err := c.Authenticate(ctx, name, "secret")
 		did(r, err)
 		if err == nil {
@@ -207,8 +211,8 @@ func (w *whole) turnUsersOn() {
 	}
 }
 
-// ask makes an HTTP request and tells in a letter what came of it.
-func (w *whole) ask(pattern string, r route, name string) (byte, string) {
+// request sends an HTTP request and returns the letter for its result.
+func (w *testMember) request(pattern string, r route, name string) (byte, string) {
 	w.Helper()
 	method, _, ok := strings.Cut(pattern, " ")
 	switch {
@@ -231,7 +235,7 @@ func (w *whole) ask(pattern string, r route, name string) (byte, string) {
 		w.Fatalf("%s: %v", pattern, err)
 	}
 	defer a.Body.Close()
-	if pattern == "/v3/watch" { // which answers everybody, and says in its first message whether he may watch that
+	if pattern == "/v3/watch" { // always 200; the first message has the result
 		said, err := bufio.NewReader(a.Body).ReadString('\n')
 		if err != nil {
 			w.Fatalf("%s: %v", pattern, err)
@@ -239,7 +243,7 @@ func (w *whole) ask(pattern string, r route, name string) (byte, string) {
 		return verdict(said), said
 	}
 	if a.StatusCode == http.StatusOK {
-		return 'o', "" // it may be a stream that has nothing to say yet
+		return 'o', "" // possibly a stream without messages yet
 	}
 	said, err := io.ReadAll(a.Body)
 	if err != nil {
@@ -254,8 +258,8 @@ func (w *whole) ask(pattern string, r route, name string) (byte, string) {
 	return 'o', a.Status + " " + string(said)
 }
 
-// call makes a gRPC call and tells the same.
-func (w *whole) call(name, method string, req, resp proto.Message) (byte, string) {
+// call makes a gRPC call and returns the letter for its result.
+func (w *testMember) call(name, method string, req, resp proto.Message) (byte, string) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), 20*time.Second)
 	defer cancel()
@@ -273,21 +277,21 @@ func (w *whole) call(name, method string, req, resp proto.Message) (byte, string
 	return verdict(said), said
 }
 
-// verdict is what a gRPC answer means for who asked.
-func verdict(said string) byte {
+// verdict returns the letter for a gRPC error message.
+func verdict(message string) byte {
 	switch {
-	case strings.Contains(said, "user name is empty"):
+	case strings.Contains(message, "user name is empty"):
 		return '-'
-	case strings.Contains(said, "permission denied"):
+	case strings.Contains(message, "permission denied"):
 		return 'x'
 	}
 	return 'o'
 }
 
-// What is mounted beside the core has no rights of its own: each request has those of whoever sent it. A route or a call
-// without a row fails the test: somebody has to decide.
-func TestWhateverIsMountedIsServedToWhomItIsFor(t *testing.T) {
-	w, s := startWhole(t)
+// Mounted parts have no permissions of their own: each request runs as its caller. A route or call
+// without a row fails the test, so that every new one gets an explicit decision.
+func TestMountedRoutesEnforceCallerPermissions(t *testing.T) {
+	w, s := startTestMember(t)
 	if _, err := w.client.Put(t.Context(), "/app/k", "v"); err != nil {
 		t.Fatal(err)
 	}
@@ -300,12 +304,12 @@ func TestWhateverIsMountedIsServedToWhomItIsFor(t *testing.T) {
 			for _, pattern := range s.Routes() {
 				r, ok := routes()[pattern]
 				if !ok && (strings.HasPrefix(pattern, "/livez") || strings.HasPrefix(pattern, "/readyz")) {
-					r, ok = route{"oooo", pattern, ""}, true // one for each check that there is
+					r, ok = route{"oooo", pattern, ""}, true // one route per health check
 				}
 				if !ok {
 					t.Fatalf("%s has no row: who may call it?", pattern)
 				}
-				if got, said := w.ask(pattern, r, name); on && got != r.want[i] || !on && got != 'o' {
+				if got, said := w.request(pattern, r, name); on && got != r.want[i] || !on && got != 'o' {
 					t.Errorf("%s by %q, users on: %t: %c, want %c: %s", pattern, name, on, got, r.want[i], said)
 				}
 			}
@@ -325,6 +329,6 @@ func TestWhateverIsMountedIsServedToWhomItIsFor(t *testing.T) {
 		}
 	}
 	check(false, "")
-	w.turnUsersOn()
-	check(true, askers...)
+	w.enableAuth()
+	check(true, testUsers...)
 }

@@ -17,11 +17,11 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// consolePart is the settings of the web console.
+// consolePart holds the settings of the web console.
 type consolePart struct{ mode console.Mode }
 
 func (c *consolePart) addFlags(fs *pflag.FlagSet) {
-	fs.Var(&c.mode, "console", "the web console at /console/: full, read-only, off, or auto (full, but read-only for other hosts while authentication is off)")
+	fs.Var(&c.mode, "console", "mode of the web console at /console/: full, read-only, off, or auto (full, but read-only for other hosts while authentication is disabled)")
 }
 
 func (c *consolePart) mount(cfg *server.Config) error {
@@ -41,13 +41,14 @@ func (c *consolePart) mount(cfg *server.Config) error {
 	return nil
 }
 
-// serveRoot leads a browser from the member's bare address to the console. Programs get a 404, as from etcd.
+// serveRoot redirects browsers from / to the console. Other clients get a 404, as from etcd.
 func (c *consolePart) serveRoot(w http.ResponseWriter, q *http.Request) {
 	if c.mode == console.Off || q.Method != http.MethodGet || !strings.Contains(q.Header.Get("Accept"), "text/html") {
 		http.NotFound(w, q)
 		return
 	}
-	w.Header().Set("Location", "."+console.Path) // relative, for proxies that serve the member below a path
+	// relative, for proxies that serve the member below a path
+	w.Header().Set("Location", "."+console.Path)
 	w.WriteHeader(http.StatusFound)
 }
 

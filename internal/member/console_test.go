@@ -15,8 +15,9 @@ import (
 	"github.com/musterhq/muster/internal/console"
 )
 
-// browse sends a request with one header to the test's member, and returns the status after redirects.
-func (w *whole) browse(method, path, body, header, value string) int {
+// browse sends a request with one header to the test's member, and returns the status after
+// redirects.
+func (w *testMember) browse(method, path, body, header, value string) int {
 	w.Helper()
 	q, err := http.NewRequestWithContext(w.Context(), method, w.url+path, strings.NewReader(body))
 	if err != nil {
@@ -33,7 +34,7 @@ func (w *whole) browse(method, path, body, header, value string) int {
 }
 
 func TestTheConsoleAndItsAPIsRefuseOtherSitesAndHostNames(t *testing.T) {
-	w, _ := startWhole(t)
+	w, _ := startTestMember(t)
 	for _, c := range []struct {
 		method, path, header, value string
 		want                        int
@@ -57,9 +58,9 @@ func TestTheConsoleAndItsAPIsRefuseOtherSitesAndHostNames(t *testing.T) {
 	}
 }
 
-func TestWrongPasswordsFromTheConsoleAreAnsweredLater(t *testing.T) {
-	w, _ := startWhole(t)
-	w.turnUsersOn()
+func TestConsoleLoginFailuresAreDelayed(t *testing.T) {
+	w, _ := startTestMember(t)
+	w.enableAuth()
 	var last time.Duration
 	for range 6 {
 		start := time.Now()

@@ -16,21 +16,22 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// dnsPart is the settings of the member's DNS server.
+// dnsPart holds the settings of the member's DNS server.
 type dnsPart struct {
-	index *lateIndex // set by mount
+	index *lazyCatalog // set by mount
 
 	listen, zone      string
 	forward, networks []string
-	// required makes a taken port an error. With the default address it is a warning, so that several members start on one machine.
+	// required makes a port conflict fatal. With the default address it is only a warning, so that
+	// several members can run on one machine.
 	required bool
 }
 
 func (d *dnsPart) addFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&d.listen, "dns-listen", d.listen, "where DNS is answered, UDP and TCP (empty: nowhere)")
-	fs.StringVar(&d.zone, "dns-zone", d.zone, "the zone DNS answers for")
-	fs.Var(server.List(&d.forward, "addresses"), "dns-forward", "resolvers that DNS asks about names outside its zone (default: such names are refused)")
-	fs.Var(server.List(&d.networks, "networks"), "dns-networks", "your own networks: they may use --dns-forward, and are answered without a rate limit (default: loopback and private ones)")
+	fs.StringVar(&d.listen, "dns-listen", d.listen, "address on which to serve DNS over UDP and TCP (empty: disable DNS)")
+	fs.StringVar(&d.zone, "dns-zone", d.zone, "DNS zone of the services")
+	fs.Var(server.List(&d.forward, "addresses"), "dns-forward", "resolvers to which queries outside the zone are forwarded (default: refuse such queries)")
+	fs.Var(server.List(&d.networks, "networks"), "dns-networks", "trusted networks, which may use --dns-forward and have no rate limit (default: loopback and private networks)")
 }
 
 func (d *dnsPart) validate() error {
@@ -40,8 +41,8 @@ func (d *dnsPart) validate() error {
 	return nil
 }
 
-// answered is the number of questions that the member has answered.
-func (d *dnsPart) answered() uint64 {
+// queryCount returns the number of DNS queries that the member has answered.
+func (d *dnsPart) queryCount() uint64 {
 	if s := d.index.dns.Load(); s != nil {
 		return s.Answered()
 	}
@@ -49,14 +50,14 @@ func (d *dnsPart) answered() uint64 {
 }
 
 // mount makes the member answer DNS from its catalog.
-func (d *dnsPart) mount(cfg *server.Config, index *lateIndex) error {
+func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
 	d.index = index
 	cfg.Logged = append(cfg.Logged, "dns-listen", d.listen, "dns-zone", d.zone, "dns-forward", d.forward, "dns-networks", d.networks)
 	if d.listen == "" {
 		return nil
 	}
 	if d.zone == "." && !cfg.FoundsNow() {
-		cfg.Logger.Warn("DNS is not served: --dns-zone is the root, which is not answered any more: name a zone such as muster.internal.")
+		cfg.Logger.Warn("DNS is not served: --dns-zone is the root zone, which is no longer supported: use a zone such as muster.internal.")
 		return nil
 	}
 	forward, err := dnsserver.ParseForward(d.forward)
@@ -75,15 +76,16 @@ func (d *dnsPart) mount(cfg *server.Config, index *lateIndex) error {
 		if err == nil || d.required || ctx.Err() != nil || errors.Is(err, dnsserver.ErrConfig) {
 			return err
 		}
-		dns.Logger.Warn("DNS is not served; choose another --dns-listen, or an empty one for none", "error", err)
+		dns.Logger.Warn("DNS is not served; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
 		return nil
 	})
 	return nil
 }
 
-// serveDNS listens at once, so that a taken port is told at once.
-func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config, index *lateIndex) (err error) {
-	client, err := inProcess(ctx, local, access.Part{Name: "dns", Reads: records.Prefix})
+// serveDNS serves DNS until ctx is done. It binds the port before it waits for the catalog, so that
+// a port conflict is reported immediately.
+func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config, index *lazyCatalog) (err error) {
+	client, err := openLocalClient(ctx, local, access.Part{Name: "dns", Reads: records.Prefix})
 	if err != nil {
 		return err
 	}
@@ -96,9 +98,9 @@ func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config,
 	defer func() { err = errors.Join(err, s.Close()) }()
 	index.dns.Store(s)
 	if index.WaitSynced(ctx) != nil {
-		return nil // the member has ended
+		return nil // the member is stopping
 	}
-	// The catalog tells how stale the member is, so this feed need not ask.
+	// The catalog already tracks the member's staleness, so this feed rarely needs to ping.
 	feed, err := cfg.Records.Follow(context.WithoutCancel(ctx), cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
 	if err != nil {
 		return err

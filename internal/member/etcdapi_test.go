@@ -99,7 +99,7 @@ func absent() map[string]string {
 // TestThePageOfEtcdsAPIIsTrue checks a running member against etcd's descriptors and metrics, and
 // checks that the page is up to date. Pass -write to regenerate the page.
 func TestThePageOfEtcdsAPIIsTrue(t *testing.T) {
-	w, _ := startWhole(t)
+	w, _ := startTestMember(t)
 	differ, general, uncompared := differences(t)
 	calls, fields := described()
 	for _, c := range calls {
@@ -214,7 +214,7 @@ func names[D protoreflect.Descriptor](all []D) (names []string) {
 }
 
 // serves reports whether the member implements call. A call that blocks counts as implemented.
-func (w *whole) serves(call protoreflect.MethodDescriptor) bool {
+func (w *testMember) serves(call protoreflect.MethodDescriptor) bool {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), time.Second)
 	defer cancel()
@@ -228,7 +228,7 @@ func (w *whole) serves(call protoreflect.MethodDescriptor) bool {
 }
 
 // metricNames returns etcd's metric names. It adds those that are missing or always zero to differ.
-func (w *whole) metricNames(differ map[string]string) []string {
+func (w *testMember) metricNames(differ map[string]string) []string {
 	w.Helper()
 	recorded, err := os.ReadFile(etcdMetrics)
 	if err != nil {

@@ -11,16 +11,17 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// linkMetrics reports the state of the copies of other data centres. Members do so, and not the copiers, so that a copy without any
-// copier is reported too.
+// linkMetrics reports the state of the replicas of other data centres. Members export these
+// metrics, not the link processes, so that a replica is reported even if no link is running.
 type linkMetrics struct {
 	read              func() []linkstate.Copy
 	age, count, held  *prometheus.Desc
 	problems, skipped *prometheus.Desc
 }
 
-// newLinkMetrics reads the cursors at each scrape, from this member's own state. A cluster without a name has none.
-func newLinkMetrics(ctx context.Context, client *sdk.Client, index *lateIndex) linkMetrics {
+// newLinkMetrics returns a collector that reads the link cursors from this member's local state on
+// each scrape. A cluster without a data centre name has no links.
+func newLinkMetrics(ctx context.Context, client *sdk.Client, index *lazyCatalog) linkMetrics {
 	labels := []string{"dc", "copy"}
 	return linkMetrics{
 		read: func() []linkstate.Copy {
@@ -29,12 +30,13 @@ func newLinkMetrics(ctx context.Context, client *sdk.Client, index *lateIndex) l
 			}
 			ctx, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			copies, _ := linkstate.Copies(ctx, client, sdk.WithSerializable()) // a member that can't read has alerts of its own
+			// other alerts cover read failures
+			copies, _ := linkstate.Copies(ctx, client, sdk.WithSerializable())
 			return copies
 		},
 		age:   prometheus.NewDesc("muster_link_age_seconds", "Time since the copy of another data centre was last known to be current; +Inf if never.", labels, nil),
 		count: prometheus.NewDesc("muster_link_records", "Instances, or plain keys, in the copy of another data centre.", labels, nil),
-		held:  prometheus.NewDesc("muster_link_deletes_held", "1 while deletes wait because the source was restored or founded anew.", labels, nil),
+		held:  prometheus.NewDesc("muster_link_deletes_held", "1 while deletes wait because the source was restored or bootstrapped again.", labels, nil),
 
 		problems: prometheus.NewDesc("muster_link_problems", "Problems of the copy of another data centre, which 'muster ctl dc list' explains.", labels, nil),
 		skipped:  prometheus.NewDesc("muster_link_skipped_keys", "Keys of another data centre that this cluster rejected.", labels, nil),
@@ -70,7 +72,8 @@ func (m linkMetrics) Collect(out chan<- prometheus.Metric) {
 		for desc, value := range map[*prometheus.Desc]float64{
 			m.age: age, m.count: float64(c.Count), m.held: held, m.problems: float64(problems), m.skipped: float64(c.Skipped),
 		} {
-			if metric, err := prometheus.NewConstMetric(desc, prometheus.GaugeValue, value, c.DC, name); err == nil { // keys need not be UTF-8
+			// keys need not be UTF-8
+			if metric, err := prometheus.NewConstMetric(desc, prometheus.GaugeValue, value, c.DC, name); err == nil {
 				out <- metric
 			}
 		}

@@ -32,7 +32,7 @@ func DefaultParts() Parts {
 func (p *Parts) AddFlags(fs *pflag.FlagSet) {
 	p.console.addFlags(fs)
 	p.dns.addFlags(fs)
-	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "how long registrations are kept, as suspect, when an unusual share of them would expire at once (0: not at all)")
+	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "how long to keep registrations, marked suspect, when unusually many would expire at once (0: disable)")
 }
 
 // RequireDNS makes a failure to bind the DNS port fatal. By default it is only a warning.
@@ -46,7 +46,7 @@ func (p *Parts) Validate() error {
 // Mount adds the parts to cfg, whose Logger and Registry must be set.
 func (p *Parts) Mount(cfg *server.Config) error {
 	if p.suspectTime > 0 {
-		cfg.Suspects = suspects(p.suspectTime)
+		cfg.Suspects = suspectConfig(p.suspectTime)
 	}
 	mountRecipes(cfg)
 	index := mountRegistry(cfg, p.dns.zone)
@@ -55,7 +55,7 @@ func (p *Parts) Mount(cfg *server.Config) error {
 }
 
 // DNSAnswers returns the number of DNS queries answered so far. Call it only after Mount.
-func (p *Parts) DNSAnswers() uint64 { return p.dns.answered() }
+func (p *Parts) DNSAnswers() uint64 { return p.dns.queryCount() }
 
 // Announce logs the console's URL, given the member's HTTP listeners.
 func (p *Parts) Announce(log *slog.Logger, listeners []string) { p.console.announce(log, listeners) }

@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// mountRecipes makes the member serve etcd's lock and election services, and the recipes over HTTP. They act
-// through its own client port, in the name of whoever calls them.
+// mountRecipes serves etcd's lock and election services, and the HTTP API of the recipes. They call
+// the member's own services with the identity of their caller.
 func mountRecipes(cfg *server.Config) {
 	ready := make(chan struct{})
 	var ( // set before ready is closed
@@ -43,7 +43,7 @@ func mountRecipes(cfg *server.Config) {
 		return member.Lasting(ctx), nil
 	})
 	var api atomic.Pointer[httpapi.API]
-	// Waiting calls can give up their places only while the member still accepts writes.
+	// Waiting calls can delete their keys only while the member still accepts writes.
 	cfg.BeforeClose = append(cfg.BeforeClose, func() {
 		var stopping sync.WaitGroup
 		if api := api.Load(); api != nil {
@@ -58,7 +58,7 @@ func mountRecipes(cfg *server.Config) {
 	})
 	cfg.Gateway = append(cfg.Gateway, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
-		if client, err = inProcess(ctx, local, access.Part{Name: "recipes", Reads: waitkey.MarksPrefix}); err != nil {
+		if client, err = openLocalClient(ctx, local, access.Part{Name: "recipes", Reads: waitkey.MarksPrefix}); err != nil {
 			return err
 		}
 		member = local
@@ -91,9 +91,9 @@ func serveRecipes(ctx context.Context, local server.InProcess, api *httpapi.API)
 	return nil
 }
 
-// inProcess opens a client of this very member.
-func inProcess(ctx context.Context, local server.InProcess, as access.Part) (*sdk.Client, error) {
+// openLocalClient opens an in-process SDK client of this member.
+func openLocalClient(ctx context.Context, local server.InProcess, part access.Part) (*sdk.Client, error) {
 	return sdk.Open(ctx, sdk.Config{
-		Endpoints: []string{"http://in-process:0"}, Dial: local.Dial(as), Logger: slog.New(slog.DiscardHandler),
+		Endpoints: []string{"http://in-process:0"}, Dial: local.Dial(part), Logger: slog.New(slog.DiscardHandler),
 	})
 }

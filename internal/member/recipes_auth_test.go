@@ -78,7 +78,8 @@ func TestWaitingLockCalls(t *testing.T) {
 		return string(held.GetKey()), done
 	}
 
-	// A call without a lease waits on a short one, and holds on the one that its key names.
+	// A call without a lease waits on a short-lived lease, and holds the lock on the lease named in
+	// its key.
 	onOwnLease := func(r *clientv3.GetResponse) bool {
 		kv := r.Kvs[len(r.Kvs)-1]
 		return kv.Lease == waitkey.Owner(string(kv.Key))
@@ -89,7 +90,7 @@ func TestWaitingLockCalls(t *testing.T) {
 	check(nil, <-done)
 	await("root/", onOwnLease)
 
-	// Calls that lose their permission leave the line, and others are not affected.
+	// Calls that lose their permission leave the wait queue without affecting others.
 	holder, kept := wait("kept", true)
 	_, revoked := wait("revoked", true)
 	_, deleted := wait("deleted", true)
@@ -109,7 +110,8 @@ func TestWaitingLockCalls(t *testing.T) {
 	check(nil, <-kept)
 	check(observer.Recv())
 
-	// Two calls that share a key also leave when the store is full and refuses to count them out.
+	// Two calls that share a key also leave the queue when the store is too full to update their
+	// count.
 	_, first := wait("retrying", true)
 	var shared int64
 	await("retrying/", func(r *clientv3.GetResponse) bool { shared = r.Kvs[1].Lease; return true })

@@ -22,22 +22,22 @@ type waiters struct {
 	// lasting returns a context whose credentials survive changes of users and roles.
 	lasting func(context.Context) (context.Context, error)
 
-	life  context.Context
-	end   context.CancelFunc
-	mu    sync.Mutex // orders calls.Add before calls.Wait
-	calls sync.WaitGroup
+	ctx    context.Context
+	cancel context.CancelFunc
+	mu     sync.Mutex // orders calls.Add before calls.Wait
+	calls  sync.WaitGroup
 }
 
 func newWaiters(lasting func(context.Context) (context.Context, error)) *waiters {
 	w := &waiters{lasting: lasting}
-	w.life, w.end = context.WithCancel(context.Background())
+	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
 
 // stop cancels the calls, rejects new ones, and waits until they have returned.
 func (w *waiters) stop() {
 	w.mu.Lock()
-	w.end()
+	w.cancel()
 	w.mu.Unlock()
 	done := make(chan struct{})
 	go func() {
@@ -54,7 +54,7 @@ func (w *waiters) stop() {
 func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
 		w.mu.Lock()
-		if w.life.Err() != nil {
+		if w.ctx.Err() != nil {
 			w.mu.Unlock()
 			return nil, rpctypes.ErrGRPCStopped
 		}
@@ -63,16 +63,17 @@ func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
 		defer w.calls.Done()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(w.life, cancel)() //nolint:contextcheck // the member's life, not the call's
+		defer context.AfterFunc(w.ctx, cancel)() //nolint:contextcheck // the member's context, not the call's
 		reply, err := handler(srv, ctx, decode, w.withLasting(interceptor))
-		if err != nil && w.life.Err() != nil {
+		if err != nil && w.ctx.Err() != nil {
 			err = rpctypes.ErrGRPCStopped
 		}
 		return reply, err
 	}
 }
 
-// withLasting runs the handler with a lasting context, once next has identified the caller.
+// withLasting returns an interceptor that runs next to identify the caller, and then runs the
+// handler with a context that survives changes of users and roles.
 func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		return next(ctx, req, info, func(ctx context.Context, req any) (any, error) {
@@ -86,7 +87,8 @@ func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServer
 	}
 }
 
-// explainLostLogin replaces the error of a call that has become anonymous while it lasted.
+// explainLostLogin replaces the error of a call whose user was deleted or changed its password
+// while the call waited.
 func explainLostLogin(ctx context.Context, err error) error {
 	if status.Convert(err).Message() != status.Convert(rpctypes.ErrGRPCUserEmpty).Message() {
 		return err
@@ -99,7 +101,7 @@ func explainLostLogin(ctx context.Context, err error) error {
 
 type loginKey struct{}
 
-// begin returns the lasting context of a call whose caller has been identified.
+// begin returns the long-lived context of a call whose caller has been identified.
 func (w *waiters) begin(ctx context.Context) (context.Context, error) {
 	ctx, err := w.lasting(context.WithValue(ctx, loginKey{}, access.From(ctx).User))
 	return ctx, status.FromContextError(err).Err()

@@ -20,14 +20,13 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// mountRegistry makes the member serve the registry over HTTP. It returns the catalog that it
-// answers from, for DNS to do so, too.
-func mountRegistry(cfg *server.Config, zone string) *lateIndex {
+// mountRegistry serves the registry's HTTP API. It returns the catalog, which DNS shares.
+func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 	cfg.SoughtKey = discovery.Prefix
-	index := &lateIndex{since: time.Now(), synced: make(chan struct{})}
+	index := &lazyCatalog{since: time.Now(), synced: make(chan struct{})}
 	log, metrics := cfg.Logger, cfg.Registry
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
-		client, err := inProcess(ctx, local, access.Part{Name: "registry", Reads: linkstate.Reserved})
+		client, err := openLocalClient(ctx, local, access.Part{Name: "registry", Reads: linkstate.Reserved})
 		if err != nil {
 			return err
 		}
@@ -39,7 +38,7 @@ func mountRegistry(cfg *server.Config, zone string) *lateIndex {
 		defer metrics.Unregister(links)
 		api := httpapi.New(httpapi.Config{
 			Source: index, Client: client, Naming: discovery.Naming{Zone: zone}, Logger: log,
-			Permit: permit(local), Stand: local.Stand, Await: index.await, Owed: owed(local), Deaf: deaf(local), MaxStale: cache.DefaultMaxAge,
+			Permit: readAuthorizer(local), Stand: local.Stand, Await: index.await, Owed: watchBacklog(local), Deaf: legacyReaders(local), MaxStale: cache.DefaultMaxAge,
 		})
 		if err := api.Include(recipeapi.OpenAPI()); err != nil {
 			return err
@@ -52,16 +51,17 @@ func mountRegistry(cfg *server.Config, zone string) *lateIndex {
 	return index
 }
 
-// suspects says which leases are kept when an unusual share of the registrations would expire at once: more than 15 in a
-// hundred, 20 at least. That one host goes with all it runs is usual.
-func suspects(keep time.Duration) node.SuspectConfig {
+// suspectConfig returns the policy for mass expiry: leases are kept if more than 15% of the
+// registrations, and at least 20, would expire at once. The loss of a single host with all its
+// services does not count.
+func suspectConfig(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
 		Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: keep,
 		Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2},
 	}
 }
 
-func owed(local server.InProcess) func(string) []httpapi.Debt {
+func watchBacklog(local server.InProcess) func(string) []httpapi.Debt {
 	return func(prefix string) []httpapi.Debt {
 		var debts []httpapi.Debt
 		for _, d := range local.Owed(prefix) {
@@ -71,20 +71,22 @@ func owed(local server.InProcess) func(string) []httpapi.Debt {
 	}
 }
 
-// deaf finds the programs of commit 879c6ff, the first release: its DNS server and its SDK's catalog don't read what operators decide.
-// Every 5 s they look whether the store lives, by a key that no later release asks for.
-func deaf(local server.InProcess) func() []string {
-	const memory = 12 * time.Second
-	return func() (who []string) {
-		for _, addr := range local.Seekers(time.Now().Add(-memory)) {
-			who = append(who, addr+" (a program of commit 879c6ff, which doesn't know what operators decide: upgrade it)")
+// legacyReaders returns a function that lists the clients of release 0.1.0, whose DNS server and
+// SDK catalog ignore operator overrides. Those clients probe the store every 5 s by reading a key
+// that no later release reads.
+func legacyReaders(local server.InProcess) func() []string {
+	const window = 12 * time.Second
+	return func() (clients []string) {
+		for _, addr := range local.Seekers(time.Now().Add(-window)) {
+			clients = append(clients, addr+" (a client of release 0.1.0, which ignores operator overrides: upgrade it)")
 		}
-		return who
+		return clients
 	}
 }
 
-// permit asks the core whether a request's caller may read what he is to be told from memory.
-func permit(local server.InProcess) func(context.Context, string) error {
+// readAuthorizer returns a function that checks whether a request's caller may read a prefix that
+// is served from the in-memory catalog.
+func readAuthorizer(local server.InProcess) func(context.Context, string) error {
 	return func(ctx context.Context, prefix string) error {
 		err := local.MayRead(ctx, prefix)
 		switch {
@@ -97,18 +99,18 @@ func permit(local server.InProcess) func(context.Context, string) error {
 	}
 }
 
-// lateIndex is a catalog that comes after the ports are bound.
-type lateIndex struct {
+// A lazyCatalog wraps a catalog that is opened only after the ports are bound.
+type lazyCatalog struct {
 	atomic.Pointer[catalog.Catalog]
 	since  time.Time
 	synced chan struct{}
 	dns    atomic.Pointer[dnsserver.Server] // nil while DNS is not served
 }
 
-// follow keeps the catalog until ctx ends. It knows the services as soon as the member serves: asked
-// earlier, the member would refuse for want of a leader, and the next try would come late.
-func (i *lateIndex) follow(ctx context.Context, local server.InProcess, cfg catalog.Config) error {
-	if local.WaitReady(ctx) != nil { // the member has ended, and tells itself why
+// follow maintains the catalog until ctx is done. It waits for the member to be ready, because an
+// earlier read would fail without a leader and the retry backoff would delay the first sync.
+func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, cfg catalog.Config) error {
+	if local.WaitReady(ctx) != nil { // the member is stopping and logs the cause
 		<-ctx.Done()
 		return nil
 	}
@@ -126,8 +128,8 @@ func (i *lateIndex) follow(ctx context.Context, local server.InProcess, cfg cata
 	return services.Close()
 }
 
-// WaitSynced returns once the services are known.
-func (i *lateIndex) WaitSynced(ctx context.Context) error {
+// WaitSynced blocks until the catalog has loaded the services.
+func (i *lazyCatalog) WaitSynced(ctx context.Context) error {
 	select {
 	case <-i.synced:
 		return nil
@@ -136,22 +138,22 @@ func (i *lateIndex) WaitSynced(ctx context.Context) error {
 	}
 }
 
-func (i *lateIndex) Snapshot() *catalog.Snapshot {
+func (i *lazyCatalog) Snapshot() *catalog.Snapshot {
 	if c := i.Load(); c != nil {
 		return c.Snapshot()
 	}
 	return nil
 }
 
-func (i *lateIndex) Staleness() time.Duration {
+func (i *lazyCatalog) Staleness() time.Duration {
 	if c := i.Load(); c != nil {
 		return c.Staleness()
 	}
 	return time.Since(i.since)
 }
 
-// await returns once the services are known as of a revision.
-func (i *lateIndex) await(ctx context.Context, rev int64) error {
+// await blocks until the catalog has reached revision rev.
+func (i *lazyCatalog) await(ctx context.Context, rev int64) error {
 	if err := i.WaitSynced(ctx); err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 
 var errLevel = errors.New("write debug, info, warn or error")
 
-// Level reads the name of a log level, also those that etcd has beyond error.
+// Level parses the name of a log level. etcd's levels above error map to error.
 func Level(s string) (slog.Level, error) {
 	switch strings.ToLower(strings.TrimSpace(s)) {
 	case "debug":

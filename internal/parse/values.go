@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// What is right, for errors.
+// Each error describes the expected form.
 var (
 	errDuration = errors.New("write a duration such as 5s, 500ms, 1m30s or 2d")
 	errSeconds  = errors.New("write whole seconds, such as 30, 30s or 5m")
@@ -19,7 +19,7 @@ var (
 	errCount    = errors.New("write a whole number, such as 10")
 	errNumber   = errors.New("write a number, such as 0.5")
 	errBool     = errors.New("write true or false")
-	errList     = errors.New("write items with commas between them; one with a comma in it stands in quotation marks")
+	errList     = errors.New("write a comma-separated list, with quotation marks around items that contain a comma")
 )
 
 var (
@@ -31,7 +31,8 @@ var (
 	decimal = regexp.MustCompile(`^[+-]?(\d[\d_]{0,40})?(\.\d{0,40})?([eE][+-]?\d{1,2})?$`)
 )
 
-// Duration reads 1m30s as Go does, a number alone as seconds, and days.
+// Duration parses a Go duration such as 1m30s. It also accepts days, as in 2d, and a plain number
+// of seconds.
 func Duration(s string) (time.Duration, error) {
 	s = strings.ReplaceAll(strings.TrimSpace(s), " ", "")
 	if bare.MatchString(s) {
@@ -56,7 +57,7 @@ func Duration(s string) (time.Duration, error) {
 	return full + d, nil
 }
 
-// Seconds reads a duration of whole seconds.
+// Seconds parses a duration that must be a whole number of seconds.
 func Seconds(s string) (int64, error) {
 	d, err := Duration(s)
 	if err != nil || d%time.Second != 0 {
@@ -65,7 +66,8 @@ func Seconds(s string) (int64, error) {
 	return int64(d / time.Second), nil
 }
 
-// Size reads bytes: K, KB, M and so on are powers of a thousand, Ki, KiB, Mi those of 1024.
+// Size parses a number of bytes. The suffixes K, KB, M and so on are powers of 1000, and Ki, KiB,
+// Mi and so on are powers of 1024.
 func Size(s string) (int64, error) {
 	if digits, err := Count(s); err == nil {
 		s = digits
@@ -86,8 +88,8 @@ func Size(s string) (int64, error) {
 	return int64(n), nil
 }
 
-// Count reads a whole number and returns its digits, however many there are. Leading zeros do not
-// change it. It also reads 0x1f, 1_000, 10.0 and 8.589934592e+09, the form that Helm writes.
+// Count parses an integer of any size and returns it in decimal. Leading zeros do not mean octal.
+// It also accepts 0x1f, 1_000, 10.0 and 8.589934592e+09, the form that Helm writes.
 func Count(s string) (string, error) {
 	s = strings.TrimSpace(s)
 	if !whole.MatchString(s) {
@@ -111,7 +113,7 @@ func Count(s string) (string, error) {
 	return sign + s, nil
 }
 
-// Number reads one with or without a fraction.
+// Number parses a finite floating-point number.
 func Number(s string) (float64, error) {
 	n, err := strconv.ParseFloat(strings.TrimSpace(s), 64)
 	if err != nil || math.IsNaN(n) || math.IsInf(n, 0) {
@@ -120,8 +122,8 @@ func Number(s string) (float64, error) {
 	return n, nil
 }
 
-// List reads items with commas between them, and leaves out spaces around them and items that are empty. An item with a
-// comma in it stands in quotation marks.
+// List parses a comma-separated list. It trims spaces and drops empty items. An item that contains
+// a comma must be quoted.
 func List(s string) (items []string, err error) {
 	if !strings.Contains(s, `"`) {
 		return trimmed(strings.Split(s, ",")), nil
@@ -144,7 +146,7 @@ func trimmed(items []string) (kept []string) {
 	return kept
 }
 
-// Bool reads what people call true and false.
+// Bool parses true, t, yes, y, on and 1, and their opposites, ignoring case.
 func Bool(s string) (bool, error) {
 	switch strings.ToLower(strings.TrimSpace(s)) {
 	case "true", "t", "yes", "y", "on", "1":

@@ -1,8 +1,6 @@
-// Package systemd tells systemd how this process stands, if it was started by
-// a unit with Type=notify; otherwise nothing is told to anybody.
-//
-//   - [Tell] says that it serves, or that it stops.
-//   - [Watch] says that it lives, if the unit has WatchdogSec.
+// Package systemd implements the systemd service protocols: readiness notification ([Tell]), the
+// watchdog ([Watch]), and keeping listening sockets open across restarts ([Store]). Outside a unit
+// with Type=notify, notifications do nothing.
 package systemd
 
 import (
@@ -13,31 +11,31 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 )
 
-// What there is to tell.
+// States for Tell.
 const (
 	Ready    = daemon.SdNotifyReady
 	Stopping = daemon.SdNotifyStopping
 )
 
-// Tell passes a state on.
+// Tell sends a state notification to systemd and logs any failure.
 func Tell(log *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
-		log.Warn("systemd can't be told how this process stands; it may take it for one that hangs", "state", state, "error", err)
+		log.Warn("cannot notify systemd; it may treat this process as hung", "state", state, "error", err)
 	}
 }
 
-// Watch says that the process lives each time that alive has returned nil, until
-// ctx ends. While alive doesn't return nothing is said, and systemd starts the
-// process anew.
+// Watch sends a watchdog notification each time alive returns nil, until ctx is done. If alive
+// hangs, the notifications stop and systemd restarts the process. Watch returns immediately if the
+// unit has no WatchdogSec.
 func Watch(ctx context.Context, log *slog.Logger, alive func(context.Context) error) {
-	within, err := daemon.SdWatchdogEnabled(false)
+	timeout, err := daemon.SdWatchdogEnabled(false)
 	if err != nil {
-		log.Warn("systemd's watchdog can't be served; it will take this process for one that hangs", "error", err)
+		log.Warn("cannot read the watchdog settings; systemd will treat this process as hung", "error", err)
 	}
-	if err != nil || within <= 0 {
+	if err != nil || timeout <= 0 {
 		return
 	}
-	beat := time.NewTicker(within / 3)
+	beat := time.NewTicker(timeout / 3)
 	defer beat.Stop()
 	for {
 		if alive(ctx) == nil {

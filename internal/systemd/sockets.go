@@ -1,9 +1,3 @@
-// Package systemd opens the agent's listening sockets and, under systemd, keeps them open across restarts.
-//
-// A [Store] hands each new socket to systemd's file descriptor store (FileDescriptorStoreMax in the unit), and takes it back in the next
-// process. Queries and connections that arrive in between wait in the kernel's queue instead of being refused.
-//
-// One goroutine uses a Store, while the agent starts.
 package systemd
 
 import (
@@ -24,7 +18,12 @@ import (
 // releaseTime is how long systemd may take to close a socket.
 const releaseTime = 2 * time.Second
 
-// Store opens sockets. The zero Store keeps none across restarts.
+// A Store opens listening sockets and keeps them open across restarts. It passes each new socket to
+// systemd's file descriptor store (FileDescriptorStoreMax in the unit), and the next process
+// inherits it. Queries and connections that arrive in between wait in the kernel's queue instead of
+// being refused.
+//
+// The zero Store keeps no sockets across restarts. A Store is not safe for concurrent use.
 type Store struct {
 	log       *slog.Logger
 	notify    string              // systemd's socket
@@ -44,14 +43,15 @@ func Inherit(log *slog.Logger) Store {
 // Keeps reports whether sockets may outlive the process.
 func (s *Store) Keeps() bool { return s.notify != "" }
 
-// Listen returns a "tcp" or "unix" listener for a purpose, such as a flag's name. A socket file gets the given mode.
+// Listen returns a "tcp" or "unix" listener for a purpose, such as a flag's name. A socket file
+// gets the given mode.
 func (s *Store) Listen(purpose, network, address string, mode fs.FileMode) (net.Listener, error) {
 	if network != "unix" {
 		return open(s, purpose+" tcp "+address, net.FileListener, func() (net.Listener, error) { return net.Listen(network, address) })
 	}
 	inherit := func(f *os.File) (net.Listener, error) {
 		if _, err := os.Stat(address); err != nil {
-			return nil, err // without its file, nobody can reach it
+			return nil, err // the socket is unreachable without its file
 		}
 		return net.FileListener(f)
 	}
@@ -88,7 +88,7 @@ func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind f
 	return socket, err
 }
 
-// ReleaseUnused closes the inherited sockets that nothing has asked for.
+// ReleaseUnused closes the inherited sockets that have not been claimed.
 func (s *Store) ReleaseUnused() {
 	for name := range s.inherited {
 		s.release(name)
@@ -102,7 +102,7 @@ func (s *Store) release(name string) {
 	Tell(s.log, "FDSTOREREMOVE=1\nFDNAME="+name)
 }
 
-// listenUnix replaces a socket file that no process serves.
+// listenUnix listens on a Unix socket, replacing a stale socket file.
 func (s *Store) listenUnix(path string, mode fs.FileMode) (net.Listener, error) {
 	if path == "" || strings.HasPrefix(path, "@") {
 		return nil, fmt.Errorf("%q is not the path of a file", path)

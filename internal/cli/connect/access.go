@@ -11,39 +11,42 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Access is how to reach a cluster, as flags, variables or a file say it. Only Endpoints is needed.
+// Access holds the settings for connecting to a cluster. Only Endpoints is required.
 type Access struct {
 	Endpoints []string
-	// CA, Cert and Key are files: authorities to verify members with, and a client certificate. They are read again for each new
-	// connection.
+	// CA, Cert and Key name the files with the CAs that verify members, the client certificate and
+	// its key. They are read again for each new connection.
 	CA, Cert, Key string
-	// TLS is spoken to endpoints that don't say whether it is, as it is with any of the files.
+	// TLS enables TLS for endpoints without a scheme. Setting any of the files implies it.
 	TLS bool
-	// ServerName is what the members' certificates are for, if it isn't the endpoint's host.
+	// ServerName, if set, is the name to verify in members' certificates instead of the endpoint's
+	// host.
 	ServerName string
-	// AnyCertificate takes members for what they say they are.
+	// AnyCertificate disables verification of the members' certificates.
 	AnyCertificate bool
-	// User is NAME or NAME:PASSWORD. In the second form it has no use for Password and PasswordFile.
+	// User is NAME or NAME:PASSWORD. The second form is used only if Password and PasswordFile are
+	// empty.
 	User     string
 	Password string
 	// PasswordFile is read again for each login.
 	PasswordFile string
-	// Ask, if set, asks for the password of a NAME that has none here.
+	// Ask, if set, prompts for the password when none is configured.
 	Ask func() (string, error)
-	// Said is where the TLS files were named, for errors.
+	// Said names the flags or fields that set the TLS files, for error messages.
 	Said string
 }
 
-// AddFlags adds the flags that say how to reach a cluster to a command that runs on its own for long.
+// AddFlags defines the TLS and login flags of a daemon.
 func (a *Access) AddFlags(f *pflag.FlagSet) {
-	f.StringVar(&a.CA, "cacert", "", "certificates to verify the members with")
+	f.StringVar(&a.CA, "cacert", "", "CA certificates used to verify the members")
 	f.StringVar(&a.Cert, "cert", "", "client certificate")
-	f.StringVar(&a.Key, "key", "", "client certificate's key")
+	f.StringVar(&a.Key, "key", "", "private key for --cert")
 	f.StringVar(&a.User, "user", "", "user to log in as: NAME with --password-file, or NAME:PASSWORD")
-	f.StringVar(&a.PasswordFile, "password-file", "", "file with the user's password in its first line")
+	f.StringVar(&a.PasswordFile, "password-file", "", "file whose first line is the user's password")
 }
 
-// Config is the SDK's configuration. It reads the files, so that mistakes show before anything is connected.
+// Config returns the SDK configuration. It reads the files, so that errors are detected before
+// connecting.
 func (a Access) Config() (sdk.Config, error) {
 	cfg := sdk.Config{Endpoints: a.Endpoints}
 	t, err := a.TLSConfig()
@@ -60,7 +63,8 @@ func (a Access) Config() (sdk.Config, error) {
 	return cfg, err
 }
 
-// TLSConfig is nil where nothing asks for TLS; https endpoints then use the system's authorities.
+// TLSConfig returns the TLS configuration, or nil if no TLS option is set. https endpoints then use
+// the system's CAs.
 func (a Access) TLSConfig() (*tls.Config, error) {
 	if !a.TLS && a.CA+a.Cert+a.Key == "" && !a.AnyCertificate {
 		return nil, nil
@@ -76,7 +80,7 @@ func (a Access) TLSConfig() (*tls.Config, error) {
 func (a Access) login() (user, password string, err error) {
 	switch {
 	case a.PasswordFile != "" && a.User == "":
-		return "", "", errors.New("a password file without a user: give both")
+		return "", "", errors.New("a password file is set without a user: give both")
 	case a.PasswordFile != "":
 		password, err = ReadPassword(a.PasswordFile)
 		return a.User, password, err

@@ -1,18 +1,13 @@
-// Package connect is how a command of muster's reaches a cluster: the flags, environment variables and password files that say where
-// its members are and who asks, made into the SDK's configuration.
+// Package connect converts a command's flags, environment variables and password files into the SDK
+// configuration for a cluster.
 //
-// # Main types
-//
-// An Access holds what was said, and Access.Config checks it and makes a sdk.Config of it. SetFlags gives `muster ctl` the values of
-// its variables, Endpoints the registrar its list of members, and Discover finds members by a domain's SRV records.
+// [Access] holds the settings, and [Access.Config] validates them and returns an sdk.Config.
+// [SetFlags] applies the environment variables of `muster ctl`, and [Discover] finds members
+// through SRV records.
 //
 // # Variables
 //
-// MUSTERCTL_NAME goes before ETCDCTL_NAME, and a flag before both. For the members there is MUSTER_ENDPOINTS between the two, which
-// the registrar and `muster ctl` share. Where it and ETCDCTL_ENDPOINTS name different members, `muster ctl` refuses to choose: a
-// write to the wrong cluster is worse than none.
-//
-// # Concurrency
-//
-// Nothing here is global or runs on.
+// A flag overrides MUSTERCTL_NAME, which overrides ETCDCTL_NAME. MUSTER_ENDPOINTS, which the
+// registrar and `muster ctl` share, ranks between the two variables. If it and ETCDCTL_ENDPOINTS
+// name different members, `muster ctl` fails rather than risk writing to the wrong cluster.
 package connect

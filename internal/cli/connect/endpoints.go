@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// ErrNoRecords is a domain without records of members.
+// ErrNoRecords is returned for a domain without usable SRV records.
 var ErrNoRecords = errors.New("no usable SRV record")
 
-// Discover finds members by the SRV records of a domain: those that speak TLS, and the others if insecure says so. name is
-// the suffix of the service's name.
+// Discover returns the client endpoints in the SRV records of domain. It omits endpoints without
+// TLS unless insecure is true. name is an optional suffix for the service name.
 func Discover(ctx context.Context, domain, name string, insecure bool, warnings io.Writer) ([]string, error) {
 	if name != "" {
 		name = "-" + name

@@ -48,13 +48,13 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 		busy.Go(func() { s.churn(ctx) })
 	}
 	var times [2][]time.Duration
-	busy.Go(func() { times = askInTurn(ctx, us, alone) })
+	busy.Go(func() { times = timeLookups(ctx, us, alone) })
 	for _, s := range []*site{eu, ap} {
 		s.write(append(registration("web", 1, s.wan), sdk.OpPut("/config/precious", nil)))
 	}
 	us.ctl("service set web --failover eu,ap")
 	us.answers("web.svc", eu.wan)
-	for _, s := range []*site{us, alone} { // the two that are compared have the same readers
+	for _, s := range []*site{us, alone} { // the compared sites get the same read load
 		s.start("dns --listen 127.0.0.1:8601")
 		s.start("agent --endpoints 127.0.0.1:2379 --dns-listen 127.0.0.1:8602 --data-dir agent-" + s.name)
 	}
@@ -159,7 +159,8 @@ func (s *site) under(prefix string) map[string]string {
 	return out
 }
 
-// churn has instances and keys come and go, about five times a second. Writes fail while the cluster is down.
+// churn adds and removes instances and keys about five times a second. Writes fail while the
+// cluster is down.
 func (s *site) churn(ctx context.Context) {
 	for ctx.Err() == nil {
 		n := rand.IntN(50)
@@ -173,8 +174,9 @@ func (s *site) churn(ctx context.Context) {
 	}
 }
 
-// askInTurn times an own name at two sites, in random order, so that both meet the same load of the machine.
-func askInTurn(ctx context.Context, a, b *site) (times [2][]time.Duration) {
+// timeLookups times lookups of a local name at two sites, in random order so that both see the same
+// machine load.
+func timeLookups(ctx context.Context, a, b *site) (times [2][]time.Duration) {
 	client, question := dns.Client{Timeout: 10 * time.Second}, new(dns.Msg).SetQuestion("own.svc.muster.internal.", dns.TypeA)
 	for ctx.Err() == nil {
 		i := rand.IntN(2)

@@ -1,4 +1,5 @@
-// Package link is the command `muster link`: the flags around discovery/link, and one copier for each copy that they ask for.
+// Package link implements `muster link`. It runs one discovery/link replicator for the registry and
+// one for each key prefix in the flags.
 package link
 
 import (
@@ -28,28 +29,28 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// options are the flags.
+// options holds the command's flags.
 type options struct {
-	own, from connect.Access
-	fromTLS   string
-	keys      []string
-	keysOnly  bool
-	maxBytes  string
-	each      link.Config // what all copies share
+	local, from connect.Access
+	fromTLS     string
+	keys        []string
+	keysOnly    bool
+	maxBytes    string
+	shared      link.Config // settings shared by all replicators
 }
 
-// Command is "muster link".
+// Command returns the `muster link` command.
 func Command() *cobra.Command {
-	o := options{own: connect.Access{Said: "--cacert, --cert and --key"}, from: connect.Access{Said: "--from-tls, --from-cacert, --from-cert and --from-key"}}
+	o := options{local: connect.Access{Said: "--cacert, --cert and --key"}, from: connect.Access{Said: "--from-tls, --from-cacert, --from-cert and --from-key"}}
 	logs := config.DefaultLog()
 	cmd := &cobra.Command{
 		Use:   "link DC",
-		Short: "Keep a copy of another data centre's services, or keys, in this cluster",
+		Short: "Replicate another data centre's services or keys into this cluster",
 		Long: `Keep a copy of another data centre's registry in this cluster. Its services are then found as web.svc.DC.dc.muster.internal and with
 ?dc=DC, and 'muster ctl service set --failover' can send traffic there. Lookups never leave this data centre.
 
 First name this cluster with 'muster ctl dc name', and run 'muster ctl dc admit' in the other one. Run the link on two hosts: one
-copies and the other stands by. 'muster ctl dc list' shows the copy's age, and 'muster ctl dc forget' ends the link.`,
+replicates and the other is a standby. 'muster ctl dc list' shows the copy's age, and 'muster ctl dc forget' ends the link.`,
 		Example: `  muster link eu --from https://10.2.0.1:2379,https://10.2.0.2:2379 --from-tls link-us/
   muster link eu --from 10.2.0.1:2379 --keys /config/=/eu/config/`,
 		Args: cobra.ExactArgs(1),
@@ -63,50 +64,50 @@ copies and the other stands by. 'muster ctl dc list' shows the copy's age, and '
 			if err != nil {
 				return err
 			}
-			o.each.DC, o.each.Logger = args[0], log
+			o.shared.DC, o.shared.Logger = args[0], log
 			return o.run(ctx)
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&o.own.Endpoints, "endpoints", nil, "members of this cluster (default: MUSTER_ENDPOINTS, else 127.0.0.1:2379)")
-	o.own.AddFlags(f)
+	f.StringSliceVar(&o.local.Endpoints, "endpoints", nil, "members of this cluster (default: MUSTER_ENDPOINTS, else 127.0.0.1:2379)")
+	o.local.AddFlags(f)
 	f.StringSliceVar(&o.from.Endpoints, "from", nil, "members of the other cluster")
-	f.StringVar(&o.fromTLS, "from-tls", "", "folder with ca.crt, client.crt and client.key for the other cluster, as 'muster pki issue client' makes it")
-	f.StringVar(&o.from.CA, "from-cacert", "", "certificates to verify the other cluster's members with")
+	f.StringVar(&o.fromTLS, "from-tls", "", "folder with ca.crt, client.crt and client.key for the other cluster, as created by 'muster pki issue client'")
+	f.StringVar(&o.from.CA, "from-cacert", "", "CA certificates used to verify the other cluster's members")
 	f.StringVar(&o.from.Cert, "from-cert", "", "client certificate for the other cluster")
-	f.StringVar(&o.from.Key, "from-key", "", "that certificate's key")
+	f.StringVar(&o.from.Key, "from-key", "", "private key for --from-cert")
 	f.StringVar(&o.from.User, "from-user", "", "user in the other cluster: NAME with --from-password-file, or NAME:PASSWORD")
-	f.StringVar(&o.from.PasswordFile, "from-password-file", "", "file with that user's password in its first line")
-	f.StringArrayVar(&o.keys, "keys", nil, "also copy plain keys, as `FROM=TO`: a prefix there and an unused prefix here; may be repeated")
+	f.StringVar(&o.from.PasswordFile, "from-password-file", "", "file whose first line is the password of --from-user")
+	f.StringArrayVar(&o.keys, "keys", nil, "also copy plain keys, as `FROM=TO`: a prefix in the other cluster and an unused local prefix; may be repeated")
 	f.BoolVar(&o.keysOnly, "keys-only", false, "copy --keys and not the registry")
-	f.BoolVar(&o.each.Leased, "leased", false, "with --keys: also copy keys that have a lease; their copies stay while the source is out of reach")
-	f.BoolVar(&o.each.AcceptSource, "accept-source", false, "carry out the deletes that wait since the source was restored or founded anew; give it for one start only")
-	f.IntVar(&o.each.MaxCount, "max-count", link.DefaultMaxCount, "most instances, or plain keys, in a copy")
-	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "largest `size` of a copy")
+	f.BoolVar(&o.shared.Leased, "leased", false, "with --keys: also copy keys that have a lease; the copies remain while the source is unreachable")
+	f.BoolVar(&o.shared.AcceptSource, "accept-source", false, "apply the deletes held back since the source was restored or bootstrapped again; use it for one start only")
+	f.IntVar(&o.shared.MaxCount, "max-count", link.DefaultMaxCount, "maximum number of instances or plain keys in a copy")
+	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "maximum `size` of a copy")
 	logs.AddFlags(f)
 	return cmd
 }
 
-// run keeps all copies until ctx or one of them ends.
+// run runs all replicators until ctx is done or one of them stops.
 func (o *options) run(ctx context.Context) error {
-	copies, err := o.copies()
+	copies, err := o.linkConfigs()
 	if err != nil {
 		return config.Usage(err)
 	}
-	if len(o.own.Endpoints) == 0 {
-		o.own.Endpoints = []string{cmp.Or(clientenv.Endpoints(config.Getenv), "127.0.0.1:2379")}
+	if len(o.local.Endpoints) == 0 {
+		o.local.Endpoints = []string{cmp.Or(clientenv.Endpoints(config.Getenv), "127.0.0.1:2379")}
 	}
-	own, err := reach("--endpoints", o.own)
+	own, err := clientConfig("--endpoints", o.local)
 	if err != nil {
 		return config.Usage(err)
 	}
-	own.Logger = o.each.Logger
-	client, err := openOwn(ctx, own)
+	own.Logger = o.shared.Logger
+	client, err := openLocal(ctx, own)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	log := o.each.Logger
+	log := o.shared.Logger
 	systemd.Tell(log, systemd.Ready)
 	defer systemd.Tell(log, systemd.Stopping)
 
@@ -118,7 +119,7 @@ func (o *options) run(ctx context.Context) error {
 	errs := make([]error, len(copies))
 	for i, cfg := range copies {
 		faults := cfg.Warnings
-		cfg.Client, cfg.Warnings = client, func() []string { return append(faults(), strangers(conn)...) }
+		cfg.Client, cfg.Warnings = client, func() []string { return append(faults(), mismatchWarnings(conn)...) }
 		wg.Go(func() {
 			defer cancel()
 			errs[i] = link.Run(ctx, cfg)
@@ -126,29 +127,29 @@ func (o *options) run(ctx context.Context) error {
 	}
 	wg.Wait()
 	if err = cmp.Or(errs...); errors.Is(err, link.ErrForgotten) {
-		log.Info("the data centre was forgotten; the link ends", "dc", o.each.DC)
+		log.Info("the data centre was removed with 'dc forget'; stopping the link", "dc", o.shared.DC)
 		return nil
 	}
 	return err
 }
 
-// openOwn opens a client that stays with its cluster through an outage of any length.
-func openOwn(ctx context.Context, cfg sdk.Config) (*sdk.Client, error) {
+// openLocal opens a client that stays bound to its cluster through an outage of any length.
+func openLocal(ctx context.Context, cfg sdk.Config) (*sdk.Client, error) {
 	b := binding.New(binding.Config{Policy: binding.Strict, Logger: cfg.Logger})
 	return sdk.Open(binding.NewContext(ctx, b), cfg)
 }
 
-// strangers returns a warning for each of --endpoints that leads to another cluster.
-func strangers(conn binding.Conn) (lines []string) {
+// mismatchWarnings returns a warning for each of --endpoints that belongs to another cluster.
+func mismatchWarnings(conn binding.Conn) (lines []string) {
 	for _, endpoint := range slices.Sorted(maps.Keys(conn.Binding().Status(conn).Strangers)) {
 		lines = append(lines, fmt.Sprintf("another cluster answers at %s and is ignored: correct --endpoints", endpoint))
 	}
 	return lines
 }
 
-// copies checks the flags and returns the copies that they ask for.
-func (o *options) copies() (copies []link.Config, err error) {
-	cfg := o.each
+// linkConfigs validates the flags and returns the configuration of each replicator.
+func (o *options) linkConfigs() (copies []link.Config, err error) {
+	cfg := o.shared
 	if cfg.MaxBytes, err = parse.Size(o.maxBytes); err != nil {
 		return nil, fmt.Errorf("--max-bytes: %w", err)
 	}
@@ -164,10 +165,10 @@ func (o *options) copies() (copies []link.Config, err error) {
 		from.Cert = cmp.Or(from.Cert, filepath.Join(o.fromTLS, "client.crt"))
 		from.Key = cmp.Or(from.Key, filepath.Join(o.fromTLS, "client.key"))
 	}
-	if cfg.Source, err = reach("--from", from); err != nil {
+	if cfg.Source, err = clientConfig("--from", from); err != nil {
 		return nil, err
 	}
-	cfg.Warnings = func() []string { return append(o.own.Problems(time.Now()), from.Problems(time.Now())...) }
+	cfg.Warnings = func() []string { return append(o.local.Problems(time.Now()), from.Problems(time.Now())...) }
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -186,13 +187,13 @@ func (o *options) copies() (copies []link.Config, err error) {
 	return copies, nil
 }
 
-// reach makes the SDK's configuration for the cluster that a flag names.
-func reach(flag string, a connect.Access) (cfg sdk.Config, err error) {
+// clientConfig returns the SDK configuration for a cluster. flag names its endpoints in errors.
+func clientConfig(flag string, a connect.Access) (cfg sdk.Config, err error) {
 	if a.Endpoints, err = sdk.ParseEndpoints(a.Endpoints...); err != nil {
 		return cfg, fmt.Errorf("%s: %w", flag, err)
 	}
 	if len(a.Endpoints) == 0 {
-		return cfg, fmt.Errorf("%s is missing: name members, such as https://10.2.0.1:2379", flag)
+		return cfg, fmt.Errorf("%s is missing: list the members, such as https://10.2.0.1:2379", flag)
 	}
 	return a.Config()
 }

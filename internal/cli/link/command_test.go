@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestMistakesInTheFlagsAreNamedBeforeAnythingIsDialed(t *testing.T) {
+func TestInvalidFlagsFailBeforeDialing(t *testing.T) {
 	const from = " --from unix:///nonexistent"
 	for args, want := range map[string]string{
 		"eu":                                    "--from is missing",
@@ -33,8 +33,8 @@ func TestMistakesInTheFlagsAreNamedBeforeAnythingIsDialed(t *testing.T) {
 	}
 }
 
-func TestTheOwnClientIsBoundStrictly(t *testing.T) {
-	client, err := openOwn(t.Context(), sdk.Config{Endpoints: []string{"unix://" + filepath.Join(t.TempDir(), "none")}})
+func TestLocalClientIsBoundStrictly(t *testing.T) {
+	client, err := openLocal(t.Context(), sdk.Config{Endpoints: []string{"unix://" + filepath.Join(t.TempDir(), "none")}})
 	if err != nil {
 		t.Fatal(err)
 	}

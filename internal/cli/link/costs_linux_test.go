@@ -18,7 +18,7 @@ var costs = flag.Bool("costs", false, "measure what a link costs, which takes a 
 
 const oneWay = 40 * time.Millisecond
 
-// It prints the figures for the table in docs/operate/links.md, each with its limit.
+// This test prints the figures for the table in docs/operate/links.md, each with its limit.
 func TestWhatALinkCosts(t *testing.T) {
 	if !*costs {
 		t.Skip("make link-costs")
@@ -79,7 +79,8 @@ func TestWhatALinkCosts(t *testing.T) {
 	row(fmt.Sprintf("Log entries here while the source writes %d times a second", n/3), 100, float64(us.revision()-before)/time.Since(begun).Seconds(), "a second")
 }
 
-// meter returns a function that tells how many bytes have crossed the site's WAN interface since.
+// meter returns a function that reports the bytes that have crossed the site's WAN interface since
+// meter was called.
 func (s *site) meter() func() float64 {
 	total := func() float64 {
 		n, err := strconv.ParseFloat(s.sh(`awk '$1 == "%s9:" { printf "%%d", $2 + $10 }' /proc/net/dev`, s.name), 64)
@@ -90,7 +91,7 @@ func (s *site) meter() func() float64 {
 	return func() float64 { return total() - before }
 }
 
-// heap is the size of a catalog of this site once it has a data centre's registry.
+// heap returns the heap size of a catalog of this site that has loaded the registry of dc.
 func (s *site) heap(dc string) float64 {
 	live := func() float64 {
 		var m runtime.MemStats
@@ -109,7 +110,8 @@ func (s *site) heap(dc string) float64 {
 	return live() - before
 }
 
-// delayed returns an address that leads to another, oneWay later in each direction.
+// delayed returns the address of a proxy to the given address that adds a delay of oneWay in each
+// direction.
 func (w *world) delayed(to string) string {
 	l, err := net.Listen("tcp", "10.8.0.100:0")
 	w.ok(l, err)

@@ -22,14 +22,16 @@ import (
 // insideEnv holds the path of the program once the test runs in its own namespaces.
 const insideEnv = "MUSTER_LINK_TEST_PROGRAM"
 
-// world is two networks: 10.9.0.0/24 is the WAN, and over 10.8.0.0/24 the test reaches each cluster whatever happens to the WAN.
+// A world has two networks: 10.9.0.0/24 is the WAN, and 10.8.0.0/24 lets the test reach each
+// cluster even when the WAN is cut.
 type world struct {
 	*testing.T
 	dir, muster string
 	sites       int
 }
 
-// enter runs the test again in new network, mount and process namespaces. It returns the world there, and nil outside.
+// enter runs the test again in new network, mount and process namespaces. It returns the world
+// there, and nil outside.
 func enter(t *testing.T, flag string) *world {
 	w := &world{T: t, dir: t.TempDir(), muster: os.Getenv(insideEnv)}
 	if w.muster == "" {
@@ -78,7 +80,7 @@ func (w *world) await(p *program.Process, line string) {
 	w.ok(nil, p.AwaitLine(ctx, line))
 }
 
-// site is a cluster of one member in a network namespace. Its WAN port speaks TLS.
+// A site is a single-member cluster in a network namespace. Its WAN port uses TLS.
 type site struct {
 	*world
 	name, near, wan string
@@ -126,7 +128,7 @@ func (s *site) ctl(args string) string {
 	return s.sh("muster ctl --endpoints %s:2379 %s", s.near, args)
 }
 
-// dig returns the answer to a question for a name's addresses as text, or the error.
+// dig returns the response to an address query as text, or the error.
 func (s *site) dig(name string) string {
 	r, err := dns.Exchange(new(dns.Msg).SetQuestion(name+".muster.internal.", dns.TypeA).SetEdns0(1232, false), s.near+":8600")
 	return fmt.Sprint(r, err)

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// The files of a folder.
+// Names of the files in the PKI directory.
 const (
 	ca, caKey         = "ca.crt", "ca.key"
 	peerCA, peerCAKey = "peer-ca.crt", "peer-ca.key"
@@ -30,34 +30,35 @@ const (
 
 const year = 365 * 24 * time.Hour
 
-// options are what the commands have in common.
+// options holds the flags that the subcommands share.
 type options struct {
 	dir   string
 	years int
 }
 
-// Command is "muster pki".
+// Command returns the `muster pki` command.
 func Command() *cobra.Command {
 	o := &options{}
 	cmd := &cobra.Command{
 		Use:   "pki",
-		Short: "Make certificates for a cluster, its members and its clients",
+		Short: "Create certificates for a cluster, its members and its clients",
 		Example: `  muster pki init
   muster pki issue member m1 10.0.0.1 m1.example.com
   muster pki issue client anne`,
 	}
-	cmd.PersistentFlags().StringVar(&o.dir, "dir", "pki", "folder with the authorities and all that they signed")
-	issue := &cobra.Command{Use: "issue", Short: "Sign a certificate; running members and agents take up a renewed one by themselves"}
+	cmd.PersistentFlags().StringVar(&o.dir, "dir", "pki", "directory for the CAs and the certificates that they issue")
+	issue := &cobra.Command{Use: "issue", Short: "Issue a certificate; running members and agents reload renewed certificates automatically"}
 	issue.AddCommand(
-		o.command("member NAME HOST...", "For a member, and the names and addresses that it is reached at", 1, cobra.MinimumNArgs(2), o.member),
-		o.command("client USER", "For a client, whose user the name is once users are on", 1, cobra.ExactArgs(1), o.client),
+		o.command("member NAME HOST...", "Issue a member's certificates for the given host names and addresses", 1, cobra.MinimumNArgs(2), o.issueMember),
+		o.command("client USER", "Issue a client certificate that authenticates as USER", 1, cobra.ExactArgs(1), o.issueClient),
 	)
-	cmd.AddCommand(o.command("init", "Make the authorities", 10, cobra.NoArgs, o.init), issue,
-		o.command("revoke CERTIFICATE...", "Add certificates to the list that --client-crl-file and --peer-crl-file take", 0, cobra.MinimumNArgs(1), o.revoke))
+	cmd.AddCommand(o.command("init", "Create the client and peer certificate authorities", 10, cobra.NoArgs, o.init), issue,
+		o.command("revoke CERTIFICATE...", "Add certificates to the revocation list for --client-crl-file and --peer-crl-file", 0, cobra.MinimumNArgs(1), o.revoke))
 	return cmd
 }
 
-// command makes one whose certificates are valid for some years, if it makes any.
+// command returns a subcommand. If years is positive, it is the default of the subcommand's --years
+// flag.
 func (o *options) command(use, short string, years int, args cobra.PositionalArgs, run func(io.Writer, []string) error) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) error {
 		if years > 0 && o.years < 1 {
@@ -66,7 +67,7 @@ func (o *options) command(use, short string, years int, args cobra.PositionalArg
 		return run(cmd.OutOrStdout(), args)
 	}}
 	if years > 0 {
-		cmd.Flags().IntVar(&o.years, "years", years, "how long it is valid")
+		cmd.Flags().IntVar(&o.years, "years", years, "validity of the certificate in years")
 		cmd.PreRun = func(cmd *cobra.Command, _ []string) {
 			if !cmd.Flags().Changed("years") {
 				o.years = years // the flag's variable is shared
@@ -80,7 +81,7 @@ func (o *options) path(name ...string) string {
 	return filepath.Join(append([]string{o.dir}, name...)...)
 }
 
-func (o *options) valid() time.Duration { return time.Duration(o.years) * year }
+func (o *options) validity() time.Duration { return time.Duration(o.years) * year }
 
 func (o *options) init(out io.Writer, _ []string) error {
 	if err := vfs.EnsureDir(vfs.OS(), o.dir); err != nil {
@@ -88,9 +89,9 @@ func (o *options) init(out io.Writer, _ []string) error {
 	}
 	for _, a := range []struct{ name, cert, key string }{{"muster", ca, caKey}, {"muster members", peerCA, peerCAKey}} {
 		if _, err := os.Stat(o.path(a.key)); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s exists: what it signed would be worth nothing: choose another --dir", o.path(a.key))
+			return fmt.Errorf("%s exists, and replacing it would invalidate its certificates: choose another --dir", o.path(a.key))
 		}
-		authority, err := pki.NewAuthority(a.name, o.valid())
+		authority, err := pki.NewAuthority(a.name, o.validity())
 		if err == nil {
 			err = authority.SaveNew(o.path(a.cert), o.path(a.key))
 		}
@@ -98,16 +99,17 @@ func (o *options) init(out io.Writer, _ []string) error {
 			return err
 		}
 	}
-	fmt.Fprintf(out, "%s has two authorities, for clients and for members. Keep it to yourself: whoever has %s lets himself in.\n"+
+	fmt.Fprintf(out, "Created two CAs in %s, for clients and for members. Keep the directory private: anyone with %s can access the cluster.\n"+
 		"Next: muster pki issue member NAME HOST... for each member, muster pki issue client USER for each client.\n", o.dir, caKey)
 	return nil
 }
 
-// issue signs a certificate into the folder of whom it is for, and puts the authority beside it.
+// issue writes a new certificate and key to folder, together with the certificate of the signing
+// CA.
 func (o *options) issue(authority, key, folder, file string, r pki.Request) error {
 	a, err := pki.LoadAuthority(o.path(authority), o.path(key))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s has no authority: run 'muster pki init' first, or give --dir", o.dir)
+		return fmt.Errorf("%s has no CA: run 'muster pki init' first, or give --dir", o.dir)
 	}
 	if err != nil {
 		return err
@@ -130,46 +132,46 @@ func (o *options) issue(authority, key, folder, file string, r pki.Request) erro
 	return i.Save(o.path(folder, file+".crt"), o.path(folder, file+".key"))
 }
 
-// folder refuses names that would lead elsewhere.
-func folder(name string) error {
+// checkFolderName rejects names that are not a single visible path element.
+func checkFolderName(name string) error {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, `/\`) {
-		return fmt.Errorf("%q can't be the name of a folder: choose another one", name)
+		return fmt.Errorf("%q is not a valid directory name: choose another name", name)
 	}
 	return nil
 }
 
-// hostName is what may stand in a certificate: names, also with a star in front.
+// hostName matches the DNS names that a certificate may contain, including wildcards.
 var hostName = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_.])?$`)
 
-func (o *options) member(out io.Writer, args []string) error {
+func (o *options) issueMember(out io.Writer, args []string) error {
 	name, hosts := args[0], args[1:]
-	if err := folder(name); err != nil {
+	if err := checkFolderName(name); err != nil {
 		return err
 	}
 	for _, h := range hosts {
 		if net.ParseIP(h) == nil && !hostName.MatchString(h) {
-			return fmt.Errorf("%q is no host: write its name or address alone, without https:// and port", h)
+			return fmt.Errorf("%q is not a host: give only a name or address, without https:// or a port", h)
 		}
 	}
 	all := slices.Concat(hosts, []string{"localhost", "127.0.0.1", "::1"})
 	if err := errors.Join(
-		o.issue(ca, caKey, name, "server", pki.Request{CommonName: name, Hosts: all, Valid: o.valid()}),
-		o.issue(peerCA, peerCAKey, name, "peer", pki.Request{CommonName: name, Hosts: all, Valid: o.valid()}),
+		o.issue(ca, caKey, name, "server", pki.Request{CommonName: name, Hosts: all, Valid: o.validity()}),
+		o.issue(peerCA, peerCAKey, name, "peer", pki.Request{CommonName: name, Hosts: all, Valid: o.validity()}),
 	); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, `%[1]s has what %[2]s needs. Copy it to its host and start the member beside it:
+	fmt.Fprintf(out, `%[1]s holds the certificates of %[2]s. Copy it to the member's host and run this in its parent directory:
 muster server --name %[2]s \
   --listen-client-urls https://0.0.0.0:2379 --advertise-client-urls https://%[3]s:2379 \
   --listen-peer-urls https://0.0.0.0:2380 --initial-advertise-peer-urls https://%[3]s:2380 \
   --cert-file %[2]s/server.crt --key-file %[2]s/server.key --trusted-ca-file %[2]s/ca.crt --client-cert-auth \
   --peer-cert-file %[2]s/peer.crt --peer-key-file %[2]s/peer.key --peer-trusted-ca-file %[2]s/peer-ca.crt --peer-client-cert-auth
-With several members, add --initial-cluster NAME=https://HOST:2380,... with all of them, the same everywhere.
+With several members, add --initial-cluster NAME=https://HOST:2380,... listing all of them, with the same value on each.
 `, o.path(name), name, bracketed(hosts[0]))
 	return nil
 }
 
-// bracketed is a host as it stands in a URL.
+// bracketed returns host in URL form, with brackets around an IPv6 address.
 func bracketed(host string) string {
 	if strings.Contains(host, ":") {
 		return "[" + host + "]"
@@ -177,12 +179,12 @@ func bracketed(host string) string {
 	return host
 }
 
-func (o *options) client(out io.Writer, args []string) error {
+func (o *options) issueClient(out io.Writer, args []string) error {
 	name := args[0]
-	if err := folder(name); err != nil {
+	if err := checkFolderName(name); err != nil {
 		return err
 	}
-	if err := o.issue(ca, caKey, name, "client", pki.Request{CommonName: name, Valid: o.valid()}); err != nil {
+	if err := o.issue(ca, caKey, name, "client", pki.Request{CommonName: name, Valid: o.validity()}); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "muster ctl --endpoints https://HOST:2379 --cacert %[1]s/ca.crt --cert %[1]s/client.crt --key %[1]s/client.key\n", o.path(name))
@@ -197,6 +199,6 @@ func (o *options) revoke(out io.Writer, args []string) error {
 	if err := a.Revoke(o.path(revoked), args...); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "%s lists them: copy it to the members that have it as --client-crl-file or --peer-crl-file; they read it at the next connection.\n", o.path(revoked))
+	fmt.Fprintf(out, "Updated %s. Copy it to the members that use it as --client-crl-file or --peer-crl-file; they reload it on the next connection.\n", o.path(revoked))
 	return nil
 }

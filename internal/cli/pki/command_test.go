@@ -19,7 +19,7 @@ func run(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
-func TestEachMemberAndClientGetsAFolderWithoutTheAuthoritiesKeys(t *testing.T) {
+func TestIssuedFoldersOmitCAKeys(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "pki")
 	for _, args := range [][]string{{"init"}, {"issue", "member", "m1", "fd00::1", "m1.example.com"}, {"issue", "client", "anne"}} {
 		out, err := run(t, append(args, "--dir", dir)...)
@@ -50,7 +50,7 @@ func TestEachMemberAndClientGetsAFolderWithoutTheAuthoritiesKeys(t *testing.T) {
 	}
 }
 
-func TestMistakesAreRefusedWithTheRemedy(t *testing.T) {
+func TestErrorsIncludeARemedy(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := run(t, "issue", "client", "anne", "--dir", dir); err == nil || !strings.Contains(err.Error(), "run 'muster pki init' first") {
 		t.Errorf("without an authority: %v", err)
@@ -59,12 +59,12 @@ func TestMistakesAreRefusedWithTheRemedy(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, args := range map[string][]string{
-		"choose another --dir":       {"init"},
-		"can't be the name":          {"issue", "client", "../anne"},
-		"give at least 1":            {"issue", "client", "anne", "--years", "0"},
-		"there is no PEM":            {"revoke", filepath.Join(dir, "empty")},
-		"without https:// and port":  {"issue", "member", "m1", "m1.example.com", "https://10.0.0.1:2380"},
-		"requires at least 2 arg(s)": {"issue", "member", "m1"},
+		"choose another --dir":          {"init"},
+		"is not a valid directory name": {"issue", "client", "../anne"},
+		"give at least 1":               {"issue", "client", "anne", "--years", "0"},
+		"there is no PEM":               {"revoke", filepath.Join(dir, "empty")},
+		"without https:// or a port":    {"issue", "member", "m1", "m1.example.com", "https://10.0.0.1:2380"},
+		"requires at least 2 arg(s)":    {"issue", "member", "m1"},
 	} {
 		if err := os.WriteFile(filepath.Join(dir, "empty"), nil, 0o600); err != nil {
 			t.Fatal(err)

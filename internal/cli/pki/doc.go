@@ -1,8 +1,7 @@
-// Package pki is `muster pki`: authorities and certificates for a cluster, made in a
-// minute. The making is core/pki's; here are the commands and which file is for what.
+// Package pki implements `muster pki`, which creates the CAs and certificates of a cluster.
+// core/pki does the cryptography; this package defines the commands and the file layout.
 //
-// A folder has two authorities: one for whatever clients see and show, one for members among
-// themselves, so that no client's certificate opens a peer port. Each member and each client
-// gets a folder of its own that is copied to its host as a whole; the
-// authorities' keys stay behind.
+// A PKI directory has two CAs, one for client traffic and one for peer traffic, so that a client
+// certificate cannot be used on a peer port. Each member and client gets its own subdirectory, to
+// be copied to its host. The CA keys stay in the parent directory.
 package pki

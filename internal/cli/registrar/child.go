@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// child is the wrapped command, in a process group of its own.
+// A child is the wrapped command, running in its own process group.
 type child struct {
 	pid  int
-	done chan struct{} // closed when it has ended; status is set then
+	done chan struct{} // closed after the command has exited and status is set
 
 	mu struct { // guards against signalling a process that was reaped
 		sync.Mutex
@@ -23,8 +23,8 @@ type child struct {
 	}
 }
 
-// startChild starts the command. Its exit code for a command that can't be started follows the shell's: 127 if it isn't
-// found, 126 otherwise.
+// startChild starts the command. If that fails, the error has the exit code that a shell would use:
+// 127 if the command is not found, and 126 otherwise.
 func startChild(argv, env []string) (*child, error) {
 	path, err := exec.LookPath(argv[0])
 	if err != nil {
@@ -36,7 +36,7 @@ func startChild(argv, env []string) (*child, error) {
 	}
 	attr := &syscall.SysProcAttr{Setpgid: true}
 	if inForeground(os.Stdin) {
-		// Otherwise it would be stopped when it reads from the terminal.
+		// A background process group would be stopped when it reads from the terminal.
 		attr.Foreground, attr.Ctty = true, int(os.Stdin.Fd()) //nolint:gosec // a file descriptor
 	}
 	p, err := os.StartProcess(path, argv, &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Sys: attr})
@@ -44,19 +44,19 @@ func startChild(argv, env []string) (*child, error) {
 		return nil, &ExitError{Code: 126, Why: fmt.Sprintf("command: %v", err)}
 	}
 	c := &child{pid: p.Pid, done: make(chan struct{})}
-	_ = p.Release() // it is waited for below, with all others
+	_ = p.Release() // reap waits for all children
 	go c.reap()
 	return c, nil
 }
 
-// inForeground reports whether f is a terminal and this process group has it.
+// inForeground reports whether f is a terminal with this process group in the foreground.
 func inForeground(f *os.File) bool {
 	pgrp, err := unix.IoctlGetInt(int(f.Fd()), unix.TIOCGPGRP) //nolint:gosec // a file descriptor
 	return err == nil && pgrp == unix.Getpgrp()
 }
 
-// reap waits for every child until the command itself has ended. As PID 1, orphans become our children; elsewhere there
-// is only the command. After that nobody needs reaping: this process is about to end.
+// reap waits for children until the command itself has exited. As PID 1, this process also inherits
+// orphans and must reap them. It exits soon after the command, so later orphans need no reaping.
 func (c *child) reap() {
 	defer close(c.done)
 	for {
@@ -74,7 +74,7 @@ func (c *child) reap() {
 	}
 }
 
-// signal sends to the whole process group.
+// signal sends s to the command's process group.
 func (c *child) signal(s syscall.Signal) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -83,8 +83,9 @@ func (c *child) signal(s syscall.Signal) {
 	}
 }
 
-// exit is what this process must end with: nil for 0. It may be called once done is closed.
-func (c *child) exit() error {
+// exitError returns an error with the command's exit code, or nil if the code is 0. Call it only
+// after done is closed.
+func (c *child) exitError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ws := c.mu.status

@@ -15,7 +15,7 @@ import (
 	lib "github.com/musterhq/muster/registrar"
 )
 
-// ExitError ends the program with a code of the wrapped command's.
+// An ExitError makes the program exit with the exit code of the wrapped command.
 type ExitError struct {
 	Code int
 	Why  string
@@ -23,10 +23,10 @@ type ExitError struct {
 
 func (e *ExitError) Error() string { return e.Why }
 
-// ExitCode is the code to exit with.
+// ExitCode returns e.Code.
 func (e *ExitError) ExitCode() int { return e.Code }
 
-// storeFlags say how to reach the cluster; they override the file.
+// storeFlags holds the flags for connecting to the cluster. They override the file.
 type storeFlags struct {
 	endpoints          []string
 	cacert, cert, key  string
@@ -37,16 +37,16 @@ type storeFlags struct {
 func (f *storeFlags) add(cmd *cobra.Command) {
 	fs := cmd.Flags()
 	fs.StringSliceVar(&f.endpoints, "endpoints", nil, "members of the cluster, host:port or URL; also from MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS (default 127.0.0.1:2379)")
-	fs.StringVar(&f.cacert, "cacert", "", "certificates to verify the members with")
+	fs.StringVar(&f.cacert, "cacert", "", "CA certificates used to verify the members")
 	fs.StringVar(&f.cert, "cert", "", "client certificate")
-	fs.StringVar(&f.key, "key", "", "client certificate's key")
+	fs.StringVar(&f.key, "key", "", "private key for --cert")
 	fs.StringVar(&f.user, "user", "", "user to authenticate as")
-	fs.StringVar(&f.passwordFile, "password-file", "", "file with the user's password in its first line")
+	fs.StringVar(&f.passwordFile, "password-file", "", "file whose first line is the user's password")
 	f.log = config.DefaultLog()
 	f.log.AddFlags(fs)
 }
 
-// apply overrides the configuration by what was given.
+// apply overrides c with the flags that were set.
 func (f *storeFlags) apply(c *lib.StoreConfig) {
 	if list := clientenv.Endpoints(config.Getenv); list != "" && len(c.Endpoints) == 0 {
 		c.Endpoints = []string{list}
@@ -65,18 +65,18 @@ func (f *storeFlags) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	return f.log.Open(cmd.ErrOrStderr(), new(slog.LevelVar))
 }
 
-// Command returns "registrar" with its subcommand "run".
+// Command returns the `muster registrar` command and its subcommand run.
 func Command() *cobra.Command {
 	var store storeFlags
 	var file string
 	cmd := &cobra.Command{
 		Use:   "registrar --config FILE",
 		Short: "Keep this host's services registered",
-		Long: `Keeps the services of a configuration file registered: checks their health, holds one lease, and makes the store
-say what file and checks say, however often the cluster goes away.
+		Long: `Keeps the services in a configuration file registered. The registrar runs their health checks, holds one lease, and keeps
+the registry consistent with the file and the check results, including after cluster outages.
 
-SIGTERM and SIGINT take the instances out of traffic (drain), wait drain.delay, deregister and end; a second one doesn't
-wait. SIGHUP reads the file anew: all of it is validated first, and a bad file changes nothing.`,
+SIGTERM and SIGINT take the instances out of traffic (drain), wait for drain.delay, deregister and exit. A second signal
+skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 		Example: `  muster registrar --config /etc/muster/registrar.yaml
   muster registrar --config registrar.yaml --endpoints 10.0.0.1:2379,10.0.0.2:2379
 
@@ -95,7 +95,7 @@ wait. SIGHUP reads the file anew: all of it is validated first, and a bad file c
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
-				return config.Usage(errors.New("which services? give --config FILE, or see muster registrar run --help"))
+				return config.Usage(errors.New("no services to register: give --config FILE, or see muster registrar run --help"))
 			}
 			logger, err := store.logger(cmd)
 			if err != nil {

@@ -23,10 +23,11 @@ import (
 	lib "github.com/musterhq/muster/registrar"
 )
 
-// TestMain lets this test binary be the program: what waits for all children can't live in the tests' own process.
+// TestMain lets the test binary run as the program, because code that reaps all children cannot
+// share a process with the tests.
 func TestMain(m *testing.M) {
 	switch os.Getenv("MUSTER_TEST_AS") {
-	case "init": // as PID 1: orphans become our children
+	case "init": // act as PID 1 and adopt orphans
 		if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 			panic(err)
 		}
@@ -52,7 +53,7 @@ func TestMain(m *testing.M) {
 // program is a running muster registrar.
 type program struct {
 	cmd *exec.Cmd
-	out chan string // lines of stdout and stderr; closed when both are
+	out chan string // lines of stdout and stderr; closed at EOF of both
 
 	mu  sync.Mutex
 	all []string
@@ -89,7 +90,7 @@ func launch(t *testing.T, as string, args ...string) *program {
 		close(exited)
 	}()
 	t.Cleanup(func() {
-		for range 3 { // the third kills the command and everything of its group
+		for range 3 { // the third signal kills the command's process group
 			_ = p.cmd.Process.Signal(syscall.SIGTERM)
 			select {
 			case <-exited:
@@ -110,7 +111,7 @@ func launch(t *testing.T, as string, args ...string) *program {
 // await waits for a line that contains want.
 func (p *program) await(t *testing.T, want string) string {
 	t.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
 		select {
 		case line, ok := <-p.out:
@@ -129,7 +130,7 @@ func (p *program) await(t *testing.T, want string) string {
 // end waits for the program's end and returns its exit code.
 func (p *program) end(t *testing.T) int {
 	t.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
 		select {
 		case _, ok := <-p.out:
@@ -149,11 +150,11 @@ func (p *program) signal(t *testing.T, s syscall.Signal) {
 	}
 }
 
-// away is a store that nobody serves: the command must work all the same.
-var away = []string{"run", "--name", "web", "--port", "http=8080", "--node", "h1", "--addr", "10.0.0.1", "--endpoints", "127.0.0.1:1"} //nolint:gochecknoglobals // a constant
+// offlineArgs name an unreachable cluster. The command must run regardless.
+var offlineArgs = []string{"run", "--name", "web", "--port", "http=8080", "--node", "h1", "--addr", "10.0.0.1", "--endpoints", "127.0.0.1:1"} //nolint:gochecknoglobals // a constant
 
 func wrap(extra []string, script string) []string {
-	return append(append(append([]string(nil), away...), extra...), "--", "sh", "-c", script)
+	return append(append(append([]string(nil), offlineArgs...), extra...), "--", "sh", "-c", script)
 }
 
 func TestTheExitCodeIsTheCommands(t *testing.T) {
@@ -162,7 +163,7 @@ func TestTheExitCodeIsTheCommands(t *testing.T) {
 			t.Errorf("%s: %d, want %d", script, got, want)
 		}
 	}
-	p := launch(t, "registrar", append(append([]string(nil), away...), "--", "/no/such/command")...)
+	p := launch(t, "registrar", append(append([]string(nil), offlineArgs...), "--", "/no/such/command")...)
 	if got := p.end(t); got != 127 {
 		t.Errorf("no such command: %d", got)
 	}
@@ -178,7 +179,7 @@ func TestSignalsGoToTheCommandAndTermOnlyAfterTheDrain(t *testing.T) {
 	p.await(t, "got hup")
 	p.signal(t, syscall.SIGTERM)
 	p.await(t, "draining")
-	p.await(t, "going on without a drain") // the store is away
+	p.await(t, "cannot drain the services") // the cluster is unreachable
 	p.await(t, "got term")
 	if got := p.end(t); got != 7 {
 		t.Fatalf("exit code %d", got)
@@ -209,7 +210,8 @@ func TestACommandThatDoesNotStopIsKilled(t *testing.T) {
 }
 
 func TestOrphansAreReapedAsPID1Must(t *testing.T) {
-	// The command leaves fifty orphans behind, which end at once, and then looks for zombies among its parent's children.
+	// The command leaves fifty orphans behind, which end at once, and then looks for zombies among
+	// its parent's children.
 	p := launch(t, "init", wrap(nil, `
 for i in $(seq 50); do (true & ) ; done
 parent=$PPID
@@ -233,7 +235,7 @@ func TestTheCommandFindsTheAPIInItsEnvironment(t *testing.T) {
 	_, url, _ := strings.Cut(p.await(t, "url="), "url=")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	// The checks start with the agent's first round: until then there is no such check.
+	// The check does not exist until the registrar's first pass.
 	for code := 0; code != http.StatusNoContent; {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, url+"/v1/pass/ttl", strings.NewReader("fine"))
 		if err != nil {
@@ -251,8 +253,8 @@ func TestTheCommandFindsTheAPIInItsEnvironment(t *testing.T) {
 	p.await(t, "check changed")
 }
 
-func TestMistakesAreNamedBeforeAnythingStarts(t *testing.T) {
-	// A mistake that is no longer one must fail the test, not run on against the default endpoint.
+func TestInvalidFlagsFailBeforeStarting(t *testing.T) {
+	// If invalid input is accepted by mistake, the test must not contact the default endpoint.
 	t.Setenv("MUSTER_ENDPOINTS", "unix://"+t.TempDir()+"/absent")
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -318,7 +320,7 @@ func TestRunFlagsMakeAConfiguration(t *testing.T) {
 	}
 }
 
-func TestNumbersOfZeroAndCapitalLettersAreTaken(t *testing.T) {
+func TestZeroValuesAndUpperCaseAreAccepted(t *testing.T) {
 	f := runFlags{name: "Web", ports: []string{"HTTP=8080"}, node: "H1", addr: "10.0.0.1", checks: []string{"HTTP:/healthz", "ttl:10"}, zero: discovery.Zeros{Priority: true}}
 	cfg, err := f.config()
 	if err == nil {

@@ -1,18 +1,19 @@
-// Package registrar is the command group "muster registrar": the sidecar that keeps a host's services registered, from
-// a file or wrapped around one command.
+// Package registrar implements `muster registrar`, a sidecar that keeps services registered, either
+// from a configuration file or for the lifetime of one command.
 //
-// Command returns the commands; flags and wiring are here, and what belongs to processes and signals. What is registered
-// and how is package registrar's (the library's).
+// This package handles flags, processes and signals. The top-level registrar package does the
+// registration.
 //
 // # The wrapped command
 //
-// It runs in a process group of its own, which gets the signals that this process gets. SIGTERM and SIGINT come to it
-// only after the instances have been drained; a second one at once, a third kills. Every child that ends is reaped, as
-// PID 1 must. The exit code is the command's, or 128 + the signal that ended it. An ExitError carries it: the caller's
-// main must exit with its ExitCode.
+// The command runs in its own process group, to which signals are forwarded. The first SIGTERM or
+// SIGINT is forwarded only after the instances have been drained, a second one is forwarded
+// immediately, and a third kills the command. All children are reaped, as PID 1 must do. The exit
+// code is that of the command, or 128 plus the signal that terminated it. An [ExitError] carries
+// the code to main.
 //
-// # Refusals
+// # Startup errors
 //
-// An API address that isn't on loopback, a configuration with anything unknown in it, a command that can't be found
-// (exit code 127, before anything is registered).
+// The registrar fails before it registers anything if the API address is not on loopback, if the
+// configuration has unknown fields, or if the command cannot be found (exit code 127).
 package registrar

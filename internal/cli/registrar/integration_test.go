@@ -26,9 +26,9 @@ type server struct {
 	client  string // host:port
 }
 
-// patience is how long a test waits for what must come about on the busiest
-// machine; how soon it does is held to the clock of a bubble, in package registrar.
-const patience = time.Minute
+// waitTimeout is long enough for a heavily loaded machine. The top-level registrar package tests
+// the actual timing with a fake clock.
+const waitTimeout = time.Minute
 
 func startServer(t *testing.T) *server {
 	t.Helper()
@@ -55,7 +55,8 @@ func (s *server) wipe(t *testing.T) {
 
 func (s *server) open(t *testing.T) *sdk.Client {
 	t.Helper()
-	// As muster dns does: a store that lost its disk is another cluster, and its services are still wanted.
+	// Like muster dns, accept any cluster: a wiped store has a new identity, but its services are
+	// still needed.
 	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{s.client}, AnyCluster: true})
 	if err != nil {
 		t.Fatal(err)
@@ -84,7 +85,7 @@ func watch(t *testing.T, s *server) watcher {
 	return watcher{c, client}
 }
 
-// await waits until the service default/web stands so, and returns how long that took.
+// await waits until the service default/web has the wanted state, and returns the time taken.
 func (w watcher) await(t *testing.T, want string, within time.Duration) time.Duration {
 	t.Helper()
 	began, timeout := time.Now(), time.After(within)
@@ -114,14 +115,14 @@ func TestFromRegistrationToTheCatalogAndBack(t *testing.T) {
 	s := startServer(t)
 	w := watch(t, s)
 	p := launch(t, "registrar", webArgs(s, "--tag", "v2", "--drain-delay", "200ms", "--", "sleep", "1000")...)
-	w.await(t, "h1-web=PASSING", patience)
+	w.await(t, "h1-web=PASSING", waitTimeout)
 	in := w.Snapshot().Instance("default", "web", "h1-web").Instance
 	if in.Endpoints[0].Addr != "127.0.0.1" || in.Tags[0] != "v2" || in.Owner != "h1" {
 		t.Fatalf("registered %+v", in)
 	}
 	p.signal(t, syscall.SIGTERM)
-	w.await(t, "h1-web=DRAINING", patience)
-	w.await(t, "", patience)
+	w.await(t, "h1-web=DRAINING", waitTimeout)
+	w.await(t, "", waitTimeout)
 	if got := p.end(t); got != 143 {
 		t.Fatalf("exit code %d", got)
 	}
@@ -136,9 +137,9 @@ func TestACommandThatEndsIsDeregisteredAtOnce(t *testing.T) {
 	w := watch(t, s)
 	p := launch(t, "registrar", webArgs(s, "--drain-delay", "1m", "--", "sh", "-c", "trap 'exit 5' USR1; echo up; while :; do sleep 0.05; done")...)
 	p.await(t, "up")
-	w.await(t, "h1-web=PASSING", patience)
+	w.await(t, "h1-web=PASSING", waitTimeout)
 	p.signal(t, syscall.SIGUSR1)
-	w.await(t, "", patience)
+	w.await(t, "", waitTimeout)
 	if got := p.end(t); got != 5 {
 		t.Fatalf("exit code %d", got)
 	}
@@ -163,7 +164,7 @@ func TestAFileIsReloadedOnHangupAndABadOneChangesNothing(t *testing.T) {
 	p.await(t, "names no services")
 	write("first")
 	p.signal(t, syscall.SIGHUP)
-	w.await(t, "first=PASSING", patience)
+	w.await(t, "first=PASSING", waitTimeout)
 	if err := os.WriteFile(file, []byte(none), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -174,12 +175,12 @@ func TestAFileIsReloadedOnHangupAndABadOneChangesNothing(t *testing.T) {
 	p.await(t, "the old one stays in force")
 	write("second")
 	p.signal(t, syscall.SIGHUP)
-	w.await(t, "second=PASSING", patience)
+	w.await(t, "second=PASSING", waitTimeout)
 	if leases, err := w.client.Leases(t.Context()); err != nil || len(leases) != 1 {
 		t.Fatalf("leases %v, %v", leases, err)
 	}
 	p.signal(t, syscall.SIGTERM)
-	w.await(t, "", patience)
+	w.await(t, "", waitTimeout)
 	if got := p.end(t); got != 0 {
 		t.Fatalf("exit code %d", got)
 	}
@@ -189,14 +190,14 @@ func TestAKilledRegistrarLeavesWithItsLease(t *testing.T) {
 	s := startServer(t)
 	w := watch(t, s)
 	p := launch(t, "registrar", webArgs(s)...)
-	w.await(t, "h1-web=PASSING", patience)
+	w.await(t, "h1-web=PASSING", waitTimeout)
 	p.signal(t, syscall.SIGKILL)
-	if took := w.await(t, "", patience); took < time.Second {
+	if took := w.await(t, "", waitTimeout); took < time.Second {
 		t.Fatalf("gone after %v", took)
 	}
 }
 
-func TestChecksDecideOverARealServer(t *testing.T) {
+func TestChecksUpdateHealthOnARealServer(t *testing.T) {
 	var code atomic.Int32
 	code.Store(503)
 	app := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(int(code.Load())) }))
@@ -204,23 +205,22 @@ func TestChecksDecideOverARealServer(t *testing.T) {
 	s := startServer(t)
 	w := watch(t, s)
 	p := launch(t, "registrar", webArgs(s, "--check", "http:"+strings.TrimPrefix(app.URL, "http:")+"/healthz", "--check-interval", "100ms", "--log-level", "debug")...)
-	w.await(t, "h1-web=STARTING", patience)
+	w.await(t, "h1-web=STARTING", waitTimeout)
 	p.await(t, "waiting for its first pass: 503 from "+app.URL)
 	code.Store(200)
-	w.await(t, "h1-web=PASSING", patience)
+	w.await(t, "h1-web=PASSING", waitTimeout)
 	code.Store(500)
-	t.Logf("failed check to catalog: %v", w.await(t, "h1-web=CRITICAL", patience))
+	t.Logf("failed check to catalog: %v", w.await(t, "h1-web=CRITICAL", waitTimeout))
 	code.Store(429)
-	w.await(t, "h1-web=WARNING", patience)
+	w.await(t, "h1-web=WARNING", waitTimeout)
 }
 
-// TestItComesBackWhateverHappenedToTheServer is trap 1 of the reference, against a real server.
-func TestItComesBackWhateverHappenedToTheServer(t *testing.T) {
+func TestRegistrationSurvivesServerRestartAndWipe(t *testing.T) {
 	s := startServer(t)
 	w := watch(t, s)
 	launch(t, "registrar", webArgs(s)...)
 	const up = "h1-web=PASSING"
-	w.await(t, up, patience)
+	w.await(t, up, waitTimeout)
 	ref := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
 	for name, fault := range map[string]func() error{
 		"key deleted": func() error {
@@ -243,19 +243,20 @@ func TestItComesBackWhateverHappenedToTheServer(t *testing.T) {
 			if err := fault(); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			w.await(t, "", patience)
-			t.Logf("%s: back after %v", name, w.await(t, up, patience))
+			w.await(t, "", waitTimeout)
+			t.Logf("%s: back after %v", name, w.await(t, up, waitTimeout))
 		}
 	}
 	s.kill()
 	s.start(t)
-	w.await(t, up, patience)
+	w.await(t, up, waitTimeout)
 	s.wipe(t)
 	s.start(t)
-	// The catalog finds out that the store went back in time, and the registrar that its lease is gone.
+	// The catalog detects that the revision went backwards, and the registrar detects that its
+	// lease is gone.
 	fresh := watch(t, s)
-	t.Logf("store emptied: back after %v", fresh.await(t, up, patience))
-	timeout := time.After(patience)
+	t.Logf("store emptied: back after %v", fresh.await(t, up, waitTimeout))
+	timeout := time.After(waitTimeout)
 	for w.Snapshot().Rev() > fresh.Snapshot().Rev() {
 		select {
 		case <-w.Updates():
@@ -263,7 +264,7 @@ func TestItComesBackWhateverHappenedToTheServer(t *testing.T) {
 			t.Fatalf("the catalog shows revision %d of a store at %d", w.Snapshot().Rev(), fresh.Snapshot().Rev())
 		}
 	}
-	w.await(t, up, patience)
+	w.await(t, up, waitTimeout)
 }
 
 func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
@@ -294,9 +295,9 @@ func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
 	if _, err := cat.WaitSynced(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.await(t, "i0=PASSING", patience)
+	w.await(t, "i0=PASSING", waitTimeout)
 	proxy.cut()
-	cluster.Eventually(t, patience, 10*time.Millisecond, "the catalog notices the lost connection", func() bool { return cat.Staleness() != 0 })
+	cluster.Eventually(t, waitTimeout, 10*time.Millisecond, "the catalog notices the lost connection", func() bool { return cat.Staleness() != 0 })
 	put(1)
 	if err := reg.Deregister(t.Context(), 0, discovery.Ref{NS: "default", Svc: "web", ID: "i0"}); err != nil {
 		t.Fatal(err)
@@ -313,12 +314,12 @@ func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
 		t.Fatal("the last snapshot wasn't kept")
 	}
 	proxy.join()
-	w.await(t, "i1=PASSING i2=PASSING", patience)
+	w.await(t, "i1=PASSING i2=PASSING", waitTimeout)
 	if st := cat.Stats(); st.Resyncs < 2 {
 		t.Fatalf("no full listing: %+v", st)
 	}
 	put(3)
-	w.await(t, "i1=PASSING i2=PASSING i3=PASSING", patience)
+	w.await(t, "i1=PASSING i2=PASSING i3=PASSING", waitTimeout)
 }
 
 func TestThousandsOfRegistrationsPerSecond(t *testing.T) {
@@ -363,7 +364,7 @@ func TestThousandsOfRegistrationsPerSecond(t *testing.T) {
 	}
 }
 
-// proxy passes connections on, until it is cut.
+// A proxy forwards connections until it is cut.
 type proxy struct {
 	addr, to string
 	l        net.Listener

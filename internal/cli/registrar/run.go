@@ -14,7 +14,7 @@ import (
 	lib "github.com/musterhq/muster/registrar"
 )
 
-// runDrainDelay is short: whoever stops a container gives it ten seconds in all.
+// runDrainDelay is short because container runtimes allow only ten seconds for the whole shutdown.
 const runDrainDelay = 2 * time.Second
 
 // runFlags describe one service.
@@ -36,17 +36,17 @@ func runCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run --name NAME --port [NAME=]PORT [flags] [-- COMMAND [ARG…]]",
 		Short: "Register one service for as long as a command runs",
-		Long: `Starts a command, registers one service for it, passes signals on, and deregisters when it ends; exits with the
-command's exit code. Without a command it registers until SIGTERM.
+		Long: `Starts a command, registers one service for it, forwards signals, and deregisters the service when the command exits.
+The exit code is that of the command. Without a command, the service stays registered until SIGTERM.
 
-SIGTERM and SIGINT first take the instance out of traffic, wait --drain-delay, and only then go to the command; a second
-one goes to it at once, a third kills. It is fit to be a container's PID 1. In a systemd unit with Type=notify it is the
-command that tells when it is ready: such a unit needs NotifyAccess=all.
+SIGTERM and SIGINT take the instance out of traffic and are forwarded to the command after --drain-delay. A second signal
+is forwarded immediately, and a third kills the command. The registrar can run as PID 1 of a container. In a systemd unit
+with Type=notify the command itself must report readiness, so the unit needs NotifyAccess=all.
 
-Checks: http:/path asks the service's port named http (or its only port), http://host:port/path a URL; tcp connects to
-the only port, tcp:NAME to a named one, tcp:host:port anywhere; ttl:10s waits to be told: the command finds the URL for
-that in MUSTER_REGISTRAR_URL and does PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (warn, fail) at least that often. With
-checks, the service gets traffic once they have all passed; until then it is listed as STARTING.`,
+Checks: http:/path requests the path on the port named http (or the only port), and http://host:port/path requests that
+URL. tcp connects to the only port, tcp:NAME to a named port, and tcp:host:port to that address. With ttl:10s, the command
+must send PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) at least every 10 seconds. A service with checks is
+listed as STARTING and gets no traffic until all of them have passed.`,
 		Example: `  muster registrar run --name web --port http=8080 --check http:/healthz -- ./web --listen :8080
   muster registrar run --name db --port 5432 --check tcp --tag primary --meta team=x -- postgres
   muster registrar run --name job --port metrics=9100 --check ttl:30s -- ./job
@@ -76,41 +76,41 @@ checks, the service gets traffic once they have all passed; until then it is lis
 		},
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&f.name, "name", "", "service name (needed)")
-	fs.StringArrayVar(&f.ports, "port", nil, "port, such as http=8080 or dns=53/udp; may be repeated (needed without --worker)")
+	fs.StringVar(&f.name, "name", "", "service name (required)")
+	fs.StringArrayVar(&f.ports, "port", nil, "port, such as http=8080 or dns=53/udp; may be repeated (required without --worker)")
 	fs.BoolVar(&f.worker, "worker", false, "register a service without a port")
 	fs.StringVar(&f.ns, "ns", "", "namespace (default \"default\")")
 	fs.StringVar(&f.id, "id", "", "instance id (default NODE-NAME)")
-	fs.StringVar(&f.node, "node", "", "node name (default the host's)")
-	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX (default the one the store is reached from)")
+	fs.StringVar(&f.node, "node", "", "node name (default the host name)")
+	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
 	fs.StringVar(&f.version, "version", "", "the service's version")
-	fs.StringArrayVar(&f.tags, "tag", nil, "tag; may be repeated (one with a comma in it stays one)")
-	fs.StringArrayVar(&f.meta, "meta", nil, "key=value; may be repeated")
-	fs.Uint32Var(&f.weight, "weight", 0, "weight (default 100)")
+	fs.StringArrayVar(&f.tags, "tag", nil, "service tag; may be repeated, and is not split at commas")
+	fs.StringArrayVar(&f.meta, "meta", nil, "metadata as key=value; may be repeated")
+	fs.Uint32Var(&f.weight, "weight", 0, "load-balancing weight (default 100)")
 	fs.Uint32Var(&f.priority, "priority", 0, "priority, lower is tried first (default 10)")
-	fs.StringArrayVar(&f.checks, "check", nil, "http:/path, tcp or ttl:10s; may be repeated")
-	fs.DurationVar(&f.interval, "check-interval", 0, "between probes (default 10s)")
-	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "for one probe (default 5s, at most the interval)")
-	fs.IntVar(&f.rise, "rise", 0, "good results in a row that better the status (default 2; the first counts at once)")
-	fs.IntVar(&f.fall, "fall", 0, "bad results in a row that worsen the status (default 3)")
+	fs.StringArrayVar(&f.checks, "check", nil, "health check: http:/path, tcp or ttl:10s; may be repeated")
+	fs.DurationVar(&f.interval, "check-interval", 0, "time between health checks (default 10s)")
+	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "timeout of one health check (default 5s, at most the interval)")
+	fs.IntVar(&f.rise, "rise", 0, "consecutive successes needed to improve the status (default 2; the first result applies immediately)")
+	fs.IntVar(&f.fall, "fall", 0, "consecutive failures needed to worsen the status (default 3)")
 	fs.DurationVar(&f.ttl, "ttl", 0, "how long the registration outlives a crash (default 30s)")
-	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay, "between leaving traffic and stopping the command")
-	fs.DurationVar(&f.timeout, "stop-timeout", 0, "until a command that doesn't stop is killed (default 30s)")
-	fs.StringVar(&f.leaseFile, "lease-file", "", "remember the lease here, to adopt it after a crash")
-	fs.StringVar(&f.apiUnix, "api-unix", "", "socket for the command to report to")
-	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port for the command to report to (default a free one, if there is a ttl check)")
+	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay, "time between draining the service and stopping the command")
+	fs.DurationVar(&f.timeout, "stop-timeout", 0, "time to wait for the command to stop before killing it (default 30s)")
+	fs.StringVar(&f.leaseFile, "lease-file", "", "file that stores the lease, so that it can be reused after a crash")
+	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which the command reports to ttl checks")
+	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which the command reports to ttl checks (default a free port, if there is a ttl check)")
 	store.add(cmd)
 	return cmd
 }
 
-// config makes a configuration of the flags, not yet validated.
+// config returns the unvalidated configuration that the flags describe.
 func (f *runFlags) config() (lib.Config, error) {
 	s := lib.ServiceConfig{
 		Name: f.name, NS: f.ns, ID: f.id, Version: f.version, Addr: f.addr, Tags: f.tags, Weight: f.weight, Priority: f.priority, Zero: f.zero,
 		Ports: map[string]lib.Port{}, Meta: map[string]string{},
 	}
 	if f.name == "" || len(f.ports) == 0 && !f.worker {
-		return lib.Config{}, fmt.Errorf("which service? give --name and --port, such as --name web --port http=8080")
+		return lib.Config{}, fmt.Errorf("no service to register: give --name and --port, such as --name web --port http=8080")
 	}
 	if f.worker && len(f.ports) > 0 {
 		return lib.Config{}, fmt.Errorf("a worker has no ports: leave out --worker or --port")
@@ -138,7 +138,7 @@ func (f *runFlags) config() (lib.Config, error) {
 	}
 	ttlCheck := false
 	for _, c := range f.checks {
-		ch, err := f.check(c)
+		ch, err := f.parseCheck(c)
 		if err != nil {
 			return lib.Config{}, err
 		}
@@ -156,7 +156,7 @@ func (f *runFlags) config() (lib.Config, error) {
 	return cfg, nil
 }
 
-func (f *runFlags) check(s string) (lib.CheckConfig, error) {
+func (f *runFlags) parseCheck(s string) (lib.CheckConfig, error) {
 	kind, arg, _ := strings.Cut(s, ":")
 	c := lib.CheckConfig{Interval: f.interval, Timeout: f.checkTimeout, Rise: f.rise, Fall: f.fall}
 	switch kind = strings.ToLower(kind); kind {
@@ -184,7 +184,7 @@ func (f *runFlags) check(s string) (lib.CheckConfig, error) {
 	return c, nil
 }
 
-// childEnv is the wrapped command's environment.
+// childEnv returns the environment of the wrapped command.
 func childEnv(url, socket string) []string {
 	env := os.Environ()
 	if url != "" {

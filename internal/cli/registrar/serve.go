@@ -15,18 +15,18 @@ import (
 	lib "github.com/musterhq/muster/registrar"
 )
 
-// service is what serve does.
+// service holds the parameters of serve.
 type service struct {
 	cfg     lib.Config
-	reload  func() (lib.Config, error) // nil: SIGHUP isn't ours
-	command []string                   // empty: none
+	reload  func() (lib.Config, error) // nil if SIGHUP does not reload
+	command []string                   // empty if there is no wrapped command
 	logger  *slog.Logger
 }
 
 // hurryTimeout bounds deregistration after a second signal.
 const hurryTimeout = time.Second
 
-// serve runs until a signal, or until the command ends.
+// serve keeps the services registered until a signal arrives or the command exits.
 func serve(ctx context.Context, s service) error {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT)
@@ -37,48 +37,48 @@ func serve(ctx context.Context, s service) error {
 	}
 	var cmd *child
 	reg, closeAgent, err := agent.OpenRegistrar(ctx, s.cfg, s.logger, func(url string) (err error) {
-		if len(s.command) > 0 { // first: a command that can't be started must not be registered
+		if len(s.command) > 0 { // start it first, so that a failure registers nothing
 			cmd, err = startChild(s.command, childEnv(url, s.cfg.API.Unix))
 		}
 		return err
 	})
 	if err != nil {
 		if cmd != nil {
-			stop(cmd, syscall.SIGTERM, s.cfg.Drain.Timeout, nil)
+			stopChild(cmd, syscall.SIGTERM, s.cfg.Drain.Timeout, nil)
 		}
 		return err
 	}
-	defer func() { _ = closeAgent() }() // the exit code is the command's
-	if cmd == nil {                     // a command tells of itself
+	defer func() { _ = closeAgent() }() // only the command determines the exit code
+	if cmd == nil {                     // a wrapped command reports its own readiness
 		systemd.Tell(s.logger, systemd.Ready)
 	}
 
-	l := leaving{reg: reg, cmd: cmd, signals: signals, logger: s.logger, timeout: s.cfg.Drain.Timeout}
+	l := shutdown{reg: reg, cmd: cmd, signals: signals, logger: s.logger, timeout: s.cfg.Drain.Timeout}
 	for {
 		select {
 		case sig := <-signals:
 			switch {
 			case sig == syscall.SIGTERM || sig == syscall.SIGINT:
-				return l.leave(ctx, sig.(syscall.Signal)) //nolint:forcetypeassert // signals on unix are
+				return l.run(ctx, sig.(syscall.Signal)) //nolint:forcetypeassert // always true on Unix
 			case sig == syscall.SIGHUP && s.reload != nil:
 				reload(reg, s)
 				l.timeout = reg.Config().Drain.Timeout
 			case cmd != nil:
 				cmd.signal(sig.(syscall.Signal)) //nolint:forcetypeassert // as above
 			case sig == syscall.SIGHUP || sig == syscall.SIGQUIT:
-				return l.leave(ctx, syscall.SIGTERM) // nothing to pass it on to: what it does to any program
+				return l.run(ctx, syscall.SIGTERM) // no command to forward it to, so terminate
 			}
 		case <-ctx.Done():
-			return l.leave(context.WithoutCancel(ctx), syscall.SIGTERM)
-		case <-ended(cmd):
+			return l.run(context.WithoutCancel(ctx), syscall.SIGTERM)
+		case <-exited(cmd):
 			s.logger.Info("command ended; deregistering")
 			return l.finish(context.WithoutCancel(ctx), l.timeout)
 		}
 	}
 }
 
-// ended is nil, which blocks for ever, without a command.
-func ended(c *child) <-chan struct{} {
+// exited returns a channel that is closed when c exits. If c is nil, the channel blocks forever.
+func exited(c *child) <-chan struct{} {
 	if c == nil {
 		return nil
 	}
@@ -87,7 +87,8 @@ func ended(c *child) <-chan struct{} {
 
 func reload(reg *lib.Registrar, s service) {
 	cfg, err := s.reload()
-	if err == nil && cfg.Services == nil && len(reg.Config().Services) > 0 { // cut short while it was saved, maybe
+	// the file may be half written
+	if err == nil && cfg.Services == nil && len(reg.Config().Services) > 0 {
 		err = errors.New("the file names no services: write services: [] to deregister all")
 	}
 	if err == nil {
@@ -100,8 +101,8 @@ func reload(reg *lib.Registrar, s service) {
 	s.logger.Info("configuration reloaded", "services", len(cfg.Services))
 }
 
-// leaving is the way out: drain, stop the command, deregister.
-type leaving struct {
+// A shutdown drains the services, stops the command and deregisters.
+type shutdown struct {
 	reg     *lib.Registrar
 	cmd     *child
 	signals <-chan os.Signal
@@ -109,8 +110,9 @@ type leaving struct {
 	timeout time.Duration
 }
 
-// leave goes the whole way. A second SIGTERM or SIGINT cuts the waiting short, a third kills.
-func (l *leaving) leave(ctx context.Context, sig syscall.Signal) error {
+// run performs the shutdown. A second SIGTERM or SIGINT skips the waits, and a third kills the
+// command.
+func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
 	l.logger.Info("draining", "signal", sig.String())
 	if l.cmd == nil {
 		systemd.Tell(l.logger, systemd.Stopping)
@@ -136,7 +138,7 @@ func (l *leaving) leave(ctx context.Context, sig syscall.Signal) error {
 						close(hurried)
 					case 2:
 						if l.cmd == nil {
-							os.Exit(1) // told three times: not even deregistration is waited for
+							os.Exit(1) // third signal: skip deregistration
 						}
 						l.cmd.signal(syscall.SIGKILL)
 					default:
@@ -145,7 +147,7 @@ func (l *leaving) leave(ctx context.Context, sig syscall.Signal) error {
 				case isSignal && l.cmd != nil && again != syscall.SIGCHLD:
 					l.cmd.signal(again)
 				}
-			case <-ended(l.cmd):
+			case <-exited(l.cmd):
 				hurry() // nothing is left to drain
 				<-stopWatching
 				return
@@ -155,10 +157,10 @@ func (l *leaving) leave(ctx context.Context, sig syscall.Signal) error {
 		}
 	})
 	if err := l.reg.Drain(dctx); err != nil && dctx.Err() == nil {
-		l.logger.Warn("going on without a drain", "error", err)
+		l.logger.Warn("cannot drain the services; continuing the shutdown", "error", err)
 	}
 	if l.cmd != nil {
-		stop(l.cmd, sig, l.timeout, l.logger)
+		stopChild(l.cmd, sig, l.timeout, l.logger)
 	}
 	timeout := l.timeout
 	select {
@@ -169,23 +171,23 @@ func (l *leaving) leave(ctx context.Context, sig syscall.Signal) error {
 	return l.finish(ctx, timeout)
 }
 
-// finish deregisters and returns what to exit with.
-func (l *leaving) finish(ctx context.Context, timeout time.Duration) error {
+// finish deregisters the services and returns the command's exit error.
+func (l *shutdown) finish(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := l.reg.Close(ctx); err != nil {
-		l.logger.Warn("not deregistered; the lease will end it", "error", err)
+		l.logger.Warn("cannot deregister the services; they expire with the lease", "error", err)
 	} else {
 		l.logger.Info("deregistered")
 	}
 	if l.cmd != nil {
-		return l.cmd.exit()
+		return l.cmd.exitError()
 	}
 	return nil
 }
 
-// stop ends the command: by the signal, and by force if it doesn't heed it in time.
-func stop(c *child, sig syscall.Signal, timeout time.Duration, logger *slog.Logger) {
+// stopChild sends sig to the command, and kills it if it has not exited within timeout.
+func stopChild(c *child, sig syscall.Signal, timeout time.Duration, logger *slog.Logger) {
 	c.signal(sig)
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/member"
 )
 
-// usage prints a member's many flags by subject.
+// usage prints the server's flags grouped by subject.
 func usage(cmd *cobra.Command) error {
 	out := cmd.OutOrStderr()
 	if _, err := fmt.Fprintf(out, "Usage:\n  %s\n", cmd.UseLine()); err != nil {
@@ -30,7 +30,8 @@ func usage(cmd *cobra.Command) error {
 	return nil
 }
 
-// subjects are the core's, with the mounted parts' flags behind those for users.
+// subjects returns the core's help headings, with the flags of the mounted parts after the
+// authentication flags.
 func subjects() []server.Subject {
 	mounted := server.Subject{Title: "Services, DNS and the console"}
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -38,6 +39,6 @@ func subjects() []server.Subject {
 	new(member.Parts).AddFlags(fs)
 	fs.VisitAll(func(f *pflag.Flag) { mounted.Flags = append(mounted.Flags, f.Name) })
 	all := server.Subjects()
-	users := slices.IndexFunc(all, func(s server.Subject) bool { return s.Title == "Users" })
+	users := slices.IndexFunc(all, func(s server.Subject) bool { return s.Title == "Authentication" })
 	return append(slices.Insert(all, users+1, mounted), server.Subject{Title: "Help", Flags: []string{"help", "version"}})
 }

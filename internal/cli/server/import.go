@@ -9,16 +9,16 @@ import (
 	"github.com/musterhq/muster/core/server"
 )
 
-// Import is "muster import".
+// Import returns the `muster import` command.
 func Import() *cobra.Command {
 	cfg := server.Default()
 	cmd := &cobra.Command{
 		Use:   "import ETCD-DATA-DIR --data-dir DIR",
-		Short: "Take over the data directory of a stopped etcd, 3.5 to 3.7",
-		Long: `Take over the data directory of a stopped etcd, 3.5 to 3.7: keys with their history, leases, users and roles. The revision goes
-on where it was. etcd's directory stays as it is. Of a cluster, import the member that was stopped last; the others join the
-new cluster with empty directories (muster server --join). The way back is a snapshot: muster ctl snapshot save, then
-etcdutl snapshot restore.`,
+		Short: "Import the data directory of a stopped etcd 3.5 to 3.7",
+		Long: `Import the data directory of a stopped etcd 3.5 to 3.7, including keys with their history, leases, users and roles. The revision
+is preserved, and etcd's directory is not modified. For a cluster, import the member that was stopped last; the others join the
+new cluster with empty directories (muster server --join). To return to etcd, run 'muster ctl snapshot save' and then
+'etcdutl snapshot restore'.`,
 		Example: `  systemctl stop etcd
   muster import /var/lib/etcd --data-dir /var/lib/muster
   muster server --data-dir /var/lib/muster`,
@@ -33,11 +33,11 @@ etcdutl snapshot restore.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Imported into %s: the cluster goes on at revision %d\n", nc.Dir, rev)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Imported into %s: the cluster continues at revision %d\n", nc.Dir, rev)
 			return err
 		},
 	}
 	cfg.AddFoundingFlags(cmd.Flags())
-	cmd.Flags().Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "how much data, history included, before writes are refused (0: 2 GiB)")
+	cmd.Flags().Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "data size in bytes, including history, above which writes are rejected (0: 2 GiB)")
 	return cmd
 }

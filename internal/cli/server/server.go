@@ -30,35 +30,33 @@ import (
 )
 
 const (
-	// closeTime is what an orderly stop may take: supervisors and test harnesses
-	// expect the process gone 1.5 s after SIGTERM.
+	// closeTime is the time allowed for a graceful shutdown. Supervisors and test harnesses expect
+	// the process to exit within 1.5 s of SIGTERM.
 	closeTime = 1300 * time.Millisecond
-	// closeLimit is when a stop that isn't orderly is over, too: what ignores
-	// closeTime waits for a disk or for the processor, and a supervisor would kill
-	// the process a few seconds later.
+	// closeLimit is the hard limit on shutdown. A member that overruns closeTime is blocked on disk
+	// or CPU, and a supervisor would kill it a few seconds later anyway.
 	closeLimit = 5 * time.Second
 )
 
-// AsEtcd tells whether the program was started under etcd's name, to stand in
-// for it.
+// AsEtcd reports whether the program was started under the name etcd, as a drop-in replacement.
 func AsEtcd(argv0 string) bool {
 	return strings.TrimSuffix(filepath.Base(argv0), ".exe") == "etcd"
 }
 
-// Command is `muster server`.
+// Command returns the `muster server` command.
 func Command() *cobra.Command {
 	cfg, parts := server.Default(), member.DefaultParts()
 	cmd := &cobra.Command{
 		Use:   "server",
-		Short: "Run a member",
-		Long: `Run a member of a cluster, or a cluster of its own.
+		Short: "Run a cluster member",
+		Long: `Run a member of a cluster, or a single-member cluster.
 
 Every flag is also an environment variable (MUSTER_DATA_DIR, else ETCD_DATA_DIR)
-and a field of the YAML file given by --config-file. A flag wins over the
-environment, the environment over the file.`,
+and a field of the YAML file given by --config-file. Flags override the
+environment, and the environment overrides the file.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return config.Usage(fmt.Errorf("unexpected argument %q: a member is told everything by flags", args[0]))
+				return config.Usage(fmt.Errorf("unexpected argument %q: this command accepts only flags", args[0]))
 			}
 			return nil
 		},
@@ -67,7 +65,7 @@ environment, the environment over the file.`,
 	cmd.SetVersionTemplate(fmt.Sprintf("etcd Version: %s\nGit SHA: none, this is muster\nGo Version: %s\nGo OS/Arch: %s/%s\n",
 		server.EtcdVersion, runtime.Version(), runtime.GOOS, runtime.GOARCH))
 	cmd.InitDefaultVersionFlag()
-	flags := settings(&cfg, &parts, cmd.Flags())
+	flags := addFlags(&cfg, &parts, cmd.Flags())
 	cmd.SetUsageFunc(usage)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -82,7 +80,7 @@ environment, the environment over the file.`,
 			cfg.DataDir = cfg.Name + ".etcd"
 		}
 		if AsEtcd(os.Args[0]) {
-			warnings = append(warnings, asOpenAsEtcd(&cfg, flags)...)
+			warnings = append(warnings, applyEtcdDefaults(&cfg, flags)...)
 		}
 		if err := errors.Join(cfg.Validate(), parts.Validate()); err != nil {
 			return config.Usage(err)
@@ -94,9 +92,9 @@ environment, the environment over the file.`,
 		if cfg.Logger, err = server.NewLogger(logs, cfg.LogLevel, cfg.LogFormat); err != nil {
 			return config.Usage(err)
 		}
-		// What gRPC has to say about connections and single calls is for who debugs them.
-		asides := slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug).Writer()
-		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, asides))
+		// gRPC's messages about individual connections and calls are useful only for debugging.
+		debugLog := slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug).Writer()
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, debugLog))
 		if cfg.MemoryLock {
 			if err := lockMemory(); err != nil {
 				return fmt.Errorf("--memory-mlock: %w", err)
@@ -119,18 +117,19 @@ environment, the environment over the file.`,
 	return cmd
 }
 
-// settings are a member's flags, read as people type them.
-func settings(cfg *server.Config, p *member.Parts, fs *pflag.FlagSet) *server.Flags {
+// addFlags defines all flags of a member on fs.
+func addFlags(cfg *server.Config, p *member.Parts, fs *pflag.FlagSet) *server.Flags {
 	p.AddFlags(fs)
 	flags := cfg.AddFlags(fs)
 	config.Set(fs)
 	return flags
 }
 
-// asOpenAsEtcd lets who stands in for etcd start as etcd would, and warns of what muster refuses.
-func asOpenAsEtcd(cfg *server.Config, flags *server.Flags) (warnings []string) {
+// applyEtcdDefaults relaxes the security checks to match etcd, and returns warnings for the
+// settings that muster would reject.
+func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []string) {
 	if open := cfg.Exposed(); len(open) > 0 && !cfg.AllowInsecure {
-		warnings = append(warnings, "listening without TLS, whoever gets there reads and writes everything: "+strings.Join(open, ", "))
+		warnings = append(warnings, "listening without TLS, so anyone who can connect can read and write all data: "+strings.Join(open, ", "))
 	}
 	cfg.AllowInsecure = true
 	if !flags.Given("host-whitelist") {
@@ -139,39 +138,38 @@ func asOpenAsEtcd(cfg *server.Config, flags *server.Flags) (warnings []string) {
 	return warnings
 }
 
-// run serves until a signal or until the member can't go on. A process that
-// ended on a signal has died of it to whoever started it, as etcd has (143 and
-// 130 in a shell, success to systemd).
+// run serves until a signal arrives or the member fails. Like etcd, the process then dies from the
+// signal: a shell reports 143 or 130, and systemd reports success.
 func run(ctx context.Context, cfg server.Config, p *member.Parts) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	sig, err := serve(ctx, cfg, p, signals)
 	signal.Stop(signals)
 	if err == nil && sig != nil {
-		dieOf(sig)
+		raiseSignal(sig)
 	}
 	return err
 }
 
-// dieOf lets the signal do what it does to a program that doesn't catch it. A
-// container's first process is immune to its own signals: it just ends.
-func dieOf(sig os.Signal) {
+// raiseSignal terminates the process with the default action of sig. PID 1 is immune to its own
+// signals, so there it simply returns.
+func raiseSignal(sig os.Signal) {
 	if os.Getpid() == 1 {
 		return
 	}
 	signal.Reset(sig)
 	self, err := os.FindProcess(os.Getpid())
 	if err == nil && self.Signal(sig) == nil {
-		time.Sleep(time.Second) // it arrives before this is over
+		time.Sleep(time.Second) // wait for the signal to be delivered
 	}
 }
 
-// serve returns the signal that ended it, if one did.
+// serve runs the member and returns the signal that stopped it, if any.
 func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan os.Signal) (sig os.Signal, failure error) {
 	load := runtimetune.New()
 	load.Urgent = p.DNSAnswers
 	cfg.OnTick, cfg.OnMemoryPressure = load.Tick, load.Squeeze
-	// A signal while recovering ends that, too.
+	// A signal also cancels recovery.
 	opening, opened := context.WithCancel(ctx)
 	type result struct {
 		s   *server.Server
@@ -185,11 +183,11 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 	var r result
 	select {
 	case r = <-results:
-		// Recovery leaves as much garbage as there is data: give it back now
-		// rather than over the next minutes.
+		// Recovery leaves as much garbage as there is data. Release it now rather than over the
+		// next few minutes.
 		go debug.FreeOSMemory()
 	case sig = <-signals:
-		cfg.Logger.Info("received signal; giving up starting", "signal", sig.String())
+		cfg.Logger.Info("received signal; aborting startup", "signal", sig.String())
 		opened()
 		select {
 		case r = <-results:
@@ -221,8 +219,8 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 		case sig = <-signals:
 			cfg.Logger.Info("received signal; shutting down", "signal", sig.String())
 		case <-r.s.Failed():
-			// A removed member has done as it was told, and said so in its log: a
-			// supervisor must not start it again.
+			// Removal from the cluster is not a failure, and the member has logged it. A supervisor
+			// must not restart it.
 			if failure = r.s.Err(); errors.Is(failure, node.ErrRemoved) {
 				failure = nil
 			}
@@ -242,10 +240,11 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 	return sig, failure
 }
 
-// errCloseLimit is no loss: each start can follow a crash.
-var errCloseLimit = errors.New("the member did not close in time and was left as a crash would leave it; nothing acknowledged is lost, the next start reads the log")
+// errCloseLimit reports a shutdown that timed out. No data is lost, because startup recovers from
+// crashes.
+var errCloseLimit = errors.New("the member did not shut down in time; no acknowledged write is lost, and the next start recovers from the log")
 
-// closeWithin waits for the member to close, but not for ever.
+// closeWithin calls closeMember and waits at most limit for it to return.
 func closeWithin(limit time.Duration, closeMember func() error) error {
 	closed := make(chan error, 1)
 	go func() { closed <- closeMember() }()

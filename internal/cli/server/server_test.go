@@ -10,7 +10,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestAMemberThatDoesNotCloseIsNotWaitedForForEver(t *testing.T) {
+func TestCloseWithinTimesOut(t *testing.T) {
 	stuck, gone := make(chan struct{}), make(chan struct{})
 	err := closeWithin(time.Millisecond, func() error {
 		defer close(gone)
@@ -24,7 +24,7 @@ func TestAMemberThatDoesNotCloseIsNotWaitedForForEver(t *testing.T) {
 	<-gone
 }
 
-func TestWhatClosingSaysIsToldOnceItHasClosed(t *testing.T) {
+func TestCloseWithinReturnsTheCloseError(t *testing.T) {
 	want := errors.New("no room for a checkpoint")
 	if err := closeWithin(time.Hour, func() error { return want }); !errors.Is(err, want) {
 		t.Errorf("%v", err)

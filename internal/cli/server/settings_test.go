@@ -18,14 +18,14 @@ import (
 	"github.com/musterhq/muster/internal/test/compat"
 )
 
-// allSettings are those of the core and of the mounted parts.
+// allSettings holds the settings of the core and of the mounted parts.
 type allSettings struct {
 	server.Config
 	parts member.Parts
 }
 
-// told is what a member makes of its flags, its environment and its configuration file.
-func told(t *testing.T, args, environ []string, file string) (allSettings, error) {
+// resolveSettings returns the settings that result from the given flags, environment and file.
+func resolveSettings(t *testing.T, args, environ []string, file string) (allSettings, error) {
 	t.Helper()
 	if file != "" {
 		path := filepath.Join(t.TempDir(), "muster.yml")
@@ -36,7 +36,7 @@ func told(t *testing.T, args, environ []string, file string) (allSettings, error
 	}
 	cfg := allSettings{server.Default(), member.DefaultParts()}
 	fs := pflag.NewFlagSet("server", pflag.ContinueOnError)
-	flags := settings(&cfg.Config, &cfg.parts, fs)
+	flags := addFlags(&cfg.Config, &cfg.parts, fs)
 	err := fs.Parse(args)
 	if err == nil {
 		_, err = flags.Resolve(environ)
@@ -47,8 +47,9 @@ func told(t *testing.T, args, environ []string, file string) (allSettings, error
 	return cfg, err
 }
 
-// Each setting is given as people write it, in each of the three places, and has to mean what its clean form means.
-func TestSettingsMeanTheSameHoweverTheyAreTyped(t *testing.T) {
+// Each informal spelling must equal its canonical form, whether it is given as a flag, a variable
+// or a field of the file.
+func TestEquivalentSpellingsGiveEqualSettings(t *testing.T) {
 	for _, c := range []struct{ name, clean, typed string }{
 		{"name", "0123", "0123"},
 		{"dns-zone", "1.10", "1.10"},
@@ -73,7 +74,7 @@ func TestSettingsMeanTheSameHoweverTheyAreTyped(t *testing.T) {
 		{"metrics", "extensive", "Extensive"},
 		{"dns-networks", "10.0.0.0/8,192.168.0.0/16", " 10.0.0.0/8 , 192.168.0.0/16 "},
 	} {
-		want, err := told(t, []string{"--allow-insecure", "--initial-advertise-peer-urls=http://127.0.0.1:2380", "--" + c.name + "=" + c.clean}, nil, "")
+		want, err := resolveSettings(t, []string{"--allow-insecure", "--initial-advertise-peer-urls=http://127.0.0.1:2380", "--" + c.name + "=" + c.clean}, nil, "")
 		if err != nil {
 			t.Errorf("--%s=%s: %v", c.name, c.clean, err)
 			continue
@@ -87,9 +88,9 @@ func TestSettingsMeanTheSameHoweverTheyAreTyped(t *testing.T) {
 			"variable": {environ: []string{"\ufeff" + variable + "=" + c.typed + "\r"}},
 			"file":     {file: c.name + ": " + c.typed + "\n"},
 		} {
-			got, err := told(t, append(give.args, "--allow-insecure", "--initial-advertise-peer-urls=http://127.0.0.1:2380"), give.environ, give.file)
+			got, err := resolveSettings(t, append(give.args, "--allow-insecure", "--initial-advertise-peer-urls=http://127.0.0.1:2380"), give.environ, give.file)
 			if got.InitialCluster = strings.TrimSpace(got.InitialCluster); c.name == "initial-cluster" {
-				got.InitialCluster = want.InitialCluster // it is compared where it is read
+				got.InitialCluster = want.InitialCluster // compared after parsing instead
 			}
 			if c.name == "auto-compaction-retention" {
 				got.AutoCompactionRetention = want.AutoCompactionRetention
@@ -102,10 +103,10 @@ func TestSettingsMeanTheSameHoweverTheyAreTyped(t *testing.T) {
 	}
 }
 
-func TestAConfigurationFileIsReadAsItIsSaved(t *testing.T) {
+func TestConfigFileEncodingsAreAccepted(t *testing.T) {
 	const text = "name: 0123\nlisten-client-urls: [http://127.0.0.1:1, 'http://127.0.0.1:2']\ndns-forward: [127.0.0.1:53]\ngrpc-keepalive-timeout: 5000000000\n" +
 		"grpc-keepalive-min-time: 30\nenable-v2: no\nlog-outputs:\n- stderr\n"
-	want, err := told(t, []string{
+	want, err := resolveSettings(t, []string{
 		"--name=0123", "--listen-client-urls=http://127.0.0.1:1,http://127.0.0.1:2", "--dns-forward=127.0.0.1:53", "--grpc-keepalive-timeout=5s",
 		"--grpc-keepalive-min-time=30s", "--enable-v2=false", "--log-outputs=stderr",
 	}, nil, "")
@@ -118,14 +119,14 @@ func TestAConfigurationFileIsReadAsItIsSaved(t *testing.T) {
 		t.Fatal(err)
 	}
 	for how, saved := range map[string]string{"plain": text, "Windows": windows, "with a mark": "\ufeff" + windows, "UTF-16": wide.String()} {
-		if got, err := told(t, nil, nil, saved); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := resolveSettings(t, nil, nil, saved); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %v\n%+v\n%+v", how, err, got, want)
 		}
 	}
 }
 
-// A message has the place, the value and the right form, and none of Go's words.
-func TestWhatASettingCantMeanIsToldWithTheRightForm(t *testing.T) {
+// An error names the source, the value and the expected form, and contains no Go parser text.
+func TestInvalidValueErrorsShowTheExpectedForm(t *testing.T) {
 	for _, c := range []struct{ name, typed, right string }{
 		{"suspect-time", "soon", "write a duration such as 5s"},
 		{"heartbeat-interval", "fast", "write milliseconds, such as 100"},
@@ -149,7 +150,7 @@ func TestWhatASettingCantMeanIsToldWithTheRightForm(t *testing.T) {
 			"MUSTER_":     {environ: []string{"MUSTER_" + strings.ToUpper(strings.ReplaceAll(c.name, "-", "_")) + "=" + c.typed}},
 			"line 2":      {file: "name: m1\n" + c.name + ": " + c.typed + "\n"},
 		} {
-			_, err := told(t, give.args, give.environ, give.file)
+			_, err := resolveSettings(t, give.args, give.environ, give.file)
 			if err == nil || !strings.Contains(err.Error(), c.right) || !strings.Contains(err.Error(), c.typed) || strings.Contains(err.Error(), "strconv") {
 				t.Errorf("%s: %s: %v; want %q", place, c.typed, err, c.right)
 			} else if !strings.Contains(err.Error(), place) && !strings.Contains(err.Error(), "--"+c.name) {
@@ -164,7 +165,7 @@ func TestWhatASettingCantMeanIsToldWithTheRightForm(t *testing.T) {
 		"\tname: m1\n":               "indent with spaces",
 		"listen-client-urls: [[a]]]": "line 1",
 	} {
-		if _, err := told(t, nil, nil, file); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "--config-file") {
+		if _, err := resolveSettings(t, nil, nil, file); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "--config-file") {
 			t.Errorf("%q: %v; want %q", file, err, want)
 		}
 	}
@@ -188,11 +189,11 @@ func TestHelpHasEachFlagBelowOneSubject(t *testing.T) {
 	})
 }
 
-// Settings have the names of flags in the environment and in the file, too.
+// Every released flag must also work as a variable and as a field of the file.
 func TestAMembersReleasedFlagsAreVariablesAndFieldsOfItsFile(t *testing.T) {
 	cfg, parts := server.Default(), member.DefaultParts()
 	set := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags := settings(&cfg, &parts, set)
+	flags := addFlags(&cfg, &parts, set)
 	file := filepath.Join(t.TempDir(), "muster.yaml")
 	var fields, environ []string
 	for name := range compat.Names(t, compat.Commands, "muster server --") {

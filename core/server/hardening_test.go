@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// speakHTTP2 opens a connection for frames that no client library would send.
-func speakHTTP2(t *testing.T, s *Server) (net.Conn, *http2.Framer) {
+// dialHTTP2 opens a raw HTTP/2 connection for sending frames that no client library would send.
+func dialHTTP2(t *testing.T, s *Server) (net.Conn, *http2.Framer) {
 	t.Helper()
 	c := dial(t, strings.TrimPrefix(s.ClientURLs()[0], "http://"))
 	if err := c.SetDeadline(time.Now().Add(time.Minute)); err != nil {
@@ -38,12 +38,12 @@ func speakHTTP2(t *testing.T, s *Server) (net.Conn, *http2.Framer) {
 	return c, f
 }
 
-// call is the header block of a gRPC call.
-func call(t *testing.T, path string) []byte {
+// callHeaders returns the header block of a gRPC call.
+func callHeaders(t *testing.T, path string) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	e := hpack.NewEncoder(&b)
-	e.SetMaxDynamicTableSize(0) // each block stands alone
+	e.SetMaxDynamicTableSize(0) // keep header blocks independent
 	for _, h := range [][2]string{
 		{":method", "POST"}, {":scheme", "http"}, {":path", path}, {":authority", "localhost"}, {"content-type", "application/grpc"}, {"te", "trailers"},
 	} {
@@ -54,18 +54,19 @@ func call(t *testing.T, path string) []byte {
 	return b.Bytes()
 }
 
-// A rule that goes by a method's name must not be got around by writing the name otherwise (CVE-2026-33186).
-func TestAMethodHasOneNameOnly(t *testing.T) {
+// An alternative spelling of a method name must not bypass its access rule (CVE-2026-33186).
+func TestNonCanonicalMethodNamesAreRejected(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
-	_, f := speakHTTP2(t, s)
+	_, f := dialHTTP2(t, s)
 	const method = "etcdserverpb.Auth/AuthStatus"
 	stream := uint32(1)
 	for _, w := range []struct{ path, status string }{
 		{"/" + method, "0"}, {method, "12"}, {"//" + method, "12"}, {"/" + method + "/", "12"}, {"/x/" + method, "12"},
 	} {
-		err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: call(t, w.path), EndHeaders: true})
-		if err := errors.Join(err, f.WriteData(stream, true, make([]byte, 5))); err != nil { // an empty message
+		err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: callHeaders(t, w.path), EndHeaders: true})
+		// an empty message
+		if err := errors.Join(err, f.WriteData(stream, true, make([]byte, 5))); err != nil {
 			t.Fatal(err)
 		}
 		if got := statusOf(t, f, stream); got != w.status {
@@ -75,7 +76,7 @@ func TestAMethodHasOneNameOnly(t *testing.T) {
 	}
 }
 
-// statusOf reads on until a stream has its gRPC status.
+// statusOf reads frames until it finds the gRPC status of stream.
 func statusOf(t *testing.T, f *http2.Framer, stream uint32) string {
 	t.Helper()
 	for {
@@ -98,13 +99,13 @@ func statusOf(t *testing.T, f *http2.Framer, stream uint32) string {
 	}
 }
 
-// Headers that never end must not fill the memory (CVE-2023-45288).
+// An endless header block must not exhaust memory (CVE-2023-45288).
 func TestEndlessHeadersEndTheirConnection(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
-	c, f := speakHTTP2(t, s)
-	go func() { _, _ = io.Copy(io.Discard, c) }() // it ends with the connection
-	if err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: call(t, "/etcdserverpb.KV/Put")}); err != nil {
+	c, f := dialHTTP2(t, s)
+	go func() { _, _ = io.Copy(io.Discard, c) }() // exits when c is closed
+	if err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: callHeaders(t, "/etcdserverpb.KV/Put")}); err != nil {
 		t.Fatal(err)
 	}
 	var field bytes.Buffer
@@ -116,7 +117,7 @@ func TestEndlessHeadersEndTheirConnection(t *testing.T) {
 		if err := f.WriteContinuation(1, false, field.Bytes()); err != nil {
 			break
 		}
-		if sent > 16<<20 { // sockets hold some of it
+		if sent > 16<<20 { // allow for socket buffers
 			t.Fatal("it takes all of them")
 		}
 	}
@@ -125,15 +126,15 @@ func TestEndlessHeadersEndTheirConnection(t *testing.T) {
 	}
 }
 
-// A message is refused by the length that it announces, before any of it has come.
-func TestARequestThatIsTooLongIsRefusedUnread(t *testing.T) {
+// An oversized message is rejected by its declared length, before its body arrives.
+func TestOversizedRequestIsRejectedBeforeItIsRead(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
-	_, f := speakHTTP2(t, s)
+	_, f := dialHTTP2(t, s)
 	stream := uint32(1)
 	for _, method := range []string{"KV/Range", "KV/Put", "Lease/LeaseGrant", "Auth/RoleAdd", "Watch/Watch"} {
-		err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: call(t, "/etcdserverpb."+method), EndHeaders: true})
-		announced := binary.BigEndian.AppendUint32([]byte{0}, uint32(s.longestRequest()+512<<10+1))
+		err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: callHeaders(t, "/etcdserverpb."+method), EndHeaders: true})
+		announced := binary.BigEndian.AppendUint32([]byte{0}, uint32(s.maxRequestBytes()+512<<10+1))
 		if err := errors.Join(err, f.WriteData(stream, false, announced)); err != nil {
 			t.Fatal(err)
 		}
@@ -144,8 +145,8 @@ func TestARequestThatIsTooLongIsRefusedUnread(t *testing.T) {
 	}
 }
 
-// What is small on the wire must not be large in memory (as in CVE-2025-11374).
-func TestARequestIsBoundedAlsoUnpacked(t *testing.T) {
+// A small compressed request must not expand without limit (as in CVE-2025-11374).
+func TestDecompressedRequestSizeIsLimited(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	bomb := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 64<<20)}
@@ -155,18 +156,19 @@ func TestARequestIsBoundedAlsoUnpacked(t *testing.T) {
 	}
 }
 
-// Calls that are begun and taken back at once cost the attacker little, and must cost the member little (CVE-2023-44487).
-func TestCallsThatAreResetAtOnceHoldUpNobody(t *testing.T) {
+// Calls that are reset immediately are cheap for a client and must be cheap for the member too
+// (CVE-2023-44487).
+func TestRapidResetDoesNotBlockOtherClients(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
-	c, f := speakHTTP2(t, s)
-	go func() { _, _ = io.Copy(io.Discard, c) }() // it ends with the connection
+	c, f := dialHTTP2(t, s)
+	go func() { _, _ = io.Copy(io.Discard, c) }() // exits when c is closed
 	other := pb.NewKVClient(client(t, s))
-	headers := call(t, "/etcdserverpb.KV/Range")
+	headers := callHeaders(t, "/etcdserverpb.KV/Range")
 	for stream := uint32(1); stream < 100_000; stream += 2 {
 		err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: headers, EndHeaders: true})
 		if errors.Join(err, f.WriteRSTStream(stream, http2.ErrCodeCancel)) != nil {
-			break // it was thrown out
+			break // the member closed the connection
 		}
 		if stream%10_000 != 1 {
 			continue
@@ -180,21 +182,21 @@ func TestCallsThatAreResetAtOnceHoldUpNobody(t *testing.T) {
 	}
 }
 
-// Who watches a great many keys takes little memory for each, as their number alone is limited.
-func TestAHundredThousandWatchersOfOneClientTakeLittle(t *testing.T) {
-	const watchers, each = 100_000, 1 << 10 // with a million, the limit, a gigabyte
+// Only the number of watchers is limited, so each one must use little memory.
+func TestMemoryPerWatcherIsSmall(t *testing.T) {
+	const watchers, each = 100_000, 1 << 10 // 1 GB at the limit of a million
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	w, err := pb.NewWatchClient(client(t, s)).Watch(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	before := heap()
+	before := liveHeap()
 	go func() {
 		for i := range watchers {
 			create := &pb.WatchCreateRequest{Key: binary.BigEndian.AppendUint32([]byte("key"), uint32(i))}
 			if w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) != nil {
-				return // the other side sees why
+				return // the receiver reports the error
 			}
 		}
 	}()
@@ -203,7 +205,7 @@ func TestAHundredThousandWatchersOfOneClientTakeLittle(t *testing.T) {
 			t.Fatalf("%v, %v", r, err)
 		}
 	}
-	if grown := heap() - before; grown > watchers*each {
+	if grown := liveHeap() - before; grown > watchers*each {
 		t.Errorf("%d watchers take %d bytes", watchers, grown)
 	}
 	if _, err := pb.NewKVClient(client(t, s)).Put(t.Context(), &pb.PutRequest{Key: []byte("k")}); err != nil {
@@ -211,8 +213,8 @@ func TestAHundredThousandWatchersOfOneClientTakeLittle(t *testing.T) {
 	}
 }
 
-// heap is what is in use once all garbage is gone.
-func heap() int64 {
+// liveHeap returns the heap size after garbage collection.
+func liveHeap() int64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

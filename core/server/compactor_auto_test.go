@@ -18,23 +18,23 @@ import (
 func TestAutoDiscardsHistoryOnlyUnderPressure(t *testing.T) {
 	const m = 1 << 20
 	for name, c := range map[string]struct {
-		fill
+		storeUsage
 		want int64
 	}{
-		"empty":                           {fill{quota: 800 * m}, 0},
-		"no quota":                        {fill{used: 900 * m, history: 900 * m, quota: -1}, 0},
-		"at three quarters":               {fill{used: 600 * m, history: 500 * m, quota: 800 * m}, 0},
-		"above three quarters":            {fill{used: 600*m + 1, history: 500 * m, quota: 800 * m}, 250 * m},
-		"no room for the largest request": {fill{used: 5*m + 1, history: 4 * m, quota: 8 * m, maxRequest: 3 * m}, 2 * m},
-		"requests as large as the quota":  {fill{used: 4 * m, history: 4 * m, quota: 8 * m, maxRequest: 8 * m}, 0},
-		"history within half of the room": {fill{used: 750 * m, history: 50 * m, quota: 800 * m}, 0},
-		"history beyond half of the room": {fill{used: 760 * m, history: 60 * m, quota: 800 * m}, 30 * m},
-		"alarm, history only":             {fill{used: 800 * m, history: 800 * m, quota: 800 * m, noSpace: true}, 450 * m},
-		"alarm, much live data":           {fill{used: 800 * m, history: 120 * m, quota: 800 * m, noSpace: true}, 110 * m},
-		"alarm, live data at its end":     {fill{used: 800 * m, history: 100 * m, quota: 800 * m, noSpace: true}, 100 * m},
-		"alarm that history cannot end":   {fill{used: 801 * m, history: 2 * m, quota: 800 * m, noSpace: true}, 0},
-		"reserve fills with history":      {fill{used: 820 * m, history: 20 * m, quota: 800 * m, noSpace: true}, 10 * m},
-		"alarm raised by hand":            {fill{used: 100 * m, history: 90 * m, quota: 800 * m, noSpace: true}, 0},
+		"empty":                           {storeUsage{quota: 800 * m}, 0},
+		"no quota":                        {storeUsage{used: 900 * m, history: 900 * m, quota: -1}, 0},
+		"at three quarters":               {storeUsage{used: 600 * m, history: 500 * m, quota: 800 * m}, 0},
+		"above three quarters":            {storeUsage{used: 600*m + 1, history: 500 * m, quota: 800 * m}, 250 * m},
+		"no room for the largest request": {storeUsage{used: 5*m + 1, history: 4 * m, quota: 8 * m, maxRequest: 3 * m}, 2 * m},
+		"requests as large as the quota":  {storeUsage{used: 4 * m, history: 4 * m, quota: 8 * m, maxRequest: 8 * m}, 0},
+		"history within half of the room": {storeUsage{used: 750 * m, history: 50 * m, quota: 800 * m}, 0},
+		"history beyond half of the room": {storeUsage{used: 760 * m, history: 60 * m, quota: 800 * m}, 30 * m},
+		"alarm, history only":             {storeUsage{used: 800 * m, history: 800 * m, quota: 800 * m, noSpace: true}, 450 * m},
+		"alarm, much live data":           {storeUsage{used: 800 * m, history: 120 * m, quota: 800 * m, noSpace: true}, 110 * m},
+		"alarm, live data at its end":     {storeUsage{used: 800 * m, history: 100 * m, quota: 800 * m, noSpace: true}, 100 * m},
+		"alarm that history cannot end":   {storeUsage{used: 801 * m, history: 2 * m, quota: 800 * m, noSpace: true}, 0},
+		"reserve fills with history":      {storeUsage{used: 820 * m, history: 20 * m, quota: 800 * m, noSpace: true}, 10 * m},
+		"alarm raised by hand":            {storeUsage{used: 100 * m, history: 90 * m, quota: 800 * m, noSpace: true}, 0},
 	} {
 		if got := c.excess(); got != c.want {
 			t.Errorf("%s: discards %d bytes, want %d", name, got, c.want)
@@ -90,14 +90,14 @@ func TestAnExistingStoreKeepsItsHistoryUntilAutoIsSetAndThenRecovers(t *testing.
 	dir := t.TempDir()
 	s, put := smallStore(t, dir)
 	waitUntil(t, "the store to fill", func() bool { return errors.Is(put(), rpctypes.ErrNoSpace) })
-	shut(t, s)
+	closeServer(t, s)
 
 	s, put = smallStore(t, dir, initialAuto)
 	waitUntil(t, "the feature level", func() bool { return s.node.Allow(t.Context(), "the test", 3) == nil })
 	if err := put(); !errors.Is(err, rpctypes.ErrNoSpace) || s.retentionInForce() != "0" || s.node.View().KV.CompactRev() > 0 {
 		t.Fatalf("after an upgrade: %v, retention %s, compacted at %d", err, s.retentionInForce(), s.node.View().KV.CompactRev())
 	}
-	shut(t, s)
+	closeServer(t, s)
 
 	s, put = smallStore(t, dir, "MUSTER_AUTO_COMPACTION_RETENTION=auto")
 	waitUntil(t, "the alarm to end without a write", func() bool { return !s.node.View().HasAlarm(pb.AlarmType_NOSPACE) })
@@ -111,7 +111,7 @@ func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
 	dir := t.TempDir()
 	s, _ := smallStore(t, dir, initialAuto)
 	waitUntil(t, "the retention to be recorded", func() bool { return s.retentionInForce() == "auto" })
-	shut(t, s)
+	closeServer(t, s)
 
 	s, put := smallStore(t, dir)
 	for range 60 { // three times the quota
@@ -121,7 +121,7 @@ func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
 	if !strings.Contains(metrics, `muster_server_auto_compaction{retention="auto"} 1`) || !strings.Contains(metrics, "muster_mvcc_history_bytes ") {
 		t.Error("the metrics lack the retention or the size of the history")
 	}
-	shut(t, s)
+	closeServer(t, s)
 
 	s, _ = smallStore(t, dir, initialAuto, "MUSTER_AUTO_COMPACTION_RETENTION=0")
 	if got := s.retentionInForce(); got != "0" {
@@ -155,8 +155,8 @@ func initialMembers(t *testing.T, n int) func(i int, environ ...string) *Server 
 
 func TestTheInitialRetentionSurvivesRestartsBeforeTheFirstQuorum(t *testing.T) {
 	start := initialMembers(t, 2)
-	shut(t, start(0, initialAuto))
-	shut(t, start(1, initialAuto))
+	closeServer(t, start(0, initialAuto))
+	closeServer(t, start(1, initialAuto))
 	a, b := start(0, initialAuto), start(1, initialAuto)
 	waitUntil(t, "the retention to be recorded", func() bool { return a.retentionInForce() == "auto" && b.retentionInForce() == "auto" })
 }
@@ -180,7 +180,7 @@ func TestAnExistingEmptyClusterIsNotBootstrapping(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	s, _ := smallStore(t, dir)
-	shut(t, s)
+	closeServer(t, s)
 	if s, _ = smallStore(t, dir, initialAuto); s.node.Bootstrapping() {
 		t.Error("a member that has served counts as bootstrapping")
 	}

@@ -21,21 +21,21 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 )
 
-// remote reaches a running agent through its control socket.
-type remote struct {
+// A controlClient calls a running agent through its control socket.
+type controlClient struct {
 	dataDir, file string
 	timeout       time.Duration
 }
 
-func (r *remote) addFlags(cmd *cobra.Command, timeout time.Duration) {
+func (r *controlClient) addFlags(cmd *cobra.Command, timeout time.Duration) {
 	f := cmd.Flags()
 	f.StringVar(&r.dataDir, "data-dir", "", "the running agent's data directory; also from MUSTER_DATA_DIR (default the agent's default, then "+systemDataDir+")")
 	f.StringVar(&r.file, "config", "", "take the data directory from this configuration file; also from MUSTER_CONFIG")
 	f.DurationVar(&r.timeout, "timeout", timeout, "how long to wait for the agent")
 }
 
-// socket finds the data directory by the agent's own rules.
-func (r *remote) socket() (string, error) {
+// socket returns the path of the control socket, locating the data directory as the agent does.
+func (r *controlClient) socket() (string, error) {
 	dir := r.dataDir
 	if dir == "" {
 		dir = os.Getenv(variableOf("data-dir"))
@@ -44,7 +44,7 @@ func (r *remote) socket() (string, error) {
 		r.file = os.Getenv(variableOf("config"))
 	}
 	if dir == "" && r.file != "" {
-		// Mistakes elsewhere in the file must not get in the way of a drain.
+		// Errors elsewhere in the file must not prevent a drain.
 		inFile, err := newConfig(allParts()...).readFile(r.file)
 		if inFile == nil {
 			return "", fmt.Errorf("%s: %w", r.file, err)
@@ -66,7 +66,7 @@ func pathExists(path string) bool {
 }
 
 // call runs one procedure of controlPart.
-func (r *remote) call(ctx context.Context, name string, in, out any) error {
+func (r *controlClient) call(ctx context.Context, name string, in, out any) error {
 	path, err := r.socket()
 	if err != nil {
 		return err
@@ -100,12 +100,12 @@ func (r *remote) call(ctx context.Context, name string, in, out any) error {
 		return errors.Join(errors.New(strings.TrimSpace(string(text))), err)
 	}
 	answer := json.NewDecoder(reply.Body)
-	answer.UseNumber() // a lease's id doesn't fit a float
+	answer.UseNumber() // lease IDs do not fit in a float64
 	return answer.Decode(out)
 }
 
-// print runs a procedure that answers with one line.
-func (r *remote) print(cmd *cobra.Command, name string, in any) error {
+// print calls a procedure and prints its one-line result.
+func (r *controlClient) print(cmd *cobra.Command, name string, in any) error {
 	var line string
 	if err := r.call(cmd.Context(), name, in, &line); err != nil {
 		return err

@@ -23,27 +23,27 @@ func FindInitialCluster(ctx context.Context, cfg *server.Config, dns *net.Resolv
 		cfg.InitialAdvertisePeerURLs = cfg.ListenPeerURLs
 	}
 	if cfg.Founders.SRV != "" {
-		if err = foundersInDNS(ctx, cfg, dns); err != nil {
+		if err = discoverFromDNS(ctx, cfg, dns); err != nil {
 			return fmt.Errorf("--discovery-srv: %w", err)
 		}
-	} else if err = foundersInRegistry(ctx, cfg); err != nil {
+	} else if err = discoverFromRegistry(ctx, cfg); err != nil {
 		return fmt.Errorf("--discovery-token: %w", err)
 	}
-	cfg.Founders = server.Founders{} // there is nothing left to look for
-	cfg.Logger.Info("found who founds the cluster", "initial-cluster", cfg.InitialCluster)
+	cfg.Founders = server.Founders{} // discovery is complete
+	cfg.Logger.Info("discovered the initial members", "initial-cluster", cfg.InitialCluster)
 	return nil
 }
 
-// foundersInDNS reads etcd's SRV records. Members derive each other's ids from their URLs,
-// so all have to write them as the records do: this one finds itself there by its address.
-func foundersInDNS(ctx context.Context, cfg *server.Config, dns *net.Resolver) error {
+// discoverFromDNS reads etcd's SRV records. Member IDs are derived from peer URLs, so every member
+// must spell the URLs as the records do. This member finds its own record by address.
+func discoverFromDNS(ctx context.Context, cfg *server.Config, dns *net.Resolver) error {
 	own := map[string]bool{}
 	for _, s := range cfg.InitialAdvertisePeerURLs {
 		u, err := url.Parse(s)
 		if err != nil {
 			return err
 		}
-		for _, a := range addresses(ctx, dns, u.Hostname(), u.Port()) {
+		for _, a := range resolveAddresses(ctx, dns, u.Hostname(), u.Port()) {
 			own[a] = true
 		}
 	}
@@ -59,7 +59,7 @@ func foundersInDNS(ctx context.Context, cfg *server.Config, dns *net.Resolver) e
 		for _, r := range records {
 			host, port := strings.TrimSuffix(r.Target, "."), strconv.Itoa(int(r.Port))
 			u, name := s.scheme+"://"+net.JoinHostPort(host, port), strconv.Itoa(len(members))
-			if slices.ContainsFunc(addresses(ctx, dns, host, port), func(a string) bool { return own[a] }) {
+			if slices.ContainsFunc(resolveAddresses(ctx, dns, host, port), func(a string) bool { return own[a] }) {
 				name, mine = cfg.Name, append(mine, u)
 			}
 			members = append(members, name+"="+u)
@@ -69,25 +69,25 @@ func foundersInDNS(ctx context.Context, cfg *server.Config, dns *net.Resolver) e
 		return fmt.Errorf("%s has no records _etcd-server%s._tcp or _etcd-server-ssl%s._tcp: %w", cfg.Founders.SRV, suffix, suffix, errors.Join(errs...))
 	}
 	if len(mine) == 0 {
-		return fmt.Errorf("none of %s leads to this member, which is at %s: correct the records, or --initial-advertise-peer-urls",
+		return fmt.Errorf("none of %s resolves to this member's address %s: correct the records, or --initial-advertise-peer-urls",
 			strings.Join(members, ","), strings.Join(cfg.InitialAdvertisePeerURLs, ","))
 	}
 	cfg.InitialCluster, cfg.InitialAdvertisePeerURLs = strings.Join(members, ","), mine
 	return nil
 }
 
-// addresses are what a host and port stand for; none if nobody knows.
-func addresses(ctx context.Context, dns *net.Resolver, host, port string) (found []string) {
-	ips, _ := dns.LookupHost(ctx, host) // who is unknown can't be this member
+// resolveAddresses returns the ip:port addresses of host, or nil if the lookup fails.
+func resolveAddresses(ctx context.Context, dns *net.Resolver, host, port string) (found []string) {
+	ips, _ := dns.LookupHost(ctx, host) // an unresolvable host cannot be this member
 	for _, ip := range ips {
 		found = append(found, net.JoinHostPort(ip, port))
 	}
 	return found
 }
 
-// foundersInRegistry does as etcd's v3 discovery: each member writes a key under the
-// cluster's token, and the first so many, as somebody has written there before, found it.
-func foundersInRegistry(ctx context.Context, cfg *server.Config) error {
+// discoverFromRegistry implements etcd's v3 discovery. Each member writes a key under the cluster's
+// token, and the first members to do so, up to the configured size, form the cluster.
+func discoverFromRegistry(ctx context.Context, cfg *server.Config) error {
 	d := &cfg.Founders
 	client, err := openRegistry(ctx, cfg)
 	if err != nil {
@@ -102,7 +102,7 @@ func foundersInRegistry(ctx context.Context, cfg *server.Config) error {
 	entry, _ := config.First()
 	size, err := strconv.Atoi(string(entry.Value))
 	if err != nil || size <= 0 {
-		return fmt.Errorf("%s/_config/size holds %q: write there how many members the new cluster has", root, entry.Value)
+		return fmt.Errorf("%s/_config/size holds %q: set it to the number of initial members", root, entry.Value)
 	}
 
 	var self []string
@@ -111,7 +111,7 @@ func foundersInRegistry(ctx context.Context, cfg *server.Config) error {
 	}
 	id := membership.FormatID(membership.MemberID(cfg.InitialAdvertisePeerURLs, d.Token, 0))
 	key := root + "/members/" + id
-	first, rev, err := registered(ctx, client, root, size)
+	first, rev, err := registeredMembers(ctx, client, root, size)
 	if err != nil {
 		return err
 	}
@@ -123,12 +123,12 @@ func foundersInRegistry(ctx context.Context, cfg *server.Config) error {
 			return err
 		}
 	}
-	cfg.Logger.Info("waiting for the others who found the cluster", "size", size, "registry", root)
+	cfg.Logger.Info("waiting for the other initial members to register", "size", size, "registry", root)
 	for _, err := range client.Watch(ctx, root+"/members/", sdk.WithPrefix(), sdk.WithRev(rev+1), sdk.WithCreatedNotify()) {
 		if err != nil {
 			return err
 		}
-		if first, _, err = registered(ctx, client, root, size); err != nil {
+		if first, _, err = registeredMembers(ctx, client, root, size); err != nil {
 			return err
 		}
 		if len(first) == size {
@@ -140,14 +140,15 @@ func foundersInRegistry(ctx context.Context, cfg *server.Config) error {
 		members = append(members, string(kv.Value))
 	}
 	if !slices.Contains(members, strings.Join(self, ",")) {
-		return fmt.Errorf("others were faster: the cluster %s has its %d members; join it with --initial-cluster-state=existing", d.Token, size)
+		return fmt.Errorf("other members registered first: the cluster %s has its %d members; join it with --initial-cluster-state=existing", d.Token, size)
 	}
 	cfg.InitialCluster, cfg.InitialClusterToken = strings.Join(members, ","), d.Token
 	return nil
 }
 
-// registered are the first members that have written their key, at most size.
-func registered(ctx context.Context, client *sdk.Client, root string, size int) ([]sdk.KV, int64, error) {
+// registeredMembers returns the keys of the first size members to register, and the revision of the
+// read.
+func registeredMembers(ctx context.Context, client *sdk.Client, root string, size int) ([]sdk.KV, int64, error) {
 	all, err := client.Get(ctx, root+"/members/", sdk.WithPrefix())
 	if err != nil {
 		return nil, 0, err

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-func TestValuesAreReadAsPeopleTypeThem(t *testing.T) {
+func TestFlagsAcceptLenientSyntax(t *testing.T) {
 	var d time.Duration
 	var b bool
 	var ttl, limit int
@@ -25,14 +25,14 @@ func TestValuesAreReadAsPeopleTypeThem(t *testing.T) {
 	f.Float64Var(&share, "share", 0, "")
 	f.String("name", "", "")
 	Set(f)
-	Set(f) // a second time changes nothing
+	Set(f) // Set is idempotent
 	for arg, want := range map[string]string{
 		"timeout=5": "5s", "timeout=1m30s": "1m30s", "timeout=1h 30m": "1h30m0s", "timeout=2d": "48h0m0s", "timeout=1d12h": "36h0m0s", "timeout=0.5": "500ms",
 		"timeout=soon": "write a duration such as 5s", "timeout=5x": "write a duration", "timeout=": "write a duration", "timeout=999999999d": "write a duration",
 		"hex=yes": "true", "hex=OFF": "false", "hex=1": "true", "hex": "true", "hex=maybe": "write true or false",
 		"ttl=30": "30", "ttl=30s": "30", "ttl=5m": "300", "ttl=1.5s": "write whole seconds",
 		"limit=010": "10", "limit=0x10": "16", "limit=-1": "-1", "limit= 7 ": "7", "limit=0": "0", "limit=ten": "write a whole number", "limit=1.5": "write a whole number",
-		"priority=-128": "-128", "priority=200": "200 is more, or less, than there can be",
+		"priority=-128": "-128", "priority=200": "200 is out of range",
 		"quota-backend-bytes=2GiB": "2147483648", "quota-backend-bytes=512 KB": "512000", "quota-backend-bytes=1.5Mi": "1572864", "quota-backend-bytes=8g": "8000000000",
 		"quota-backend-bytes=1048576": "1048576", "quota-backend-bytes=2 buckets": "write bytes, such as", "quota-backend-bytes=5ib": "write bytes",
 		"share=0.8": "0.8", "share=80%": "write a number",

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 )
 
-// resolverOf asks a DNS server that has just these records.
+// resolverOf returns a resolver backed by a test DNS server with the given records.
 func resolverOf(t *testing.T, records ...string) *net.Resolver {
 	t.Helper()
 	var known []dns.RR
@@ -49,7 +49,7 @@ func resolverOf(t *testing.T, records ...string) *net.Resolver {
 	}}
 }
 
-func TestFoundersAreFoundInDNSAndSpellTheirURLsAlike(t *testing.T) {
+func TestSRVDiscoveryUsesURLsFromRecords(t *testing.T) {
 	resolver := resolverOf(t,
 		"_etcd-server._tcp.example.test. 60 IN SRV 0 0 2380 a.example.test.", "a.example.test. 60 IN A 192.0.2.1",
 		"_etcd-server._tcp.example.test. 60 IN SRV 0 0 2380 b.example.test.", "b.example.test. 60 IN A 192.0.2.2",

@@ -8,26 +8,25 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 )
 
-// What is mounted here stands beside the v3 services and does all it does through them.
-
-// inside connects a part of the server, which has no rights of its own, to them. The first call makes the connection.
-func (s *Server) inside(part string) (*grpc.ClientConn, error) {
+// dialInternal returns an in-process connection for a component that has no permissions of its own.
+// The connection is made on the first call and closed by closeInternalConns.
+func (s *Server) dialInternal(part string) (*grpc.ClientConn, error) {
 	conn, err := s.InProcess().Conn(access.Part{Name: part})
 	if err == nil {
-		s.inner = append(s.inner, conn)
+		s.internalConns = append(s.internalConns, conn)
 	}
 	return conn, err
 }
 
-func (s *Server) closeInner() {
-	for _, conn := range s.inner {
-		_ = conn.Close() // it fails only if it is closed already
+func (s *Server) closeInternalConns() {
+	for _, conn := range s.internalConns {
+		_ = conn.Close() // fails only if already closed
 	}
 }
 
-// mountGateway serves v3 as JSON.
+// mountGateway serves the v3 API as JSON.
 func (s *Server) mountGateway() error {
-	conn, err := s.inside("gateway")
+	conn, err := s.dialInternal("gateway")
 	if err != nil {
 		return err
 	}

@@ -20,8 +20,8 @@ var (
 	errTooOld    = errors.New("the service index is too old")
 )
 
-// registryCopy is the catalog that all parts share.
-type registryCopy struct {
+// registryCache is the catalog that all parts share.
+type registryCache struct {
 	catalog  atomic.Pointer[catalog.Catalog] // nil while no part needs it
 	maxStale time.Duration
 
@@ -29,25 +29,25 @@ type registryCopy struct {
 	listeners []func(catalog.Change)
 }
 
-// catalog returns the copy of the registry, and opens it on the first call. A part must refuse to answer from it once its Staleness
-// exceeds config.maxStale.
+// catalog returns the cached registry, opening it on the first call. A part must not answer from it
+// once its Staleness exceeds settings.maxStale.
 func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
-	if c := a.copy.catalog.Load(); c != nil {
+	if c := a.cache.catalog.Load(); c != nil {
 		return c, nil
 	}
 	c, err := catalog.Open(ctx, catalog.Config{
-		Client: a.client, Logger: a.log, OnChange: a.copy.changed, File: a.cfg.path("registry.copy"), MaxAge: a.cfg.maxStale,
+		Client: a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path("registry.copy"), MaxAge: a.cfg.maxStale,
 	})
 	if err != nil {
 		return nil, err
 	}
 	c.FollowLinks()
-	a.copy.maxStale = a.cfg.maxStale
-	a.copy.catalog.Store(c)
+	a.cache.maxStale = a.cfg.maxStale
+	a.cache.catalog.Store(c)
 	a.onStop(c.Close)
-	a.report(a.copy.status)
-	a.gauge("copy_age_seconds", "Age of the registry's copy; 0 while it is current.", func() float64 { return c.Staleness().Seconds() })
-	a.gauge("copy_revision", "Revision of the registry's copy; 0 while there is none.", func() float64 { return float64(a.copy.revision()) })
+	a.report(a.cache.status)
+	a.gauge("copy_age_seconds", "Age of the cached registry; 0 while it is current.", func() float64 { return c.Staleness().Seconds() })
+	a.gauge("copy_revision", "Revision of the cached registry; 0 while there is none.", func() float64 { return float64(a.cache.revision()) })
 	return c, nil
 }
 
@@ -57,12 +57,12 @@ func (a *agent) gauge(name, help string, value func() float64) {
 
 // onChange calls listener after each later change of the catalog. The listener must not block.
 func (a *agent) onChange(listener func(catalog.Change)) {
-	a.copy.mu.Lock()
-	defer a.copy.mu.Unlock()
-	a.copy.listeners = append(a.copy.listeners, listener)
+	a.cache.mu.Lock()
+	defer a.cache.mu.Unlock()
+	a.cache.listeners = append(a.cache.listeners, listener)
 }
 
-func (c *registryCopy) changed(change catalog.Change) {
+func (c *registryCache) changed(change catalog.Change) {
 	c.mu.Lock()
 	listeners := c.listeners
 	c.mu.Unlock()
@@ -71,15 +71,15 @@ func (c *registryCopy) changed(change catalog.Change) {
 	}
 }
 
-func (c *registryCopy) revision() int64 {
+func (c *registryCache) revision() int64 {
 	if services := c.catalog.Load(); services != nil && services.Snapshot() != nil {
 		return services.Snapshot().Rev()
 	}
 	return 0
 }
 
-// usable says why lookups can't be answered, if a part answers any.
-func (c *registryCopy) usable() error {
+// usable returns an error if the catalog is open but cannot answer lookups.
+func (c *registryCache) usable() error {
 	switch services := c.catalog.Load(); {
 	case services == nil:
 	case services.Snapshot() == nil:
@@ -98,7 +98,7 @@ type copyStatus struct {
 	AgeSeconds float64 `json:"age_seconds"`
 }
 
-func (c *registryCopy) status() partStatus {
+func (c *registryCache) status() partStatus {
 	services := c.catalog.Load()
 	snapshot, age := services.Snapshot(), services.Staleness()
 	s := partStatus{Name: "copy", Summary: "none yet"}
@@ -144,7 +144,7 @@ func retainedServices(snapshot *catalog.Snapshot) (names []string) {
 	return names
 }
 
-// addLinkProblems reports the copies of other data centres that are not current.
+// addLinkProblems reports the replicas of other data centres that are not current.
 func addLinkProblems(s *partStatus, snapshot *catalog.Snapshot, unreachable bool) {
 	const remedy = "see 'muster ctl dc list'"
 	for _, l := range snapshot.Links() {

@@ -22,15 +22,15 @@ func isAuto(retention string) bool {
 	return strings.EqualFold(strings.TrimSpace(retention), retentionAuto)
 }
 
-// fill describes how full the store is, in bytes as the quota counts them.
-type fill struct {
+// storeUsage describes how full the store is, in bytes as the quota counts them.
+type storeUsage struct {
 	used, history, quota int64
 	maxRequest           int64
 	noSpace              bool // the NOSPACE alarm is raised
 }
 
-func fillOf(v *machine.View) fill {
-	return fill{
+func usageOf(v *machine.View) storeUsage {
+	return storeUsage{
 		used: v.Used, history: v.KV.HistoryBytes(), quota: v.Settings.Quota,
 		maxRequest: v.Settings.MaxRequestBytes, noSpace: v.HasAlarm(pb.AlarmType_NOSPACE),
 	}
@@ -41,7 +41,7 @@ func fillOf(v *machine.View) fill {
 // Compaction starts at three quarters of the quota, or earlier if the largest request would not fit
 // above that. History may always fill half of the room that live data leave, so that watchers can
 // still catch up in a nearly full store.
-func (f fill) excess() int64 {
+func (f storeUsage) excess() int64 {
 	if f.quota < 0 {
 		return 0
 	}
@@ -77,7 +77,7 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
 	case keep != Retention{}:
 		s.wg.Go(func() { runCompactor(s.ctx, s.node, keep, s.log) })
-	case !s.cfg.ownRetention:
+	case !s.cfg.retentionSet:
 		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
 		if isAuto(s.cfg.InitialAutoCompactionRetention) && s.node.Bootstrapping() {
 			s.wg.Go(func() { s.recordAutoCompaction(s.ctx) })
@@ -95,7 +95,7 @@ func (s *Server) retentionInForce() string {
 		return keep.Period.String()
 	case keep.Revisions > 0:
 		return fmt.Sprintf("%d revisions", keep.Revisions)
-	case keep.Auto, !s.cfg.ownRetention && s.node.View().Settings.AutoCompaction > 0:
+	case keep.Auto, !s.cfg.retentionSet && s.node.View().Settings.AutoCompaction > 0:
 		return retentionAuto
 	}
 	return "0"
@@ -105,9 +105,9 @@ func (s *Server) retentionInForce() string {
 func (in *Insight) Retention() string { return in.server.retentionInForce() }
 
 // recordAutoCompaction makes auto the default retention of a cluster that this member helps to
-// bootstrap. An initial member may also start long after the others, so it takes the cluster for
-// new only if it is the first leader or finds the store unwritten. Followers propose the setting
-// too, in case the first leader stops before it has.
+// bootstrap. An initial member may start long after the others, so it treats the cluster as new
+// only if it is the first leader or the store has no writes. Followers also propose the setting, in
+// case the first leader stops before it has done so.
 func (s *Server) recordAutoCompaction(ctx context.Context) {
 	leads := func() bool { return s.node.Leader() == s.node.ID() }
 	if s.node.WaitReady(ctx) != nil || !leads() && s.node.View().KV.Rev() > 1 {
@@ -139,12 +139,12 @@ func (s *Server) compactUnderPressure(ctx context.Context) {
 	const settle = 2 * time.Millisecond // lets the write that woke the loop be published
 	for woken := false; ; {
 		v := s.node.View()
-		if n := fillOf(v).excess(); n > 0 && s.node.Leader() == s.node.ID() && s.retentionInForce() == retentionAuto {
+		if n := usageOf(v).excess(); n > 0 && s.node.Leader() == s.node.ID() && s.retentionInForce() == retentionAuto {
 			if !compactTo(ctx, s.node, v.KV.RevisionReleasing(n), s.log) && !retry.Sleep(ctx, time.Second) {
 				return
 			}
 		}
-		var again <-chan time.Time // notices a change of leader in a store that nobody can write to
+		var again <-chan time.Time // polls for a leader change while the store rejects writes
 		if quota := v.Settings.Quota; woken || quota >= 0 && v.Used > quota/2 {
 			again = time.After(time.Second)
 		}

@@ -10,30 +10,32 @@ import (
 	"github.com/musterhq/muster/internal/config"
 )
 
-// control is `muster ctl` or, if alone, a program called etcdctl, in the grammar that the arguments or the environment choose, with
-// the arguments as it takes them.
-func control(alone bool, args []string) (*cobra.Command, []string) {
-	switch v2 := apiOf(args) == "2"; {
-	case v2 && alone:
+// ctlCommand returns the ctl command for the API version that args or the environment select, and
+// the arguments to pass to it. If asEtcdctl is true, the command is a standalone etcdctl.
+func ctlCommand(asEtcdctl bool, args []string) (*cobra.Command, []string) {
+	switch v2 := apiVersion(args) == "2"; {
+	case v2 && asEtcdctl:
 		return ctlv2.Command("etcdctl", "etcdctl"), ctlv2.SingleDash(args)
 	case v2:
 		return ctlv2.Command("ctl", "muster ctl --api 2"), ctlv2.SingleDash(args)
-	case alone:
+	case asEtcdctl:
 		return ctl.Etcdctl(), args
 	}
 	return ctl.Command(), args
 }
 
-// apiOf is what --api says before the command's name, or else the environment, as etcdctl had it.
-func apiOf(args []string) string {
-	// Both grammars' flags, to know which of them take a value. Parsing sets them: these trees are for nothing else.
+// apiVersion returns the value of --api if it precedes the subcommand, and otherwise the value from
+// the environment, as etcdctl did.
+func apiVersion(args []string) string {
+	// The flags of both versions are needed to know which flags take a value. Parsing modifies
+	// them, so these command trees are discarded.
 	known := pflag.NewFlagSet("", pflag.ContinueOnError)
 	known.SetInterspersed(false)
 	known.Usage = func() {}
 	known.AddFlagSet(ctl.Etcdctl().PersistentFlags())
 	known.AddFlagSet(ctlv2.Command("", "").PersistentFlags())
 	config.Set(known)
-	_ = known.Parse(args) // what is wrong is told by the grammar that takes the arguments
+	_ = known.Parse(args) // the selected command reports errors
 	if api := known.Lookup("api"); api.Changed {
 		return api.Value.String()
 	}

@@ -1,0 +1,118 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// A cluster bootstrapped with --initial-root-password-file creates the root user and enables
+// authentication before any member serves a client. Connections wait until then.
+
+// bootstrapAuthRevision is the auth revision after root has been added and granted its role.
+// Enabling authentication does not change the revision, but disabling it does, so a member
+// restarted with the flag does not enable authentication again.
+const bootstrapAuthRevision = 3
+
+// maxPasswordBytes is bcrypt's limit.
+const maxPasswordBytes = 72
+
+// rootPassword returns the first line of --initial-root-password-file. It rejects passwords that
+// the cluster would reject, because the cluster could then never start serving.
+func (c *Config) rootPassword() (string, error) {
+	line, err := textfile.FirstLine(c.InitialRootPasswordFile)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("--initial-root-password-file: %w", err)
+	case line == "":
+		return "", fmt.Errorf("--initial-root-password-file %s: the first line is empty: write the password there", c.InitialRootPasswordFile)
+	case len(line) > maxPasswordBytes:
+		return "", fmt.Errorf("--initial-root-password-file %s: the password has %d bytes: use at most %d", c.InitialRootPasswordFile, len(line), maxPasswordBytes)
+	}
+	return line, nil
+}
+
+// bootstrapPassword returns the root password if this member is bootstrapping a cluster with
+// authentication, and "" otherwise, so the file may be deleted afterwards. A cluster that holds
+// keys has served clients and is therefore not new.
+func (s *Server) bootstrapPassword() (string, error) {
+	v := s.node.View()
+	if s.cfg.InitialRootPasswordFile == "" || s.cfg.InitialClusterState != "new" || v.KV.Rev() > 1 || authBootstrapped(v.Auth) {
+		return "", nil
+	}
+	return s.cfg.rootPassword()
+}
+
+func authBootstrapped(users *auth.State) bool {
+	return users.Enabled || users.Revision > bootstrapAuthRevision
+}
+
+// openClientPort starts serving clients. If password is not empty, it first enables authentication.
+func (s *Server) openClientPort(password string) {
+	if password != "" {
+		s.startup.WaitsFor("waiting for the root user to be created, which requires a majority of the members")
+		if err := s.bootstrapAuth(password); err != nil {
+			for _, lis := range slices.Concat(s.listeners.client, s.listeners.http) {
+				lis.Close()
+			}
+			s.failUnlessClosing("initial authentication", err)
+			return
+		}
+	}
+	s.admitClients()
+	close(s.clientsServed)
+}
+
+// bootstrapAuth creates the root user and enables authentication. All initial members attempt this
+// concurrently, so it returns as soon as any of them has succeeded.
+func (s *Server) bootstrapAuth(password string) error {
+	conn, err := s.InProcess().Conn(access.Part{Name: "founding"})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	users := pb.NewAuthClient(conn)
+	for logged := false; ; {
+		err := s.node.ReadBarrier(s.ctx)
+		if err == nil {
+			// A cluster with keys was bootstrapped earlier, and this member has joined it.
+			if v := s.node.View(); authBootstrapped(v.Auth) || v.KV.Rev() > 1 {
+				return nil
+			}
+			_, err = users.UserAdd(s.ctx, &pb.AuthUserAddRequest{Name: auth.Root, Password: password})
+			if err == nil || errors.Is(rpctypes.Error(err), rpctypes.ErrUserAlreadyExist) {
+				_, err = users.UserGrantRole(s.ctx, &pb.AuthUserGrantRoleRequest{User: auth.Root, Role: auth.Root})
+			}
+			if err == nil {
+				_, err = users.AuthEnable(s.ctx, &pb.AuthEnableRequest{})
+			}
+			if err == nil {
+				continue
+			}
+			// An anonymous call also fails with this code once another member has enabled
+			// authentication.
+			if status.Code(err) == codes.InvalidArgument && !authBootstrapped(s.node.View().Auth) {
+				return fmt.Errorf("--initial-root-password-file: %w", err) // retrying cannot help
+			}
+		}
+		if !logged {
+			logged = true
+			s.log.Info("waiting for the root user to be created before serving clients", "error", err)
+		}
+		if !retry.Sleep(s.ctx, 100*time.Millisecond) {
+			return context.Cause(s.ctx)
+		}
+	}
+}

@@ -23,7 +23,7 @@ func TestPeriodicCompactionKeepsAtLeastThePeriod(t *testing.T) {
 			want = int64(100 + i - 10)
 		}
 		if target != want {
-			t.Errorf("look %d compacts to %d, want %d", i, target, want)
+			t.Errorf("check %d compacts to %d, want %d", i, target, want)
 		}
 	}
 	c.reset()

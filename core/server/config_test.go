@@ -60,7 +60,7 @@ snapshot-count: 5000
 		t.Errorf("warnings: %q", warnings)
 	}
 	if !f.Given("data-dir") || f.Given("wal-dir") || f.Given("log-level") {
-		t.Error("Given tells defaults and choices apart wrongly")
+		t.Error("Given does not distinguish defaults from explicit settings")
 	}
 }
 

@@ -27,8 +27,8 @@ type Node interface {
 	Hub() *watch.Hub
 	// Room returns the number of additional writes that the member accepts, and its limit.
 	Room() (free, of int)
-	// Allow returns nil once the cluster has reached the feature level since. what describes the
-	// feature in errors.
+	// Allow returns nil once the cluster has reached the feature level since. The argument what
+	// names the feature in errors.
 	Allow(ctx context.Context, what string, since machine.Level) error
 	// WaitReady blocks until the member knows a leader and has caught up.
 	WaitReady(ctx context.Context) error

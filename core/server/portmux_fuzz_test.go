@@ -17,9 +17,9 @@ import (
 // A slicedConn returns fixed input in a series of short reads.
 type slicedConn struct {
 	net.Conn
-	pieces [][]byte
-	told   []byte
-	closed bool
+	pieces  [][]byte
+	written []byte
+	closed  bool
 }
 
 func (c *slicedConn) Read(b []byte) (int, error) {
@@ -34,7 +34,7 @@ func (c *slicedConn) Read(b []byte) (int, error) {
 }
 
 func (c *slicedConn) Write(b []byte) (int, error) {
-	c.told = append(c.told, b...)
+	c.written = append(c.written, b...)
 	return len(b), nil
 }
 
@@ -101,8 +101,8 @@ func FuzzPortMux(f *testing.F) {
 		if to != want {
 			t.Fatalf("%q went to %p; gRPC is %p, HTTP %p", sent, to, m.grpc, m.http)
 		}
-		if told := strings.HasPrefix(string(conn.told), "HTTP/1.0 400 "); told != refused {
-			t.Fatalf("%q: it was told %q", sent, conn.told)
+		if got400 := strings.HasPrefix(string(conn.written), "HTTP/1.0 400 "); got400 != refused {
+			t.Fatalf("%q: the response was %q", sent, conn.written)
 		}
 		if got != nil {
 			b, err := io.ReadAll(got)

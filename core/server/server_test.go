@@ -185,7 +185,7 @@ func TestCompactionIsLoggedWhenFinished(t *testing.T) {
 	if _, err := kv.Compact(t.Context(), &pb.CompactionRequest{Revision: 3}); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, func() bool { return log.has(`msg="finished scheduled compaction" compact-revision=3`) }, "the compaction to be told")
+	waitFor(t, func() bool { return log.has(`msg="finished scheduled compaction" compact-revision=3`) }, "the compaction to be logged")
 }
 
 func TestATakenPortIsOneClearErrorWithoutSideEffects(t *testing.T) {

@@ -42,13 +42,13 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 	cfg.ListenClientURLs = []string{"https://192.0.2.1:2379"}
 	cfg.TLS.Auto = true
 	if err := cfg.checkBootstrap(); err == nil || !strings.Contains(err.Error(), "--client-cert-auth") {
-		t.Errorf("encrypted for anybody: %v", err)
+		t.Errorf("TLS without client authentication: %v", err)
 	}
 	for name, change := range map[string]func(*Config){
 		"with certificates": func(c *Config) { c.TLS = certificates(t) },
 		"on loopback":       func(c *Config) { c.ListenClientURLs = []string{"https://127.0.0.1:2379", "unix:///x"} },
 		"with users":        func(c *Config) { c.InitialRootPasswordFile = passwordFile(t, "x\n") },
-		"founded long ago":  func(c *Config) { c.DataDir = t.TempDir(); makeDirs(t, c.DataDir, "checkpoints/1.db") },
+		"existing cluster":  func(c *Config) { c.DataDir = t.TempDir(); makeDirs(t, c.DataDir, "checkpoints/1.db") },
 	} {
 		c := cfg
 		change(&c)
@@ -180,7 +180,7 @@ func TestIneffectiveTLSSettingsWarn(t *testing.T) {
 	cfg := Default()
 	cfg.DataDir, cfg.TLS, cfg.ListenClientURLs = t.TempDir(), files, []string{"http://192.0.2.1:2379"}
 	if err := cfg.checkBootstrap(); !errors.Is(err, errNoClientAuth) {
-		t.Errorf("a new cluster for anybody: %v", err)
+		t.Errorf("a new cluster without client authentication: %v", err)
 	}
 }
 
@@ -188,7 +188,7 @@ func TestInsecureBootstrapWarns(t *testing.T) {
 	cfg, log := testConfig(t)
 	cfg.ListenClientURLs, cfg.AdvertiseClientURLs, cfg.TLS.Auto = []string{"https://0.0.0.0:0"}, []string{"https://127.0.0.1:0"}, true
 	if _, err := Open(t.Context(), cfg); !errors.Is(err, errNoClientAuth) {
-		t.Fatalf("not told to: %v", err)
+		t.Fatalf("with --allow-insecure: %v", err)
 	}
 	cfg.AllowInsecure = true
 	open(t, cfg)
@@ -260,7 +260,7 @@ func TestARevokedCertificateIsRefusedOnEveryListener(t *testing.T) {
 	}
 	for _, url := range all {
 		if err := shake(url, 10*time.Second); err == nil {
-			t.Errorf("%s lets a revoked certificate in", url)
+			t.Errorf("%s accepted a revoked certificate", url)
 		}
 	}
 	if !log.has("certificate is revoked: CN=m1") {

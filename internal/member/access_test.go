@@ -307,7 +307,7 @@ func TestMountedRoutesEnforceCallerPermissions(t *testing.T) {
 					r, ok = route{"oooo", pattern, ""}, true // one route per health check
 				}
 				if !ok {
-					t.Fatalf("%s has no row: who may call it?", pattern)
+					t.Fatalf("%s has no row: add its expected permissions", pattern)
 				}
 				if got, said := w.request(pattern, r, name); on && got != r.want[i] || !on && got != 'o' {
 					t.Errorf("%s by %q, users on: %t: %c, want %c: %s", pattern, name, on, got, r.want[i], said)
@@ -320,7 +320,7 @@ func TestMountedRoutesEnforceCallerPermissions(t *testing.T) {
 				method := m.Service + "/" + m.Name
 				c, ok := calls(name)[method]
 				if !ok {
-					t.Fatalf("%s has no row: who may call it?", method)
+					t.Fatalf("%s has no row: add its expected permissions", method)
 				}
 				if got, said := w.call(name, method, c.req, c.resp); on && got != c.want[i] || !on && got != 'o' {
 					t.Errorf("%s by %q, users on: %t: %c, want %c: %s", method, name, on, got, c.want[i], said)

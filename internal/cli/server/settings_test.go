@@ -184,7 +184,7 @@ func TestHelpHasEachFlagBelowOneSubject(t *testing.T) {
 			t.Errorf("--%s has no subject in server.Subjects", f.Name)
 		}
 		if text := " " + f.Usage; !f.Hidden && (strings.Contains(text, " its key") || strings.Contains(text, " the same ") || strings.Contains(text, " that other ")) {
-			t.Errorf("--%s can't be understood by itself: %s", f.Name, f.Usage)
+			t.Errorf("--%s has a usage text that depends on another flag's: %s", f.Name, f.Usage)
 		}
 	})
 }

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"math"
+
 	"github.com/spf13/pflag"
 )
 
@@ -12,7 +14,7 @@ func (c *Config) addListenerFlags(fs *pflag.FlagSet) {
 	fs.Var(List(&c.ListenPeerURLs, "urls"), "listen-peer-urls", "URLs to listen on for peer traffic")
 	fs.Var(List(&c.ListenMetricsURLs, "urls"), "listen-metrics-urls", "additional URLs on which to serve /metrics and /health")
 	fs.Var(List(&c.CORS, "origins"), "cors", "origins, such as https://example.com, allowed to make cross-origin requests (*: any; default: none)")
-	fs.Var(streamCount{&c.MaxConcurrentStreams}, "max-concurrent-streams", "maximum number of concurrent calls on one client connection")
+	fs.Var(rangeValue[uint32]{&c.MaxConcurrentStreams, 1, 1, math.MaxUint32, "uint32"}, "max-concurrent-streams", "maximum number of concurrent calls on one client connection")
 	fs.DurationVar(&c.KeepaliveMinTime, "grpc-keepalive-min-time", c.KeepaliveMinTime, "minimum time that a client must wait between pings")
 	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "idle time after which the member pings a client (0: never)")
 	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "time to wait for a ping reply before closing the connection (0: no limit)")

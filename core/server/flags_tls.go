@@ -25,7 +25,7 @@ func (c *Config) addTLSFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.PeerTLS.CRL, "peer-crl-file", c.PeerTLS.CRL, "revocation list for peer certificates")
 	fs.BoolVar(&c.TLS.Auto, "auto-tls", c.TLS.Auto, "serve clients with a self-signed certificate generated at each start (encryption without authentication)")
 	fs.BoolVar(&c.PeerTLS.Auto, "peer-auto-tls", c.PeerTLS.Auto, "use self-signed peer certificates generated at each start (encryption without authentication)")
-	fs.Var(years{&c.TLS.AutoValid}, "self-signed-cert-validity", "validity in years of the certificates of --auto-tls and --peer-auto-tls (default 1)")
+	fs.Var(years(&c.TLS.AutoValid), "self-signed-cert-validity", "validity in years of the certificates of --auto-tls and --peer-auto-tls (default 1)")
 	fs.StringVar(&c.TLS.ClientCert, "client-cert-file", c.TLS.ClientCert, "accepted for compatibility with etcd: a member never connects to its own client port")
 	fs.StringVar(&c.TLS.ClientKey, "client-key-file", c.TLS.ClientKey, "accepted for compatibility with etcd")
 	fs.StringVar(&c.PeerTLS.ClientCert, "peer-client-cert-file", c.PeerTLS.ClientCert, "certificate to present when connecting to other members (default: --peer-cert-file)")

@@ -44,6 +44,10 @@ func (p InProcess) MayRead(ctx context.Context, prefix string) error {
 // after users or roles change.
 func (p InProcess) Stand(ctx context.Context) context.Context { return p.rpc.Stand(ctx) }
 
+// Lasting returns a context for a request whose calls keep the caller's identity after users or
+// roles change. See [v3rpc.Server.Lasting].
+func (p InProcess) Lasting(ctx context.Context) context.Context { return p.rpc.Lasting(ctx) }
+
 // Owed returns the watchers of prefix on this member that have undelivered events.
 func (p InProcess) Owed(prefix string) []watch.Debt {
 	return p.hub.Owed(interval.Prefix([]byte(prefix)))

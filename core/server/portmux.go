@@ -30,6 +30,8 @@ const (
 	sniffTimeout = 10 * time.Second
 	// acceptBackoff is the maximum delay after a failed accept.
 	acceptBackoff = time.Second
+	// defaultMaxConns caps client connections when the file descriptor limit is higher or unknown.
+	defaultMaxConns = 1 << 16
 )
 
 // A portMux shares a port between gRPC and HTTP/1, with and without TLS. It classifies each
@@ -210,13 +212,11 @@ func (m *portMux) waitUntilServing() bool {
 		return true
 	default:
 	}
-	giveUp := time.NewTimer(holdTime)
-	defer giveUp.Stop()
 	select {
 	case <-m.serving:
 		return true
 	case <-m.grpc.done:
-	case <-giveUp.C:
+	case <-time.After(holdTime):
 	}
 	return false
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net"
 	"net/url"
@@ -94,7 +95,7 @@ func (c *Config) validateCluster() []error {
 	own, ok := members[c.Name]
 	if !ok {
 		return []error{fmt.Errorf("--initial-cluster: this member's name %q is not in it: add %s=<its peer URL>, or set --name to one of %s",
-			c.Name, c.Name, strings.Join(slices.Sorted(keys(members)), ", "))}
+			c.Name, c.Name, strings.Join(slices.Sorted(maps.Keys(members)), ", "))}
 	}
 	if len(c.InitialAdvertisePeerURLs) > 0 && !slices.Equal(slices.Sorted(slices.Values(own)), slices.Sorted(slices.Values(c.InitialAdvertisePeerURLs))) {
 		return []error{fmt.Errorf("--initial-cluster: has %s=%s but --initial-advertise-peer-urls is %s: make them equal",
@@ -188,8 +189,7 @@ type Retention struct {
 }
 
 func (c *Config) retention() (r Retention, err error) {
-	text := c.AutoCompactionRetention
-	text = strings.TrimSpace(text)
+	text := strings.TrimSpace(c.AutoCompactionRetention)
 	n, numErr := strconv.ParseInt(text, 10, 64)
 	if initial := strings.TrimSpace(c.InitialAutoCompactionRetention); initial != "" && initial != "0" && !isAuto(initial) {
 		return r, fmt.Errorf("--initial-auto-compaction-retention: %q is neither auto nor 0: give other values to --auto-compaction-retention", initial)
@@ -299,14 +299,4 @@ func parseCluster(s string) (map[string][]string, error) {
 		members[name] = append(members[name], normalizeURL(u))
 	}
 	return members, nil
-}
-
-func keys[V any](m map[string]V) func(func(string) bool) {
-	return func(yield func(string) bool) {
-		for k := range m {
-			if !yield(k) {
-				return
-			}
-		}
-	}
 }

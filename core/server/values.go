@@ -44,85 +44,50 @@ func normalizeURL(s string) string {
 	return strings.ToLower(scheme) + "://" + rest
 }
 
-// millis is a duration flag in whole milliseconds, like etcd's timing flags.
-type millis struct{ to *time.Duration }
-
-func (m millis) String() string {
-	if m.to == nil {
-		return ""
-	}
-	return strconv.FormatInt(m.to.Milliseconds(), 10)
+// A rangeValue is a flag that takes an integer between low and high, inclusive, and stores it
+// multiplied by unit.
+type rangeValue[T time.Duration | uint32] struct {
+	to        *T
+	unit      T
+	low, high uint64
+	typeName  string
 }
 
-func (m millis) Set(s string) error {
+func (v rangeValue[T]) String() string { return strconv.FormatInt(int64(*v.to/v.unit), 10) }
+func (v rangeValue[T]) Type() string   { return v.typeName }
+
+func (v rangeValue[T]) Set(s string) error {
 	digits, err := parse.Count(s)
 	if err != nil {
-		if d, err := parse.Duration(s); err == nil && d > 0 {
-			return fmt.Errorf("write it in milliseconds: %d", d.Milliseconds())
-		}
-		return errors.New("write milliseconds, such as 100")
-	}
-	n, err := parseInRange(digits, 0, math.MaxUint32)
-	if err == nil {
-		*m.to = time.Duration(n) * time.Millisecond
-	}
-	return err
-}
-
-func (m millis) Type() string { return "milliseconds" }
-
-// parseInRange parses an integer between low and high, inclusive.
-func parseInRange(s string, low, high uint64) (uint64, error) {
-	digits, err := parse.Count(s)
-	if err != nil {
-		return 0, err
+		return err
 	}
 	n, err := strconv.ParseUint(digits, 10, 64)
-	if err != nil || n < low || n > high {
-		return 0, fmt.Errorf("write a whole number between %d and %d", low, high)
+	if err != nil || n < v.low || n > v.high {
+		return fmt.Errorf("write a whole number between %d and %d", v.low, v.high)
 	}
-	return n, nil
+	*v.to = T(n) * v.unit
+	return nil
 }
 
-// years is a duration flag in whole years, as in etcd.
-type years struct{ to *time.Duration }
-
-const year = 365 * 24 * time.Hour
-
-func (y years) String() string {
-	if y.to == nil {
-		return ""
-	}
-	return strconv.Itoa(int(*y.to / year))
+// years returns a duration flag in whole years, as in etcd.
+func years(to *time.Duration) pflag.Value {
+	return rangeValue[time.Duration]{to, 365 * 24 * time.Hour, 1, math.MaxUint8, "years"}
 }
 
-func (y years) Set(s string) error {
-	n, err := parseInRange(s, 1, math.MaxUint8)
-	if err == nil {
-		*y.to = time.Duration(n) * year
-	}
-	return err
+// millis returns a duration flag in whole milliseconds, like etcd's timing flags.
+func millis(to *time.Duration) pflag.Value {
+	return millisValue{rangeValue[time.Duration]{to, time.Millisecond, 0, math.MaxUint32, "milliseconds"}}
 }
 
-func (y years) Type() string { return "years" }
+// millisValue adds a hint to the error for a value with a unit, such as 1s.
+type millisValue struct{ pflag.Value }
 
-// streamCount is the value of --max-concurrent-streams. It accepts values up to etcd's default,
-// math.MaxUint32, which effectively means no limit.
-type streamCount struct{ to *uint32 }
-
-func (n streamCount) String() string {
-	if n.to == nil {
-		return ""
+func (m millisValue) Set(s string) error {
+	if _, err := parse.Count(s); err == nil {
+		return m.Value.Set(s)
 	}
-	return strconv.FormatUint(uint64(*n.to), 10)
-}
-
-func (n streamCount) Set(s string) error {
-	v, err := parseInRange(s, 1, math.MaxUint32)
-	if err == nil {
-		*n.to = uint32(v)
+	if d, err := parse.Duration(s); err == nil && d > 0 {
+		return fmt.Errorf("write it in milliseconds: %d", d.Milliseconds())
 	}
-	return err
+	return errors.New("write milliseconds, such as 100")
 }
-
-func (n streamCount) Type() string { return "uint32" }

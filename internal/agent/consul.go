@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"sync"
 
@@ -50,12 +49,7 @@ func (p *consulPart) declare(s *schema) {
 	s.flags.StringSliceVar(&p.listen, "consul-listen", nil, "addresses on which to serve Consul's HTTP API: a loopback host:port (clients expect 127.0.0.1:8500) or unix:PATH")
 }
 
-func (p *consulPart) validate(*settings) (err error) {
-	for _, address := range p.listen {
-		err = errors.Join(err, checkLocal("consul-listen", address))
-	}
-	return err
-}
+func (p *consulPart) validate(*settings) error { return checkLocal("consul-listen", p.listen...) }
 
 // prepare subscribes to changes before any part opens the catalog. The API must see the cache
 // loaded from disk, to detect a cluster history that began while the agent was down.

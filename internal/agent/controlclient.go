@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -36,13 +37,8 @@ func (r *controlClient) addFlags(cmd *cobra.Command, timeout time.Duration) {
 
 // socket returns the path of the control socket, locating the data directory as the agent does.
 func (r *controlClient) socket() (string, error) {
-	dir := r.dataDir
-	if dir == "" {
-		dir = os.Getenv(variableOf("data-dir"))
-	}
-	if r.file == "" {
-		r.file = os.Getenv(variableOf("config"))
-	}
+	dir := cmp.Or(r.dataDir, os.Getenv(variableOf("data-dir")))
+	r.file = cmp.Or(r.file, os.Getenv(variableOf("config")))
 	if dir == "" && r.file != "" {
 		// Errors elsewhere in the file must not prevent a drain.
 		inFile, err := newConfig(allParts()...).readFile(r.file)

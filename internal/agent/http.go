@@ -19,12 +19,7 @@ func (p *httpPart) declare(s *schema) {
 	s.flags.StringSliceVar(&p.listen, "http-listen", nil, "addresses on which to serve the HTTP API: a loopback host:port or unix:PATH")
 }
 
-func (p *httpPart) validate(*settings) (err error) {
-	for _, address := range p.listen {
-		err = errors.Join(err, checkLocal("http-listen", address))
-	}
-	return err
-}
+func (p *httpPart) validate(*settings) error { return checkLocal("http-listen", p.listen...) }
 
 func (p *httpPart) start(ctx context.Context, a *agent) error {
 	if len(p.listen) == 0 {

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -20,14 +21,16 @@ func splitAddress(address string) (network, rest string) {
 	return "tcp", strings.TrimPrefix(address, "http://")
 }
 
-// checkLocal returns an error if other hosts could reach address.
-func checkLocal(flag, address string) error {
-	network, rest := splitAddress(address)
-	host, _, _ := net.SplitHostPort(rest)
-	if ip, _ := netip.ParseAddr(host); network == "unix" || host == "localhost" || ip.IsLoopback() {
-		return nil
+// checkLocal returns an error for each address that other hosts could reach.
+func checkLocal(flag string, addresses ...string) (err error) {
+	for _, address := range addresses {
+		network, rest := splitAddress(address)
+		host, _, _ := net.SplitHostPort(rest)
+		if ip, _ := netip.ParseAddr(host); network != "unix" && host != "localhost" && !ip.IsLoopback() {
+			err = errors.Join(err, fmt.Errorf("--%s %q is not a loopback address: write 127.0.0.1:PORT or unix:PATH", flag, address))
+		}
 	}
-	return fmt.Errorf("--%s %q is not a loopback address: write 127.0.0.1:PORT or unix:PATH", flag, address)
+	return err
 }
 
 // listener is an address in `muster agent status`.

@@ -16,9 +16,8 @@ import (
 
 // Flags applies [Set] to the flags of cmd and all its subcommands.
 func Flags(cmd *cobra.Command) {
-	for _, set := range []*pflag.FlagSet{cmd.PersistentFlags(), cmd.Flags()} {
-		Set(set)
-	}
+	Set(cmd.PersistentFlags())
+	Set(cmd.Flags())
 	for _, c := range cmd.Commands() {
 		Flags(c)
 	}
@@ -50,13 +49,10 @@ func (v lenientValue) Set(typed string) error {
 	if err != nil {
 		return err
 	}
-	if err := v.Value.Set(s); err != nil { // the syntax is valid at this point
-		if errors.Is(err, strconv.ErrRange) {
-			return fmt.Errorf("%s is out of range", s)
-		}
-		return err
+	if err = v.Value.Set(s); errors.Is(err, strconv.ErrRange) {
+		return fmt.Errorf("%s is out of range", s)
 	}
-	return nil
+	return err
 }
 
 // normalizerFor returns the conversion for a flag, chosen by its type and name, or nil for plain

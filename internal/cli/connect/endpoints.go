@@ -10,9 +10,6 @@ import (
 	"strings"
 )
 
-// ErrNoRecords is returned for a domain without usable SRV records.
-var ErrNoRecords = errors.New("no usable SRV record")
-
 // Discover returns the client endpoints in the SRV records of domain. It omits endpoints without
 // TLS unless insecure is true. name is an optional suffix for the service name.
 func Discover(ctx context.Context, domain, name string, insecure bool, warnings io.Writer) ([]string, error) {
@@ -20,7 +17,7 @@ func Discover(ctx context.Context, domain, name string, insecure bool, warnings 
 		name = "-" + name
 	}
 	var found []string
-	var last error
+	last := errors.New("no usable SRV record")
 	for _, s := range []struct{ service, scheme string }{{"etcd-client-ssl", "https"}, {"etcd-client", "http"}} {
 		_, records, err := net.DefaultResolver.LookupSRV(ctx, s.service+name, "tcp", domain)
 		if err != nil {
@@ -38,9 +35,6 @@ func Discover(ctx context.Context, domain, name string, insecure bool, warnings 
 	}
 	if len(found) > 0 {
 		return found, nil
-	}
-	if last == nil {
-		last = ErrNoRecords
 	}
 	return nil, last
 }

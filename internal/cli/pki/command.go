@@ -60,19 +60,15 @@ func Command() *cobra.Command {
 // command returns a subcommand. If years is positive, it is the default of the subcommand's --years
 // flag.
 func (o *options) command(use, short string, years int, args cobra.PositionalArgs, run func(io.Writer, []string) error) *cobra.Command {
+	var given int
 	cmd := &cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) error {
-		if years > 0 && o.years < 1 {
-			return fmt.Errorf("--years %d: give at least 1", o.years)
+		if o.years = given; years > 0 && given < 1 {
+			return fmt.Errorf("--years %d: give at least 1", given)
 		}
 		return run(cmd.OutOrStdout(), args)
 	}}
 	if years > 0 {
-		cmd.Flags().IntVar(&o.years, "years", years, "validity of the certificate in years")
-		cmd.PreRun = func(cmd *cobra.Command, _ []string) {
-			if !cmd.Flags().Changed("years") {
-				o.years = years // the flag's variable is shared
-			}
-		}
+		cmd.Flags().IntVar(&given, "years", years, "validity of the certificate in years")
 	}
 	return cmd
 }

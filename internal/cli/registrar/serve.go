@@ -189,11 +189,9 @@ func (l *shutdown) finish(ctx context.Context, timeout time.Duration) error {
 // stopChild sends sig to the command, and kills it if it has not exited within timeout.
 func stopChild(c *child, sig syscall.Signal, timeout time.Duration, logger *slog.Logger) {
 	c.signal(sig)
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
 	select {
 	case <-c.done:
-	case <-timer.C:
+	case <-time.After(timeout):
 		if logger != nil {
 			logger.Warn("command didn't stop in time; killing it", "timeout", timeout)
 		}

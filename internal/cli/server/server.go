@@ -76,9 +76,6 @@ environment, and the environment overrides the file.`,
 		if flags.Given("dns-listen") {
 			parts.RequireDNS()
 		}
-		if !flags.Given("data-dir") && AsEtcd(os.Args[0]) {
-			cfg.DataDir = cfg.Name + ".etcd"
-		}
 		if AsEtcd(os.Args[0]) {
 			warnings = append(warnings, applyEtcdDefaults(&cfg, flags)...)
 		}
@@ -125,13 +122,16 @@ func addFlags(cfg *server.Config, p *member.Parts, fs *pflag.FlagSet) *server.Fl
 	return flags
 }
 
-// applyEtcdDefaults relaxes the security checks to match etcd, and returns warnings for the
-// settings that muster would reject.
+// applyEtcdDefaults selects etcd's default data directory and relaxes the security checks to match
+// etcd. It returns warnings for the settings that muster would reject.
 func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []string) {
 	if open := cfg.Exposed(); len(open) > 0 && !cfg.AllowInsecure {
 		warnings = append(warnings, "listening without TLS, so anyone who can connect can read and write all data: "+strings.Join(open, ", "))
 	}
 	cfg.AllowInsecure = true
+	if !flags.Given("data-dir") {
+		cfg.DataDir = cfg.Name + ".etcd"
+	}
 	if !flags.Given("host-whitelist") {
 		cfg.HostWhitelist = []string{"*"}
 	}
@@ -248,12 +248,10 @@ var errCloseLimit = errors.New("the member did not shut down in time; no acknowl
 func closeWithin(limit time.Duration, closeMember func() error) error {
 	closed := make(chan error, 1)
 	go func() { closed <- closeMember() }()
-	giveUp := time.NewTimer(limit)
-	defer giveUp.Stop()
 	select {
 	case err := <-closed:
 		return err
-	case <-giveUp.C:
+	case <-time.After(limit):
 		return fmt.Errorf("%w (after %v)", errCloseLimit, limit)
 	}
 }

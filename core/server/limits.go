@@ -1,4 +1,0 @@
-package server
-
-// defaultMaxConns caps client connections when the file descriptor limit is higher or unknown.
-const defaultMaxConns = 1 << 16

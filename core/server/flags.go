@@ -46,7 +46,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.DurationVar(&c.WatchProgressNotifyInterval, "watch-progress-notify-interval", c.WatchProgressNotifyInterval, "interval between progress notifications to idle watchers that request them")
 	fs.DurationVar(&c.WarningUnaryRequestDuration, "warning-unary-request-duration", c.WarningUnaryRequestDuration, "log a warning for requests that take longer than this")
 	fs.Var(config.Word(&c.Metrics), "metrics", "level of detail: basic, or extensive to add per-method latency histograms and all Go runtime metrics")
-	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "type of authentication token, the same on all members: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m")
+	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "type of authentication token, identical on all members: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m")
 	fs.UintVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "seconds after which an unused simple token expires")
 	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, fmt.Sprintf("bcrypt cost of password hashes, %d to %d; each step doubles the time of a login", authn.MinCost, authn.MaxCost))
 	fs.BoolVar(&c.EnableGRPCGateway, "enable-grpc-gateway", c.EnableGRPCGateway, "serve the API as JSON over HTTP under /v3/")
@@ -78,7 +78,7 @@ func (c *Config) AddFoundingFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "data directory (default <name>.muster in the working directory)")
 	fs.Var(List(&c.InitialAdvertisePeerURLs, "urls"), "initial-advertise-peer-urls", "peer URLs to advertise to the other members (default: --listen-peer-urls, else "+strings.Join(c.ListenPeerURLs, ",")+")")
 	fs.StringVar(&c.InitialCluster, "initial-cluster", c.InitialCluster, "initial members of a new cluster, as name=peer-url,… (default: this member alone)")
-	fs.StringVar(&c.InitialClusterToken, "initial-cluster-token", c.InitialClusterToken, "token that distinguishes clusters bootstrapped with the same URLs")
+	fs.StringVar(&c.InitialClusterToken, "initial-cluster-token", c.InitialClusterToken, "token that distinguishes clusters bootstrapped with identical URLs")
 }
 
 // Resolve fills in the settings that no flag has set, first from environ and then from the

@@ -188,7 +188,7 @@ func TestInsecureBootstrapWarns(t *testing.T) {
 	cfg, log := testConfig(t)
 	cfg.ListenClientURLs, cfg.AdvertiseClientURLs, cfg.TLS.Auto = []string{"https://0.0.0.0:0"}, []string{"https://127.0.0.1:0"}, true
 	if _, err := Open(t.Context(), cfg); !errors.Is(err, errNoClientAuth) {
-		t.Fatalf("with --allow-insecure: %v", err)
+		t.Fatalf("without --allow-insecure: %v", err)
 	}
 	cfg.AllowInsecure = true
 	open(t, cfg)

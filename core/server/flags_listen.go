@@ -18,6 +18,6 @@ func (c *Config) addListenerFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.KeepaliveMinTime, "grpc-keepalive-min-time", c.KeepaliveMinTime, "minimum time that a client must wait between pings")
 	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "idle time after which the member pings a client (0: never)")
 	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "time to wait for a ping reply before closing the connection (0: no limit)")
-	fs.BoolVar(&c.SocketReusePort, "socket-reuse-port", c.SocketReusePort, "set SO_REUSEPORT on listeners, so that other processes can share the port")
+	fs.BoolVar(&c.SocketReusePort, "socket-reuse-port", c.SocketReusePort, "set SO_REUSEPORT on listeners, to share the port with other processes")
 	fs.BoolVar(&c.SocketReuseAddress, "socket-reuse-address", c.SocketReuseAddress, "set SO_REUSEADDR on listeners, to bind a port whose old connections are still closing (always set on Unix)")
 }

@@ -60,7 +60,7 @@ func TestJSONMayHaveTextForBytesAndErrorsNameTheField(t *testing.T) {
 		// A stream also reports the error instead of waiting for a valid request.
 		{"watch", `{"create_request":{"key":7}}`, "", 400, `{"error":{"code":3,"message":"proto: (line 1:26): invalid value for bytes field key: 7`},
 		{"kv/put", `{"key":"/w==","value":"/w=="}`, "", 200, `"revision":"3"`},
-		{"kv/range", `{"key":"a","range_end":"\u0000"}`, "text", 400, `mvccpb.KeyValue.key contains invalid UTF-8: ask for it without the header Muster-Bytes`},
+		{"kv/range", `{"key":"a","range_end":"\u0000"}`, "text", 400, `mvccpb.KeyValue.key contains invalid UTF-8: repeat the request without the header Muster-Bytes`},
 	} {
 		code, body := post(t, url+"/v3/"+c.path, c.body, "Muster-Bytes", c.bytes)
 		if code != c.code || !strings.Contains(body, c.want) {

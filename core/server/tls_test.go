@@ -57,7 +57,7 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 		}
 	}
 	for content, want := range map[string]string{
-		"\nx": "the first line is empty", "\xef\xbb\xbf\r\n": "the first line is empty", strings.Repeat("ä", 37): "has 74 bytes: write one of at most 72",
+		"\nx": "the first line is empty", "\xef\xbb\xbf\r\n": "the first line is empty", strings.Repeat("ä", 37): "has 74 bytes: use at most 72",
 		"\xff\xfep\x00": "save it as UTF-8", "p\xe4ssword": "save it so",
 	} {
 		cfg.InitialRootPasswordFile = passwordFile(t, content)
@@ -157,7 +157,7 @@ func TestIneffectiveTLSSettingsWarn(t *testing.T) {
 		"https, advertised as http": {func(c *Config) {
 			c.TLS = files
 			c.ListenClientURLs, c.AdvertiseClientURLs = []string{"https://127.0.0.1:2379"}, []string{"http://127.0.0.1:2379"}
-		}, "--advertise-client-urls: http://127.0.0.1:2379 is without TLS"},
+		}, "--advertise-client-urls: http://127.0.0.1:2379 does not use TLS"},
 		"metrics without TLS": {func(c *Config) {
 			c.TLS = files
 			c.ListenClientURLs, c.ListenMetricsURLs = []string{"https://127.0.0.1:2379"}, []string{"http://127.0.0.1:2381"}

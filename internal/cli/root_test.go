@@ -172,7 +172,7 @@ func TestEachCommandHasAManualPage(t *testing.T) {
 	}
 	for page, wants := range map[string][]string{
 		"muster":         {"muster\\-server", "muster\\-ctl"},
-		"muster-server":  {".SH NAME\nmuster\\-server \\- Run a member\n", "\\-\\-data\\-dir"},
+		"muster-server":  {".SH NAME\nmuster\\-server \\- Run a cluster member\n", "\\-\\-data\\-dir"},
 		"muster-ctl-put": {"muster\\ ctl\\ put", "\\-\\-prev\\-kv", "muster ctl put greeting hello"},
 	} {
 		text, err := os.ReadFile(filepath.Join(dir, page+".1"))

@@ -159,7 +159,7 @@ func TestInvalidValueErrorsShowTheExpectedForm(t *testing.T) {
 		}
 	}
 	for file, want := range map[string]string{
-		"- name: m1\n":               "line 1: it is a list: write settings",
+		"- name: m1\n":               "line 1: the file is a list: write settings",
 		"name: {a: b}\n":             `line 1: field "name": `,
 		"name: m1\nname: m2\n":       "line 2",
 		"\tname: m1\n":               "indent with spaces",

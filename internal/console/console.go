@@ -15,7 +15,8 @@ import (
 // Path is where the console is served on the client port.
 const Path = "/console/"
 
-// policy lets the page load its own files and call its own member, and nothing else.
+// policy is the Content-Security-Policy. It allows the page only to load its own files and call its
+// own member.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
@@ -32,20 +33,20 @@ var (
 	licenses []byte
 )
 
-// settings is what the page asks for first.
+// settings is the body of settings.json, which the page loads first.
 type settings struct {
 	Mode  Mode `json:"mode"`
 	Local bool `json:"local"`
 }
 
-// Handler serves the console's files below Path.
+// Handler returns a handler that serves the console's files under [Path].
 func Handler(mode Mode) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET "+Path+"{$}", file(page, "text/html; charset=utf-8"))
-	mux.Handle("GET "+Path+"console.js", file(script, "text/javascript; charset=utf-8"))
-	mux.Handle("GET "+Path+"console.css", file(styles, "text/css; charset=utf-8"))
-	mux.Handle("GET "+Path+"icon.svg", file(icon, "image/svg+xml"))
-	mux.Handle("GET "+Path+"licenses.txt", file(licenses, "text/plain; charset=utf-8"))
+	mux.Handle("GET "+Path+"{$}", serveFile(page, "text/html; charset=utf-8"))
+	mux.Handle("GET "+Path+"console.js", serveFile(script, "text/javascript; charset=utf-8"))
+	mux.Handle("GET "+Path+"console.css", serveFile(styles, "text/css; charset=utf-8"))
+	mux.Handle("GET "+Path+"icon.svg", serveFile(icon, "image/svg+xml"))
+	mux.Handle("GET "+Path+"licenses.txt", serveFile(licenses, "text/plain; charset=utf-8"))
 	mux.HandleFunc("GET "+Path+"settings.json", func(w http.ResponseWriter, q *http.Request) {
 		httpx.WriteJSON(w, http.StatusOK, settings{Mode: mode, Local: isLocal(q)})
 	})
@@ -64,8 +65,9 @@ func Handler(mode Mode) http.Handler {
 	})
 }
 
-// file serves content. It compresses at the first request, so a member whose console is never opened pays nothing.
-func file(content []byte, contentType string) http.HandlerFunc {
+// serveFile returns a handler for content. It compresses the content on first use, so an unused
+// console costs nothing.
+func serveFile(content []byte, contentType string) http.HandlerFunc {
 	compressed := sync.OnceValue(func() []byte {
 		var b bytes.Buffer
 		z := gzip.NewWriter(&b)
@@ -86,7 +88,8 @@ func file(content []byte, contentType string) http.HandlerFunc {
 	}
 }
 
-// acceptsGzip passes over a gzip with a weight, which may be 0. Browsers send none.
+// acceptsGzip reports whether the client accepts gzip. It ignores a gzip entry with a weight, which
+// may be 0; browsers do not send one.
 func acceptsGzip(q *http.Request) bool {
 	for coding := range strings.SplitSeq(q.Header.Get("Accept-Encoding"), ",") {
 		if strings.TrimSpace(coding) == "gzip" {

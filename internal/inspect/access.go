@@ -46,11 +46,11 @@ func (a *API) may(ctx context.Context, q *query) (any, error) {
 	}
 	state, user := r.view.Auth, cmp.Or(q.Get("user"), r.user)
 	if user != r.user && !r.root {
-		return nil, refuse(http.StatusForbidden, "root")
+		return nil, newError(http.StatusForbidden, "root")
 	}
 	access, err := state.Access(user, state.Revision)
 	if err != nil {
-		return nil, refuse(http.StatusNotFound, "no_user", "user", user)
+		return nil, newError(http.StatusNotFound, "no_user", "user", user)
 	}
 	v, kind := verdict{Roles: []string{}}, "may.denied"
 	switch {
@@ -62,16 +62,16 @@ func (a *API) may(ctx context.Context, q *query) (any, error) {
 		kind = "may.not_root"
 	default:
 		keys = keys.Intersect(interval.From([]byte{0})) // there is no empty key
-		open := (*auth.Access).Readable
+		allowedParts := (*auth.Access).Readable
 		if action == "write" {
-			open = (*auth.Access).Writable
+			allowedParts = (*auth.Access).Writable
 		}
 		for _, role := range state.User(user).GetRoles() {
-			if len(open(auth.Granted(state.Role(role).GetKeyPermission()...), keys)) > 0 {
+			if len(allowedParts(auth.Granted(state.Role(role).GetKeyPermission()...), keys)) > 0 {
 				v.Roles, kind = append(v.Roles, role), "may.partly"
 			}
 		}
-		if v.Allowed = interval.Union(open(access, keys)...).Covers(keys); v.Allowed {
+		if v.Allowed = interval.Union(allowedParts(access, keys)...).Covers(keys); v.Allowed {
 			kind = "may.granted"
 		}
 	}

@@ -30,8 +30,8 @@ type dnsAnswer struct {
 	Additional []string `json:"additional"`
 }
 
-// resolve asks the member's own DNS port, so that the answer has passed everything that a resolver's would. The caller chooses a
-// service, and never a name or a server.
+// resolve queries the member's own DNS port, so that the result is exactly what a resolver would
+// get. The caller chooses only the service, never an arbitrary name or server.
 func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 	ref := q.service("service")
 	r, err := a.readAll(ctx, q, prefix(ref.InstanceKey()))
@@ -40,7 +40,7 @@ func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 	}
 	server := a.dns()
 	if server == nil {
-		return nil, refuse(http.StatusNotFound, "no_dns")
+		return nil, newError(http.StatusNotFound, "no_dns")
 	}
 	addr := server.Addr()
 	if addr.Addr().IsUnspecified() {
@@ -50,9 +50,9 @@ func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 	visible := r.visibleRecords(ref, name, server.Zone())
 	for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeSRV} {
 		const usualPayload = 1232
-		ask := new(dns.Msg).SetQuestion(name, kind).SetEdns0(usualPayload, false)
-		ask.RecursionDesired = false
-		m, err := dns.ExchangeContext(ctx, ask, addr.String())
+		msg := new(dns.Msg).SetQuestion(name, kind).SetEdns0(usualPayload, false)
+		msg.RecursionDesired = false
+		m, err := dns.ExchangeContext(ctx, msg, addr.String())
 		if err != nil {
 			return nil, fmt.Errorf("DNS at %s: %w", addr, err)
 		}
@@ -66,14 +66,14 @@ func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 	return all, nil
 }
 
-// readsAllNames reports whether the caller may read everything that DNS answers from.
+// readsAllNames reports whether the caller may read all the keys that DNS answers are built from.
 func (r *reader) readsAllNames() bool {
 	return r.readable(prefix(discovery.Prefix)) && r.readable(prefix(linkstate.Prefix)) && r.readable(prefix(records.Prefix))
 }
 
 // visibleRecords returns a filter for the answers about a service, whose DNS name is name. A policy
-// or a host name can lead to other services, other data centres and stored records. A caller who
-// may not read all of those sees only the records that repeat what the caller may read.
+// or a host name can lead to other services, other data centres and stored records. A caller
+// without access to all of those sees only records derived from keys that it may read.
 func (r *reader) visibleRecords(ref discovery.Ref, name, zone string) func(dns.RR) bool {
 	if r.readsAllNames() {
 		return func(dns.RR) bool { return true }

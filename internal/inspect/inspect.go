@@ -1,17 +1,19 @@
-// Package inspect serves /v1/inspect: the read-only HTTP routes behind the web console, `muster ctl explain` and `muster ctl top`.
-// docs/reference/inspect.md is their reference.
+// Package inspect serves /v1/inspect: the read-only HTTP routes behind the web console, "muster ctl
+// explain" and "muster ctl top". They are documented in docs/reference/inspect.md.
 //
-// It is below cmd because it joins the core's state with the key layouts of the registry and the recipes, which the core does not know.
+// The package is outside core because it combines the core's state with the key layouts of the
+// registry and the recipes, which the core does not know.
 //
 // # Permissions
 //
-// The door admits a request by its access table. A route that shows keys then takes one immutable view, asks the core for the caller's
-// Permit by that view, and reads only what the Permit allows. Lists and counts leave out the rest.
+// The router authorizes a request according to the access level that its route declares. A route
+// that shows keys then takes one immutable view, gets the caller's Permit for that view, and reads
+// only the keys that the Permit allows. Lists and counts omit all other keys.
 //
 // # Other members
 //
-// Journals, load and health are each member's own. The member that is asked gathers them over the peer connections (peers.go), and
-// names the members that did not answer.
+// Journals, load and health are local to each member. The member that serves a request collects
+// them over the peer connections (peers.go), and lists the members that did not respond.
 package inspect
 
 import (
@@ -29,27 +31,28 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
-// Path is where the routes are.
+// Path is the prefix of all routes.
 const Path = "/v1/inspect/"
 
 const (
 	timeout = 10 * time.Second
-	// briefWait is how long a request keeps its turn while it waits for other members.
+	// briefWait is how long a request keeps its concurrency slot while it waits for other members.
 	briefWait = 50 * time.Millisecond
 )
 
-// API is the routes of one member.
+// An API serves the routes on one member.
 type API struct {
 	member   *server.Insight
 	node     server.Node
 	dns      func() *dnsserver.Server
 	started  time.Time
-	startRev int64 // a revision that existed by then
+	startRev int64 // a revision that existed when the API started
 	samples  sampler
 	queues   queueIndex
 }
 
-// Serve mounts the routes and takes samples until ctx ends. dns returns the member's DNS server, or nil.
+// Serve mounts the routes and takes samples until ctx ends. dns returns the member's DNS server, or
+// nil.
 func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Server) error {
 	member := local.Insight()
 	a := &API{
@@ -80,7 +83,7 @@ func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Se
 			return err
 		}
 	}
-	member.AnswerWith(a.answerPeer)
+	member.AnswerWith(a.handlePeerQuery)
 	local.Serving()
 	a.takeSamples(ctx)
 	return nil
@@ -88,7 +91,7 @@ func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Se
 
 type route struct {
 	serve      func(context.Context, *query) (any, error)
-	parameters string // their names
+	parameters string // space-separated names
 }
 
 // declare returns the route with the rules that the router applies to it.
@@ -106,7 +109,7 @@ func (r route) declare(path string) httpx.Route {
 }
 
 func (r route) ServeHTTP(w http.ResponseWriter, request *http.Request) {
-	answer, err := r.answer(request.Context(), request.URL.RawQuery)
+	answer, err := r.respond(request.Context(), request.URL.RawQuery)
 	if err == nil {
 		send(w, http.StatusOK, answer)
 		return
@@ -114,7 +117,7 @@ func (r route) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	r.Refuse(w, request, httpstatus.Of(err), err)
 }
 
-func (r route) answer(ctx context.Context, rawQuery string) (any, error) {
+func (r route) respond(ctx context.Context, rawQuery string) (any, error) {
 	q := parseQuery(rawQuery, strings.Fields(r.parameters))
 	if q.err != nil {
 		return nil, q.err
@@ -126,13 +129,13 @@ func (r route) answer(ctx context.Context, rawQuery string) (any, error) {
 		err = limited.Err() // a scan may have stopped early
 	}
 	if _, small := answer.(identity); err == nil && !small {
-		err = budget.Build(ctx) // the turn may have ended during a wait
+		err = budget.Build(ctx) // the slot may have been released during a wait
 	}
 	return answer, err
 }
 
-// yieldIfSlow ends the request's turn unless stop is called soon, so that a member that hangs
-// does not hold up other requests. The turns also bound the connections to peers.
+// yieldIfSlow releases the request's concurrency slot unless stop is called within briefWait, so
+// that a hung member does not block other requests. The slots also limit the connections to peers.
 func yieldIfSlow(ctx context.Context) (stop func() bool) {
 	return time.AfterFunc(briefWait, func() { budget.Yield(ctx) }).Stop
 }
@@ -148,7 +151,7 @@ func (route) Refuse(w http.ResponseWriter, _ *http.Request, status int, err erro
 	}
 	body, ok := errors.AsType[*Refusal](err)
 	if !ok {
-		body = newRefusal(kind, "error", err)
+		body = newErrorBody(kind, "error", err)
 	}
 	send(w, status, body)
 }
@@ -160,7 +163,7 @@ func send(w http.ResponseWriter, status int, body any) {
 	httpx.WriteJSON(w, status, body)
 }
 
-// Refusal is the body of every answer but 200.
+// ErrorBody is the body of every response whose status is not 200.
 type Refusal struct {
 	Text string            `json:"error"`
 	Kind string            `json:"kind"`
@@ -169,12 +172,12 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return r.Text }
 
-func newRefusal(kind string, args ...any) *Refusal {
+func newErrorBody(kind string, args ...any) *Refusal {
 	p := phrase.New("refused."+kind, args...)
 	return &Refusal{Text: p.Text, Kind: p.Kind, Args: p.Args}
 }
 
-// refuse returns an error whose text is a phrase that the console can translate.
-func refuse(status int, kind string, args ...any) error {
-	return &httpx.Error{Status: status, Err: newRefusal(kind, args...)}
+// newError returns an HTTP error whose text is a phrase that the console can translate.
+func newError(status int, kind string, args ...any) error {
+	return &httpx.Error{Status: status, Err: newErrorBody(kind, args...)}
 }

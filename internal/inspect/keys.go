@@ -14,8 +14,8 @@ import (
 
 const (
 	previewBytes = 80
-	maxSearched  = 500_000 // keys that one request compares with a search
-	maxBytes     = 4 << 20 // of keys and values, after which a page ends
+	maxSearched  = 500_000 // keys compared per search request
+	maxBytes     = 4 << 20 // keys and values per page
 )
 
 type keyList struct {
@@ -29,31 +29,31 @@ type keyEntry struct {
 	Key    []byte `json:"key"`
 	Folder bool   `json:"folder,omitempty"`
 	Count  int64  `json:"count,omitempty"`
-	stored
+	versionInfo
 	ModRev  int64  `json:"mod_rev,omitempty"`
 	Preview []byte `json:"preview,omitempty"`
 }
 
-// stored describes one version of a key.
-type stored struct {
+// versionInfo describes one version of a key.
+type versionInfo struct {
 	Size      int    `json:"size,omitempty"`
 	Version   int64  `json:"version,omitempty"`
 	CreateRev int64  `json:"create_rev,omitempty"`
 	Lease     string `json:"lease,omitempty"`
 }
 
-func describe(r mvcc.Record) stored {
-	return stored{len(r.Value()), r.Version(), r.CreateRevision(), explain.LeaseID(r.Lease())}
+func describe(r mvcc.Record) versionInfo {
+	return versionInfo{len(r.Value()), r.Version(), r.CreateRevision(), explain.LeaseID(r.Lease())}
 }
 
 func preview(r mvcc.Record) []byte { return r.Value()[:min(len(r.Value()), previewBytes)] }
 
-// permitted yields what scan finds in the parts of a range that the caller may read.
+// permitted yields the records that scan returns for the parts of keys that the caller may read.
 func (r *reader) permitted(keys interval.Range, scan func(interval.Range) iter.Seq[mvcc.Record]) iter.Seq[mvcc.Record] {
 	return func(yield func(mvcc.Record) bool) {
 		for _, part := range r.permit.Readable(keys) {
 			for rec := range scan(part) {
-				if r.abandoned() != nil || !yield(rec) {
+				if r.ctxErr() != nil || !yield(rec) {
 					return
 				}
 			}
@@ -61,7 +61,8 @@ func (r *reader) permitted(keys interval.Range, scan func(interval.Range) iter.S
 	}
 }
 
-// keys lists one folder. It jumps over each subfolder, so the cost depends on the page and not on the keys below it.
+// keys lists one folder. It skips over each subfolder, so the cost depends on the page size and not
+// on the number of nested keys.
 func (a *API) keys(ctx context.Context, q *query) (any, error) {
 	folder, search, limit := q.Get("prefix"), []byte(q.Get("search")), q.limit(200)
 	flat := q.flag("flat") || len(search) > 0
@@ -89,7 +90,7 @@ func (a *API) keys(ctx context.Context, q *query) (any, error) {
 				from, jump = interval.Prefix(sub).End()
 				break
 			}
-			list.Entries = append(list.Entries, keyEntry{Key: key, stored: describe(rec), ModRev: rec.ModRevision(), Preview: preview(rec)})
+			list.Entries = append(list.Entries, keyEntry{Key: key, versionInfo: describe(rec), ModRev: rec.ModRevision(), Preview: preview(rec)})
 		}
 	}
 	if len(search) > 0 || q.Get("from") != "" || list.Next != nil {
@@ -141,7 +142,7 @@ func (a *API) deleted(ctx context.Context, q *query) (any, error) {
 		}
 		list.Entries, revs, size = append(list.Entries, d), append(revs, d.DeletedRev), size+len(d.Key)
 	}
-	memory := a.recall(ctx, r, revs)
+	memory := a.readJournals(ctx, r, revs)
 	for i, rev := range revs {
 		list.Entries[i].By = memory.Writer(rev)
 	}
@@ -159,7 +160,7 @@ type versionList struct {
 type version struct {
 	Rev     int64 `json:"rev"`
 	Deleted bool  `json:"deleted,omitempty"`
-	stored
+	versionInfo
 	Value []byte          `json:"value,omitempty"`
 	By    *explain.Writer `json:"by,omitempty"`
 }
@@ -177,10 +178,10 @@ func (a *API) history(ctx context.Context, q *query) (any, error) {
 			list.NextRev = max(rec.ModRevision(), r.OldestRev)
 			break
 		}
-		list.Versions = append(list.Versions, version{Rev: rec.ModRevision(), Deleted: rec.Version() == 0, stored: describe(rec), Value: rec.Value()})
+		list.Versions = append(list.Versions, version{Rev: rec.ModRevision(), Deleted: rec.Version() == 0, versionInfo: describe(rec), Value: rec.Value()})
 		revs, size = append(revs, rec.ModRevision()), size+len(rec)
 	}
-	memory := a.recall(ctx, r, revs)
+	memory := a.readJournals(ctx, r, revs)
 	for i, rev := range revs {
 		list.Versions[i].By = memory.Writer(rev)
 	}
@@ -188,7 +189,8 @@ func (a *API) history(ctx context.Context, q *query) (any, error) {
 	return list, nil
 }
 
-// revision converts between revisions and times. It does not name the writer, whose keys the caller may not be allowed to read.
+// revision converts between revisions and times. It omits the writer, whose keys the caller may not
+// be allowed to read.
 func (a *API) revision(ctx context.Context, q *query) (any, error) {
 	r, err := a.read(ctx, q)
 	if err != nil {
@@ -196,7 +198,7 @@ func (a *API) revision(ctx context.Context, q *query) (any, error) {
 	}
 	w, ok := a.member.Journal.Lookup(r.Rev)
 	if !ok {
-		w = a.recall(ctx, r, []int64{r.Rev}).Writes[r.Rev]
+		w = a.readJournals(ctx, r, []int64{r.Rev}).Writes[r.Rev]
 	}
 	return struct {
 		Head

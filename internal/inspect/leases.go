@@ -33,17 +33,17 @@ func (a *API) leases(ctx context.Context, q *query) (any, error) {
 	}
 	table, list := r.view.Leases, leaseList{Head: r.Head, Leases: []leaseEntry{}}
 	var ids []int64
-	add := func(l lease.Lease, mostKeys int) {
+	add := func(l lease.Lease, maxKeys int) {
 		keys := table.Keys(l.ID)
 		ids, list.Leases = append(ids, l.ID), append(list.Leases, leaseEntry{
 			ID: explain.LeaseID(l.ID), TTL: l.TTL, Suspect: l.Suspect != 0,
-			KeyCount: len(keys), Keys: append([][]byte{}, keys[:min(len(keys), mostKeys)]...),
+			KeyCount: len(keys), Keys: append([][]byte{}, keys[:min(len(keys), maxKeys)]...),
 		})
 	}
 	switch l, found := table.Lookup(id); {
 	case q.Get("id") == "":
 		for l := range table.Each {
-			// Anybody may revoke a lease without keys, so only root is told the ids of those.
+			// Any user may revoke a lease without keys, so only root sees the IDs of such leases.
 			if !r.root && (r.permit.ReadLease(l.ID) != nil || len(table.Keys(l.ID)) == 0) {
 				continue
 			}
@@ -56,30 +56,31 @@ func (a *API) leases(ctx context.Context, q *query) (any, error) {
 			}
 		}
 	case !found:
-		return nil, refuse(http.StatusNotFound, "no_lease", "lease", q.Get("id"))
+		return nil, newError(http.StatusNotFound, "no_lease", "lease", q.Get("id"))
 	case r.permit.ReadLease(id) != nil:
-		return nil, refuse(http.StatusForbidden, "permission", "what", "lease "+explain.LeaseID(id))
+		return nil, newError(http.StatusForbidden, "permission", "what", "lease "+explain.LeaseID(id))
 	default:
 		list.Count = 1
 		add(l, MaxLimit)
 	}
-	for i, left := range a.remaining(ctx, r, ids) {
+	for i, left := range a.remainingTTLs(ctx, r, ids) {
 		list.Leases[i].Remaining = left
 	}
 	return list, nil
 }
 
-// remaining asks the leader how many seconds leases have left. An entry is nil if there is no answer for it.
-func (a *API) remaining(ctx context.Context, r *reader, ids []int64) []*int64 {
-	const atOnce = 64
+// remainingTTLs queries the leader for the seconds left on each lease. An entry is nil if its query
+// failed.
+func (a *API) remainingTTLs(ctx context.Context, r *reader, ids []int64) []*int64 {
+	const concurrency = 64
 	left := make([]*int64, len(ids))
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	defer yieldIfSlow(ctx)()
 	var wg sync.WaitGroup
-	for first := range min(atOnce, len(ids)) {
+	for first := range min(concurrency, len(ids)) {
 		wg.Go(func() {
-			for i := first; i < len(ids) && !r.Stale && ctx.Err() == nil; i += atOnce {
+			for i := first; i < len(ids) && !r.Stale && ctx.Err() == nil; i += concurrency {
 				if seconds, _, err := a.node.LeaseRemaining(ctx, ids[i]); err == nil {
 					left[i] = &seconds
 				}

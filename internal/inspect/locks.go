@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
-const maxPlacesShown = 50
+const maxParticipants = 50
 
 type lockList struct {
 	Head
@@ -23,27 +23,28 @@ type lockList struct {
 }
 
 type lockEntry struct {
-	Name        []byte   `json:"name"`
-	Kind        string   `json:"kind"`
-	Limit       int      `json:"limit,omitempty"`
-	HolderCount int      `json:"holder_count"`
-	WaiterCount int      `json:"waiter_count"`
-	Holders     []*place `json:"holders"`
-	Waiters     []*place `json:"waiters"`
+	Name        []byte         `json:"name"`
+	Kind        string         `json:"kind"`
+	Limit       int            `json:"limit,omitempty"`
+	HolderCount int            `json:"holder_count"`
+	WaiterCount int            `json:"waiter_count"`
+	Holders     []*participant `json:"holders"`
+	Waiters     []*participant `json:"waiters"`
 }
 
-type place struct {
+type participant struct {
 	Key   []byte          `json:"key"`
 	Lease string          `json:"lease"`
 	Token int64           `json:"token"`
 	Value []byte          `json:"value,omitempty"`
 	Mode  string          `json:"mode,omitempty"`
-	Item  string          `json:"item,omitempty"` // in a queue
+	Item  string          `json:"item,omitempty"` // queues only
 	Etcd  bool            `json:"etcd,omitempty"`
 	By    *explain.Writer `json:"by,omitempty"`
 }
 
-// pageOfNames picks a page from the names of locks or queues. It counts only those whose keys the caller may all read.
+// pageOfNames returns one page of lock or queue names. It includes and counts only names for which
+// the caller may read all keys.
 func (r *reader) pageOfNames(q *query, names []string, limit int) (page []string, count int, next []byte) {
 	below := q.Get("prefix")
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, below) || !r.readable(prefix(name+"/")) })
@@ -55,7 +56,8 @@ func (r *reader) pageOfNames(q *query, names []string, limit int) (page []string
 	return page, len(names), next
 }
 
-// lockNames finds locks among the keys that have leases. The registry and queues name some of their keys in the same way.
+// lockNames returns the names of the locks found among the leased keys. It skips registry and queue
+// keys, some of which have the same form.
 func (r *reader) lockNames() []string {
 	names := map[string]bool{}
 	for lease, key := range r.view.Leases.Attached {
@@ -77,12 +79,12 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 		if elections == "too" || ctx.Err() != nil {
 			return false
 		}
-		line, _ := explain.ReadLine(r.at, name, r.readable) // one that is too long counts as a lock
+		line, _ := explain.ReadLine(r.at, name, r.readable) // an oversized queue counts as a lock
 		return (line.Kind() == "election") != (elections == "only")
 	})
 	names, count, next := r.pageOfNames(q, names, limit)
 	list := lockList{Head: r.Head, Count: count, Next: next, Locks: []lockEntry{}}
-	var shown []*place
+	var shown []*participant
 	for _, name := range names {
 		l := r.lock(name)
 		list.Locks, shown = append(list.Locks, l), append(append(shown, l.Holders...), l.Waiters...)
@@ -91,7 +93,7 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 	for _, p := range shown {
 		revs = append(revs, p.Token)
 	}
-	memory := a.recall(ctx, r, revs)
+	memory := a.readJournals(ctx, r, revs)
 	for _, p := range shown {
 		p.By = memory.Writer(p.Token)
 	}
@@ -100,12 +102,13 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 }
 
 func (r *reader) lock(name string) lockEntry {
-	line, _ := explain.ReadLine(r.at, name, r.readable) // one that is too long has no places, and is shown with its count alone
-	show := func(records []mvcc.Record) []*place {
-		places := []*place{}
-		for _, p := range records[:min(len(records), maxPlacesShown)] {
+	// an oversized wait queue has no entries, so only its count is shown.
+	line, _ := explain.ReadLine(r.at, name, r.readable)
+	show := func(records []mvcc.Record) []*participant {
+		places := []*participant{}
+		for _, p := range records[:min(len(records), maxParticipants)] {
 			etcd, _ := explain.PlaceInLine(p)
-			places = append(places, &place{Key: p.Key(), Lease: explain.LeaseID(p.Lease()), Token: p.CreateRevision(), Value: preview(p), Mode: line.Mode(p), Etcd: etcd})
+			places = append(places, &participant{Key: p.Key(), Lease: explain.LeaseID(p.Lease()), Token: p.CreateRevision(), Value: preview(p), Mode: line.Mode(p), Etcd: etcd})
 		}
 		return places
 	}

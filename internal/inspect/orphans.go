@@ -38,10 +38,11 @@ func (r *reader) countOrphans(e *queueEntry) {
 	}
 }
 
-// offerPrefix begins the last part of the key of an item that a consumer has yet to accept.
+// offerPrefix starts the last key segment of an item that a consumer has not yet accepted.
 const offerPrefix = "+?"
 
-// orphanSpans returns the parts of held/ that belong to no mark, or are offers to absent consumers.
+// orphanSpans returns the ranges under held/ that have no lease marker or are offers to absent
+// consumers.
 func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
 	var folders []string
 	for rec := range r.at.Live(prefix(queue + "/marks/")) {
@@ -61,8 +62,8 @@ func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
 	return append(spans, page(queue+"/held/", start))
 }
 
-// isLastAttempt reports whether the claim at held/KEY has reached the limit of attempts in its mark.
-// An offer is not an attempt, and the marks of earlier releases have no limit.
+// isLastAttempt reports whether the claim at held/KEY has reached the attempt limit in its lease
+// marker. An offer is not an attempt, and markers written by earlier releases have no limit.
 func isLastAttempt(key string, claim mvcc.Record) bool {
 	mark, item, _ := strings.Cut(strings.TrimPrefix(key, "work/"), "/")
 	_, tag, _ := strings.Cut(mark, "-max")

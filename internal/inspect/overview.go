@@ -48,7 +48,7 @@ type memberEntry struct {
 	progress
 }
 
-// progress is the part of a member's health that the overview shows as it is.
+// progress is the part of a member's health that the overview shows unchanged.
 type progress struct {
 	Version  string    `json:"version,omitempty"`
 	Started  time.Time `json:"started,omitzero"`
@@ -60,7 +60,7 @@ type progress struct {
 	SyncMS   float64   `json:"sync_ms"`
 }
 
-// health is what a member tells another about itself.
+// health is the state that a member reports to its peers.
 type health struct {
 	progress
 	Now          time.Time            `json:"now"`
@@ -71,7 +71,7 @@ type health struct {
 	Certificates []doctor.Certificate `json:"certificates"`
 }
 
-func (a *API) ownHealth() *health {
+func (a *API) localHealth() *health {
 	st, v, samples := a.node.Status(), a.node.View(), a.sample()
 	last := samples[len(samples)-1]
 	sync := meanSync(samples[max(0, len(samples)-2)], last)
@@ -104,11 +104,11 @@ func alarms(v *machine.View) []string {
 	return slices.Compact(names)
 }
 
-// overview needs no quorum. It tells a user nothing that MemberList, Status and /metrics do not.
+// overview works without a quorum. It reveals nothing beyond MemberList, Status and /metrics.
 func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 	v, st := a.node.View(), a.node.Status()
 	members := slices.SortedFunc(slices.Values(v.Members), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })
-	replies, missing := a.askAll(ctx, members, question{Health: true})
+	replies, missing := a.queryAll(ctx, members, peerQuery{Health: true})
 	o := overview{
 		ClusterID: membership.FormatID(st.ClusterID), Member: explain.MemberName(members, st.ID), Leader: explain.MemberName(members, st.Leader),
 		Term: st.Term, Rev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Keys: v.KV.Keys(), Leases: v.Leases.Len(),
@@ -122,7 +122,7 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 	}
 	exam := doctor.Exam{Now: time.Now(), Inside: true}
 	for i, m := range members {
-		examined := examine(m, replies[i])
+		examined := toDoctorMember(m, replies[i])
 		entry := memberEntry{
 			ID: membership.FormatID(m.ID), Name: explain.MemberName(members, m.ID), Leader: m.ID == st.Leader, Learner: m.IsLearner,
 			Reachable: examined.Older, PeerURLs: m.PeerURLs, ClientURLs: append([]string{}, m.ClientURLs...),
@@ -136,8 +136,8 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 	return o, nil
 }
 
-// examine puts a member's reply into the form that the doctor's rules read.
-func examine(m membership.Member, r reply) *doctor.Member {
+// toDoctorMember converts a member's reply into the input of the doctor's rules.
+func toDoctorMember(m membership.Member, r reply) *doctor.Member {
 	e := &doctor.Member{Member: &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner}}
 	if r.err != nil {
 		e.Error, e.Older = r.err.Error(), errors.Is(r.err, transport.ErrNoQueries)

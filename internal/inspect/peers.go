@@ -16,11 +16,12 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
-// question and reply travel between members as JSON. Releases ignore the fields that they do not know: add fields, and change none.
-type question struct {
-	Revs   []int64   `json:"revs,omitempty"`  // asks for Writes and Absences
-	Before time.Time `json:"before,omitzero"` // asks for Rev
-	Depth  int       `json:"depth,omitempty"` // asks for Load
+// A peerQuery and its reply are sent between members as JSON. Members ignore unknown fields, so
+// fields may be added but never changed.
+type peerQuery struct {
+	Revs   []int64   `json:"revs,omitempty"`  // requests Writes and Absences
+	Before time.Time `json:"before,omitzero"` // requests Rev
+	Depth  int       `json:"depth,omitempty"` // requests Load
 	Health bool      `json:"health,omitempty"`
 }
 
@@ -31,14 +32,14 @@ type reply struct {
 	Load     memberLoad        `json:"load,omitzero"`
 	Health   *health           `json:"health,omitempty"`
 
-	err      error // why there is no reply
+	err      error // set if the query failed
 	received time.Time
 }
 
-// maxRevs keeps a question within the transport's limit.
+// maxRevs keeps a query within the transport's size limit.
 const maxRevs = 40000
 
-func (a *API) answer(q question) (r reply) {
+func (a *API) localReply(q peerQuery) (r reply) {
 	j := &a.member.Journal
 	for _, rev := range q.Revs {
 		if w, ok := j.Lookup(rev); ok {
@@ -52,27 +53,27 @@ func (a *API) answer(q question) (r reply) {
 		r.Rev = j.Before(q.Before)
 	}
 	if q.Depth > 0 {
-		r.Load = a.ownLoad(q.Depth)
+		r.Load = a.localLoad(q.Depth)
 	}
 	if q.Health {
-		r.Health = a.ownHealth()
+		r.Health = a.localHealth()
 	}
 	return r
 }
 
-// answerPeer answers an unreadable question with nothing.
-func (a *API) answerPeer(encoded []byte) []byte {
-	var q question
+// handlePeerQuery serves an encoded query. It returns nil if the query is malformed.
+func (a *API) handlePeerQuery(encoded []byte) []byte {
+	var q peerQuery
 	if json.Unmarshal(encoded, &q) != nil {
 		return nil
 	}
-	answer, _ := json.Marshal(a.answer(q))
+	answer, _ := json.Marshal(a.localReply(q))
 	return answer
 }
 
-func (a *API) ask(ctx context.Context, member uint64, q question) (r reply, err error) {
+func (a *API) queryMember(ctx context.Context, member uint64, q peerQuery) (r reply, err error) {
 	if member == a.node.ID() {
-		return a.answer(q), nil //nolint:contextcheck // the load reads who is behind each stream from that stream's context
+		return a.localReply(q), nil //nolint:contextcheck // the load reads who is behind each stream from that stream's context
 	}
 	encoded, err := json.Marshal(q)
 	if err != nil {
@@ -90,16 +91,16 @@ func (a *API) ask(ctx context.Context, member uint64, q question) (r reply, err 
 	return r, err
 }
 
-// askAll asks members at once. The replies are in the members' order.
-func (a *API) askAll(ctx context.Context, members []membership.Member, q question) (replies []reply, missing []phrase.Phrase) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// queryAll queries members concurrently, and returns their replies in the same order.
+func (a *API) queryAll(ctx context.Context, members []membership.Member, q peerQuery) (replies []reply, missing []phrase.Phrase) {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	defer yieldIfSlow(ctx)()
 	replies, missing = make([]reply, len(members)), []phrase.Phrase{}
 	var wg sync.WaitGroup
 	for i := range members {
 		wg.Go(func() {
-			r, err := a.ask(ctx, members[i].ID, q)
+			r, err := a.queryMember(ctx, members[i].ID, q)
 			r.err, r.received = err, time.Now()
 			replies[i] = r
 		})
@@ -115,15 +116,15 @@ func (a *API) askAll(ctx context.Context, members []membership.Member, q questio
 	return replies, missing
 }
 
-// recall merges what all journals know of some revisions.
-func (a *API) recall(ctx context.Context, r *reader, revs []int64) *explain.Memory {
+// readJournals merges the entries for revs from all members' journals.
+func (a *API) readJournals(ctx context.Context, r *reader, revs []int64) *explain.Memory {
 	m := &explain.Memory{Writes: map[int64]journal.Write{}, Missing: []phrase.Phrase{}, Members: r.view.Members, Root: r.root, Reader: r.user}
 	if len(revs) == 0 {
 		return m
 	}
 	revs = slices.Compact(slices.Sorted(slices.Values(revs)))
 	var replies []reply
-	replies, m.Missing = a.askAll(ctx, m.Members, question{Revs: revs[max(0, len(revs)-maxRevs):]})
+	replies, m.Missing = a.queryAll(ctx, m.Members, peerQuery{Revs: revs[max(0, len(revs)-maxRevs):]})
 	for _, reply := range replies {
 		m.Absences = append(m.Absences, reply.Absences...)
 		for _, w := range reply.Writes {
@@ -136,21 +137,22 @@ func (a *API) recall(ctx context.Context, r *reader, revs []int64) *explain.Memo
 	return m
 }
 
-// revisionAt finds the revision that the store had at a time. It refuses rather than guess across a gap in the journals.
+// revisionAt returns the store's revision at time t. It fails rather than guess across a gap in the
+// journals.
 func (a *API) revisionAt(ctx context.Context, r *reader, t time.Time) (int64, error) {
-	rev := int64(1) // of an empty store
-	replies, _ := a.askAll(ctx, r.view.Members, question{Before: t})
+	rev := int64(1) // the revision of an empty store
+	replies, _ := a.queryAll(ctx, r.view.Members, peerQuery{Before: t})
 	for _, reply := range replies {
 		rev = max(rev, reply.Rev)
 	}
-	if t.After(a.started) { // what the member read from its disk is older than that
+	if t.After(a.started) { // the state loaded from disk predates t
 		rev = max(rev, a.startRev)
 	}
 	if rev >= r.NewestRev {
 		return r.NewestRev, nil
 	}
-	if a.recall(ctx, r, []int64{rev + 1}).Writer(rev+1) == nil {
-		return 0, refuse(http.StatusGone, "time", "time", t)
+	if a.readJournals(ctx, r, []int64{rev + 1}).Writer(rev+1) == nil {
+		return 0, newError(http.StatusGone, "time", "time", t)
 	}
 	return rev, nil
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// MaxLimit is the most entries that one answer lists.
+// MaxLimit is the maximum number of entries in one response.
 const MaxLimit = 1000
 
-// query reads a request's parameters, and keeps the first mistake.
+// A query parses a request's parameters and records the first error.
 type query struct {
 	url.Values
 	err error
@@ -29,29 +29,29 @@ func parseQuery(raw string, known []string) *query {
 	q.check("list", err)
 	for name, given := range values {
 		if !slices.Contains(known, name) {
-			q.wrong(name, "this route takes "+cmp.Or(strings.Join(known, ", "), "none"))
+			q.reject(name, "this route takes "+cmp.Or(strings.Join(known, ", "), "none"))
 		} else if len(given) > 1 {
-			q.wrong(name, "give it once")
+			q.reject(name, "give it once")
 		}
 	}
 	return q
 }
 
-func (q *query) wrong(name, problem string) {
+func (q *query) reject(name, problem string) {
 	if q.err == nil {
-		q.err = refuse(http.StatusBadRequest, "parameter", "name", name, "problem", problem)
+		q.err = newError(http.StatusBadRequest, "parameter", "name", name, "problem", problem)
 	}
 }
 
 func (q *query) check(name string, err error) {
 	if err != nil {
-		q.wrong(name, err.Error())
+		q.reject(name, err.Error())
 	}
 }
 
 func (q *query) required(name string) string {
 	if q.Get(name) == "" {
-		q.wrong(name, "it is missing")
+		q.reject(name, "it is missing")
 	}
 	return q.Get(name)
 }
@@ -62,7 +62,7 @@ func (q *query) number(name string, fallback, least, most int64) int64 {
 	}
 	n, err := strconv.ParseInt(q.Get(name), 10, 64)
 	if err != nil || n < least || n > most {
-		q.wrong(name, fmt.Sprintf("give a whole number from %d to %d", least, most))
+		q.reject(name, fmt.Sprintf("give a whole number from %d to %d", least, most))
 	}
 	return n
 }
@@ -75,11 +75,11 @@ func (q *query) flag(name string) bool {
 	return on
 }
 
-// choice returns the first of the choices if the parameter is left out.
+// choice returns a parameter that must be one of choices. The first choice is the default.
 func (q *query) choice(name string, choices ...string) string {
 	chosen := cmp.Or(q.Get(name), choices[0])
 	if !slices.Contains(choices, chosen) {
-		q.wrong(name, "give one of "+strings.Join(choices, ", "))
+		q.reject(name, "give one of "+strings.Join(choices, ", "))
 	}
 	return chosen
 }
@@ -87,7 +87,7 @@ func (q *query) choice(name string, choices ...string) string {
 func (q *query) lease(name string) int64 {
 	id, err := strconv.ParseUint(cmp.Or(q.Get(name), "0"), 16, 64)
 	if err != nil {
-		q.wrong(name, "give a lease's id in hexadecimal")
+		q.reject(name, "give a lease's id in hexadecimal")
 	}
 	return int64(id)
 }
@@ -98,7 +98,8 @@ func (q *query) service(name string) discovery.Ref {
 	return discovery.Ref{NS: ns, Svc: svc}
 }
 
-// ParseTime reads a point in the past: RFC 3339, a date or a time of day in now's zone, or how long ago it was.
+// ParseTime parses a time in the past: RFC 3339, a date or time of day in now's zone, or a duration
+// before now.
 func ParseTime(s string, now time.Time) (time.Time, error) {
 	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
 		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {

@@ -25,15 +25,15 @@ type queueList struct {
 }
 
 type queueEntry struct {
-	Name      []byte   `json:"name"`
-	Ready     int64    `json:"ready"`
-	Claimed   int64    `json:"claimed"`
-	Delayed   int64    `json:"delayed"`
-	Dead      int64    `json:"dead"`
-	Consumers int64    `json:"consumers"`
-	Waiting   int64    `json:"waiting"`
-	Holders   []*place `json:"holders"`
-	Waiters   []*place `json:"waiters"`
+	Name      []byte         `json:"name"`
+	Ready     int64          `json:"ready"`
+	Claimed   int64          `json:"claimed"`
+	Delayed   int64          `json:"delayed"`
+	Dead      int64          `json:"dead"`
+	Consumers int64          `json:"consumers"`
+	Waiting   int64          `json:"waiting"`
+	Holders   []*participant `json:"holders"`
+	Waiters   []*participant `json:"waiters"`
 }
 
 func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
@@ -44,7 +44,7 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	}
 	names, count, next := r.pageOfNames(q, a.queues.update(r.view.KV, r.at), limit)
 	list := queueList{Head: r.Head, Count: count, Next: next, Queues: []queueEntry{}}
-	joined := map[*place]int64{}
+	joined := map[*participant]int64{}
 	for _, name := range names {
 		n := func(folder string) int64 { return r.count(prefix(name + folder)) }
 		e := queueEntry{
@@ -59,9 +59,10 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	for p, rev := range joined {
 		revs = append(revs, rev, p.Token)
 	}
-	memory := a.recall(ctx, r, revs)
+	memory := a.readJournals(ctx, r, revs)
 	for p, rev := range joined {
-		// Another consumer may have handed the item over, so the claim gives the time but not the client.
+		// Another consumer may have dispatched the item, so the claim's revision identifies the
+		// time but not the client.
 		if p.By = memory.Writer(rev); p.By != nil {
 			p.By.Time = cmp.Or(memory.Writes[p.Token].Time, p.By.Time)
 		}
@@ -70,34 +71,37 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	return list, nil
 }
 
-// consumers lists the claims or the waiting consumers of a queue, and adds to joined the revision at which each one's consumer joined.
-func (r *reader) consumers(queue, folder string, joined map[*place]int64) []*place {
-	places := []*place{}
+// consumers returns the claims or the waiting consumers of a queue. For each entry, it records in
+// joined the revision at which its consumer joined.
+func (r *reader) consumers(queue, folder string, joined map[*participant]int64) []*participant {
+	places := []*participant{}
 	for rec := range r.at.Live(prefix(queue + folder)) {
 		consumer, item, _ := strings.Cut(string(rec.Key()[len(queue)+len(folder):]), "/")
 		mark := r.at.Get([]byte(queue + "/marks/work/" + consumer))
 		if mark == nil || strings.HasPrefix(item, offerPrefix) && r.at.Count(point(queue+"/present/work/"+consumer)) == 0 {
 			continue // its owner is gone
 		}
-		p := &place{Key: rec.Key(), Lease: explain.LeaseID(mark.Lease()), Token: rec.ModRevision()}
+		p := &participant{Key: rec.Key(), Lease: explain.LeaseID(mark.Lease()), Token: rec.ModRevision()}
 		if strings.HasPrefix(folder, "/held/") {
 			p.Item = item[strings.LastIndexByte(item, '+')+1:]
 		}
-		if places, joined[p] = append(places, p), mark.CreateRevision(); len(places) == maxPlacesShown {
+		if places, joined[p] = append(places, p), mark.CreateRevision(); len(places) == maxParticipants {
 			break
 		}
 	}
 	return places
 }
 
-// queueIndex finds queues, which can be anywhere in the key space. Each request looks only at what was written since the last one.
+// A queueIndex finds queues, which can be anywhere in the key space. Each request scans only the
+// keys written since the previous one.
 type queueIndex struct {
 	mu    sync.Mutex
 	rev   int64
 	names map[string]bool
 }
 
-// update returns the names of the queues that have items or consumers. now is the store's current Moment.
+// update returns the names of the queues that have items or consumers. now is the store's current
+// Moment.
 func (x *queueIndex) update(store *mvcc.View, now *mvcc.Moment) []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -118,7 +122,7 @@ func (x *queueIndex) update(store *mvcc.View, now *mvcc.Moment) []string {
 	return slices.Collect(maps.Keys(x.names))
 }
 
-// queueOf recognises the key of an item or of a consumer, and returns the queue's name.
+// queueOf returns the queue's name if key belongs to an item or a consumer.
 func queueOf(key []byte) (name []byte, ok bool) {
 	const itemID = len("7f-0000000000000-000000000000")
 	slash := bytes.LastIndexByte(key, '/') + 1
@@ -128,7 +132,7 @@ func queueOf(key []byte) (name []byte, ok bool) {
 	return bytes.CutSuffix(key[:slash], []byte("/marks/work/"))
 }
 
-// partOfQueue reports whether what looks like a lock's name is one of a queue's folders.
+// partOfQueue reports whether an apparent lock name is one of a queue's folders.
 func partOfQueue(name string) bool {
 	return strings.HasSuffix(name, "/keepers") || strings.HasSuffix(name, "/marks/work") || strings.HasSuffix(name, "/marks/time")
 }

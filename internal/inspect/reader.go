@@ -16,14 +16,14 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// patience is how long a request waits for the quorum or for another member. It then answers with what it has, and says so: these
-// routes are needed most when something is down.
-const patience = 2 * time.Second
+// peerTimeout limits the wait for the quorum or for another member. After it, the request returns
+// partial results and marks them as such, because these routes are needed most during an outage.
+const peerTimeout = 2 * time.Second
 
-// Wait is the longest that one request waits for members that hang.
-const Wait = 4 * patience
+// Wait is the maximum time that one request waits for unresponsive members.
+const Wait = 4 * peerTimeout
 
-// Head says which state an answer shows.
+// Head identifies the state that a response shows.
 type Head struct {
 	Rev       int64 `json:"rev"`
 	NewestRev int64 `json:"newest_rev"`
@@ -31,7 +31,7 @@ type Head struct {
 	Stale     bool  `json:"stale,omitempty"`
 }
 
-// reader is one caller's access to one state.
+// A reader is one caller's view of one state, restricted by the caller's permissions.
 type reader struct {
 	Head
 	view   *machine.View
@@ -39,24 +39,25 @@ type reader struct {
 	permit machine.Permit
 	user   string
 	root   bool
-	// abandoned returns an error once the request has ended.
-	abandoned func() error
+	// ctxErr returns an error once the request has ended.
+	ctxErr func() error
 }
 
-// read opens the state that the parameters rev and at ask for. It fails if any parameter read so far was wrong.
+// read returns a reader for the state selected by the parameters rev and at. It fails if any
+// parameter parsed so far was invalid.
 func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	rev := q.number("rev", 0, 0, math.MaxInt64)
 	var when time.Time
 	if q.Get("at") != "" {
 		when, err = ParseTime(q.Get("at"), time.Now().UTC())
 		if q.check("at", err); rev != 0 {
-			q.wrong("at", "give a time or a revision, not both")
+			q.reject("at", "give a time or a revision, not both")
 		}
 	}
 	if q.err != nil {
 		return nil, q.err
 	}
-	barrier, cancel := context.WithTimeout(ctx, patience)
+	barrier, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	stop := yieldIfSlow(ctx)
 	stale := a.node.Leader() == 0 || a.node.ReadBarrier(barrier) != nil
@@ -65,9 +66,9 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 		return nil, err
 	}
 	v := a.node.View()
-	r = &reader{abandoned: ctx.Err, view: v, user: access.From(ctx).User, Head: Head{NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: stale}}
+	r = &reader{ctxErr: ctx.Err, view: v, user: access.From(ctx).User, Head: Head{NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: stale}}
 	if r.permit, err = a.member.Permit(ctx, v); err != nil {
-		return nil, refuse(http.StatusUnauthorized, "login")
+		return nil, newError(http.StatusUnauthorized, "login")
 	}
 	if v.HasAlarm(pb.AlarmType_CORRUPT) {
 		return nil, errors.New("the CORRUPT alarm is raised")
@@ -79,26 +80,26 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 		}
 	}
 	if r.at, err = v.KV.At(rev); errors.Is(err, mvcc.ErrCompacted) {
-		return nil, refuse(http.StatusGone, "compacted", "rev", rev, "oldest", r.OldestRev)
+		return nil, newError(http.StatusGone, "compacted", "rev", rev, "oldest", r.OldestRev)
 	} else if err != nil {
-		return nil, refuse(http.StatusConflict, "future", "rev", rev, "newest", r.NewestRev)
+		return nil, newError(http.StatusConflict, "future", "rev", rev, "newest", r.NewestRev)
 	}
 	r.Rev = r.at.Rev()
 	return r, nil
 }
 
-// readAll is read for a caller who must be allowed to read a whole range.
+// readAll is like read, but fails unless the caller may read all of keys.
 func (a *API) readAll(ctx context.Context, q *query, keys interval.Range) (*reader, error) {
 	r, err := a.read(ctx, q)
 	if err == nil && !r.readable(keys) {
-		return nil, refuse(http.StatusForbidden, "permission", "what", keys.Begin())
+		return nil, newError(http.StatusForbidden, "permission", "what", keys.Begin())
 	}
 	return r, err
 }
 
 func (r *reader) readable(keys interval.Range) bool { return r.permit.ReadRange(keys) == nil }
 
-// count is the number of keys in a range that the caller may read.
+// count returns the number of keys in a range that the caller may read.
 func (r *reader) count(keys interval.Range) (n int64) {
 	for _, part := range r.permit.Readable(keys) {
 		n += r.at.Count(part)
@@ -110,5 +111,5 @@ func prefix(p string) interval.Range { return interval.Prefix([]byte(p)) }
 
 func point(key string) interval.Range { return interval.Point([]byte(key)) }
 
-// page is the keys with a prefix, from a key on.
+// page returns the range of the keys with prefix p, starting at from.
 func page(p, from string) interval.Range { return prefix(p).Intersect(interval.From([]byte(from))) }

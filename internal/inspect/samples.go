@@ -12,7 +12,7 @@ import (
 
 const (
 	sampleEvery = 10 * time.Second
-	minSpacing  = 1500 * time.Millisecond // requests take samples too, but no closer together than this
+	minSpacing  = 1500 * time.Millisecond // minimum time between samples, which requests also take
 	sampleSpan  = time.Hour
 )
 
@@ -24,14 +24,14 @@ type sample struct {
 	rev, keys, used, watchers, leases int64
 }
 
-// meanSync is how long a sync of the log took between two samples.
+// meanSync returns the mean duration of the log syncs between two samples.
 func meanSync(a, b sample) time.Duration {
 	return time.Duration((b.syncSeconds - a.syncSeconds) / float64(max(1, b.syncs-a.syncs)) * float64(time.Second))
 }
 
 type sampler struct {
 	mu   sync.Mutex
-	kept []sample // oldest first; only appended to and cut at the front, so readers need no copy
+	kept []sample // oldest first; elements are never modified, so readers need no copy
 }
 
 func (a *API) takeSamples(ctx context.Context) {
@@ -50,7 +50,7 @@ func (a *API) takeSamples(ctx context.Context) {
 	}
 }
 
-// sample takes a sample unless the last is fresh, and returns all.
+// sample takes a sample unless the last one is recent, and returns all samples.
 func (a *API) sample() []sample {
 	s := &a.samples
 	s.mu.Lock()

@@ -18,7 +18,7 @@ type instanceList struct {
 	Missing   []phrase.Phrase `json:"missing"`
 }
 
-// instance is what /v1/services does not say of one.
+// instance holds the details of an instance that /v1/services omits.
 type instance struct {
 	ID        string          `json:"id"`
 	Owner     string          `json:"owner,omitempty"`
@@ -52,15 +52,15 @@ func (a *API) service(ctx context.Context, q *query) (any, error) {
 		}
 		stored, err := discovery.DecodeInstance(ref, rec.Value())
 		if err != nil {
-			continue // the registry leaves it out too; explain names it
+			continue // the registry skips it too; explain reports it
 		}
 		lease, _ := r.view.Leases.Lookup(rec.Lease())
 		in := instance{ID: ref.ID, Owner: stored.Owner, Lease: explain.LeaseID(lease.ID), TTL: lease.TTL, Checks: []check{}}
 		r.addHealth(&in, ref)
 		list.Instances, revs, leases = append(list.Instances, in), append(revs, rec.ModRevision()), append(leases, lease.ID)
 	}
-	memory := a.recall(ctx, r, revs)
-	for i, left := range a.remaining(ctx, r, leases) {
+	memory := a.readJournals(ctx, r, revs)
+	for i, left := range a.remainingTTLs(ctx, r, leases) {
 		list.Instances[i].Remaining, list.Instances[i].By = left, memory.Writer(revs[i])
 	}
 	list.Missing = memory.Missing
@@ -73,7 +73,8 @@ func (r *reader) addHealth(in *instance, ref discovery.Ref) {
 		return
 	}
 	in.Output = h.Reason
-	if since := time.UnixMilli(h.SinceUnixMS).UTC(); h.SinceUnixMS > 0 && since.Year() <= 9999 { // JSON has no form for later ones
+	// JSON cannot encode later years
+	if since := time.UnixMilli(h.SinceUnixMS).UTC(); h.SinceUnixMS > 0 && since.Year() <= 9999 {
 		in.Since = since
 	}
 	for _, id := range slices.Sorted(maps.Keys(h.Checks)) {

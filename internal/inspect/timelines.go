@@ -10,21 +10,21 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Explanation is the answer of the explain routes.
+// Explanation is the response of the explain routes.
 type Explanation struct {
 	Head
 	explain.Timeline
 }
 
-func (a *API) explain(ctx context.Context, q *query, subject interval.Range, tell func(explain.Source) (explain.Timeline, error)) (any, error) {
+func (a *API) explain(ctx context.Context, q *query, subject interval.Range, build func(explain.Source) (explain.Timeline, error)) (any, error) {
 	limit := q.limit(50)
 	r, err := a.readAll(ctx, q, subject)
 	if err != nil {
 		return nil, err
 	}
-	t, err := tell(explain.Source{
+	t, err := build(explain.Source{
 		Store: r.view.KV, At: r.at, Limit: limit, Readable: r.readable,
-		Recall: func(revs []int64) *explain.Memory { return a.recall(ctx, r, revs) },
+		Recall: func(revs []int64) *explain.Memory { return a.readJournals(ctx, r, revs) },
 	})
 	if r.Stale {
 		t.Bounds = append(t.Bounds, phrase.New("bound.stale"))

@@ -12,7 +12,8 @@ import (
 
 // Top is the load of the whole cluster.
 type Top struct {
-	// Seconds is the shortest time over which a member has measured. 0: a member has only just begun.
+	// Seconds is the shortest measurement period of any member. It is 0 if a member has just
+	// started measuring.
 	Seconds  float64         `json:"seconds"`
 	Total    Row             `json:"total"`
 	Users    []Row           `json:"users"`
@@ -21,10 +22,11 @@ type Top struct {
 	Missing  []phrase.Phrase `json:"missing"`
 }
 
-// Row is the load of one user, host or prefix: per second, except for the watches that are open.
+// A Row is the load of one user, host or prefix. All values are per second, except the number of
+// open watches.
 type Row struct {
 	Name  string `json:"name"`
-	Other bool   `json:"other,omitempty"` // the sum of all that are not listed
+	Other bool   `json:"other,omitempty"` // the sum of all unlisted rows
 	reqstats.Counts
 }
 
@@ -36,7 +38,7 @@ type memberLoad struct {
 	Prefixes reqstats.Table  `json:"prefixes"`
 }
 
-func (a *API) ownLoad(depth int) memberLoad {
+func (a *API) localLoad(depth int) memberLoad {
 	t, over := a.member.Load()
 	prefixes := reqstats.Table{}
 	for name, c := range t.Prefixes[min(depth, reqstats.MaxDepth)-1] {
@@ -46,14 +48,14 @@ func (a *API) ownLoad(depth int) memberLoad {
 	return memberLoad{over.Seconds(), t.Total, t.Users, t.Clients, prefixes}
 }
 
-// top is for root alone, by its row in the access table.
+// top requires the root role, which its route declares.
 func (a *API) top(ctx context.Context, q *query) (any, error) {
 	limit, depth := q.limit(20), q.number("depth", 2, 1, reqstats.MaxDepth)
 	order := q.choice("sort", "requests", "writes", "bytes", "watches", "keep_alives")
 	if q.err != nil {
 		return nil, q.err
 	}
-	replies, missing := a.askAll(ctx, a.node.View().Members, question{Depth: int(depth)})
+	replies, missing := a.queryAll(ctx, a.node.View().Members, peerQuery{Depth: int(depth)})
 	top := Top{Missing: missing, Seconds: reqstats.Linger.Seconds()}
 	var users, clients, prefixes []reqstats.Table
 	for _, r := range replies {
@@ -66,7 +68,8 @@ func (a *API) top(ctx context.Context, q *query) (any, error) {
 	return top, nil
 }
 
-// rank adds the members' tables up, and returns the heaviest rows and one for the rest.
+// rank sums the members' tables, and returns the heaviest rows followed by one row for the
+// remainder.
 func (t *Top) rank(tables []reqstats.Table, order string, limit int) []Row {
 	sum := reqstats.Table{}
 	for _, table := range tables {
@@ -87,7 +90,7 @@ func (t *Top) rank(tables []reqstats.Table, order string, limit int) []Row {
 		rest = rest.Plus(r.Counts, -1)
 	}
 	for _, n := range []*float64{&rest.Requests, &rest.Writes, &rest.BytesIn, &rest.BytesOut, &rest.KeepAlives} {
-		if *n < 1e-3 { // left by rounding
+		if *n < 1e-3 { // rounding error
 			*n = 0
 		}
 	}

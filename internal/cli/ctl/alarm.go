@@ -14,11 +14,17 @@ import (
 func alarmCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "alarm",
-		Short: "What keeps the cluster from serving, or most of its registrations from being renewed",
-		Long: `What keeps the cluster from serving. NOSPACE: the quota is used up, and what takes space is refused; it ends by itself
-once an eighth of the quota is free again. CORRUPT: members disagree and no majority says what is right, and all reads
-and writes are refused; it ends by itself once one does. SUSPECT: an unusual share of the registrations weren't renewed; they are kept for a while, and reads and writes
-go on. It ends with the last of them.`,
+		Short: "List and disarm cluster alarms",
+		Long: `List and disarm cluster alarms.
+
+NOSPACE: the store's quota is exhausted, and writes that need space are rejected. The alarm clears
+automatically once an eighth of the quota is free.
+
+CORRUPT: the members' data differ and no majority agrees, so all reads and writes are rejected. The
+alarm clears automatically once a majority agrees.
+
+SUSPECT: an unusually large share of registrations was not renewed. They are kept for a while, and
+reads and writes continue. The alarm clears when no suspect registration is left.`,
 		Example: `  muster ctl alarm list
   muster ctl alarm disarm`,
 	}
@@ -30,14 +36,14 @@ func alarmListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List the alarms",
-		Long:    `List the alarms: by which member, and what kind.`,
+		Long:    `List the active alarms, each with its member and type.`,
 		Example: `  muster ctl alarm list -w fields --hex`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			p, client, err := v.alarms(ctx, args, "alarm list command accepts no arguments")
+			p, client, err := v.prepareAlarmCommand(ctx, args, "alarm list command accepts no arguments")
 			if err != nil {
 				return err
 			}
-			resp, err := raisedAlarms(ctx, v, client)
+			resp, err := activeAlarms(ctx, v, client)
 			if err != nil {
 				return err
 			}
@@ -50,15 +56,15 @@ func alarmDisarmCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "disarm",
 		Short: "Disarm all alarms",
-		Long: `Disarm all alarms, and list them. One whose cause is still there is raised again: free space, or replace the member that
-has diverged, first.`,
+		Long: `Disarm all alarms and list them. An alarm is raised again if its cause persists, so first free space
+or replace the diverged member.`,
 		Example: `  muster ctl alarm disarm`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			p, client, err := v.alarms(ctx, args, "alarm disarm command accepts no arguments")
+			p, client, err := v.prepareAlarmCommand(ctx, args, "alarm disarm command accepts no arguments")
 			if err != nil {
 				return err
 			}
-			raised, err := raisedAlarms(ctx, v, client)
+			raised, err := activeAlarms(ctx, v, client)
 			if err != nil {
 				return err
 			}
@@ -75,8 +81,9 @@ has diverged, first.`,
 	}
 }
 
-// alarms is what both commands begin with.
-func (v *invocation) alarms(ctx context.Context, args []string, noArgs string) (Printer, pb.MaintenanceClient, error) {
+// prepareAlarmCommand rejects any arguments and returns the printer and client for an alarm
+// command.
+func (v *invocation) prepareAlarmCommand(ctx context.Context, args []string, noArgs string) (Printer, pb.MaintenanceClient, error) {
 	if len(args) > 0 {
 		return nil, nil, badArgs("%s", noArgs)
 	}
@@ -91,8 +98,9 @@ func (v *invocation) alarms(ctx context.Context, args []string, noArgs string) (
 	return p, pb.NewMaintenanceClient(conn), nil
 }
 
-// raisedAlarms are those that etcd knows, and our own, which is told to who asks for it alone.
-func raisedAlarms(ctx context.Context, v *invocation, client pb.MaintenanceClient) (*pb.AlarmResponse, error) {
+// activeAlarms returns etcd's alarms and the SUSPECT alarm, which members report only when it is
+// requested explicitly.
+func activeAlarms(ctx context.Context, v *invocation, client pb.MaintenanceClient) (*pb.AlarmResponse, error) {
 	resp, err := call(ctx, v, client.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 	if err != nil {
 		return nil, err
@@ -105,7 +113,8 @@ func raisedAlarms(ctx context.Context, v *invocation, client pb.MaintenanceClien
 	return resp, nil
 }
 
-// alarmResult has no header where alarms were disarmed: that took several answers.
+// An alarmResult is a list of alarms. After "alarm disarm" it has no header, because it combines
+// several responses.
 type alarmResult struct{ *pb.AlarmResponse }
 
 func (r alarmResult) simple(t *text) {
@@ -125,6 +134,6 @@ func (r alarmResult) fields(t *text) {
 	}
 }
 
-// json has no hexadecimal form, as etcdctl's.
+// json ignores --hex, as etcdctl does.
 func (r alarmResult) json(bool) any          { return r.AlarmResponse }
 func (r alarmResult) message() proto.Message { return r.AlarmResponse }

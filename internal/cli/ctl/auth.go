@@ -18,9 +18,10 @@ import (
 func authCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "auth",
-		Short: "Turn users on and off, and ask who may do what",
-		Long:  `Turn users on and off, and ask who may do what. While they are off, everybody who reaches a member may do everything.`,
-		Example: `  # a cluster with users
+		Short: "Enable or disable authentication, and check permissions",
+		Long: `Enable or disable authentication, and check permissions. While authentication is disabled, any
+client that can reach a member has full access.`,
+		Example: `  # set up authentication
   muster ctl user add root
   muster ctl auth enable
   muster ctl --user root user add alice
@@ -34,8 +35,8 @@ func authCommand(g *globals) *cobra.Command {
 func authEnableCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "enable",
-		Short:   "Turn users on",
-		Long:    `Turn users on. There must be a user root; he is granted the role root if he lacks it.`,
+		Short:   "Enable authentication",
+		Long:    `Enable authentication. The user root must exist, and is granted the root role if necessary.`,
 		Example: `  muster ctl auth enable`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 0 {
@@ -43,7 +44,7 @@ func authEnableCommand(g *globals) *cobra.Command {
 			}
 			_, err := callAuth(ctx, v, pb.AuthClient.AuthEnable, &pb.AuthEnableRequest{})
 			if isEtcdError(err, rpctypes.ErrGRPCRootRoleNotExist) {
-				if err = giveRoot(ctx, v); err == nil {
+				if err = grantRootRole(ctx, v); err == nil {
 					_, err = callAuth(ctx, v, pb.AuthClient.AuthEnable, &pb.AuthEnableRequest{})
 				}
 			}
@@ -56,8 +57,8 @@ func authEnableCommand(g *globals) *cobra.Command {
 	}
 }
 
-// giveRoot makes the role root, unless it is there, and grants it to the user root.
-func giveRoot(ctx context.Context, v *invocation) error {
+// grantRootRole creates the root role if necessary and grants it to the user root.
+func grantRootRole(ctx context.Context, v *invocation) error {
 	roles, err := callAuth(ctx, v, pb.AuthClient.RoleList, &pb.AuthRoleListRequest{})
 	if err == nil && !slices.Contains(roles.GetRoles(), auth.Root) {
 		_, err = callAuth(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: auth.Root})
@@ -70,9 +71,10 @@ func giveRoot(ctx context.Context, v *invocation) error {
 
 func authDisableCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "disable",
-		Short:   "Turn users off",
-		Long:    `Turn users off: everybody who reaches a member may do everything. Users and roles stay for when they are turned on again.`,
+		Use:   "disable",
+		Short: "Disable authentication",
+		Long: `Disable authentication, which gives full access to any client that can reach a member. Users and
+roles are kept.`,
 		Example: `  muster ctl --user root auth disable`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 0 {
@@ -89,16 +91,17 @@ func authDisableCommand(g *globals) *cobra.Command {
 
 func authStatusCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "status",
-		Short:   "Tell whether users are on",
-		Long:    `Tell whether users are on, and the revision of users and roles, which rises with each change.`,
+		Use:   "status",
+		Short: "Show whether authentication is enabled",
+		Long: `Show whether authentication is enabled, and the auth revision, which increases with every change to
+users and roles.`,
 		Example: `  muster ctl auth status`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 0 {
 				return badArgs("auth status command does not accept any arguments")
 			}
-			return askAuth(ctx, v, pb.AuthClient.AuthStatus, &pb.AuthStatusRequest{}, func(r *pb.AuthStatusResponse) result {
-				return authAnswer{
+			return callAuthAndPrint(ctx, v, pb.AuthClient.AuthStatus, &pb.AuthStatusRequest{}, func(r *pb.AuthStatusResponse) result {
+				return authResult{
 					r, func(t *text) {
 						t.printf("Authentication Status: %t\nAuthRevision: %d\n", r.GetEnabled(), r.GetAuthRevision())
 					}, func(t *text) {
@@ -114,9 +117,9 @@ func authCanCommand(g *globals) *cobra.Command {
 	var prefix, fromKey bool
 	cmd := &cobra.Command{
 		Use:   "can <user name> <get|put> <key> [range_end]",
-		Short: "Tell whether a user may read or write keys, and by which role",
-		Long: `Tell whether a user may read or write a key, or all of a range, and by which role. It ends with exit code 0 for yes and 1
-for no. "get" stands for watch as well, "put" for del.`,
+		Short: "Check whether a user may read or write keys",
+		Long: `Check whether a user may read or write a key or a whole range, and show the role that allows it. The
+exit code is 0 for yes and 1 for no. "get" also covers watch, and "put" also covers del.`,
 		Example: `  muster ctl auth can alice put app/a
   muster ctl auth can alice get app/ --prefix`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
@@ -124,7 +127,7 @@ for no. "get" stands for watch as well, "put" for del.`,
 				return badArgs("auth can command requires user name, get or put, and key [range_end] as its argument")
 			}
 			if args[1] != "get" && args[1] != "put" {
-				return badArgs("%q is neither get nor put", args[1])
+				return badArgs("invalid operation %q: use get or put", args[1])
 			}
 			key, end, err := permissionRange(args[2:], prefix, fromKey)
 			if err != nil {
@@ -137,7 +140,7 @@ for no. "get" stands for watch as well, "put" for del.`,
 			roles := make(map[string][]*authpb.Permission)
 			for _, name := range user.GetRoles() {
 				if name == auth.Root {
-					continue // it need not have been added, and opens everything
+					continue // root allows everything and need not exist as a role
 				}
 				r, err := callAuth(ctx, v, pb.AuthClient.RoleGet, &pb.AuthRoleGetRequest{Role: name})
 				if err != nil {
@@ -145,7 +148,7 @@ for no. "get" stands for watch as well, "put" for del.`,
 				}
 				roles[name] = r.GetPerm()
 			}
-			yes, why := judge(user.GetRoles(), roles, func(a *auth.Access) error {
+			yes, why := explainAccess(user.GetRoles(), roles, func(a *auth.Access) error {
 				if args[1] == "get" {
 					return a.Read(key, end)
 				}
@@ -159,20 +162,21 @@ for no. "get" stands for watch as well, "put" for del.`,
 			return reported{auth.ErrPermissionDenied, exitError}
 		}),
 	}
-	cmd.Flags().BoolVar(&prefix, "prefix", false, "all keys that begin with KEY")
-	cmd.Flags().BoolVar(&fromKey, "from-key", false, "all keys from KEY on")
+	cmd.Flags().BoolVar(&prefix, "prefix", false, "select all keys with the prefix KEY")
+	cmd.Flags().BoolVar(&fromKey, "from-key", false, "select all keys greater than or equal to KEY")
 	return cmd
 }
 
-// judge finds the role that opens a range, or says that only all together do.
-func judge(names []string, roles map[string][]*authpb.Permission, asked func(*auth.Access) error) (yes bool, why string) {
+// explainAccess reports whether the named roles pass check, alone or combined, and gives the
+// reason.
+func explainAccess(names []string, roles map[string][]*authpb.Permission, check func(*auth.Access) error) (allowed bool, reason string) {
 	if slices.Contains(names, auth.Root) {
-		return true, "role root opens everything"
+		return true, "role root allows everything"
 	}
 	var all []*authpb.Permission
 	for _, name := range names {
-		if asked(auth.Granted(roles[name]...)) == nil {
-			return true, "role " + name + " opens it"
+		if check(auth.Granted(roles[name]...)) == nil {
+			return true, "role " + name + " allows it"
 		}
 		all = append(all, roles[name]...)
 	}
@@ -180,8 +184,8 @@ func judge(names []string, roles map[string][]*authpb.Permission, asked func(*au
 	switch {
 	case len(names) == 0:
 		return false, "the user has no role"
-	case asked(auth.Granted(all...)) == nil:
-		return true, "roles " + list + " open it together"
+	case check(auth.Granted(all...)) == nil:
+		return true, "roles " + list + " allow it together"
 	}
-	return false, "no role of the user opens it: " + list
+	return false, "none of the user's roles allows it: " + list
 }

@@ -11,7 +11,7 @@ import (
 func barrierCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "barrier",
-		Short: "Have others wait until something is ready",
+		Short: "Make processes wait until a barrier is lowered",
 		Example: `  muster ctl barrier raise migration
   muster ctl barrier wait migration && start-web   # on every host
   muster ctl barrier lower migration`,
@@ -21,11 +21,12 @@ func barrierCommand(g *globals) *cobra.Command {
 		do               func(*barrier.Barrier, context.Context) error
 	}{
 		{
-			"raise", "Put a barrier up", "Put a barrier up. It stays up until somebody lowers it, whoever dies.", (*barrier.Barrier).Raise,
+			"raise", "Raise a barrier", "Raise a barrier. It stays raised until it is lowered, even if the process that raised it dies.", (*barrier.Barrier).Raise,
 		},
-		{"lower", "Open a barrier", "Open a barrier: everybody who waits goes on.", (*barrier.Barrier).Lower},
+		{"lower", "Lower a barrier", "Lower a barrier, which releases all waiting processes.", (*barrier.Barrier).Lower},
 		{
-			"wait", "Wait until a barrier is open", `Wait until a barrier is open; one that was never raised is. The exit code is 0 only if it was seen open.`,
+			"wait", "Wait until a barrier is lowered", `Wait until a barrier is lowered. A barrier that was never raised counts as lowered. The exit code is
+0 only if the barrier was seen lowered.`,
 			(*barrier.Barrier).Wait,
 		},
 	} {

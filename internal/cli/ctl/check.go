@@ -10,20 +10,21 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// check is what both checks have: they write keys below a prefix, and clean up.
+// A check holds the flags shared by "check perf" and "check datascale". Both write keys under a
+// prefix and delete them afterwards.
 type check struct {
 	load, prefix            string
 	autoCompact, autoDefrag bool
 }
 
-// cleanupTime is for deleting what a check has written, which may be much.
-const cleanupTime = 30 * time.Second
+// cleanupTimeout limits the deletion of a check's keys, of which there may be millions.
+const cleanupTimeout = 30 * time.Second
 
 func checkCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "check",
-		Short:   "Measure whether the cluster is up to a load",
-		Long:    `Measure whether the cluster is up to a load. It works on the cluster as any load does: others who use it feel it.`,
+		Short:   "Measure whether the cluster can handle a load",
+		Long:    `Measure whether the cluster can handle a load. The load is real and affects other clients.`,
 		Example: `  muster ctl check perf`,
 	}
 	cmd.AddCommand(checkPerfCommand(g), checkDatascaleCommand(g))
@@ -38,32 +39,33 @@ func (c *check) command(g *globals, name, short, long string, run func(context.C
 			if err != nil {
 				return err
 			}
-			asking, cancel := context.WithTimeout(ctx, g.commandTimeout)
+			getCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			found, err := client.Get(asking, c.prefix, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
+			found, err := client.Get(getCtx, c.prefix, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
 			if err != nil {
 				return err
 			}
 			if len(found.KVs) > 0 {
 				return &failure{
 					code: exitInput, text: fmt.Sprintf("prefix %q has keys. Delete with 'etcdctl del --prefix %s' first", c.prefix, c.prefix),
-					hint: "or give another --prefix: the check deletes all below it when it is done",
+					hint: "or choose another --prefix; the check deletes all keys under it when it finishes",
 				}
 			}
 			return run(ctx, v, client)
 		}),
 	}
 	f := cmd.Flags()
-	f.StringVar(&c.load, "load", "s", "how much: s(mall), m(edium), l(arge) or xl(arge)")
-	f.StringVar(&c.prefix, "prefix", "/etcdctl-check-"+name+"/", "where to write; it must be empty")
+	f.StringVar(&c.load, "load", "s", "size of the load: s(mall), m(edium), l(arge) or xl(arge)")
+	f.StringVar(&c.prefix, "prefix", "/etcdctl-check-"+name+"/", "key prefix to write under; it must contain no keys")
 	f.BoolVar(&c.autoCompact, "auto-compact", false, "compact the whole store's history afterwards")
-	f.BoolVar(&c.autoDefrag, "auto-defrag", false, "ask the endpoints to defragment themselves afterwards")
+	f.BoolVar(&c.autoDefrag, "auto-defrag", false, "defragment the endpoints afterwards")
 	complete(cmd, "load", "small", "medium", "large", "xLarge")
 	return cmd
 }
 
-// sized picks the size that --load names, of small to extra large.
-func sized[T any](c *check, sizes [4]T) (T, error) {
+// selectLoad returns the element of sizes that --load selects. sizes runs from small to extra
+// large.
+func selectLoad[T any](c *check, sizes [4]T) (T, error) {
 	i, ok := map[string]int{"s": 0, "small": 0, "m": 1, "medium": 1, "l": 2, "large": 2, "xl": 3, "xLarge": 3}[c.load]
 	if !ok {
 		return sizes[0], badValue("unknown load option %v", c.load)
@@ -71,13 +73,13 @@ func sized[T any](c *check, sizes [4]T) (T, error) {
 	return sizes[i], nil
 }
 
-// cleanUp deletes what was written, also after an interruption.
+// cleanUp deletes the check's keys, even if ctx is canceled.
 func (c *check) cleanUp(ctx context.Context, v *invocation, client *sdk.Client) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	deleted, err := client.Delete(ctx, c.prefix, sdk.WithPrefix())
 	if err != nil {
-		return failed(exitError, "FAIL: Cleanup failed during key deletion: ERROR(%s)", err)
+		return wrapFailure(exitError, "FAIL: Cleanup failed during key deletion: ERROR(%s)", err)
 	}
 	if rev := deleted.Header.Revision; c.autoCompact {
 		fmt.Fprintf(v.out, "Compacting with revision %d\n", rev)
@@ -92,7 +94,7 @@ func (c *check) cleanUp(ctx context.Context, v *invocation, client *sdk.Client) 
 	for _, e := range v.g.endpoints {
 		fmt.Fprintf(v.out, "Defragmenting %q\n", e)
 		if err := v.defragment(ctx, client, e); err != nil {
-			return failed(exitError, fmt.Sprintf("Failed to defragment %q. (%%s)", e), err)
+			return wrapFailure(exitError, fmt.Sprintf("Failed to defragment %q. (%%s)", e), err)
 		}
 		fmt.Fprintf(v.out, "Defragmented %q\n", e)
 	}

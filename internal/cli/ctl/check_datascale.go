@@ -14,19 +14,20 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// scaleLoad is how many keys are written.
+// A scaleLoad is the workload of "check datascale".
 type scaleLoad struct{ keys, writers int }
 
-// pairSize is what a key takes with its value.
+// pairSize is the combined size of a key and its value, in bytes.
 const pairSize = 1024
 
 func checkDatascaleCommand(g *globals) *cobra.Command {
 	c := &check{}
-	return c.command(g, "datascale", "Check how much memory so many keys take",
-		`Write keys of 1 KiB, small 10000 of them, medium 100000, large a million, xLarge three, and tell by how much the memory of the first endpoint
-has grown. That is read from its /metrics.`,
+	return c.command(g, "datascale", "Measure the memory used by a large number of keys",
+		`Write keys of 1 KiB and report how much the memory of the first endpoint grew, according to its
+/metrics. --load selects the number of keys: 10,000 (small), 100,000 (medium), 1,000,000 (large) or
+3,000,000 (xLarge).`,
 		func(ctx context.Context, v *invocation, client *sdk.Client) error {
-			l, err := sized(c, [4]scaleLoad{{10_000, 50}, {100_000, 200}, {1_000_000, 500}, {3_000_000, 1000}})
+			l, err := selectLoad(c, [4]scaleLoad{{10_000, 50}, {100_000, 200}, {1_000_000, 500}, {3_000_000, 1000}})
 			if err != nil {
 				return err
 			}
@@ -37,12 +38,12 @@ has grown. That is read from its /metrics.`,
 func (c *check) datascale(ctx context.Context, v *invocation, client *sdk.Client, l scaleLoad) error {
 	before, err := v.residentMemory(ctx)
 	if err != nil {
-		return failed(exitError, "FAIL: Could not read process_resident_memory_bytes before the put operations: %s", err)
+		return wrapFailure(exitError, "FAIL: Could not read process_resident_memory_bytes before the put operations: %s", err)
 	}
 	fmt.Fprintf(v.out, "Start data scale check for work load [%d key-value pairs, %d bytes per key-value, %d concurrent clients].\n", l.keys, pairSize, l.writers)
 	interruptible, stop := v.interruptible(ctx)
 	defer stop()
-	t := (&writes{
+	t := (&writeLoad{
 		client: client, prefix: c.prefix, keySize: pairSize / 2, value: make([]byte, pairSize/2), writers: l.writers, timeout: v.g.commandTimeout,
 		total: l.keys, progress: v.err,
 		progressText: func(done int) string { return fmt.Sprintf("%d of %d", done, l.keys) },
@@ -54,14 +55,14 @@ func (c *check) datascale(ctx context.Context, v *invocation, client *sdk.Client
 	if interruptible.Err() != nil {
 		return context.Cause(interruptible)
 	}
-	if !t.tell(v.out) {
+	if !t.printErrors(v.out) {
 		return reported{errors.New("not all keys could be written"), exitError}
 	}
 	_, err = fmt.Fprintf(v.out, "PASS: Approximate system memory used : %.2f MB.\n", (after-before)/(1<<20))
 	return err
 }
 
-// residentMemory asks the first endpoint how many bytes its process has.
+// residentMemory returns the resident memory of the first endpoint's process, in bytes.
 func (v *invocation) residentMemory(ctx context.Context) (float64, error) {
 	tls, err := v.g.tlsConfig()
 	if err != nil {
@@ -91,5 +92,5 @@ func (v *invocation) residentMemory(ctx context.Context) (float64, error) {
 			return strconv.ParseFloat(value, 64)
 		}
 	}
-	return 0, fmt.Errorf("%s/metrics (%s) doesn't have it", url, resp.Status)
+	return 0, fmt.Errorf("%s/metrics (%s) does not report this metric", url, resp.Status)
 }

@@ -14,31 +14,31 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// writes are many puts of new keys by several writers at once.
-type writes struct {
+// A writeLoad puts new keys from several concurrent writers.
+type writeLoad struct {
 	client       *sdk.Client
 	prefix       string
 	keySize      int
 	value        []byte
 	writers      int
-	timeout      time.Duration // of one put
-	perSecond    int           // 0 for as fast as they are taken
-	total        int           // 0 for no end but that of the context
+	timeout      time.Duration // per put
+	perSecond    int           // 0 means unlimited
+	total        int           // 0 means until the context is done
 	progress     io.Writer
 	progressText func(done int) string
 }
 
-// tally is how they went.
-type tally struct {
+// writeStats collects the latencies and errors of a writeLoad.
+type writeStats struct {
 	mu       sync.Mutex
 	n        int
-	sum, sq  float64 // of seconds, and of their squares
+	sum, sq  float64 // sum of the latencies in seconds, and of their squares
 	slowest  time.Duration
 	failures map[string]int
-	took     time.Duration // all of it
+	took     time.Duration // duration of the whole run
 }
 
-func (t *tally) add(took time.Duration, err error) {
+func (t *writeStats) add(took time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err != nil {
@@ -49,11 +49,11 @@ func (t *tally) add(took time.Duration, err error) {
 	t.n, t.sum, t.sq, t.slowest = t.n+1, t.sum+s, t.sq+s*s, max(t.slowest, took)
 }
 
-// rate is how many were done in a second.
-func (t *tally) rate() float64 { return float64(t.n) / max(t.took.Seconds(), 1e-9) }
+// rate returns the successful puts per second.
+func (t *writeStats) rate() float64 { return float64(t.n) / max(t.took.Seconds(), 1e-9) }
 
-// stddev is in seconds.
-func (t *tally) stddev() float64 {
+// stddev returns the standard deviation of the latency, in seconds.
+func (t *writeStats) stddev() float64 {
 	if t.n == 0 {
 		return 0
 	}
@@ -61,8 +61,8 @@ func (t *tally) stddev() float64 {
 	return math.Sqrt(max(t.sq/float64(t.n)-mean*mean, 0))
 }
 
-// tell prints the errors, if there were any.
-func (t *tally) tell(out io.Writer) (ok bool) {
+// printErrors prints the errors, and returns true if there were none.
+func (t *writeStats) printErrors(out io.Writer) (ok bool) {
 	if len(t.failures) == 0 {
 		return true
 	}
@@ -73,9 +73,9 @@ func (t *tally) tell(out io.Writer) (ok bool) {
 	return false
 }
 
-// run writes until the total is reached or ctx ends. A put that has begun is waited for.
-func (w *writes) run(ctx context.Context) *tally {
-	t := &tally{failures: map[string]int{}}
+// run writes until the total is reached or ctx is done. It waits for the puts in flight.
+func (w *writeLoad) run(ctx context.Context) *writeStats {
+	t := &writeStats{failures: map[string]int{}}
 	keys := make(chan string)
 	var writers sync.WaitGroup
 	for range w.writers {
@@ -92,7 +92,7 @@ func (w *writes) run(ctx context.Context) *tally {
 	begin := time.Now()
 	shown := newProgress(w.progress)
 	for i := 0; (w.total == 0 || i < w.total) && w.wait(ctx, begin, i); i++ {
-		shown.tell(func() string { return w.progressText(i) })
+		shown.update(func() string { return w.progressText(i) })
 		select {
 		case keys <- fmt.Sprintf("%s%0*x", w.prefix, w.keySize, i):
 		case <-ctx.Done():
@@ -105,8 +105,8 @@ func (w *writes) run(ctx context.Context) *tally {
 	return t
 }
 
-// wait lets the i-th put have its moment; false tells that it won't come.
-func (w *writes) wait(ctx context.Context, begin time.Time, i int) bool {
+// wait sleeps until put number i is due. It returns false if ctx is done first.
+func (w *writeLoad) wait(ctx context.Context, begin time.Time, i int) bool {
 	if w.perSecond == 0 {
 		return ctx.Err() == nil
 	}
@@ -114,9 +114,9 @@ func (w *writes) wait(ctx context.Context, begin time.Time, i int) bool {
 	return retry.Sleep(ctx, time.Until(due))
 }
 
-// progress is a line at a terminal that is written over, and nothing elsewhere.
+// A progress is a status line that is redrawn in place on a terminal.
 type progress struct {
-	w    io.Writer // nil where nobody looks
+	w    io.Writer // nil if the output is not a terminal
 	next time.Time
 }
 
@@ -127,7 +127,7 @@ func newProgress(w io.Writer) *progress {
 	return &progress{w: w}
 }
 
-func (p *progress) tell(text func() string) {
+func (p *progress) update(text func() string) {
 	if p.w == nil || time.Now().Before(p.next) {
 		return
 	}

@@ -10,26 +10,27 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// perfLoad is how many writes a second are asked of the cluster, and for how long.
+// A perfLoad is the workload of "check perf".
 type perfLoad struct {
 	perSecond, writers int
 	time               time.Duration
 }
 
-// What a cluster must reach to pass, as etcdctl has it.
+// The thresholds for passing, which are the same as in etcdctl.
 const (
-	enoughOfRate   = 0.9
-	slowestAllowed = 500 * time.Millisecond
-	stddevAllowed  = 0.1 // seconds
+	minRateFraction = 0.9
+	maxLatency      = 500 * time.Millisecond
+	maxStddev       = 0.1 // seconds
 )
 
 func checkPerfCommand(g *globals) *cobra.Command {
 	c := &check{}
-	return c.command(g, "perf", "Check whether the cluster takes so many writes a second",
-		`Write for a minute at an even rate, small 150 a second, medium 1000, large 8000, xLarge 15000, and tell whether the cluster kept up and
-how long writes took. The exit code is 1 if it didn't.`,
+	return c.command(g, "perf", "Check whether the cluster sustains a write rate",
+		`Write at a constant rate for one minute, and report the throughput and latency. --load selects the
+writes per second: 150 (small), 1,000 (medium), 8,000 (large) or 15,000 (xLarge). The exit code is 1
+if the cluster does not keep up.`,
 		func(ctx context.Context, v *invocation, client *sdk.Client) error {
-			l, err := sized(c, [4]perfLoad{{150, 50, time.Minute}, {1000, 200, time.Minute}, {8000, 500, time.Minute}, {15000, 1000, time.Minute}})
+			l, err := selectLoad(c, [4]perfLoad{{150, 50, time.Minute}, {1000, 200, time.Minute}, {8000, 500, time.Minute}, {15000, 1000, time.Minute}})
 			if err != nil {
 				return err
 			}
@@ -42,7 +43,7 @@ func (c *check) perf(ctx context.Context, v *invocation, client *sdk.Client, l p
 	defer stop()
 	working, cancel := context.WithTimeout(interruptible, l.time)
 	defer cancel()
-	t := (&writes{
+	t := (&writeLoad{
 		client: client, prefix: c.prefix, keySize: 256, value: make([]byte, 1024), writers: l.writers, timeout: v.g.commandTimeout,
 		perSecond: l.perSecond, progress: v.err,
 		progressText: func(done int) string { return fmt.Sprintf("%d of %v", done/l.perSecond, l.time) },
@@ -53,7 +54,7 @@ func (c *check) perf(ctx context.Context, v *invocation, client *sdk.Client, l p
 	if interruptible.Err() != nil {
 		return context.Cause(interruptible)
 	}
-	ok := t.tell(v.out)
+	ok := t.printErrors(v.out)
 	verdict := func(pass bool, good, bad string, value any) {
 		if pass {
 			fmt.Fprintf(v.out, "PASS: "+good+"\n", value)
@@ -62,12 +63,12 @@ func (c *check) perf(ctx context.Context, v *invocation, client *sdk.Client, l p
 			ok = false
 		}
 	}
-	verdict(t.rate() > enoughOfRate*float64(l.perSecond), "Throughput is %d writes/s", "FAIL: Throughput too low: %d writes/s", int(t.rate())+1)
-	verdict(t.slowest <= slowestAllowed, "Slowest request took %fs", "Slowest request took too long: %fs", t.slowest.Seconds())
-	verdict(t.stddev() <= stddevAllowed, "Stddev is %fs", "Stddev too high: %fs", t.stddev())
+	verdict(t.rate() > minRateFraction*float64(l.perSecond), "Throughput is %d writes/s", "FAIL: Throughput too low: %d writes/s", int(t.rate())+1)
+	verdict(t.slowest <= maxLatency, "Slowest request took %fs", "Slowest request took too long: %fs", t.slowest.Seconds())
+	verdict(t.stddev() <= maxStddev, "Stddev is %fs", "Stddev too high: %fs", t.stddev())
 	if !ok {
 		fmt.Fprintln(v.out, "FAIL")
-		return reported{fmt.Errorf("the cluster isn't up to the load %q", c.load), exitError}
+		return reported{fmt.Errorf("the cluster cannot sustain the load %q", c.load), exitError}
 	}
 	_, err := fmt.Fprintln(v.out, "PASS")
 	return err

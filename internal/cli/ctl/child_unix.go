@@ -11,57 +11,58 @@ import (
 	"time"
 )
 
-// child is a running command, and what it started itself.
+// A child is a running command together with its descendants.
 type child struct {
-	cmd *exec.Cmd
-	own bool // it has a process group of its own
+	cmd      *exec.Cmd
+	hasGroup bool // the command has its own process group
 }
 
-// newChild prepares a command. At a terminal it stays in our process group, so that it can read from it and gets Ctrl-C
-// from it; elsewhere it gets its own group, all of which can be ended.
+// newChild prepares cmd. On a terminal the command stays in this process group, so that it can read
+// input and receives Ctrl-C. Otherwise it gets its own group, which can be signaled as a whole.
 func newChild(cmd *exec.Cmd, terminal bool) *child {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: !terminal}
 	dieWithParent(cmd.SysProcAttr)
-	// Pipes that descendants keep open mustn't hold up what follows.
+	// Do not wait long for pipes that descendants keep open.
 	cmd.WaitDelay = time.Second
 	return &child{cmd, !terminal}
 }
 
-// leaveHeir starts a shell that outlives this program: if that is killed, it kills all that the command started. The
-// kernel ends the command alone then, and what it left behind would work on with a lock that another has. The shell is there
-// before the command, which joins its process group. The function returned sends it away. Where there is no
-// shell, as in a bare container, there is no such care.
-func (c *child) leaveHeir() (end func()) {
-	if !c.own {
+// startWatchdog starts a shell that kills the command's process group if this process is killed.
+// The kernel would kill only the command, and its descendants would keep running after another
+// client acquired the lock. The shell starts first, and the command joins its group. The returned
+// function stops the shell. If there is no shell, as in a minimal container, startWatchdog does
+// nothing.
+func (c *child) startWatchdog() (end func()) {
+	if !c.hasGroup {
 		return func() {}
 	}
-	heir := exec.Command("/bin/sh", "-c", `trap "" HUP INT QUIT TERM; read -r _ || kill -s KILL 0`)
-	heir.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	alive, err := heir.StdinPipe() // ends with this program
-	if err != nil || heir.Start() != nil {
+	watchdog := exec.Command("/bin/sh", "-c", `trap "" HUP INT QUIT TERM; read -r _ || kill -s KILL 0`)
+	watchdog.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	alive, err := watchdog.StdinPipe() // closed when this process exits
+	if err != nil || watchdog.Start() != nil {
 		return func() {}
 	}
-	c.cmd.SysProcAttr.Pgid = heir.Process.Pid
+	c.cmd.SysProcAttr.Pgid = watchdog.Process.Pid
 	return func() {
 		_, _ = io.WriteString(alive, "\n")
-		_ = heir.Wait()
+		_ = watchdog.Wait()
 	}
 }
 
 func (c *child) signal(s syscall.Signal) {
-	if c.own {
-		// Gone already, or never ours: either way there is nothing left to do.
+	if c.hasGroup {
+		// An error means that the group no longer exists.
 		_ = syscall.Kill(-cmp.Or(c.cmd.SysProcAttr.Pgid, c.cmd.Process.Pid), s)
 		return
 	}
 	_ = c.cmd.Process.Signal(s)
 }
 
-// interrupt passes on the signal that cause names; the terminal has sent SIGINT to the child itself.
+// interrupt forwards the signal in cause, unless the terminal has already sent SIGINT to the child.
 func (c *child) interrupt(cause error) {
 	s := signaled{syscall.SIGTERM}
 	errors.As(cause, &s)
-	if c.own || s.signal != syscall.SIGINT {
+	if c.hasGroup || s.signal != syscall.SIGINT {
 		c.signal(s.signal)
 	}
 }

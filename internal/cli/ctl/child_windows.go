@@ -7,21 +7,23 @@ import (
 	"time"
 )
 
-// child is a running command. Windows has no signals: it is ended, or left to itself. What it started itself goes on.
+// A child is a running command. Windows has no signals, so the command is either killed or left
+// running. Its descendants are never killed.
 type child struct{ cmd *exec.Cmd }
 
 func newChild(cmd *exec.Cmd, _ bool) *child {
-	// Pipes that descendants keep open mustn't hold up what follows.
+	// Do not wait long for pipes that descendants keep open.
 	cmd.WaitDelay = time.Second
 	return &child{cmd}
 }
 
-// leaveHeir does nothing: nobody ends the command for this program if that is killed.
-func (*child) leaveHeir() (end func()) { return func() {} }
+// startWatchdog does nothing on Windows, where the command survives if this process is killed.
+func (*child) startWatchdog() (end func()) { return func() {} }
 
 func (c *child) signal(syscall.Signal) { _ = c.cmd.Process.Kill() }
 
-// interrupt leaves Ctrl-C to the command, which has had it from the console as well.
+// interrupt kills the command unless the cause is Ctrl-C, which the console has also sent to the
+// command.
 func (c *child) interrupt(cause error) {
 	s := signaled{syscall.SIGTERM}
 	if errors.As(cause, &s); s.signal != syscall.SIGINT {

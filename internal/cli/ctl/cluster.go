@@ -18,7 +18,7 @@ import (
 func clusterCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cluster",
-		Short:   "Begin anew with what is left of a cluster",
+		Short:   "Recover a cluster that has permanently lost its quorum",
 		Example: `  muster ctl cluster recover --data-dir /var/lib/muster --dry-run`,
 	}
 	cmd.AddCommand(clusterRecoverCommand(g))
@@ -30,24 +30,28 @@ func clusterRecoverCommand(g *globals) *cobra.Command {
 	var dry bool
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR",
-		Short: "Make the last member that is left a new cluster of its own",
-		Long: `Make the last member that is left a new cluster of its own, for when a majority is lost for good. Run it where the member's data
-directory is, with the member stopped. It says what may be lost. --dry-run only says that: run it on all members that are left, and
-recover the one with the highest term and, among those, the highest index.
+		Short: "Turn a surviving member into a new single-member cluster",
+		Long: `Turn a surviving member into a new single-member cluster, after a majority of the members is
+permanently lost. Stop the member and run this command on its host. The command reports which writes
+may be lost.
 
-Writes in the member's log count also where nobody is left to tell whether they were acknowledged. The revision is raised according to the clock and the history before
-marked compacted, so that watchers start over and fencing tokens go on rising. What was there before is kept as before-recovery.db.`,
+--dry-run only prints that report. Run it on every surviving member, and recover the one with the
+highest term and, among those, the highest index.
+
+All writes in the member's log are kept, even if they may not have been acknowledged. The revision
+is raised according to the clock and the earlier history is marked compacted, so that watchers
+resynchronize and fencing tokens keep increasing. The previous state is saved as before-recovery.db.`,
 		Example: `  muster ctl cluster recover --data-dir /var/lib/muster --dry-run
   muster ctl cluster recover --data-dir /var/lib/muster`,
 		Args: noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {
 			if dir == "" {
-				return badArgs("--data-dir is needed: what it is for the server, or <name>.muster without it there")
+				return badArgs("--data-dir is required: use the server's --data-dir, which defaults to <name>.muster")
 			}
 			if dry {
 				s, err := recovery.Survey(ctx, vfs.OS(), dir)
 				if err == nil {
-					v.tellSurvivor(&s)
+					v.printSurvivor(&s)
 				}
 				return err
 			}
@@ -55,23 +59,23 @@ marked compacted, so that watchers start over and fencing tokens go on rising. W
 			if err != nil {
 				return err
 			}
-			v.tellSurvivor(&s)
+			v.printSurvivor(&s)
 			others := strings.Join(s.OthersNames(), " and ")
 			_, err = termescape.Fprintf(v.out, `
-%[1]s is a new cluster of its own now, which begins at revision %[2]d or higher. What it had before is in %[3]s.
-Start it as ever. Delete the data directories of %[4]s before they start again: with their old data
-they would go on as the old cluster. Then they join.
+%[1]s is a new cluster of its own now, which begins at revision %[2]d or higher. Its previous state is in %[3]s.
+Start it as usual. Delete the data directories of %[4]s before they start again: with their old data
+they would continue as the old cluster. They can then join the new one.
 `, s.Name, revision, filepath.Join(dir, datadir.BeforeRecovery), others)
 			return err
 		}),
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "the stopped member's data directory")
-	cmd.Flags().BoolVar(&dry, "dry-run", false, "only say what the member has, and what may be lost")
+	cmd.Flags().BoolVar(&dry, "dry-run", false, "only report the member's state and the writes that may be lost")
 	return cmd
 }
 
-func (v *invocation) tellSurvivor(s *recovery.Survivor) {
+func (v *invocation) printSurvivor(s *recovery.Survivor) {
 	heard := s.LastHeard.UTC().Format(time.RFC3339)
-	termescape.Fprintf(v.out, "%s has all up to term %d, index %d (revision %d), written at %s.\n", s.Name, s.Term, s.Index, s.Revision, heard)
-	termescape.Fprintf(v.out, "May be lost: what %s acknowledged after that without it.\n", strings.Join(s.OthersNames(), " and "))
+	termescape.Fprintf(v.out, "%s has all entries up to term %d, index %d (revision %d), written at %s.\n", s.Name, s.Term, s.Index, s.Revision, heard)
+	termescape.Fprintf(v.out, "May be lost: later writes that %s acknowledged without this member.\n", strings.Join(s.OthersNames(), " and "))
 }

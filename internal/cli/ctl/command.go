@@ -17,30 +17,32 @@ const (
 	groupUtility     = "utility"
 )
 
-// AsEtcdctl tells whether the program was started under etcdctl's name, to stand in for it.
+// AsEtcdctl reports whether the program was started under the name etcdctl.
 func AsEtcdctl(argv0 string) bool {
 	return strings.TrimSuffix(filepath.Base(argv0), ".exe") == "etcdctl"
 }
 
-// Command is "muster ctl".
-func Command() *cobra.Command { return build("ctl", "muster ctl") }
+// Command returns the "muster ctl" command.
+func Command() *cobra.Command { return newRootCommand("ctl", "muster ctl") }
 
-// Etcdctl is the same as a program of its own, for when it is started under etcdctl's name.
-func Etcdctl() *cobra.Command { return build("etcdctl", "etcdctl") }
+// Etcdctl returns the same command tree as [Command], as a standalone program named etcdctl.
+func Etcdctl() *cobra.Command { return newRootCommand("etcdctl", "etcdctl") }
 
-// build makes the tree. path is how the user types it, for the examples.
-func build(use, path string) *cobra.Command {
+// newRootCommand builds the command tree. path is the invocation shown in examples.
+func newRootCommand(use, path string) *cobra.Command {
 	g := &globals{}
 	root := &cobra.Command{
 		Use:   use,
-		Short: "Read, write and watch keys; leases, locks, elections, services, users, the cluster's state",
-		Long: `Talk to a running cluster, in etcdctl's grammar.
+		Short: "Manage keys, leases, locks, elections, services, users and the cluster",
+		Long: `Manage a running cluster. The commands and flags are compatible with etcdctl.
 
-Every global flag is also an environment variable: MUSTERCTL_CACERT, else ETCDCTL_CACERT, for --cacert. A flag wins over the
-environment. For --endpoints there is the registrar's MUSTER_ENDPOINTS, too; where it and ETCDCTL_ENDPOINTS name different
-members, nothing is sent unless --endpoints or MUSTERCTL_ENDPOINTS says which are meant. Exit codes: 0 done, 1 failed,
-2 no connection, 3 unusable input, 4 unsupported value of a flag, 5 ended by the server, 128 wrong arguments, 130 and 143
-ended by a signal.`,
+Every global flag can also be set by an environment variable: for --cacert, MUSTERCTL_CACERT or else
+ETCDCTL_CACERT. Flags take precedence. --endpoints also reads the registrar's MUSTER_ENDPOINTS. If
+that variable and ETCDCTL_ENDPOINTS name different members, the command fails unless --endpoints or
+MUSTERCTL_ENDPOINTS is set.
+
+Exit codes: 0 success, 1 failure, 2 no connection, 3 invalid input, 4 unsupported flag value, 5
+interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a signal.`,
 		Example: `  # write a key, read it, follow it
   muster ctl put greeting hello
   muster ctl get greeting
@@ -65,7 +67,7 @@ ended by a signal.`,
 			c.GroupID = group
 			root.AddCommand(c)
 			if group == groupConcurrency {
-				visit(c, func(cmd *cobra.Command) { cmd.PreRunE = g.refuseNoName })
+				visit(c, func(cmd *cobra.Command) { cmd.PreRunE = g.rejectEmptyName })
 			}
 		}
 	}
@@ -78,21 +80,21 @@ ended by a signal.`,
 	add(groupServices, serviceCommand(g), nodeCommand(g), dcCommand(g), dnsCommand(g))
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))
 
-	finish(root, g, path)
+	configureTree(root, g, path)
 	return root
 }
 
-// refuseNoName is for commands whose first argument is what they coordinate by: whoever says "$NAME" and has none set
-// would wait in one line with strangers.
-func (g *globals) refuseNoName(cmd *cobra.Command, args []string) error {
+// rejectEmptyName rejects an empty lock, queue or similar name. Otherwise, unrelated scripts that
+// pass an unset variable would share one lock.
+func (g *globals) rejectEmptyName(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && args[0] == "" {
-		return report(cmd, g, &failure{code: exitArgs, text: "the name is empty", hint: "is the variable set that it comes from?"})
+		return report(cmd, g, &failure{code: exitArgs, text: "the name is empty", hint: "if it comes from a shell variable, check that the variable is set"})
 	}
 	return nil
 }
 
-// finish gives a whole tree its manners.
-func finish(root *cobra.Command, g *globals, path string) {
+// configureTree sets up error reporting and help for every command under root.
+func configureTree(root *cobra.Command, g *globals, path string) {
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return report(cmd, g, &failure{code: exitError, text: err.Error(), hint: seeHelp(cmd)})
 	})
@@ -122,8 +124,9 @@ func visit(cmd *cobra.Command, fn func(*cobra.Command)) {
 	}
 }
 
-// usageTemplate is cobra's without the global flags, which would be most of every help text ("options" lists them), and
-// without a usage line for groups on their own, which run only to say so.
+// usageTemplate is cobra's without the global flags, which would be most of every help text
+// ("options" lists them), and without a usage line for groups on their own, which run only to say
+// so.
 func usageTemplate(root *cobra.Command) string {
 	t := strings.Replace(root.UsageTemplate(), "{{if .Runnable}}", "{{if and .Runnable (not .HasAvailableSubCommands)}}", 1)
 	const from, to = "{{if .HasAvailableInheritedFlags}}", "{{end}}"

@@ -13,9 +13,10 @@ func compactionCommand(g *globals) *cobra.Command {
 	var physical bool
 	cmd := &cobra.Command{
 		Use:   "compaction REVISION",
-		Short: "Drop the history before a revision",
-		Long:  `Drop the history before a revision: older versions of keys can't be read or watched from any more. Present values stay.`,
-		Example: `  # see the present revision, then drop all before it
+		Short: "Discard the history before a revision",
+		Long: `Discard the history before a revision. Older versions of keys can no longer be read or watched.
+Current values are kept.`,
+		Example: `  # show the current revision, then discard the history before it
   muster ctl endpoint status -w fields
   muster ctl compaction 4711`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
@@ -24,7 +25,7 @@ func compactionCommand(g *globals) *cobra.Command {
 			}
 			rev, err := strconv.ParseInt(args[0], 10, 64)
 			if err != nil {
-				return &failure{code: exitError, text: err.Error(), hint: "REVISION is a number; 'endpoint status -w fields' shows the present one"}
+				return &failure{code: exitError, text: err.Error(), hint: "REVISION must be a number; 'endpoint status -w fields' shows the current revision"}
 			}
 			conn, err := v.conn(ctx)
 			if err != nil {

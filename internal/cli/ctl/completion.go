@@ -10,7 +10,7 @@ import (
 func completionCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion bash|zsh|fish|powershell",
-		Short: "Print a script that completes commands and flags in a shell",
+		Short: "Print a shell completion script",
 		Example: `  source <(muster ctl completion bash)
   muster ctl completion zsh > "${fpath[1]}/_muster"
   muster ctl completion fish | source`,
@@ -39,7 +39,7 @@ func completionCommand(g *globals) *cobra.Command {
 func optionsCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "options",
-		Short:   "List the flags that every command has",
+		Short:   "List the global flags",
 		Example: `  muster ctl options`,
 		Args:    noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// config is what the flags say about how to connect.
+// config returns the client configuration that the flags describe.
 func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error) {
 	for _, f := range []struct{ name, value string }{{"cert", g.cert}, {"key", g.key}, {"cacert", g.cacert}} {
 		if f.value == "" && g.flags.Changed(f.name) {
@@ -24,17 +24,17 @@ func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error)
 	if err := g.checkLogin(); err != nil {
 		return sdk.Config{}, err
 	}
-	endpoints, err := g.members(ctx, v)
+	endpoints, err := g.resolveEndpoints(ctx, v)
 	if err != nil {
 		return sdk.Config{}, err
 	}
 	to := g.access()
 	to.Endpoints, to.Ask = endpoints, func() (string, error) { return askPassword(v) }
 	cfg, err := to.Config()
-	if told := (*failure)(nil); errors.As(err, &told) { // of a password that wasn't to be had
+	if f := (*failure)(nil); errors.As(err, &f) { // the password prompt failed
 		return cfg, err
 	} else if err != nil {
-		return cfg, failed(exitArgs, "", err)
+		return cfg, wrapFailure(exitArgs, "", err)
 	}
 	cfg.Timeout, cfg.MaxMsgSize, cfg.Dial = g.commandTimeout, g.maxReceiveBytes, g.dialer(endpoints)
 	if g.debug {
@@ -43,7 +43,7 @@ func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error)
 	return cfg, nil
 }
 
-// access is what the flags say, but for the endpoints.
+// access returns the TLS and login settings from the flags, without the endpoints.
 func (g *globals) access() connect.Access {
 	a := connect.Access{
 		CA: g.cacert, Cert: g.cert, Key: g.key, Said: "--cacert, --cert and --key",
@@ -55,18 +55,19 @@ func (g *globals) access() connect.Access {
 	return a
 }
 
-// tlsConfig is nil where nothing asks for TLS.
+// tlsConfig returns the TLS configuration, or nil if no flag enables TLS.
 func (g *globals) tlsConfig() (*tls.Config, error) { return g.access().TLSConfig() }
 
-// members lists the endpoints: those of --discovery-srv if it is given.
-func (g *globals) members(ctx context.Context, v *invocation) ([]string, error) {
+// resolveEndpoints returns the endpoints from --discovery-srv if it is set, and otherwise from
+// --endpoints.
+func (g *globals) resolveEndpoints(ctx context.Context, v *invocation) ([]string, error) {
 	if g.discoveryDomain == "" {
 		endpoints, err := sdk.ParseEndpoints(g.endpoints...)
 		if err == nil && len(endpoints) == 0 {
-			err = errors.New("--endpoints is empty: name members, such as 127.0.0.1:2379")
+			err = errors.New("--endpoints is empty: give at least one member address, such as 127.0.0.1:2379")
 		}
 		g.endpoints = endpoints
-		return endpoints, failed(exitArgs, "", err)
+		return endpoints, wrapFailure(exitArgs, "", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 	defer cancel()
@@ -78,7 +79,7 @@ func (g *globals) members(ctx context.Context, v *invocation) ([]string, error) 
 	return found, nil
 }
 
-// Discover finds members by the SRV records of a domain, as connect.Discover does it, with an error for the user.
+// Discover is like [connect.Discover], but returns an error with advice for the user.
 func Discover(ctx context.Context, domain, name string, insecure bool, warnings io.Writer) ([]string, error) {
 	found, err := connect.Discover(ctx, domain, name, insecure, warnings)
 	if err != nil {
@@ -90,20 +91,21 @@ func Discover(ctx context.Context, domain, name string, insecure bool, warnings 
 	return found, nil
 }
 
-// checkLogin refuses flags that say nothing, or two things, about who asks.
+// checkLogin rejects incomplete or conflicting login flags.
 func (g *globals) checkLogin() error {
 	switch {
 	case g.token != "" && g.user != "":
 		return badArgs("--auth-jwt-token and --user are both given; choose one")
 	case g.password == "" && g.flags.Changed("password"):
-		return &failure{code: exitArgs, text: "--password is empty", hint: "is the variable set that it comes from? Leave the flag out to be asked"}
+		return &failure{code: exitArgs, text: "--password is empty", hint: "if it comes from a shell variable, check that the variable is set; omit the flag to be prompted"}
 	case g.user == "" && g.password != "":
-		return badArgs("--password without --user; give both")
+		return badArgs("--password requires --user")
 	}
 	return nil
 }
 
-// dialer applies --dial-timeout and the keep-alive flags. Unix sockets have no use for them, and sdk dials those.
+// dialer returns a dial function that applies --dial-timeout and the keep-alive flags. It returns
+// nil for Unix sockets, which the SDK dials itself.
 func (g *globals) dialer(endpoints []string) func(context.Context, string) (net.Conn, error) {
 	for _, e := range endpoints {
 		if strings.HasPrefix(e, "unix") {

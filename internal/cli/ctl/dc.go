@@ -17,8 +17,9 @@ import (
 func dcCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dc",
-		Short: "This data centre's name, and its links to others",
-		Long:  "Name this cluster's data centre, and manage its links to others. 'muster link' keeps the copies.",
+		Short: "Name this data centre and manage its links to others",
+		Long: `Name this cluster's data centre and manage its links to others. The copies of other data centres are
+maintained by 'muster link'.`,
 		Example: `  muster ctl dc name us
   muster ctl dc admit eu
   muster ctl dc list`,
@@ -27,9 +28,9 @@ func dcCommand(g *globals) *cobra.Command {
 	return cmd
 }
 
-// onDC makes a command's function of one that takes a data centre's name, which may be optional, and returns what is printed.
+// onDC returns a RunE function that parses a data centre name, calls fn and prints its result.
 func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sdk.Client, string) (result, error)) func(*cobra.Command, []string) error {
-	return g.printing(shape, func(ctx context.Context, v *invocation, p Printer, args []string) (err error) {
+	return g.runWithPrinter(shape, func(ctx context.Context, v *invocation, p Printer, args []string) (err error) {
 		var dc string
 		if len(args) > 1 || len(args) == 0 && !optional {
 			return badArgs("dc %s takes one argument, a data centre's name", v.cmd.Name())
@@ -65,7 +66,7 @@ func dcNameCommand(g *globals) *cobra.Command {
 			if name == "" {
 				own, err := linkstate.Identify(ctx, client)
 				if err == nil && own.Name == "" {
-					err = &failure{code: exitError, text: "this cluster has no data centre name", hint: "give it one with 'dc name NAME'"}
+					err = &failure{code: exitError, text: "this cluster has no data centre name", hint: "set one with 'dc name NAME'"}
 				}
 				return dcResult{Name: own.Name}, err
 			}
@@ -74,7 +75,7 @@ func dcNameCommand(g *globals) *cobra.Command {
 				return nil, err
 			}
 			if slices.ContainsFunc(copies, func(c linkstate.Copy) bool { return c.DC == name }) {
-				return nil, &failure{code: exitError, text: fmt.Sprintf("%q is the name of a linked data centre", name), hint: "choose another"}
+				return nil, &failure{code: exitError, text: fmt.Sprintf("%q is the name of a linked data centre", name), hint: "choose another name"}
 			}
 			has, err := linkstate.SetName(ctx, client, name, force)
 			if err == nil && has != name {
@@ -86,7 +87,7 @@ func dcNameCommand(g *globals) *cobra.Command {
 			return dcResult{Name: name}, err
 		}),
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "replace the name that the cluster has")
+	cmd.Flags().BoolVar(&force, "force", false, "replace the cluster's existing name")
 	return cmd
 }
 
@@ -94,9 +95,10 @@ func dcListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the linked data centres and the age of their copies",
-		Long: `List the copies that this cluster has of other data centres: name, state, the source's revision, contents, and any problem. A copy
-is current unless it has gone unconfirmed for 45 s, its link reports an error (stuck), some keys could not be copied (partial), or
-it retains what a restored source lacks (holding). Only this cluster is asked.`,
+		Long: `List this cluster's copies of other data centres: name, state, source revision, contents and any
+problem. A copy is current unless it has not been confirmed for 45 s, its link reports an error
+(stuck), some keys could not be copied (partial), or it retains keys that a restored source lacks
+(holding). Only this cluster is queried.`,
 		Example: `  muster ctl dc list
   muster ctl dc list -w json`,
 		Args: noArgs(g),
@@ -104,7 +106,8 @@ it retains what a restored source lacks (holding). Only this cluster is asked.`,
 			copies, err := linkstate.Copies(ctx, client)
 			if len(copies) > 0 && storeIsFull(ctx, client) {
 				for i := range copies {
-					// The alarm is still listed for a minute after it ends, so a heartbeat must be overdue too.
+					// The alarm is still listed for a minute after it ends, so a heartbeat must be
+					// overdue too.
 					if c := &copies[i]; time.Since(c.Heard) > linkstate.Heartbeat+time.Second {
 						c.Error = "this cluster is full, so the link can't write: compact its history, delete keys or raise --quota-backend-bytes"
 					}
@@ -117,16 +120,18 @@ it retains what a restored source lacks (holding). Only this cluster is asked.`,
 
 // storeIsFull reports whether the NOSPACE alarm is raised. A link can't store that error itself.
 func storeIsFull(ctx context.Context, client *sdk.Client) bool {
-	r, _ := pb.NewMaintenanceClient(client.Conn()).Alarm(ctx, &pb.AlarmRequest{}) // the copies' age shows it too
+	// on error, the age of the copies still shows the problem
+	r, _ := pb.NewMaintenanceClient(client.Conn()).Alarm(ctx, &pb.AlarmRequest{})
 	return slices.ContainsFunc(r.GetAlarms(), func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_NOSPACE })
 }
 
 func dcForgetCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "forget DC",
-		Short: "Remove the copy of a data centre, and end its link",
-		Long: `Remove the copy of a data centre's registry. Running 'muster link' processes for it end, and failover policies skip it. The other
-cluster is not asked. Plain keys that were copied stay, as ordinary keys: 'del PREFIX --prefix' deletes them.`,
+		Short: "Remove the copy of a data centre and stop its link",
+		Long: `Remove the copy of a data centre's registry. Its 'muster link' processes exit, and failover policies
+skip it. The other cluster is not contacted. Copied plain keys remain as ordinary keys; delete them
+with 'del PREFIX --prefix'.`,
 		Example: `  muster ctl dc forget eu`,
 		RunE: g.onDC(dcResult{}, false, func(ctx context.Context, client *sdk.Client, dc string) (result, error) {
 			copies, _, err := linkstate.KeyCopies(ctx, client)
@@ -141,7 +146,7 @@ cluster is not asked. Plain keys that were copied stay, as ordinary keys: 'del P
 			}
 			deleted, err := linkstate.Forget(ctx, client, dc)
 			if err == nil && deleted == 0 {
-				err = &failure{code: exitError, text: fmt.Sprintf("data centre %q isn't linked", dc), hint: "'dc list' shows those that are"}
+				err = &failure{code: exitError, text: fmt.Sprintf("data centre %q isn't linked", dc), hint: "'dc list' shows the linked data centres"}
 			}
 			return r, err
 		}),

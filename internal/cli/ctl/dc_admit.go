@@ -74,12 +74,13 @@ func linkAccount(dc string, writer bool, keys []string) dcAccount {
 		a = dcAccount{name: "copy-" + dc, read: []string{linkstate.IdentityPrefix}, write: append([]string{linkstate.Root(dc), linkstate.StateRoot(dc)}, keys...)}
 	}
 	if len(keys) > 0 {
-		a.read = append(a.read, linkstate.StatePrefix) // to refuse copies that overlap or loop
+		// the link checks for overlapping and circular copies
+		a.read = append(a.read, linkstate.StatePrefix)
 	}
 	return a
 }
 
-// create adds what is missing of the account, and describes it.
+// create creates the missing parts of the account and returns a description of the result.
 func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []string, err error) {
 	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: a.name}); err != nil && !isEtcdError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
 		return nil, err

@@ -12,14 +12,14 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// defragCommand is for the cron jobs that people bring along from etcd: they go on succeeding.
+// defragCommand exists so that cron jobs written for etcd keep succeeding.
 func defragCommand(g *globals) *cobra.Command {
 	var cluster bool
 	cmd := &cobra.Command{
 		Use:   "defrag",
-		Short: "Nothing to do: the state is never fragmented",
-		Long: `Ask each endpoint to defragment itself, as etcd's operators do from time to time. A member of Muster answers that there
-is nothing to do: its state is in memory, and each checkpoint is written packed.`,
+		Short: "Do nothing (for compatibility with etcd; Muster needs no defragmentation)",
+		Long: `Send a defragment request to each endpoint. The command exists for compatibility with etcd. A Muster
+member has nothing to do, because its state is in memory and checkpoints contain no free space.`,
 		Example: `  muster ctl defrag --cluster`,
 		Args:    noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {
@@ -43,7 +43,7 @@ is nothing to do: its state is in memory, and each checkpoint is written packed.
 			return nil
 		}),
 	}
-	cmd.Flags().BoolVar(&cluster, "cluster", false, "ask every member of the cluster, as --endpoints knows it")
+	cmd.Flags().BoolVar(&cluster, "cluster", false, "use all members of the cluster that --endpoints belongs to")
 	return cmd
 }
 

@@ -12,19 +12,19 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// regretTime is how long a range waits to be deleted if --range doesn't confirm that it is meant.
-const regretTime = 2 * time.Second
+// rangeDeleteDelay is the time that the user has to cancel a range deletion without --range.
+const rangeDeleteDelay = 2 * time.Second
 
-// delFlags are the flags of del, as a command and as a line of a transaction.
+// delFlags holds the flags of del, both as a command and as a line of a transaction.
 type delFlags struct {
 	prefix, fromKey, ranged, prevKV bool
 }
 
 func (o *delFlags) register(f *pflag.FlagSet) {
-	f.BoolVar(&o.prefix, "prefix", false, "all keys that begin with KEY")
-	f.BoolVar(&o.fromKey, "from-key", false, "all keys from KEY on, in byte order")
-	f.BoolVar(&o.ranged, "range", false, "RANGE_END is meant: don't wait before deleting")
-	f.BoolVar(&o.prevKV, "prev-kv", false, "also print what was deleted")
+	f.BoolVar(&o.prefix, "prefix", false, "select all keys with the prefix KEY")
+	f.BoolVar(&o.fromKey, "from-key", false, "select all keys greater than or equal to KEY, in byte order")
+	f.BoolVar(&o.ranged, "range", false, "delete a range without the two-second delay")
+	f.BoolVar(&o.prevKV, "prev-kv", false, "also print the deleted keys and values")
 }
 
 func delCommand(g *globals) *cobra.Command {
@@ -32,13 +32,15 @@ func delCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "del KEY [RANGE_END]",
 		Short: "Delete a key or a range of keys",
-		Long: `Delete a key, or with RANGE_END the keys from KEY up to, not including, RANGE_END, and print how many there were.
+		Long: `Delete a key, or the keys from KEY up to but not including RANGE_END, and print the number of
+deleted keys.
 
-Two keys given by mistake look like a range, so a range waits two seconds for Ctrl-C unless --range confirms it.`,
+Two keys given by mistake look like a range, so a range is deleted only after two seconds, during
+which Ctrl-C cancels. --range skips the delay.`,
 		Example: `  muster ctl del greeting
   muster ctl del worker/ --prefix --prev-kv
   muster ctl del --range a c                        # a, ab, b, ..., not c`,
-		RunE: g.printing(delResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(delResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			req, err := o.request(args)
 			if err != nil {
 				return err
@@ -46,7 +48,7 @@ Two keys given by mistake look like a range, so a range waits two seconds for Ct
 			if len(args) > 1 && !o.ranged {
 				fmt.Fprintf(v.err, "Warning: Keys between %q and %q will be deleted. Please interrupt the command within next 2 seconds to cancel. "+
 					"You can provide `--range` flag to avoid the delay.\n", args[0], args[1])
-				if err := v.regret(ctx); err != nil {
+				if err := v.waitBeforeDelete(ctx); err != nil {
 					return err
 				}
 			}
@@ -65,11 +67,11 @@ Two keys given by mistake look like a range, so a range waits two seconds for Ct
 	return cmd
 }
 
-// regret waits for an interrupt, which is an error.
-func (v *invocation) regret(ctx context.Context) error {
+// waitBeforeDelete sleeps for rangeDeleteDelay. It returns an error if it is interrupted.
+func (v *invocation) waitBeforeDelete(ctx context.Context) error {
 	ctx, stop := v.interruptible(ctx)
 	defer stop()
-	if retry.Sleep(ctx, regretTime) {
+	if retry.Sleep(ctx, rangeDeleteDelay) {
 		return nil
 	}
 	fmt.Fprintln(v.err, "Nothing was deleted.")

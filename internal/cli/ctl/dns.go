@@ -16,9 +16,9 @@ import (
 func dnsCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dns",
-		Short: "Keep DNS names that aren't services",
-		Long: `Keep DNS names that aren't services. Members, agents and 'muster dns' answer them, together with the records
-that external-dns, SkyDNS and CoreDNS keep below /skydns.`,
+		Short: "Manage static DNS records",
+		Long: `Manage static DNS records, which do not belong to a service. Members, agents and 'muster dns' serve
+them, together with the records that external-dns, SkyDNS and CoreDNS store under /skydns.`,
 		Example: `  muster ctl dns set db.muster.internal A 10.0.0.5
   muster ctl dns list`,
 	}
@@ -26,11 +26,12 @@ that external-dns, SkyDNS and CoreDNS keep below /skydns.`,
 	return cmd
 }
 
-// onRecords runs a command that has one thing to ask of the cluster, and between least and most arguments.
+// onRecords returns a RunE function that checks the number of arguments, calls do within
+// --command-timeout and prints its result.
 func onRecords(g *globals, shape result, least, most int, do func(context.Context, *invocation, *sdk.Client, []string) (result, error)) func(*cobra.Command, []string) error {
-	return g.printing(shape, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	return g.runWithPrinter(shape, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) < least || len(args) > most {
-			return badArgs("write dns %s", v.cmd.Use)
+			return badArgs("usage: dns %s", v.cmd.Use)
 		}
 		client, err := v.open(ctx)
 		if err != nil {
@@ -53,9 +54,11 @@ func dnsSetCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME TYPE VALUE...",
 		Short: "Replace a name's values of one type",
-		Long: `Replace a name's values of one type: A, AAAA, CNAME, MX, NS, PTR, SRV or TXT. NAME is the whole name, in Muster's zone or any other.
+		Long: `Replace a name's values of one type: A, AAAA, CNAME, MX, NS, PTR, SRV or TXT. NAME is a fully
+qualified name, in Muster's zone or any other.
 
-NS makes NAME a zone of Muster's, in which unknown names are denied instead of forwarded. Its values are the addresses of the DNS servers.`,
+An NS record makes Muster authoritative for the zone NAME, so unknown names in it are denied instead
+of forwarded. Its values are the addresses of the DNS servers.`,
 		Example: `  muster ctl dns set db.muster.internal A 10.0.0.5 10.0.0.6 --ttl 1m
   muster ctl dns set shop.example.org CNAME web.svc.muster.internal
   muster ctl dns set example.org MX '10 mail.example.org'
@@ -64,7 +67,7 @@ NS makes NAME a zone of Muster's, in which unknown names are denied instead of f
 			return recordCount{"set", int64(len(args) - 2)}, records.Set(ctx, c, args[0], args[1], ttl, args[2:]...)
 		}),
 	}
-	cmd.Flags().Uint32Var(&ttl, "ttl", 0, "how long resolvers may keep the answer, such as 60 or 5m (0: as long as a service's)")
+	cmd.Flags().Uint32Var(&ttl, "ttl", 0, "how long resolvers may cache the answer, such as 60 or 5m (0: the TTL of services)")
 	return cmd
 }
 
@@ -72,8 +75,9 @@ func dnsDeleteCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete NAME TYPE",
 		Aliases: []string{"del"},
-		Short:   "Delete the values that 'dns set' gave a name",
-		Long:    "Delete the values that 'dns set' gave a name. Records of other programs stay: 'dns list' shows their keys for 'muster ctl del'.",
+		Short:   "Delete records created by 'dns set'",
+		Long: `Delete records created by 'dns set'. Records written by other programs are kept. To delete those,
+find their keys with 'dns list' and use 'muster ctl del'.`,
 		Example: "  muster ctl dns delete db.muster.internal A",
 		RunE: onRecords(g, recordCount{}, 2, 2, func(ctx context.Context, _ *invocation, c *sdk.Client, args []string) (result, error) {
 			n, err := records.Delete(ctx, c, args[0], args[1])
@@ -85,7 +89,7 @@ func dnsDeleteCommand(g *globals) *cobra.Command {
 func dnsListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list [DOMAIN]",
-		Short:   "List the stored records, and warn of those that can't be answered",
+		Short:   "List the stored records and warn about invalid ones",
 		Example: "  muster ctl dns list example.org",
 		RunE: onRecords(g, recordList{}, 0, 1, func(ctx context.Context, v *invocation, c *sdk.Client, args []string) (result, error) {
 			domain := strings.ToLower(strings.Trim(strings.Join(args, ""), "."))
@@ -98,7 +102,7 @@ func dnsListCommand(g *globals) *cobra.Command {
 				switch r, err := records.Decode(kv.Key, kv.Value); {
 				case !records.IsRecord(kv.Key):
 				case err != nil:
-					termescape.Fprintf(v.err, "Warning: %s is not answered: %v\n", kv.Key, err)
+					termescape.Fprintf(v.err, "Warning: %s is not served: %v\n", kv.Key, err)
 				case domain == "" || strings.HasSuffix("."+r.Owner(), "."+domain+"."):
 					list = append(list, recordRows(r)...)
 				}
@@ -125,7 +129,8 @@ type recordRow struct {
 	Key   string `json:"key"`
 }
 
-// recordRows shows a record as 'dns set' would take it. Other programs store a host and a text in one.
+// recordRows returns r in the form that "dns set" accepts. A record written by another program can
+// hold both a host and a text, and then yields two rows.
 func recordRows(r *records.Record) (rows []recordRow) {
 	name := r.Owner()
 	add := func(rrtype, value string) { rows = append(rows, recordRow{name, rrtype, value, r.TTL, r.Key}) }

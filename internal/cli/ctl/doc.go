@@ -1,27 +1,31 @@
-// Package ctl is `muster ctl`: what an operator or a script does with a running cluster, in etcdctl 3.7's grammar,
-// flags, output formats and exit codes, so that it may stand in under that name.
+// Package ctl implements "muster ctl", the command-line client for a running cluster. It has the
+// commands, flags, output formats and exit codes of etcdctl 3.7, and can replace it.
 //
 // # Main types
 //
-// Command and Etcdctl build the tree of commands. Each command has a file; what it answers is a result, which knows its
-// forms, and a Printer writes one of them: simple, fields, json, protobuf or table. An invocation is one run of a
-// command: its streams, flags and client.
+// [Command] and [Etcdctl] build the command tree. A command produces a result, which a [Printer]
+// writes in one format: simple, fields, json, protobuf or table. An invocation holds the streams,
+// flags and client of one run.
 //
-// # Where it differs from etcdctl, on purpose
+// # Deliberate differences from etcdctl
 //
-// A flag wins over the environment, where etcdctl stops at the conflict. Arguments that have no meaning are refused,
-// and so is an output format a command doesn't have, before anything is sent. Every call ends after --command-timeout.
-// The first line of an error is etcdctl's; a second one names the command and what to try. endpoint --cluster takes the members
-// from one of them, which works without a quorum, and endpoint health does not wait for one. move-leader passes over members that
-// don't answer. lock and elect revoke their lease when they end, and lock's command has our input and doesn't outlive the lock.
-// -w protobuf of lease commands is the whole message, of which etcdctl writes only the header. Malformed member URLs are refused
-// in the server's words. snapshot save tells how far it is.
+//   - A flag overrides its environment variable, where etcdctl reports a conflict.
+//   - Extra arguments and unsupported output formats are rejected before any request is sent.
+//   - Every request is limited by --command-timeout.
+//   - The first line of an error matches etcdctl. A second line suggests a remedy.
+//   - endpoint --cluster and endpoint health do not wait for a quorum.
+//   - move-leader skips members that do not respond.
+//   - lock and elect revoke their lease on exit.
+//   - The command run by lock inherits standard input and does not outlive the lock.
+//   - Lease commands with -w protobuf write the whole message, not only its header.
+//   - Malformed member URLs are reported with the server's error text.
+//   - snapshot save reports its progress.
 //
-// Names, reasons, messages and whatever else users write is shown as text in one line: what isn't seen stands there as \x1b or
-// \u202e. Keys and values of get, put, del, txn, watch, topic and queue are the bytes that they are, as etcdctl has them; but a
-// terminal gets them as text as well, and line breaks in values stay.
+// User-supplied text such as names and reasons is printed on one line, with non-printing characters
+// escaped as \x1b or \u202e. Keys and values are written as raw bytes, as in etcdctl, except on a
+// terminal. There they are escaped too, but values keep their line breaks.
 //
 // # Concurrency
 //
-// A tree of commands runs once; nothing in the package is global.
+// A command tree runs once. The package has no global state.
 package ctl

@@ -28,13 +28,14 @@ import (
 func doctorCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
-		Short: "Say in words what is wrong with the cluster, and what to do",
-		Long: `Say in words what is wrong with the cluster, and what to do. It asks every member that one of --endpoints knows, reads their metrics twice, a
-second and a half apart, and looks at their certificates. It changes nothing. The exit code is 1 if something is wrong.`,
+		Short: "Diagnose cluster problems and suggest remedies",
+		Long: `Diagnose cluster problems and suggest remedies. The command queries every member of the cluster,
+reads its metrics twice, 1.5 seconds apart, and checks its certificates. It changes no data. The
+exit code is 1 if it finds a problem.`,
 		Example: `  muster ctl doctor
   muster ctl --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key doctor -w json`,
 		Args: noArgs(g),
-		RunE: g.printing(diagnosis{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runWithPrinter(diagnosis{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			e, err := v.examine(ctx)
 			if err != nil {
 				return err
@@ -47,38 +48,39 @@ second and a half apart, and looks at their certificates. It changes nothing. Th
 				return err
 			}
 			if len(found.Findings) > 0 {
-				return reported{errors.New("something is wrong"), exitError}
+				return reported{errors.New("the cluster has problems"), exitError}
 			}
 			return nil
 		}),
 	}
 }
 
-// pulse is how long the metrics are watched.
-const pulse = 1500 * time.Millisecond
+// scrapeInterval is the time between the two scrapes of a member's metrics.
+const scrapeInterval = 1500 * time.Millisecond
 
 func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	client, err := v.open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	list, err := call(ctx, v, pb.NewClusterClient(client.Conn()).MemberList, &pb.MemberListRequest{}) // there may be no quorum
+	// serializable, since there may be no quorum
+	list, err := call(ctx, v, pb.NewClusterClient(client.Conn()).MemberList, &pb.MemberListRequest{})
 	if err != nil {
 		return nil, err
 	}
 	slices.SortFunc(list.GetMembers(), func(a, b *pb.Member) int { return strings.Compare(a.GetName(), b.GetName()) })
 	e := &doctor.Exam{Now: time.Now()}
-	web, err := v.web()
+	web, err := v.httpClient()
 	if err != nil {
 		return nil, err
 	}
 	writing, stop := context.WithCancel(ctx)
 	var wg, writer sync.WaitGroup
-	writer.Go(func() { haveWritten(writing, pb.NewLeaseClient(client.Conn())) })
+	writer.Go(func() { generateLogWrites(writing, pb.NewLeaseClient(client.Conn())) })
 	for _, m := range list.GetMembers() {
 		p := &doctor.Member{Member: m}
 		e.Members = append(e.Members, p)
-		wg.Go(func() { v.visit(ctx, web, p) })
+		wg.Go(func() { v.examineMember(ctx, web, p) })
 	}
 	strays := make([]doctor.Stray, len(v.g.endpoints))
 	for i, endpoint := range v.g.endpoints {
@@ -90,7 +92,7 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 			case err == nil && st.GetHeader().GetClusterId() != list.GetHeader().GetClusterId():
 				strays[i] = doctor.Stray{Endpoint: endpoint}
 			case err != nil && !slices.ContainsFunc(list.GetMembers(), known):
-				strays[i] = doctor.Stray{Endpoint: endpoint, Error: reason(err), Waits: v.g.startingAt(ctx, endpoint)}
+				strays[i] = doctor.Stray{Endpoint: endpoint, Error: rootCause(err), Waits: v.g.startupStatus(ctx, endpoint)}
 			}
 		})
 	}
@@ -101,52 +103,52 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	return e, nil
 }
 
-// haveWritten makes all members write to their logs, which says how fast they do: members that nobody uses write
-// nothing. To end a lease that there isn't changes nothing else.
-func haveWritten(ctx context.Context, leases pb.LeaseClient) {
+// generateLogWrites makes all members write to their logs until ctx is done, so that sync latency
+// can be measured on an idle cluster. It revokes nonexistent leases, which changes no data.
+func generateLogWrites(ctx context.Context, leases pb.LeaseClient) {
 	for ctx.Err() == nil {
 		_, _ = leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: rand.Int64()})
-		retry.Sleep(ctx, pulse/8)
+		retry.Sleep(ctx, scrapeInterval/8)
 	}
 }
 
-// visit examines one member at its client URLs.
-func (v *invocation) visit(ctx context.Context, web *http.Client, p *doctor.Member) {
-	p.Error = "it has told no client URL"
+// examineMember fills in p by querying the member's client URLs.
+func (v *invocation) examineMember(ctx context.Context, web *http.Client, p *doctor.Member) {
+	p.Error = "it has not published a client URL"
 	for _, u := range p.ClientURLs {
 		st, err := v.status(ctx, v.client, u)
 		switch {
 		case err != nil:
-			p.Error, p.Waits = reason(err), v.g.startingAt(ctx, u)
+			p.Error, p.Waits = rootCause(err), v.g.startupStatus(ctx, u)
 			continue
 		case st.GetHeader().GetMemberId() != p.ID:
 			p.Error, p.Elsewhere = "another member answers there", st.GetHeader().GetMemberId()
 			continue
 		}
-		before, ahead := v.read(ctx, web, u)
-		time.Sleep(pulse)
-		then, _ := v.read(ctx, web, u)
-		p.Status, p.Error, p.Ahead, p.Vitals = st, "", ahead, vitals(before, then)
+		before, ahead := v.scrapeMetrics(ctx, web, u)
+		time.Sleep(scrapeInterval)
+		then, _ := v.scrapeMetrics(ctx, web, u)
+		p.Status, p.Error, p.Ahead, p.Vitals = st, "", ahead, computeVitals(before, then)
 		break
 	}
 	for _, u := range slices.Concat(p.ClientURLs, p.PeerURLs) {
-		if leaf := shown(ctx, u); leaf != nil {
+		if leaf := fetchCertificate(ctx, u); leaf != nil {
 			p.Certificates = append(p.Certificates, doctor.Certificate{URL: u, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter})
 		}
 	}
 }
 
-// web is for what members serve beside gRPC.
-func (v *invocation) web() (*http.Client, error) {
+// httpClient returns a client for the members' HTTP endpoints.
+func (v *invocation) httpClient() (*http.Client, error) {
 	config, err := v.g.tlsConfig()
 	if err != nil {
-		return nil, failed(exitArgs, "", err)
+		return nil, wrapFailure(exitArgs, "", err)
 	}
 	return &http.Client{Timeout: v.g.commandTimeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}, nil
 }
 
-// read gives a member's metrics and how far its clock is ahead, to the second.
-func (v *invocation) read(ctx context.Context, web *http.Client, endpoint string) (metrics, time.Duration) {
+// scrapeMetrics returns a member's metrics and how far its clock is ahead, to the second.
+func (v *invocation) scrapeMetrics(ctx context.Context, web *http.Client, endpoint string) (metrics, time.Duration) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/metrics", http.NoBody)
 	if err != nil {
 		return nil, 0
@@ -168,15 +170,15 @@ func (v *invocation) read(ctx context.Context, web *http.Client, endpoint string
 	return families, ahead
 }
 
-// shown is the certificate that whoever listens at a URL shows, trusted or not; nil without TLS.
-func shown(ctx context.Context, raw string) *x509.Certificate {
+// fetchCertificate returns the unverified certificate presented at a URL, or nil if there is none.
+func fetchCertificate(ctx context.Context, raw string) *x509.Certificate {
 	u, err := url.Parse(raw)
 	if err != nil || u.Scheme != "https" {
 		return nil
 	}
 	var leaf *x509.Certificate
 	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: 2 * time.Second}, Config: &tls.Config{
-		InsecureSkipVerify: true, // nothing is told or believed: it is looked at
+		InsecureSkipVerify: true, // the certificate is only inspected; no data is sent
 		VerifyConnection: func(s tls.ConnectionState) error {
 			leaf = s.PeerCertificates[0]
 			return nil
@@ -190,7 +192,7 @@ func shown(ctx context.Context, raw string) *x509.Certificate {
 
 type metrics map[string]*dto.MetricFamily
 
-// value is that of a gauge or counter without labels.
+// value returns the value of a gauge or counter without labels.
 func (m metrics) value(name string) float64 {
 	for _, metric := range m[name].GetMetric() {
 		return metric.GetGauge().GetValue() + metric.GetCounter().GetValue() + metric.GetUntyped().GetValue()
@@ -210,8 +212,8 @@ func (m metrics) label(name, label string) string {
 	return ""
 }
 
-// labelled are the member ids in a label of a metric.
-func (m metrics) labelled(name, label string) (ids []uint64) {
+// memberIDs returns the member IDs in one label of a metric.
+func (m metrics) memberIDs(name, label string) (ids []uint64) {
 	for _, metric := range m[name].GetMetric() {
 		for _, l := range metric.GetLabel() {
 			if id, err := strconv.ParseUint(l.GetValue(), 16, 64); l.GetName() == label && err == nil {
@@ -222,7 +224,7 @@ func (m metrics) labelled(name, label string) (ids []uint64) {
 	return ids
 }
 
-// syncs are the number of log syncs and how long they took together.
+// syncs returns the number of log syncs and their total duration in seconds.
 func (m metrics) syncs() (n uint64, took float64) {
 	for _, metric := range m["etcd_disk_wal_fsync_duration_seconds"].GetMetric() {
 		return metric.GetHistogram().GetSampleCount(), metric.GetHistogram().GetSampleSum()
@@ -230,25 +232,25 @@ func (m metrics) syncs() (n uint64, took float64) {
 	return 0, 0
 }
 
-// vitals reads two scrapes of one member. It returns nil if either failed.
-func vitals(before, then metrics) *doctor.Vitals {
-	if before == nil || then == nil {
+// computeVitals derives a member's vitals from two scrapes. It returns nil if either failed.
+func computeVitals(before, after metrics) *doctor.Vitals {
+	if before == nil || after == nil {
 		return nil
 	}
 	n0, took0 := before.syncs()
-	n, took := then.syncs()
+	n, took := after.syncs()
 	if n < n0 { // the member has restarted in between
 		n0, took0 = 0, 0
 	}
 	return &doctor.Vitals{
-		Connected: then.labelled("etcd_network_active_peers", "Remote"),
-		Diverged:  then.labelled("muster_server_diverged", "Member"),
+		Connected: after.memberIDs("etcd_network_active_peers", "Remote"),
+		Diverged:  after.memberIDs("muster_server_diverged", "Member"),
 		Sync:      time.Duration((took - took0) / float64(max(1, n-n0)) * float64(time.Second)),
-		DiskFree:  int64(then.value("muster_disk_free_bytes")),
-		DiskSize:  int64(then.value("muster_disk_size_bytes")),
-		Level:     int(then.value("muster_server_feature_level")),
-		Suspects:  int(then.value("muster_leases_suspect")),
-		History:   int64(then.value("muster_mvcc_history_bytes")),
-		Retention: then.label("muster_server_auto_compaction", "retention"),
+		DiskFree:  int64(after.value("muster_disk_free_bytes")),
+		DiskSize:  int64(after.value("muster_disk_size_bytes")),
+		Level:     int(after.value("muster_server_feature_level")),
+		Suspects:  int(after.value("muster_leases_suspect")),
+		History:   int64(after.value("muster_mvcc_history_bytes")),
+		Retention: after.label("muster_server_auto_compaction", "retention"),
 	}
 }

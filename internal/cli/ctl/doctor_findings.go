@@ -6,13 +6,13 @@ import (
 	"github.com/musterhq/muster/internal/inspect/doctor"
 )
 
-// finding is something that is wrong, and what to do about it.
+// A finding is a problem and its remedy.
 type finding struct {
 	Problem string `json:"problem"`
 	Remedy  string `json:"remedy"`
 }
 
-// diagnosis has the worst first.
+// A diagnosis is the result of doctor. Its findings are ordered by decreasing severity.
 type diagnosis struct {
 	Findings []finding `json:"findings"`
 	// Retention has each --auto-compaction-retention that is in force on some member.
@@ -67,8 +67,8 @@ func (d diagnosis) fields(t *text) {
 }
 func (d diagnosis) json(bool) any { return d }
 
-// reason is the end of an error's text, which says most.
-func reason(err error) string {
+// rootCause returns the dial error within err if there is one, and otherwise the whole message.
+func rootCause(err error) string {
 	text := message(err)
 	if cause := strings.Trim(lastCause(text), " ()"); cause != "" {
 		return cause

@@ -11,10 +11,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// linkFindings reports copies of other data centres that are stale or hold deletes back. It reports nothing if the cursors can't be
-// read: other findings cover the own cluster, and a user may lack the permission.
+// linkFindings reports copies of other data centres that are stale or are withholding deletes. It
+// reports nothing if the link state cannot be read: other findings cover the local cluster, and the
+// user may lack permission.
 func (v *invocation) linkFindings(ctx context.Context) []finding {
-	ctx, cancel := context.WithTimeout(ctx, pulse)
+	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
 	defer cancel()
 	copies, _ := linkstate.Copies(ctx, v.client, sdk.WithSerializable())
 	return copyFindings(copies, time.Now())
@@ -27,20 +28,20 @@ func copyFindings(copies []linkstate.Copy, now time.Time) (found []finding) {
 		if c.To != "" {
 			what += " in " + termescape.Text(c.To)
 		}
-		remedy := termescape.Text(fmt.Sprintf("See that 'muster link %s' runs. If that data centre is gone for good: muster ctl dc forget %[1]s", c.DC))
+		remedy := termescape.Text(fmt.Sprintf("Check that 'muster link %s' is running. If that data centre is permanently gone, run: muster ctl dc forget %[1]s", c.DC))
 		if c.Error != "" {
-			remedy = "The link says: " + termescape.Text(c.Error) + ". " + remedy
+			remedy = "The link reports: " + termescape.Text(c.Error) + ". " + remedy
 		}
 		switch {
 		case c.Heard.IsZero():
 			found = append(found, finding{what + " has never been complete.", remedy})
 		case c.Stale(now):
-			found = append(found, finding{fmt.Sprintf("%s is stale: unheard for %s.", what, now.Sub(c.Heard).Truncate(time.Second)), remedy})
+			found = append(found, finding{fmt.Sprintf("%s is stale: no contact for %s.", what, now.Sub(c.Heard).Truncate(time.Second)), remedy})
 		case c.Error != "" || c.Skipped > 0 || len(c.Warnings) > 0:
-			found = append(found, finding{what + " has problems.", termescape.Text("The link says: " + strings.Join(c.Problems(), "; "))})
+			found = append(found, finding{what + " has problems.", termescape.Text("The link reports: " + strings.Join(c.Problems(), "; "))})
 		case c.Holding() != "":
 			found = append(found, finding{
-				what + " may hold too much: " + c.Holding() + ".", "Once the source has all that it should, start the link once with --accept-source.",
+				what + " may contain obsolete entries: " + c.Holding() + ".", "Once the source's data is complete, start the link once with --accept-source.",
 			})
 		}
 	}

@@ -8,14 +8,14 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// Shares of a prefix quota. Writes of ordinary size are refused before the last byte is used.
+// Fractions of a prefix quota. Writes of ordinary size are rejected before the last byte is used.
 const (
 	nearPrefixQuota = 0.8
 	fullPrefixQuota = 0.99
 )
 
-// quotaNote is a quota and what doctor says about it. A full prefix is the business of its users,
-// so it does not make the cluster unwell.
+// A quotaNote is a quota and its state. A full prefix affects only its users, so it does not count
+// as a cluster problem.
 type quotaNote struct {
 	quotaRow
 	State string `json:"state"` // "ok", "near" or "full"
@@ -24,7 +24,7 @@ type quotaNote struct {
 // quotaNotes returns the quotas that the user may see. It returns none if they cannot be read:
 // other findings cover the cause.
 func (v *invocation) quotaNotes(ctx context.Context) (notes []quotaNote) {
-	ctx, cancel := context.WithTimeout(ctx, pulse)
+	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
 	defer cancel()
 	quotas, _ := v.callQuota(ctx, "QuotaList", machine.PrefixQuota{})
 	for _, q := range newQuotasResult(quotas).Quotas {
@@ -71,7 +71,7 @@ func quotaHistory(quotas []quotaNote, retentions []string) *finding {
 	}
 }
 
-// maxQuotaLines is how many quotas with room doctor lists.
+// maxQuotaLines is the maximum number of quotas with free space that doctor lists.
 const maxQuotaLines = 10
 
 // printQuotas prints the warnings, and then the use of the other quotas.

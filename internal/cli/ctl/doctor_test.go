@@ -78,7 +78,7 @@ func (p *patient) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeRespons
 func (p *patient) serveHTTP(w http.ResponseWriter, q *http.Request) {
 	if q.URL.Path == "/readyz" {
 		if p.starting != "" {
-			fmt.Fprint(w, startingMark+p.starting)
+			fmt.Fprint(w, startingPrefix+p.starting)
 		}
 		return
 	}
@@ -204,7 +204,7 @@ func TestTheDoctorSeesUntrustedCertificates(t *testing.T) {
 	s := httptest.NewTLSServer(http.NotFoundHandler())
 	defer s.Close()
 	m := &doctor.Member{Member: &pb.Member{PeerURLs: []string{"http://" + s.Listener.Addr().String(), "%", s.URL}}}
-	new(invocation).visit(t.Context(), nil, m)
+	new(invocation).examineMember(t.Context(), nil, m)
 	want := []doctor.Certificate{{URL: s.URL, NotBefore: s.Certificate().NotBefore, NotAfter: s.Certificate().NotAfter}}
 	if !reflect.DeepEqual(m.Certificates, want) {
 		t.Errorf("got %+v, want %+v", m.Certificates, want)
@@ -242,7 +242,7 @@ muster_mvcc_history_bytes 7
 muster_server_auto_compaction{other="x",retention="auto"} 1
 `), &doctor.Vitals{Connected: []uint64{255}, Diverged: []uint64{26}, DiskFree: 5, DiskSize: 6, Level: 3, Suspects: 4, History: 7, Retention: "auto"}},
 	} {
-		if got := vitals(c.before, c.after); !reflect.DeepEqual(got, c.want) {
+		if got := computeVitals(c.before, c.after); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}

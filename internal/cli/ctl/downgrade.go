@@ -13,14 +13,15 @@ func downgradeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "downgrade",
 		Short: "Prepare the cluster for members of an earlier version",
-		Long: `Prepare the cluster for members of an earlier version, as etcd asks for before they are exchanged. A cluster of Muster can't go
-back in place and says so: restore a snapshot there.`,
+		Long: `Prepare the cluster for members of an earlier version, as etcd requires before a downgrade. A Muster
+cluster cannot be downgraded in place and rejects the request. Restore a snapshot with the earlier
+version instead.`,
 		Example: `  muster ctl downgrade validate 3.6`,
 	}
 	cmd.AddCommand(
-		downgradeStep(g, pb.DowngradeRequest_VALIDATE, "validate 3.6", "Ask whether the cluster can go back to a version"),
+		downgradeStep(g, pb.DowngradeRequest_VALIDATE, "validate 3.6", "Check whether the cluster can be downgraded to a version"),
 		downgradeStep(g, pb.DowngradeRequest_ENABLE, "enable 3.6", "Let members of an earlier version join"),
-		downgradeStep(g, pb.DowngradeRequest_CANCEL, "cancel", "Stay with the present version after all"),
+		downgradeStep(g, pb.DowngradeRequest_CANCEL, "cancel", "Cancel a downgrade"),
 	)
 	return cmd
 }

@@ -15,12 +15,12 @@ func electCommand(g *globals) *cobra.Command {
 	var ttl int
 	cmd := &cobra.Command{
 		Use:   "elect NAME [VALUE]",
-		Short: "Stand in an election, or follow it",
-		Long: `Stand in an election with VALUE; when elected, print the key and lead until Ctrl-C, then resign. With -l, print each
-leader as it comes.`,
+		Short: "Campaign in an election, or observe it",
+		Long: `Campaign in an election with VALUE. Once elected, print the leader key and remain leader until
+Ctrl-C, then resign. With -l, print each new leader instead.`,
 		Example: `  muster ctl elect primary 10.0.0.7:8080
   muster ctl elect primary -l`,
-		RunE: g.printing(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			switch {
 			case len(args) != 1 && len(args) != 2:
 				return badArgs("elect takes one election name argument and an optional proposal argument")
@@ -34,13 +34,13 @@ leader as it comes.`,
 			if listen {
 				return v.observe(ctx, p, args[0])
 			}
-			return v.withTurn(ctx, ttl, func(s *sdk.Session) (held, error) {
+			return v.withAcquired(ctx, ttl, func(s *sdk.Session) (held, error) {
 				return election.New(s, args[0], election.WithSessionKey()).Campaign(waitkey.WithPrivateSession(ctx), []byte(args[1]))
 			}, func(s *sdk.Session, h held) error { return v.lead(ctx, s, p, h) })
 		}),
 	}
-	cmd.Flags().BoolVarP(&listen, "listen", "l", false, "follow the election")
-	cmd.Flags().IntVar(&ttl, "ttl", 60, "seconds until the next one leads if this program dies")
+	cmd.Flags().BoolVarP(&listen, "listen", "l", false, "observe the election instead of campaigning")
+	cmd.Flags().IntVar(&ttl, "ttl", 60, "seconds until leadership is released if this process dies")
 	return cmd
 }
 
@@ -68,7 +68,7 @@ func (v *invocation) observe(ctx context.Context, p Printer, name string) error 
 		case ctx.Err() != nil:
 			return nil
 		case err != nil:
-			return failed(exitError, "elect: observer lost: %s", err)
+			return wrapFailure(exitError, "elect: observer lost: %s", err)
 		case e.Leader == nil:
 			continue
 		}

@@ -21,17 +21,18 @@ func endpointCommand(g *globals) *cobra.Command {
 	var cluster bool
 	cmd := &cobra.Command{
 		Use:   "endpoint",
-		Short: "Health and state of each endpoint",
+		Short: "Show the health and status of each endpoint",
 		Example: `  muster ctl endpoint health --cluster
   muster ctl endpoint status --cluster -w table`,
 	}
-	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "ask every member of the cluster, as --endpoints knows it")
+	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "use all members of the cluster that --endpoints belongs to")
 	cmd.AddCommand(endpointHealthCommand(g, &cluster), endpointStatusCommand(g, &cluster), endpointHashKVCommand(g, &cluster))
 	return cmd
 }
 
-// targets are the endpoints to ask: the given ones, or all members' client URLs, as one member knows them. A list that
-// the quorum agrees to could not be had when it is most needed.
+// targets returns the client and the endpoints to query: those in --endpoints or, if cluster is
+// set, all members' client URLs. The member list is read serializably, so that it is available
+// without a quorum.
 func (v *invocation) targets(ctx context.Context, cluster bool) (*sdk.Client, []string, error) {
 	c, err := v.open(ctx)
 	if err != nil || !cluster {
@@ -39,7 +40,7 @@ func (v *invocation) targets(ctx context.Context, cluster bool) (*sdk.Client, []
 	}
 	resp, err := call(ctx, v, pb.NewClusterClient(c.Conn()).MemberList, &pb.MemberListRequest{})
 	if err != nil {
-		return nil, nil, failed(exitError, "failed to fetch endpoints from etcd cluster member list: %s", err)
+		return nil, nil, wrapFailure(exitError, "failed to fetch endpoints from etcd cluster member list: %s", err)
 	}
 	var out []string
 	for _, m := range resp.GetMembers() {
@@ -51,22 +52,23 @@ func (v *invocation) targets(ctx context.Context, cluster bool) (*sdk.Client, []
 func endpointHealthCommand(g *globals, cluster *bool) *cobra.Command {
 	return &cobra.Command{
 		Use:   "health",
-		Short: "Ask each endpoint for a read that the quorum must agree to",
-		Long:  `Ask each endpoint for a read that the quorum must agree to, and for alarms. The exit code is 1 if one fails.`,
+		Short: "Check the health of each endpoint",
+		Long: `Check each endpoint with a linearizable read, which needs a quorum, and look for alarms. The exit
+code is 1 if any endpoint is unhealthy.`,
 		Example: `  muster ctl endpoint health
   muster ctl endpoint health --cluster -w table`,
 		Args: noArgs(g),
-		RunE: g.printing(healthResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runWithPrinter(healthResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			client, endpoints, err := v.targets(ctx, *cluster)
 			if err != nil {
 				return err
 			}
 			all := make(healthResult, len(endpoints))
-			var asked sync.WaitGroup
+			var wg sync.WaitGroup
 			for i, e := range endpoints {
-				asked.Go(func() { all[i] = v.health(ctx, client, e) })
+				wg.Go(func() { all[i] = v.health(ctx, client, e) })
 			}
-			asked.Wait()
+			wg.Wait()
 			if err := p.Print(all); err != nil {
 				return err
 			}
@@ -96,22 +98,22 @@ func endpointHealthCommand(g *globals, cluster *bool) *cobra.Command {
 }
 
 func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint string) endpointHealth {
-	h := endpointHealth{Endpoint: endpoint, advice: []string{"look at the endpoints named above: their process, their log, the network to them"}}
+	h := endpointHealth{Endpoint: endpoint, advice: []string{"check the process, the log and the network connection of each endpoint named above"}}
 	conn, err := client.ConnTo(endpoint)
 	if err != nil {
 		h.Error = message(err)
 		return h
 	}
 	start := time.Now()
-	// A member without a leader says so at once instead of leaving it to the time-out.
-	led := metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-	_, err = call(led, v, pb.NewKVClient(conn).Range, &pb.RangeRequest{Key: []byte("health")})
+	// Require a leader, so that a member without one fails at once instead of timing out.
+	leaderCtx := metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+	_, err = call(leaderCtx, v, pb.NewKVClient(conn).Range, &pb.RangeRequest{Key: []byte("health")})
 	h.Took = time.Since(start).String()
-	// A user who may not read the key has been told so by the quorum.
+	// A permission error also proves that the quorum responded.
 	if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
 		h.Error = message(err)
-		if waits := v.g.startingAt(ctx, endpoint); waits != "" {
-			h.Error, h.advice = startingMark+waits, nil
+		if waits := v.g.startupStatus(ctx, endpoint); waits != "" {
+			h.Error, h.advice = startingPrefix+waits, nil
 		} else if errors.Is(err, sdk.ErrNoLeader) {
 			h.advice = []string{adviceNoLeader}
 		} else if errors.Is(err, sdk.ErrUnauthenticated) {
@@ -147,14 +149,15 @@ func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint st
 func endpointStatusCommand(g *globals, cluster *bool) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Show what each endpoint says of itself",
-		Long: `Show what each endpoint says of itself: endpoint, id, version, storage version, size, size in use, share not in use,
-quota, whether it leads, whether it is a learner, raft term, raft index, applied index, errors, downgrade target and
-whether a downgrade is under way. -w fields and -w json add the store's revision.`,
+		Short: "Show the status of each endpoint",
+		Long: `Show the status of each endpoint: address, ID, version, storage version, size, size in use,
+percentage not in use, quota, whether it is the leader, whether it is a learner, raft term, raft
+index, applied index, errors, downgrade target and whether a downgrade is in progress. -w fields and
+-w json add the store's revision.`,
 		Example: `  muster ctl endpoint status
   muster ctl endpoint status --cluster -w table`,
 		Args: noArgs(g),
-		RunE: g.printing(statusResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runWithPrinter(statusResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			client, endpoints, err := v.targets(ctx, *cluster)
 			if err != nil {
 				return err
@@ -164,11 +167,11 @@ whether a downgrade is under way. -w fields and -w json add the store's revision
 			for _, e := range endpoints {
 				resp, err := v.status(ctx, client, e)
 				if err != nil {
-					why := message(err)
-					if waits := v.g.startingAt(ctx, e); waits != "" {
-						why = startingMark + waits
+					reason := message(err)
+					if waits := v.g.startupStatus(ctx, e); waits != "" {
+						reason = startingPrefix + waits
 					}
-					fmt.Fprintf(v.err, "Failed to get the status of endpoint %s (%s)\n", e, why)
+					fmt.Fprintf(v.err, "Failed to get the status of endpoint %s (%s)\n", e, reason)
 					failures = append(failures, err)
 					continue
 				}

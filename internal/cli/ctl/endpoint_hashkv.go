@@ -15,12 +15,13 @@ func endpointHashKVCommand(g *globals, cluster *bool) *cobra.Command {
 	var rev int64
 	cmd := &cobra.Command{
 		Use:   "hashkv",
-		Short: "Show the hash of the history each endpoint holds",
-		Long: `Show the hash of the history each endpoint holds, up to a revision. At the same revision all members have the same hash;
-one that differs has diverged and must be replaced. Without --rev each member hashes up to its own newest revision.`,
+		Short: "Show the hash of each endpoint's key history",
+		Long: `Show the hash of each endpoint's key history up to a revision. At the same revision, all members
+must have the same hash. A member whose hash differs has diverged and must be replaced. Without
+--rev, each member hashes up to its own latest revision.`,
 		Example: `  muster ctl endpoint hashkv --cluster --rev 1000`,
 		Args:    noArgs(g),
-		RunE: g.printing(hashResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runWithPrinter(hashResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			client, endpoints, err := v.targets(ctx, *cluster)
 			if err != nil {
 				return err
@@ -45,7 +46,7 @@ one that differs has diverged and must be replaced. Without --rev each member ha
 			return nil
 		}),
 	}
-	cmd.Flags().Int64Var(&rev, "rev", 0, "newest revision to hash (0: the newest there is)")
+	cmd.Flags().Int64Var(&rev, "rev", 0, "last revision to hash (0: the latest)")
 	return cmd
 }
 

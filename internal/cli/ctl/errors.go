@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// etcdctl's exit codes.
+// The exit codes, which are the same as in etcdctl.
 const (
 	exitError       = 1
 	exitConnection  = 2
@@ -28,26 +28,29 @@ const (
 	exitArgs        = 128
 )
 
-// failure is an error with its exit code. text is what etcdctl would say, hint what to try.
+// A failure is an error with an exit code. text matches etcdctl's message, and hint suggests a
+// remedy.
 type failure struct {
 	code  int
 	text  string
 	hint  string
 	cause error
-	// started is set if the command had begun its work, so that code must not say "no connection".
+	// started is set if the command had begun its work, in which case a login failure is not
+	// reported as exitConnection.
 	started bool
 }
 
 func (f *failure) Error() string { return f.text }
 func (f *failure) Unwrap() error { return f.cause }
 
-// badArgs is a mistake in the arguments.
+// badArgs returns a usage error.
 func badArgs(format string, args ...any) error {
 	return &failure{code: exitArgs, text: fmt.Sprintf(format, args...)}
 }
 
-// failed gives err another exit code and, if format isn't empty, puts its message into one.
-func failed(code int, format string, err error) error {
+// wrapFailure wraps err with an exit code. A non-empty format is applied to err's message. It
+// returns nil if err is nil.
+func wrapFailure(code int, format string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -61,14 +64,15 @@ func failed(code int, format string, err error) error {
 	return f
 }
 
-// signaled ends a command as the signal would have.
+// signaled is the error of a command that was interrupted by a signal. Its exit code is 128 plus
+// the signal number.
 type signaled struct{ signal syscall.Signal }
 
 func (s signaled) Error() string { return "ended by signal: " + s.signal.String() }
 func (s signaled) ExitCode() int { return 128 + int(s.signal) }
 func (signaled) Reported() bool  { return true }
 
-// reported is an error that the user has been told of; main only takes its exit code.
+// reported wraps an error that has already been printed. main uses only its exit code.
 type reported struct {
 	error
 	code int
@@ -78,7 +82,7 @@ func (r reported) Unwrap() error  { return r.error }
 func (r reported) ExitCode() int  { return r.code }
 func (r reported) Reported() bool { return true }
 
-// report writes err for the user: etcdctl's line, then what failed and what to try.
+// report prints err as etcdctl does, followed by a line with advice if there is any.
 func report(cmd *cobra.Command, g *globals, err error) error {
 	if done := (signaled{}); errors.As(err, &done) {
 		return done
@@ -94,7 +98,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 		code = exitConnection // etcdctl logs in before anything else
 	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
-		hint = g.starting(cmd.Context())
+		hint = g.startupHint(cmd.Context())
 	}
 	if hint == "" {
 		hint = advice(err, g)
@@ -110,12 +114,13 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	return reported{err, code}
 }
 
-// message is an error as etcd's client words it, in one line: the server's text alone, if there is one.
+// message formats err on one line as etcd's client does, using only the server's text if there is
+// one.
 func message(err error) string {
-	return termescape.Text(strings.ReplaceAll(strings.TrimSpace(worded(err)), "\n", "; "))
+	return termescape.Text(strings.ReplaceAll(strings.TrimSpace(errorText(err)), "\n", "; "))
 }
 
-func worded(err error) string {
+func errorText(err error) string {
 	if f := (*failure)(nil); errors.As(err, &f) {
 		return f.text
 	}
@@ -142,31 +147,31 @@ func contextError(c codes.Code) error {
 	return context.Canceled
 }
 
-const adviceThrottled = "the member sheds load, or delays this user's logins after wrong passwords; check the password, and try again more slowly"
+const adviceThrottled = "the member is overloaded, or is throttling this user after failed logins; check the password and retry more slowly"
 
-// advice is what to try after err, empty if there is nothing to say.
+// advice returns a remedy for err, or "" if none is known.
 func advice(err error, g *globals) string {
 	if name, ok := strings.CutSuffix(g.user, ":"); ok && g.password == "" && (errors.Is(err, sdk.ErrUnauthenticated) || isLoginFailure(err)) {
-		return fmt.Sprintf("the password after --user %s: is empty: is the variable set that it comes from?", name)
+		return fmt.Sprintf("the password after --user %s: is empty; if it comes from a shell variable, check that the variable is set", name)
 	}
 	for _, a := range []struct {
 		kind error
 		text string
 	}{
-		{sdk.ErrUnknownOutcome, "the request was sent and its answer is missing: it may or may not have happened; read before repeating it"},
-		{sdk.ErrNoLeader, adviceNoLeader}, // no call that needs one is served until there is: ErrUnavailable as well
-		{sdk.ErrUnavailable, unserved(err, g)},
-		{sdk.ErrLeaseNotFound, "the lease has expired, was revoked or never existed; 'lease list' shows those there are"},
-		{sdk.ErrCompacted, "that history is compacted away; leave --rev out, or use a later one"},
-		{sdk.ErrFutureRevision, "the store hasn't come that far; 'endpoint status -w fields' shows its revision"},
+		{sdk.ErrUnknownOutcome, "the request was sent but no response arrived, so it may or may not have taken effect; check before repeating it"},
+		{sdk.ErrNoLeader, adviceNoLeader}, // must come first: it also matches ErrUnavailable
+		{sdk.ErrUnavailable, unavailableAdvice(err, g)},
+		{sdk.ErrLeaseNotFound, "the lease has expired, was revoked or never existed; 'lease list' shows the current leases"},
+		{sdk.ErrCompacted, "that revision has been compacted; omit --rev or use a later revision"},
+		{sdk.ErrFutureRevision, "the store has not reached that revision; 'endpoint status -w fields' shows the current one"},
 		{sdk.ErrKeyNotFound, "--ignore-value and --ignore-lease need a key that exists; put it with a value first"},
-		{sdk.ErrPermissionDenied, "the user lacks the permission for these keys; have it granted, or use another --user"},
+		{sdk.ErrPermissionDenied, "the user lacks permission for these keys; grant it through a role, or use another --user"},
 		{sdk.ErrUnauthenticated, adviceLogin},
 		{sdk.ErrQuotaExceeded, ""}, // the message has the remedy
 		{sdk.ErrNoSpace, adviceNoSpace},
 		{sdk.ErrTooManyRequests, adviceThrottled},
-		{sdk.ErrOtherCluster, "another cluster answers at --endpoints than before: it was restored or founded anew, and what was held is gone"},
-		{sdk.ErrSessionLost, "the lease couldn't be kept alive, so another may hold what it held; check the connection, or use a longer --ttl"},
+		{sdk.ErrOtherCluster, "--endpoints now leads to a different cluster: it was restored or recreated, and earlier locks and leases are lost"},
+		{sdk.ErrSessionLost, "the lease could not be renewed, so another client may now hold the lock; check the connection or use a longer --ttl"},
 	} {
 		if errors.Is(err, a.kind) {
 			return a.text
@@ -176,13 +181,14 @@ func advice(err error, g *globals) string {
 		kind error
 		text string
 	}{
-		{rpctypes.ErrGRPCUnhealthy, "the leader has not been connected to enough members for five seconds; wait, or bring back those that 'endpoint health --cluster' names"},
-		{rpctypes.ErrGRPCMemberNotEnoughStarted, "too few members would be up; start those that 'member list' shows as unstarted, or remove them; the last voting member stays"},
-		{rpctypes.ErrGRPCNotSupportedForLearner, "a learner serves 'get --consistency s', 'endpoint status' and 'snapshot save'; give a voting member's endpoint for all else"},
-		{rpctypes.ErrGRPCLearnerNotReady, "the learner is still being brought up; start it if it isn't running, and try again a little later"},
-		{rpctypes.ErrGRPCTooManyLearners, "promote or remove the learner there is"},
-		{rpctypes.ErrGRPCMemberNotFound, "'member list' shows the members; a removed one never comes back under its id"},
-		{rpctypes.ErrGRPCBadLeaderTransferee, "'member list' shows the members; a learner can't lead"},
+		{rpctypes.ErrGRPCUnhealthy, "the leader has not been connected to enough members for five seconds; wait, or restart the members that " +
+			"'endpoint health --cluster' reports as unhealthy"},
+		{rpctypes.ErrGRPCMemberNotEnoughStarted, "too few members would be running; start or remove those that 'member list' shows as unstarted; the last voting member cannot be removed"},
+		{rpctypes.ErrGRPCNotSupportedForLearner, "a learner serves only 'get --consistency s', 'endpoint status' and 'snapshot save'; use a voting member's endpoint"},
+		{rpctypes.ErrGRPCLearnerNotReady, "the learner has not caught up yet; start it if it is not running, and try again later"},
+		{rpctypes.ErrGRPCTooManyLearners, "promote or remove the existing learner first"},
+		{rpctypes.ErrGRPCMemberNotFound, "'member list' shows the members; the ID of a removed member is never reused"},
+		{rpctypes.ErrGRPCBadLeaderTransferee, "'member list' shows the members; a learner cannot become leader"},
 		{rpctypes.ErrGRPCCorrupt, adviceCorrupt},
 		{rpctypes.ErrGRPCEmptyKey, "the key is empty; give one, or --prefix for all keys"},
 	} {
@@ -194,23 +200,23 @@ func advice(err error, g *globals) string {
 	// members send these words, so they are spelled out here.
 	switch text := err.Error(); {
 	case errors.Is(err, checkpoint.ErrCorrupt):
-		return "the file is damaged, cut short or no snapshot at all: take another copy"
+		return "the file is damaged, truncated or not a snapshot; use another copy"
 	case errors.Is(err, semaphore.ErrLimit) && strings.Contains(text, "none is stored"):
-		return "the first to use a semaphore says how many may hold it: --permits N"
+		return "the semaphore does not exist yet; set its number of permits with --permits N"
 	case strings.Contains(text, "no password user"):
-		return "this user comes with a client certificate (--cert and --key), and without --user"
+		return "this user has no password; use its client certificate (--cert and --key) and omit --user"
 	case strings.Contains(text, "is under way"):
-		return "one change of the members at a time"
+		return "only one membership change can run at a time; wait for it to finish"
 	case status.Code(err) == codes.Unimplemented && strings.Contains(text, "HTTP status code"):
-		return "what answers there isn't a store; check --endpoints"
+		return "the endpoint is not a Muster or etcd server; check --endpoints"
 	case status.Code(err) == codes.Unimplemented:
-		return "this server doesn't know the request; see its version with 'endpoint status'"
+		return "this server does not support the request; check its version with 'endpoint status'"
 	}
 	return ""
 }
 
-// isEtcdError reports whether err wraps target, one of the status errors in rpctypes. It ignores the
-// code, because etcd sends some of them as Unknown.
+// isEtcdError reports whether err wraps target, one of the status errors in rpctypes. It ignores
+// the code, because etcd sends some of them as Unknown.
 func isEtcdError(err, target error) bool {
 	var s interface{ GRPCStatus() *status.Status }
 	return errors.As(err, &s) && strings.HasPrefix(s.GRPCStatus().Message(), rpctypes.ErrorDesc(target))
@@ -222,53 +228,55 @@ func isLoginFailure(err error) bool {
 	return strings.Contains(err.Error(), strings.TrimPrefix(rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed), "etcdserver: "))
 }
 
-// Advice that more than one command gives.
+// Advice shared by several commands.
 const (
-	adviceLogin    = "give --user NAME:PASSWORD, or NAME alone to be asked for the password"
-	adviceNoLeader = "a member answered that there is no leader: more than half of the voting members must be up and reach each other; " +
-		"see which are with 'endpoint status --cluster', and start the others"
-	adviceNoSpace = "the store is full: compact the history ('compaction'), delete keys, or raise --quota-backend-bytes of the members; " +
-		"'alarm list' shows the alarm, which ends by itself once there is room, unless it was raised by hand ('alarm disarm')"
-	adviceCorrupt = "members disagree on the data, or somebody raised the alarm; their logs and 'endpoint hashkv --cluster' show which one to replace, " +
-		"'alarm list' who is meant"
+	adviceLogin    = "give --user NAME:PASSWORD, or --user NAME to be prompted for the password"
+	adviceNoLeader = "the cluster has no leader: more than half of the voting members must be running and connected; check them" +
+		" with 'endpoint status --cluster' and start those that are down"
+	adviceNoSpace = "the store is full: compact the history ('compaction'), delete keys, or raise the members' " +
+		"--quota-backend-bytes; the alarm ('alarm list') clears automatically once there is space, unless it was " +
+		"raised manually ('alarm disarm')"
+	adviceCorrupt = "the members' data differ, or the alarm was raised manually; use 'alarm list', 'endpoint hashkv --cluster'" +
+		" and the members' logs to find the member to replace"
 )
 
-// unserved is what to try after a call that no member took in time, by what came of it last: an answer, a connection
-// that failed, or nothing.
-func unserved(err error, g *globals) string {
+// unavailableAdvice returns a remedy for a request that no member served in time. It depends on the
+// last outcome: an error response, a connection failure or no response.
+func unavailableAdvice(err error, g *globals) string {
 	where, text := strings.Join(g.endpoints, ","), err.Error()
 	if e := (*sdk.Error)(nil); errors.As(err, &e) {
-		text = e.Error() // a command may have worded it otherwise
+		text = e.Error() // a command may have replaced the text
 	}
 	if i := strings.LastIndex(text, "etcdserver: "); i >= 0 {
-		return fmt.Sprintf("a member at %s answered %q and none could do more within %v; see 'endpoint status' and the members' logs", where, text[i:], g.commandTimeout)
+		return fmt.Sprintf("a member at %s answered %q, and no member served the request within %v; see 'endpoint status' and the members' logs", where, text[i:], g.commandTimeout)
 	}
 	for _, a := range []struct{ said, advice string }{
-		{"tls: expired certificate", "the member finds this client's certificate (--cert) expired: renew it"},
-		{"tls: unknown certificate authority", "the member doesn't know the authority of this client's certificate: give one with --cert that it trusts"},
-		{"tls: bad certificate", "the member refuses this client's certificate (--cert): it is revoked, or for a name that isn't let in; the member's log says which"},
-		{"tls: certificate required", "the member lets nobody in without a certificate: give --cert and --key"},
+		{"tls: expired certificate", "the client certificate (--cert) has expired: renew it"},
+		{"tls: unknown certificate authority", "the member does not trust the CA of the client certificate: give --cert a certificate from a CA that it trusts"},
+		{"tls: bad certificate", "the member rejected the client certificate (--cert): it is revoked, or its name is not allowed; see the member's log"},
+		{"tls: certificate required", "the member requires a client certificate: give --cert and --key"},
 		{"certificate has expired", "the member's own certificate has expired, or this machine's clock is wrong"},
-		{"signed by unknown authority", "the member's certificate is from an authority that isn't known here: give that one with --cacert"},
-		{"certificate is valid for", "the member's certificate isn't for the name in --endpoints: use one of those that it is for"},
-		{"certificate is not valid for any", "the member's certificate isn't for the name in --endpoints"},
-		{"first record does not look like a TLS handshake", "what listens there speaks no TLS: write http:// in --endpoints"},
-		{"looked like an HTTP/1.1 header", "what listens there speaks HTTP/1.1 alone: it may be a member's peer port (2380); give a client URL (2379)"},
-		{"error reading server preface", "what listens there doesn't answer plain gRPC: write https:// in --endpoints if it is a member with TLS, else it is none"},
+		{"signed by unknown authority", "the member's certificate is signed by an unknown CA: give the CA's certificate with --cacert"},
+		{"certificate is valid for", "the member's certificate is not valid for the host in --endpoints: use a name that the certificate lists"},
+		{"certificate is not valid for any", "the member's certificate is not valid for the host in --endpoints"},
+		{"first record does not look like a TLS handshake", "the endpoint does not use TLS: use http:// in --endpoints"},
+		{"looked like an HTTP/1.1 header", "the endpoint speaks only HTTP/1.1 and may be a member's peer port (2380); give a client URL (2379)"},
+		{"error reading server preface", "the endpoint does not accept plaintext gRPC: use https:// in --endpoints if the member uses TLS; otherwise the endpoint is not a member"},
 	} {
 		if strings.Contains(text, a.said) {
 			return a.advice
 		}
 	}
 	if cause := lastCause(text); cause != "" {
-		return fmt.Sprintf("no member answered at %s within %v%s; check --endpoints, that a server runs there, and https against http",
+		return fmt.Sprintf("no member answered at %s within %v%s; check --endpoints, including http or https, and that a server is running there",
 			where, g.commandTimeout, cause)
 	}
-	return fmt.Sprintf("nothing came back from %s within %v: a member there may be stopped, cut off or very busy, or what listens there may be none; "+
-		"see 'endpoint status', check --endpoints and https against http, or give it a longer --command-timeout", where, g.commandTimeout)
+	return fmt.Sprintf("no response from %s within %v: the member may be stopped, unreachable or overloaded, or the endpoint may "+
+		"not be a member; see 'endpoint status', check --endpoints, including http or https, or raise "+
+		"--command-timeout", where, g.commandTimeout)
 }
 
-// lastCause is the innermost reason in the error of a call that no member took: "connection refused", say.
+// lastCause returns the dial error in text, in parentheses after a space, or "" if there is none.
 func lastCause(text string) string {
 	if i := strings.LastIndex(text, "dial "); i >= 0 {
 		return " (" + strings.Trim(text[i:], `"`) + ")"

@@ -13,25 +13,25 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// AsEtcdutl tells whether the program was started under etcdutl's name, to stand in for it.
+// AsEtcdutl reports whether the program was started under the name etcdutl.
 func AsEtcdutl(argv0 string) bool {
 	return strings.TrimSuffix(filepath.Base(argv0), ".exe") == "etcdutl"
 }
 
-// Etcdutl is what of this package works on files and needs no cluster, as etcd's program of that name.
+// Etcdutl returns a replacement for etcdutl: the commands that work on files and need no cluster.
 func Etcdutl() *cobra.Command {
 	g := &globals{}
 	root := &cobra.Command{
 		Use:           "etcdutl",
-		Short:         "Look at a snapshot file, begin a cluster with it",
+		Short:         "Inspect and restore snapshot files",
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
 	g.register(root)
-	snapshot := &cobra.Command{Use: "snapshot", Short: "Look at a snapshot file, begin a cluster with it"}
+	snapshot := &cobra.Command{Use: "snapshot", Short: "Inspect and restore snapshot files"}
 	snapshot.AddCommand(snapshotStatusCommand(g), snapshotRestoreCommand(g))
 	root.AddCommand(snapshot, hashKVCommand(g), offlineDefragCommand(g), migrateCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))
-	finish(root, g, "etcdutl")
+	configureTree(root, g, "etcdutl")
 	return root
 }
 
@@ -39,14 +39,14 @@ func offlineDefragCommand(g *globals) *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "defrag --data-dir DIR",
-		Short: "Nothing to do: a data directory is never fragmented",
+		Short: "Do nothing (for compatibility with etcd; Muster needs no defragmentation)",
 		Args:  noArgs(g),
 		RunE: g.run(func(_ context.Context, v *invocation, _ []string) error {
-			_, err := fmt.Fprintf(v.out, "There is nothing to do in %q: each checkpoint is written packed\n", dir)
+			_, err := fmt.Fprintf(v.out, "There is nothing to do in %q: checkpoints contain no free space\n", dir)
 			return err
 		}),
 	}
-	cmd.Flags().StringVar(&dir, "data-dir", "", "the directory of a member that is stopped")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of a stopped member")
 	return cmd
 }
 
@@ -55,10 +55,10 @@ func hashKVCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hashkv <filename>",
 		Short: "Show the hash of the history in a snapshot file",
-		Long: `Show the hash of the history in a snapshot file, or in the database of etcd's data directory: what 'endpoint hashkv' shows of
-members that hold the same.`,
+		Long: `Show the hash of the history in a snapshot file or an etcd database file. It equals the hash that
+'endpoint hashkv' shows for a member with the same data.`,
 		Example: `  etcdutl hashkv backup.db --rev 1000`,
-		RunE: g.printing(fileHash{}, func(_ context.Context, _ *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(fileHash{}, func(_ context.Context, _ *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("hashkv requires exactly one argument")
 			}
@@ -70,11 +70,10 @@ members that hold the same.`,
 			return p.Print(h)
 		}),
 	}
-	cmd.Flags().Int64Var(&rev, "rev", 0, "newest revision to hash (0: the newest there is)")
+	cmd.Flags().Int64Var(&rev, "rev", 0, "last revision to hash (0: the latest)")
 	return cmd
 }
 
-// fileHash is the hash of the history in a file.
 type fileHash struct {
 	Hash            uint32 `json:"hash"`
 	HashRevision    int64  `json:"hashRevision"`
@@ -91,14 +90,14 @@ func (r fileHash) table() (header []string, rows [][]string) {
 	return []string{"hash", "hash revision", "compact revision"}, [][]string{{fmt.Sprint(r.Hash), fmt.Sprint(r.HashRevision), fmt.Sprint(r.CompactRevision)}}
 }
 
-// migrateCommand refuses by name what would change the storage version of etcd's data directory.
+// migrateCommand returns a stub for "etcdutl migrate" that explains the alternative.
 func migrateCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "migrate --data-dir DIR --target-version X.Y",
-		Short: "Not supported: a snapshot takes the data to any release",
+		Short: "Not supported; use a snapshot to move data between releases",
 		Args:  noArgs(g),
 		RunE: g.run(func(context.Context, *invocation, []string) error {
-			return errors.New("migrate is not supported: save a snapshot ('etcdctl snapshot save') and restore it with the release that is to have the data")
+			return errors.New("migrate is not supported: save a snapshot ('etcdctl snapshot save') and restore it with the target release")
 		}),
 	}
 	cmd.Flags().String("data-dir", "", "not supported")

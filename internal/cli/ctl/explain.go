@@ -16,17 +16,18 @@ import (
 func explainCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain",
-		Short: "Tell what happened to a service, a key or a lock, who did it and why",
-		Long: `Tell what happened to a service, a key or a lock, who did it and why. The answer has the state and its cause, then a timeline, then
-whatever limits the view: compaction, the end of the members' journal of writers, or a member that did not answer.`,
+		Short: "Explain the state and history of a service, a key or a lock",
+		Long: `Explain the state and history of a service, a key or a lock. The output shows the state and its
+cause, then a timeline of changes and their authors. It ends with any gaps, which are caused by
+compaction, by the limited size of the members' write journals, or by a member that did not respond.`,
 		Example: `  muster ctl explain service web
   muster ctl explain key /app/config --at 14:05
   muster ctl explain lock nightly`,
 	}
 	cmd.AddCommand(
-		explainSubject(g, "service", "SERVICE[/INSTANCE]", "web.shop/web-1", "Tell why a service's instances get traffic or not"),
-		explainSubject(g, "key", "KEY", "/app/config", "Tell who wrote or deleted a key"),
-		explainSubject(g, "lock", "NAME", "nightly", "Tell who held a lock, an election or a semaphore, and how each holder lost it"),
+		explainSubject(g, "service", "SERVICE[/INSTANCE]", "web.shop/web-1", "Explain why a service's instances do or do not receive traffic"),
+		explainSubject(g, "key", "KEY", "/app/config", "Show which clients wrote or deleted a key"),
+		explainSubject(g, "lock", "NAME", "nightly", "Show the holders of a lock, an election or a semaphore, and how each one lost it"),
 	)
 	return cmd
 }
@@ -37,7 +38,7 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 	example = "  muster ctl explain " + subject + " " + example
 	cmd := &cobra.Command{
 		Use: subject + " " + argument, Short: short, Example: example + "\n" + example + " --at 10m",
-		RunE: g.printing(explanation{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(explanation{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("explain %s needs one argument, %s", subject, argument)
 			}
@@ -62,7 +63,7 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 	}
 	cmd.Flags().StringVar(&at, "at", "", "explain the state at this `time`: 14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago")
 	cmd.Flags().Int64Var(&rev, "rev", 0, "explain the state at this revision")
-	cmd.Flags().Int64Var(&limit, "limit", 20, "how many revisions the timeline shows")
+	cmd.Flags().Int64Var(&limit, "limit", 20, "maximum number of revisions in the timeline")
 	return cmd
 }
 

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// getFlags are the flags of get, as a command and as a line of a transaction.
+// getFlags holds the flags of get, both as a command and as a line of a transaction.
 type getFlags struct {
 	consistency, order, sortBy           string
 	limit, rev                           int64
@@ -26,20 +26,20 @@ type getFlags struct {
 }
 
 func (o *getFlags) register(f *pflag.FlagSet) {
-	f.StringVar(&o.consistency, "consistency", "l", "l: as agreed by the quorum (linearizable); s: as this member knows it (serializable)")
-	f.StringVar(&o.order, "order", "", "ASCEND or DESCEND")
-	f.StringVar(&o.sortBy, "sort-by", "", "CREATE, KEY, MODIFY, VALUE or VERSION")
-	f.Int64Var(&o.limit, "limit", 0, "most keys to return; 0 for all")
-	f.BoolVar(&o.prefix, "prefix", false, "all keys that begin with KEY")
-	f.BoolVar(&o.fromKey, "from-key", false, "all keys from KEY on, in byte order")
-	f.Int64Var(&o.rev, "rev", 0, "revision of the store to read; 0 for the present one")
-	f.BoolVar(&o.keysOnly, "keys-only", false, "leave the values out")
-	f.BoolVar(&o.countOnly, "count-only", false, "only count, with -w fields")
-	f.BoolVar(&o.valueOnly, "print-value-only", false, "print values only, with -w simple")
-	f.Int64Var(&o.minCreate, "min-create-rev", 0, "leave out keys created before this revision")
-	f.Int64Var(&o.maxCreate, "max-create-rev", 0, "leave out keys created after this revision")
-	f.Int64Var(&o.minMod, "min-mod-rev", 0, "leave out keys last changed before this revision")
-	f.Int64Var(&o.maxMod, "max-mod-rev", 0, "leave out keys last changed after this revision")
+	f.StringVar(&o.consistency, "consistency", "l", "read consistency: l (linearizable, needs a quorum) or s (serializable, may be stale)")
+	f.StringVar(&o.order, "order", "", "sort order: ASCEND or DESCEND")
+	f.StringVar(&o.sortBy, "sort-by", "", "field to sort by: CREATE, KEY, MODIFY, VALUE or VERSION")
+	f.Int64Var(&o.limit, "limit", 0, "maximum number of keys to return (0: unlimited)")
+	f.BoolVar(&o.prefix, "prefix", false, "select all keys with the prefix KEY")
+	f.BoolVar(&o.fromKey, "from-key", false, "select all keys greater than or equal to KEY, in byte order")
+	f.Int64Var(&o.rev, "rev", 0, "revision to read at (0: the current revision)")
+	f.BoolVar(&o.keysOnly, "keys-only", false, "omit the values")
+	f.BoolVar(&o.countOnly, "count-only", false, "print only the number of keys; requires -w fields")
+	f.BoolVar(&o.valueOnly, "print-value-only", false, "print only the values; requires -w simple")
+	f.Int64Var(&o.minCreate, "min-create-rev", 0, "omit keys created before this revision")
+	f.Int64Var(&o.maxCreate, "max-create-rev", 0, "omit keys created after this revision")
+	f.Int64Var(&o.minMod, "min-mod-rev", 0, "omit keys last changed before this revision")
+	f.Int64Var(&o.maxMod, "max-mod-rev", 0, "omit keys last changed after this revision")
 }
 
 func getCommand(g *globals) *cobra.Command {
@@ -48,22 +48,22 @@ func getCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get KEY [RANGE_END]",
 		Short: "Read a key or a range of keys",
-		Long: `Read a key, or with RANGE_END the keys from KEY up to, not including, RANGE_END.
+		Long: `Read a key, or the keys from KEY up to but not including RANGE_END.
 
-Keys and values are written as the bytes that they are. A terminal gets them as text: \x1b for a byte that it would obey.`,
+Keys and values are written as raw bytes. On a terminal, control characters are escaped, as in \x1b.`,
 		Example: `  muster ctl get greeting
   muster ctl get worker/ --prefix --keys-only
   muster ctl get a c                                # a, ab, b, ..., not c
 
-  # how many, without reading them
+  # count keys without reading them
   muster ctl get worker/ --prefix --count-only -w fields
 
-  # the five changed last
+  # the five most recently modified keys
   muster ctl get "" --prefix --sort-by MODIFY --order DESCEND --limit 5
 
-  # as it was at revision 42
+  # the value at revision 42
   muster ctl get greeting --rev 42`,
-		RunE: g.printing(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			req, err := o.request(args)
 			if err != nil {
 				return err
@@ -79,11 +79,11 @@ Keys and values are written as the bytes that they are. A terminal gets them as 
 				return err
 			}
 			kv := pb.NewKVClient(conn)
-			ask := kv.Range
+			rangeFunc := kv.Range
 			if stream {
-				ask = inParts(kv)
+				rangeFunc = streamingRange(kv)
 			}
-			resp, err := call(ctx, v, ask, req)
+			resp, err := call(ctx, v, rangeFunc, req)
 			if err != nil {
 				return err
 			}
@@ -91,20 +91,20 @@ Keys and values are written as the bytes that they are. A terminal gets them as 
 			if err := p.Print(getResult{resp, o.valueOnly}); err != nil || found || !failMissing {
 				return err
 			}
-			return &failure{code: exitError, text: fmt.Sprintf("no key found for %q", strings.Join(args, " ")), hint: "--fail-missing asks to fail then"}
+			return &failure{code: exitError, text: fmt.Sprintf("no key found for %q", strings.Join(args, " ")), hint: "a missing key is an error because --fail-missing is set"}
 		}),
 	}
 	o.register(cmd.Flags())
 	cmd.Flags().BoolVar(&failMissing, "fail-missing", false, "exit with 1 if there is no such key")
-	cmd.Flags().BoolVar(&stream, "stream", false, "have the answer sent in parts, which spares the member a large one, if keys come in their own order")
+	cmd.Flags().BoolVar(&stream, "stream", false, "stream the response in chunks to save memory on the member; applies only to results in key order")
 	complete(cmd, "consistency", "l", "s")
 	complete(cmd, "order", "ASCEND", "DESCEND")
 	complete(cmd, "sort-by", "CREATE", "KEY", "MODIFY", "VALUE", "VERSION")
 	return cmd
 }
 
-// inParts is Range by way of RangeStream.
-func inParts(kv pb.KVClient) func(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
+// streamingRange returns a function like kv.Range that uses RangeStream where possible.
+func streamingRange(kv pb.KVClient) func(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
 	return func(ctx context.Context, req *pb.RangeRequest, opts ...grpc.CallOption) (*pb.RangeResponse, error) {
 		stream, err := kv.RangeStream(ctx, req, opts...)
 		if err != nil {
@@ -116,7 +116,8 @@ func inParts(kv pb.KVClient) func(context.Context, *pb.RangeRequest, ...grpc.Cal
 			if errors.Is(err, io.EOF) {
 				return all, nil
 			}
-			if status.Code(err) == codes.Unimplemented { // sorted and filtered answers aren't sent in parts
+			// sorted and filtered ranges cannot be streamed
+			if status.Code(err) == codes.Unimplemented {
 				return kv.Range(ctx, req, opts...)
 			}
 			if err != nil {
@@ -138,7 +139,7 @@ func (o *getFlags) request(args []string) (*pb.RangeRequest, error) {
 	case o.maxMod > 0 && o.minMod > o.maxMod:
 		return nil, badValue("getMinModRev(=%v) > getMaxModRev(=%v)", o.minMod, o.maxMod)
 	}
-	serializable, err := serializable(o.consistency)
+	serializable, err := isSerializable(o.consistency)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +161,7 @@ func (o *getFlags) request(args []string) (*pb.RangeRequest, error) {
 		return nil, badValue("bad sort target %v", o.sortBy)
 	}
 	if target == pb.RangeRequest_KEY && order == pb.RangeRequest_ASCEND {
-		order = pb.RangeRequest_NONE // the order keys are in anyway
+		order = pb.RangeRequest_NONE // keys are already in this order
 	}
 	return &pb.RangeRequest{
 		Key: key, RangeEnd: end, Limit: o.limit, Revision: max(o.rev, 0), SortOrder: order, SortTarget: target,
@@ -170,15 +171,15 @@ func (o *getFlags) request(args []string) (*pb.RangeRequest, error) {
 	}, nil
 }
 
-// badValue is a flag with a value that isn't supported.
+// badValue returns the error for an unsupported flag value.
 func badValue(format string, args ...any) error {
 	f := &failure{code: exitFeature}
 	f.text = badArgs(format, args...).Error()
 	return f
 }
 
-// serializable reads --consistency.
-func serializable(consistency string) (bool, error) {
+// isSerializable parses --consistency.
+func isSerializable(consistency string) (bool, error) {
 	switch consistency {
 	case "l":
 		return false, nil
@@ -188,8 +189,8 @@ func serializable(consistency string) (bool, error) {
 	return false, badValue("unknown consistency flag %q", consistency)
 }
 
-// keyRange is the range that arguments and flags name, in etcd's wire form: an empty end for one key, "\x00" for the end
-// of all keys.
+// keyRange returns the range that the arguments and flags select, in etcd's wire form: end is empty
+// for a single key and "\x00" for no upper bound.
 func keyRange(args []string, prefix, fromKey bool) (key, end []byte, err error) {
 	switch {
 	case prefix && fromKey:
@@ -212,7 +213,7 @@ func keyRange(args []string, prefix, fromKey bool) (key, end []byte, err error) 
 	return key, prefixEnd(key), nil
 }
 
-// prefixEnd is the first key after all that begin with prefix.
+// prefixEnd returns the first key after all keys with the prefix.
 func prefixEnd(prefix []byte) []byte {
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] < 0xff {

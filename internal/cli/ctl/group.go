@@ -13,7 +13,7 @@ import (
 func groupCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "group",
-		Short: "Join a group, and see who is in it",
+		Short: "Join a group, or list and watch its members",
 		Example: `  muster ctl group join workers 10.0.0.7 -- worker.sh
   muster ctl group watch workers`,
 	}
@@ -25,20 +25,21 @@ func groupJoinCommand(g *globals) *cobra.Command {
 	var ttl int
 	cmd := &cobra.Command{
 		Use:   "join NAME [VALUE] [-- COMMAND [ARG...]]",
-		Short: "Be a member, or run a command as one",
-		Long: `Be a member of a group, with a value that everybody sees: this host's name unless given. Print the member's key and stay
-until Ctrl-C, or run COMMAND and stay for as long as that runs. The exit code is COMMAND's.
+		Short: "Join a group, optionally while running a command",
+		Long: `Join a group with a value that is visible to other clients and defaults to the host name. Print the
+member's key and stay in the group until Ctrl-C, or run COMMAND, stay until it exits, and exit with
+its exit code.
 
-COMMAND gets what it would get from 'muster ctl lock'.`,
+COMMAND gets the same environment, input and signals as under 'muster ctl lock'.`,
 		Example: `  muster ctl group join workers
   muster ctl group join workers 10.0.0.7:8080 -- worker.sh`,
-		RunE: g.printing(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			var command []string
 			if dash := v.cmd.ArgsLenAtDash(); dash >= 0 {
 				args, command = args[:dash], args[dash:]
 			}
 			if len(args) != 1 && len(args) != 2 {
-				return badArgs("group join needs the group's name, and takes a value; a command comes after '--'")
+				return badArgs("group join needs a group name and an optional value; put '--' before a command")
 			}
 			if len(args) == 1 {
 				host, err := os.Hostname()
@@ -49,22 +50,22 @@ COMMAND gets what it would get from 'muster ctl lock'.`,
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			return v.withTurn(ctx, ttl, func(s *sdk.Session) (held, error) {
+			return v.withAcquired(ctx, ttl, func(s *sdk.Session) (held, error) {
 				return group.New(s.Client(), args[0]).Join(ctx, s, []byte(args[1]))
 			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, command) })
 		}),
 	}
-	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds until the others see it leave if this program dies")
+	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds until the member is removed if this process dies")
 	return cmd
 }
 
 func groupListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list NAME",
-		Short:   "Show who is in a group",
-		Long:    "Show who is in a group, in order of joining: value, key, and the revision at which each joined.",
+		Short:   "List the members of a group",
+		Long:    `List the members of a group in the order in which they joined: value, key and join revision.`,
 		Example: "  muster ctl group list workers -w table",
-		RunE: g.printing(groupResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(groupResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("group list needs one argument, the group's name")
 			}
@@ -84,12 +85,12 @@ func groupListCommand(g *globals) *cobra.Command {
 func groupWatchCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "watch NAME",
-		Short: "Tell who joins a group and who leaves",
-		Long: `Tell who is in a group, and then who joins and who leaves: a line each, with "+" or "-", value and key. With -w json a
-line is the whole group after a change.`,
+		Short: "Watch members join and leave a group",
+		Long: `Print the members of a group, and then one line for each member that joins ("+") or leaves ("-"),
+with its value and key. With -w json, each line is the whole group after a change.`,
 		Example: `  muster ctl group watch workers
   muster ctl group watch workers -w json | while read -r view; do …; done`,
-		RunE: g.printing(groupChange{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(groupChange{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("group watch needs one argument, the group's name")
 			}

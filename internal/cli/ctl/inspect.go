@@ -20,7 +20,7 @@ type inspector struct {
 	g    *globals
 	cfg  sdk.Config
 	tls  *tls.Config
-	next int // the endpoint that is tried first: the last one that answered
+	next int // index of the endpoint to try first: the last one that responded
 }
 
 func (v *invocation) inspector(ctx context.Context) (*inspector, error) {
@@ -32,7 +32,7 @@ func (v *invocation) inspector(ctx context.Context) (*inspector, error) {
 	return &inspector{g: v.g, cfg: cfg, tls: security}, err
 }
 
-// get asks one endpoint after the other, until one answers or refuses for good.
+// get tries the endpoints in turn until one succeeds or returns a permanent error.
 func (in *inspector) get(ctx context.Context, route string, query url.Values, answer any) error {
 	var problems []string
 	for range in.g.endpoints {
@@ -46,11 +46,11 @@ func (in *inspector) get(ctx context.Context, route string, query url.Values, an
 	}
 	return &failure{
 		code: exitConnection, text: "no member answers: " + strings.Join(problems, "; "),
-		hint: "check --endpoints and the TLS flags; this command uses HTTP, so name a member's --listen-client-http-urls if it has any",
+		hint: "check --endpoints and the TLS flags; this command uses HTTP, so use the member's --listen-client-http-urls if it has any",
 	}
 }
 
-// route returns the URL that an endpoint stands for, and the transport that leads there.
+// route returns the base URL and the transport for an endpoint.
 func (in *inspector) route(endpoint string) (string, *http.Transport) {
 	t := &http.Transport{TLSClientConfig: in.tls, DisableKeepAlives: true}
 	dialer := &net.Dialer{Timeout: in.g.dialTimeout}
@@ -67,7 +67,8 @@ func (in *inspector) route(endpoint string) (string, *http.Transport) {
 	return strings.TrimSuffix(endpoint, "/"), t
 }
 
-// getFrom returns a *failure if another member would refuse too.
+// getFrom queries one endpoint. It returns a *failure if any other member would fail in the same
+// way.
 func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, in.g.commandTimeout+inspect.Wait)
 	defer cancel()
@@ -90,10 +91,11 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 		return json.NewDecoder(r.Body).Decode(answer)
 	}
 	refusal := &inspect.Refusal{Text: r.Status}
-	_ = json.NewDecoder(r.Body).Decode(refusal) // another server's answer leaves the status
+	// if the body is not ours, the status remains as the text
+	_ = json.NewDecoder(r.Body).Decode(refusal)
 	switch {
 	case r.StatusCode == http.StatusNotFound && refusal.Kind == "":
-		return fmt.Errorf("it has no %s, so it is etcd or an older release", inspect.Path)
+		return fmt.Errorf("the server does not serve %s, so it is etcd or an older release", inspect.Path)
 	case refusal.Kind == "" || r.StatusCode >= http.StatusInternalServerError:
 		return refusal
 	case r.StatusCode == http.StatusUnauthorized:

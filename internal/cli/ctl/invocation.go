@@ -23,12 +23,12 @@ type invocation struct {
 	in       io.Reader
 	out, err io.Writer
 	client   *sdk.Client
-	// user and password are what the client logs in with.
+	// user and password are the client's credentials.
 	user, password string
 }
 
-// run makes a command's function of one that works on an invocation: flags are resolved before it, the client closed
-// and the error told after it.
+// run adapts fn to a RunE function. It resolves the flags before calling fn, and afterwards closes
+// the client and reports any error.
 func (g *globals) run(fn func(context.Context, *invocation, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		v := &invocation{
@@ -52,9 +52,9 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 	}
 }
 
-// printing is run for a command that prints results like shape, in the format that the user chose. One that they don't have is
-// refused before anything is sent.
-func (g *globals) printing(shape result, fn func(context.Context, *invocation, Printer, []string) error) func(*cobra.Command, []string) error {
+// runWithPrinter is like run for a command that prints results of the same type as shape. It
+// rejects an unsupported output format before any request is sent.
+func (g *globals) runWithPrinter(shape result, fn func(context.Context, *invocation, Printer, []string) error) func(*cobra.Command, []string) error {
 	return g.run(func(ctx context.Context, v *invocation, args []string) error {
 		p, err := v.printer(shape)
 		if err != nil {
@@ -64,7 +64,7 @@ func (g *globals) printing(shape result, fn func(context.Context, *invocation, P
 	})
 }
 
-// printer is the one the user chose. A format that the result doesn't have is refused, before anything is sent.
+// printer returns the printer for --write-out, or an error if r does not support that format.
 func (v *invocation) printer(r result) (Printer, error) {
 	p, err := newPrinter(v.g.format, v.out, v.g.hex)
 	if err != nil {
@@ -73,7 +73,7 @@ func (v *invocation) printer(r result) (Printer, error) {
 	return p, p.Accepts(r)
 }
 
-// conn is the connection to whichever member serves.
+// conn returns a connection that sends requests to any available member.
 func (v *invocation) conn(ctx context.Context) (grpc.ClientConnInterface, error) {
 	c, err := v.open(ctx)
 	if err != nil {
@@ -82,7 +82,7 @@ func (v *invocation) conn(ctx context.Context) (grpc.ClientConnInterface, error)
 	return c.Conn(), nil
 }
 
-// open makes the client, once.
+// open returns the client, creating it on first use.
 func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 	if v.client != nil {
 		return v.client, nil
@@ -93,7 +93,7 @@ func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 	}
 	v.user, v.password = cfg.Username, cfg.Password
 	if v.client, err = sdk.Open(ctx, cfg); err != nil {
-		return nil, failed(exitArgs, "", err)
+		return nil, wrapFailure(exitArgs, "", err)
 	}
 	return v.client, nil
 }
@@ -111,8 +111,8 @@ func call[Req, Resp any](
 	return method(ctx, req, grpc.MaxCallSendMsgSize(limit))
 }
 
-// interruptible is ctx until SIGINT or SIGTERM; its cause is then the signal. A second signal ends
-// the program as if nobody listened.
+// interruptible returns a context that SIGINT or SIGTERM cancels, with a signaled error as the
+// cause. A second signal terminates the process.
 func (v *invocation) interruptible(ctx context.Context) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)

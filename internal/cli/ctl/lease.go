@@ -13,9 +13,9 @@ import (
 func leaseCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lease",
-		Short: "Leases: keys bound to one are deleted when it ends",
-		Long: `Leases. A lease ends when it isn't kept alive for its TTL, or is revoked; keys bound to it are deleted then. Lease ids
-are in hexadecimal.`,
+		Short: "Manage leases",
+		Long: `Manage leases. A lease ends when it is revoked or is not renewed within its TTL, and the keys
+attached to it are then deleted. Lease IDs are hexadecimal.`,
 		Example: `  muster ctl lease grant 60
   muster ctl put worker/7 busy --lease 694d7a3f2b1c9e05
   muster ctl lease keep-alive 694d7a3f2b1c9e05
@@ -25,7 +25,7 @@ are in hexadecimal.`,
 	return cmd
 }
 
-// leaseID is the single argument of most lease commands.
+// leaseID parses the single argument of a lease command.
 func leaseID(args []string, usage string) (int64, error) {
 	if len(args) != 1 {
 		return 0, badArgs("%s", usage)
@@ -40,15 +40,16 @@ func leaseID(args []string, usage string) (int64, error) {
 func leaseGrantCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "grant TTL",
-		Short: "Make a lease that lasts TTL seconds unless kept alive",
+		Short: "Create a lease that expires after TTL seconds unless it is renewed",
 		Example: `  muster ctl lease grant 60
   muster ctl lease grant 60 -w json`,
-		RunE: g.printing(grantResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(grantResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("lease grant command needs TTL argument")
 			}
 			ttl, err := strconv.ParseInt(args[0], 10, 64)
-			if n, other := parse.Seconds(args[0]); err != nil && other == nil { // 30s, 5m
+			// a duration such as 30s or 5m
+			if n, other := parse.Seconds(args[0]); err != nil && other == nil {
 				ttl, err = n, nil
 			}
 			if err != nil {
@@ -60,7 +61,7 @@ func leaseGrantCommand(g *globals) *cobra.Command {
 			}
 			resp, err := call(ctx, v, pb.NewLeaseClient(conn).LeaseGrant, &pb.LeaseGrantRequest{TTL: ttl})
 			if err != nil {
-				return failed(exitError, "failed to grant lease (%s)", err)
+				return wrapFailure(exitError, "failed to grant lease (%s)", err)
 			}
 			return p.Print(grantResult{resp})
 		}),
@@ -70,9 +71,9 @@ func leaseGrantCommand(g *globals) *cobra.Command {
 func leaseRevokeCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "revoke ID",
-		Short:   "End a lease and delete its keys",
+		Short:   "Revoke a lease and delete its keys",
 		Example: `  muster ctl lease revoke 694d7a3f2b1c9e05`,
-		RunE: g.printing(revokeResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(revokeResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			id, err := leaseID(args, "lease revoke command needs 1 argument")
 			if err != nil {
 				return err
@@ -83,7 +84,7 @@ func leaseRevokeCommand(g *globals) *cobra.Command {
 			}
 			resp, err := call(ctx, v, pb.NewLeaseClient(conn).LeaseRevoke, &pb.LeaseRevokeRequest{ID: id})
 			if err != nil {
-				return failed(exitError, "failed to revoke lease (%s)", err)
+				return wrapFailure(exitError, "failed to revoke lease (%s)", err)
 			}
 			return p.Print(revokeResult{resp, id})
 		}),
@@ -97,7 +98,7 @@ func leaseTimeToLiveCommand(g *globals) *cobra.Command {
 		Short: "Show how long a lease has left, and its keys",
 		Example: `  muster ctl lease timetolive 694d7a3f2b1c9e05
   muster ctl lease timetolive 694d7a3f2b1c9e05 --keys`,
-		RunE: g.printing(timeToLiveResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(timeToLiveResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			id, err := leaseID(args, "lease timetolive command needs lease ID as argument")
 			if err != nil {
 				return err
@@ -108,12 +109,12 @@ func leaseTimeToLiveCommand(g *globals) *cobra.Command {
 			}
 			resp, err := call(ctx, v, pb.NewLeaseClient(conn).LeaseTimeToLive, &pb.LeaseTimeToLiveRequest{ID: id, Keys: keys})
 			if err != nil {
-				return failed(exitConnection, "", err)
+				return wrapFailure(exitConnection, "", err)
 			}
 			return p.Print(timeToLiveResult{resp, keys})
 		}),
 	}
-	cmd.Flags().BoolVar(&keys, "keys", false, "also list the keys bound to it")
+	cmd.Flags().BoolVar(&keys, "keys", false, "also list the keys attached to the lease")
 	return cmd
 }
 
@@ -123,21 +124,21 @@ func leaseListCommand(g *globals) *cobra.Command {
 		Short:   "List all leases",
 		Example: `  muster ctl lease list`,
 		Args:    noArgs(g),
-		RunE: g.printing(leasesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runWithPrinter(leasesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			conn, err := v.conn(ctx)
 			if err != nil {
 				return err
 			}
 			resp, err := call(ctx, v, pb.NewLeaseClient(conn).LeaseLeases, &pb.LeaseLeasesRequest{})
 			if err != nil {
-				return failed(exitConnection, "", err)
+				return wrapFailure(exitConnection, "", err)
 			}
 			return p.Print(leasesResult{resp})
 		}),
 	}
 }
 
-// noArgs refuses arguments.
+// noArgs returns a validator that rejects all arguments.
 func noArgs(g *globals) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {

@@ -13,19 +13,19 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// retryPause is how long to wait between attempts of something that goes on by itself.
-const retryPause = 200 * time.Millisecond
+// retryInterval is the delay before a failed renewal or watch is retried.
+const retryInterval = 200 * time.Millisecond
 
 func leaseKeepAliveCommand(g *globals) *cobra.Command {
 	var once bool
 	cmd := &cobra.Command{
 		Use:   "keep-alive ID",
 		Short: "Renew a lease until interrupted, or once",
-		Long: `Renew a lease every third of its TTL, and print each renewal, until Ctrl-C or until the lease is gone. The lease isn't
-revoked: it goes on for its TTL.`,
+		Long: `Renew a lease every third of its TTL and print each renewal, until Ctrl-C or until the lease no
+longer exists. On exit the lease is not revoked; it expires after its TTL.`,
 		Example: `  muster ctl lease keep-alive 694d7a3f2b1c9e05
   muster ctl lease keep-alive 694d7a3f2b1c9e05 --once`,
-		RunE: g.printing(keepAliveResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(keepAliveResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			id, err := leaseID(args, "lease keep-alive command needs lease ID as argument")
 			if err != nil {
 				return err
@@ -43,11 +43,11 @@ revoked: it goes on for its TTL.`,
 			if err == nil && resp.GetTTL() <= 0 {
 				err = &failure{
 					code: exitConnection, text: "etcdserver: requested lease not found",
-					hint: "the lease has expired, was revoked or never existed; 'lease list' shows those there are",
+					hint: "the lease has expired, was revoked or never existed; 'lease list' shows the current leases",
 				}
 			}
 			if err != nil {
-				return failed(exitConnection, "", err)
+				return wrapFailure(exitConnection, "", err)
 			}
 			return p.Print(keepAliveResult{resp})
 		}),
@@ -56,20 +56,21 @@ revoked: it goes on for its TTL.`,
 	return cmd
 }
 
-// keepAlive renews until ctx ends or the lease does. Failures are bridged for as long as the lease can live.
+// keepAlive renews the lease until ctx is done or the lease ends. It retries failures for as long
+// as the lease may still exist.
 func (v *invocation) keepAlive(ctx context.Context, conn grpc.ClientConnInterface, p Printer, id int64) error {
 	var deadline time.Time
 	for {
 		sent := time.Now()
 		resp, err := v.renew(ctx, conn, id)
-		pause := retryPause
+		pause := retryInterval
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case err != nil && time.Now().After(deadline):
-			return failed(exitConnection, "", err)
+			return wrapFailure(exitConnection, "", err)
 		case err != nil:
-			fmt.Fprintf(v.err, "Warning: no renewal: %s; trying again\n", message(err))
+			fmt.Fprintf(v.err, "Warning: cannot renew the lease: %s; trying again\n", message(err))
 		case resp.GetTTL() <= 0:
 			if _, simple := p.(*simplePrinter); simple {
 				_, err = fmt.Fprintf(v.out, "lease %016x expired or revoked.\n", id)
@@ -89,7 +90,7 @@ func (v *invocation) keepAlive(ctx context.Context, conn grpc.ClientConnInterfac
 	}
 }
 
-// renew asks once; a TTL of 0 tells that the lease is gone.
+// renew renews the lease once. A TTL of 0 in the response means that the lease no longer exists.
 func (v *invocation) renew(ctx context.Context, conn grpc.ClientConnInterface, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
 	defer cancel()
@@ -97,7 +98,7 @@ func (v *invocation) renew(ctx context.Context, conn grpc.ClientConnInterface, i
 	if err != nil {
 		return nil, err
 	}
-	// A send that fails shows its reason on Recv.
+	// If Send fails, Recv returns the reason.
 	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil {
 		err = stream.CloseSend()
 		if err != nil && !errors.Is(err, context.Canceled) {

@@ -14,28 +14,30 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// How a child's session is looked after.
+// The timing of the checks on a child's session.
 const (
-	checksPerTTL  = 50
-	longestCheck  = 250 * time.Millisecond // between two looks
-	termPartOfTTL = 5                      // SIGTERM a fifth of the TTL before the deadline: renewals come every third, so it is late already
-	killPartOfTTL = 10                     // SIGKILL a tenth before it
+	checksPerTTL     = 50
+	maxCheckInterval = 250 * time.Millisecond // maximum time between two checks
+	// SIGTERM is sent TTL/5 before the deadline. Renewals are due every TTL/3, so by then they are
+	// overdue.
+	termTTLDivisor = 5
+	killTTLDivisor = 10 // SIGKILL is sent TTL/10 before it
 )
 
-// runHeld runs a command for as long as the session lasts; if that ends, so does the command, before the lease can.
-// SIGINT and SIGTERM are passed on, and the exit code is the command's.
-func (v *invocation) runHeld(ctx context.Context, s *sdk.Session, cmd *exec.Cmd) error {
+// runInSession runs cmd and stops it before the session's lease can expire. It forwards SIGINT and
+// SIGTERM, and the error carries the command's exit code.
+func (v *invocation) runInSession(ctx context.Context, s *sdk.Session, cmd *exec.Cmd) error {
 	return v.runWhile(ctx, s, s.Context(), cmd)
 }
 
-// runWhile is like runHeld, but also stops the command when held ends.
+// runWhile is like runInSession, but also stops the command when held is done.
 func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.Context, cmd *exec.Cmd) error {
 	child := newChild(cmd, isTerminal(v.in))
-	defer child.leaveHeir()()
+	defer child.startWatchdog()()
 	exited := make(chan error, 1)
 	started := make(chan error)
 	go func() {
-		// Where the child dies with its parent, the parent is this thread.
+		// The parent-death signal is tied to the thread that starts the child.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
@@ -45,9 +47,9 @@ func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.
 		}
 	}()
 	if err := <-started; err != nil {
-		return &failure{code: exitError, text: err.Error(), hint: "the command couldn't be started; what was held for it is given back", cause: err}
+		return &failure{code: exitError, text: err.Error(), hint: "the command could not be started; its lock, permit or item was released", cause: err}
 	}
-	interval := min(s.TTL()/checksPerTTL, longestCheck)
+	interval := min(s.TTL()/checksPerTTL, maxCheckInterval)
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	interrupts := ctx.Done()
@@ -59,13 +61,13 @@ func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.
 		case err := <-exited:
 			switch {
 			case s.Err() != nil:
-				return lost(s, "session expired while the command ran")
+				return sessionLostError(s, "session expired while the command ran")
 			case held.Err() != nil:
 				return holdEnded(held, s, "session expired while the command ran")
-			case late: // many programs end with 0 when they are told to: that doesn't mean that they were done
-				return lost(s, "session about to expire; the command was told to stop")
+			case late: // many programs exit with 0 on SIGTERM without having finished
+				return sessionLostError(s, "session about to expire; the command was told to stop")
 			}
-			return exitOf(err)
+			return childExitError(err)
 		case <-interrupts:
 			interrupts = nil
 			child.interrupt(context.Cause(ctx))
@@ -73,7 +75,7 @@ func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.
 			ended = nil
 			if s.Err() == nil {
 				child.signal(syscall.SIGTERM)
-				kill = time.After(min(s.TTL()/killPartOfTTL, time.Second))
+				kill = time.After(min(s.TTL()/killTTLDivisor, time.Second))
 			}
 		case <-kill:
 			child.signal(syscall.SIGKILL)
@@ -81,21 +83,22 @@ func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.
 		case <-s.Done():
 		}
 		switch left := time.Until(s.Deadline()); {
-		case s.Err() != nil, left < s.TTL()/killPartOfTTL+interval:
+		case s.Err() != nil, left < s.TTL()/killTTLDivisor+interval:
 			child.signal(syscall.SIGKILL)
 			if err := <-exited; err == nil {
-				return lost(s, "session expired while the command ran")
+				return sessionLostError(s, "session expired while the command ran")
 			}
-			return lost(s, "session expired; the command was killed")
-		case left < s.TTL()/termPartOfTTL && !late:
+			return sessionLostError(s, "session expired; the command was killed")
+		case left < s.TTL()/termTTLDivisor && !late:
 			late = true
 			child.signal(syscall.SIGTERM)
 		}
 	}
 }
 
-// environment is this program's with a command's own variables. This program may itself run under another lock or for another
-// item: of the same names none is inherited, and one that is empty isn't there.
+// environment returns this process's environment with the variables in own replaced; an empty value
+// removes the variable. This keeps the command from inheriting the values of an enclosing lock or
+// queue item.
 func environment(own map[string]string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
@@ -110,8 +113,8 @@ func environment(own map[string]string) []string {
 	return env
 }
 
-// exitOf is the error with a command's exit code.
-func exitOf(err error) error {
+// childExitError converts the error from Wait into a failure with the command's exit code.
+func childExitError(err error) error {
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) {
 		return err
@@ -120,5 +123,5 @@ func exitOf(err error) error {
 	if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		code = 128 + int(status.Signal())
 	}
-	return &failure{code: code, text: err.Error(), hint: "that is how the command ended; what was held for it is given back", cause: err}
+	return &failure{code: code, text: err.Error(), hint: "this is the command's exit status; its lock, permit or item was released", cause: err}
 }

@@ -15,7 +15,7 @@ import (
 func memberCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "member",
-		Short:   "The cluster's members",
+		Short:   "Manage the cluster's members",
 		Example: `  muster ctl member list -w table`,
 	}
 	cmd.AddCommand(memberListCommand(g), memberAddCommand(g), memberRemoveCommand(g), memberUpdateCommand(g), memberPromoteCommand(g),
@@ -32,11 +32,11 @@ func memberListCommand(g *globals) *cobra.Command {
 		Example: `  muster ctl member list
   muster ctl member list -w table
 
-  # as this member knows it, when there is no quorum
+  # read one member's view when there is no quorum
   muster ctl member list --consistency s`,
 		Args: noArgs(g),
-		RunE: g.printing(membersResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			local, err := serializable(consistency)
+		RunE: g.runWithPrinter(membersResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+			local, err := isSerializable(consistency)
 			if err != nil {
 				return err
 			}
@@ -55,28 +55,29 @@ func memberListCommand(g *globals) *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().StringVar(&consistency, "consistency", "l", "l: as agreed by the quorum (linearizable); s: as this member knows it (serializable)")
+	cmd.Flags().StringVar(&consistency, "consistency", "l", "read consistency: l (linearizable, needs a quorum) or s (serializable, may be stale)")
 	complete(cmd, "consistency", "l", "s")
 	return cmd
 }
 
-// warnOfTwoClusters passes on what the members at the endpoints say of that: a list of members looks right in either cluster.
+// warnOfTwoClusters prints the endpoints' warnings about a second cluster, which the member list
+// alone would not reveal.
 func (v *invocation) warnOfTwoClusters(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	found := make([][]string, len(v.g.endpoints))
-	var asked sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, e := range v.g.endpoints {
-		asked.Go(func() {
+		wg.Go(func() {
 			if st, err := v.status(ctx, v.client, e); err == nil {
 				found[i] = doctor.TwoClusters(st)
 			}
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	for i, texts := range found {
 		for _, text := range texts {
-			termescape.Fprintf(v.err, "Warning: there are two clusters, says the member at %s: %s\n", v.g.endpoints[i], text)
+			termescape.Fprintf(v.err, "Warning: there are two clusters, according to the member at %s: %s\n", v.g.endpoints[i], text)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 )
 
-// memberID reads the one argument of a command about a member.
+// memberID parses the single argument of a member command.
 func memberID(args []string) (uint64, error) {
 	if len(args) != 1 {
 		return 0, badArgs("member ID is not provided")
@@ -32,16 +32,17 @@ func memberAddCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add <memberName> --peer-urls=URL[,URL]",
 		Short: "Add a member",
-		Long: `Add a member, then print the settings to start it with. Until it is started it counts as one that is down: add one at a
-time, and as a learner if the cluster is small. A learner gets its copy of the data without a vote; give it one with
-"member promote". A member that was alone until now needs another start command, too: a note on stderr has it.`,
+		Long: `Add a member and print the settings to start it with. Until it starts, it counts as a failed member,
+so add one member at a time, and add it as a learner if the cluster is small. A learner replicates
+the data but does not vote until "member promote". If the cluster had only one member, that member
+needs new start flags too; a note on stderr shows them.`,
 		Example: `  muster ctl member add m4 --peer-urls=http://10.0.0.4:2380
   muster server --name m4 --initial-cluster-state existing --initial-cluster m1=…,m4=http://10.0.0.4:2380 …
 
-  # first a copy of the data, then the vote
+  # replicate the data first, then promote
   muster ctl member add m4 --peer-urls=http://10.0.0.4:2380 --learner
   muster ctl member promote 8e9e05c52164694d`,
-		RunE: g.printing(memberAdded{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(memberAdded{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			switch {
 			case len(args) == 0:
 				return badArgs("member name not provided")
@@ -62,24 +63,24 @@ time, and as a learner if the cluster is small. A learner gets its copy of the d
 			}
 			resp, err := call(ctx, v, pb.NewClusterClient(conn).MemberAdd, &pb.MemberAddRequest{PeerURLs: strings.Split(peerURLs, ","), IsLearner: learner})
 			if err != nil {
-				return aboutPeerURLs(err, peerURLs)
+				return addPeerURLHint(err, peerURLs)
 			}
 			added := memberAdded{resp, args[0], peerURLs}
 			fmt.Fprint(v.err, added.advice())
 			return p.Print(added)
 		}),
 	}
-	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "where the others find it, separated by commas")
-	cmd.Flags().BoolVar(&learner, "learner", false, "without a vote at first")
+	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma-separated URLs at which the other members reach this member")
+	cmd.Flags().BoolVar(&learner, "learner", false, "add the member as a non-voting learner")
 	return cmd
 }
 
 func memberRemoveCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove <memberID>",
-		Short: "Remove a member for good",
-		Long: `Remove a member for good: it stops by itself, and its data directory is of no use to it any more. To bring the machine
-back, delete that directory and add the member again.`,
+		Short: "Remove a member permanently",
+		Long: `Remove a member permanently. The member shuts down, and its data directory can no longer be used. To
+reuse the machine, delete that directory and add the member again.`,
 		Example: `  muster ctl member remove 8e9e05c52164694d`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			return v.changeMember(ctx, args, "removed from", func(ctx context.Context, c pb.ClusterClient, id uint64) (changedMembers, error) {
@@ -91,9 +92,10 @@ back, delete that directory and add the member again.`,
 
 func memberPromoteCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "promote <memberID>",
-		Short:   "Give a learner a vote",
-		Long:    `Give a learner a vote, once it has caught up with the leader and as long as that hears it.`,
+		Use:   "promote <memberID>",
+		Short: "Promote a learner to a voting member",
+		Long: `Promote a learner to a voting member. The learner must have caught up and be connected to the
+leader.`,
 		Example: `  muster ctl member promote 8e9e05c52164694d`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			return v.changeMember(ctx, args, "promoted in", func(ctx context.Context, c pb.ClusterClient, id uint64) (changedMembers, error) {
@@ -106,9 +108,10 @@ func memberPromoteCommand(g *globals) *cobra.Command {
 func memberUpdateCommand(g *globals) *cobra.Command {
 	var peerURLs string
 	cmd := &cobra.Command{
-		Use:     "update <memberID> --peer-urls=URL[,URL]",
-		Short:   "Change where the others find a member",
-		Long:    `Change where the others find a member. Do it before the member moves: it must be reached at one or the other.`,
+		Use:   "update <memberID> --peer-urls=URL[,URL]",
+		Short: "Change a member's peer URLs",
+		Long: `Change a member's peer URLs. Do this before moving the member, which must be reachable at either the
+old or the new URLs.`,
 		Example: `  muster ctl member update 8e9e05c52164694d --peer-urls=http://10.0.0.9:2380`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if _, err := memberID(args); err != nil {
@@ -119,20 +122,20 @@ func memberUpdateCommand(g *globals) *cobra.Command {
 			}
 			return v.changeMember(ctx, args, "updated in", func(ctx context.Context, c pb.ClusterClient, id uint64) (changedMembers, error) {
 				resp, err := call(ctx, v, c.MemberUpdate, &pb.MemberUpdateRequest{ID: id, PeerURLs: strings.Split(peerURLs, ",")})
-				return resp, aboutPeerURLs(err, peerURLs)
+				return resp, addPeerURLHint(err, peerURLs)
 			})
 		}),
 	}
-	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "where the others find it, separated by commas")
+	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma-separated URLs at which the other members reach this member")
 	return cmd
 }
 
-// aboutPeerURLs adds to a member's refusal of --peer-urls which one it is and what is wrong with it.
-func aboutPeerURLs(err error, peerURLs string) error {
+// addPeerURLHint adds the offending URL and its defect to a member's rejection of --peer-urls.
+func addPeerURLHint(err error, peerURLs string) error {
 	if err == nil || !strings.Contains(message(err), "member URLs are invalid") {
 		return err
 	}
-	hint := "write each of --peer-urls as http://host:port, and nothing behind it"
+	hint := "each of --peer-urls must have the form http://host:port, without a path"
 	for u := range strings.SplitSeq(peerURLs, ",") {
 		if wrong := server.CheckPeerURL(strings.TrimSpace(u)); wrong != nil {
 			hint = "--peer-urls: " + wrong.Error()
@@ -142,7 +145,7 @@ func aboutPeerURLs(err error, peerURLs string) error {
 	return &failure{code: exitError, text: message(err), hint: hint, cause: err}
 }
 
-// changeMember makes one change to the member in args and tells of it.
+// changeMember applies change to the member in args and prints the result.
 func (v *invocation) changeMember(
 	ctx context.Context, args []string, done string, change func(context.Context, pb.ClusterClient, uint64) (changedMembers, error),
 ) error {

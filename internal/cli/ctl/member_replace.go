@@ -23,20 +23,21 @@ func memberReplaceCommand(g *globals) *cobra.Command {
 	var name, peerURLs string
 	cmd := &cobra.Command{
 		Use:   "replace <name|memberID> [--name=NAME] [--peer-urls=URL[,URL]]",
-		Short: "Put a new member in the place of one that is lost or moves",
-		Long: `Put a new member in the place of one that is lost or moves: add it as a learner, print the settings to start it with, and
-give it its vote once it has caught up. The old one is removed first, unless it still serves and the new one has other
-peer URLs: then it stays until the new one votes. The new one begins with an empty data directory.
+		Short: "Replace a failed member, or move a member to another host",
+		Long: `Replace a failed member, or move a member to another host. The command adds the new member as a
+learner, prints the settings to start it with, and promotes it once it has caught up. The old member
+is removed first, unless it is still running and the new one has different peer URLs; in that case
+it is removed after the promotion. The new member must start with an empty data directory.
 
-Members that are started with --join need none of this: they replace themselves.`,
+Members started with --join replace themselves and do not need this command.`,
 		Example: `  # m2 lost its disk: print the settings to start it with, and wait until it votes
   muster ctl member replace m2
 
   # m2 moves to another machine
   muster ctl member replace m2 --name=m4 --peer-urls=http://10.0.0.4:2380`,
-		RunE: g.printing(memberAdded{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(memberAdded{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
-				return badArgs("give the one member to replace, by name or id")
+				return badArgs("member replace needs one argument, the member's name or ID")
 			}
 			for u := range strings.SplitSeq(peerURLs, ",") {
 				if err := server.CheckPeerURL(strings.TrimSpace(u)); peerURLs != "" && err != nil {
@@ -49,7 +50,7 @@ Members that are started with --join need none of this: they replace themselves.
 		}),
 	}
 	cmd.Flags().StringVar(&name, "name", "", "the new member's name (default: the old one's)")
-	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "where the others find the new one, separated by commas (default: where they found the old one)")
+	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma-separated peer URLs of the new member (default: those of the old member)")
 	return cmd
 }
 
@@ -71,20 +72,20 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 		name = old.GetName()
 	}
 	remove := func() error {
-		return v.insist(ctx, "remove the old member", func() error {
+		return v.retryStep(ctx, "remove the old member", func() error {
 			_, err := call(ctx, v, cluster.MemberRemove, &pb.MemberRemoveRequest{ID: old.GetID()})
 			return err
 		})
 	}
 	shares := slices.ContainsFunc(urls, func(u string) bool { return slices.Contains(old.GetPeerURLs(), u) })
-	stays := !shares && v.serves(ctx, old)
+	stays := !shares && v.isServing(ctx, old)
 	if !stays {
 		if err := remove(); err != nil {
 			return err
 		}
 	}
 	var added *pb.MemberAddResponse
-	err = v.insist(ctx, "add the new member", func() (err error) {
+	err = v.retryStep(ctx, "add the new member", func() (err error) {
 		added, err = call(ctx, v, cluster.MemberAdd, &pb.MemberAddRequest{PeerURLs: urls, IsLearner: true})
 		return err
 	})
@@ -95,18 +96,18 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 		return err
 	}
 	id := added.GetMember().GetID()
-	fmt.Fprintf(v.err, "Start it with these settings and an empty data directory. It gets its vote once it has caught up; should this command end before, "+
-		"'member promote %x' gives it.\n", id)
-	err = v.insist(ctx, "give the new member its vote", func() error {
+	fmt.Fprintf(v.err, "Start it with these settings and an empty data directory. It is promoted once it has caught up. If this command exits first, "+
+		"run 'member promote %x'.\n", id)
+	err = v.retryStep(ctx, "promote the new member", func() error {
 		_, err := call(ctx, v, cluster.MemberPromote, &pb.MemberPromoteRequest{ID: id})
 		if err != nil && strings.HasSuffix(message(err), "can only promote a learner member") {
-			return nil // one that was started with --join has seen to it
+			return nil // a member started with --join promotes itself
 		}
 		return err
 	})
 	if err == nil {
 		// A member can catch up before it has published its name and client URLs.
-		err = v.insist(ctx, "see the new member started", func() error {
+		err = v.retryStep(ctx, "confirm that the new member has started", func() error {
 			m, err := v.findMember(ctx, cluster, strconv.FormatUint(id, 16))
 			if err == nil && m.GetName() == "" {
 				return status.Error(codes.FailedPrecondition, "it has not published its name yet")
@@ -118,12 +119,12 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 		err = remove()
 	}
 	if err == nil {
-		fmt.Fprintf(v.err, "Member %x votes, in place of %x.\n", id, old.GetID())
+		fmt.Fprintf(v.err, "Member %x is now a voting member and has replaced %x.\n", id, old.GetID())
 	}
 	return err
 }
 
-// findMember takes a name or an id.
+// findMember returns the member with the given name or, failing that, hexadecimal ID.
 func (v *invocation) findMember(ctx context.Context, cluster pb.ClusterClient, which string) (*pb.Member, error) {
 	list, err := call(ctx, v, cluster.MemberList, &pb.MemberListRequest{Linearizable: true})
 	if err != nil {
@@ -141,17 +142,18 @@ func (v *invocation) findMember(ctx context.Context, cluster pb.ClusterClient, w
 	return nil, &failure{code: exitError, text: fmt.Sprintf("no member has the name or id %q", which), hint: "'member list' shows the members"}
 }
 
-// serves tells whether a member answers at one of its client URLs.
-func (v *invocation) serves(ctx context.Context, m *pb.Member) bool {
+// isServing reports whether m responds at one of its client URLs.
+func (v *invocation) isServing(ctx context.Context, m *pb.Member) bool {
 	return slices.ContainsFunc(m.GetClientURLs(), func(u string) bool {
 		_, err := v.status(ctx, v.client, u)
 		return err == nil
 	})
 }
 
-// insist tries until it is done, or until waiting is no use. It tells once what it waits for.
-func (v *invocation) insist(ctx context.Context, what string, try func() error) error {
-	for told := ""; ; {
+// retryStep calls try until it succeeds, fails permanently or ctx is done. It prints the reason for
+// waiting whenever the reason changes.
+func (v *invocation) retryStep(ctx context.Context, step string, try func() error) error {
+	for lastReason := ""; ; {
 		err := try()
 		if err == nil || ctx.Err() != nil {
 			return errors.Join(context.Cause(ctx), err)
@@ -163,9 +165,9 @@ func (v *invocation) insist(ctx context.Context, what string, try func() error) 
 		if !slices.Contains([]codes.Code{codes.FailedPrecondition, codes.Unavailable, codes.DeadlineExceeded}, code) {
 			return err
 		}
-		if why := message(err); why != told {
-			told = why
-			fmt.Fprintf(v.err, "Waiting to %s: %s\n", what, why)
+		if reason := message(err); reason != lastReason {
+			lastReason = reason
+			fmt.Fprintf(v.err, "Waiting to %s: %s\n", step, reason)
 		}
 		if !retry.Sleep(ctx, time.Second) {
 			return context.Cause(ctx)

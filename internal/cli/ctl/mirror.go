@@ -24,13 +24,12 @@ type mirror struct {
 	copied             atomic.Int64
 
 	source, dest *sdk.Client
-	timeout      time.Duration // of one request
+	timeout      time.Duration // per request
 }
 
-// How a mirror goes about it.
 const (
-	mirrorPage   = 1000 // keys read at once
-	mirrorReport = 30 * time.Second
+	mirrorPage           = 1000 // keys per read
+	mirrorReportInterval = 30 * time.Second
 )
 
 func makeMirrorCommand(g *globals) *cobra.Command {
@@ -39,11 +38,13 @@ func makeMirrorCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "make-mirror [options] <destination>",
 		Short: "Copy keys to another cluster, and follow their changes",
-		Long: `Copy keys to another cluster, and follow their changes until the command is ended. Each revision arrives as one, up to
---max-txn-ops. Leases are not copied: a key goes there when it goes here. Keys that only the destination has are left alone.
-The marks of waiting lock calls, under _muster/waiting/, are not copied.
+		Long: `Copy keys to another cluster and replicate their changes until interrupted. Each revision is applied
+as one transaction, up to --max-txn-ops. Leases are not copied: a key is deleted at the destination
+when it is deleted at the source. Keys that exist only at the destination are kept. The markers of
+lock waiters, under _muster/waiting/, are not copied.
 
-Every 30 seconds it prints how many changes it has made. To go on after an interruption, give --rev the revision after the last one copied.`,
+The number of changes applied is printed every 30 seconds. To resume after an interruption, set
+--rev to the revision after the last one copied.`,
 		Example: `  muster ctl make-mirror https://standby:2379 --dest-cacert standby-ca.pem
   muster ctl make-mirror standby:2379 --prefix app/ --dest-prefix copy/app/`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
@@ -60,15 +61,15 @@ Every 30 seconds it prints how many changes it has made. To go on after an inter
 			if m.source, err = v.open(ctx); err != nil {
 				return err
 			}
-			there := v.elsewhere(&to, args[0])
-			if m.dest, err = there.open(ctx); err != nil {
+			dest := v.forDestination(&to, args[0])
+			if m.dest, err = dest.open(ctx); err != nil {
 				return err
 			}
 			defer m.dest.Close()
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
 			m.timeout = g.commandTimeout
-			reporting := time.NewTicker(mirrorReport)
+			reporting := time.NewTicker(mirrorReportInterval)
 			defer reporting.Stop()
 			done := make(chan error, 1)
 			go func() { done <- m.run(ctx) }()
@@ -83,22 +84,23 @@ Every 30 seconds it prints how many changes it has made. To go on after an inter
 		}),
 	}
 	f := cmd.Flags()
-	f.StringVar(&m.prefix, "prefix", "", "copy keys that begin so; without it, all")
+	f.StringVar(&m.prefix, "prefix", "", "copy only the keys with this prefix")
 	f.Int64Var(&m.rev, "rev", 0, "copy only changes from this revision on")
-	f.UintVar(&m.maxOps, "max-txn-ops", 128, "most changes in one transaction")
-	f.StringVar(&m.destPrefix, "dest-prefix", "", "what keys begin with there, instead of --prefix")
-	f.BoolVar(&m.noDestPrefix, "no-dest-prefix", false, "leave --prefix out there")
+	f.UintVar(&m.maxOps, "max-txn-ops", 128, "maximum number of changes in one transaction")
+	f.StringVar(&m.destPrefix, "dest-prefix", "", "prefix that replaces --prefix at the destination")
+	f.BoolVar(&m.noDestPrefix, "no-dest-prefix", false, "strip --prefix from the keys at the destination")
 	f.StringVar(&to.cert, "dest-cert", "", "client certificate file for the destination")
-	f.StringVar(&to.key, "dest-key", "", "its key file")
-	f.StringVar(&to.cacert, "dest-cacert", "", "certificates of the authorities to trust for the destination")
-	f.BoolVar(&to.insecureTransport, "dest-insecure-transport", true, "plain text for a destination without http:// or https://")
-	f.StringVar(&to.user, "dest-user", "", "NAME[:PASSWORD] at the destination; asks for a password that isn't given")
+	f.StringVar(&to.key, "dest-key", "", "client key file for the destination")
+	f.StringVar(&to.cacert, "dest-cacert", "", "file of CA certificates for verifying the destination")
+	f.BoolVar(&to.insecureTransport, "dest-insecure-transport", true, "use plaintext for a destination without http:// or https://")
+	f.StringVar(&to.user, "dest-user", "", "log in to the destination as NAME[:PASSWORD]; prompts for the password if it is omitted")
 	f.StringVar(&to.password, "dest-password", "", "password for --dest-user")
 	return cmd
 }
 
-// elsewhere is an invocation for another cluster: what is only about this one's access is left out of the flags.
-func (v *invocation) elsewhere(to *globals, endpoint string) *invocation {
+// forDestination returns an invocation for the destination cluster. It inherits the timeouts and
+// limits, but not the credentials.
+func (v *invocation) forDestination(to *globals, endpoint string) *invocation {
 	to.endpoints, to.flags = []string{endpoint}, &pflag.FlagSet{}
 	to.debug, to.commandTimeout, to.dialTimeout = v.g.debug, v.g.commandTimeout, v.g.dialTimeout
 	to.keepAliveTime, to.keepAliveTimeout, to.maxReceiveBytes = v.g.keepAliveTime, v.g.keepAliveTimeout, v.g.maxReceiveBytes
@@ -116,9 +118,9 @@ func (m *mirror) run(ctx context.Context) error {
 	}
 	for batch, err := range m.source.Watch(ctx, m.prefix, sdk.WithPrefix(), sdk.WithRev(from)) {
 		if err != nil {
-			return mirrorEnd(ctx, err)
+			return signalOr(ctx, err)
 		}
-		// A revision is copied as a whole; the next one may have the same key again.
+		// Copy each revision separately, because a transaction cannot write a key twice.
 		var ops []sdk.Op
 		var rev int64
 		for _, ev := range batch.Events {
@@ -129,12 +131,12 @@ func (m *mirror) run(ctx context.Context) error {
 				ops, rev = nil, ev.KV.ModRevision
 			}
 			if strings.HasPrefix(ev.KV.Key, waitkey.MarksPrefix) {
-				continue // a mark means nothing in another cluster
+				continue // lease markers have no meaning in another cluster
 			}
 			if ev.Type == sdk.Delete {
-				ops = append(ops, sdk.OpDelete(m.there(ev.KV.Key)))
+				ops = append(ops, sdk.OpDelete(m.destKey(ev.KV.Key)))
 			} else {
-				ops = append(ops, sdk.OpPut(m.there(ev.KV.Key), ev.KV.Value))
+				ops = append(ops, sdk.OpPut(m.destKey(ev.KV.Key), ev.KV.Value))
 			}
 		}
 		if err := m.write(ctx, ops); err != nil {
@@ -144,18 +146,18 @@ func (m *mirror) run(ctx context.Context) error {
 	return nil
 }
 
-// copyAll copies the keys as they are at one revision, which it returns.
+// copyAll copies all keys at one revision and returns that revision.
 func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 	key, end := m.prefix, sdk.PrefixEnd(m.prefix)
 	if key == "" {
 		key = "\x00"
 	}
 	for {
-		asking, cancel := context.WithTimeout(ctx, m.timeout)
-		page, err := m.source.Get(asking, key, sdk.WithRange(end), sdk.WithLimit(mirrorPage), sdk.WithRev(rev))
+		getCtx, cancel := context.WithTimeout(ctx, m.timeout)
+		page, err := m.source.Get(getCtx, key, sdk.WithRange(end), sdk.WithLimit(mirrorPage), sdk.WithRev(rev))
 		cancel()
 		if err != nil {
-			return 0, mirrorEnd(ctx, err)
+			return 0, signalOr(ctx, err)
 		}
 		if rev == 0 {
 			rev = page.Header.Revision
@@ -163,7 +165,7 @@ func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 		var ops []sdk.Op
 		for _, kv := range page.KVs {
 			if !strings.HasPrefix(kv.Key, waitkey.MarksPrefix) {
-				ops = append(ops, sdk.OpPut(m.there(kv.Key), kv.Value))
+				ops = append(ops, sdk.OpPut(m.destKey(kv.Key), kv.Value))
 			}
 			key = kv.Key + "\x00"
 		}
@@ -173,19 +175,19 @@ func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 	}
 }
 
-// there is what a key is called at the destination.
-func (m *mirror) there(key string) string { return m.destPrefix + key[len(m.prefix):] }
+// destKey returns the name of key at the destination.
+func (m *mirror) destKey(key string) string { return m.destPrefix + key[len(m.prefix):] }
 
-// write makes changes, no more of them in a transaction than there may be.
+// write applies ops to the destination in transactions of at most maxOps operations.
 func (m *mirror) write(ctx context.Context, ops []sdk.Op) error {
-	ctx = metadata.NewOutgoingContext(ctx, metadata.MD{}) // --auth-jwt-token is not for this cluster
+	ctx = metadata.NewOutgoingContext(ctx, metadata.MD{}) // --auth-jwt-token is for the source only
 	for len(ops) > 0 {
 		n := min(len(ops), max(int(m.maxOps), 1))
 		writing, cancel := context.WithTimeout(ctx, m.timeout)
 		_, err := m.dest.Txn(writing, sdk.Txn{Then: ops[:n]})
 		cancel()
 		if err != nil {
-			return mirrorEnd(ctx, err)
+			return signalOr(ctx, err)
 		}
 		m.copied.Add(int64(n))
 		ops = ops[n:]
@@ -193,8 +195,8 @@ func (m *mirror) write(ctx context.Context, ops []sdk.Op) error {
 	return nil
 }
 
-// mirrorEnd is the signal that ended the command, if one did, else err.
-func mirrorEnd(ctx context.Context, err error) error {
+// signalOr returns the cause of ctx if it is done, and otherwise err.
+func signalOr(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -13,17 +13,17 @@ import (
 func moveLeaderCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "move-leader <memberID>",
-		Short: "Hand leadership to another member",
-		Long:  `Hand leadership to another member, which must have a vote. The leader's endpoint must be among those given.`,
+		Short: "Transfer leadership to another member",
+		Long:  `Transfer leadership to another voting member. --endpoints must include the current leader.`,
 		Example: `  muster ctl --endpoints a:2379,b:2379,c:2379 endpoint status -w table
   muster ctl --endpoints a:2379,b:2379,c:2379 move-leader 8e9e05c52164694d`,
-		RunE: g.printing(moved{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(leaderMoved{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("move-leader command needs 1 argument")
 			}
 			to, err := strconv.ParseUint(args[0], 16, 64)
 			if err != nil {
-				return failed(exitArgs, "", err)
+				return wrapFailure(exitArgs, "", err)
 			}
 			client, endpoints, err := v.targets(ctx, false)
 			if err != nil {
@@ -32,7 +32,7 @@ func moveLeaderCommand(g *globals) *cobra.Command {
 			var failures []error
 			for _, e := range endpoints {
 				st, err := v.status(ctx, client, e)
-				if err != nil { // leadership is moved above all when a member is down
+				if err != nil { // skip it: leadership is often moved because a member is down
 					fmt.Fprintf(v.err, "Failed to get the status of endpoint %s (%s)\n", e, message(err))
 					failures = append(failures, err)
 					continue
@@ -47,7 +47,7 @@ func moveLeaderCommand(g *globals) *cobra.Command {
 				if _, err := call(ctx, v, pb.NewMaintenanceClient(conn).MoveLeader, &pb.MoveLeaderRequest{TargetID: to}); err != nil {
 					return err
 				}
-				return p.Print(moved{st.GetLeader(), to})
+				return p.Print(leaderMoved{st.GetLeader(), to})
 			}
 			if len(failures) == len(endpoints) {
 				return errors.Join(failures...)

@@ -14,7 +14,7 @@ import (
 func nodeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "node",
-		Short: "Hosts on which instances run",
+		Short: "List, drain and resume the hosts that run instances",
 		Example: `  muster ctl node list
   muster ctl node drain h12 --for 2h --reason "new kernel" --wait`,
 	}
@@ -26,10 +26,10 @@ func nodeListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List the hosts that have instances",
-		Long:    `List hosts: name, instances that serve, instances in all.`,
+		Long:    `List the hosts: name, number of serving instances and total number of instances.`,
 		Example: `  muster ctl node list -w table`,
 		Args:    noArgs(g),
-		RunE: g.printing(nodesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runWithPrinter(nodesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			client, err := v.open(ctx)
 			if err != nil {
 				return err
@@ -45,12 +45,13 @@ func nodeListCommand(g *globals) *cobra.Command {
 	}
 }
 
-// nodeChange does something to a node, and waits for those to hear of it who follow the services that run there.
+// nodeChange completes cmd so that it applies do to a node. With --wait, it then waits until the
+// change has reached the watchers of the node's services.
 func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, string) (change, error)) *cobra.Command {
-	var wait waiting
+	var wait waitFlag
 	name := cmd.Name()
 	cmd.Use += " NODE"
-	cmd.RunE = g.printing(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) != 1 {
 			return badArgs("node %s needs one argument, the node's name", name)
 		}
@@ -58,17 +59,17 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		if err != nil {
 			return err
 		}
-		doing, cancel := context.WithTimeout(ctx, g.commandTimeout)
+		changeCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 		defer cancel()
-		c, err := do(doing, client, args[0])
+		c, err := do(changeCtx, client, args[0])
 		if err != nil {
 			return err
 		}
-		// As of just before the change, which removes the node's instances if the store is too full.
+		// List the instances as of just before the change, which removes them if the store is full.
 		registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client})
-		records, _, err := registry.ListAt(doing, "", "", max(0, c.rev-1))
+		records, _, err := registry.ListAt(changeCtx, "", "", max(0, c.rev-1))
 		if errors.Is(err, sdk.ErrCompacted) {
-			records, _, err = registry.List(doing, "", "")
+			records, _, err = registry.List(changeCtx, "", "")
 		}
 		if err != nil {
 			return err
@@ -81,49 +82,49 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 			}
 		}
 		if len(services) == 0 {
-			c.what, c.rev = c.what+" (nothing runs there now)", 0
+			c.summary, c.rev = c.summary+" (nothing runs there now)", 0
 		}
 		err = wait.await(ctx, v, client, services, c.rev)
-		return errors.Join(err, p.Print(changesResult{Changes: []changeLine{{args[0], c.what}}}))
+		return errors.Join(err, p.Print(changesResult{Changes: []changeLine{{args[0], c.summary}}}))
 	})
 	wait.addFlag(cmd.Flags())
 	return cmd
 }
 
 func nodeDrainCommand(g *globals) *cobra.Command {
-	var d decision
+	var d overrideFlags
 	var maintenance bool
 	cmd := nodeChange(g, &cobra.Command{
 		Use:   "drain",
-		Short: "Take all that runs on a host out of traffic by hand",
-		Long: `Take all instances of a host out of traffic, also those that come later, until --for ends or 'node resume'. What was decided
-about single instances stays beside it.`,
+		Short: "Take all instances on a host out of traffic",
+		Long: `Take all instances on a host out of traffic, including those that register later, until --for
+elapses or 'node resume' is run. Overrides on individual instances are not affected.`,
 		Example: `  muster ctl node drain h12 --for 2h --reason "new kernel" --wait && reboot`,
 	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
 		o := discovery.Override{Admin: discovery.AdminDrain}
 		if maintenance {
 			o.Admin = discovery.AdminMaintenance
 		}
-		return stored(discovery.SetNodeOverride(ctx, c, node, d.override(o), d.lasts))
+		return overrideChange(discovery.SetNodeOverride(ctx, c, node, d.override(o), d.duration))
 	})
 	d.addFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "call it maintenance, so that nobody waits for the host")
+	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "mark the host as in maintenance rather than draining, so that nothing waits for it")
 	return cmd
 }
 
 func nodeResumeCommand(g *globals) *cobra.Command {
-	var d decision
+	var d overrideFlags
 	cmd := nodeChange(g, &cobra.Command{
 		Use:     "resume",
-		Short:   "End what 'drain' has decided",
-		Long:    `End what an operator has decided about a host. What was decided about single instances stays.`,
+		Short:   "End the drain or maintenance of a host",
+		Long:    `End the drain or maintenance of a host. Overrides on individual instances are not affected.`,
 		Example: `  muster ctl node resume h12`,
 	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
-		who := d.override(discovery.Override{})
-		rev, err := discovery.EndNodeOverride(ctx, c, node, who.By, who.Reason)
-		return ended(rev), unstored(err)
+		author := d.override(discovery.Override{})
+		rev, err := discovery.EndNodeOverride(ctx, c, node, author.By, author.Reason)
+		return resumeChange(rev), invalidAsUsage(err)
 	})
-	d.addWho(cmd.Flags())
+	d.addAuthorFlags(cmd.Flags())
 	return cmd
 }
 

@@ -2,5 +2,6 @@ package ctl
 
 import "syscall"
 
-// dieWithParent has the kernel kill the child when this program is killed: nobody would keep the lock for it.
+// dieWithParent makes the kernel kill the child if this process dies, because the lock is then no
+// longer renewed.
 func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }

@@ -4,5 +4,5 @@ package ctl
 
 import "syscall"
 
-// dieWithParent does nothing: only Linux can have a child die with its parent.
+// dieWithParent does nothing, because only Linux has a parent-death signal.
 func dieWithParent(*syscall.SysProcAttr) {}

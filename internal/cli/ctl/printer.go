@@ -12,18 +12,19 @@ import (
 
 // Printer writes results in one format.
 type Printer interface {
-	// Accepts refuses a result that the format can't show; commands ask it before they send anything.
+	// Accepts returns an error if the format does not support the result's type. Commands call it
+	// before sending any request.
 	Accepts(result) error
 	Print(result) error
 }
 
-// result is what a command has to say.
+// A result is the output of a command. Every result supports the simple and fields formats.
 type result interface {
 	simple(*text)
 	fields(*text)
 }
 
-// Forms that not every result has.
+// The optional formats of a result.
 type (
 	jsonForm  interface{ json(hex bool) any }
 	tableForm interface {
@@ -47,11 +48,11 @@ func newPrinter(format string, w io.Writer, hex bool) (Printer, error) {
 	}
 	return nil, &failure{
 		code: exitFeature, text: "unsupported output format",
-		hint: fmt.Sprintf("-w %s isn't known; use simple, fields, json, protobuf or table", format),
+		hint: fmt.Sprintf("unknown format -w %s; use simple, fields, json, protobuf or table", format),
 	}
 }
 
-// unsupported names the formats that there are for a result.
+// unsupported returns an error that lists the formats that r supports.
 func unsupported(format string, r result) error {
 	known := "simple, fields"
 	if _, ok := r.(jsonForm); ok {
@@ -64,7 +65,7 @@ func unsupported(format string, r result) error {
 		known += ", protobuf"
 	}
 	return &failure{
-		code: exitFeature, text: format + " not supported as output format", hint: "nothing was sent; -w knows here: " + known,
+		code: exitFeature, text: format + " not supported as output format", hint: "nothing was sent; this command supports -w " + known,
 	}
 }
 
@@ -72,21 +73,22 @@ func unsupported(format string, r result) error {
 type text struct {
 	w        io.Writer
 	hex      bool
-	terminal bool // obeys what it is sent
+	terminal bool // w is a terminal, which interprets control characters
 	err      error
 }
 
 func newText(w io.Writer, hex bool) text { return text{w: w, hex: hex, terminal: isTerminal(w)} }
 
-// printf shows its arguments as text, each in one line: who named a member or gave a reason doesn't write to the terminal.
+// printf escapes its arguments, so that user-supplied text cannot control the terminal or forge a
+// line.
 func (t *text) printf(format string, args ...any) {
 	if t.err == nil {
 		_, t.err = termescape.Fprintf(t.w, format, args...)
 	}
 }
 
-// data writes a key or a value as its bytes, which scripts want as they are, and a line break. A terminal gets what show makes of
-// them.
+// data writes a key or a value and a newline. Scripts get the raw bytes, and a terminal gets them
+// escaped by show.
 func (t *text) data(b []byte, show func(string) string) {
 	s := string(b)
 	if t.hex {
@@ -101,7 +103,7 @@ func (t *text) data(b []byte, show func(string) string) {
 
 func (t *text) key(b []byte) { t.data(b, termescape.Text) }
 
-// value leaves line breaks to the value: it may be a file of many.
+// value writes a value. It keeps line breaks, because a value may be a whole file.
 func (t *text) value(b []byte) { t.data(b, termescape.Lines) }
 
 type simplePrinter struct{ text }

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 )
 
-// tablePrinter draws a box: headings in capitals and centred, cells to the right.
+// A tablePrinter draws a table with centred, upper-case headings and right-aligned cells.
 type tablePrinter struct{ w io.Writer }
 
 func (p *tablePrinter) Accepts(r result) error {

@@ -219,8 +219,8 @@ func TestNoFormObeysWhatUsersWrite(t *testing.T) {
 			nodesResult{Nodes: []nodeLine{{Name: s}}},
 			diagnosis{Findings: []finding{{s, s}}},
 			roleResult{&pb.AuthRoleGetResponse{Perm: []*authpb.Permission{{Key: []byte(s), RangeEnd: []byte(s + "x")}}}, s},
-			names("Users", (*pb.AuthUserListResponse).GetUsers)(&pb.AuthUserListResponse{Users: []string{s, s}}),
-			tells[*pb.AuthUserAddResponse](s)(&pb.AuthUserAddResponse{}),
+			nameList("Users", (*pb.AuthUserListResponse).GetUsers)(&pb.AuthUserListResponse{Users: []string{s, s}}),
+			confirmation[*pb.AuthUserAddResponse](s)(&pb.AuthUserAddResponse{}),
 			timeToLiveResult{&pb.LeaseTimeToLiveResponse{TTL: 1, Keys: [][]byte{kv.Key}}, true},
 		}
 	}

@@ -12,17 +12,17 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// putFlags are the flags of put, as a command and as a line of a transaction.
+// putFlags holds the flags of put, both as a command and as a line of a transaction.
 type putFlags struct {
 	lease                            string
 	prevKV, ignoreValue, ignoreLease bool
 }
 
 func (o *putFlags) register(f *pflag.FlagSet) {
-	f.StringVar(&o.lease, "lease", "0", "id of the lease to bind the key to, in hexadecimal")
-	f.BoolVar(&o.prevKV, "prev-kv", false, "also print the key as it was before")
-	f.BoolVar(&o.ignoreValue, "ignore-value", false, "keep the key's present value")
-	f.BoolVar(&o.ignoreLease, "ignore-lease", false, "keep the key's present lease")
+	f.StringVar(&o.lease, "lease", "0", "hexadecimal ID of the lease to attach the key to")
+	f.BoolVar(&o.prevKV, "prev-kv", false, "also print the previous key and value")
+	f.BoolVar(&o.ignoreValue, "ignore-value", false, "keep the key's current value")
+	f.BoolVar(&o.ignoreLease, "ignore-lease", false, "keep the key's current lease")
 }
 
 func putCommand(g *globals) *cobra.Command {
@@ -30,19 +30,19 @@ func putCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "put KEY [VALUE]",
 		Short: "Write a key",
-		Long: `Write a key. Without VALUE, all of the input is the value.
+		Long: `Write a key. Without VALUE, the value is read from standard input.
 
-A value that begins with '-' looks like a flag: put '--' before it.`,
+Put '--' before a value that begins with '-'.`,
 		Example: `  muster ctl put greeting hello
   muster ctl put offset -- -1
   muster ctl put config < config.yaml
 
-  # bound to a lease, it goes when the lease does
+  # a key that is deleted when its lease ends
   muster ctl put worker/7 busy --lease 694d7a3f2b1c9e05
 
-  # bind an existing key to another lease, whatever its value
+  # attach an existing key to another lease and keep its value
   muster ctl put worker/7 --ignore-value --lease 694d7a3f2b1c9e06`,
-		RunE: g.printing(putResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(putResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			req, err := o.request(args, v.in)
 			if err != nil {
 				return err
@@ -62,7 +62,7 @@ A value that begins with '-' looks like a flag: put '--' before it.`,
 	return cmd
 }
 
-// request takes the value from the input if it isn't among the arguments.
+// request builds the request. It reads the value from in if args has none.
 func (o *putFlags) request(args []string, in io.Reader) (*pb.PutRequest, error) {
 	const usage = "put command needs 1 argument and input from stdin or 2 arguments"
 	switch {
@@ -93,7 +93,7 @@ func (o *putFlags) request(args []string, in io.Reader) (*pb.PutRequest, error) 
 	return req, nil
 }
 
-// noInput stands for the input where a line has to say everything itself.
+// noInput replaces standard input for the lines of a transaction, which must contain their values.
 type noInput struct{}
 
 func (noInput) Read([]byte) (int, error) { return 0, errors.New("no input") }

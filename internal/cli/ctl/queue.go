@@ -15,23 +15,23 @@ import (
 func queueCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "queue",
-		Short: "Queues of work: put items in, have each done by one worker",
-		Long: `Queues of work. An item that was put is given to one worker at a time until one has done it; if a worker dies, another gets
-it. What fails too often is kept as a dead letter.`,
+		Short: "Manage work queues",
+		Long: `Manage work queues. Each item is delivered to one worker at a time until it is completed. If a
+worker dies, the item is delivered to another. An item that fails too often becomes a dead letter.`,
 		Example: `  muster ctl queue put mail "to: alice" "to: bob"
   muster ctl queue take mail --forever -- ./send-mail
   muster ctl queue stats mail`,
 	}
 	cmd.AddCommand(queuePutCommand(g), queueTakeCommand(g), queueStatsCommand(g), queueReplayCommand(g),
-		queueListCommand(g, "peek", "Show the items that are next, and take none",
-			`Show the items that can be taken, the next first: ID, attempts so far, why it was last given back, value.`, (*queue.Queue).Peek),
+		queueListCommand(g, "peek", "Show the next items without taking them",
+			`Show the ready items in delivery order: ID, attempts so far, reason for the last failure, and value.`, (*queue.Queue).Peek),
 		queueListCommand(g, "dead", "Show the dead letters",
-			`Show the items that were given up after too many attempts: ID, attempts, why it was last given back, value. 'queue replay'
-has them taken again, or deletes them.`, (*queue.Queue).Dead))
+			`Show the items that ran out of attempts: ID, attempts, reason for the last failure, and value.
+'queue replay' requeues or deletes them.`, (*queue.Queue).Dead))
 	return cmd
 }
 
-// withQueue runs what takes one request or a few, within --command-timeout.
+// withQueue calls fn with the named queue and a context limited by --command-timeout.
 func (v *invocation) withQueue(ctx context.Context, name string, fn func(context.Context, *queue.Queue) error, opts ...queue.Option) error {
 	client, err := v.open(ctx)
 	if err != nil {
@@ -48,18 +48,20 @@ func queuePutCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "put NAME [VALUE...]",
 		Short: "Put items into a queue",
-		Long: `Put an item for each VALUE, or one with all of the input, and print the IDs. Up to 30 items are put all or none.
+		Long: `Put one item for each VALUE, or one item read from standard input, and print the IDs. Up to 30 items
+are put atomically.
 
-Items are taken by priority, and otherwise in order. A delay is counted by the servers' clock: it is never shorter, and about two
-seconds longer at most. A --dedup-id keeps a message from being put twice: for five minutes the answer is the first one's ID.`,
+Items are delivered by priority, and then in order. --delay is measured by the servers' clock: an
+item is never early, and at most about two seconds late. Repeating a --dedup-id within five minutes
+puts nothing and prints the ID of the first item.`,
 		Example: `  muster ctl queue put mail "to: alice"
   muster ctl queue put images --priority 5 < photo.jpg
   muster ctl queue put reports weekly --delay 1h --dedup-id "report-$(date +%V)"`,
-		RunE: g.printing(queuedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(queuedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) == 0 {
 				return badArgs("queue put needs a queue's name and values, or a value as input")
 			}
-			values, err := v.values(args[1:])
+			values, err := v.readValues(args[1:])
 			if err != nil {
 				return err
 			}
@@ -79,19 +81,19 @@ seconds longer at most. A --dedup-id keeps a message from being put twice: for f
 		}),
 	}
 	f := cmd.Flags()
-	f.Int8Var(&m.Priority, "priority", 0, "from -128 to 127; the greater, the sooner")
-	f.DurationVar(&m.Delay, "delay", 0, "how long the items can't be taken yet")
-	f.StringVar(&m.DedupID, "dedup-id", "", "put nothing if something with this id was put in the last five minutes")
-	f.IntVar(&maxDepth, "max-depth", 0, "refuse to have more items in the queue than this; 0: no bound")
+	f.Int8Var(&m.Priority, "priority", 0, "priority from -128 to 127; higher priorities are delivered first")
+	f.DurationVar(&m.Delay, "delay", 0, "time before the items can be taken")
+	f.StringVar(&m.DedupID, "dedup-id", "", "skip the put if an item with this ID was put in the last five minutes")
+	f.IntVar(&maxDepth, "max-depth", 0, "fail if the queue would hold more than this many items (0: unlimited)")
 	return cmd
 }
 
-// values are the arguments or, without any, all of the input.
-func (v *invocation) values(args []string) ([][]byte, error) {
+// readValues returns args or, if there are none, all of standard input as one value.
+func (v *invocation) readValues(args []string) ([][]byte, error) {
 	if len(args) == 0 {
 		all, err := io.ReadAll(v.in)
 		if err != nil {
-			return nil, failed(exitInput, "can't read the input: %s", err)
+			return nil, wrapFailure(exitInput, "cannot read standard input: %s", err)
 		}
 		return [][]byte{all}, nil
 	}
@@ -117,7 +119,7 @@ func queueListCommand(g *globals, name, short, long string, list func(*queue.Que
 		Use: name + " NAME", Short: short, Long: long,
 		Example: strings.ReplaceAll(`  muster ctl queue NAME mail
   muster ctl queue NAME mail --limit 1 -w json`, "NAME", name),
-		RunE: g.printing(entriesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(entriesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("queue %s needs one argument, the queue's name", name)
 			}
@@ -136,7 +138,7 @@ func queueListCommand(g *globals, name, short, long string, list func(*queue.Que
 			})
 		}),
 	}
-	cmd.Flags().IntVar(&limit, "limit", 20, "how many to show; 0: all")
+	cmd.Flags().IntVar(&limit, "limit", 20, "maximum number of items to show (0: all)")
 	return cmd
 }
 
@@ -144,11 +146,12 @@ func queueStatsCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "stats NAME",
 		Short: "Count a queue's items",
-		Long: `Count a queue's items: ready to be taken, in work, delayed, dead; the workers; and how long ago the oldest ready item was put, as far
-as the clocks of who put it and of this machine agree.`,
+		Long: `Count a queue's ready, claimed, delayed and dead items and its workers, and show the age of the
+oldest ready item. The age is accurate only if the producer's clock agrees with this machine's
+clock.`,
 		Example: `  muster ctl queue stats mail
   muster ctl queue stats mail -w json`,
-		RunE: g.printing(queueStatsResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(queueStatsResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("queue stats needs one argument, the queue's name")
 			}
@@ -170,13 +173,14 @@ func queueReplayCommand(g *globals) *cobra.Command {
 	var drop bool
 	cmd := &cobra.Command{
 		Use:   "replay NAME [ID...]",
-		Short: "Have dead letters taken again",
-		Long:  `Put the dead letters with these IDs, or all of them, back into the queue with all their attempts before them; or delete them with --drop.`,
+		Short: "Requeue or delete dead letters",
+		Long: `Requeue the dead letters with these IDs, or all of them, and reset their attempt counts. With
+--drop, delete them instead.`,
 		Example: `  muster ctl queue replay mail
   muster ctl queue replay mail 7f-00000000004d2-9c3e11f20a00 --drop`,
-		RunE: g.printing(replayedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(replayedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) == 0 {
-				return badArgs("queue replay needs a queue's name, and takes IDs of dead letters")
+				return badArgs("queue replay needs a queue name, optionally followed by IDs of dead letters")
 			}
 			return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
 				do := q.Replay
@@ -188,6 +192,6 @@ func queueReplayCommand(g *globals) *cobra.Command {
 			})
 		}),
 	}
-	cmd.Flags().BoolVar(&drop, "drop", false, "delete them instead")
+	cmd.Flags().BoolVar(&drop, "drop", false, "delete the dead letters instead of requeuing them")
 	return cmd
 }

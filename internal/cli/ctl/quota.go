@@ -37,9 +37,9 @@ present use deletes nothing, and 0 allows no growth at all. Quotas cannot overla
 		Example: `  muster ctl quota set /shop/ --bytes 100MiB --keys 100000
   muster ctl quota set /shop/ --keys unlimited`,
 	}
-	cmd.Flags().StringVar(&bytes, "bytes", "", "Limit on the total length of keys and values, such as 100MiB, or unlimited")
-	cmd.Flags().StringVar(&keys, "keys", "", "Limit on the number of keys, or unlimited")
-	cmd.RunE = g.printing(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.Flags().StringVar(&bytes, "bytes", "", "limit on the total length of keys and values, such as 100MiB, or unlimited")
+	cmd.Flags().StringVar(&keys, "keys", "", "limit on the number of keys, or unlimited")
+	cmd.RunE = g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) != 1 {
 			return badArgs("quota set needs one prefix")
 		}
@@ -63,7 +63,7 @@ present use deletes nothing, and 0 allows no growth at all. Quotas cannot overla
 	return cmd
 }
 
-// quotaLimit returns the limit that a flag asks for.
+// quotaLimit parses the limit in a flag. It returns machine.Unchanged if the flag is not set.
 func quotaLimit(cmd *cobra.Command, flag, value, want string, parse func(string) (int64, error)) (int64, error) {
 	switch {
 	case !cmd.Flags().Changed(flag):
@@ -90,10 +90,10 @@ func quotaListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List the quotas and their use",
-		Long:    `List the quotas and their use. A user sees those whose whole prefix the user may read.`,
+		Long:    `List the quotas and their use. Only quotas whose whole prefix the user may read are shown.`,
 		Example: `  muster ctl quota list -w json`,
 		Args:    noArgs(g),
-		RunE: g.printing(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			quotas, err := v.callQuota(ctx, "QuotaList", machine.PrefixQuota{})
 			if err != nil {
 				return err
@@ -109,7 +109,7 @@ func quotaRemoveCommand(g *globals) *cobra.Command {
 		Short:   "Remove the quota of a prefix",
 		Long:    `Remove the quota of a prefix. Its keys stay. Needs the root role.`,
 		Example: `  muster ctl quota remove /shop/`,
-		RunE: g.printing(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("quota remove needs one prefix")
 			}

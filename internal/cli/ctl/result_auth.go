@@ -10,14 +10,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// answer is what every reply of the Auth service is.
-type answer interface {
+// authResponse is implemented by every response of the Auth service.
+type authResponse interface {
 	proto.Message
 	GetHeader() *pb.ResponseHeader
 }
 
-// askAuth makes one request of the Auth service and prints its reply as show has it.
-func askAuth[Req any, Resp answer](
+// callAuthAndPrint calls a method of the Auth service and prints the result that show builds from
+// the response.
+func callAuthAndPrint[Req any, Resp authResponse](
 	ctx context.Context, v *invocation,
 	method func(pb.AuthClient, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req, show func(Resp) result,
 ) error {
@@ -33,7 +34,7 @@ func askAuth[Req any, Resp answer](
 	return p.Print(show(resp))
 }
 
-func callAuth[Req any, Resp answer](
+func callAuth[Req any, Resp authResponse](
 	ctx context.Context, v *invocation,
 	method func(pb.AuthClient, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
 ) (none Resp, _ error) {
@@ -47,44 +48,47 @@ func callAuth[Req any, Resp answer](
 	}, req)
 }
 
-// authAnswer is a reply with its simple form, and what its fields are beyond the header.
-type authAnswer struct {
-	answer
-	say, more func(*text)
+// An authResult is a response with functions that print its simple form and its fields after the
+// header.
+type authResult struct {
+	authResponse
+	printSimple, printFields func(*text)
 }
 
-func (a authAnswer) simple(t *text) { a.say(t) }
+func (a authResult) simple(t *text) { a.printSimple(t) }
 
-func (a authAnswer) fields(t *text) {
+func (a authResult) fields(t *text) {
 	t.header(a.GetHeader())
-	if a.more != nil {
-		a.more(t)
+	if a.printFields != nil {
+		a.printFields(t)
 	}
 }
-func (a authAnswer) json(bool) any          { return a.answer }
-func (a authAnswer) message() proto.Message { return a.answer }
+func (a authResult) json(bool) any          { return a.authResponse }
+func (a authResult) message() proto.Message { return a.authResponse }
 
-// tells is for a reply that tells no more than that it is done.
-func tells[Resp answer](done string) func(Resp) result {
-	return func(r Resp) result { return authAnswer{answer: r, say: func(t *text) { t.printf("%s\n", done) }} }
+// confirmation returns a result builder for a response whose simple form is the message done.
+func confirmation[Resp authResponse](done string) func(Resp) result {
+	return func(r Resp) result {
+		return authResult{authResponse: r, printSimple: func(t *text) { t.printf("%s\n", done) }}
+	}
 }
 
-// names is for a reply that lists names, one a line.
-func names[Resp answer](field string, list func(Resp) []string) func(Resp) result {
+// nameList returns a result builder for a response that lists names, one per line.
+func nameList[Resp authResponse](field string, list func(Resp) []string) func(Resp) result {
 	return func(r Resp) result {
-		return authAnswer{r, func(t *text) {
+		return authResult{r, func(t *text) {
 			for _, name := range list(r) {
 				t.printf("%s\n", name)
 			}
-		}, quoted(field, list(r))}
+		}, quotedListField(field, list(r))}
 	}
 }
 
-func quoted(field string, names []string) func(*text) {
+func quotedListField(field string, names []string) func(*text) {
 	return func(t *text) {
 		t.printf("%q :", field)
 		for _, n := range names {
-			t.printf(" \"%s\"", n) // as etcdctl does it, without escaping what is in the name
+			t.printf(" \"%s\"", n) // unescaped, as in etcdctl
 		}
 		t.printf("\n")
 	}
@@ -104,14 +108,15 @@ func (r roleResult) simple(t *text) {
 		t.printf("%s\n", side.title)
 		for _, p := range r.GetPerm() {
 			if p.GetPermType() != side.without {
-				t.printf("\t%s\n", shownRange(p.GetKey(), p.GetRangeEnd()))
+				t.printf("\t%s\n", formatRange(p.GetKey(), p.GetRangeEnd()))
 			}
 		}
 	}
 }
 
-// shownRange has etcdctl's unfinished bracket: scripts look for it.
-func shownRange(key, end []byte) string {
+// formatRange formats a key range as etcdctl does, including the unclosed bracket that scripts
+// match.
+func formatRange(key, end []byte) string {
 	if len(end) == 0 {
 		return string(key)
 	}

@@ -1,6 +1,6 @@
 package ctl
 
-// changeLine tells what became of an instance.
+// A changeLine describes the change made to an instance.
 type changeLine struct {
 	Instance string `json:"instance"`
 	Change   string `json:"change"`

@@ -56,7 +56,7 @@ func (r membersResult) fields(t *text) {
 	}
 }
 
-// json has its ids in hexadecimal with --hex; only answers about members heed it.
+// json prints IDs in hexadecimal with --hex. Only results about members honor that flag in JSON.
 func (r membersResult) json(hex bool) any {
 	if !hex {
 		return r.MemberListResponse
@@ -100,10 +100,11 @@ type endpointHealth struct {
 	Health   bool     `json:"health"`
 	Took     string   `json:"took"`
 	Error    string   `json:"error,omitempty"`
-	advice   []string // what to do about the error
+	advice   []string // remedies for Error
 }
 
-// healthResult prints the healthy ones; in the simple form the command itself tells of the others, on stderr.
+// A healthResult is the health of each endpoint. Its simple form lists only the healthy ones; the
+// command reports the others on stderr.
 type healthResult []endpointHealth
 
 func (r healthResult) simple(t *text) {
@@ -174,7 +175,6 @@ func (r statusResult) table() (header []string, rows [][]string) {
 	}, rows
 }
 
-// bytesize is a size for people, in powers of ten: two digits below 10, else whole.
 func bytesize(n int64) string {
 	return phrase.Bytes(n)
 }

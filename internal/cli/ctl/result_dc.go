@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/linkstate"
 )
 
-// dcResult is a data centre's name, and what a command has changed about it.
+// A dcResult is a data centre's name and the changes that a command made to it.
 type dcResult struct {
 	Name    string   `json:"name"`
 	Changes []string `json:"changes,omitempty"`
@@ -32,7 +32,7 @@ func (r dcResult) fields(t *text) {
 
 func (r dcResult) json(bool) any { return r }
 
-// linkLine is one copy. From and To are empty for the registry's.
+// A linkLine describes one copy. From and To are empty for a copy of the registry.
 type linkLine struct {
 	Name        string   `json:"name"`
 	From        string   `json:"from,omitempty"`
@@ -46,7 +46,7 @@ type linkLine struct {
 	Skipped     int      `json:"skipped,omitempty"`
 	Problems    []string `json:"problems,omitempty"`
 
-	cells []string // as people read it
+	cells []string // the human-readable columns
 }
 
 type linksResult struct {

@@ -49,7 +49,7 @@ func (r groupResult) table() (header []string, rows [][]string) {
 	return []string{"value", "key", "joined"}, rows
 }
 
-// groupChange is a group after a change.
+// A groupChange is a group's membership, with the members that just joined or left.
 type groupChange struct {
 	groupResult
 	joined, left []groupMember

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// header writes a response header as fields. Only answers about keys carry a revision.
+// header writes a response header as fields. The revision is omitted if it is 0.
 func (t *text) header(h *pb.ResponseHeader) {
 	if t.hex {
 		t.printf("\"ClusterID\" : %x\n\"MemberID\" : %x\n", h.GetClusterId(), h.GetMemberId())
@@ -22,7 +22,7 @@ func (t *text) header(h *pb.ResponseHeader) {
 	t.printf("\"RaftTerm\" : %d\n", h.GetRaftTerm())
 }
 
-// kvFields writes a key as fields, each name after the prefix.
+// kvFields writes kv as fields whose names start with prefix.
 func (t *text) kvFields(prefix string, kv *mvccpb.KeyValue) {
 	t.printf("\"%sKey\" : %q\n", prefix, kv.GetKey())
 	t.printf("\"%sCreateRevision\" : %d\n", prefix, kv.GetCreateRevision())
@@ -32,7 +32,7 @@ func (t *text) kvFields(prefix string, kv *mvccpb.KeyValue) {
 	t.idField(prefix+"Lease", kv.GetLease())
 }
 
-// idField writes a lease id: all 16 digits in hexadecimal.
+// idField writes a lease ID, as 16 hexadecimal digits with --hex.
 func (t *text) idField(name string, id int64) {
 	if t.hex {
 		t.printf("%q : %016x\n", name, id)
@@ -41,7 +41,7 @@ func (t *text) idField(name string, id int64) {
 	}
 }
 
-// kv writes a key and its value, a line each.
+// kv writes a key and its value on separate lines.
 func (t *text) kv(kv *mvccpb.KeyValue) {
 	t.key(kv.GetKey())
 	t.value(kv.GetValue())
@@ -119,7 +119,7 @@ func (r delResult) message() proto.Message { return r.DeleteRangeResponse }
 
 type txnResult struct{ *pb.TxnResponse }
 
-// results are those of the branch that ran, each as if it were a command's.
+// results returns the results of the operations in the branch that ran.
 func (r txnResult) results() []result {
 	var out []result
 	for _, op := range r.GetResponses() {

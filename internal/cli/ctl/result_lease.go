@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// etcd's client flattens the header of lease answers into them; the json forms here follow it.
+// The JSON forms of the lease results inline the header's fields, as etcd's client does.
 
 type grantResult struct{ *pb.LeaseGrantResponse }
 

@@ -11,14 +11,15 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 )
 
-// changedMembers is what the answers to membership changes have in common.
+// changedMembers is implemented by the responses to all membership changes.
 type changedMembers interface {
 	proto.Message
 	GetHeader() *pb.ResponseHeader
 	GetMembers() []*pb.Member
 }
 
-// memberAdded is followed, in the simple form, by the environment to start the new member with.
+// memberAdded is the result of "member add". Its simple form includes the environment variables for
+// starting the new member.
 type memberAdded struct {
 	*pb.MemberAddResponse
 	name, peerURLs string
@@ -48,7 +49,8 @@ func (r memberAdded) initialCluster() string {
 	return strings.Join(cluster, ",")
 }
 
-// advice is for the member that was alone until now: the command that it is started by founds a cluster.
+// advice returns a note if the cluster had only one member, whose current start flags would
+// bootstrap a new cluster after data loss. Otherwise it returns "".
 func (r memberAdded) advice() string {
 	if len(r.GetMembers()) != 2 {
 		return ""
@@ -57,14 +59,14 @@ func (r memberAdded) advice() string {
 	if i < 0 || r.GetMembers()[i].GetName() == "" {
 		return ""
 	}
-	return termescape.Sprintf(`Note: the command that starts %[1]s is out of date: should its data be lost, it would found another cluster. Start it from now on with
+	return termescape.Sprintf(`Note: the command that starts %[1]s is out of date: if its data were lost, it would bootstrap a new cluster. From now on, start it with
   --name=%[1]s --initial-cluster=%[2]s --initial-cluster-state=existing
-and its other flags as they are.
+and keep its other flags unchanged.
 `, r.GetMembers()[i].GetName(), r.initialCluster())
 }
 
 func (r memberAdded) fields(t *text) {
-	listOf(r.MemberAddResponse).fields(t)
+	memberList(r.MemberAddResponse).fields(t)
 }
 
 func (r memberAdded) json(hex bool) any {
@@ -79,7 +81,7 @@ func (r memberAdded) json(hex bool) any {
 }
 func (r memberAdded) message() proto.Message { return r.MemberAddResponse }
 
-// memberChanged tells of a member that was removed, updated or promoted.
+// memberChanged is the result of removing, updating or promoting a member.
 type memberChanged struct {
 	changedMembers
 	id   uint64
@@ -89,25 +91,27 @@ type memberChanged struct {
 func (r memberChanged) simple(t *text) {
 	t.printf("Member %16x %s cluster %16x\n", r.id, r.done, r.GetHeader().GetClusterId())
 }
-func (r memberChanged) fields(t *text) { listOf(r.changedMembers).fields(t) }
+func (r memberChanged) fields(t *text) { memberList(r.changedMembers).fields(t) }
 func (r memberChanged) json(hex bool) any {
 	if !hex {
 		return r.changedMembers
 	}
-	return listOf(r.changedMembers).json(true)
+	return memberList(r.changedMembers).json(true)
 }
 func (r memberChanged) message() proto.Message { return r.changedMembers }
 
-func listOf(r changedMembers) membersResult {
+func memberList(r changedMembers) membersResult {
 	return membersResult{&pb.MemberListResponse{Header: r.GetHeader(), Members: r.GetMembers()}}
 }
 
-// moved tells where leadership went.
-type moved struct{ from, to uint64 }
+// leaderMoved is the result of move-leader.
+type leaderMoved struct{ from, to uint64 }
 
-func (r moved) simple(t *text) { t.printf("Leadership transferred from %x to %x\n", r.from, r.to) }
-func (r moved) fields(t *text) { t.printf("\"From\" : %d\n\"To\" : %d\n", r.from, r.to) }
-func (r moved) json(hex bool) any {
+func (r leaderMoved) simple(t *text) {
+	t.printf("Leadership transferred from %x to %x\n", r.from, r.to)
+}
+func (r leaderMoved) fields(t *text) { t.printf("\"From\" : %d\n\"To\" : %d\n", r.from, r.to) }
+func (r leaderMoved) json(hex bool) any {
 	if hex {
 		return map[string]string{"from": fmt.Sprintf("%x", r.from), "to": fmt.Sprintf("%x", r.to)}
 	}

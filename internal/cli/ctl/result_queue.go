@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// queuedResult are the IDs of what was put into a queue.
+// A queuedResult holds the IDs of the items that were put.
 type queuedResult struct {
 	IDs []string `json:"ids"`
 }
@@ -24,7 +24,7 @@ func (r queuedResult) fields(t *text) {
 }
 func (r queuedResult) json(bool) any { return r }
 
-// itemLine is an item of a queue. By itself it is one that was taken, of which scripts want the value.
+// An itemLine is a queue item. As the result of "queue take", its simple form is just the value.
 type itemLine struct {
 	ID       string    `json:"id"`
 	Value    []byte    `json:"value"`
@@ -88,7 +88,7 @@ func (r queueStatsResult) table() (header []string, rows [][]string) {
 	return []string{"ready", "working", "delayed", "dead", "consumers", "oldest"}, [][]string{row}
 }
 
-// replayedResult is how many dead letters were replayed or dropped.
+// A replayedResult is the number of dead letters that were replayed or dropped.
 type replayedResult struct {
 	Items int `json:"items"`
 }

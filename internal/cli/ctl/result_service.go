@@ -14,9 +14,9 @@ type serviceLine struct {
 	Name      string `json:"name"`
 	Serving   int    `json:"serving"`
 	Instances int    `json:"instances"`
-	// Waiting is an instance that has never served, and why.
+	// Waiting names an instance that has never served, and gives the reason.
 	Waiting string `json:"waiting,omitempty"`
-	// Original is the name as it was given, if that is no DNS label.
+	// Original is the registered name, if that is not a valid DNS label.
 	Original string `json:"original_name,omitempty"`
 }
 
@@ -86,7 +86,8 @@ type instanceLine struct {
 	Override  *discovery.Override `json:"override,omitempty"`
 }
 
-// newInstanceLine describes a record; one that can't be read serves nobody, and says so.
+// newInstanceLine describes a record. An unreadable record is shown as not serving, with the error
+// as its reason.
 func newInstanceLine(rec discovery.Record) instanceLine {
 	l := instanceLine{ID: rec.Ref.ID, Lease: rec.Lease, Revision: rec.Rev, Endpoints: []string{}}
 	if rec.Err != nil {
@@ -100,7 +101,7 @@ func newInstanceLine(rec discovery.Record) instanceLine {
 		l.Reason = rec.Health.Reason
 	}
 	if rec.Override != nil {
-		l.Reason = decided(*rec.Override)
+		l.Reason = formatOverride(*rec.Override)
 	}
 	for _, e := range rec.Instance.Endpoints {
 		l.Endpoints = append(l.Endpoints, e.String())
@@ -114,7 +115,7 @@ type serviceResult struct {
 	Name      string             `json:"name"`
 	Policy    *discovery.Service `json:"policy,omitempty"`
 	Instances []instanceLine     `json:"instances"`
-	// Notes are about instances that were removed, or resumed, by hand, by their ids.
+	// Notes records manual deregistrations and resumptions, by instance ID.
 	Notes map[string]discovery.Note `json:"notes,omitempty"`
 }
 

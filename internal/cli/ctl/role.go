@@ -13,9 +13,9 @@ import (
 func roleCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "role",
-		Short: "Which keys are open to whom",
-		Long: `Which keys are open to whom. A role opens keys for reading, writing or both to all users it is granted to. What no role
-opens is closed.`,
+		Short: "Manage roles and their permissions",
+		Long: `Manage roles and their permissions. A role gives its users read access, write access or both to a
+set of keys. Any access that no role grants is denied.`,
 		Example: `  muster ctl role add app
   muster ctl role grant-permission app readwrite app/ --prefix
   muster ctl role get app`,
@@ -28,14 +28,14 @@ func roleAddCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "add <role name>",
 		Short:   "Add a role",
-		Long:    `Add a role, which opens nothing yet.`,
+		Long:    `Add a role with no permissions.`,
 		Example: `  muster ctl role add app`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("role add command requires role name as its argument")
 			}
-			return askAuth(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]},
-				tells[*pb.AuthRoleAddResponse](fmt.Sprintf("Role %s created", args[0])))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]},
+				confirmation[*pb.AuthRoleAddResponse](fmt.Sprintf("Role %s created", args[0])))
 		}),
 	}
 }
@@ -44,14 +44,14 @@ func roleDeleteCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete <role name>",
 		Short:   "Delete a role",
-		Long:    `Delete a role, and take it from all users.`,
+		Long:    `Delete a role and revoke it from all users.`,
 		Example: `  muster ctl role delete app`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("role delete command requires role name as its argument")
 			}
-			return askAuth(ctx, v, pb.AuthClient.RoleDelete, &pb.AuthRoleDeleteRequest{Role: args[0]},
-				tells[*pb.AuthRoleDeleteResponse](fmt.Sprintf("Role %s deleted", args[0])))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleDelete, &pb.AuthRoleDeleteRequest{Role: args[0]},
+				confirmation[*pb.AuthRoleDeleteResponse](fmt.Sprintf("Role %s deleted", args[0])))
 		}),
 	}
 }
@@ -59,14 +59,14 @@ func roleDeleteCommand(g *globals) *cobra.Command {
 func roleGetCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "get <role name>",
-		Short:   "Show what a role opens",
-		Long:    `Show what a role opens.`,
+		Short:   "Show a role's permissions",
+		Long:    `Show a role's permissions.`,
 		Example: `  muster ctl role get app`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("role get command requires role name as its argument")
 			}
-			return askAuth(ctx, v, pb.AuthClient.RoleGet, &pb.AuthRoleGetRequest{Role: args[0]},
+			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleGet, &pb.AuthRoleGetRequest{Role: args[0]},
 				func(r *pb.AuthRoleGetResponse) result { return roleResult{r, args[0]} })
 		}),
 	}
@@ -82,7 +82,7 @@ func roleListCommand(g *globals) *cobra.Command {
 			if len(args) != 0 {
 				return badArgs("role list command requires no arguments")
 			}
-			return askAuth(ctx, v, pb.AuthClient.RoleList, &pb.AuthRoleListRequest{}, names("Roles", (*pb.AuthRoleListResponse).GetRoles))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleList, &pb.AuthRoleListRequest{}, nameList("Roles", (*pb.AuthRoleListResponse).GetRoles))
 		}),
 	}
 }
@@ -91,8 +91,8 @@ func roleGrantCommand(g *globals) *cobra.Command {
 	var prefix, fromKey bool
 	cmd := &cobra.Command{
 		Use:   "grant-permission <role name> <read|write|readwrite> <key> [endkey]",
-		Short: "Open keys to a role",
-		Long:  `Open a key, or those from one up to before another, to a role.`,
+		Short: "Grant a role access to keys",
+		Long:  `Grant a role access to a key, or to the keys from key up to but not including endkey.`,
 		Example: `  muster ctl role grant-permission app readwrite app/ --prefix
   muster ctl role grant-permission app read config
   # everything
@@ -110,12 +110,12 @@ func roleGrantCommand(g *globals) *cobra.Command {
 			if p.Key, p.RangeEnd, err = permissionRange(args[2:], prefix, fromKey); err != nil {
 				return err
 			}
-			return askAuth(ctx, v, pb.AuthClient.RoleGrantPermission, &pb.AuthRoleGrantPermissionRequest{Name: args[0], Perm: p},
-				tells[*pb.AuthRoleGrantPermissionResponse](fmt.Sprintf("Role %s updated", args[0])))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleGrantPermission, &pb.AuthRoleGrantPermissionRequest{Name: args[0], Perm: p},
+				confirmation[*pb.AuthRoleGrantPermissionResponse](fmt.Sprintf("Role %s updated", args[0])))
 		}),
 	}
-	cmd.Flags().BoolVar(&prefix, "prefix", false, "all keys that begin with KEY")
-	cmd.Flags().BoolVar(&fromKey, "from-key", false, "all keys from KEY on")
+	cmd.Flags().BoolVar(&prefix, "prefix", false, "select all keys with the prefix KEY")
+	cmd.Flags().BoolVar(&fromKey, "from-key", false, "select all keys greater than or equal to KEY")
 	return cmd
 }
 
@@ -123,8 +123,8 @@ func roleRevokeCommand(g *globals) *cobra.Command {
 	var prefix, fromKey bool
 	cmd := &cobra.Command{
 		Use:     "revoke-permission <role name> <key> [endkey]",
-		Short:   "Close keys to a role",
-		Long:    `Take back what was granted, by the same key and end: a part of it can't be taken back.`,
+		Short:   "Revoke a role's access to keys",
+		Long:    `Revoke a permission. The key and endkey must match the grant; part of a range cannot be revoked.`,
 		Example: `  muster ctl role revoke-permission app app/ --prefix`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) < 2 {
@@ -141,16 +141,16 @@ func roleRevokeCommand(g *globals) *cobra.Command {
 			case "\x00":
 				text = fmt.Sprintf("Permission of range [%s, <open ended> is revoked from role %s", args[1], args[0])
 			}
-			return askAuth(ctx, v, pb.AuthClient.RoleRevokePermission, &pb.AuthRoleRevokePermissionRequest{Role: args[0], Key: key, RangeEnd: end},
-				tells[*pb.AuthRoleRevokePermissionResponse](text))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleRevokePermission, &pb.AuthRoleRevokePermissionRequest{Role: args[0], Key: key, RangeEnd: end},
+				confirmation[*pb.AuthRoleRevokePermissionResponse](text))
 		}),
 	}
-	cmd.Flags().BoolVar(&prefix, "prefix", false, "all keys that begin with KEY")
-	cmd.Flags().BoolVar(&fromKey, "from-key", false, "all keys from KEY on")
+	cmd.Flags().BoolVar(&prefix, "prefix", false, "select all keys with the prefix KEY")
+	cmd.Flags().BoolVar(&fromKey, "from-key", false, "select all keys greater than or equal to KEY")
 	return cmd
 }
 
-// permissionRange is keyRange in the words that etcdctl has for roles.
+// permissionRange is like keyRange, but with the error messages that etcdctl uses for roles.
 func permissionRange(args []string, prefix, fromKey bool) (key, end []byte, err error) {
 	switch {
 	case prefix && fromKey:
@@ -160,7 +160,7 @@ func permissionRange(args []string, prefix, fromKey bool) (key, end []byte, err 
 	case len(args) > 1 && fromKey:
 		return nil, nil, badArgs("unexpected endkey argument with --from-key flag")
 	case len(args) == 1 && args[0] == "" && !prefix && !fromKey:
-		return []byte{0}, nil, nil // the smallest key there can be
+		return []byte{0}, nil, nil // the smallest possible key
 	}
 	return keyRange(args, prefix, fromKey)
 }

@@ -16,7 +16,7 @@ import (
 func serviceCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "service",
-		Short: "Registered services and their instances",
+		Short: "Manage registered services and their instances",
 		Example: `  muster ctl service list
   muster ctl service show web --namespace shop
   muster ctl service drain web/web-1 --for 30m --reason "new disk"`,
@@ -31,12 +31,12 @@ func serviceListCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the services of all namespaces, or of one",
-		Long: `List services: namespace, name, instances that serve, instances in all; and of instances that have never served,
-what the first of them waits for.`,
+		Long: `List the services: namespace, name, number of serving instances and total number of instances. If an
+instance has never served, the reason is shown too.`,
 		Example: `  muster ctl service list
   muster ctl service list --namespace shop -w table`,
 		Args: noArgs(g),
-		RunE: g.printing(servicesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runWithPrinter(servicesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			if _, err := v.open(ctx); err != nil {
 				return err
 			}
@@ -49,7 +49,7 @@ what the first of them waits for.`,
 			return p.Print(r)
 		}),
 	}
-	cmd.Flags().StringVar(&namespace, "namespace", "", "only this namespace")
+	cmd.Flags().StringVar(&namespace, "namespace", "", "list only the services in this namespace")
 	cmd.Flags().BoolVar(&workers, "workers", false, "include instances without a port")
 	cmd.Flags().StringVar(&dc, "dc", "", dcUsage)
 	return cmd
@@ -112,17 +112,18 @@ func serviceShowCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show NAME",
 		Short: "Show a service's instances",
-		Long: `Show a service's instances: id, effective status, node, endpoints, and why the status isn't passing. Draining
-instances, those with a critical check, and starting ones, whose checks have never passed, don't get traffic. What an
-operator has decided (drain, set) is told with its end; with -w json also who has deregistered or resumed instances, and why.`,
+		Long: `Show a service's instances: ID, effective status, node, endpoints, and the reason for any status
+other than passing. Instances get no traffic while they are draining, have a critical check, or are
+still starting (their checks have never passed). An operator's override is shown with its expiry
+time. -w json also shows who deregistered or resumed instances, and why.`,
 		Example: `  muster ctl service show web
   muster ctl service show web.shop -w table
   muster ctl service show web -w json`,
-		RunE: g.printing(serviceResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(serviceResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("service show needs one argument, the service's name")
 			}
-			ns, name, err := discovery.ParseService(within(args[0], namespace))
+			ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
 			if err != nil {
 				return badArgs("%s: %v", args[0], err)
 			}
@@ -138,25 +139,26 @@ operator has decided (drain, set) is told with its end; with -w json also who ha
 			return p.Print(r)
 		}),
 	}
-	cmd.Flags().StringVar(&namespace, "namespace", "", "the service's namespace, if it is named without; else default")
+	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace of the service, if the name includes none (default: default)")
 	cmd.Flags().BoolVar(&workers, "workers", false, "include instances without a port")
 	cmd.Flags().StringVar(&dc, "dc", "", dcUsage)
 	return cmd
 }
 
-// lastNote tells who was the last to deregister an instance by hand, if anybody was.
-func lastNote(notes map[string]discovery.Note) string {
+// lastDeregistration describes the most recent manual deregistration, or returns "" if there is
+// none.
+func lastDeregistration(notes map[string]discovery.Note) string {
 	var last discovery.Note
-	var of string
+	var lastID string
 	for id, n := range notes {
 		if n.Did == discovery.DidDeregister && n.AtUnixMS > last.AtUnixMS {
-			last, of = n, id
+			last, lastID = n, id
 		}
 	}
-	if of == "" {
+	if lastID == "" {
 		return ""
 	}
-	return strings.TrimSuffix(fmt.Sprintf("%s was deregistered %s by %s: %s", of, time.UnixMilli(last.AtUnixMS).Format(time.RFC3339), last.By, last.Reason), ": ")
+	return strings.TrimSuffix(fmt.Sprintf("%s was deregistered %s by %s: %s", lastID, time.UnixMilli(last.AtUnixMS).Format(time.RFC3339), last.By, last.Reason), ": ")
 }
 
 func showService(ctx context.Context, client *sdk.Client, namespace, name string, workers bool) (serviceResult, error) {
@@ -179,7 +181,7 @@ func showService(ctx context.Context, client *sdk.Client, namespace, name string
 	if !ok && len(records) == 0 {
 		return serviceResult{}, &failure{
 			code: exitError, text: fmt.Sprintf("service %q isn't registered in namespace %q", name, namespace),
-			hint: cmp.Or(lastNote(r.Notes), "'service list' shows those there are; another namespace is chosen with --namespace, and --workers includes instances without a port"),
+			hint: cmp.Or(lastDeregistration(r.Notes), "'service list' shows the registered services; --namespace selects another namespace, and --workers includes instances without a port"),
 		}
 	}
 	for _, rec := range records {

@@ -16,24 +16,24 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// decision is what the flags of a command say about an override.
-type decision struct {
+// overrideFlags holds the flags that describe an operator's override.
+type overrideFlags struct {
 	reason, by string
-	lasts      time.Duration
+	duration   time.Duration
 }
 
-func (d *decision) addFlags(fs *pflag.FlagSet) {
-	fs.DurationVar(&d.lasts, "for", discovery.DefaultOverride, "how long it lasts")
-	d.addWho(fs)
+func (d *overrideFlags) addFlags(fs *pflag.FlagSet) {
+	fs.DurationVar(&d.duration, "for", discovery.DefaultOverride, "how long the override lasts")
+	d.addAuthorFlags(fs)
 }
 
-func (d *decision) addWho(fs *pflag.FlagSet) {
-	fs.StringVar(&d.reason, "reason", "", "why, for everybody who looks")
-	fs.StringVar(&d.by, "by", "", "who decides; you at this host if empty")
+func (d *overrideFlags) addAuthorFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&d.reason, "reason", "", "reason for the change, shown to other operators")
+	fs.StringVar(&d.by, "by", "", "author of the change (default: USER@HOST)")
 }
 
-// override fills in who and why.
-func (d *decision) override(o discovery.Override) discovery.Override {
+// override returns o with its author and reason filled in.
+func (d *overrideFlags) override(o discovery.Override) discovery.Override {
 	o.Reason, o.By = d.reason, d.by
 	if o.By == "" {
 		if u, err := user.Current(); err == nil {
@@ -46,26 +46,28 @@ func (d *decision) override(o discovery.Override) discovery.Override {
 	return o
 }
 
-// change is what a command did to an instance: in words, and the revision from which it counts, 0 for none.
+// A change describes the effect of a command. rev is the revision at which it took effect, or 0 if
+// nothing changed.
 type change struct {
-	what string
-	rev  int64
+	summary string
+	rev     int64
 }
 
-// changeCommand makes a command that does the same to each instance it is given, and tells what became of it.
+// changeCommand completes cmd so that it applies do to each instance in its arguments and prints
+// the changes.
 func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, discovery.Ref) (change, error)) *cobra.Command {
 	var namespace string
-	var wait waiting
+	var wait waitFlag
 	name := cmd.Name()
 	cmd.Use += " SERVICE/ID [SERVICE/ID ...]"
-	cmd.RunE = g.printing(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) == 0 {
 			return badArgs("service %s needs instances, each as SERVICE/ID, such as web/web-1", name)
 		}
 		refs := make([]discovery.Ref, 0, len(args))
 		for _, arg := range args {
 			service, id, _ := strings.Cut(arg, "/")
-			ref, err := discovery.ParseRef(within(service, namespace) + "/" + id)
+			ref, err := discovery.ParseRef(qualifyService(service, namespace) + "/" + id)
 			if err != nil {
 				return badArgs("%s: %v", arg, err)
 			}
@@ -75,14 +77,14 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 		if err != nil {
 			return err
 		}
-		doing, cancel := context.WithTimeout(ctx, g.commandTimeout)
+		changeCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 		defer cancel()
 		var r changesResult
 		var services []string
 		var rev int64
 		var failures []error
 		for i, ref := range refs {
-			c, err := do(doing, client, ref)
+			c, err := do(changeCtx, client, ref)
 			if errors.Is(err, discovery.ErrNotRegistered) {
 				err = &failure{code: exitError, text: args[i] + " isn't registered", hint: "'service show' lists a service's instances", cause: err}
 			}
@@ -90,19 +92,19 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 				failures = append(failures, err)
 				continue
 			}
-			r.Changes = append(r.Changes, changeLine{args[i], c.what})
+			r.Changes = append(r.Changes, changeLine{args[i], c.summary})
 			services, rev = append(services, ref.Svc+"."+ref.NS), max(rev, c.rev)
 		}
 		failures = append(failures, wait.await(ctx, v, client, services, rev))
 		return errors.Join(append(failures, p.Print(r))...)
 	})
-	cmd.Flags().StringVar(&namespace, "namespace", "", "the services' namespace, for those that are named without")
+	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace for service names that include none")
 	wait.addFlag(cmd.Flags())
 	return cmd
 }
 
-// within names the namespace with a service that is named without one.
-func within(service, namespace string) string {
+// qualifyService appends namespace to a service name that has none.
+func qualifyService(service, namespace string) string {
 	if namespace == "" || strings.Contains(service, ".") {
 		return service
 	}
@@ -110,13 +112,14 @@ func within(service, namespace string) string {
 }
 
 func serviceDrainCommand(g *globals) *cobra.Command {
-	var d decision
+	var d overrideFlags
 	var maintenance bool
 	cmd := changeCommand(g, &cobra.Command{
 		Use:   "drain",
-		Short: "Take instances out of traffic by hand",
-		Long: `Take instances out of traffic: DNS, HTTP and every watcher stop naming them, the instances run on. No restart of the
-instance or its registrar undoes that; 'service resume' does, or the end of --for. It replaces what was decided earlier.`,
+		Short: "Take instances out of traffic",
+		Long: `Take instances out of traffic. They keep running, but DNS, HTTP lookups and watchers no longer
+return them. The drain survives restarts of the instance and its registrar, and lasts until --for
+elapses or 'service resume' is run. It replaces any earlier override.`,
 		Example: `  muster ctl service drain web/web-1 --for 30m --reason "new disk"
   muster ctl service drain web.shop/web-1 web.shop/web-2
   muster ctl service drain web/web-1 --wait && systemctl stop web`,
@@ -125,94 +128,96 @@ instance or its registrar undoes that; 'service resume' does, or the end of --fo
 		if maintenance {
 			o.Admin = discovery.AdminMaintenance
 		}
-		return decide(ctx, c, ref, d.override(o), d.lasts)
+		return setOverride(ctx, c, ref, d.override(o), d.duration)
 	})
 	d.addFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "call it maintenance, so that nobody waits for the instance")
+	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "mark the instance as in maintenance rather than draining, so that nothing waits for it")
 	return cmd
 }
 
 func serviceWeightCommand(g *globals) *cobra.Command {
-	var d decision
+	var d overrideFlags
 	var weight uint32
 	cmd := changeCommand(g, &cobra.Command{
 		Use:   "weight",
-		Short: "Give instances another share of the traffic by hand",
-		Long: `Give instances another share of the traffic, whatever they say themselves; 100 is what most have. It replaces what was
-decided earlier, a drain as well, and ends as a drain does.`,
+		Short: "Override the traffic weight of instances",
+		Long: `Override the traffic weight that instances registered with; the usual weight is 100. This replaces
+any earlier override, including a drain, and lasts until --for elapses or 'service resume' is run.`,
 		Example: `  muster ctl service weight web/web-1 --to 10 --for 2h --reason "canary"`,
 	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
 		if weight == 0 {
 			return change{}, badArgs("service weight needs --to, above 0; 'service drain' takes an instance out of traffic")
 		}
-		return decide(ctx, c, ref, d.override(discovery.Override{Weight: weight}), d.lasts)
+		return setOverride(ctx, c, ref, d.override(discovery.Override{Weight: weight}), d.duration)
 	})
 	d.addFlags(cmd.Flags())
-	cmd.Flags().Uint32Var(&weight, "to", 0, "the share of the traffic, 1 to 65535")
+	cmd.Flags().Uint32Var(&weight, "to", 0, "traffic weight, from 1 to 65535")
 	return cmd
 }
 
 func serviceResumeCommand(g *globals) *cobra.Command {
-	var d decision
+	var d overrideFlags
 	cmd := changeCommand(g, &cobra.Command{
-		Use:     "resume",
-		Short:   "End what 'drain' and 'weight' have decided",
-		Long:    `End what an operator has decided about instances: their traffic is again what they and their checks say.`,
+		Use:   "resume",
+		Short: "Remove the overrides set by 'drain' and 'weight'",
+		Long: `Remove the overrides on instances, so that their registrations and health checks determine their
+traffic again.`,
 		Example: `  muster ctl service resume web/web-1`,
 	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
-		who := d.override(discovery.Override{})
-		rev, err := discovery.EndOverride(ctx, c, ref, who.By, who.Reason)
-		return ended(rev), unstored(err)
+		author := d.override(discovery.Override{})
+		rev, err := discovery.EndOverride(ctx, c, ref, author.By, author.Reason)
+		return resumeChange(rev), invalidAsUsage(err)
 	})
-	d.addWho(cmd.Flags())
+	d.addAuthorFlags(cmd.Flags())
 	return cmd
 }
 
 func serviceDeregisterCommand(g *globals) *cobra.Command {
-	var d decision
+	var d overrideFlags
 	cmd := changeCommand(g, &cobra.Command{
 		Use:   "deregister",
-		Short: "Remove instances that nobody keeps any more",
-		Long: `Remove instances from the registry, whoever has registered them. It is for what was left behind: a registrar that lives
-registers its instance again; use 'service drain' to take that out of traffic. 'service show -w json' tells for a month who did it, and why.`,
+		Short: "Remove abandoned instances from the registry",
+		Long: `Remove instances from the registry, regardless of which client registered them. Use this for
+abandoned instances. A running registrar registers its instance again, so use 'service drain' for
+those. 'service show -w json' shows the author and reason for a month.`,
 		Example: `  muster ctl service deregister web/web-1 --reason "its host is gone"`,
 	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
-		who := d.override(discovery.Override{})
-		rev, err := discovery.Remove(ctx, c, ref, who.By, who.Reason)
-		return change{"deregistered", rev}, unstored(err)
+		author := d.override(discovery.Override{})
+		rev, err := discovery.Remove(ctx, c, ref, author.By, author.Reason)
+		return change{"deregistered", rev}, invalidAsUsage(err)
 	})
-	d.addWho(cmd.Flags())
+	d.addAuthorFlags(cmd.Flags())
 	return cmd
 }
 
-func decide(ctx context.Context, c *sdk.Client, ref discovery.Ref, o discovery.Override, lasts time.Duration) (change, error) {
-	return stored(discovery.SetOverride(ctx, c, ref, o, lasts))
+func setOverride(ctx context.Context, c *sdk.Client, ref discovery.Ref, o discovery.Override, lasts time.Duration) (change, error) {
+	return overrideChange(discovery.SetOverride(ctx, c, ref, o, lasts))
 }
 
-func stored(d discovery.Decision, err error) (change, error) {
+func overrideChange(d discovery.Decision, err error) (change, error) {
 	if errors.Is(err, discovery.ErrRemoved) {
 		return change{"deregistered, because the store is too full to record this: it gets traffic again once there is room, so repeat the command then", d.Rev}, nil
 	}
-	return change{decided(d.Override), d.Rev}, unstored(err)
+	return change{formatOverride(d.Override), d.Rev}, invalidAsUsage(err)
 }
 
-// unstored blames the flags where they are to blame.
-func unstored(err error) error {
+// invalidAsUsage converts discovery.ErrInvalid into a usage error.
+func invalidAsUsage(err error) error {
 	if errors.Is(err, discovery.ErrInvalid) {
 		return badArgs("%v", err)
 	}
 	return err
 }
 
-func ended(rev int64) change {
+func resumeChange(rev int64) change {
 	if rev == 0 {
-		return change{what: "nothing was decided"}
+		return change{summary: "nothing was decided"}
 	}
 	return change{"resumed", rev}
 }
 
-// decided is an override as people read it.
-func decided(o discovery.Override) string {
+// formatOverride returns a human-readable description of o.
+func formatOverride(o discovery.Override) string {
 	what := o.Admin
 	if o.Weight != 0 {
 		what = strings.TrimSpace(fmt.Sprintf("%s weight %d", what, o.Weight))

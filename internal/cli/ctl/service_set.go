@@ -12,14 +12,15 @@ import (
 
 func serviceSetCommand(g *globals) *cobra.Command {
 	var namespace string
-	var wait waiting
-	var d decision
+	var wait waitFlag
+	var d overrideFlags
 	var s discovery.Service
 	cmd := &cobra.Command{
 		Use:   "set SERVICE",
-		Short: "Set a service's policy: what DNS says of it, how clients choose",
-		Long: `Set a service's policy, which holds for all its instances and needs none. What no flag names stays as it is; an empty value
-takes a setting back. 'service show' tells the policy with -w json.`,
+		Short: "Set a service's DNS, load-balancing and failover policy",
+		Long: `Set a service's policy. The policy applies to all instances, and can be set before any is
+registered. Settings without a flag are unchanged, and an empty value resets a setting. 'service
+show -w json' shows the policy.`,
 		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.3 --reason "checks flap"
   muster ctl service set web --failover eu,ap --failover-below 0.3
   muster ctl service set mail --external-name smtp.example.org
@@ -31,33 +32,33 @@ takes a setting back. 'service show' tells the policy with -w json.`,
 		fs.StringVar(to, name, "", usage)
 		set[name] = apply
 	}
-	fs.Uint32Var(&s.DNSTTL, "dns-ttl", 0, "for how many seconds resolvers keep answers (0: the server's default)")
+	fs.Uint32Var(&s.DNSTTL, "dns-ttl", 0, "seconds for which resolvers may cache answers (0: the server's default)")
 	set["dns-ttl"] = func(to *discovery.Service) { to.DNSTTL = s.DNSTTL }
-	fs.Uint32Var(&s.MaxAnswers, "max-answers", 0, "addresses in one DNS answer (0: the server's default)")
+	fs.Uint32Var(&s.MaxAnswers, "max-answers", 0, "maximum number of addresses in a DNS answer (0: the server's default)")
 	set["max-answers"] = func(to *discovery.Service) { to.MaxAnswers = s.MaxAnswers }
-	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "while no larger share of the instances is well, 0 to 1, the ill ones serve, too (0: never)")
+	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "healthy fraction, 0 to 1, at or below which unhealthy instances also get traffic (0: never)")
 	set["protect-threshold"] = func(to *discovery.Service) { to.ProtectThreshold = s.ProtectThreshold }
 	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres that take the traffic, in order, while too few instances here are healthy")
 	set["failover"] = func(to *discovery.Service) { to.Failover = s.Failover }
 	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "the healthy share, 0 to 1, below which failover begins (0: when no instance is healthy)")
 	set["failover-below"] = func(to *discovery.Service) { to.FailoverBelow = s.FailoverBelow }
-	fs.StringSliceVar(&s.Aliases, "alias", nil, "further names in DNS, relative to the zone")
+	fs.StringSliceVar(&s.Aliases, "alias", nil, "additional DNS names, relative to the zone")
 	set["alias"] = func(to *discovery.Service) { to.Aliases = s.Aliases }
-	fs.StringToStringVar(&s.Meta, "meta", nil, "free text, KEY=VALUE,…")
+	fs.StringToStringVar(&s.Meta, "meta", nil, "arbitrary metadata, as KEY=VALUE,…")
 	set["meta"] = func(to *discovery.Service) { to.Meta = s.Meta }
 	text(&s.LBPolicy, "lb", "how clients choose among the instances: "+strings.Join(discovery.LBPolicies, ", "), func(to *discovery.Service) { to.LBPolicy = s.LBPolicy })
-	text(&s.Affinity, "affinity", "what ring and maglev hash, such as a header's name", func(to *discovery.Service) { to.Affinity = s.Affinity })
-	text(&s.ExternalName, "external-name", "a host outside the registry that the service stands for", func(to *discovery.Service) { to.ExternalName = s.ExternalName })
-	text(&s.EmptyAnswer, "empty-answer", "what DNS says while nobody serves: nodata (default) or nxdomain", func(to *discovery.Service) { to.EmptyAnswer = s.EmptyAnswer })
-	fs.StringVar(&namespace, "namespace", "", "the service's namespace, if it is named without; else default")
-	d.addWho(fs)
+	text(&s.Affinity, "affinity", "request attribute that the ring and maglev policies hash, such as a header name", func(to *discovery.Service) { to.Affinity = s.Affinity })
+	text(&s.ExternalName, "external-name", "host name outside the registry that the service is an alias for", func(to *discovery.Service) { to.ExternalName = s.ExternalName })
+	text(&s.EmptyAnswer, "empty-answer", "DNS response when no instance is serving: nodata (default) or nxdomain", func(to *discovery.Service) { to.EmptyAnswer = s.EmptyAnswer })
+	fs.StringVar(&namespace, "namespace", "", "namespace of the service, if the name includes none (default: default)")
+	d.addAuthorFlags(fs)
 	wait.addFlag(fs)
 
-	cmd.RunE = g.printing(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) != 1 {
 			return badArgs("service set needs one argument, the service's name")
 		}
-		ns, name, err := discovery.ParseService(within(args[0], namespace))
+		ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
 		if err != nil {
 			return badArgs("%s: %v; an instance's share of the traffic is set with 'service weight'", args[0], err)
 		}
@@ -71,21 +72,21 @@ takes a setting back. 'service show' tells the policy with -w json.`,
 			}
 		}
 		if len(changes) == 0 {
-			return badArgs("service set changes nothing: give a setting, such as --dns-ttl 30")
+			return badArgs("service set needs at least one setting, such as --dns-ttl 30")
 		}
 		client, err := v.open(ctx)
 		if err != nil {
 			return err
 		}
-		doing, cancel := context.WithTimeout(ctx, g.commandTimeout)
+		changeCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 		defer cancel()
 		store := &discovery.Noted{Store: client}
-		who := d.override(discovery.Override{})
-		_, err = discovery.NewRegistry(discovery.RegistryConfig{Store: store}).ChangeService(doing, ns, name, func(to *discovery.Service) {
+		author := d.override(discovery.Override{})
+		_, err = discovery.NewRegistry(discovery.RegistryConfig{Store: store}).ChangeService(changeCtx, ns, name, func(to *discovery.Service) {
 			for _, apply := range changes {
 				apply(to)
 			}
-			to.By, to.Reason = who.By, who.Reason
+			to.By, to.Reason = author.By, author.Reason
 		})
 		if errors.Is(err, discovery.ErrInvalid) {
 			return badArgs("%v", err)
@@ -93,7 +94,7 @@ takes a setting back. 'service show' tells the policy with -w json.`,
 		if err != nil {
 			return err
 		}
-		v.warnUnlinked(doing, s.Failover)
+		v.warnUnlinked(changeCtx, s.Failover)
 		err = wait.await(ctx, v, client, []string{name + "." + ns}, store.Rev)
 		return errors.Join(err, p.Print(changesResult{Changes: []changeLine{{args[0], "set"}}}))
 	})

@@ -20,17 +20,18 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// waiting is how long a command waits for everybody to have heard of what it did; 0: not at all.
-type waiting struct{ time.Duration }
+// waitFlag is the value of --wait: how long to wait for a change to reach all watchers. Zero
+// disables waiting.
+type waitFlag struct{ time.Duration }
 
-func (p *waiting) addFlag(fs *pflag.FlagSet) {
-	fs.DurationVar(&p.Duration, "wait", 0, "return once every watcher has been told and the longest DNS TTL has passed; if somebody isn't told within this time, name him")
+func (p *waitFlag) addFlag(fs *pflag.FlagSet) {
+	fs.DurationVar(&p.Duration, "wait", 0, "wait until all watchers have seen the change and the longest DNS TTL has passed; fail and list any watchers that take longer than this")
 	fs.Lookup("wait").NoOptDefVal = "30s"
 }
 
-// await returns once all members have told everybody who follows the services what happened up to rev, and no resolver may
-// still answer from before that.
-func (p waiting) await(ctx context.Context, v *invocation, client *sdk.Client, services []string, rev int64) error {
+// await blocks until every member has delivered revision rev to all watchers of the services, and
+// until older DNS answers have expired from resolvers' caches.
+func (p waitFlag) await(ctx context.Context, v *invocation, client *sdk.Client, services []string, rev int64) error {
 	if p.Duration == 0 || rev == 0 {
 		return nil
 	}
@@ -44,25 +45,27 @@ func (p waiting) await(ctx context.Context, v *invocation, client *sdk.Client, s
 	if err != nil {
 		return err
 	}
-	asker := &http.Client{Transport: &http.Transport{TLSClientConfig: tls}}
-	defer asker.CloseIdleConnections()
+	httpClient := &http.Client{Transport: &http.Transport{TLSClientConfig: tls}}
+	defer httpClient.CloseIdleConnections()
 	query := url.Values{"service": services, "rev": {strconv.FormatInt(rev, 10)}, "wait": {strconv.Itoa(int(max(p.Duration, time.Second) / time.Second))}}.Encode()
 	ctx, cancel = context.WithTimeout(ctx, p.Duration+v.g.commandTimeout)
 	defer cancel()
-	ttl, err := v.told(ctx, asker, members, query)
+	ttl, err := v.awaitDelivery(ctx, httpClient, members, query)
 	if err != nil {
 		return err
 	}
 	if !retry.Sleep(ctx, time.Duration(ttl)*time.Second) {
 		return ctx.Err()
 	}
-	// Programs of the first release are known as such only when they have been here for some seconds.
-	_, err = v.told(ctx, asker, members, query)
+	// Check again, because members recognize clients of release 0.1.0 only after they have been
+	// connected for a few seconds.
+	_, err = v.awaitDelivery(ctx, httpClient, members, query)
 	return err
 }
 
-// told has each member wait until it has told everybody, and returns the longest DNS TTL.
-func (v *invocation) told(ctx context.Context, asker *http.Client, members []sdk.Member, query string) (ttl uint32, err error) {
+// awaitDelivery waits until every member has notified all its watchers, and returns the longest DNS
+// TTL.
+func (v *invocation) awaitDelivery(ctx context.Context, httpClient *http.Client, members []sdk.Member, query string) (ttl uint32, err error) {
 	answers, late := make([]httpapi.Heard, len(members)), make([][]string, len(members))
 	var all sync.WaitGroup
 	for i, m := range members {
@@ -71,20 +74,20 @@ func (v *invocation) told(ctx context.Context, asker *http.Client, members []sdk
 			if name == "" {
 				name = strconv.FormatUint(m.ID, 16)
 			}
-			err := v.heard(ctx, asker, m.ClientURLs, query, &answers[i])
+			err := v.queryDelivery(ctx, httpClient, m.ClientURLs, query, &answers[i])
 			if err != nil {
 				late[i] = []string{fmt.Sprintf("member %s (%v)", name, err)}
 			}
-			for _, who := range answers[i].Late {
-				late[i] = append(late[i], who+" at member "+name)
+			for _, watcher := range answers[i].Late {
+				late[i] = append(late[i], watcher+" at member "+name)
 			}
 		})
 	}
 	all.Wait()
 	if names := slices.Concat(late...); len(names) > 0 {
 		return 0, &failure{
-			code: exitError, text: "it is decided, but has yet to be heard of by " + strings.Join(names, ", "),
-			hint: "who is cut off may go on with what he knows: look there, or wait longer with --wait=2m",
+			code: exitError, text: "the change is stored, but has not yet reached " + strings.Join(names, ", "),
+			hint: "a disconnected client may keep using old data; check it, or wait longer with --wait=2m",
 		}
 	}
 	for _, a := range answers {
@@ -93,18 +96,18 @@ func (v *invocation) told(ctx context.Context, asker *http.Client, members []sdk
 	return ttl, nil
 }
 
-// heard asks one member, at the first of its addresses that answers.
-func (v *invocation) heard(ctx context.Context, asker *http.Client, urls []string, query string, answer *httpapi.Heard) error {
-	err := errors.New("it hasn't said where it serves clients")
+// queryDelivery queries one member's /v1/heard at the first of its URLs that responds.
+func (v *invocation) queryDelivery(ctx context.Context, httpClient *http.Client, urls []string, query string, answer *httpapi.Heard) error {
+	err := errors.New("it has not published a client URL")
 	for _, u := range urls {
-		if err = v.ask(ctx, asker, u+"/v1/heard?"+query, answer); err == nil {
+		if err = v.getJSON(ctx, httpClient, u+"/v1/heard?"+query, answer); err == nil {
 			return nil
 		}
 	}
 	return err
 }
 
-func (v *invocation) ask(ctx context.Context, asker *http.Client, url string, answer any) error {
+func (v *invocation) getJSON(ctx context.Context, httpClient *http.Client, url string, answer any) error {
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
@@ -115,7 +118,7 @@ func (v *invocation) ask(ctx context.Context, asker *http.Client, url string, an
 	case v.user != "":
 		q.SetBasicAuth(v.user, v.password)
 	}
-	r, err := asker.Do(q)
+	r, err := httpClient.Do(q)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 func snapshotCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
-		Short: "Save the state to a file, look at such a file, begin a cluster with it",
+		Short: "Save, inspect and restore snapshots",
 		Example: `  muster ctl --endpoints a:2379 snapshot save backup.db
   muster ctl snapshot status backup.db -w table
   muster ctl snapshot restore backup.db --data-dir new`,
@@ -30,9 +30,10 @@ func snapshotCommand(g *globals) *cobra.Command {
 func snapshotSaveCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "save <filename>",
-		Short: "Save one member's state, as of now, to a file",
-		Long: `Save one member's state, as of now, to a file that muster, etcd and etcdutl can restore. The file appears under its name
-once it is whole, verified and on disk. --command-timeout limits the whole transfer if it is given.`,
+		Short: "Save a snapshot of one member to a file",
+		Long: `Save a snapshot of one member to a file that muster, etcd and etcdutl can restore. The file gets its
+final name only after it is complete, verified and synced to disk. If --command-timeout is given, it
+limits the whole transfer.`,
 		Example: `  muster ctl --endpoints a:2379 snapshot save backup-$(date +%Y%m%d-%H%M%S).db`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
@@ -66,7 +67,7 @@ once it is whole, verified and on disk. --command-timeout limits the whole trans
 				return cause
 			}
 			if err != nil {
-				return failed(exitInterrupted, "", err)
+				return wrapFailure(exitInterrupted, "", err)
 			}
 			fmt.Fprintf(v.out, "Snapshot saved at %s\n", args[0])
 			if version != "" {
@@ -84,10 +85,10 @@ func fetchSnapshot(ctx context.Context, c pb.MaintenanceClient, name string, pro
 	if err != nil {
 		return "", err
 	}
-	return saveSnapshot(vfs.OS(), name, progress.of(stream.Recv))
+	return saveSnapshot(vfs.OS(), name, progress.track(stream.Recv))
 }
 
-// saveSnapshot writes to a file beside the named one, which is put in place only when all is well.
+// saveSnapshot writes the snapshot to a temporary file and renames it to name once it is verified.
 func saveSnapshot(fs vfs.FS, name string, recv func() (*pb.SnapshotResponse, error)) (version string, err error) {
 	var recvErr error
 	err = atomicfile.Write(name, atomicfile.Options{FS: fs, Temp: name + ".part"}, func(w io.Writer) error {
@@ -129,10 +130,10 @@ func snapshotStatusCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status <filename>",
 		Short: "Describe a snapshot file",
-		Long: `Describe a snapshot file, after verifying it: hash, revision, keys, size, storage version. A file copied from a data
-directory carries nothing to verify it by; then a note on stderr says so.`,
+		Long: `Verify a snapshot file and show its hash, revision, number of keys, size and storage version. A file
+copied from a data directory has no checksum and cannot be verified; a note on stderr reports this.`,
 		Example: `  muster ctl snapshot status backup.db -w table`,
-		RunE: g.printing(snapshotStatus{}, func(_ context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(snapshotStatus{}, func(_ context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("snapshot status requires exactly one argument")
 			}

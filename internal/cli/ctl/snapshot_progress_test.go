@@ -21,10 +21,10 @@ func TestASnapshotThatTakesLongTellsHowFarItIs(t *testing.T) {
 			var out strings.Builder
 			var now time.Time
 			p := newTransfer(&out, "s.db")
-			p.now, p.told, p.begin, p.end = func() time.Time { return now }, now, c.begin, c.end
+			p.now, p.lastReport, p.begin, p.end = func() time.Time { return now }, now, c.begin, c.end
 			left := uint64(40_000_000)
-			recv := p.of(func() (*pb.SnapshotResponse, error) {
-				now = now.Add(p.every / 2)
+			recv := p.track(func() (*pb.SnapshotResponse, error) {
+				now = now.Add(p.interval / 2)
 				left -= 10_000_000
 				return &pb.SnapshotResponse{Blob: make([]byte, 10_000_000), RemainingBytes: left}, nil
 			})
@@ -44,7 +44,7 @@ func TestASnapshotThatTakesLongTellsHowFarItIs(t *testing.T) {
 func TestASnapshotThatIsQuickTellsNothing(t *testing.T) {
 	var out strings.Builder
 	p := newTransfer(&out, "s.db")
-	if _, err := p.of(func() (*pb.SnapshotResponse, error) { return &pb.SnapshotResponse{Blob: []byte("all")}, nil })(); err != nil {
+	if _, err := p.track(func() (*pb.SnapshotResponse, error) { return &pb.SnapshotResponse{Blob: []byte("all")}, nil })(); err != nil {
 		t.Fatal(err)
 	}
 	if p.done(); out.Len() != 0 {

@@ -21,16 +21,19 @@ func snapshotRestoreCommand(g *globals) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "restore <filename> --data-dir DIR",
-		Short: "Make the data directory of a new cluster's member from a snapshot file",
-		Long: `Make the data directory of a new cluster's member from a snapshot file, muster's or etcd's. Run it once for each member,
-with the same file and options but for its own --name, --initial-advertise-peer-urls and --data-dir; then start all of them,
-with the same --name, --initial-cluster and --initial-advertise-peer-urls: what is left out is what it is to muster server, one
-member at that command's default peer URL. Members restored from different data refuse each other. A directory that a restore was cut short in is not started;
-restore into it once more.
+		Short: "Create a data directory for a new cluster from a snapshot file",
+		Long: `Create a data directory for a member of a new cluster from a Muster or etcd snapshot. Run the
+command once per member, with the same file and options except for --name,
+--initial-advertise-peer-urls and --data-dir. Then start each member with the --name,
+--initial-cluster and --initial-advertise-peer-urls that it was restored with. The defaults are
+those of muster server: a single member at the default peer URL.
 
-The new cluster's first leader raises the revision according to its clock and marks the earlier ones compacted. Revisions
-and fencing tokens therefore keep rising, even if the same file is restored twice. --bump-revision adds an exact amount
-instead; 0 keeps the revision and the history.`,
+Members restored from different data reject each other. If a restore is interrupted, the member does
+not start; restore into the same directory again.
+
+The new cluster's first leader raises the revision according to its clock and marks the earlier ones
+compacted. Revisions and fencing tokens therefore keep rising, even if the same file is restored
+twice. --bump-revision adds an exact amount instead; 0 keeps the revision and the history.`,
 		Example: `  muster ctl snapshot restore backup.db --data-dir m1
 
   # a cluster of three: the same on each machine, with its own name and peer URL
@@ -50,11 +53,11 @@ instead; 0 keeps the revision and the history.`,
 				return badArgs("--bump-revision %d is too large", bump)
 			}
 			if cfg.DataDir == "" && strings.HasPrefix(v.cmd.Root().Name(), "etcd") {
-				cfg.DataDir = cfg.Name + ".etcd" // where a member has its data that is started under etcd's name
+				cfg.DataDir = cfg.Name + ".etcd" // the default of a member started as etcd
 			}
 			nc, err := cfg.Founding()
 			if err != nil {
-				return failed(exitArgs, "", err)
+				return wrapFailure(exitArgs, "", err)
 			}
 			nc.Machine.Settings.Quota = cfg.QuotaBackendBytes
 			opts, bound := restore.Options{AdvanceRevision: true, SkipHashCheck: skipHash}, " or higher"
@@ -73,7 +76,7 @@ instead; 0 keeps the revision and the history.`,
 	cfg.AddFoundingFlags(f)
 	f.Uint64Var(&bump, "bump-revision", machine.FallbackBump, "raise the revision by exactly this much; without the flag the clock decides, and the default applies only if the clock is unusable")
 	f.BoolVar(&compacted, "mark-compacted", true, "mark the history before the raised revision compacted")
-	f.BoolVar(&skipHash, "skip-hash-check", false, "take a file without a hash at its end, copied from a data directory, or with a wrong one")
-	f.Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "how much data, history included, before writes are refused (0: as in the snapshot; etcd's say nothing of it, which makes 2 GiB)")
+	f.BoolVar(&skipHash, "skip-hash-check", false, "accept a file whose checksum is wrong or missing, such as one copied from a data directory")
+	f.Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "maximum size of the data, including history (0: the snapshot's quota, or 2 GiB for an etcd snapshot)")
 	return cmd
 }

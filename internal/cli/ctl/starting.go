@@ -10,13 +10,15 @@ import (
 	"time"
 )
 
-// A member that has yet to read its data, or to find its cluster, lets no gRPC client in. Over HTTP it says what it waits for.
+// A member rejects gRPC clients until it has loaded its data and found its cluster. In the
+// meantime, /readyz reports what it is waiting for.
 
-// startingMark begins what it says; core/ops has it.
-const startingMark = "this member is starting: "
+// startingPrefix precedes that report. It must match the text in core/api/ops.
+const startingPrefix = "this member is starting: "
 
-// startingAt is what the member at an endpoint waits for; empty if it isn't starting, or isn't there.
-func (g *globals) startingAt(ctx context.Context, endpoint string) string {
+// startupStatus returns what the member at endpoint is waiting for, or "" if it is not starting or
+// is unreachable.
+func (g *globals) startupStatus(ctx context.Context, endpoint string) string {
 	config, err := g.tlsConfig()
 	if err != nil || strings.HasPrefix(endpoint, "unix") {
 		return ""
@@ -38,16 +40,16 @@ func (g *globals) startingAt(ctx context.Context, endpoint string) string {
 		return ""
 	}
 	defer r.Body.Close()
-	said, _ := io.ReadAll(io.LimitReader(r.Body, 64<<10))
-	_, waits, _ := bytes.Cut(said, []byte(startingMark))
+	body, _ := io.ReadAll(io.LimitReader(r.Body, 64<<10))
+	_, waits, _ := bytes.Cut(body, []byte(startingPrefix))
 	return strings.TrimSpace(string(waits))
 }
 
-// starting says which of the endpoints lead to members that are starting; empty if none does.
-func (g *globals) starting(ctx context.Context) string {
+// startupHint describes the endpoints whose members are starting, or returns "" if there are none.
+func (g *globals) startupHint(ctx context.Context) string {
 	var all []string
 	for _, e := range g.endpoints {
-		if waits := g.startingAt(ctx, e); waits != "" {
+		if waits := g.startupStatus(ctx, e); waits != "" {
 			all = append(all, fmt.Sprintf("the member at %s is starting: %s", e, waits))
 		}
 	}

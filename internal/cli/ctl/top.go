@@ -28,16 +28,16 @@ func topCommand(g *globals) *cobra.Command {
 		Use:   "top",
 		Short: "Show the cluster's live load by user, client host and key prefix",
 		Long: `Show the cluster's live load by user, client host and key prefix: requests, writes, bytes and keep-alives per second, and open watches.
-One member adds up the load of all. It needs the root role. On a terminal it refreshes until Ctrl-C; elsewhere it prints one report.`,
+The load is summed over all members. The command needs the root role. On a terminal it refreshes until Ctrl-C; elsewhere it prints one report.`,
 		Example: `  muster ctl top
   muster ctl top --sort bytes --depth 3
   muster ctl top --count 1 --interval 10s -w json`,
 		Args: noArgs(g),
-		RunE: g.printing(loadReport{}, o.run),
+		RunE: g.runWithPrinter(loadReport{}, o.run),
 	}
 	fs := cmd.Flags()
 	fs.DurationVar(&o.interval, "interval", 2*time.Second, "the time between reports, from 1s to 30s")
-	fs.IntVar(&o.count, "count", 0, "stop after this many reports; 0 goes on until Ctrl-C (default: 0 on a terminal, else 1)")
+	fs.IntVar(&o.count, "count", 0, "stop after this many reports; 0 runs until Ctrl-C (default: 0 on a terminal, else 1)")
 	fs.IntVar(&o.limit, "limit", 8, "rows in each table")
 	fs.IntVar(&o.depth, "depth", 2, "path segments in a prefix, from 1 to 5")
 	fs.StringVar(&o.sort, "sort", "requests", "order of the rows: requests, writes, bytes, watches or keep-alives")
@@ -65,7 +65,7 @@ func (o *topOptions) run(ctx context.Context, v *invocation, p Printer, _ []stri
 	for n := 0; ; n++ {
 		var r loadReport
 		if err := in.get(ctx, "top", query, &r); ctx.Err() != nil {
-			return nil // Ctrl-C is how top ends
+			return nil // Ctrl-C is the normal way to exit
 		} else if err != nil {
 			return err
 		}

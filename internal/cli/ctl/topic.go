@@ -17,7 +17,7 @@ import (
 func topicCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "topic",
-		Short: "Publish messages to all who subscribe",
+		Short: "Publish and subscribe to messages",
 		Example: `  muster ctl topic subscribe prices
   muster ctl topic publish prices 42`,
 	}
@@ -31,18 +31,18 @@ func topicPublishCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "publish NAME [VALUE...]",
 		Short: "Publish messages",
-		Long: `Publish a message for each VALUE, all or none, or one with all of the input, and print the number of the last. All subscribers get
-the same messages in the same order.
+		Long: `Atomically publish one message for each VALUE, or one message read from standard input, and print
+the sequence number of the last. All subscribers receive the same messages in the same order.
 
-Messages are kept until they are trimmed, also for those who subscribe later. Without a bound they are kept for ever, in the
-servers' memory; all who publish should name the same bounds.`,
+Messages remain available to later subscribers until they are trimmed. Without a limit, they stay in
+the servers' memory forever. All publishers should use the same limits.`,
 		Example: `  muster ctl topic publish prices 42 43 --max-count 1000
   muster ctl topic publish config --max-age 24h < app.yaml`,
-		RunE: g.printing(publishedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(publishedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) == 0 {
 				return badArgs("topic publish needs a topic's name and values, or a value as input")
 			}
-			values, err := v.values(args[1:])
+			values, err := v.readValues(args[1:])
 			if err != nil {
 				return err
 			}
@@ -60,9 +60,9 @@ servers' memory; all who publish should name the same bounds.`,
 			return p.Print(publishedResult{seq})
 		}),
 	}
-	cmd.Flags().Int64Var(&count, "max-count", 0, "messages to keep; 0: no bound")
-	cmd.Flags().Int64Var(&size, "max-bytes", 0, "bytes of messages to keep; 0: no bound")
-	cmd.Flags().DurationVar(&age, "max-age", 0, "how long to keep these messages; 0: no bound")
+	cmd.Flags().Int64Var(&count, "max-count", 0, "messages to keep (0: unlimited)")
+	cmd.Flags().Int64Var(&size, "max-bytes", 0, "bytes of messages to keep (0: unlimited)")
+	cmd.Flags().DurationVar(&age, "max-age", 0, "how long to keep these messages (0: unlimited)")
 	return cmd
 }
 
@@ -72,19 +72,20 @@ func topicSubscribeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "subscribe NAME",
 		Short: "Print messages as they are published",
-		Long: `Print each message as it is published, until Ctrl-C. Messages that were trimmed before they could be printed are told of on
-stderr.
+		Long: `Print each message as it is published, until Ctrl-C. Messages that were trimmed before they could be
+printed are reported on stderr.
 
---from says where to begin: "now", "oldest", or a revision of the store, after which it begins. With --cursor it goes on where the last one of that
-name was, the first time with the oldest message; what was printed is not printed again unless this program was killed meanwhile.`,
+--from selects the starting point: "now", "oldest", or a store revision to start after. --cursor
+resumes from the position saved under that name, or from the oldest message on first use. A message
+is printed twice only if the previous subscriber was killed.`,
 		Example: `  muster ctl topic subscribe prices
   muster ctl topic subscribe prices --from oldest --count 10
   muster ctl topic subscribe config --cursor web-1 | while read -r line; do reload "$line"; done`,
-		RunE: g.printing(messageResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(messageResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("topic subscribe needs one argument, the topic's name")
 			}
-			start, err := startOf(from, cursor, v.cmd.Flags().Changed("from"))
+			start, err := parseStart(from, cursor, v.cmd.Flags().Changed("from"))
 			if err != nil {
 				return err
 			}
@@ -123,8 +124,8 @@ name was, the first time with the oldest message; what was printed is not printe
 		}),
 	}
 	cmd.Flags().StringVar(&from, "from", "now", "where to begin: now, oldest, or a revision")
-	cmd.Flags().StringVar(&cursor, "cursor", "", "name under which it is stored how far this is")
-	cmd.Flags().IntVar(&count, "count", 0, "end after this many messages; 0: don't")
+	cmd.Flags().StringVar(&cursor, "cursor", "", "name under which to save and resume the position")
+	cmd.Flags().IntVar(&count, "count", 0, "exit after this many messages (0: unlimited)")
 	complete(cmd, "from", "now", "oldest")
 	return cmd
 }
@@ -132,7 +133,7 @@ name was, the first time with the oldest message; what was printed is not printe
 // saveCursor waits through an outage until ctx ends, but makes one attempt in any case.
 func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Message) error {
 	for {
-		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTime)
+		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		err := t.Save(saving, cursor, m)
 		cancel()
 		if !sdk.IsTransient(err) {
@@ -144,10 +145,10 @@ func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Mess
 	}
 }
 
-func startOf(from, cursor string, given bool) (topic.Start, error) {
+func parseStart(from, cursor string, given bool) (topic.Start, error) {
 	switch {
 	case cursor != "" && given:
-		return topic.Start{}, badArgs("topic subscribe: --cursor says where to begin, and so does --from; give one of them")
+		return topic.Start{}, badArgs("topic subscribe: --cursor and --from cannot be used together")
 	case cursor != "":
 		return topic.FromCursor(cursor), nil
 	case from == "now":

@@ -16,14 +16,15 @@ func txnCommand(g *globals) *cobra.Command {
 	var interactive bool
 	cmd := &cobra.Command{
 		Use:   "txn",
-		Short: "Run several requests as one, on conditions",
-		Long: `Run several requests at once, all or none, on conditions. They are read from the input in three parts, each ended by
-an empty line: the conditions, the requests if all of them hold, the requests if one doesn't.
+		Short: "Run a conditional transaction",
+		Long: `Run several requests atomically, depending on conditions. Standard input must contain three
+sections, each ended by an empty line: the conditions, the requests to run if all conditions hold,
+and the requests to run otherwise.
 
-A condition is TARGET("KEY") OP "OPERAND": TARGET one of value, version, create, mod and lease (or val, ver, c, m), OP
-one of = != < >, and lease ids in hexadecimal. A key that doesn't exist has version "0". A request is a line of get,
-put or del with their flags.`,
-		Example: `  # take the key unless somebody has it
+A condition has the form TARGET("KEY") OP "OPERAND". TARGET is value, version, create, mod or lease
+(or val, ver, c, m), and OP is =, !=, < or >. Lease IDs are hexadecimal. A key that does not exist
+has version "0". A request is a get, put or del command with its flags.`,
+		Example: `  # create the key unless it exists
   muster ctl txn <<'EOF'
   version("leader") = "0"
 
@@ -33,9 +34,9 @@ put or del with their flags.`,
 
   EOF
 
-  # asked for part by part
+  # prompt for each section
   muster ctl txn -i`,
-		RunE: g.printing(txnResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(txnResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 0 {
 				return badArgs("txn command does not accept argument")
 			}
@@ -59,21 +60,21 @@ put or del with their flags.`,
 			return p.Print(txnResult{resp})
 		}),
 	}
-	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "ask for each part")
+	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "prompt for each section")
 	return cmd
 }
 
-// badInput is a line that can't be used.
+// badInput returns the error for an invalid input line.
 func badInput(format string, args ...any) error {
-	return &failure{code: exitInput, text: fmt.Sprintf(format, args...), hint: "see 'txn --help' for what the lines look like"}
+	return &failure{code: exitInput, text: fmt.Sprintf(format, args...), hint: "see 'txn --help' for the input format"}
 }
 
-// readTxn reads the three parts.
+// readTxn reads the conditions, the success requests and the failure requests.
 func readTxn(in io.Reader, prompt func(string)) (*pb.TxnRequest, error) {
 	lines := bufio.NewReader(in)
 	req := &pb.TxnRequest{}
 	prompt("compares:")
-	err := readPart(lines, func(line string) error {
+	err := readSection(lines, func(line string) error {
 		c, err := parseCompare(line)
 		req.Compare = append(req.Compare, c)
 		return err
@@ -86,7 +87,7 @@ func readTxn(in io.Reader, prompt func(string)) (*pb.TxnRequest, error) {
 			return nil, err
 		}
 		prompt(part.name + " requests (get, put, del):")
-		err = readPart(lines, func(line string) error {
+		err = readSection(lines, func(line string) error {
 			op, err := parseRequest(line)
 			*part.ops = append(*part.ops, op)
 			return err
@@ -95,15 +96,15 @@ func readTxn(in io.Reader, prompt func(string)) (*pb.TxnRequest, error) {
 	return req, err
 }
 
-// readPart hands over lines up to an empty one.
-func readPart(lines *bufio.Reader, fn func(line string) error) error {
+// readSection calls fn for each line up to the next empty line.
+func readSection(lines *bufio.Reader, fn func(line string) error) error {
 	for {
 		line, err := lines.ReadString('\n')
 		switch {
 		case errors.Is(err, io.EOF):
 			return &failure{
 				code: exitInput, text: "EOF",
-				hint: "the input ended within a part; each of the three ends with an empty line, the last one too", cause: err,
+				hint: "the input is incomplete; each of the three sections, including the last, must end with an empty line", cause: err,
 			}
 		case err != nil:
 			return &failure{code: exitInput, text: err.Error(), cause: err}

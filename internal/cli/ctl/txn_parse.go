@@ -53,7 +53,8 @@ func parseCompare(line string) (*pb.Compare, error) {
 	return c, nil
 }
 
-// parseComparison takes apart what follows the opening bracket; what it has read when it fails is for the message.
+// parseComparison parses the text after the opening parenthesis. On failure it returns the parts
+// parsed so far, for the error message.
 func parseComparison(s string) (key, op, operand string, ok bool) {
 	key, s, ok = cutQuoted(s)
 	if !ok {
@@ -73,7 +74,7 @@ func parseComparison(s string) (key, op, operand string, ok bool) {
 	return key, op, operand, ok && strings.TrimSpace(s) == ""
 }
 
-// cutQuoted takes a string in Go's quotes from the beginning of s.
+// cutQuoted removes a Go string literal from the start of s and returns its value.
 func cutQuoted(s string) (value, rest string, ok bool) {
 	quoted, err := strconv.QuotedPrefix(s)
 	if err != nil || quoted[0] == '\'' {
@@ -126,8 +127,8 @@ func parseRequest(line string) (*pb.RequestOp, error) {
 	return request(f.Args())
 }
 
-// splitWords splits a line at spaces. A word may be in single quotes, as it stands, or in double quotes, with Go's
-// escapes.
+// splitWords splits a line at spaces. Words in single quotes are literal, and words in double
+// quotes may contain Go escapes.
 func splitWords(line string) ([]string, error) {
 	var words []string
 	for {

@@ -17,9 +17,9 @@ import (
 func userCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "user",
-		Short: "Who may log in, and with which roles",
-		Long: `Who may log in, and with which roles. A user may do what the roles granted to him open; root, with the role root, may do
-everything. Users count once they are turned on: "auth enable".`,
+		Short: "Manage users and their roles",
+		Long: `Manage users and their roles. A user has the permissions of the granted roles, and the root role
+allows everything. Permissions are enforced only after "auth enable".`,
 		Example: `  muster ctl user add alice
   muster ctl user grant-role alice app
   muster ctl user get alice --detail`,
@@ -35,9 +35,10 @@ func userAddCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add <user name or user:password>",
 		Short: "Add a user",
-		Long:  `Add a user. The password is asked for; what stands on a command line is seen by everybody on the machine.`,
+		Long: `Add a user. The command prompts for the password, because a password on the command line is visible
+to other users of the machine.`,
 		Example: `  muster ctl user add alice
-  # for one who comes with a client certificate of that common name
+  # a user that authenticates with a client certificate of that common name
   muster ctl user add web-1 --no-password
   # the password from a file
   muster ctl user add alice --interactive=false < password`,
@@ -47,7 +48,7 @@ func userAddCommand(g *globals) *cobra.Command {
 			}
 			req := &pb.AuthUserAddRequest{Name: args[0], Password: password, Options: &authpb.UserAddOptions{NoPassword: noPassword}}
 			if password == "" && v.cmd.Flags().Changed("new-user-password") {
-				return noPasswordGiven("--new-user-password is empty", "leave the flag out to be asked")
+				return emptyPasswordError("--new-user-password is empty", "omit the flag to be prompted")
 			}
 			if !noPassword && password == "" {
 				var given bool
@@ -55,7 +56,7 @@ func userAddCommand(g *globals) *cobra.Command {
 					return badArgs("empty user name is not allowed")
 				}
 				if given && req.Password == "" {
-					return noPasswordGiven(fmt.Sprintf("the password after %s: is empty", req.Name), "give the name alone to be asked")
+					return emptyPasswordError(fmt.Sprintf("the password after %s: is empty", req.Name), "give only the name to be prompted")
 				}
 				if !given {
 					var err error
@@ -64,12 +65,12 @@ func userAddCommand(g *globals) *cobra.Command {
 					}
 				}
 			}
-			return askAuth(ctx, v, pb.AuthClient.UserAdd, req, tells[*pb.AuthUserAddResponse](fmt.Sprintf("User %s created", req.Name)))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.UserAdd, req, confirmation[*pb.AuthUserAddResponse](fmt.Sprintf("User %s created", req.Name)))
 		}),
 	}
-	cmd.Flags().BoolVar(&interactive, "interactive", true, "ask twice and don't show it; false: take a word from the input")
-	cmd.Flags().StringVar(&password, "new-user-password", "", "the password")
-	cmd.Flags().BoolVar(&noPassword, "no-password", false, "no password: the user comes with a client certificate")
+	cmd.Flags().BoolVar(&interactive, "interactive", true, "prompt for the password twice without echo; if false, read one word from standard input")
+	cmd.Flags().StringVar(&password, "new-user-password", "", "password of the new user")
+	cmd.Flags().BoolVar(&noPassword, "no-password", false, "create a user without a password, which authenticates with a client certificate")
 	return cmd
 }
 
@@ -77,14 +78,14 @@ func userDeleteCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete <user name>",
 		Short:   "Delete a user",
-		Long:    `Delete a user. What he is doing ends at once.`,
+		Long:    `Delete a user. The user's access ends immediately.`,
 		Example: `  muster ctl user delete alice`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("user delete command requires user name as its argument")
 			}
-			return askAuth(ctx, v, pb.AuthClient.UserDelete, &pb.AuthUserDeleteRequest{Name: args[0]},
-				tells[*pb.AuthUserDeleteResponse](fmt.Sprintf("User %s deleted", args[0])))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.UserDelete, &pb.AuthUserDeleteRequest{Name: args[0]},
+				confirmation[*pb.AuthUserDeleteResponse](fmt.Sprintf("User %s deleted", args[0])))
 		}),
 	}
 }
@@ -94,22 +95,22 @@ func userGetCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "get <user name>",
 		Short:   "Show a user's roles",
-		Long:    `Show a user's roles, and with --detail what they open.`,
+		Long:    `Show a user's roles and, with --detail, their permissions.`,
 		Example: `  muster ctl user get alice --detail`,
-		RunE: g.printing(roleResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(roleResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
 				return badArgs("user get command requires user name as its argument")
 			}
 			req := &pb.AuthUserGetRequest{Name: args[0]}
 			if !detail {
-				return askAuth(ctx, v, pb.AuthClient.UserGet, req, func(r *pb.AuthUserGetResponse) result {
-					return authAnswer{r, func(t *text) {
+				return callAuthAndPrint(ctx, v, pb.AuthClient.UserGet, req, func(r *pb.AuthUserGetResponse) result {
+					return authResult{r, func(t *text) {
 						t.printf("User: %s\nRoles:", args[0])
 						for _, role := range r.GetRoles() {
 							t.printf(" %s", role)
 						}
 						t.printf("\n")
-					}, quoted("Roles", r.GetRoles())}
+					}, quotedListField("Roles", r.GetRoles())}
 				})
 			}
 			user, err := callAuth(ctx, v, pb.AuthClient.UserGet, req)
@@ -130,7 +131,7 @@ func userGetCommand(g *globals) *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().BoolVar(&detail, "detail", false, "with the permissions of each role")
+	cmd.Flags().BoolVar(&detail, "detail", false, "also show the permissions of each role")
 	return cmd
 }
 
@@ -144,7 +145,7 @@ func userListCommand(g *globals) *cobra.Command {
 			if len(args) != 0 {
 				return badArgs("user list command requires no arguments")
 			}
-			return askAuth(ctx, v, pb.AuthClient.UserList, &pb.AuthUserListRequest{}, names("Users", (*pb.AuthUserListResponse).GetUsers))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.UserList, &pb.AuthUserListRequest{}, nameList("Users", (*pb.AuthUserListResponse).GetUsers))
 		}),
 	}
 }
@@ -154,7 +155,7 @@ func userPasswordCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "passwd <user name>",
 		Short:   "Change a user's password",
-		Long:    `Change a user's password. Whoever is logged in with the old one has to log in again.`,
+		Long:    `Change a user's password. Clients that logged in with the old password must log in again.`,
 		Example: `  muster ctl user passwd alice`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
@@ -164,11 +165,11 @@ func userPasswordCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return askAuth(ctx, v, pb.AuthClient.UserChangePassword, &pb.AuthUserChangePasswordRequest{Name: args[0], Password: password},
-				tells[*pb.AuthUserChangePasswordResponse]("Password updated"))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.UserChangePassword, &pb.AuthUserChangePasswordRequest{Name: args[0], Password: password},
+				confirmation[*pb.AuthUserChangePasswordResponse]("Password updated"))
 		}),
 	}
-	cmd.Flags().BoolVar(&interactive, "interactive", true, "ask twice and don't show it; false: take a word from the input")
+	cmd.Flags().BoolVar(&interactive, "interactive", true, "prompt for the password twice without echo; if false, read one word from standard input")
 	return cmd
 }
 
@@ -182,8 +183,8 @@ func userGrantRoleCommand(g *globals) *cobra.Command {
 			if len(args) != 2 {
 				return badArgs("user grant command requires user name and role name as its argument")
 			}
-			return askAuth(ctx, v, pb.AuthClient.UserGrantRole, &pb.AuthUserGrantRoleRequest{User: args[0], Role: args[1]},
-				tells[*pb.AuthUserGrantRoleResponse](fmt.Sprintf("Role %s is granted to user %s", args[1], args[0])))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.UserGrantRole, &pb.AuthUserGrantRoleRequest{User: args[0], Role: args[1]},
+				confirmation[*pb.AuthUserGrantRoleResponse](fmt.Sprintf("Role %s is granted to user %s", args[1], args[0])))
 		}),
 	}
 }
@@ -191,40 +192,43 @@ func userGrantRoleCommand(g *globals) *cobra.Command {
 func userRevokeRoleCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "revoke-role <user name> <role name>",
-		Short:   "Take a role from a user",
-		Long:    `Take a role from a user. What it opened is closed to him at once, running watches included.`,
+		Short:   "Revoke a role from a user",
+		Long:    `Revoke a role from a user. This takes effect immediately, including for running watches.`,
 		Example: `  muster ctl user revoke-role alice app`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 2 {
 				return badArgs("user revoke-role requires user name and role name as its argument")
 			}
-			return askAuth(ctx, v, pb.AuthClient.UserRevokeRole, &pb.AuthUserRevokeRoleRequest{Name: args[0], Role: args[1]},
-				tells[*pb.AuthUserRevokeRoleResponse](fmt.Sprintf("Role %s is revoked from user %s", args[1], args[0])))
+			return callAuthAndPrint(ctx, v, pb.AuthClient.UserRevokeRole, &pb.AuthUserRevokeRoleRequest{Name: args[0], Role: args[1]},
+				confirmation[*pb.AuthUserRevokeRoleResponse](fmt.Sprintf("Role %s is revoked from user %s", args[1], args[0])))
 		}),
 	}
 }
 
-// shortPassword is how long one has to be for no warning. As in etcd, any length is taken.
+// shortPassword is the length below which a password causes a warning. As in etcd, any length is
+// accepted.
 const shortPassword = 8
 
-// noPasswordGiven refuses an empty password, which mostly comes from a variable that isn't set.
-func noPasswordGiven(what, instead string) error {
-	return &failure{code: exitArgs, text: what, hint: "is the variable set that it comes from? Or " + instead +
-		"; a user who comes with a client certificate has none: user add NAME --no-password"}
+// emptyPasswordError returns the error for an empty password, which usually comes from an unset
+// variable.
+func emptyPasswordError(what, instead string) error {
+	return &failure{code: exitArgs, text: what, hint: "if it comes from a shell variable, check that the variable is set, or " + instead +
+		"; for a user with a client certificate, use 'user add NAME --no-password'"}
 }
 
-// newPassword asks for a password twice, or takes a word from the input.
+// newPassword prompts for a password twice or, if interactive is false, reads one word from
+// standard input.
 func newPassword(v *invocation, user string, interactive bool) (string, error) {
 	if !interactive {
 		var word string
 		_, err := fmt.Fscan(v.in, &word)
-		if word = strings.TrimPrefix(word, "\uFEFF"); word == "" { // the mark that some editors begin a file with
+		if word = strings.TrimPrefix(word, "\uFEFF"); word == "" { // byte order mark
 			return "", &failure{
 				code: exitInput, text: fmt.Sprintf("no password for user %s in the input", user), cause: err,
-				hint: "the input is empty: is it the right file, or the variable set that it comes from?",
+				hint: "the input is empty; check the file or variable that it comes from",
 			}
 		}
-		if strings.ContainsAny(word, "\uFFFD\x00") { // what another encoding looks like
+		if strings.ContainsAny(word, "\uFFFD\x00") { // signs of another encoding
 			return "", &failure{code: exitInput, text: fmt.Sprintf("the password for user %s is not in UTF-8", user), hint: "save the file as UTF-8"}
 		}
 		return word, nil
@@ -232,20 +236,20 @@ func newPassword(v *invocation, user string, interactive bool) (string, error) {
 	in := bufio.NewReader(v.in)
 	password, err := askSecret(v, in, fmt.Sprintf("Password of %s: ", user))
 	if err != nil {
-		return "", failed(exitArgs, "failed to ask password: %s", err)
+		return "", wrapFailure(exitArgs, "failed to ask password: %s", err)
 	}
 	if password == "" {
-		return "", noPasswordGiven("empty password", "type one")
+		return "", emptyPasswordError("empty password", "type one")
 	}
 	again, err := askSecret(v, in, fmt.Sprintf("Type password of %s again for confirmation: ", user))
 	if err != nil {
-		return "", failed(exitArgs, "failed to ask password: %s", err)
+		return "", wrapFailure(exitArgs, "failed to ask password: %s", err)
 	}
 	if again != password {
 		return "", badArgs("given passwords are different")
 	}
 	if n := utf8.RuneCountInString(password); n < shortPassword {
-		fmt.Fprintf(v.err, "Warning: a password of %d characters is soon guessed by whoever gets hold of a backup\n", n)
+		fmt.Fprintf(v.err, "Warning: a password of %d characters is easy to crack for anyone who obtains a backup\n", n)
 	}
 	return password, nil
 }

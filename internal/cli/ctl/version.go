@@ -8,14 +8,14 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The etcd whose client this stands in for.
+// The version of etcdctl that this package is compatible with.
 const etcdVersion, apiVersion = "3.7.3", "3.7"
 
 func versionCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Short:   "Print the version",
-		Long:    `Print the version of etcdctl this stands in for, and Muster's own.`,
+		Long:    `Print the compatible etcdctl version and the Muster version.`,
 		Example: `  muster ctl version`,
 		Args:    noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {

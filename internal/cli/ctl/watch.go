@@ -14,17 +14,17 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 )
 
-// watchFlags are the flags of watch, as a command and as a line of interactive mode.
+// watchFlags holds the flags of watch, both as a command and as a line in interactive mode.
 type watchFlags struct {
 	rev                      int64
 	prefix, prevKV, progress bool
 }
 
 func (o *watchFlags) register(f *pflag.FlagSet) {
-	f.Int64Var(&o.rev, "rev", 0, "revision to begin with; 0 for what happens from now on")
-	f.BoolVar(&o.prefix, "prefix", false, "all keys that begin with KEY")
-	f.BoolVar(&o.prevKV, "prev-kv", false, "also print each key as it was before")
-	f.BoolVar(&o.progress, "progress-notify", false, "also print, now and then, how far the watch is")
+	f.Int64Var(&o.rev, "rev", 0, "revision to start at (0: only future changes)")
+	f.BoolVar(&o.prefix, "prefix", false, "select all keys with the prefix KEY")
+	f.BoolVar(&o.prevKV, "prev-kv", false, "also print the previous key and value")
+	f.BoolVar(&o.progress, "progress-notify", false, "periodically print the revision that the watch has reached")
 }
 
 func watchCommand(g *globals) *cobra.Command {
@@ -32,21 +32,21 @@ func watchCommand(g *globals) *cobra.Command {
 	var interactive bool
 	cmd := &cobra.Command{
 		Use:   "watch KEY [RANGE_END] [-- COMMAND [ARG...]]",
-		Short: "Follow the changes of a key or range",
-		Long: `Follow the changes of a key, or of the keys from KEY up to, not including, RANGE_END, until Ctrl-C. Lost connections
-are made again without gap or repetition.
+		Short: "Watch a key or a range of keys for changes",
+		Long: `Watch a key, or the keys from KEY up to but not including RANGE_END, until Ctrl-C. After a lost
+connection, the watch resumes without missing or repeating events.
 
-COMMAND runs once for each event, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE
-in its environment (all but the first in quotes). KEY and RANGE_END may be given as ETCDCTL_WATCH_KEY and
-ETCDCTL_WATCH_RANGE_END.
+COMMAND runs once for each event, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY
+and ETCD_WATCH_VALUE in its environment (all but the first are quoted). KEY and RANGE_END may also
+be set by ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.
 
-With -i, lines "watch [FLAGS] KEY [RANGE_END] [-- COMMAND]" are read from the input, and "progress" asks how far all of
-these watches are.`,
+With -i, lines of the form "watch [FLAGS] KEY [RANGE_END] [-- COMMAND]" are read from standard
+input, and the line "progress" requests a progress notification for all watches.`,
 		Example: `  muster ctl watch greeting
   muster ctl watch worker/ --prefix --prev-kv
   muster ctl watch greeting --rev 42
   muster ctl watch config -- systemctl reload app`,
-		RunE: g.printing(watchResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runWithPrinter(watchResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			key, end := watchRange()
 			if key == "" && end != "" {
 				return badArgs("ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END=%q", end)
@@ -75,8 +75,8 @@ these watches are.`,
 	return cmd
 }
 
-// watch makes the watch that arguments describe; dash is where "--" stood among them, negative if nowhere. envKey and
-// envEnd come before the arguments.
+// watch returns the watch that args describe. dash is the position of "--" in args, or negative if
+// there is none. envKey and envEnd are the range from the environment.
 func (o *watchFlags) watch(args []string, dash int, envKey, envEnd string) (*watch, error) {
 	var command []string
 	if dash >= 0 {
@@ -110,7 +110,7 @@ func (o *watchFlags) watch(args []string, dash int, envKey, envEnd string) (*wat
 	}, nil
 }
 
-// watchPrinter shows what watches bring and runs their commands.
+// A watchPrinter prints watch responses and runs the watches' commands.
 type watchPrinter struct {
 	v           *invocation
 	p           Printer
@@ -130,7 +130,7 @@ func (s *watchPrinter) response(ctx context.Context, w *watch, resp *pb.WatchRes
 	if resp.GetCanceled() && !s.interactive {
 		return &failure{
 			code: exitInterrupted, text: "watch is canceled by the server",
-			hint: "the reason is above; after a compaction, read the keys anew and watch without --rev",
+			hint: "the reason is above; after a compaction, read the keys again and watch without --rev",
 		}
 	}
 	if len(w.exec) == 0 {
@@ -155,7 +155,8 @@ func (s *watchPrinter) response(ctx context.Context, w *watch, resp *pb.WatchRes
 	return nil
 }
 
-// cancelReason is the error a read at the watch's revision would have had.
+// cancelReason returns the reason for a canceled watch. For a compaction, it is the error that a
+// read would return.
 func cancelReason(resp *pb.WatchResponse) string {
 	if resp.GetCompactRevision() != 0 {
 		return "etcdserver: mvcc: required revision has been compacted"

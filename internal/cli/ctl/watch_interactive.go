@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 )
 
-// watchInteractively reads watches from the input until it ends, which is an error as in etcdctl.
+// watchInteractively reads watch commands from standard input. As in etcdctl, the end of the input
+// is an error.
 func (v *invocation) watchInteractively(ctx context.Context, s *watchStream, show *watchPrinter) error {
 	show.interactive = true
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -26,7 +27,7 @@ func (v *invocation) watchInteractively(ctx context.Context, s *watchStream, sho
 
 	lines := make(chan string)
 	ended := make(chan error, 1)
-	// A read of the input can't be interrupted, so this goroutine may outlive the command: the process ends next.
+	// Reading the input cannot be interrupted, so this goroutine may run until the process exits.
 	go func() {
 		in := bufio.NewReader(v.in)
 		for {
@@ -51,7 +52,7 @@ func (v *invocation) watchInteractively(ctx context.Context, s *watchStream, sho
 		case err := <-ended:
 			f := &failure{code: exitInput, text: fmt.Sprintf("error reading watch request line: %v", err), cause: err}
 			if errors.Is(err, io.EOF) {
-				f.hint = "the input has ended, and with it all watches; keep it open for as long as you watch"
+				f.hint = "closing standard input ends all watches; keep it open while watching"
 			}
 			return f
 		case <-ctx.Done():
@@ -60,7 +61,7 @@ func (v *invocation) watchInteractively(ctx context.Context, s *watchStream, sho
 	}
 }
 
-// watchLine does what one line says.
+// watchLine executes one line of input.
 func (v *invocation) watchLine(ctx context.Context, s *watchStream, line string) error {
 	words, err := splitWords(line)
 	if err != nil {

@@ -15,21 +15,22 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 )
 
-// watchStream is any number of watches on one stream, which is opened again where it broke. The sdk's watches have a
-// stream each; interactive mode's "progress" asks about all watches at once, which takes one stream for all.
+// A watchStream multiplexes watches on one gRPC stream, and resumes them if the stream breaks. The
+// SDK uses one stream per watch, but the interactive "progress" command needs all watches on the
+// same stream.
 //
-// The goroutine of run owns everything; requests reach it through a channel.
+// The goroutine that calls run owns all state. Other goroutines send it requests over a channel.
 type watchStream struct {
 	client   pb.WatchClient
 	warnings io.Writer
-	requests chan *watch // nil asks for progress
-	watches  []*watch    // by id, counted from 1; nil once canceled
+	requests chan *watch // nil requests a progress notification
+	watches  []*watch    // indexed by ID-1; nil once canceled
 }
 
-// watch is one watch.
+// A watch is one watch on a watchStream.
 //
-// Invariant: every event below create.StartRevision has been handed on and none at or above it; it is 0 until the watch
-// stands.
+// Invariant: all events below create.StartRevision have been delivered, and none at or above it.
+// Without --rev, StartRevision is 0 until the watch is created.
 type watch struct {
 	create *pb.WatchCreateRequest
 	exec   []string
@@ -47,36 +48,36 @@ func (s *watchStream) add(ctx context.Context, w *watch) {
 	}
 }
 
-// progress asks how far the watches are.
+// progress requests a progress notification for all watches.
 func (s *watchStream) progress(ctx context.Context) { s.add(ctx, nil) }
 
-// respond handles what comes for a watch: events, progress, or its end.
-type respond func(context.Context, *watch, *pb.WatchResponse) error
+// A watchHandler handles a watch's events, progress notifications and cancellation.
+type watchHandler func(context.Context, *watch, *pb.WatchResponse) error
 
-// run watches until ctx ends, respond fails, or the server refuses for good.
-func (s *watchStream) run(ctx context.Context, fn respond) error {
+// run watches until ctx is done, fn fails or the server returns a permanent error.
+func (s *watchStream) run(ctx context.Context, fn watchHandler) error {
 	warned := false
 	for {
-		heard, err := s.runOnce(ctx, fn)
+		responded, err := s.runOnce(ctx, fn)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if !broken(err) {
+		if !isRetryable(err) {
 			return err
 		}
-		if heard {
+		if responded {
 			warned = false
 		}
 		if !warned {
 			termescape.Fprintf(s.warnings, "Warning: the watch has no connection: %s%s; trying again\n", message(err), lastCause(err.Error()))
 			warned = true
 		}
-		retry.Sleep(ctx, retryPause)
+		retry.Sleep(ctx, retryInterval)
 	}
 }
 
-// broken tells whether a stream that ended with err may work when opened again.
-func broken(err error) bool {
+// isRetryable reports whether a stream that failed with err should be reopened.
+func isRetryable(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Internal, codes.ResourceExhausted:
 		return true
@@ -84,8 +85,9 @@ func broken(err error) bool {
 	return false
 }
 
-// runOnce watches on one stream until it breaks. heard tells that the server has answered.
-func (s *watchStream) runOnce(ctx context.Context, fn respond) (heard bool, err error) {
+// runOnce watches on one stream until it breaks. responded reports whether the server sent
+// anything.
+func (s *watchStream) runOnce(ctx context.Context, fn watchHandler) (responded bool, err error) {
 	streaming, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := s.client.Watch(streaming)
@@ -109,19 +111,19 @@ func (s *watchStream) runOnce(ctx context.Context, fn respond) (heard bool, err 
 			s.watches = append(s.watches, w)
 			s.create(stream, len(s.watches)-1)
 		case resp := <-responses:
-			heard = true
-			if err := s.accept(ctx, resp, fn); err != nil {
-				return heard, err
+			responded = true
+			if err := s.dispatch(ctx, resp, fn); err != nil {
+				return responded, err
 			}
 		case err := <-failed:
-			return heard, err
+			return responded, err
 		case <-ctx.Done():
-			return heard, ctx.Err()
+			return responded, ctx.Err()
 		}
 	}
 }
 
-// receive hands on what arrives until the stream or ctx ends.
+// receive forwards responses until the stream fails or ctx is done.
 func receive(ctx context.Context, stream pb.Watch_WatchClient, responses chan<- *pb.WatchResponse, failed chan<- error) {
 	for {
 		resp, err := stream.Recv()
@@ -145,14 +147,14 @@ func (s *watchStream) create(stream pb.Watch_WatchClient, i int) {
 	send(stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: s.watches[i].create}})
 }
 
-// send leaves a failure to Recv, which has its reason.
+// send ignores errors, because Recv returns the reason.
 func send(stream pb.Watch_WatchClient, req *pb.WatchRequest) { _ = stream.Send(req) }
 
-// accept takes a response in and hands it on to the watches it is about.
-func (s *watchStream) accept(ctx context.Context, resp *pb.WatchResponse, fn respond) error {
+// dispatch updates the watches that resp belongs to and passes it to fn.
+func (s *watchStream) dispatch(ctx context.Context, resp *pb.WatchResponse, fn watchHandler) error {
 	rev := resp.GetHeader().GetRevision()
 	if resp.GetWatchId() < 0 && !resp.GetCanceled() {
-		// The answer to a progress request is about every watch.
+		// The response to a progress request applies to every watch.
 		for _, w := range s.watches {
 			if w == nil {
 				continue
@@ -183,7 +185,7 @@ func (s *watchStream) accept(ctx context.Context, resp *pb.WatchResponse, fn res
 		w.create.StartRevision = max(w.create.StartRevision, rev+1)
 	default:
 		events := resp.GetEvents()
-		// A member may begin with revisions this watch has had.
+		// Drop events that this watch has already delivered.
 		for len(events) > 0 && events[0].GetKv().GetModRevision() < w.create.GetStartRevision() {
 			events = events[1:]
 		}
@@ -196,7 +198,8 @@ func (s *watchStream) accept(ctx context.Context, resp *pb.WatchResponse, fn res
 	return fn(ctx, w, resp)
 }
 
-// find is the watch a response is about. One that could not be made is canceled under id -1: it is the last one asked for.
+// find returns the watch that resp belongs to, and its index. A failed creation is reported with ID
+// -1 and belongs to the most recent watch.
 func (s *watchStream) find(resp *pb.WatchResponse) (*watch, int) {
 	i := int(resp.GetWatchId()) - 1
 	if i < 0 {

@@ -20,46 +20,47 @@ func backupCommand() *cobra.Command {
 	var from, to, fromLog, toLog string
 	cmd := &cobra.Command{
 		Use:   "backup --data-dir DIR --backup-dir DIR",
-		Short: "Make a new cluster's data directory from that of a member",
-		Long: `Make a new cluster's data directory from that of a member, which may be running. 'muster server --data-dir' starts it as a cluster
-of one, which others may join. From another host there is 'snapshot save', without --api 2.`,
+		Short: "Copy a member's data into a data directory for a new cluster",
+		Long: `Copy a member's data into a data directory for a new cluster. The member may be running. 'muster
+server --data-dir' starts the copy as a single-member cluster, which other members can join. To back
+up from another host, use 'snapshot save' without --api 2.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			err := errors.New("--data-dir and --backup-dir are needed")
 			if fromLog != "" || toLog != "" {
-				err = errors.New("--wal-dir and --backup-wal-dir are not supported: the data directory knows where its log is; leave them out")
+				err = errors.New("--wal-dir and --backup-wal-dir are not supported: the log is found through the data directory; omit these flags")
 			} else if from != "" && to != "" {
 				err = backup(cmd.Context(), from, to)
 			}
 			if err != nil {
-				return report(cmd, refused(exitError, err))
+				return report(cmd, prefixedError(exitError, err))
 			}
 			return nil
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&from, "data-dir", "", "the member's data directory")
-	f.StringVar(&to, "backup-dir", "", "the directory to make")
+	f.StringVar(&to, "backup-dir", "", "directory to create")
 	f.StringVar(&fromLog, "wal-dir", "", "not supported")
 	f.StringVar(&toLog, "backup-wal-dir", "", "not supported")
-	f.Bool("with-v3", true, "changes nothing: the keys of both versions are the same")
+	f.Bool("with-v3", true, "ignored, because API versions 2 and 3 share the same keys")
 	return cmd
 }
 
-// backup goes by way of a snapshot, which is how any cluster begins with another one's data.
+// backup writes the state in from to a temporary snapshot and restores it into to.
 func backup(ctx context.Context, from, to string) (err error) {
-	beside := filepath.Dir(filepath.Clean(to))
-	if err := vfs.EnsureDir(vfs.OS(), beside); err != nil {
+	parent := filepath.Dir(filepath.Clean(to))
+	if err := vfs.EnsureDir(vfs.OS(), parent); err != nil {
 		return err
 	}
 	state, err := node.StoppedState(ctx, vfs.OS(), from)
 	if errors.Is(err, vfs.ErrLocked) {
-		state, err = runningState(ctx, from, beside)
+		state, err = runningState(ctx, from, parent)
 	}
 	if err != nil {
 		return err
 	}
-	file, err := os.CreateTemp(beside, "backup-*.db")
+	file, err := os.CreateTemp(parent, "backup-*.db")
 	if err != nil {
 		return err
 	}
@@ -69,10 +70,10 @@ func backup(ctx context.Context, from, to string) (err error) {
 	}
 	cfg := server.Default()
 	cfg.DataDir = to
-	founding, err := cfg.Founding()
+	nodeCfg, err := cfg.Founding()
 	if err != nil {
 		return err
 	}
-	_, err = restore.Snapshot(ctx, founding, file.Name(), restore.Options{})
+	_, err = restore.Snapshot(ctx, nodeCfg, file.Name(), restore.Options{})
 	return err
 }

@@ -11,18 +11,20 @@ import (
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
 )
 
-// etcdctlVersion is the last etcdctl with this grammar in Debian, and the one that it is held against.
+// etcdctlVersion is the last etcdctl release in Debian with the v2 commands. The tests compare
+// against its output.
 const etcdctlVersion = "3.4.23"
 
-// Command is the tree of commands. use is its name, path how the user types it, for the examples.
+// Command returns the command tree. use is its name, and path is the invocation shown in examples.
 func Command(use, path string) *cobra.Command {
 	g := &globals{}
 	root := &cobra.Command{
 		Use:   use,
-		Short: "Keys and directories, as version 2 of etcd has them",
-		Long: `Talk to a running cluster in the grammar of etcdctl's version 2. The keys are those that version 3 sees.
+		Short: "Manage keys and directories with etcd's v2 API",
+		Long: `Manage a running cluster with the v2 commands of etcdctl. API versions 2 and 3 share the same keys.
 
-Every global flag is also an environment variable: ETCDCTL_ENDPOINTS for --endpoints. A flag wins over the environment.`,
+Every global flag can also be set by an environment variable, such as ETCDCTL_ENDPOINTS for
+--endpoints. Flags take precedence.`,
 		Example: `  muster ctl --api 2 set /app/color blue --ttl 60
   muster ctl --api 2 ls --recursive -p /app
   muster ctl --api 2 exec-watch --recursive /app -- sh -c 'echo "$ETCD_WATCH_KEY is now $ETCD_WATCH_VALUE"'`,
@@ -30,15 +32,15 @@ Every global flag is also an environment variable: ETCDCTL_ENDPOINTS for --endpo
 		SilenceErrors: true,
 		Version:       "2",
 		Args:          cobra.ArbitraryArgs,
-		RunE:          unknown(exitInput),
+		RunE:          rejectUnknown(exitInput),
 	}
 	root.SetVersionTemplate(fmt.Sprintf("etcdctl version: %s\nAPI version: 2\n", etcdctlVersion))
 	root.CompletionOptions.DisableDefaultCmd = true
 	g.register(root.PersistentFlags())
 	root.AddCommand(
 		getCommand(g), lsCommand(g), setCommand(g), mkCommand(g), updateCommand(g), rmCommand(g), rmdirCommand(g),
-		dirCommand(g, "mkdir", "Make a new directory", client.Absent),
-		dirCommand(g, "setdir", "Make a directory, or change the time to live of one that is there", client.Any),
+		dirCommand(g, "mkdir", "Create a directory", client.Absent),
+		dirCommand(g, "setdir", "Create a directory, or change the time to live of an existing one", client.Any),
 		dirCommand(g, "updatedir", "Change the time to live of a directory", client.Present),
 		watchCommand(g), execWatchCommand(g), backupCommand(),
 		healthCommand(g), memberCommand(g), userCommand(g), roleCommand(g), authCommand(g),
@@ -57,8 +59,9 @@ func visit(cmd *cobra.Command, fn func(*cobra.Command)) {
 	}
 }
 
-// unknown is for a group of commands: help without arguments, a refusal of those that name no command.
-func unknown(code int) func(*cobra.Command, []string) error {
+// rejectUnknown returns the RunE function of a command group. It prints help if there are no
+// arguments, and otherwise fails with code.
+func rejectUnknown(code int) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			return cmd.Help()
@@ -67,14 +70,15 @@ func unknown(code int) func(*cobra.Command, []string) error {
 	}
 }
 
-// group is a command that only has others below it.
-func group(use, short string, below ...*cobra.Command) *cobra.Command {
-	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.ArbitraryArgs, RunE: unknown(exitInput)}
-	cmd.AddCommand(below...)
+// group returns a command that only contains subcommands.
+func group(use, short string, subcommands ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.ArbitraryArgs, RunE: rejectUnknown(exitInput)}
+	cmd.AddCommand(subcommands...)
 	return cmd
 }
 
-// SingleDash rewrites the -flag form, which etcdctl took as well, to --flag. What follows -- is somebody else's.
+// SingleDash rewrites -flag, which etcdctl also accepted, to --flag. Arguments after "--" are left
+// unchanged.
 func SingleDash(args []string) []string {
 	end := slices.Index(args, "--")
 	if end < 0 {

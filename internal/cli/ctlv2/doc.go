@@ -1,24 +1,29 @@
-// Package ctlv2 is `muster ctl` in the grammar of etcd's version 2: directories, set, get, mk, ls, rm, watch, exec-watch, members,
-// users and roles over /v2. ETCDCTL_API=2 or --api 2 choose it, also under etcdctl's name.
+// Package ctlv2 implements the v2 commands of "muster ctl" on top of /v2: set, get, mk, ls, rm,
+// watch, exec-watch, and the commands for directories, members, users and roles. ETCDCTL_API=2 or
+// --api 2 selects them, also when the program runs as etcdctl.
 //
 // # Main types
 //
-// Command builds the tree of commands. An invocation is one run of a command: its streams, flags and client.
+// [Command] builds the command tree. An invocation holds the streams, flags and client of one run.
 //
 // # Guarantees
 //
-// Output, error lines and exit codes are those of etcdctl 3.4, recorded in testdata: 1 for wrong arguments and failures with members, users and roles, 2 for
-// no connection, 4 for a refusal of a key's request, 5 for an unhealthy cluster.
+// Output, error messages and exit codes match etcdctl 3.4, as recorded in testdata. The exit code
+// is 1 for invalid arguments and for failed member, user and role commands, 2 for no connection, 4
+// for a rejected key request and 5 for an unhealthy cluster.
 //
-// # Where it differs from etcdctl, on purpose
+// # Deliberate differences from etcdctl
 //
-// Global flags may also stand after the command. A wrong --output is refused before anything is sent. The members are asked in
-// the order given, not a random one. A refusal by the server is told in its words, where etcdctl may know only its status. Passwords
-// are left out of --debug. exec-watch starts its commands in the order of the events and waits for them when it ends; its
-// key is what stands before --, where etcdctl without a flag takes the command's last word for it.
-// backup makes the data directory of a new cluster of one from that of a member, which may be running.
+//   - Global flags may also follow the command.
+//   - An invalid --output is rejected before any request is sent.
+//   - Members are tried in the given order, not in random order.
+//   - Server errors are printed with the server's text, where etcdctl may print only the status.
+//   - --debug omits passwords.
+//   - exec-watch starts its commands in event order and waits for them before it exits. Its key is
+//     the argument before "--", whereas etcdctl without flags uses the last argument.
+//   - backup creates the data directory of a new single-member cluster, even from a running member.
 //
 // # Concurrency
 //
-// A tree of commands runs once; nothing in the package is global.
+// A command tree runs once. The package has no global state.
 package ctlv2

@@ -9,16 +9,16 @@ import (
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
 )
 
-// etcdctl's exit codes.
+// The exit codes, which are the same as in etcdctl.
 const (
-	exitError      = 1 // wrong arguments, too
+	exitError      = 1 // includes invalid arguments
 	exitConnection = 2
 	exitInput      = 3
 	exitServer     = 4
 	exitUnhealthy  = 5
 )
 
-// failure is an error with its exit code and all that is printed of it.
+// A failure is an error with an exit code. text is the complete message to print.
 type failure struct {
 	code int
 	text string
@@ -28,23 +28,23 @@ func (f *failure) Error() string { return f.text }
 func (f *failure) ExitCode() int { return f.code }
 func (*failure) Reported() bool  { return true }
 
-// plain is an error that is told in these words alone, which are etcdctl's.
-func plain(format string, args ...any) error {
+// plainError returns an error that is printed without a prefix.
+func plainError(format string, args ...any) error {
 	return &failure{exitError, fmt.Sprintf(format, args...)}
 }
 
-// refused is an error in the words of commands on keys, which start with "Error:" and two spaces.
-func refused(code int, err error) error {
+// prefixedError formats err as the key commands do, after "Error:" and two spaces.
+func prefixedError(code int, err error) error {
 	text := fmt.Sprintf("Error:  %v", err)
-	if nobody := (*client.Unavailable)(nil); errors.As(err, &nobody) {
-		text += "\n" + nobody.Detail()
+	if unavailable := (*client.Unavailable)(nil); errors.As(err, &unavailable) {
+		text += "\n" + unavailable.Detail()
 	}
 	return &failure{code, text}
 }
 
-// badArgs is a mistake in the arguments.
+// badArgs returns a usage error.
 func badArgs(format string, args ...any) error {
-	return refused(exitError, fmt.Errorf(format, args...))
+	return prefixedError(exitError, fmt.Errorf(format, args...))
 }
 
 var (
@@ -52,7 +52,7 @@ var (
 	errNoValue = badArgs("value required")
 )
 
-// report writes err for the user. main only takes its exit code.
+// report prints err and returns it with an exit code for main.
 func report(cmd *cobra.Command, err error) error {
 	f := (*failure)(nil)
 	if !errors.As(err, &f) {

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// globals are the flags of all commands.
+// globals holds the flags shared by all commands.
 type globals struct {
 	endpoints, endpoint, peers string
 	discoveryDomain            string
@@ -33,32 +33,32 @@ type globals struct {
 	flags *pflag.FlagSet
 }
 
-// defaultEndpoints has etcd's port from before it had a registered one, as etcdctl does.
+// defaultEndpoints includes etcd's legacy port 4001, as in etcdctl.
 const defaultEndpoints = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 
 var outputs = []string{"simple", "extended", "json"}
 
 func (g *globals) register(f *pflag.FlagSet) {
 	g.flags = f
-	f.StringVar(&g.endpoints, "endpoints", "", "members to talk to, separated by commas (default "+defaultEndpoints+")")
-	f.StringVar(&g.endpoint, "endpoint", "", "as --endpoints")
-	f.StringVarP(&g.peers, "peers", "C", "", "as --endpoints")
+	f.StringVar(&g.endpoints, "endpoints", "", "comma-separated member URLs (default "+defaultEndpoints+")")
+	f.StringVar(&g.endpoint, "endpoint", "", "alias for --endpoints")
+	f.StringVarP(&g.peers, "peers", "C", "", "alias for --endpoints")
 	f.StringVarP(&g.discoveryDomain, "discovery-srv", "D", "", "domain whose SRV records name the members")
 	f.StringVar(&g.discoveryName, "discovery-srv-name", "", "suffix of the SRV service name")
 	f.BoolVar(&g.insecureDiscovery, "insecure-discovery", false, "accept plain-text members from --discovery-srv")
-	f.BoolVar(&g.noSync, "no-sync", false, "ask the endpoints given, not those that the cluster publishes")
+	f.BoolVar(&g.noSync, "no-sync", false, "use the given endpoints instead of those that the cluster advertises")
 	f.BoolVar(&g.debug, "debug", false, "write each request to stderr as a curl command")
 	f.StringVarP(&g.output, "output", "o", "simple", "output format: simple, extended or json")
 	f.StringVar(&g.cert, "cert-file", "", "client certificate file")
 	f.StringVar(&g.key, "key-file", "", "client key file")
-	f.StringVar(&g.ca, "ca-file", "", "certificates of the authorities to trust for servers")
-	f.StringVarP(&g.user, "username", "u", "", "NAME[:PASSWORD]; asks for a password that isn't given")
-	f.DurationVar(&g.timeout, "timeout", 2*time.Second, "how long a member may take to begin its answer")
-	f.DurationVar(&g.totalTimeout, "total-timeout", 5*time.Second, "how long a command may take, but for watches")
-	f.String("api", "2", "the grammar to speak: 3 for all that a cluster does")
+	f.StringVar(&g.ca, "ca-file", "", "file of CA certificates for verifying servers")
+	f.StringVarP(&g.user, "username", "u", "", "log in as NAME[:PASSWORD]; prompts for the password if it is omitted")
+	f.DurationVar(&g.timeout, "timeout", 2*time.Second, "timeout for a member to start responding")
+	f.DurationVar(&g.totalTimeout, "total-timeout", 5*time.Second, "timeout for the whole command, except for watches")
+	f.String("api", "2", "etcd API version: 2, or 3 for the full set of commands")
 }
 
-// resolve takes flags that weren't given from the environment.
+// resolve sets the flags that were not given from the environment.
 func (g *globals) resolve() error {
 	if err := config.Bind(g.flags, config.Prefixed(config.Getenv, clientenv.Prefixes[:]...)); err != nil {
 		return badArgs("%v", err)
@@ -69,8 +69,8 @@ func (g *globals) resolve() error {
 	return nil
 }
 
-// members lists the endpoints as URLs.
-func (g *globals) members(ctx context.Context, warnings io.Writer) ([]string, error) {
+// resolveEndpoints returns the endpoints as URLs.
+func (g *globals) resolveEndpoints(ctx context.Context, warnings io.Writer) ([]string, error) {
 	all := strings.Split(cmp.Or(g.endpoints, g.endpoint, g.peers, defaultEndpoints), ",")
 	if g.discoveryDomain != "" {
 		var err error
@@ -86,14 +86,14 @@ func (g *globals) members(ctx context.Context, warnings io.Writer) ([]string, er
 	return all, nil
 }
 
-// config is what the flags say about how to connect.
+// config returns the client configuration that the flags describe.
 func (g *globals) config(ctx context.Context, v *invocation) (client.Config, error) {
 	cfg := client.Config{Timeout: g.timeout, DialTimeout: g.totalTimeout}
 	if g.debug {
 		cfg.Debug = v.err
 	}
 	var err error
-	if cfg.Endpoints, err = g.members(ctx, v.err); err != nil {
+	if cfg.Endpoints, err = g.resolveEndpoints(ctx, v.err); err != nil {
 		return cfg, err
 	}
 	if cfg.TLS, err = sdk.LoadTLS(g.ca, g.cert, g.key); err != nil {

@@ -13,20 +13,20 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// betweenChecks is how long cluster-health --forever rests.
-const betweenChecks = 10 * time.Second
+// healthInterval is the time between the checks of cluster-health --forever.
+const healthInterval = 10 * time.Second
 
 func healthCommand(g *globals) *cobra.Command {
 	var forever bool
 	cmd := &cobra.Command{
 		Use:   "cluster-health",
-		Short: "Tell which members serve; the exit code is 5 unless all do",
+		Short: "Check the health of all members; the exit code is 5 if any is unhealthy",
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {
 			v.debugf("Cluster-Endpoints: %s", strings.Join(v.client.Endpoints(), ", "))
-			members, err := v.client.Members(v.begin(ctx))
+			members, err := v.client.Members(v.startTimeout(ctx))
 			if err != nil {
 				fmt.Fprintln(v.out, "cluster may be unhealthy: failed to list members")
-				return refused(exitServer, err)
+				return prefixedError(exitServer, err)
 			}
 			for {
 				all := checkMembers(ctx, v.out, v.client, members)
@@ -37,7 +37,7 @@ func healthCommand(g *globals) *cobra.Command {
 					return nil
 				}
 				fmt.Fprintf(v.out, "\nnext check after 10 second...\n\n")
-				if !retry.Sleep(ctx, betweenChecks) {
+				if !retry.Sleep(ctx, healthInterval) {
 					return ctx.Err()
 				}
 			}
@@ -47,7 +47,8 @@ func healthCommand(g *globals) *cobra.Command {
 	return cmd
 }
 
-// checkMembers asks all members how they are and prints it, with what that makes of the cluster.
+// checkMembers prints the health of each member and of the cluster, and reports whether all members
+// are healthy.
 func checkMembers(ctx context.Context, out io.Writer, c *client.Client, members []client.Member) (all bool) {
 	healthy := 0
 	for _, m := range members {
@@ -66,7 +67,7 @@ func checkMembers(ctx context.Context, out io.Writer, c *client.Client, members 
 	return healthy == len(members)
 }
 
-// checkMember believes the first of a member's URLs that answers.
+// checkMember prints and returns the health reported by the first of m's URLs that responds.
 func checkMember(ctx context.Context, out io.Writer, c *client.Client, m client.Member) bool {
 	if len(m.ClientURLs) == 0 {
 		fmt.Fprintf(out, "member %s is unreachable: no available published client urls\n", m.ID)

@@ -20,13 +20,14 @@ import (
 type invocation struct {
 	g        *globals
 	in       io.Reader
-	lines    *bufio.Reader // of in: passwords and values may come one after another
+	lines    *bufio.Reader // buffers in, which may hold a password and then a value
 	out, err io.Writer
 	client   *client.Client
-	end      context.CancelFunc // of the time for requests
+	cancel   context.CancelFunc // cancels the --total-timeout context
 }
 
-// run makes a command's function of one that works on an invocation. SIGINT is a good end for it.
+// run adapts fn to a RunE function. SIGINT ends the command without an error, except at a password
+// prompt.
 func (g *globals) run(fn func(context.Context, *invocation, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		v := &invocation{g: g, in: cmd.InOrStdin(), out: cmd.OutOrStdout(), err: cmd.ErrOrStderr()}
@@ -35,11 +36,11 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 		defer stop()
 		err := g.resolve()
 		if err == nil {
-			err = v.connect(ctx) // first of all: it may ask for a password
+			err = v.connect(ctx) // must come first, because it may prompt for a password
 		}
 		if err == nil {
 			err = fn(ctx, v, args)
-			v.end()
+			v.cancel()
 			v.client.Close()
 		}
 		if err == nil || ctx.Err() != nil {
@@ -49,22 +50,23 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 	}
 }
 
-// connect makes the client for the endpoints that were given.
+// connect creates the client for the configured endpoints.
 func (v *invocation) connect(ctx context.Context) error {
 	cfg, err := v.g.config(ctx, v)
-	v.client, v.end = client.New(cfg), func() {}
+	v.client, v.cancel = client.New(cfg), func() {}
 	return err
 }
 
-// begin starts the time that requests have, --total-timeout. What is read from the input comes before it.
-func (v *invocation) begin(ctx context.Context) context.Context {
-	ctx, v.end = context.WithTimeout(ctx, v.g.totalTimeout)
+// startTimeout returns a context limited by --total-timeout. Callers read their input first.
+func (v *invocation) startTimeout(ctx context.Context) context.Context {
+	ctx, v.cancel = context.WithTimeout(ctx, v.g.totalTimeout)
 	return ctx
 }
 
-// open begins, and has the client find the members.
+// open starts the timeout and, unless --no-sync is set, replaces the endpoints with the members'
+// client URLs.
 func (v *invocation) open(ctx context.Context) (context.Context, *client.Client, error) {
-	ctx = v.begin(ctx)
+	ctx = v.startTimeout(ctx)
 	if !v.g.noSync {
 		if err := v.sync(ctx, v.client); err != nil {
 			return nil, nil, err
@@ -77,16 +79,16 @@ func (v *invocation) open(ctx context.Context) (context.Context, *client.Client,
 func (v *invocation) sync(ctx context.Context, c *client.Client) error {
 	v.debugf("start to sync cluster using endpoints(%s)", strings.Join(c.Endpoints(), ","))
 	err := c.Sync(ctx)
-	var nobody *client.Unavailable
+	var unavailable *client.Unavailable
 	switch {
 	case errors.Is(err, client.ErrNoEndpoints):
 		given := strings.Join(c.Endpoints(), ",")
 		return &failure{exitServer, "etcd cluster has no published client endpoints.\n" +
 			"Try '--no-sync' if you want to access non-published client endpoints(" + given + ").\nError:  " + err.Error()}
-	case errors.As(err, &nobody), errors.Is(err, context.DeadlineExceeded):
-		return refused(exitConnection, err)
+	case errors.As(err, &unavailable), errors.Is(err, context.DeadlineExceeded):
+		return prefixedError(exitConnection, err)
 	}
-	// Another error, such as missing rights, leaves the endpoints as they were given.
+	// After any other error, such as a permission error, the given endpoints remain in use.
 	v.debugf("got endpoints(%s) after sync", strings.Join(c.Endpoints(), ","))
 	return nil
 }
@@ -97,21 +99,20 @@ func (v *invocation) debugf(format string, args ...any) {
 	}
 }
 
-// credentials splits NAME:PASSWORD, and asks for a password that isn't there.
+// credentials splits NAME[:PASSWORD], and prompts for the password if it is missing.
 func (v *invocation) credentials(prompt, user string) (name, password string, err error) {
 	name, password, given := strings.Cut(user, ":")
 	if !given {
-		password, err = v.ask(prompt)
+		password, err = v.askPassword(prompt)
 	}
 	return name, password, err
 }
 
-// ask reads a password.
-func (v *invocation) ask(prompt string) (string, error) {
+func (v *invocation) askPassword(prompt string) (string, error) {
 	return ctl.AskSecret(v.in, v.lines, v.err, prompt)
 }
 
-// argument is args[i], or the whole input if that isn't there.
+// argument returns args[i] or, if it is missing, all of standard input.
 func (v *invocation) argument(args []string, i int) (string, error) {
 	if i < len(args) {
 		return args[i], nil

@@ -9,13 +9,13 @@ import (
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
 )
 
-// onKey makes a command's function of one request about args[0], whose answer it prints.
-func (g *globals) onKey(ask func(context.Context, *client.Client, string) (*client.Response, error)) func(*cobra.Command, []string) error {
+// onKey returns a RunE function that calls do with the key in args[0] and prints the response.
+func (g *globals) onKey(do func(context.Context, *client.Client, string) (*client.Response, error)) func(*cobra.Command, []string) error {
 	return g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) == 0 {
 			return errNoKey
 		}
-		r, err := v.answer(ctx, func(ctx context.Context, c *client.Client) (*client.Response, error) { return ask(ctx, c, args[0]) })
+		r, err := v.request(ctx, func(ctx context.Context, c *client.Client) (*client.Response, error) { return do(ctx, c, args[0]) })
 		if err != nil {
 			return err
 		}
@@ -23,8 +23,8 @@ func (g *globals) onKey(ask func(context.Context, *client.Client, string) (*clie
 	})
 }
 
-// onValue is onKey for commands that take a value, from the input if it is no argument.
-func (g *globals) onValue(ask func(_ context.Context, _ *client.Client, key, value string) (*client.Response, error)) func(*cobra.Command, []string) error {
+// onValue is like onKey for commands that also take a value, from args[1] or standard input.
+func (g *globals) onValue(do func(_ context.Context, _ *client.Client, key, value string) (*client.Response, error)) func(*cobra.Command, []string) error {
 	return g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) == 0 {
 			return errNoKey
@@ -33,8 +33,8 @@ func (g *globals) onValue(ask func(_ context.Context, _ *client.Client, key, val
 		if err != nil {
 			return err
 		}
-		r, err := v.answer(ctx, func(ctx context.Context, c *client.Client) (*client.Response, error) {
-			return ask(ctx, c, args[0], value)
+		r, err := v.request(ctx, func(ctx context.Context, c *client.Client) (*client.Response, error) {
+			return do(ctx, c, args[0], value)
 		})
 		if err != nil {
 			return err
@@ -43,28 +43,28 @@ func (g *globals) onValue(ask func(_ context.Context, _ *client.Client, key, val
 	})
 }
 
-// answer asks the cluster. A refusal has the words and code of commands on keys.
-func (v *invocation) answer(ctx context.Context, ask func(context.Context, *client.Client) (*client.Response, error)) (*client.Response, error) {
+// request calls do with the client, and formats any error as the key commands do.
+func (v *invocation) request(ctx context.Context, do func(context.Context, *client.Client) (*client.Response, error)) (*client.Response, error) {
 	ctx, c, err := v.open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r, err := ask(ctx, c)
+	r, err := do(ctx, c)
 	if err != nil {
-		return nil, refused(exitServer, err)
+		return nil, prefixedError(exitServer, err)
 	}
 	return r, nil
 }
 
 func ttlFlag(f *pflag.FlagSet, ttl *int) {
-	f.IntVar(ttl, "ttl", 0, "time to live in seconds; 0 for no end")
+	f.IntVar(ttl, "ttl", 0, "time to live in seconds (0: never expire)")
 }
 
-// readFlags adds what all reads have. --consistent is what --quorum was called before.
+// readFlags adds the flags shared by get and ls. --consistent is the old name of --quorum.
 func readFlags(f *pflag.FlagSet, get *client.Get) {
 	f.BoolVar(&get.Sorted, "sort", false, "sort the result")
-	f.BoolVarP(&get.Quorum, "quorum", "q", false, "read what a majority has agreed on, not what one member knows")
-	f.BoolVar(&get.Quorum, "consistent", false, "as --quorum")
+	f.BoolVarP(&get.Quorum, "quorum", "q", false, "read through the quorum instead of from one member's local state")
+	f.BoolVar(&get.Quorum, "consistent", false, "alias for --quorum")
 }
 
 func getCommand(g *globals) *cobra.Command {
@@ -75,12 +75,12 @@ func getCommand(g *globals) *cobra.Command {
 		if len(args) == 0 {
 			return errNoKey
 		}
-		r, err := v.answer(ctx, func(ctx context.Context, c *client.Client) (*client.Response, error) { return c.Get(ctx, args[0], get) })
+		r, err := v.request(ctx, func(ctx context.Context, c *client.Client) (*client.Response, error) { return c.Get(ctx, args[0], get) })
 		if err != nil {
 			return err
 		}
 		if r.Node.Dir {
-			return plain("%s: is a directory", r.Node.Key)
+			return plainError("%s: is a directory", r.Node.Key)
 		}
 		return v.show(r)
 	})
@@ -90,14 +90,14 @@ func getCommand(g *globals) *cobra.Command {
 func lsCommand(g *globals) *cobra.Command {
 	var get client.Get
 	var markDirs bool
-	cmd := &cobra.Command{Use: "ls [key]", Short: "List a directory; without a key, the top one"}
+	cmd := &cobra.Command{Use: "ls [key]", Short: "List a directory (default: the root)"}
 	f := cmd.Flags()
 	readFlags(f, &get)
-	f.BoolVarP(&get.Recursive, "recursive", "r", false, "list also what is in directories below")
-	f.BoolVarP(&markDirs, "p", "p", false, "put a slash behind the names of directories")
+	f.BoolVarP(&get.Recursive, "recursive", "r", false, "list subdirectories recursively")
+	f.BoolVarP(&markDirs, "p", "p", false, "append a slash to directory names")
 	cmd.RunE = g.run(func(ctx context.Context, v *invocation, args []string) error {
 		args = append(args, "/")
-		r, err := v.answer(ctx, func(ctx context.Context, c *client.Client) (*client.Response, error) { return c.Get(ctx, args[0], get) })
+		r, err := v.request(ctx, func(ctx context.Context, c *client.Client) (*client.Response, error) { return c.Get(ctx, args[0], get) })
 		switch {
 		case err != nil:
 			return err
@@ -116,12 +116,13 @@ func setCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set <key> [value]",
 		Short: "Set the value of a key",
-		Long:  "Set the value of a key; without one, to what the input has. Put -- before a key whose value begins with a dash.",
+		Long: `Set the value of a key. If the value is omitted, it is read from standard input. Put -- before the
+key if the value begins with a dash.`,
 	}
 	f := cmd.Flags()
 	ttlFlag(f, &put.TTL)
-	f.StringVar(&put.PrevValue, "swap-with-value", "", "only if this is the value now")
-	f.Uint64Var(&put.PrevIndex, "swap-with-index", 0, "only if this is the key's modified index now")
+	f.StringVar(&put.PrevValue, "swap-with-value", "", "proceed only if the key currently has this value")
+	f.Uint64Var(&put.PrevIndex, "swap-with-index", 0, "proceed only if the key currently has this modified index")
 	cmd.RunE = g.onValue(func(ctx context.Context, c *client.Client, key, value string) (*client.Response, error) {
 		put.Value = value
 		return c.Put(ctx, key, put)
@@ -132,9 +133,9 @@ func setCommand(g *globals) *cobra.Command {
 func mkCommand(g *globals) *cobra.Command {
 	put := client.Put{Exist: client.Absent}
 	var inOrder bool
-	cmd := &cobra.Command{Use: "mk <key> [value]", Short: "Make a new key"}
+	cmd := &cobra.Command{Use: "mk <key> [value]", Short: "Create a key"}
 	ttlFlag(cmd.Flags(), &put.TTL)
-	cmd.Flags().BoolVar(&inOrder, "in-order", false, "make a key in the directory <key>, named after those before it")
+	cmd.Flags().BoolVar(&inOrder, "in-order", false, "create a key with an increasing name in the directory <key>")
 	cmd.RunE = g.onValue(func(ctx context.Context, c *client.Client, key, value string) (*client.Response, error) {
 		if inOrder {
 			return c.Append(ctx, key, value, put.TTL)
@@ -147,7 +148,7 @@ func mkCommand(g *globals) *cobra.Command {
 
 func updateCommand(g *globals) *cobra.Command {
 	put := client.Put{Exist: client.Present}
-	cmd := &cobra.Command{Use: "update <key> [value]", Short: "Change the value of a key that is there"}
+	cmd := &cobra.Command{Use: "update <key> [value]", Short: "Change the value of an existing key"}
 	ttlFlag(cmd.Flags(), &put.TTL)
 	cmd.RunE = g.onValue(func(ctx context.Context, c *client.Client, key, value string) (*client.Response, error) {
 		put.Value = value
@@ -156,7 +157,7 @@ func updateCommand(g *globals) *cobra.Command {
 	return cmd
 }
 
-// dirCommand makes or changes a directory, depending on whether it must be there.
+// dirCommand returns a command that creates or updates a directory, subject to exist.
 func dirCommand(g *globals, name, short string, exist client.Exist) *cobra.Command {
 	put := client.Put{Dir: true, Exist: exist}
 	cmd := &cobra.Command{Use: name + " <key>", Short: short}
@@ -171,10 +172,10 @@ func rmCommand(g *globals) *cobra.Command {
 	var del client.Delete
 	cmd := &cobra.Command{Use: "rm <key>", Short: "Remove a key or a directory"}
 	f := cmd.Flags()
-	f.BoolVar(&del.Dir, "dir", false, "also an empty directory")
-	f.BoolVarP(&del.Recursive, "recursive", "r", false, "also a directory with all that is in it")
-	f.StringVar(&del.PrevValue, "with-value", "", "only if this is the value now")
-	f.Uint64Var(&del.PrevIndex, "with-index", 0, "only if this is the key's modified index now")
+	f.BoolVar(&del.Dir, "dir", false, "allow removing an empty directory")
+	f.BoolVarP(&del.Recursive, "recursive", "r", false, "allow removing a directory with all its contents")
+	f.StringVar(&del.PrevValue, "with-value", "", "proceed only if the key currently has this value")
+	f.Uint64Var(&del.PrevIndex, "with-index", 0, "proceed only if the key currently has this modified index")
 	cmd.RunE = g.onKey(func(ctx context.Context, c *client.Client, key string) (*client.Response, error) {
 		return c.Delete(ctx, key, del)
 	})

@@ -12,22 +12,22 @@ import (
 
 func memberCommand(g *globals) *cobra.Command {
 	return group("member", "List, add, remove and change members",
-		&cobra.Command{Use: "list", Short: "List the members", RunE: g.exactly(0, "No arguments accepted", listMembers)},
-		&cobra.Command{Use: "add <name> <peerURL>", Short: "Tell the cluster of a member that is about to join", RunE: g.exactly(2, "Provide a name and a single member peerURL", addMember)},
-		&cobra.Command{Use: "remove <memberID>", Short: "Remove a member", RunE: g.exactly(1, "Provide a single member ID", removeMember)},
+		&cobra.Command{Use: "list", Short: "List the members", RunE: g.withArgs(0, "No arguments accepted", listMembers)},
+		&cobra.Command{Use: "add <name> <peerURL>", Short: "Add a member", RunE: g.withArgs(2, "Provide a name and a single member peerURL", addMember)},
+		&cobra.Command{Use: "remove <memberID>", Short: "Remove a member", RunE: g.withArgs(1, "Provide a single member ID", removeMember)},
 		&cobra.Command{
 			Use: "update <memberID> <peerURLs>", Short: "Change the peer URLs of a member",
-			RunE: g.exactly(2, "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)", updateMember),
+			RunE: g.withArgs(2, "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)", updateMember),
 		},
 	)
 }
 
-// exactly makes the function of a command on members, users or roles: it takes exactly n arguments, and an error is told in its own
-// words alone.
-func (g *globals) exactly(n int, usage string, fn func(context.Context, *invocation, *client.Client, []string) error) func(*cobra.Command, []string) error {
+// withArgs returns a RunE function for a member, user or role command that takes exactly n
+// arguments. Errors are printed without a prefix.
+func (g *globals) withArgs(n int, usage string, fn func(context.Context, *invocation, *client.Client, []string) error) func(*cobra.Command, []string) error {
 	return g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != n {
-			return plain("%s", usage)
+			return plainError("%s", usage)
 		}
 		ctx, c, err := v.open(ctx)
 		if err != nil {
@@ -44,7 +44,7 @@ func listMembers(ctx context.Context, v *invocation, c *client.Client, _ []strin
 	}
 	leader, err := c.Leader(ctx)
 	if err != nil {
-		return plain("Failed to get leader:  %v", err)
+		return plainError("Failed to get leader:  %v", err)
 	}
 	for _, m := range members {
 		peers := strings.Join(m.PeerURLs, ",")
@@ -57,7 +57,7 @@ func listMembers(ctx context.Context, v *invocation, c *client.Client, _ []strin
 	return nil
 }
 
-// addMember prints what the new member is to be started with.
+// addMember adds a member and prints the settings to start it with.
 func addMember(ctx context.Context, v *invocation, c *client.Client, args []string) error {
 	name := args[0]
 	added, err := c.AddMember(ctx, args[1])
@@ -86,7 +86,7 @@ func removeMember(ctx context.Context, v *invocation, c *client.Client, args []s
 	id := args[0]
 	members, err := c.Members(ctx)
 	if err != nil {
-		return plain("Error while verifying ID against known members: %v", err)
+		return plainError("Error while verifying ID against known members: %v", err)
 	}
 	known := false
 	for _, m := range members {
@@ -96,10 +96,10 @@ func removeMember(ctx context.Context, v *invocation, c *client.Client, args []s
 		}
 	}
 	if !known {
-		return plain("Couldn't find a member in the cluster with an ID of %s.", id)
+		return plainError("Couldn't find a member in the cluster with an ID of %s.", id)
 	}
 	if err := c.RemoveMember(ctx, id); err != nil {
-		return plain("Received an error trying to remove member %s: %v", id, err)
+		return plainError("Received an error trying to remove member %s: %v", id, err)
 	}
 	_, err = fmt.Fprintf(v.out, "Removed member %s from cluster\n", id)
 	return err

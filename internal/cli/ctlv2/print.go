@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
 )
 
-// show prints what became of a key.
+// show prints a key response in the format selected by --output.
 func (v *invocation) show(r *client.Response) error {
 	var err error
 	switch v.g.output {
@@ -20,7 +20,7 @@ func (v *invocation) show(r *client.Response) error {
 		err = v.showExtended(r)
 	default:
 		if r.Action == "delete" {
-			_, err = fmt.Fprintln(v.out, "PrevNode.Value:", previous(r))
+			_, err = fmt.Fprintln(v.out, "PrevNode.Value:", previousValue(r))
 		} else {
 			_, err = fmt.Fprintln(v.out, r.Node.Value)
 		}
@@ -28,7 +28,7 @@ func (v *invocation) show(r *client.Response) error {
 	return err
 }
 
-// showExtended is a mail's form: headers, an empty line, the value.
+// showExtended prints headers, an empty line and the value.
 func (v *invocation) showExtended(r *client.Response) error {
 	text := fmt.Sprintf("Key: %s\nCreated-Index: %d\nModified-Index: %d\n", r.Node.Key, r.Node.CreatedIndex, r.Node.ModifiedIndex)
 	if r.PrevNode != nil {
@@ -42,14 +42,14 @@ func (v *invocation) showExtended(r *client.Response) error {
 	return err
 }
 
-func previous(r *client.Response) string {
+func previousValue(r *client.Response) string {
 	if r.PrevNode == nil {
 		return ""
 	}
 	return r.PrevNode.Value
 }
 
-// showUnlessDir is show for commands that are silent about directories, unless more than the value is wanted.
+// showUnlessDir is like show, but prints nothing for a directory in the simple format.
 func (v *invocation) showUnlessDir(r *client.Response) error {
 	if r.Node.Dir && v.g.output == "simple" {
 		return nil
@@ -57,7 +57,7 @@ func (v *invocation) showUnlessDir(r *client.Response) error {
 	return v.show(r)
 }
 
-// list prints the names of nodes and of all below them.
+// list prints the keys of nodes and their descendants.
 func (v *invocation) list(nodes []*client.Node, markDirs bool) error {
 	for _, n := range nodes {
 		name := n.Key

@@ -16,27 +16,27 @@ const wantRole = "Please provide a role name"
 
 func roleCommand(g *globals) *cobra.Command {
 	return group("role", "Add, change and remove roles",
-		&cobra.Command{Use: "add <role>", Short: "Add a role", RunE: g.exactly(1, wantRole, addRole)},
-		&cobra.Command{Use: "get <role>", Short: "Show what a role may do", RunE: g.exactly(1, wantRole, getRole)},
-		&cobra.Command{Use: "list", Short: "List all roles", RunE: g.exactly(0, "No arguments accepted", listNames((*client.Client).Roles))},
-		&cobra.Command{Use: "remove <role>", Short: "Remove a role", RunE: g.exactly(1, wantRole, removeRole)},
-		rolePathCommand(g, "grant", "Let a role read or write a path", "Role unchanged; already granted\n",
+		&cobra.Command{Use: "add <role>", Short: "Add a role", RunE: g.withArgs(1, wantRole, addRole)},
+		&cobra.Command{Use: "get <role>", Short: "Show a role's permissions", RunE: g.withArgs(1, wantRole, getRole)},
+		&cobra.Command{Use: "list", Short: "List all roles", RunE: g.withArgs(0, "No arguments accepted", listNames((*client.Client).Roles))},
+		&cobra.Command{Use: "remove <role>", Short: "Remove a role", RunE: g.withArgs(1, wantRole, removeRole)},
+		rolePathCommand(g, "grant", "Grant a role access to a path", "Role unchanged; already granted\n",
 			func(r *client.Role, change *client.Grants) { r.Grant = change }),
-		rolePathCommand(g, "revoke", "Take from a role what it may do with a path", "Role unchanged; already revoked\n",
+		rolePathCommand(g, "revoke", "Revoke a role's access to a path", "Role unchanged; already revoked\n",
 			func(r *client.Role, change *client.Grants) { r.Revoke = change }),
 	)
 }
 
 func addRole(ctx context.Context, v *invocation, c *client.Client, args []string) error {
 	if _, err := c.Role(ctx, args[0]); err == nil {
-		return plain("Role %s already exists", args[0])
+		return plainError("Role %s already exists", args[0])
 	}
 	_, err := c.PutRole(ctx, client.Role{Name: args[0]})
-	return v.done(err, "Role %s created\n", args[0])
+	return v.confirm(err, "Role %s created\n", args[0])
 }
 
 func removeRole(ctx context.Context, v *invocation, c *client.Client, args []string) error {
-	return v.done(c.RemoveRole(ctx, args[0]), "Role %s removed\n", args[0])
+	return v.confirm(c.RemoveRole(ctx, args[0]), "Role %s removed\n", args[0])
 }
 
 func getRole(ctx context.Context, v *invocation, c *client.Client, args []string) error {
@@ -48,14 +48,15 @@ func getRole(ctx context.Context, v *invocation, c *client.Client, args []string
 		}
 		return b.String()
 	}
-	return v.done(err, "Role: %s\nKV Read:\n%sKV Write:\n%s", r.Name, paths(r.Grants.KV.Read), paths(r.Grants.KV.Write))
+	return v.confirm(err, "Role: %s\nKV Read:\n%sKV Write:\n%s", r.Name, paths(r.Grants.KV.Read), paths(r.Grants.KV.Write))
 }
 
-// rolePathCommand grants or revokes: set puts the change where it belongs in the request.
+// rolePathCommand returns "role grant" or "role revoke". set stores the change in the matching
+// field of the request.
 func rolePathCommand(g *globals, name, short, unchanged string, set func(*client.Role, *client.Grants)) *cobra.Command {
 	var target string
 	var read, write, both bool
-	run := g.exactly(1, wantRole, func(ctx context.Context, v *invocation, c *client.Client, args []string) error {
+	run := g.withArgs(1, wantRole, func(ctx context.Context, v *invocation, c *client.Client, args []string) error {
 		before, err := c.Role(ctx, args[0])
 		if err != nil {
 			return err
@@ -71,9 +72,9 @@ func rolePathCommand(g *globals, name, short, unchanged string, set func(*client
 		set(&r, change)
 		after, err := c.PutRole(ctx, r)
 		if err == nil && reflect.DeepEqual(before, after) {
-			return v.done(nil, "%s", unchanged)
+			return v.confirm(nil, "%s", unchanged)
 		}
-		return v.done(err, "Role %s updated\n", args[0])
+		return v.confirm(err, "Role %s updated\n", args[0])
 	})
 	cmd := &cobra.Command{Use: name + " <role> --path PATH", Short: short, RunE: func(cmd *cobra.Command, args []string) error {
 		if err := checkGrant(target, read, write, both); err != nil {
@@ -82,24 +83,24 @@ func rolePathCommand(g *globals, name, short, unchanged string, set func(*client
 		return run(cmd, args)
 	}}
 	f := cmd.Flags()
-	f.StringVar(&target, "path", "", "a key, or with a star at its end all that begin so")
-	f.BoolVar(&read, "read", false, "reading")
-	f.BoolVar(&write, "write", false, "writing")
-	f.BoolVar(&both, "readwrite", false, "reading and writing")
-	f.BoolVar(&both, "rw", false, "as --readwrite")
+	f.StringVar(&target, "path", "", "a key, or a key prefix followed by *")
+	f.BoolVar(&read, "read", false, "read access")
+	f.BoolVar(&write, "write", false, "write access")
+	f.BoolVar(&both, "readwrite", false, "read and write access")
+	f.BoolVar(&both, "rw", false, "alias for --readwrite")
 	return cmd
 }
 
 func checkGrant(target string, kinds ...bool) error {
 	if target == "" {
-		return plain("No path specified; please use `--path`")
+		return plainError("No path specified; please use `--path`")
 	}
 	clean := path.Clean("/" + target)
 	if strings.HasSuffix(target, "/") && clean != "/" {
 		clean += "/"
 	}
 	if clean != target {
-		return plain("Not canonical path; please use `--path=%s`", clean)
+		return plainError("Not canonical path; please use `--path=%s`", clean)
 	}
 	given := 0
 	for _, k := range kinds {
@@ -108,7 +109,7 @@ func checkGrant(target string, kinds ...bool) error {
 		}
 	}
 	if given != 1 {
-		return plain("Please specify exactly one of --read, --write or --readwrite")
+		return plainError("Please specify exactly one of --read, --write or --readwrite")
 	}
 	return nil
 }

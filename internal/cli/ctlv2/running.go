@@ -15,28 +15,30 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// copyTries is how often the directory of a running member is copied. It keeps its last two checkpoints and the log back to the
-// older one, so a copy is useless only if two were taken meanwhile.
+// copyTries is the number of attempts to copy a running member's directory. The member keeps its
+// last two checkpoints and the log back to the older one, so a copy fails only if two checkpoints
+// are taken during it.
 const copyTries = 3
 
-// runningState is what a member has on disk while it runs, and so all that it has acknowledged. It is read from a copy beside the backup,
-// as after a crash: the end of the log may be torn there.
-func runningState(ctx context.Context, from, beside string) (state *machine.View, err error) {
+// runningState returns a running member's state on disk, which includes every write that it has
+// acknowledged. It copies the data directory into parent and recovers the copy as after a crash,
+// since the end of the log may be torn.
+func runningState(ctx context.Context, from, parent string) (state *machine.View, err error) {
 	for range copyTries {
-		if state, err = copiedState(ctx, from, beside); err == nil || ctx.Err() != nil {
+		if state, err = copiedState(ctx, from, parent); err == nil || ctx.Err() != nil {
 			return state, err
 		}
 	}
-	return nil, fmt.Errorf("copy of %s, whose member runs: %w", from, err)
+	return nil, fmt.Errorf("copy %s while its member is running: %w", from, err)
 }
 
-func copiedState(ctx context.Context, from, beside string) (_ *machine.View, err error) {
-	dir, err := os.MkdirTemp(beside, "backup-*.tmp")
+func copiedState(ctx context.Context, from, parent string) (_ *machine.View, err error) {
+	dir, err := os.MkdirTemp(parent, "backup-*.tmp")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	// The checkpoints first: the log, which comes after them, reaches back far enough.
+	// Copy the checkpoints before the log, so that the copied log continues from them.
 	for _, part := range []string{"", datadir.Checkpoints, datadir.Log} {
 		if err := copyFiles(filepath.Join(from, part), filepath.Join(dir, part)); err != nil {
 			return nil, err
@@ -45,8 +47,8 @@ func copiedState(ctx context.Context, from, beside string) (_ *machine.View, err
 	return node.StoppedState(ctx, vfs.OS(), dir)
 }
 
-// copyFiles copies the files in a directory, but for the lock and what is being written under another name. One that goes meanwhile
-// isn't needed any more.
+// copyFiles copies the regular files of a directory, except the lock and temporary files. A file
+// that disappears during the copy is no longer needed and is skipped.
 func copyFiles(from, to string) error {
 	files, err := os.ReadDir(from) // the log may be a link to --wal-dir
 	if err != nil {

@@ -12,21 +12,21 @@ import (
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
 )
 
-// watch hands changes of a key to fn until that has enough.
+// watch calls fn for each change of key until fn returns false or an error.
 func (v *invocation) watch(ctx context.Context, key string, after uint64, recursive bool, fn func(*client.Response) (more bool, err error)) error {
-	_, c, err := v.open(ctx) // --total-timeout is not for what follows
+	_, c, err := v.open(ctx) // --total-timeout does not apply to the watch
 	if err != nil {
 		return err
 	}
-	var ours error
+	var fnErr error
 	err = c.Watch(ctx, key, after, recursive, func(r *client.Response) (more bool, err error) {
-		more, ours = fn(r)
-		return more, ours
+		more, fnErr = fn(r)
+		return more, fnErr
 	})
-	if err == nil || ours != nil || ctx.Err() != nil {
+	if err == nil || fnErr != nil || ctx.Err() != nil {
 		return err
 	}
-	return refused(exitServer, err)
+	return prefixedError(exitServer, err)
 }
 
 func watchCommand(g *globals) *cobra.Command {
@@ -36,7 +36,7 @@ func watchCommand(g *globals) *cobra.Command {
 	f := cmd.Flags()
 	f.BoolVarP(&forever, "forever", "f", false, "print all changes, until CTRL+C")
 	f.Uint64Var(&after, "after-index", 0, "begin after this index instead of now")
-	f.BoolVarP(&recursive, "recursive", "r", false, "also changes of what is below the key")
+	f.BoolVarP(&recursive, "recursive", "r", false, "also watch the keys under the directory <key>")
 	cmd.RunE = g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) == 0 {
 			return errNoKey
@@ -62,12 +62,13 @@ func execWatchCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "exec-watch <key> -- <command> [args...]",
 		Short: "Run a command for each change of a key",
-		Long: `Run a command for each change of a key, until CTRL+C. It finds the change in its environment: ETCD_WATCH_ACTION,
-ETCD_WATCH_KEY, ETCD_WATCH_VALUE and ETCD_WATCH_MODIFIED_INDEX. A change doesn't wait for the command of the one before.`,
+		Long: `Run a command for each change of a key, until Ctrl-C. The command gets the environment variables
+ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and ETCD_WATCH_MODIFIED_INDEX. It starts without
+waiting for the previous command to exit.`,
 	}
 	f := cmd.Flags()
 	f.Uint64Var(&after, "after-index", 0, "begin after this index instead of now")
-	f.BoolVarP(&recursive, "recursive", "r", false, "also changes of what is below the key")
+	f.BoolVarP(&recursive, "recursive", "r", false, "also watch the keys under the directory <key>")
 	cmd.RunE = g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) < 2 {
 			return badArgs("key and command to exec required")
@@ -85,9 +86,9 @@ ETCD_WATCH_KEY, ETCD_WATCH_VALUE and ETCD_WATCH_MODIFIED_INDEX. A change doesn't
 				"ETCD_WATCH_ACTION="+r.Action, "ETCD_WATCH_KEY="+r.Node.Key, "ETCD_WATCH_VALUE="+r.Node.Value,
 				fmt.Sprintf("ETCD_WATCH_MODIFIED_INDEX=%d", r.Node.ModifiedIndex))
 			if err := child.Start(); err != nil {
-				return false, plain("%v", err)
+				return false, plainError("%v", err)
 			}
-			running.Go(func() { _ = child.Wait() }) // how it ended is its own affair
+			running.Go(func() { _ = child.Wait() }) // the exit status is ignored
 			return true, nil
 		})
 	})

@@ -1,7 +1,7 @@
-// Package doctor holds the rules that say what is wrong with a cluster and what to do about it.
+// Package doctor contains the rules that diagnose cluster problems and suggest remedies.
 //
-// The rules are pure functions of an [Exam]. `muster ctl doctor` gathers one from outside, at the members' client URLs. The overview
-// route gathers one from inside, over the peer connections.
+// The rules are pure functions of an [Exam]. "muster ctl doctor" collects one through the members'
+// client URLs. The overview route collects one inside the cluster, over the peer connections.
 package doctor
 
 import (
@@ -15,38 +15,38 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
-// Exam is what was found out about a cluster.
+// An Exam holds the facts collected about a cluster.
 type Exam struct {
 	Members []*Member
 	Strays  []Stray
 	Now     time.Time
-	// Inside tells that a member asked its peers, so client URLs were not tried.
+	// Inside is set if a member collected the facts from its peers, so client URLs were not tested.
 	Inside bool
 }
 
-// Member is a member and what it answered.
+// A Member is a cluster member and its responses.
 type Member struct {
 	*pb.Member
-	Status *pb.StatusResponse // nil: it did not answer
-	Error  string             // why not
-	Waits  string             // what it waits for, if it is starting
-	// Elsewhere is the member that answered at its URL instead, or 0.
+	Status *pb.StatusResponse // nil if the member did not respond
+	Error  string             // the reason why Status is nil
+	Waits  string             // the startup status, if the member is starting
+	// Elsewhere is the ID of a different member that responded at this member's URL, or 0.
 	Elsewhere uint64
-	// Older tells that it runs, but a release that cannot be asked from inside.
+	// Older is set if the member runs a release that does not support peer queries.
 	Older        bool
-	Vitals       *Vitals       // nil: they could not be read
-	Ahead        time.Duration // how far its clock is ahead of the examiner's; known with Vitals
+	Vitals       *Vitals       // nil if unavailable
+	Ahead        time.Duration // clock offset from the examiner; valid only with Vitals
 	Certificates []Certificate
 }
 
-// Vitals are what a member measures of itself.
+// Vitals are a member's own measurements.
 type Vitals struct {
-	Connected []uint64      `json:"connected"` // the peers that it reaches
+	Connected []uint64      `json:"connected"` // IDs of the connected peers
 	Diverged  []uint64      `json:"diverged"`
-	Sync      time.Duration `json:"sync"` // mean of its latest log syncs
+	Sync      time.Duration `json:"sync"` // mean duration of recent log syncs
 	DiskFree  int64         `json:"disk_free"`
 	DiskSize  int64         `json:"disk_size"`
-	Level     int           `json:"level"` // the feature level that it speaks
+	Level     int           `json:"level"` // highest supported feature level
 	Suspects  int           `json:"suspects"`
 	// History is how many bytes a compaction would release. Retention is the effective
 	// --auto-compaction-retention; it is empty if the member's release reports neither.
@@ -54,30 +54,30 @@ type Vitals struct {
 	Retention string `json:"retention,omitempty"`
 }
 
-// Certificate is the validity of the certificate at a URL.
+// A Certificate is the validity period of the certificate served at a URL.
 type Certificate struct {
 	URL       string    `json:"url"`
 	NotBefore time.Time `json:"not_before"`
 	NotAfter  time.Time `json:"not_after"`
 }
 
-// Stray is an endpoint that leads to no member of the cluster.
+// A Stray is an endpoint that does not belong to any member of the cluster.
 type Stray struct {
 	Endpoint string
-	Error    string // empty: a member of another cluster answered
-	Waits    string // what the member there waits for, if it is starting
+	Error    string // empty if a member of another cluster responded
+	Waits    string // the startup status, if a member there is starting
 }
 
-// Trouble is something that is wrong, and what to do about it.
+// A Trouble is a problem and its remedy.
 type Trouble struct {
 	Problem phrase.Phrase `json:"problem"`
 	Remedy  phrase.Phrase `json:"remedy"`
 }
 
-// Diagnose returns a summary and the troubles, the worst first.
+// Diagnose returns a summary and the problems found, most severe first.
 func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 	troubles := []Trouble{}
-	for _, rule := range []func(report){e.quorum, e.absent, e.urls, e.corrupt, e.space, e.suspects, e.disks, e.clocks, e.expiring, e.versions} {
+	for _, rule := range []func(report){e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkSuspects, e.checkDisks, e.checkClocks, e.checkCertificates, e.checkVersions} {
 		rule(func(kind string, args ...any) {
 			troubles = append(troubles, Trouble{phrase.New("trouble."+kind, args...), phrase.New("remedy."+kind, args...)})
 		})
@@ -105,7 +105,8 @@ func (m *Member) name() string {
 	return membership.FormatID(m.ID)
 }
 
-// TwoClusters returns what a member says of its flags if they lead to another cluster than its data.
+// TwoClusters returns a member's reports that its flags point to a different cluster than its data
+// belongs to.
 func TwoClusters(st *pb.StatusResponse) (found []string) {
 	for _, text := range st.GetErrors() {
 		if text, ok := strings.CutPrefix(text, node.TwoClusters); ok {

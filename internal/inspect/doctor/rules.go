@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	slowSync = 100 * time.Millisecond // a write waits for it on a majority of the members
-	clockOff = 3 * time.Second        // more than the error of an HTTP date and a round trip
-	soon     = 14 * 24 * time.Hour
-	nearFull = 0.05 // of a file system is free
+	slowSync      = 100 * time.Millisecond // every write waits for a sync on a majority
+	maxClockSkew  = 3 * time.Second        // exceeds the error of an HTTP date plus a round trip
+	expiryWarning = 14 * 24 * time.Hour
+	minDiskFree   = 0.05 // free fraction of a file system
 )
 
-// report adds the phrases trouble.KIND and remedy.KIND.
+// A report function adds a problem with the phrases trouble.KIND and remedy.KIND.
 type report func(kind string, args ...any)
 
 // measured returns the members whose vitals are known.
@@ -28,20 +28,20 @@ func (e *Exam) measured() []*Member {
 	return slices.DeleteFunc(slices.Clone(e.Members), func(m *Member) bool { return m.Vitals == nil })
 }
 
-// reached tells whether another member has a connection to this one.
-func (e *Exam) reached(m *Member) bool {
+// isConnected reports whether another member has a connection to m.
+func (e *Exam) isConnected(m *Member) bool {
 	return slices.ContainsFunc(e.measured(), func(o *Member) bool { return o != m && slices.Contains(o.Vitals.Connected, m.ID) })
 }
 
-func (e *Exam) quorum(add report) {
-	voters, led := 0, false
+func (e *Exam) checkQuorum(add report) {
+	voters, hasLeader := 0, false
 	var missing []string
 	for _, m := range e.Members {
-		led = led || m.Status.GetLeader() != 0
+		hasLeader = hasLeader || m.Status.GetLeader() != 0
 		if m.IsLearner {
 			continue
 		}
-		if voters++; m.Status == nil && !e.reached(m) {
+		if voters++; m.Status == nil && !e.isConnected(m) {
 			name := m.name()
 			if m.Waits != "" {
 				name += " (which is starting)"
@@ -50,41 +50,42 @@ func (e *Exam) quorum(add report) {
 		}
 	}
 	if need := voters/2 + 1; voters-len(missing) < need {
-		add("no_quorum", "need", need, "voters", voters, "members", e.list(missing))
-	} else if !led {
+		add("no_quorum", "need", need, "voters", voters, "members", e.joinNames(missing))
+	} else if !hasLeader {
 		add("no_leader")
 	}
 }
 
-// list joins names. What a member reports may be translated, and gets no English word in an argument.
-func (e *Exam) list(names []string) string {
+// joinNames joins names. Arguments in a member's own report contain no English words, because the
+// console may translate it.
+func (e *Exam) joinNames(names []string) string {
 	if e.Inside {
 		return strings.Join(names, ", ")
 	}
 	return strings.Join(names, " and ")
 }
 
-func (e *Exam) absent(add report) {
+func (e *Exam) checkAbsent(add report) {
 	for _, m := range e.Members {
-		asked := m.ClientURLs
+		urls := m.ClientURLs
 		if e.Inside {
-			asked = m.PeerURLs
+			urls = m.PeerURLs
 		}
 		switch {
 		case slices.ContainsFunc(e.measured(), func(o *Member) bool { return slices.Contains(o.Vitals.Diverged, m.ID) }):
 			add("diverged", "member", m.name())
-		case m.Status != nil || e.reached(m):
+		case m.Status != nil || e.isConnected(m):
 		case m.Waits != "":
 			add("starting", "member", m.name(), "waits", m.Waits)
 		case m.Name == "":
 			add("never_started", "member", m.name(), "urls", strings.Join(m.PeerURLs, ","))
 		default:
-			add("down", "member", m.name(), "urls", strings.Join(asked, ","), "error", m.Error)
+			add("down", "member", m.name(), "urls", strings.Join(urls, ","), "error", m.Error)
 		}
 	}
 }
 
-func (e *Exam) urls(add report) {
+func (e *Exam) checkURLs(add report) {
 	for _, s := range e.Strays {
 		switch {
 		case s.Error == "":
@@ -99,7 +100,7 @@ func (e *Exam) urls(add report) {
 		for _, text := range TwoClusters(m.Status) {
 			add("two_clusters", "member", m.name(), "detail", text)
 		}
-		switch silent := m.Status == nil && e.reached(m) && !m.Older; {
+		switch silent := m.Status == nil && e.isConnected(m) && !m.Older; {
 		case silent && e.Inside:
 			add("silent", "member", m.name(), "error", m.Error)
 		case silent:
@@ -108,19 +109,19 @@ func (e *Exam) urls(add report) {
 				other = e.Members[i].name()
 			}
 			add("client_url", "member", m.name(), "urls", strings.Join(m.ClientURLs, ","), "other", other)
-		case m.Status != nil && !e.reached(m) && slices.ContainsFunc(e.measured(), func(o *Member) bool { return o != m }):
+		case m.Status != nil && !e.isConnected(m) && slices.ContainsFunc(e.measured(), func(o *Member) bool { return o != m }):
 			add("peer_url", "member", m.name(), "urls", strings.Join(m.PeerURLs, ","), "id", membership.FormatID(m.ID))
 		}
 	}
 }
 
-func (e *Exam) corrupt(add report) {
-	if e.alarmed(pb.AlarmType_CORRUPT) {
+func (e *Exam) checkCorruption(add report) {
+	if e.hasAlarm(pb.AlarmType_CORRUPT) {
 		add("corrupt")
 	}
 }
 
-func (e *Exam) suspects(add report) {
+func (e *Exam) checkSuspects(add report) {
 	suspects := 0
 	for _, m := range e.measured() {
 		suspects = max(suspects, m.Vitals.Suspects)
@@ -130,19 +131,19 @@ func (e *Exam) suspects(add report) {
 	}
 }
 
-func (e *Exam) disks(add report) {
+func (e *Exam) checkDisks(add report) {
 	for _, m := range e.measured() {
 		v := m.Vitals
 		if v.Sync >= slowSync {
 			add("slow_disk", "member", m.name(), "duration", v.Sync.Round(time.Millisecond))
 		}
-		if float64(v.DiskFree) < nearFull*float64(v.DiskSize) {
+		if float64(v.DiskFree) < minDiskFree*float64(v.DiskSize) {
 			add("full_disk", "member", m.name(), "free", phrase.Bytes(v.DiskFree), "size", phrase.Bytes(v.DiskSize))
 		}
 	}
 }
 
-func (e *Exam) clocks(add report) {
+func (e *Exam) checkClocks(add report) {
 	members := e.measured()
 	if len(members) < 2 {
 		return
@@ -150,30 +151,30 @@ func (e *Exam) clocks(add report) {
 	slices.SortFunc(members, func(a, b *Member) int { return cmp.Compare(a.Ahead, b.Ahead) })
 	middle := members[len(members)/2].Ahead
 	for _, m := range members {
-		if off := m.Ahead - middle; off >= clockOff {
+		if off := m.Ahead - middle; off >= maxClockSkew {
 			add("clock_ahead", "member", m.name(), "duration", off)
-		} else if -off >= clockOff {
+		} else if -off >= maxClockSkew {
 			add("clock_behind", "member", m.name(), "duration", -off)
 		}
 	}
-	if middle.Abs() >= clockOff && !e.Inside {
+	if middle.Abs() >= maxClockSkew && !e.Inside {
 		add("own_clock", "duration", middle.Abs())
 	}
 }
 
-func (e *Exam) expiring(add report) {
+func (e *Exam) checkCertificates(add report) {
 	for _, m := range e.Members {
 		for _, c := range m.Certificates {
 			if left := c.NotAfter.Sub(e.Now); left <= 0 {
 				add("certificate_expired", "member", m.name(), "url", c.URL, "time", c.NotAfter)
-			} else if left <= min(soon, c.NotAfter.Sub(c.NotBefore)/5) {
+			} else if left <= min(expiryWarning, c.NotAfter.Sub(c.NotBefore)/5) {
 				add("certificate_expires", "member", m.name(), "url", c.URL, "time", c.NotAfter, "hours", int(math.Ceil(left.Hours())))
 			}
 		}
 	}
 }
 
-func (e *Exam) versions(add report) {
+func (e *Exam) checkVersions(add report) {
 	type release struct {
 		level   int
 		version string
@@ -192,6 +193,6 @@ func (e *Exam) versions(add report) {
 		}
 	}
 	if len(running) > 1 {
-		add("versions", "members", e.list(running[oldest]))
+		add("versions", "members", e.joinNames(running[oldest]))
 	}
 }

@@ -10,15 +10,16 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
-// Shares of the quota.
+// Warning thresholds, as fractions of the quota.
 const (
 	nearQuota = 0.8
-	// halfQuota is the earlier warning for history that nothing compacts, and that can only grow.
+	// halfQuota is a lower threshold for history that is never compacted and can therefore only
+	// grow.
 	halfQuota = 0.5
 )
 
-// Retentions returns the distinct values of --auto-compaction-retention in force on the members
-// that report one, sorted. Only the leader's applies, but any member may come to lead.
+// Retentions returns the distinct values of --auto-compaction-retention that the members report,
+// sorted. Only the leader's value applies, but any member may become leader.
 func (e *Exam) Retentions() []string {
 	var all []string
 	for _, m := range e.measured() {
@@ -30,8 +31,8 @@ func (e *Exam) Retentions() []string {
 	return slices.Compact(all)
 }
 
-// alarmed reports whether any member reports an alarm.
-func (e *Exam) alarmed(alarm pb.AlarmType) bool {
+// hasAlarm reports whether any member reports the alarm.
+func (e *Exam) hasAlarm(alarm pb.AlarmType) bool {
 	return slices.ContainsFunc(e.Members, func(m *Member) bool {
 		return slices.ContainsFunc(m.Status.GetErrors(), func(s string) bool { return strings.Contains(s, alarm.String()) })
 	})
@@ -50,11 +51,12 @@ func (e *Exam) fullest() (fullest *Member, share float64) {
 	return fullest, share
 }
 
-// space reports a store that is full or filling up, and whether live data or history fill it.
-func (e *Exam) space(add report) {
+// checkSpace reports a store that is full or nearly full, and whether live data or history is the
+// cause.
+func (e *Exam) checkSpace(add report) {
 	retentions := e.Retentions()
 	auto := slices.Equal(retentions, []string{"auto"})
-	switch full := e.alarmed(pb.AlarmType_NOSPACE); {
+	switch full := e.hasAlarm(pb.AlarmType_NOSPACE); {
 	case full && auto:
 		add("no_space_auto")
 	case full:
@@ -66,7 +68,8 @@ func (e *Exam) space(add report) {
 	}
 	used, quota := m.Status.GetDbSizeInUse(), m.Status.GetDbSizeQuota()
 	args := []any{"percent", int(math.Round(100 * share)), "quota", phrase.Bytes(quota)}
-	if m.Vitals == nil || m.Vitals.Retention == "" { // an earlier release does not report its history
+	// an earlier release does not report its history
+	if m.Vitals == nil || m.Vitals.Retention == "" {
 		if share >= nearQuota {
 			add("quota", args...)
 		}
@@ -78,7 +81,7 @@ func (e *Exam) space(add report) {
 	switch {
 	case float64(live)/float64(quota) >= nearQuota:
 		add("quota_live", args...)
-	case auto: // the leader makes room in time
+	case auto: // the leader compacts before the store is full
 	case share >= nearQuota, share >= halfQuota && history > live && slices.Contains(retentions, "0"):
 		add("quota_history", args...)
 	}

@@ -1,10 +1,12 @@
-// Package explain tells what happened to a key, a lock or a service, and why.
+// Package explain reconstructs the history of a key, a lock or a service, with its causes.
 //
-// The store's history says what changed. The registry's records say why. The members' journals say who did it, when, and whether a
-// deletion was a client's or a lease's. [Key], [Lock] and [Service] join the three into a [Timeline]. Where one source ends, the
-// timeline says so and claims no cause.
+// It has three sources. The store's history shows the changes. The registry's records give their
+// reasons. The members' journals give the author and time of each change, and whether a client or a
+// lease caused a deletion. [Key], [Lock] and [Service] combine them into a [Timeline]. If a source
+// is incomplete, the timeline reports the gap and does not guess a cause.
 //
-// The package does no I/O of its own. The caller checks that the subject's keys may be read; [Source.Readable] is asked about all others.
+// The package does no I/O. The caller must check read access to the subject's keys;
+// [Source.Readable] is called for all other keys.
 package explain
 
 import (
@@ -19,22 +21,22 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Source is what an explanation is made from.
+// A Source is the input of an explanation.
 type Source struct {
 	Store *mvcc.View
 	At    *mvcc.Moment // the timeline ends here
-	Limit int          // how many revisions it shows
+	Limit int          // maximum number of revisions in the timeline
 	// Readable reports whether the reader may read a whole range.
 	Readable func(interval.Range) bool
-	// Recall asks the members' journals about revisions. It is called once.
+	// Recall looks up revisions in the members' journals. It is called once.
 	Recall func(revs []int64) *Memory
 }
 
-// Timeline is an explanation.
+// A Timeline is a summary of the subject's state and the events that led to it.
 type Timeline struct {
 	Summary []Finding       `json:"summary"`
 	Events  []Event         `json:"events"` // oldest first
-	Bounds  []phrase.Phrase `json:"bounds"` // what limits the view
+	Bounds  []phrase.Phrase `json:"bounds"` // gaps in the timeline
 }
 
 // Finding is a state, and the event that led to it.
@@ -43,7 +45,7 @@ type Finding struct {
 	Cause *Event `json:"cause,omitempty"`
 }
 
-// Event is something that happened.
+// An Event is one entry of a timeline.
 type Event struct {
 	phrase.Phrase
 	Rev   int64           `json:"rev,omitempty"`
@@ -63,7 +65,7 @@ const (
 
 func (e *Event) note(kind string, args ...any) { e.Notes = append(e.Notes, phrase.New(kind, args...)) }
 
-// LeaseID writes a lease's id as `muster ctl lease` does, and "" for no lease.
+// LeaseID formats a lease ID as "muster ctl lease" does. It returns "" for 0.
 func LeaseID(id int64) string {
 	if id == 0 {
 		return ""
@@ -71,24 +73,24 @@ func LeaseID(id int64) string {
 	return fmt.Sprintf("%016x", uint64(id))
 }
 
-// story is a Timeline in the making.
-type story struct {
+// A builder builds a Timeline.
+type builder struct {
 	Source
 	Timeline
 	window
-	memory    *Memory
-	forgotten int64 // the newest revision of an event that no journal has
+	memory          *Memory
+	lastUnjournaled int64 // the newest revision of an event that no journal has
 }
 
-func newStory(src Source) *story {
-	return &story{
+func newBuilder(src Source) *builder {
+	return &builder{
 		Source: src, window: window{floor: max(src.Store.CompactRev(), 1), size: src.Limit},
 		Timeline: Timeline{Summary: []Finding{}, Events: []Event{}, Bounds: []phrase.Phrase{}},
 	}
 }
 
 // moment returns the store as of a revision from the window's floor on.
-func (s *story) moment(rev int64) *mvcc.Moment {
+func (s *builder) moment(rev int64) *mvcc.Moment {
 	m, err := s.Store.At(rev)
 	if err != nil {
 		panic("explain: a revision outside the window: " + err.Error())
@@ -96,32 +98,32 @@ func (s *story) moment(rev int64) *mvcc.Moment {
 	return m
 }
 
-// recall asks the journals about the window's changes, and about further revisions.
-func (s *story) recall(revs ...int64) {
+// readJournals looks up the window's changes and revs in the journals.
+func (s *builder) readJournals(revs ...int64) {
 	for _, c := range s.changes {
 		revs = append(revs, c.rev(), c.old.ModRevision(), c.old.CreateRevision())
 	}
 	s.memory = s.Recall(revs)
 }
 
-func (s *story) event(rev int64, level, kind string, args ...any) Event {
+func (s *builder) event(rev int64, level, kind string, args ...any) Event {
 	w, known := s.memory.Writes[rev]
 	if !known {
-		s.forgotten = max(s.forgotten, rev)
+		s.lastUnjournaled = max(s.lastUnjournaled, rev)
 	}
 	return Event{Phrase: phrase.New(kind, args...), Rev: rev, Time: w.Time, Level: level, By: s.memory.Writer(rev), Notes: []phrase.Phrase{}}
 }
 
-func (s *story) find(cause *Event, kind string, args ...any) {
+func (s *builder) addFinding(cause *Event, kind string, args ...any) {
 	s.Summary = append(s.Summary, Finding{phrase.New(kind, args...), cause})
 }
 
-func (s *story) bound(kind string, args ...any) {
+func (s *builder) addBound(kind string, args ...any) {
 	s.Bounds = append(s.Bounds, phrase.New(kind, args...))
 }
 
-// how tells what kind of command made a change.
-func (s *story) how(c change) journal.How {
+// how returns the kind of command that made c.
+func (s *builder) how(c change) journal.How {
 	how := s.memory.Writes[c.rev()].How
 	if how == journal.Unknown && c.deleted() && c.old != nil && c.old.Lease() == 0 {
 		return journal.Delete
@@ -129,9 +131,11 @@ func (s *story) how(c change) journal.How {
 	return how
 }
 
-// expiry is the event for a key whose lease ran out. It notes if the member through which the key was written was away then.
-func (s *story) expiry(c change, kind string, args ...any) Event {
-	const reconnect = 2 * time.Second // a member that is just back has not passed on a renewal yet
+// expiry returns the event for a key whose lease expired. It adds a note if the member that the key
+// was written through was unreachable at that time.
+func (s *builder) expiry(c change, kind string, args ...any) Event {
+	// a member that has just returned has not forwarded a renewal yet
+	const reconnect = 2 * time.Second
 	e := s.event(c.rev(), bad, kind, args...)
 	member := s.memory.Writes[c.old.ModRevision()].Member
 	if slices.ContainsFunc(s.memory.Absences, func(a journal.Absence) bool {
@@ -143,26 +147,27 @@ func (s *story) expiry(c change, kind string, args ...any) Event {
 }
 
 // finish adds the absences and the bounds.
-func (s *story) finish() Timeline {
+func (s *builder) finish() Timeline {
 	const maxEvents = 2000 // one revision can change any number of keys
 	if over := len(s.Events) - maxEvents; over > 0 {
 		s.floor, s.cut, s.Events = s.Events[over].Rev-1, true, s.Events[over:]
 	}
 	s.addAbsences()
 	if s.cut {
-		s.bound("bound.limit", "rev", s.floor)
+		s.addBound("bound.limit", "rev", s.floor)
 	} else if s.Store.CompactRev() > 1 {
-		s.bound("bound.compacted", "rev", s.Store.CompactRev())
+		s.addBound("bound.compacted", "rev", s.Store.CompactRev())
 	}
-	if s.forgotten != 0 {
-		s.bound("bound.journal", "rev", s.forgotten)
+	if s.lastUnjournaled != 0 {
+		s.addBound("bound.journal", "rev", s.lastUnjournaled)
 	}
 	s.Bounds = append(s.Bounds, s.memory.Missing...)
 	return s.Timeline
 }
 
-// addAbsences puts each absence before the first event that happened during it. The others have no bearing on the subject.
-func (s *story) addAbsences() {
+// addAbsences inserts each member outage before the first event that occurred during it. Outages
+// without events are irrelevant and are omitted.
+func (s *builder) addAbsences() {
 	for _, a := range s.memory.Absences {
 		i := slices.IndexFunc(s.Events, func(e Event) bool { return e.Rev != 0 && e.Time.After(a.From) && e.Time.Before(a.To.Add(time.Second)) })
 		if i >= 0 {

@@ -8,12 +8,14 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Key explains one key.
+// Key returns the timeline of one key.
 func Key(src Source, key string) Timeline {
-	s := newStory(src)
-	s.floor = 0 // the version that survived a compaction is worth showing, and nothing is read as of its revision
+	s := newBuilder(src)
+	// Include the version that survived compaction. That is safe, because the store is never read
+	// at its revision.
+	s.floor = 0
 	s.collect(s.At, interval.Point([]byte(key)), nil)
-	s.recall()
+	s.readJournals()
 	var last *Event
 	for _, c := range s.changes {
 		e := s.keyEvent(c)
@@ -24,17 +26,17 @@ func Key(src Source, key string) Timeline {
 	}
 	switch r := s.At.Get([]byte(key)); {
 	case r != nil:
-		s.find(last, "key.exists", "key", key, "value", r.Value(), "version", r.Version())
+		s.addFinding(last, "key.exists", "key", key, "value", r.Value(), "version", r.Version())
 	case last != nil:
-		s.find(last, "key.gone", "key", key)
+		s.addFinding(last, "key.gone", "key", key)
 	default:
-		s.find(nil, "key.unknown", "key", key)
+		s.addFinding(nil, "key.unknown", "key", key)
 	}
 	s.cut = s.cut && s.floor >= s.Store.CompactRev()
 	return s.finish()
 }
 
-func (s *story) keyEvent(c change) Event {
+func (s *builder) keyEvent(c change) Event {
 	rev, value := c.rev(), c.now.Value()
 	switch {
 	case c.deleted():
@@ -49,7 +51,7 @@ func (s *story) keyEvent(c change) Event {
 	return s.event(rev, info, "key.overwritten", "old", c.old.Value(), "value", value)
 }
 
-func (s *story) keyDeletion(c change) Event {
+func (s *builder) keyDeletion(c change) Event {
 	lease := cmp.Or(LeaseID(c.old.Lease()), "?")
 	switch s.how(c) {
 	case journal.Expire:

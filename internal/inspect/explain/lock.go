@@ -11,32 +11,32 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// lockStory replays a line.
-type lockStory struct {
-	*story
-	line *Line
-	loss *Event // how the last holder lost or released the lock
+// A lockBuilder builds a timeline by replaying the changes of a wait queue.
+type lockBuilder struct {
+	*builder
+	queue *Line
+	loss  *Event // the most recent loss or release of the lock
 }
 
-// Lock explains a lock, an election or a semaphore. The error is ErrLongLine.
+// Lock returns the timeline of a lock, an election or a semaphore. The only error is [ErrLongLine].
 func Lock(src Source, name string) (Timeline, error) {
-	if src.At.Count(LineKeys(name)) > maxPlaces {
+	if src.At.Count(LineKeys(name)) > maxWaiters {
 		return Timeline{}, ErrLongLine
 	}
-	s := &lockStory{story: newStory(src)}
+	s := &lockBuilder{builder: newBuilder(src)}
 	s.collect(s.At, LineKeys(name), nil)
-	if limit := interval.Point([]byte(name)); s.Readable(limit) && number(s.At.Get([]byte(name))) > 0 {
+	if limit := interval.Point([]byte(name)); s.Readable(limit) && intValue(s.At.Get([]byte(name))) > 0 {
 		s.collect(s.At, limit, nil)
 	}
 	var err error
-	if s.line, err = ReadLine(s.moment(s.floor), name, s.Readable); err != nil {
+	if s.queue, err = ReadLine(s.moment(s.floor), name, s.Readable); err != nil {
 		return Timeline{}, err
 	}
 	var arrivals []int64
-	for _, p := range s.line.Places {
+	for _, p := range s.queue.Places {
 		arrivals = append(arrivals, p.CreateRevision())
 	}
-	s.recall(arrivals...)
+	s.readJournals(arrivals...)
 	for _, changes := range s.revisions() {
 		s.replay(changes)
 	}
@@ -44,8 +44,9 @@ func Lock(src Source, name string) (Timeline, error) {
 	return s.finish(), nil
 }
 
-// holder names the client behind a place. If that would not tell it from others on its host, it names the place's key.
-func (s *lockStory) holder(place mvcc.Record) string {
+// holder returns the name of the client that owns an entry. If that would not distinguish it from
+// other clients on its host, holder returns the entry's key.
+func (s *lockBuilder) holder(place mvcc.Record) string {
 	if _, ok := PlaceInLine(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
 		return string(place.Key())
 	}
@@ -53,8 +54,8 @@ func (s *lockStory) holder(place mvcc.Record) string {
 }
 
 // replay applies the changes of one revision.
-func (s *lockStory) replay(changes []change) {
-	l, rev := s.line, changes[0].rev()
+func (s *lockBuilder) replay(changes []change) {
+	l, rev := s.queue, changes[0].rev()
 	held, changed := map[string]bool{}, map[string]mvcc.Record{}
 	for _, p := range l.Places[:l.Holders()] {
 		held[string(p.Key())] = true
@@ -63,9 +64,9 @@ func (s *lockStory) replay(changes []change) {
 		changed[c.key()] = c.now
 		switch {
 		case c.key() == l.Name:
-			l.Limit = number(c.now)
+			l.Limit = intValue(c.now)
 		case c.deleted() && held[c.key()]:
-			e := s.departure(c)
+			e := s.releaseEvent(c)
 			s.Events, s.loss = append(s.Events, e), &e
 		case c.deleted():
 			s.Events = append(s.Events, s.event(rev, info, "lock.gave_up", "holder", s.holder(c.old)))
@@ -87,7 +88,7 @@ func (s *lockStory) replay(changes []change) {
 		case i < holders && !held[string(p.Key())]:
 			e := s.event(rev, good, "lock.acquired", "holder", s.holder(p), "token", p.CreateRevision())
 			if !arrived {
-				e.By = nil // the revision is the predecessor's
+				e.By = nil // the previous holder wrote this revision
 			}
 			s.Events = append(s.Events, e)
 		case arrived:
@@ -96,12 +97,13 @@ func (s *lockStory) replay(changes []change) {
 	}
 }
 
-// departure tells how a holder's key went.
-func (s *lockStory) departure(c change) Event {
+// releaseEvent returns the event for the deletion of a holder's key.
+func (s *lockBuilder) releaseEvent(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
 	etcd, recipe := PlaceInLine(c.old)
 	same, other := compareClients(took, ended)
-	// The Go recipes release by a transaction, so a plain delete of one of their keys is not a release.
+	// The Go recipes release by a transaction, so a plain delete of one of their keys is not a
+	// release.
 	foreignDelete := recipe && !etcd && ended.How == journal.Delete && parseAddress(took.Address).Port() != 0
 	switch {
 	case ended.How == journal.Expire:
@@ -116,8 +118,9 @@ func (s *lockStory) departure(c change) Event {
 	return s.event(c.rev(), info, "lock.ended", "holder", holder)
 }
 
-// compareClients tells whether two writes came over the same connection, or from different clients. Neither holds if the journal lacks
-// one, or if one user on one host used two members or HTTP: a single client then has several connections.
+// compareClients reports whether two writes came over the same connection or from different
+// clients. Both results are false if a write is missing from the journal, or if one user on one
+// host used two members or HTTP, since one client may then have several connections.
 func compareClients(a, b journal.Write) (same, other bool) {
 	if a.User != "" && b.User != "" && a.User != b.User {
 		return false, true
@@ -130,7 +133,8 @@ func compareClients(a, b journal.Write) (same, other bool) {
 	return oneMember && x == y, x.Addr() != y.Addr() || oneMember && x != y
 }
 
-// parseAddress gives the port 0 for an HTTP client, and no valid address for a client on a socket file or in the member's process.
+// parseAddress returns port 0 for an HTTP client, and an invalid address for a client on a Unix
+// socket or in the member's process.
 func parseAddress(s string) netip.AddrPort {
 	if host, err := netip.ParseAddr(s); err == nil {
 		return netip.AddrPortFrom(host, 0)
@@ -139,17 +143,17 @@ func parseAddress(s string) netip.AddrPort {
 	return address
 }
 
-func (s *lockStory) summarise() {
-	l, holders := s.line, s.line.Holders()
+func (s *lockBuilder) summarise() {
+	l, holders := s.queue, s.queue.Holders()
 	for _, p := range l.Places[:min(holders, s.Limit)] {
-		s.find(nil, "lock.held", "name", l.Name, "holder", s.holder(p), "token", p.CreateRevision(), "waiters", len(l.Places)-holders)
+		s.addFinding(nil, "lock.held", "name", l.Name, "holder", s.holder(p), "token", p.CreateRevision(), "waiters", len(l.Places)-holders)
 	}
 	switch {
 	case holders == 0 && len(s.Events) == 0:
-		s.find(nil, "lock.unknown", "name", l.Name)
+		s.addFinding(nil, "lock.unknown", "name", l.Name)
 	case holders == 0:
-		s.find(s.loss, "lock.free", "name", l.Name)
+		s.addFinding(s.loss, "lock.free", "name", l.Name)
 	case s.loss != nil:
-		s.find(s.loss, "lock.previous", "holder", s.loss.Args["holder"])
+		s.addFinding(s.loss, "lock.previous", "holder", s.loss.Args["holder"])
 	}
 }

@@ -8,18 +8,19 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
-// Memory is what the members' journals know together, for one reader.
+// Memory is the merged content of the members' journals, as seen by one reader.
 type Memory struct {
 	Writes   map[int64]journal.Write // by revision
 	Absences []journal.Absence
 	Missing  []phrase.Phrase // the members that did not answer
 	Members  []membership.Member
-	// Root sees every client's address. Another Reader sees only those of that user's own writes.
+	// Root is set if the reader may see all client addresses. Otherwise, only the addresses of
+	// writes by the user Reader are shown.
 	Root   bool
 	Reader string
 }
 
-// Writer says who made a revision.
+// A Writer identifies the author of a revision.
 type Writer struct {
 	Time    time.Time `json:"time"`
 	How     string    `json:"how"`
@@ -28,7 +29,7 @@ type Writer struct {
 	Member  string    `json:"member,omitempty"`
 }
 
-// Client is user@address, as far as they are known. w may be nil.
+// Client returns user@address, omitting unknown parts. w may be nil.
 func (w *Writer) Client() string {
 	switch {
 	case w == nil:
@@ -39,7 +40,8 @@ func (w *Writer) Client() string {
 	return w.User + w.Address
 }
 
-// Writer returns what the reader may know of a revision, or nil if no journal has it.
+// Writer returns the author of a revision as visible to the reader, or nil if no journal has the
+// revision.
 func (m *Memory) Writer(rev int64) *Writer {
 	w, ok := m.Writes[rev]
 	if !ok {
@@ -52,7 +54,7 @@ func (m *Memory) Writer(rev int64) *Writer {
 	return by
 }
 
-// Name is MemberName among the Memory's members.
+// Name calls [MemberName] with m.Members.
 func (m *Memory) Name(id uint64) string { return MemberName(m.Members, id) }
 
 // MemberName returns a member's name, its id if it has none or was removed, and "" for the id 0.

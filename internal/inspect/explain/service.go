@@ -11,64 +11,65 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// serviceStory is about a service, or about one instance if subject has an ID.
-type serviceStory struct {
-	*story
+// A serviceBuilder builds the timeline of a service, or of one instance if subject has an ID.
+type serviceBuilder struct {
+	*builder
 	subject  discovery.Ref
-	complete bool    // the reader may read everything that decides who gets traffic
-	removals []Event // of instances
+	complete bool    // the reader may read all keys that affect traffic
+	removals []Event // instance removals
 }
 
-// Service explains a service, or one of its instances if ref has an ID. The error is the context's.
+// Service returns the timeline of a service, or of one instance if ref has an ID. It fails only if
+// ctx is done.
 func Service(ctx context.Context, src Source, ref discovery.Ref) (Timeline, error) {
-	s := &serviceStory{story: newStory(src), subject: ref, complete: true}
+	s := &serviceBuilder{builder: newBuilder(src), subject: ref, complete: true}
 	now := s.view(s.At, nil)
 	s.gather(now)
-	var ill []*catalog.InstanceView
+	var unhealthy []*catalog.InstanceView
 	var causes []change
 	var revs []int64
 	for _, v := range now.Instances {
-		if s.concerns(v.Instance.ID) && v.Status != discovery.StatusPassing && len(ill) < s.Limit {
+		if s.concerns(v.Instance.ID) && v.Status != discovery.StatusPassing && len(unhealthy) < s.Limit {
 			c := s.cause(v)
-			ill, causes, revs = append(ill, v), append(causes, c), append(revs, c.rev())
+			unhealthy, causes, revs = append(unhealthy, v), append(causes, c), append(revs, c.rev())
 		}
 	}
-	s.recall(revs...)
+	s.readJournals(revs...)
 	for _, changes := range s.revisions() {
 		if err := ctx.Err(); err != nil {
 			return Timeline{}, err
 		}
 		s.replay(changes)
 	}
-	s.summarise(now, ill, causes)
+	s.summarise(now, unhealthy, causes)
 	return s.finish(), nil
 }
 
-func (s *serviceStory) ref(id string) discovery.Ref {
+func (s *serviceBuilder) ref(id string) discovery.Ref {
 	return discovery.Ref{NS: s.subject.NS, Svc: s.subject.Svc, ID: id}
 }
 
-func (s *serviceStory) concerns(id string) bool { return s.subject.ID == "" || s.subject.ID == id }
+func (s *serviceBuilder) concerns(id string) bool { return s.subject.ID == "" || s.subject.ID == id }
 
 func prefix(p string) interval.Range { return interval.Prefix([]byte(p)) }
 
-// get reads a key if the reader may.
-func (s *serviceStory) get(at *mvcc.Moment, key string) mvcc.Record {
+// get returns a key's record, or nil if the reader may not read it.
+func (s *serviceBuilder) get(at *mvcc.Moment, key string) mvcc.Record {
 	if !s.Readable(interval.Point([]byte(key))) {
 		return nil
 	}
 	return at.Get([]byte(key))
 }
 
-// gather fills the window with the changes of the subject's own keys, and of those about its nodes and leases.
-func (s *serviceStory) gather(now *catalog.ServiceView) {
+// gather collects the changes of the subject's keys and of the keys for its nodes and leases.
+func (s *serviceBuilder) gather(now *catalog.ServiceView) {
 	collect := func(keys interval.Range, wanted func(string) bool) {
 		if s.Readable(keys) {
 			s.collect(s.At, keys, wanted)
 			return
 		}
 		s.complete = false
-		s.bound("bound.permission", "prefix", keys.Begin())
+		s.addBound("bound.permission", "prefix", keys.Begin())
 	}
 	all := s.ref("")
 	for _, p := range []string{all.InstanceKey(), all.HealthKey(), all.OverrideKey()} {
@@ -96,8 +97,9 @@ func (s *serviceStory) gather(now *catalog.ServiceView) {
 	})
 }
 
-// view is the service as the catalog behind DNS had it, from the keys that the reader may read. Given ids, it may leave out the others.
-func (s *serviceStory) view(at *mvcc.Moment, ids []string) *catalog.ServiceView {
+// view returns the service as the DNS catalog saw it, built from the keys that the reader may read.
+// If ids is not nil, other instances may be omitted.
+func (s *serviceBuilder) view(at *mvcc.Moment, ids []string) *catalog.ServiceView {
 	policy := s.policy(at)
 	if ids == nil {
 		below := s.ref("").InstanceKey()
@@ -114,7 +116,7 @@ func (s *serviceStory) view(at *mvcc.Moment, ids []string) *catalog.ServiceView 
 	return catalog.FromRecords(at.Rev(), records).WithPolicy(policy).Service(policy.NS, policy.Name)
 }
 
-func (s *serviceStory) policy(at *mvcc.Moment) discovery.Service {
+func (s *serviceBuilder) policy(at *mvcc.Moment) discovery.Service {
 	ns, name := s.subject.NS, s.subject.Svc
 	if p, err := discovery.DecodeService(ns, name, s.get(at, discovery.ServiceKey(ns, name)).Value()); err == nil {
 		return p
@@ -122,7 +124,7 @@ func (s *serviceStory) policy(at *mvcc.Moment) discovery.Service {
 	return discovery.Service{NS: ns, Name: name}
 }
 
-func (s *serviceStory) record(at *mvcc.Moment, ref discovery.Ref) (discovery.Record, bool) {
+func (s *serviceBuilder) record(at *mvcc.Moment, ref discovery.Ref) (discovery.Record, bool) {
 	stored := s.get(at, ref.InstanceKey())
 	in, err := discovery.DecodeInstance(ref, stored.Value())
 	if _, _, badKey := discovery.ParseKey(ref.InstanceKey()); err != nil || badKey != nil {
@@ -141,7 +143,7 @@ func (s *serviceStory) record(at *mvcc.Moment, ref discovery.Ref) (discovery.Rec
 
 func suspectKey(lease int64) string { return discovery.SuspectMark + LeaseID(lease) }
 
-func (s *serviceStory) override(at *mvcc.Moment, key string) *discovery.Override {
+func (s *serviceBuilder) override(at *mvcc.Moment, key string) *discovery.Override {
 	if stored := s.get(at, key); stored != nil {
 		if o, err := discovery.DecodeOverride(s.subject, stored.Value()); err == nil {
 			return &o
@@ -150,8 +152,8 @@ func (s *serviceStory) override(at *mvcc.Moment, key string) *discovery.Override
 	return nil
 }
 
-// cause returns the write that gives an instance its status, however long ago that was.
-func (s *serviceStory) cause(v *catalog.InstanceView) change {
+// cause returns the write that determined an instance's status, even if it precedes the window.
+func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
 	ref := v.Instance.Ref()
 	key := ref.InstanceKey()
 	switch own := s.override(s.At, ref.OverrideKey()); {
@@ -167,8 +169,8 @@ func (s *serviceStory) cause(v *catalog.InstanceView) change {
 	return change{now: s.get(s.At, key)}
 }
 
-// replay adds the events of one revision, and notes on the last of them what became of the traffic.
-func (s *serviceStory) replay(changes []change) {
+// replay adds the events of one revision, and notes the effect on traffic on the last one.
+func (s *serviceBuilder) replay(changes []change) {
 	earlier, at := s.moment(changes[0].rev()-1), s.moment(changes[0].rev())
 	var ids []string
 	for _, c := range changes {
@@ -199,7 +201,7 @@ func (s *serviceStory) replay(changes []change) {
 	}
 }
 
-func (s *serviceStory) servingOnlyIn(a, b *catalog.ServiceView) (ids []string) {
+func (s *serviceBuilder) servingOnlyIn(a, b *catalog.ServiceView) (ids []string) {
 	for _, v := range a.Instances {
 		if other := b.Instance(v.Instance.ID); v.Serving && s.concerns(v.Instance.ID) && (other == nil || !other.Serving) {
 			ids = append(ids, v.Instance.ID)
@@ -208,32 +210,32 @@ func (s *serviceStory) servingOnlyIn(a, b *catalog.ServiceView) (ids []string) {
 	return ids
 }
 
-func (s *serviceStory) summarise(now *catalog.ServiceView, ill []*catalog.InstanceView, causes []change) {
+func (s *serviceBuilder) summarise(now *catalog.ServiceView, unhealthy []*catalog.InstanceView, causes []change) {
 	name := strings.TrimSuffix(now.Name+"."+now.NS, "."+discovery.DefaultNamespace)
 	switch {
 	case len(now.Instances) == 0 && len(s.Events) == 0:
-		s.find(nil, "service.unknown", "service", name)
+		s.addFinding(nil, "service.unknown", "service", name)
 	case s.subject.ID != "" && now.Instance(s.subject.ID) == nil && len(s.removals) == 0:
-		s.find(nil, "key.unknown", "key", name+"/"+s.subject.ID)
+		s.addFinding(nil, "key.unknown", "key", name+"/"+s.subject.ID)
 	case s.complete:
-		s.find(nil, "service.serving", "service", name, "serving", now.Serving, "instances", len(now.Instances))
+		s.addFinding(nil, "service.serving", "service", name, "serving", now.Serving, "instances", len(now.Instances))
 	default:
-		s.find(nil, "service.registered", "service", name, "instances", len(now.Instances))
+		s.addFinding(nil, "service.registered", "service", name, "instances", len(now.Instances))
 	}
-	for i, v := range ill {
+	for i, v := range unhealthy {
 		kind := "instance.out"
 		if v.Serving {
 			kind = "instance.impaired"
 		}
 		cause, _ := s.describe(causes[i], now)
-		s.find(&cause, kind, "instance", v.Instance.ID, "status", v.Status)
+		s.addFinding(&cause, kind, "instance", v.Instance.ID, "status", v.Status)
 	}
 	const maxGone = 5
-	told := map[string]bool{}
+	reported := map[string]bool{}
 	for _, e := range slices.Backward(s.removals) {
-		if id := e.Args["instance"]; !told[id] && now.Instance(id) == nil && len(told) < maxGone {
-			told[id] = true
-			s.find(&e, "instance.gone", "instance", id)
+		if id := e.Args["instance"]; !reported[id] && now.Instance(id) == nil && len(reported) < maxGone {
+			reported[id] = true
+			s.addFinding(&e, "instance.gone", "instance", id)
 		}
 	}
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// describe puts a change of one of the registry's keys into words. It returns false for one that only accompanies another.
-func (s *serviceStory) describe(c change, after *catalog.ServiceView) (Event, bool) {
+// describe returns the event for a change of a registry key. It returns false if the change is only
+// a side effect of another.
+func (s *serviceBuilder) describe(c change, after *catalog.ServiceView) (Event, bool) {
 	if lease, ok := discovery.ParseSuspect(c.key()); ok {
 		return s.suspicion(c, lease, after)
 	}
@@ -29,7 +30,8 @@ func (s *serviceStory) describe(c change, after *catalog.ServiceView) (Event, bo
 		return s.registration(c, ref), true
 	case kind == discovery.KindHealth:
 		e := s.health(c, ref)
-		// A registrar stores a check that has not run as critical. It hasn't failed, and instance.starting says the rest.
+		// A registrar stores a check that has not run yet as critical. That is not a failure, and
+		// instance.starting already covers it.
 		return e, after.Instance(ref.ID) != nil && !strings.HasSuffix(e.Args["output"], ": no result yet")
 	case kind == discovery.KindOverride:
 		return s.decision(c, "instance", ref.ID, ref.NoteKey()), true
@@ -54,27 +56,27 @@ func (e Event) because(reason string) Event {
 	return e
 }
 
-func (s *serviceStory) unreadable(c change, err error) Event {
+func (s *serviceBuilder) unreadable(c change, err error) Event {
 	return s.event(c.rev(), bad, "service.unreadable", "key", c.key(), "error", err)
 }
 
-// operator is the name that an operator gave, or else the client that the journal has.
-func (s *serviceStory) operator(c change, given string) string {
+// operator returns the name that the operator gave or, if it is empty, the client from the journal.
+func (s *serviceBuilder) operator(c change, given string) string {
 	return cmp.Or(given, s.memory.Writer(c.rev()).Client(), "?")
 }
 
 // noteWith returns the note that was written together with a deletion.
-func (s *serviceStory) noteWith(c change, key string) (n discovery.Note, ok bool) {
+func (s *serviceBuilder) noteWith(c change, key string) (n discovery.Note, ok bool) {
 	r := s.get(s.moment(c.rev()), key)
 	ok = r.ModRevision() == c.rev() && json.Unmarshal(r.Value(), &n) == nil
 	return n, ok
 }
 
-func (s *serviceStory) registration(c change, ref discovery.Ref) Event {
+func (s *serviceBuilder) registration(c change, ref discovery.Ref) Event {
 	in, err := discovery.DecodeInstance(ref, c.now.Value())
 	if err != nil {
 		e := s.unreadable(c, err)
-		e.Args["instance"], s.removals = ref.ID, append(s.removals, e) // the catalog leaves it out
+		e.Args["instance"], s.removals = ref.ID, append(s.removals, e) // the catalog omits it
 		return e
 	}
 	old, err := discovery.DecodeInstance(ref, c.old.Value())
@@ -98,7 +100,7 @@ func (s *serviceStory) registration(c change, ref discovery.Ref) Event {
 	return s.event(c.rev(), level, kind, "instance", ref.ID, "endpoints", endpoints, "node", in.Node, "owner", in.Owner)
 }
 
-func (s *serviceStory) removal(c change, ref discovery.Ref) Event {
+func (s *serviceBuilder) removal(c change, ref discovery.Ref) Event {
 	if n, ok := s.noteWith(c, ref.NoteKey()); ok {
 		return s.event(c.rev(), warn, "instance.removed_by_hand", "instance", ref.ID, "who", s.operator(c, n.By)).because(n.Reason)
 	}
@@ -114,7 +116,7 @@ func (s *serviceStory) removal(c change, ref discovery.Ref) Event {
 	return s.event(c.rev(), info, "instance.deregistered", "instance", ref.ID)
 }
 
-func (s *serviceStory) health(c change, ref discovery.Ref) Event {
+func (s *serviceBuilder) health(c change, ref discovery.Ref) Event {
 	h, err := discovery.DecodeHealth(ref, c.now.Value())
 	if c.deleted() || err == nil && h.Status == discovery.StatusPassing {
 		return s.event(c.rev(), good, "instance.healthy", "instance", ref.ID)
@@ -142,8 +144,8 @@ func (s *serviceStory) health(c change, ref discovery.Ref) Event {
 	return s.event(c.rev(), level, kind, "instance", ref.ID, "checks", checks, "output", cmp.Or(h.Reason, h.Status.String()))
 }
 
-// decision describes an operator's override. scope is "instance" or "node".
-func (s *serviceStory) decision(c change, scope, name, noteKey string) Event {
+// decision returns the event for an operator's override. scope is "instance" or "node".
+func (s *serviceBuilder) decision(c change, scope, name, noteKey string) Event {
 	if c.deleted() && s.how(c) == journal.Expire {
 		return s.event(c.rev(), info, scope+".override_expired", scope, name)
 	}
@@ -165,7 +167,7 @@ func (s *serviceStory) decision(c change, scope, name, noteKey string) Event {
 	return s.event(c.rev(), level, scope+kind, scope, name, "who", s.operator(c, o.By), "until", time.Unix(o.UntilUnix, 0), "weight", o.Weight).because(o.Reason)
 }
 
-func (s *serviceStory) suspicion(c change, lease int64, after *catalog.ServiceView) (Event, bool) {
+func (s *serviceBuilder) suspicion(c change, lease int64, after *catalog.ServiceView) (Event, bool) {
 	var ids []string
 	for _, v := range after.Instances {
 		if v.Lease == lease && s.concerns(v.Instance.ID) {

@@ -12,7 +12,7 @@ import (
 // change is one write or deletion of a key.
 type change struct {
 	now mvcc.Record // a tombstone for a deletion
-	old mvcc.Record // nil: the key did not exist, or its earlier version is compacted
+	old mvcc.Record // nil if the key did not exist or its previous version is compacted
 }
 
 func (c change) rev() int64    { return c.now.ModRevision() }
@@ -26,11 +26,12 @@ type window struct {
 	changes []change // oldest first, once trimmed
 	size    int      // in revisions
 	floor   int64
-	cut     bool // changes at or below floor were dropped for want of room
+	cut     bool // changes at or below floor were dropped to fit size
 	trimmed int  // len(changes) after the last trim
 }
 
-// collect adds the changes of the keys in a range that wanted accepts; nil accepts all.
+// collect adds the changes of the keys in a range for which wanted returns true. A nil wanted
+// accepts all keys.
 func (w *window) collect(at *mvcc.Moment, keys interval.Range, wanted func(key string) bool) {
 	for _, records := range []iter.Seq[mvcc.Record]{at.Live(keys), at.Deleted(keys)} {
 		for r := range records {

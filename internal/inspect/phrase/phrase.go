@@ -1,6 +1,8 @@
-// Package phrase makes sentences that programs can recognise and translate: each has a kind, named arguments and an English text.
+// Package phrase builds messages that programs can recognize and translate. Each has a kind, named
+// arguments and an English text.
 //
-// en.json holds the template of every kind. Kinds and argument names are part of the HTTP API: add new ones, and rename none.
+// en.json holds the template of every kind. Kinds and argument names are part of the HTTP API, so
+// they may be added but never renamed.
 package phrase
 
 import (
@@ -24,14 +26,16 @@ var templates = sync.OnceValue(func() (byKind map[string]string) {
 	return byKind
 })
 
-// Phrase is one sentence, or a few. Its arguments may hold any text of a user's: escape them where they are shown.
+// A Phrase is a message of one or a few sentences. Its arguments may contain arbitrary user input,
+// and must be escaped for display.
 type Phrase struct {
 	Kind string            `json:"kind"`
 	Args map[string]string `json:"args"`
 	Text string            `json:"text"`
 }
 
-// New makes a phrase from pairs of names and values. An unknown kind or a missing argument is a bug, and panics.
+// New returns a phrase with arguments given as name-value pairs. It panics if the kind is unknown
+// or an argument is missing.
 func New(kind string, pairs ...any) Phrase {
 	p := Phrase{Kind: kind, Args: make(map[string]string, len(pairs)/2)}
 	for i := 0; i < len(pairs); i += 2 {
@@ -73,7 +77,7 @@ func format(value any) string {
 	return fmt.Sprint(value)
 }
 
-// Bytes writes a size in decimal units, as etcdctl does.
+// Bytes formats a size in decimal units, as etcdctl does.
 func Bytes(n int64) string {
 	if n < 10 {
 		return fmt.Sprintf("%d B", n)

@@ -20,17 +20,17 @@ type Grants struct {
 type Role struct {
 	Name   string  `json:"role"`
 	Grants Grants  `json:"permissions"`
-	Grant  *Grants `json:"grant,omitempty"`  // to add, in a request
-	Revoke *Grants `json:"revoke,omitempty"` // to take away, in a request
+	Grant  *Grants `json:"grant,omitempty"`  // permissions to add; requests only
+	Revoke *Grants `json:"revoke,omitempty"` // permissions to remove; requests only
 }
 
-// User is somebody with a password and roles.
+// A User is a user's name and roles.
 type User struct {
 	Name  string
 	Roles []string
 }
 
-// userChange is the body of a request. A user comes back with whole roles.
+// userChange is the body of a user request. Responses differ: they contain whole roles, not names.
 type userChange struct {
 	Name     string   `json:"user"`
 	Password string   `json:"password,omitempty"`
@@ -39,7 +39,7 @@ type userChange struct {
 	Revoke   []string `json:"revoke,omitempty"`
 }
 
-// SetAuth turns access control on or off.
+// SetAuth enables or disables authentication.
 func (c *Client) SetAuth(ctx context.Context, on bool) error {
 	method := http.MethodDelete
 	if on {
@@ -48,7 +48,7 @@ func (c *Client) SetAuth(ctx context.Context, on bool) error {
 	return c.call(ctx, request{method: method, path: authPath + "enable"}, nil, nil, http.StatusOK)
 }
 
-// Users lists the names of all.
+// Users returns the names of all users.
 func (c *Client) Users(ctx context.Context) ([]string, error) {
 	var list struct {
 		Users []struct{ User string }
@@ -61,7 +61,7 @@ func (c *Client) Users(ctx context.Context) ([]string, error) {
 	return names, err
 }
 
-// User tells of one.
+// User returns the named user.
 func (c *Client) User(ctx context.Context, name string) (User, error) {
 	var u struct {
 		User  string
@@ -75,33 +75,33 @@ func (c *Client) User(ctx context.Context, name string) (User, error) {
 	return found, err
 }
 
-// SetPassword changes a user's password, and makes one that isn't there.
+// SetPassword sets a user's password, creating the user if necessary.
 func (c *Client) SetPassword(ctx context.Context, name, password string) error {
 	r := userRequest(http.MethodPut, name)
 	shown, err := json.Marshal(userChange{Name: name, Password: "***"})
 	if err != nil {
 		return err
 	}
-	r.shown = string(shown)
+	r.debugBody = string(shown)
 	return c.call(ctx, r, userChange{Name: name, Password: password}, nil, http.StatusOK, http.StatusCreated)
 }
 
-// GrantRoles gives a user roles.
+// GrantRoles grants roles to a user.
 func (c *Client) GrantRoles(ctx context.Context, name string, roles []string) error {
 	return c.call(ctx, userRequest(http.MethodPut, name), userChange{Name: name, Grant: roles}, nil, http.StatusOK)
 }
 
-// RevokeRoles takes roles from a user.
+// RevokeRoles revokes roles from a user.
 func (c *Client) RevokeRoles(ctx context.Context, name string, roles []string) error {
 	return c.call(ctx, userRequest(http.MethodPut, name), userChange{Name: name, Revoke: roles}, nil, http.StatusOK)
 }
 
-// RemoveUser removes one.
+// RemoveUser removes the named user.
 func (c *Client) RemoveUser(ctx context.Context, name string) error {
 	return c.call(ctx, userRequest(http.MethodDelete, name), nil, nil, http.StatusOK)
 }
 
-// Roles lists the names of all.
+// Roles returns the names of all roles.
 func (c *Client) Roles(ctx context.Context) ([]string, error) {
 	var list struct{ Roles []Role }
 	err := c.call(ctx, request{method: http.MethodGet, path: authPath + "roles"}, nil, &list, http.StatusOK)
@@ -112,21 +112,22 @@ func (c *Client) Roles(ctx context.Context) ([]string, error) {
 	return names, err
 }
 
-// Role tells of one.
+// Role returns the named role.
 func (c *Client) Role(ctx context.Context, name string) (Role, error) {
 	var r Role
 	err := c.call(ctx, roleRequest(http.MethodGet, name), nil, &r, http.StatusOK)
 	return r, err
 }
 
-// PutRole makes a role, or changes one by what r grants and revokes.
+// PutRole creates a role, or applies r.Grant and r.Revoke to an existing one. It returns the
+// resulting role.
 func (c *Client) PutRole(ctx context.Context, r Role) (Role, error) {
 	var now Role
 	err := c.call(ctx, roleRequest(http.MethodPut, r.Name), r, &now, http.StatusOK, http.StatusCreated)
 	return now, err
 }
 
-// RemoveRole removes one.
+// RemoveRole removes the named role.
 func (c *Client) RemoveRole(ctx context.Context, name string) error {
 	return c.call(ctx, roleRequest(http.MethodDelete, name), nil, nil, http.StatusOK)
 }

@@ -16,20 +16,21 @@ import (
 	"time"
 )
 
-// Config says whom to ask and how.
+// Config configures a [Client].
 type Config struct {
 	Endpoints          []string // URLs
 	TLS                *tls.Config
 	Username, Password string
 	DialTimeout        time.Duration
-	Timeout            time.Duration // until a member begins to answer, but for watches
-	Debug              io.Writer     // takes the requests as curl lines; nil for none
+	Timeout            time.Duration // per member; does not apply to watches
+	Debug              io.Writer     // if not nil, receives each request as a curl command
 }
 
-// ErrNoEndpoints is for a cluster whose members publish no client URLs.
+// ErrNoEndpoints is returned if no member publishes a client URL.
 var ErrNoEndpoints = errors.New("client: no endpoints available")
 
-// Unavailable is a request that no member took, with what came of each.
+// Unavailable is the error of a request that failed on every member. Errors has one entry per
+// attempt.
 type Unavailable struct{ Errors []error }
 
 func (u *Unavailable) Error() string {
@@ -41,7 +42,7 @@ func (u *Unavailable) Error() string {
 	return b.String()
 }
 
-// Detail is a line for each member.
+// Detail returns one line per failed attempt.
 func (u *Unavailable) Detail() string {
 	var b strings.Builder
 	for i, err := range u.Errors {
@@ -50,15 +51,15 @@ func (u *Unavailable) Detail() string {
 	return b.String()
 }
 
-// Client asks the members of a cluster.
+// A Client sends requests to the members of a cluster.
 type Client struct {
 	cfg       Config
 	http      *http.Client
 	endpoints []string
-	next      int // whom to ask first
+	next      int // index of the endpoint to try first
 }
 
-// New connects to nobody yet.
+// New returns a client. It does not connect until the first request.
 func New(cfg Config) *Client {
 	dialer := &net.Dialer{Timeout: cfg.DialTimeout}
 	return &Client{
@@ -73,10 +74,10 @@ func New(cfg Config) *Client {
 // Close drops the idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Endpoints are the URLs that requests go to.
+// Endpoints returns the URLs that requests are sent to.
 func (c *Client) Endpoints() []string { return c.endpoints }
 
-// Sync takes the endpoints from the members that the cluster says it has.
+// Sync replaces the endpoints with the members' client URLs.
 func (c *Client) Sync(ctx context.Context) error {
 	members, err := c.Members(ctx)
 	if err != nil {
@@ -93,31 +94,31 @@ func (c *Client) Sync(ctx context.Context) error {
 	return nil
 }
 
-// request is what to ask a member, whichever it will be.
+// A request is an HTTP request that can be sent to any member.
 type request struct {
 	method, path string
 	query        url.Values
 	body         string
 	contentType  string
-	once         bool   // a second member must not get what the first may have done
-	wait         bool   // the answer comes when there is one
-	shown        string // the body in debug output, if it has a password that must not be there
+	once         bool   // not idempotent: do not retry if a member may have received it
+	wait         bool   // a long poll, without a timeout
+	debugBody    string // replaces a body with a password in debug output
 }
 
-type answer struct {
+type rawResponse struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-// send asks the members one after another until one answers.
-func (c *Client) send(ctx context.Context, r request) (*answer, error) {
+// send tries the members in turn until one responds.
+func (c *Client) send(ctx context.Context, r request) (*rawResponse, error) {
 	failed := &Unavailable{}
 	for range c.endpoints {
 		endpoint := c.endpoints[c.next]
-		a, err := c.ask(ctx, endpoint, r)
+		a, err := c.sendTo(ctx, endpoint, r)
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("%w while %s was asked", ctx.Err(), endpoint)
+			return nil, fmt.Errorf("%w while waiting for %s", ctx.Err(), endpoint)
 		}
 		if err == nil {
 			err = a.serverError(endpoint)
@@ -134,17 +135,17 @@ func (c *Client) send(ctx context.Context, r request) (*answer, error) {
 	return nil, failed
 }
 
-// neverSent tells whether a request failed before the member could have heard of it.
+// neverSent reports whether a request failed before it could reach the member.
 func neverSent(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// ask is one request to one member.
-func (c *Client) ask(ctx context.Context, endpoint string, r request) (*answer, error) {
+// sendTo sends r to one member.
+func (c *Client) sendTo(ctx context.Context, endpoint string, r request) (*rawResponse, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	req, err := r.to(ctx, endpoint)
+	req, err := r.httpRequest(ctx, endpoint)
 	if err != nil {
 		return nil, err
 	}
@@ -160,17 +161,17 @@ func (c *Client) ask(ctx context.Context, endpoint string, r request) (*answer, 
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, innermost(ctx, err)
+		return nil, requestError(ctx, err)
 	}
 	body, err := io.ReadAll(resp.Body)
 	if err = errors.Join(err, resp.Body.Close()); err != nil {
-		return nil, innermost(ctx, err)
+		return nil, requestError(ctx, err)
 	}
-	return &answer{status: resp.StatusCode, header: resp.Header, body: body}, nil
+	return &rawResponse{status: resp.StatusCode, header: resp.Header, body: body}, nil
 }
 
-// to is the request as HTTP, for the member at endpoint.
-func (r request) to(ctx context.Context, endpoint string) (*http.Request, error) {
+// httpRequest returns the HTTP request for the member at endpoint.
+func (r request) httpRequest(ctx context.Context, endpoint string) (*http.Request, error) {
 	target, err := url.Parse(endpoint)
 	if err != nil {
 		return nil, err
@@ -187,8 +188,9 @@ func (r request) to(ctx context.Context, endpoint string) (*http.Request, error)
 	return req, nil
 }
 
-// innermost is why a request failed: our own reason for giving up, or the network's without the request in front.
-func innermost(ctx context.Context, err error) error {
+// requestError returns the cause of ctx if it is done, and otherwise err without its *url.Error
+// wrapper.
+func requestError(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
@@ -198,20 +200,21 @@ func innermost(ctx context.Context, err error) error {
 	return err
 }
 
-// debug writes the request as a curl line that does the same.
+// debug writes the request as an equivalent curl command.
 func (c *Client) debug(req *http.Request, r request) {
 	if c.cfg.Debug == nil {
 		return
 	}
 	line := fmt.Sprintf("cURL Command: curl -X %s %s", req.Method, req.URL)
-	if body := cmp.Or(r.shown, r.body); body != "" {
+	if body := cmp.Or(r.debugBody, r.body); body != "" {
 		line += fmt.Sprintf(" -d %q", body)
 	}
 	fmt.Fprintln(c.cfg.Debug, line)
 }
 
-// serverError is what a 5xx means. A member answers so while there is no leader, and another one may know better.
-func (a *answer) serverError(endpoint string) error {
+// serverError returns an error for a 5xx status. A member without a leader responds with one, and
+// another member may succeed.
+func (a *rawResponse) serverError(endpoint string) error {
 	switch {
 	case a.status == http.StatusInternalServerError, a.status == http.StatusServiceUnavailable:
 		return fmt.Errorf("client: etcd member %s has no leader", endpoint)
@@ -221,11 +224,11 @@ func (a *answer) serverError(endpoint string) error {
 	return nil
 }
 
-// errNotJSON is for something that listens there and is no member.
+// errNotJSON is returned if the endpoint is not a member.
 var errNotJSON = errors.New("client: response is invalid json. The endpoint is probably not valid etcd cluster endpoint")
 
-// call sends a request with in as its JSON body, if there is one, and reads the answer into out, if that is wanted. Any status
-// but those in want is a refusal.
+// call sends r with in as its JSON body and decodes the response into out. Either may be nil. A
+// status that is not in want is an error.
 func (c *Client) call(ctx context.Context, r request, in, out any, want ...int) error {
 	if in != nil {
 		b, err := json.Marshal(in)

@@ -1,17 +1,19 @@
-// Package client speaks version 2 of etcd's HTTP API as a command line needs it: keys and directories, watches, members,
-// users and roles. etcd's own client for it is no longer kept, and would bring a second one into the binary.
+// Package client implements the parts of etcd's v2 HTTP API that the command line needs: keys,
+// directories, watches, members, users and roles. etcd's own v2 client is unmaintained and would
+// add a second client library to the binary.
 //
 // # Main types
 //
-// A Client sends each request to one member at a time, beginning with the one that answered last. Response and Node are what
-// /v2/keys answers; Error is its refusal, with etcd's code. Unavailable is what came of a request that no member took.
+// A [Client] sends each request to one member at a time, starting with the member that responded
+// last. [Response] and [Node] are the responses of /v2/keys, and [Error] is its error response.
+// [Unavailable] reports that a request failed on every member.
 //
 // # Guarantees
 //
-// A request that must not be done twice is not sent to a second member once the first may have it. Debug output is a curl line
-// for every request, passwords left out.
+// A request that is not idempotent is never sent to a second member if the first may have received
+// it. Debug output shows each request as a curl command, without passwords.
 //
 // # Concurrency
 //
-// A Client serves one goroutine at a time.
+// A Client is not safe for concurrent use.
 package client

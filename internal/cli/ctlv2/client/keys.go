@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Error is a refusal by /v2/keys.
+// Error is an error response from /v2/keys.
 type Error struct {
 	Code    int    `json:"errorCode"`
 	Message string `json:"message"`
@@ -25,12 +25,12 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%d: %s (%s) [%d]", e.Code, e.Message, e.Cause, e.Index)
 }
 
-// Response is an answer of /v2/keys. Its JSON form is what `--output json` shows.
+// Response is a response from /v2/keys. "--output json" prints its JSON form.
 type Response struct {
 	Action   string `json:"action"`
 	Node     *Node  `json:"node"`
 	PrevNode *Node  `json:"prevNode"`
-	Index    uint64 `json:"-"` // the store's, at that moment
+	Index    uint64 `json:"-"` // the store's index at the time of the response
 }
 
 // Node is a key or a directory.
@@ -45,17 +45,17 @@ type Node struct {
 	TTL           int64      `json:"ttl,omitempty"`
 }
 
-// Exist is what a write demands of the key before it.
+// Exist is a write's precondition on the existence of the key.
 type Exist string
 
-// What a write may demand.
+// The values of Exist.
 const (
 	Any     Exist = ""
 	Present Exist = "true"
 	Absent  Exist = "false"
 )
 
-// Put is a write. The zero values of the conditions mean none.
+// Put holds the options of a write. A condition with its zero value is not checked.
 type Put struct {
 	Value     string
 	Dir       bool
@@ -65,7 +65,7 @@ type Put struct {
 	PrevIndex uint64
 }
 
-// Put writes a key or makes a directory.
+// Put writes a key or creates a directory.
 func (c *Client) Put(ctx context.Context, key string, p Put) (*Response, error) {
 	query := conditions(p.PrevValue, p.PrevIndex)
 	if p.Exist != Any {
@@ -80,24 +80,24 @@ func (c *Client) Put(ctx context.Context, key string, p Put) (*Response, error) 
 	return c.keys(ctx, formRequest(http.MethodPut, key, query, form, p.Exist == Absent))
 }
 
-// Append makes a key under dir whose name is greater than those before it.
+// Append creates a key under dir whose name is greater than those of earlier keys.
 func (c *Client) Append(ctx context.Context, dir, value string, ttl int) (*Response, error) {
 	form := ttlForm(ttl)
 	form.Set("value", value)
 	return c.keys(ctx, formRequest(http.MethodPost, dir, nil, form, true))
 }
 
-// Get is a read.
+// Get holds the options of a read.
 type Get struct{ Recursive, Sorted, Quorum bool }
 
-// Get reads a key, or a directory with what is in it.
+// Get reads a key, or a directory and its contents.
 func (c *Client) Get(ctx context.Context, key string, g Get) (*Response, error) {
 	return c.keys(ctx, request{method: http.MethodGet, path: keyPath(key), query: url.Values{
 		"recursive": {strconv.FormatBool(g.Recursive)}, "sorted": {strconv.FormatBool(g.Sorted)}, "quorum": {strconv.FormatBool(g.Quorum)},
 	}})
 }
 
-// Delete is a removal. The zero values of the conditions mean none.
+// Delete holds the options of a removal. A condition with its zero value is not checked.
 type Delete struct {
 	Dir, Recursive bool
 	PrevValue      string
@@ -116,8 +116,8 @@ func (c *Client) Delete(ctx context.Context, key string, d Delete) (*Response, e
 	return c.keys(ctx, formRequest(http.MethodDelete, key, query, nil, true))
 }
 
-// Watch hands changes of a key to fn in order, from the one after the given index on or, at 0, from now on, until fn says
-// that it has enough or fails.
+// Watch calls fn for each change of key, in order, until fn returns false or an error. It starts
+// after the given index, or at the current index if after is 0.
 func (c *Client) Watch(ctx context.Context, key string, after uint64, recursive bool, fn func(*Response) (more bool, err error)) error {
 	next := uint64(0)
 	if after > 0 {
@@ -140,7 +140,7 @@ func (c *Client) Watch(ctx context.Context, key string, after uint64, recursive 
 	}
 }
 
-// errNoEvent is a watch that a member ended in good order before anything happened.
+// errNoEvent means that a member ended a watch normally before any event occurred.
 var errNoEvent = errors.New("client: response body is empty")
 
 // keys sends a request to /v2/keys.
@@ -176,7 +176,7 @@ func formRequest(method, key string, query, form url.Values, once bool) request 
 	}
 }
 
-// keyPath is where a key stands. A slash at its end stays.
+// keyPath returns the URL path of a key. It preserves a trailing slash.
 func keyPath(key string) string {
 	p := path.Clean("/v2/keys/" + key)
 	if strings.HasSuffix(key, "/") {

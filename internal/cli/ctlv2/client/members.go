@@ -10,7 +10,7 @@ import (
 // Member is a member of the cluster.
 type Member struct {
 	ID         string   `json:"id"`
-	Name       string   `json:"name"` // empty until it has started
+	Name       string   `json:"name"` // empty until the member has started
 	PeerURLs   []string `json:"peerURLs"`
 	ClientURLs []string `json:"clientURLs"`
 }
@@ -21,21 +21,21 @@ type peerURLs struct {
 	PeerURLs []string `json:"peerURLs"`
 }
 
-// Members lists them.
+// Members returns the cluster's members.
 func (c *Client) Members(ctx context.Context) ([]Member, error) {
 	var list struct{ Members []Member }
 	err := c.call(ctx, request{method: http.MethodGet, path: membersPath}, nil, &list, http.StatusOK)
 	return list.Members, err
 }
 
-// Leader is the member that leads.
+// Leader returns the current leader.
 func (c *Client) Leader(ctx context.Context) (Member, error) {
 	var m Member
 	err := c.call(ctx, request{method: http.MethodGet, path: membersPath + "/leader"}, nil, &m, http.StatusOK)
 	return m, err
 }
 
-// AddMember tells the cluster of a member that is about to join.
+// AddMember adds a member with the given peer URL.
 func (c *Client) AddMember(ctx context.Context, peerURL string) (Member, error) {
 	var m Member
 	r := request{method: http.MethodPost, path: membersPath, once: true}
@@ -43,21 +43,22 @@ func (c *Client) AddMember(ctx context.Context, peerURL string) (Member, error) 
 	return m, err
 }
 
-// UpdateMember changes where the others reach a member.
+// UpdateMember changes a member's peer URLs.
 func (c *Client) UpdateMember(ctx context.Context, id string, urls []string) error {
 	r := request{method: http.MethodPut, path: membersPath + "/" + id}
 	return c.call(ctx, r, peerURLs{urls}, nil, http.StatusNoContent)
 }
 
-// RemoveMember is also content with one that is gone.
+// RemoveMember removes a member. It succeeds if the member was already removed.
 func (c *Client) RemoveMember(ctx context.Context, id string) error {
 	r := request{method: http.MethodDelete, path: membersPath + "/" + id}
 	return c.call(ctx, r, nil, nil, http.StatusNoContent, http.StatusGone)
 }
 
-// Healthy asks the member at a URL how it is. Members before 3.3 say "true", later ones true.
+// Healthy reports whether the member at url is healthy. It accepts both the string "true" and the
+// boolean, because etcd releases differ.
 func (c *Client) Healthy(ctx context.Context, url string) (bool, error) {
-	a, err := c.ask(ctx, url, request{method: http.MethodGet, path: "/health"})
+	a, err := c.sendTo(ctx, url, request{method: http.MethodGet, path: "/health"})
 	if err != nil {
 		return false, fmt.Errorf("Get %q: %w", url+"/health", err)
 	}

@@ -12,13 +12,14 @@ import (
 	"github.com/musterhq/muster/internal/waitkey"
 )
 
-const maxPlaces = 20000
+const maxWaiters = 20000
 
-// ErrLongLine means that a name has too many keys below it to be read as a lock.
-var ErrLongLine = errors.New("it has more than " + strconv.Itoa(maxPlaces) + " keys below it, so it is not read as a lock")
+// ErrLongLine is returned if a name has too many keys under it to be read as a lock.
+var ErrLongLine = errors.New("it has more than " + strconv.Itoa(maxWaiters) + " keys below it, so it is not read as a lock")
 
-// ParsePlace recognises the key of a holder or waiter by its own lease, and returns the lock's name. etcd's clients name such a key
-// NAME/LEASE. Muster's recipes name it NAME/LEASE-RANDOM, with read/ or write/ before the lease in a read-write lock.
+// ParseWaiterKey reports whether key is the key of a lock holder or waiter with the given lease,
+// and returns the lock's name. etcd's clients use NAME/LEASE. Muster's recipes use
+// NAME/LEASE-RANDOM, with read/ or write/ before the lease in a read-write lock.
 func ParsePlace(key string, lease int64) (name string, etcd, ok bool) {
 	const random = 16
 	var buf [17]byte
@@ -39,40 +40,41 @@ func ParsePlace(key string, lease int64) (name string, etcd, ok bool) {
 	return name, false, len(rest) == 1+random && rest[0] == '-'
 }
 
-// PlaceInLine is [ParsePlace] for a record of a known line. It also recognises a waiter's key that
-// is parked on another lease than the one in its name.
+// IsWaiterRecord is like [ParseWaiterKey] for a record of a known wait queue. It also recognizes a
+// key that is attached to a different lease than the one in its name.
 func PlaceInLine(r mvcc.Record) (etcd, ok bool) {
 	key := string(r.Key())
 	_, etcd, ok = ParsePlace(key, waitkey.Owner(key))
 	return etcd && r.Lease() != 0, ok && r.Lease() != 0
 }
 
-// Line is the holders and waiters of a lock, an election or a semaphore. Every key below the name counts, as it does for the recipes:
-// a stray key there blocks the lock.
+// A WaitQueue lists the holders and waiters of a lock, an election or a semaphore. As in the
+// recipes, every key under the name counts, so a stray key blocks the lock.
 type Line struct {
 	Name   string
 	Places []mvcc.Record // in the order of arrival
-	Limit  int           // the number stored under the name itself, which a semaphore has
+	Limit  int           // a semaphore's limit, stored in the key Name
 }
 
-// LineKeys is the range that a line's places are in.
+// WaitQueueKeys returns the key range of the named wait queue.
 func LineKeys(name string) interval.Range { return interval.Prefix([]byte(name + "/")) }
 
-// ReadLine reads a line.
+// ReadWaitQueue reads the named wait queue. It returns [ErrLongLine] and an empty queue if there
+// are too many keys.
 func ReadLine(at *mvcc.Moment, name string, readable func(interval.Range) bool) (*Line, error) {
 	l := &Line{Name: name}
-	if at.Count(LineKeys(name)) > maxPlaces {
+	if at.Count(LineKeys(name)) > maxWaiters {
 		return l, ErrLongLine
 	}
 	l.Places = slices.SortedStableFunc(at.Live(LineKeys(name)), func(a, b mvcc.Record) int { return cmp.Compare(a.CreateRevision(), b.CreateRevision()) })
 	if readable(interval.Point([]byte(name))) {
-		l.Limit = number(at.Get([]byte(name)))
+		l.Limit = intValue(at.Get([]byte(name)))
 	}
 	return l, nil
 }
 
-// number is a record's value as a positive number, or 0.
-func number(r mvcc.Record) int {
+// intValue returns a record's value as a positive integer, or 0.
+func intValue(r mvcc.Record) int {
 	n, err := strconv.ParseUint(string(r.Value()), 10, 31)
 	if err != nil {
 		return 0
@@ -80,7 +82,7 @@ func number(r mvcc.Record) int {
 	return int(n)
 }
 
-// Mode is "read" or "write" for a place in a read-write lock, and otherwise empty.
+// Mode returns "read" or "write" for an entry of a read-write lock, and otherwise "".
 func (l *Line) Mode(place mvcc.Record) string {
 	if lane, _, ok := strings.Cut(string(place.Key()[len(l.Name)+1:]), "/"); ok && (lane == "read" || lane == "write") {
 		return lane
@@ -88,13 +90,13 @@ func (l *Line) Mode(place mvcc.Record) string {
 	return ""
 }
 
-// Kind is what the keys suggest that the line is: lock, rwlock, semaphore or election.
+// Kind infers the recipe from the keys: "lock", "rwlock", "semaphore" or "election".
 func (l *Line) Kind() string {
 	switch {
 	case len(l.Places) == 0:
 	case l.Mode(l.Places[0]) != "":
 		return "rwlock"
-	case l.Limit > 0 && number(l.Places[0]) > 0:
+	case l.Limit > 0 && intValue(l.Places[0]) > 0:
 		return "semaphore"
 	case len(l.Places[0].Value()) > 0:
 		return "election"
@@ -102,14 +104,14 @@ func (l *Line) Kind() string {
 	return "lock"
 }
 
-// Holders is how many of the first places hold the lock. The others wait.
+// Holders returns the number of leading entries that hold the lock. The rest are waiters.
 func (l *Line) Holders() int {
 	semaphore, left := l.Kind() == "semaphore", l.Limit
 	for i, p := range l.Places {
 		if !semaphore && l.Mode(p) != "read" {
 			return max(i, 1)
 		}
-		if left -= number(p); semaphore && left < 0 {
+		if left -= intValue(p); semaphore && left < 0 {
 			return i
 		}
 	}

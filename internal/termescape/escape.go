@@ -10,17 +10,15 @@ import (
 	"unicode/utf8"
 )
 
-// Text is s with all that isn't seen written as Go writes it in quotes: \n, \x1b, \u202e. Bytes that aren't UTF-8 are \x9b.
-func Text(s string) string { return show(s, "") }
+// Text returns s with non-printing characters and invalid UTF-8 escaped as in a Go string literal,
+// for example \n, \x1b, \u202e and \x9b.
+func Text(s string) string { return escape(s, "") }
 
-// Lines is s as Text has it, but for line breaks and tabs, which stay.
-func Lines(s string) string { return show(s, "\n\t") }
+// Lines is like [Text], but keeps newlines and tabs.
+func Lines(s string) string { return escape(s, "\n\t") }
 
-// seen tells whether a rune is to be seen, or an ordinary space.
-func seen(r rune) bool { return unicode.IsGraphic(r) }
-
-func show(s, allowed string) string {
-	hidden := func(r rune) bool { return !seen(r) && !strings.ContainsRune(allowed, r) }
+func escape(s, allowed string) string {
+	hidden := func(r rune) bool { return !unicode.IsGraphic(r) && !strings.ContainsRune(allowed, r) }
 	if utf8.ValidString(s) && strings.IndexFunc(s, hidden) < 0 {
 		return s
 	}
@@ -37,38 +35,40 @@ func show(s, allowed string) string {
 	return b.String()
 }
 
-// argument is one of Fprintf's. It is formatted as it would have been, and then shown.
+// An argument wraps a formatting operand, and escapes it after it is formatted.
 type argument struct{ value any }
 
 func (a argument) Format(s fmt.State, verb rune) {
 	_, _ = io.WriteString(s, Text(fmt.Sprintf(fmt.FormatString(s, verb), a.value)))
 }
 
-// Fprintf prints as fmt's does, with the text in each argument in one line and shown. Line breaks belong into the format.
+// Fprintf is like [fmt.Fprintf], but applies [Text] to each formatted argument. Newlines must
+// therefore be in the format. It modifies args.
 func Fprintf(w io.Writer, format string, args ...any) (int, error) {
-	wrap(args)
+	wrapArgs(args)
 	return fmt.Fprintf(w, format, args...)
 }
 
-// Sprintf is Fprintf into a string.
+// Sprintf is like [Fprintf], but returns a string.
 func Sprintf(format string, args ...any) string {
-	wrap(args)
+	wrapArgs(args)
 	return fmt.Sprintf(format, args...)
 }
 
-func wrap(args []any) {
+func wrapArgs(args []any) {
 	for i, a := range args {
 		switch a.(type) {
-		case int, int64, uint64, bool, float64: // nothing to hide, and a width may be among them
+		case int, int64, uint64, bool, float64: // safe, and may be a * width
 		default:
 			args[i] = argument{a}
 		}
 	}
 }
 
-// JSON escapes in encoded JSON what encoding/json leaves as it is and isn't seen. It decodes to the same.
+// JSON escapes the non-printing characters that encoding/json leaves unescaped. The result decodes
+// to the same value.
 func JSON(encoded []byte) []byte {
-	hidden := func(r rune) bool { return r >= 0x7f && !seen(r) }
+	hidden := func(r rune) bool { return r >= 0x7f && !unicode.IsGraphic(r) }
 	text := string(encoded)
 	if strings.IndexFunc(text, hidden) < 0 {
 		return encoded
@@ -87,12 +87,13 @@ func JSON(encoded []byte) []byte {
 	return out
 }
 
-// Log is a log's writer that passes on lines as JSON has them. slog's other form is in quotes, which hide the same.
-func Log(w io.Writer) io.Writer { return log{w} }
+// Log returns a writer that applies [JSON] to each log line. slog's text format already escapes
+// these characters.
+func Log(w io.Writer) io.Writer { return logWriter{w} }
 
-type log struct{ io.Writer }
+type logWriter struct{ io.Writer }
 
-func (l log) Write(line []byte) (int, error) {
+func (l logWriter) Write(line []byte) (int, error) {
 	if _, err := l.Writer.Write(JSON(line)); err != nil {
 		return 0, err
 	}

@@ -15,7 +15,8 @@ import (
 
 const dcUsage = "read this cluster's copy of a linked data centre"
 
-// readCopy reads a service, or all, from the copy that --dc names, and warns if that is stale. It returns nil for the own data centre.
+// readCopy reads one service, or all, from the copy that --dc selects, and warns if the copy is
+// stale. It returns nil for the local data centre.
 func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.ServiceName) (*catalog.Snapshot, error) {
 	if dc == "" {
 		return nil, nil
@@ -28,15 +29,15 @@ func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.Servic
 	if err != nil || s.DC() == dc {
 		return nil, err
 	}
-	there, err := s.In(dc)
+	remote, err := s.In(dc)
 	if l, _ := s.Link(dc); err == nil && l.Stale {
-		fmt.Fprintf(v.err, "Warning: %s is unheard for %s; this is its last known state\n", dc, time.Since(l.Heard).Truncate(time.Second))
+		fmt.Fprintf(v.err, "Warning: no contact with %s for %s; this is its last known state\n", dc, time.Since(l.Heard).Truncate(time.Second))
 	}
-	return there, err
+	return remote, err
 }
 
-// farInstances describes the instances of a service in a copy.
-func farInstances(s *catalog.ServiceView, workers bool) []instanceLine {
+// remoteInstances describes the instances of a service in a copy.
+func remoteInstances(s *catalog.ServiceView, workers bool) []instanceLine {
 	lines := []instanceLine{}
 	for _, i := range s.WithWorkers() {
 		if workers || !i.Instance.Worker {
@@ -48,17 +49,17 @@ func farInstances(s *catalog.ServiceView, workers bool) []instanceLine {
 
 // listServicesIn is listServices for the data centre that --dc names.
 func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, workers bool) (servicesResult, error) {
-	there, err := v.readCopy(ctx, dc, catalog.ServiceName{})
+	remote, err := v.readCopy(ctx, dc, catalog.ServiceName{})
 	if err != nil {
 		return servicesResult{}, err
 	}
-	if there == nil {
+	if remote == nil {
 		return listServices(ctx, v.client, namespace, workers)
 	}
-	r := servicesResult{Revision: there.Rev(), Services: []serviceLine{}}
-	for s := range there.Services(namespace) {
+	r := servicesResult{Revision: remote.Rev(), Services: []serviceLine{}}
+	for s := range remote.Services(namespace) {
 		line := serviceLine{Namespace: s.NS, Name: s.Name}
-		for _, i := range farInstances(s, workers) {
+		for _, i := range remoteInstances(s, workers) {
 			line.count(i)
 		}
 		if line.Instances > 0 || s.HasPolicy {
@@ -70,32 +71,32 @@ func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, w
 
 // showServiceIn is showService for the data centre that --dc names.
 func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name string, workers bool) (serviceResult, error) {
-	there, err := v.readCopy(ctx, dc, catalog.ServiceName{NS: namespace, Name: name})
+	remote, err := v.readCopy(ctx, dc, catalog.ServiceName{NS: namespace, Name: name})
 	if err != nil {
 		return serviceResult{}, err
 	}
-	if there == nil {
+	if remote == nil {
 		r, err := showService(ctx, v.client, namespace, name, workers)
 		if err == nil && dc == "" && r.Policy != nil && len(r.Policy.Failover) > 0 {
 			v.noteFailover(ctx, *r.Policy)
 		}
 		return r, err
 	}
-	s := there.Service(namespace, name)
+	s := remote.Service(namespace, name)
 	if s == nil {
 		return serviceResult{}, &failure{
-			code: exitError, text: fmt.Sprintf("service %q isn't registered in namespace %q of %s", name, namespace, there.DC()),
-			hint: fmt.Sprintf("'service list --dc %s' shows those there are", there.DC()),
+			code: exitError, text: fmt.Sprintf("service %q isn't registered in namespace %q of %s", name, namespace, remote.DC()),
+			hint: fmt.Sprintf("'service list --dc %s' shows its services", remote.DC()),
 		}
 	}
-	r := serviceResult{Revision: there.Rev(), Namespace: namespace, Name: name, Instances: farInstances(s, workers)}
+	r := serviceResult{Revision: remote.Rev(), Namespace: namespace, Name: name, Instances: remoteInstances(s, workers)}
 	if s.HasPolicy {
 		r.Policy = &s.Policy
 	}
 	return r, nil
 }
 
-// noteFailover says where lookups send a service's traffic, if not to the local instances.
+// noteFailover prints a note if lookups send the service's traffic to another data centre.
 func (v *invocation) noteFailover(ctx context.Context, policy discovery.Service) {
 	route, err := v.readRoute(ctx, policy)
 	switch dc := route.Whole.DC; {
@@ -128,7 +129,8 @@ func (v *invocation) readRoute(ctx context.Context, policy discovery.Service) (c
 	return route, route.Err
 }
 
-// warnUnlinked warns of data centres in a failover list that have no copy here: a typing mistake would otherwise show in an outage.
+// warnUnlinked warns about failover data centres that have no local copy, so that a typo is noticed
+// before an outage.
 func (v *invocation) warnUnlinked(ctx context.Context, dcs []string) {
 	if len(dcs) == 0 {
 		return

@@ -66,3 +66,7 @@ func (c *child) interrupt(cause error) {
 		c.signal(s.signal)
 	}
 }
+
+// interruptGroup sends SIGINT to this process group, as Ctrl-C does outside raw mode, so that a
+// calling script stops too.
+func interruptGroup() { _ = syscall.Kill(0, syscall.SIGINT) }

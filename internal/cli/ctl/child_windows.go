@@ -30,3 +30,6 @@ func (c *child) interrupt(cause error) {
 		c.signal(s.signal)
 	}
 }
+
+// interruptGroup does nothing, because Windows has no signals.
+func interruptGroup() {}

@@ -234,14 +234,14 @@ func newPassword(v *invocation, user string, interactive bool) (string, error) {
 		return word, nil
 	}
 	in := bufio.NewReader(v.in)
-	password, err := askSecret(v, in, fmt.Sprintf("Password of %s: ", user))
+	password, err := AskSecret(v.in, in, v.err, fmt.Sprintf("Password of %s: ", user))
 	if err != nil {
 		return "", wrapFailure(exitArgs, "failed to ask password: %s", err)
 	}
 	if password == "" {
 		return "", emptyPasswordError("empty password", "type one")
 	}
-	again, err := askSecret(v, in, fmt.Sprintf("Type password of %s again for confirmation: ", user))
+	again, err := AskSecret(v.in, in, v.err, fmt.Sprintf("Type password of %s again for confirmation: ", user))
 	if err != nil {
 		return "", wrapFailure(exitArgs, "failed to ask password: %s", err)
 	}

@@ -18,6 +18,8 @@ import (
 
 // invocation is one run of a command.
 type invocation struct {
+	promptErr error // result of the last password prompt
+
 	g        *globals
 	in       io.Reader
 	lines    *bufio.Reader // buffers in, which may hold a password and then a value
@@ -43,7 +45,7 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 			v.cancel()
 			v.client.Close()
 		}
-		if err == nil || ctx.Err() != nil {
+		if err == nil || ctx.Err() != nil && v.promptErr == nil {
 			return nil
 		}
 		return report(cmd, err)
@@ -109,7 +111,9 @@ func (v *invocation) credentials(prompt, user string) (name, password string, er
 }
 
 func (v *invocation) askPassword(prompt string) (string, error) {
-	return ctl.AskSecret(v.in, v.lines, v.err, prompt)
+	password, err := ctl.AskSecret(v.in, v.lines, v.err, prompt)
+	v.promptErr = err
+	return password, err
 }
 
 // argument returns args[i] or, if it is missing, all of standard input.

@@ -20,8 +20,9 @@ func serve(mode Mode, q *http.Request) *httptest.ResponseRecorder {
 	return w
 }
 
-func TestTheServedFilesAreWhatTheSourcesGiveAndFitTheBudget(t *testing.T) {
-	// Reading the sources makes go test notice that they have changed, instead of repeating a cached result.
+func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
+	// Reading the sources makes go test notice that they have changed, instead of repeating a
+	// cached result.
 	if err := os.CopyFS(t.TempDir(), os.DirFS("ui/src")); err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +61,7 @@ func TestTheServedFilesAreWhatTheSourcesGiveAndFitTheBudget(t *testing.T) {
 	}
 }
 
-func TestEveryAnswerHasATypeAndTheProtectiveHeaders(t *testing.T) {
+func TestResponsesHaveContentTypeAndSecurityHeaders(t *testing.T) {
 	for _, c := range []struct {
 		mode         Mode
 		method, name string

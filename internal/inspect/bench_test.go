@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// BenchmarkMillion times the routes over a million keys and 10,000 services. The keys are written in random order, the worst for
-// reading them in key order.
+// BenchmarkMillion times the routes over a million keys and 10,000 services. The keys are written
+// in random order, the worst for reading them in key order.
 func BenchmarkMillion(b *testing.B) {
 	m := startMember(b)
 	for batch := range slices.Chunk(rand.Perm(1_000_000), 100) {
@@ -40,8 +40,8 @@ func BenchmarkMillion(b *testing.B) {
 	}
 }
 
-// BenchmarkPut has 64 writers a processor put through gRPC into a member that does not sync: with nothing noted in the journal, as
-// members run, and while top is watching.
+// BenchmarkPut measures gRPC puts by 64 writers per processor on a member that does not sync. It
+// runs without the journal, with the default configuration, and while top is measuring.
 func BenchmarkPut(b *testing.B) {
 	for _, mode := range []string{"bare", "journal", "top"} {
 		b.Run(mode, func(b *testing.B) {

@@ -30,8 +30,9 @@ func expect(t *testing.T, want string, got ...any) {
 	}
 }
 
-// The model is Range itself: a listing has exactly the keys that the same user can get one by one.
-func TestFoldersListWhatTheUserCanGet(t *testing.T) {
+// Range is the reference: a listing must contain exactly the keys that the same user can get
+// individually.
+func TestFoldersListOnlyReadableKeys(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
 	word := func(n int) (s string) {
@@ -80,7 +81,7 @@ func TestFoldersListWhatTheUserCanGet(t *testing.T) {
 	expect(t, fmt.Sprint(max(1, len(deleted))), len(get[deletedList](ann, "deleted").Entries))
 }
 
-// kinds is a timeline in short: summary(cause) | event+note | bound.
+// kinds summarizes a timeline as summary(cause) | event+note | bound.
 func kinds(e Explanation) string {
 	var words []string
 	for _, f := range e.Summary {
@@ -102,7 +103,7 @@ func kinds(e Explanation) string {
 	return strings.Join(words, " ")
 }
 
-func TestAKeysPastEndsWhereCompactionOrTheLimitSays(t *testing.T) {
+func TestKeyHistoryEndsAtCompactionOrLimit(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
 	m.put("k", "a")
@@ -135,7 +136,7 @@ func TestAKeysPastEndsWhereCompactionOrTheLimitSays(t *testing.T) {
 
 const record = `{"node":"h1","endpoints":[{"addr":"192.0.2.1","port":80}]}`
 
-func TestAServicesTimelineFollowsTheCatalogsRules(t *testing.T) {
+func TestServiceTimelineMatchesCatalog(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
 	a, b := discovery.Ref{NS: "default", Svc: "web", ID: "a"}, discovery.Ref{NS: "default", Svc: "web", ID: "b"}
@@ -239,7 +240,7 @@ func TestMayNamesTheRoleThatDecides(t *testing.T) {
 	expect(t, "refused.no_user", get[Refusal](root, "may?user=eve&key=k").Kind)
 }
 
-func TestTimesAreReadAsPeopleTypeThem(t *testing.T) {
+func TestParseTime(t *testing.T) {
 	now := time.Date(2026, 3, 2, 12, 0, 0, 0, time.FixedZone("", 3600))
 	for typed, want := range map[string]string{
 		"10m": "03-02 10:50", "2h ago": "03-02 09:00", "11:30": "03-02 10:30", "14:05:00": "03-01 13:05",

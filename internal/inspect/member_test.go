@@ -12,12 +12,12 @@ import (
 	"github.com/musterhq/muster/dnsserver"
 )
 
-// member is a real member with the routes, and an etcd client of it.
+// member is a real member that serves the routes, with an etcd client.
 type member struct {
 	tb testing.TB
 	*clientv3.Client
 	url  string
-	user string // who calls the routes
+	user string // the user that calls the routes
 }
 
 func startMember(tb testing.TB, changes ...func(*server.Config)) *member {
@@ -37,14 +37,14 @@ func startMember(tb testing.TB, changes ...func(*server.Config)) *member {
 	return m.as("")
 }
 
-// as connects anew, as a user.
+// as returns a new connection for user.
 func (m *member) as(user string) *member {
 	c := must(clientv3.New(clientv3.Config{Endpoints: []string{m.url}, Username: user, Password: user}))
 	m.tb.Cleanup(func() { c.Close() })
 	return &member{m.tb, c, m.url, user}
 }
 
-// enableUsers makes root, and ann, who may read the prefixes.
+// enableUsers enables authentication with the users root and ann. ann may read the prefixes.
 func (m *member) enableUsers(prefixes ...string) (root, ann *member) {
 	ctx := m.tb.Context()
 	for _, name := range []string{"root", "ann"} {
@@ -63,7 +63,7 @@ func (m *member) put(key, value string, options ...clientv3.OpOption) int64 {
 	return must(m.Put(m.tb.Context(), key, value, options...)).Header.Revision
 }
 
-// get calls a route. It expects a refusal if T is one.
+// get calls a route. It expects an error response if T is the error body.
 func get[T any](m *member, route string) (answer T) {
 	m.tb.Helper()
 	q := must(http.NewRequestWithContext(m.tb.Context(), http.MethodGet, m.url+Path+route, nil))

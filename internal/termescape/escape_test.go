@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestTextIsShownAndNotObeyed(t *testing.T) {
+func TestTextEscapesControlCharacters(t *testing.T) {
 	for s, want := range map[string]string{
 		"":                            "",
 		"web-1, Größe 3 °C, 漢字　🙂":     "web-1, Größe 3 °C, 漢字　🙂",
@@ -30,7 +30,7 @@ func TestTextIsShownAndNotObeyed(t *testing.T) {
 	}
 }
 
-func TestAPrintsArgumentsAreShownInTheirPlaces(t *testing.T) {
+func TestFprintfEscapesArguments(t *testing.T) {
 	var b bytes.Buffer
 	_, err := Fprintf(&b, "%s|%q|%-5s|%v|%*d|%x|%v|%016x|%v\n", "a\nb", "c\n\u202e", "d", errors.New("e\x1b"), 3, 4, []byte("f\n"), []string{"g\r"}, int64(15), time.Second)
 	if want := `a\nb|"c\n\u202e"|d    |e\x1b|  4|660a|[g\r]|000000000000000f|1s` + "\n"; err != nil || b.String() != want {

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// The wanted texts are what etcdctl 3.7.3 prints, but that its simple form has one
-// space or two, by the way it was built.
-func TestAlarmsAreListedAndDisarmedAsByEtcdctl(t *testing.T) {
+// The expected output is that of etcdctl 3.7.3, except that its simple format has one or two spaces
+// depending on the build.
+func TestAlarmOutputMatchesEtcdctl(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	endpoint := cluster.Endpoints()[0]
 	conn := pb.NewMaintenanceClient(cluster.Client().Conn())
@@ -50,7 +50,7 @@ func TestAlarmsAreListedAndDisarmedAsByEtcdctl(t *testing.T) {
 		{"alarm list -w json --hex", true, 0, header + "," + alarms, ""},
 		{"alarm list -w fields", true, 0, "\"ClusterID\" : CLUSTER\n\"MemberID\" : MEMBER\n" + fmt.Sprintf(fields, "MEMBER"), ""},
 		{"alarm list -w fields --hex", true, 0, "\"ClusterID\" : CHEX\n\"MemberID\" : MHEX\n" + fmt.Sprintf(fields, "MHEX"), ""},
-		{"alarm list -w table", true, 4, "", "Error: table not supported as output format\n  etcdctl alarm list: nothing was sent; -w knows here: simple, fields, json, protobuf\n"},
+		{"alarm list -w table", true, 4, "", "Error: table not supported as output format\n  etcdctl alarm list: nothing was sent; this command supports -w simple, fields, json, protobuf\n"},
 		{"alarm disarm -w table", true, 4, "", "Error: table not supported as output format\n"},
 		{"alarm list all", true, 128, "", "Error: alarm list command accepts no arguments\n"},
 		{"alarm disarm all", true, 128, "", "Error: alarm disarm command accepts no arguments\n"},
@@ -64,7 +64,7 @@ func TestAlarmsAreListedAndDisarmedAsByEtcdctl(t *testing.T) {
 		if c.raised {
 			raise()
 		}
-		code, out, errOut := says(t, endpoint, strings.Fields(c.args)...)
+		code, out, errOut := runAgainst(t, endpoint, strings.Fields(c.args)...)
 		if want := ids.Replace(c.out); code != c.code || out != want || !strings.HasPrefix(errOut, c.err) || c.err == "" && errOut != "" {
 			t.Errorf("%s: exit code %d, output %q, errors %q; want %d, %q, %q", c.args, code, out, errOut, c.code, want, c.err)
 		}
@@ -72,16 +72,16 @@ func TestAlarmsAreListedAndDisarmedAsByEtcdctl(t *testing.T) {
 	if _, err := conn.Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: status.Header.MemberId, Alarm: pb.AlarmType_NOSPACE}); err != nil {
 		t.Fatal(err)
 	}
-	code, _, errOut := says(t, endpoint, "endpoint", "health")
+	code, _, errOut := runAgainst(t, endpoint, "endpoint", "health")
 	for _, want := range []string{"Active Alarm(s): NOSPACE", "'compaction'", "--quota-backend-bytes", "'alarm list'"} {
 		if code != 1 || !strings.Contains(errOut, want) || strings.Contains(errOut, "network") {
 			t.Errorf("endpoint health of a full store: exit code %d, %q; want %q in it", code, errOut, want)
 		}
 	}
-	if code, _, errOut := says(t, endpoint, "alarm", "disarm"); code != 0 {
+	if code, _, errOut := runAgainst(t, endpoint, "alarm", "disarm"); code != 0 {
 		t.Fatal(errOut)
 	}
-	if code, out, errOut := says(t, endpoint, "put", "k", "v"); code != 0 {
+	if code, out, errOut := runAgainst(t, endpoint, "put", "k", "v"); code != 0 {
 		t.Errorf("after all: %q, %q", out, errOut)
 	}
 }

@@ -28,8 +28,8 @@ func testChecks(t *testing.T, client *sdk.Client, endpoint string) {
 	} {
 		var out bytes.Buffer
 		check := &check{prefix: "check/", autoCompact: c.name == "perf", autoDefrag: c.name == "perf"}
-		v := &invocation{g: &globals{endpoints: []string{endpoint}, commandTimeout: patience, insecureTransport: true}, out: &out, err: &out}
-		// How fast this machine is just now decides about the verdict, not about the rest.
+		v := &invocation{g: &globals{endpoints: []string{endpoint}, commandTimeout: testTimeout, insecureTransport: true}, out: &out, err: &out}
+		// The verdict depends on the machine's speed, so either one is accepted.
 		if err := c.run(check, v); err != nil && !strings.Contains(out.String(), "\nFAIL\n") {
 			t.Errorf("%s: %v", c.name, err)
 		}
@@ -45,7 +45,7 @@ func testChecks(t *testing.T, client *sdk.Client, endpoint string) {
 	if _, err := client.Put(t.Context(), "mine/1", nil); err != nil {
 		t.Fatal(err)
 	}
-	if o := once(t, "", "--endpoints", endpoint, "check", "perf", "--prefix", "mine/"); o.code != exitInput || !strings.Contains(o.stderr, `prefix "mine/" has keys`) {
+	if o := runToEnd(t, "", "--endpoints", endpoint, "check", "perf", "--prefix", "mine/"); o.code != exitInput || !strings.Contains(o.stderr, `prefix "mine/" has keys`) {
 		t.Errorf("a prefix in use: %+v", o)
 	}
 }
@@ -74,7 +74,7 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 		}
 	}()
 	<-standing
-	// A change that is made at once arrives at once, but for what --max-txn-ops parts.
+	// A revision is mirrored atomically unless --max-txn-ops splits it.
 	await := func(want ...string) {
 		t.Helper()
 		var got []string
@@ -84,7 +84,7 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 				for _, ev := range batch.Events {
 					got = append(got, ev.Type.String()+" "+ev.KV.Key+"="+string(ev.KV.Value))
 				}
-			case <-time.After(patience):
+			case <-time.After(testTimeout):
 				t.Fatalf("the copy has %q; want %q", got, want)
 			}
 		}
@@ -98,17 +98,17 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 	write(sdk.OpPut("from/a", []byte("5")))
 	await("PUT to/a=4", "DELETE to/b=", "PUT to/a=5")
 	r.interrupt()
-	if code := r.ended(); code != exitError {
+	if code := r.wait(); code != exitError {
 		t.Errorf("interrupted, it exits with %d: %s", code, r.err)
 	}
 
-	// The marks of waiters are skipped, both in the first copy and as changes.
+	// Waiter markers are skipped, both in the initial copy and in later changes.
 	write(sdk.OpPut(waitkey.MarksPrefix+"2/job/a/m", nil), sdk.OpPut("_muster/x", []byte("1")))
 	r = start(t, endpoint, strings.NewReader(""), "make-mirror", endpoint, "--prefix", "_muster/", "--dest-prefix", "to/")
 	await("PUT to/x=1")
 	write(sdk.OpPut(waitkey.MarksPrefix+"2/job/b/m", nil), sdk.OpPut("_muster/x", []byte("2")))
 	await("PUT to/x=2")
 	r.interrupt()
-	r.ended()
+	r.wait()
 	write(sdk.OpDelete("_muster/", sdk.WithPrefix()))
 }

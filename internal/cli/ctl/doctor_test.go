@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/internal/linkstate"
 )
 
-// patient is a scripted member: it answers what the doctor asks, on one loopback port.
-type patient struct {
+// A fakeMember serves scripted responses to doctor's requests on one loopback port.
+type fakeMember struct {
 	pb.UnimplementedClusterServer
 	pb.UnimplementedMaintenanceServer
 	pb.UnimplementedLeaseServer
@@ -42,32 +42,32 @@ type patient struct {
 	metrics   string
 	httpCode  int
 	clock     time.Duration
-	syncTime  float64 // seconds that each write takes
+	syncTime  float64 // seconds per log sync
 	keyCopy   *linkstate.Cursor
 	writes    atomic.Int64
 }
 
-func (p *patient) header() *pb.ResponseHeader {
+func (p *fakeMember) header() *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: p.cluster, MemberId: p.ID, Revision: 5}
 }
 
-func (p *patient) MemberList(_ context.Context, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
+func (p *fakeMember) MemberList(_ context.Context, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	if r.Linearizable {
 		return nil, status.Error(codes.Internal, "the doctor must not need a quorum")
 	}
 	return &pb.MemberListResponse{Header: p.header(), Members: p.members}, p.listErr
 }
 
-func (p *patient) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
+func (p *fakeMember) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	return &pb.StatusResponse{Header: p.header(), Leader: 1, DbSizeInUse: p.used, DbSizeQuota: 1000}, p.statusErr
 }
 
-func (p *patient) LeaseRevoke(context.Context, *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+func (p *fakeMember) LeaseRevoke(context.Context, *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	p.writes.Add(1)
 	return nil, status.Error(codes.NotFound, "no such lease")
 }
 
-func (p *patient) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (p *fakeMember) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	resp := &pb.RangeResponse{Header: p.header()}
 	if p.keyCopy != nil && r.Serializable && string(r.Key) == linkstate.StatePrefix {
 		resp.Kvs = []*mvccpb.KeyValue{{Key: []byte(linkstate.KeysState("eu", "to") + "cursor"), Value: p.keyCopy.Encode()}}
@@ -75,7 +75,7 @@ func (p *patient) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeRespons
 	return resp, nil
 }
 
-func (p *patient) serveHTTP(w http.ResponseWriter, q *http.Request) {
+func (p *fakeMember) serveHTTP(w http.ResponseWriter, q *http.Request) {
 	if q.URL.Path == "/readyz" {
 		if p.starting != "" {
 			fmt.Fprint(w, startingPrefix+p.starting)
@@ -91,12 +91,13 @@ func syncMetric(count int64, seconds float64) string {
 	return fmt.Sprintf("# TYPE %[1]s histogram\n%[1]s_count %[2]d\n%[1]s_sum %[3]g\n", "etcd_disk_wal_fsync_duration_seconds", count, seconds)
 }
 
-// patients returns three healthy members, a stranger, and the function that starts all of them.
-func patients(t *testing.T) (all []*patient, serve func()) {
+// newFakeMembers returns three healthy members, one that is not in the cluster, and a function that
+// starts them all.
+func newFakeMembers(t *testing.T) (all []*fakeMember, serve func()) {
 	var servers []*httptest.Server
 	var members []*pb.Member
 	for id := range uint64(4) {
-		p, rpc := &patient{cluster: 7, httpCode: http.StatusOK}, grpc.NewServer()
+		p, rpc := &fakeMember{cluster: 7, httpCode: http.StatusOK}, grpc.NewServer()
 		pb.RegisterClusterServer(rpc, p)
 		pb.RegisterMaintenanceServer(rpc, p)
 		pb.RegisterLeaseServer(rpc, p)
@@ -127,46 +128,48 @@ func patients(t *testing.T) (all []*patient, serve func()) {
 	}
 }
 
-func TestTheDoctorReportsWhatItFindsAtTheMembers(t *testing.T) {
+func TestDoctorReportsMemberProblems(t *testing.T) {
 	t.Parallel()
 	refused := status.Error(codes.FailedPrecondition, "it is broken")
 	const fullDisk = "muster_disk_free_bytes 1\nmuster_disk_size_bytes 1000\n"
-	unreached := func(p []*patient) { p[0].metrics, p[2].statusErr = p[1].metrics, refused }
-	var cases sync.WaitGroup // each case waits for a pulse, so all run at once
+	unreached := func(p []*fakeMember) { p[0].metrics, p[2].statusErr = p[1].metrics, refused }
+	var cases sync.WaitGroup // each case waits for scrapeInterval, so they run concurrently
 	defer cases.Wait()
 	for name, c := range map[string]struct {
-		ail      func(p []*patient)
-		also     int // a further endpoint, by its index
+		ail      func(p []*fakeMember)
+		also     int // index of an additional endpoint
 		format   string
 		findings int
 		want     string
 	}{
-		"healthy":           {want: "All is well: 3 members serve, m1 leads, the data are at revision 5.\n"},
-		"all history kept":  {ail: func(p []*patient) { p[1].metrics += "muster_server_auto_compaction{retention=\"0\"} 1\n" }, want: "All history is kept"},
-		"auto":              {ail: func(p []*patient) { p[1].metrics += "muster_server_auto_compaction{retention=\"auto\"} 1\n" }, want: "--auto-compaction-retention auto.\n"},
-		"down":              {ail: unreached, also: 2, findings: 1, want: "it is broken).\n  Start it"},
-		"starting":          {ail: func(p []*patient) { unreached(p); p[2].starting = "its log" }, findings: 1, want: "m3 is starting: its log."},
-		"no client URL":     {ail: func(p []*patient) { unreached(p); p[2].ClientURLs = nil }, findings: 1, want: "it has told no client URL"},
-		"another's URL":     {ail: func(p []*patient) { p[2].ClientURLs = p[1].ClientURLs }, findings: 1, want: "m2 does."},
-		"second URL works":  {ail: func(p []*patient) { p[3].statusErr, p[2].ClientURLs = refused, []string{p[3].url, p[1].url, p[2].url} }, want: "All is well"},
-		"foreign endpoint":  {ail: func(p []*patient) { p[3].cluster = 8 }, also: 3, findings: 1, want: "is a member of another cluster"},
+		"healthy":          {want: "All is well: 3 members are serving, m1 is the leader, and the store is at revision 5.\n"},
+		"all history kept": {ail: func(p []*fakeMember) { p[1].metrics += "muster_server_auto_compaction{retention=\"0\"} 1\n" }, want: "All history is kept"},
+		"auto":             {ail: func(p []*fakeMember) { p[1].metrics += "muster_server_auto_compaction{retention=\"auto\"} 1\n" }, want: "--auto-compaction-retention auto.\n"},
+		"down":             {ail: unreached, also: 2, findings: 1, want: "it is broken).\n  Start it"},
+		"starting":         {ail: func(p []*fakeMember) { unreached(p); p[2].starting = "its log" }, findings: 1, want: "m3 is starting: its log."},
+		"no client URL":    {ail: func(p []*fakeMember) { unreached(p); p[2].ClientURLs = nil }, findings: 1, want: "it has not published a client URL"},
+		"another's URL":    {ail: func(p []*fakeMember) { p[2].ClientURLs = p[1].ClientURLs }, findings: 1, want: "m2 does."},
+		"second URL works": {ail: func(p []*fakeMember) {
+			p[3].statusErr, p[2].ClientURLs = refused, []string{p[3].url, p[1].url, p[2].url}
+		}, want: "All is well"},
+		"foreign endpoint":  {ail: func(p []*fakeMember) { p[3].cluster = 8 }, also: 3, findings: 1, want: "is a member of another cluster"},
 		"unlisted endpoint": {also: 3, want: "All is well"},
-		"dead endpoint":     {ail: func(p []*patient) { p[3].statusErr = refused }, also: 3, findings: 1, want: "it is broken), and none has it"},
-		"starting endpoint": {ail: func(p []*patient) { p[3].statusErr, p[3].starting = refused, "peers" }, also: 3, findings: 1, want: "is starting: peers."},
-		"garbled metrics":   {ail: func(p []*patient) { p[1].metrics += fullDisk + "<html>\n" }, want: "All is well"},
-		"refused metrics":   {ail: func(p []*patient) { p[1].metrics, p[1].httpCode = fullDisk, http.StatusForbidden }, want: "All is well"},
-		"slow when written": {ail: func(p []*patient) { p[0].syncTime = 0.5 }, findings: 1, want: "m1 has a slow disk: a write to its log took 500ms"},
-		"clock":             {ail: func(p []*patient) { p[1].clock = time.Hour }, findings: 1, want: "ahead of the others"},
-		"sorted by name":    {ail: func(p []*patient) { p[0].metrics += fullDisk; p[2].metrics += fullDisk }, findings: 2, want: "directory.\nThe disk of m3 is full"},
-		"link":              {ail: func(p []*patient) { p[0].keyCopy = &linkstate.Cursor{} }, findings: 1, want: "The copy of data centre eu in to has never been complete."},
-		"as fields":         {ail: func(p []*patient) { p[0].metrics += fullDisk }, format: "fields", findings: 1, want: "\"Problem\" : \"The disk of m1 is full"},
+		"dead endpoint":     {ail: func(p []*fakeMember) { p[3].statusErr = refused }, also: 3, findings: 1, want: "it is broken), and it is not the client URL"},
+		"starting endpoint": {ail: func(p []*fakeMember) { p[3].statusErr, p[3].starting = refused, "peers" }, also: 3, findings: 1, want: "is starting: peers."},
+		"garbled metrics":   {ail: func(p []*fakeMember) { p[1].metrics += fullDisk + "<html>\n" }, want: "All is well"},
+		"refused metrics":   {ail: func(p []*fakeMember) { p[1].metrics, p[1].httpCode = fullDisk, http.StatusForbidden }, want: "All is well"},
+		"slow when written": {ail: func(p []*fakeMember) { p[0].syncTime = 0.5 }, findings: 1, want: "m1 has a slow disk: a write to its log took 500ms"},
+		"clock":             {ail: func(p []*fakeMember) { p[1].clock = time.Hour }, findings: 1, want: "ahead of the others"},
+		"sorted by name":    {ail: func(p []*fakeMember) { p[0].metrics += fullDisk; p[2].metrics += fullDisk }, findings: 2, want: "directory.\nThe disk of m3 is full"},
+		"link":              {ail: func(p []*fakeMember) { p[0].keyCopy = &linkstate.Cursor{} }, findings: 1, want: "The copy of data centre eu in to has never been complete."},
+		"as fields":         {ail: func(p []*fakeMember) { p[0].metrics += fullDisk }, format: "fields", findings: 1, want: "\"Problem\" : \"The disk of m1 is full"},
 		"as JSON":           {format: "json", want: `{"findings":[]}`},
-		"history": {ail: func(p []*patient) {
+		"history": {ail: func(p []*fakeMember) {
 			p[1].used = 600
 			p[1].metrics += "muster_mvcc_history_bytes 500\nmuster_server_auto_compaction{retention=\"0\"} 1\n"
-		}, findings: 1, want: "500 B of them are history (retention: 0): when it is used up, writes are refused.\n  Start all members with --auto-compaction-retention auto"},
+		}, findings: 1, want: "500 B of history (retention: 0). When the quota is exhausted, writes are refused.\n  Start all members with --auto-compaction-retention auto"},
 	} {
-		p, serve := patients(t)
+		p, serve := newFakeMembers(t)
 		if c.ail != nil {
 			c.ail(p)
 		}
@@ -189,8 +192,8 @@ func TestTheDoctorReportsWhatItFindsAtTheMembers(t *testing.T) {
 	}
 }
 
-func TestTheDoctorFailsWithoutAMemberList(t *testing.T) {
-	p, serve := patients(t)
+func TestDoctorFailsWithoutMemberList(t *testing.T) {
+	p, serve := newFakeMembers(t)
 	p[0].listErr = status.Error(codes.FailedPrecondition, "it is broken")
 	serve()
 	var out, errOut strings.Builder
@@ -199,7 +202,7 @@ func TestTheDoctorFailsWithoutAMemberList(t *testing.T) {
 	}
 }
 
-func TestTheDoctorSeesUntrustedCertificates(t *testing.T) {
+func TestDoctorInspectsUntrustedCertificates(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewTLSServer(http.NotFoundHandler())
 	defer s.Close()
@@ -248,20 +251,20 @@ muster_server_auto_compaction{other="x",retention="auto"} 1
 	}
 }
 
-func TestTheDoctorReportsTheWorstProblemOfEachCopy(t *testing.T) {
+func TestDoctorReportsWorstProblemOfEachCopy(t *testing.T) {
 	now := time.Unix(1800000000, 0)
 	for name, c := range map[string]struct {
 		linkstate.Cursor
 		problem, remedy string
 	}{
 		"current":           {Cursor: linkstate.Cursor{Heard: now.Add(time.Millisecond - linkstate.StaleAfter)}},
-		"never complete":    {linkstate.Cursor{}, "eu has never been complete", "See that 'muster link eu' runs"},
-		"stale":             {linkstate.Cursor{Heard: now.Add(-linkstate.StaleAfter)}, "eu is stale: unheard for 45s.", "muster ctl dc forget eu"},
-		"stale with reason": {linkstate.Cursor{Heard: now.Add(-time.Hour - time.Millisecond), Error: "denied", Replaced: now}, "unheard for 1h0m0s.", "The link says: denied. See"},
-		"stuck":             {linkstate.Cursor{Heard: now, Error: "denied\x1b"}, "eu has problems", "The link says: denied"},
+		"never complete":    {linkstate.Cursor{}, "eu has never been complete", "Check that 'muster link eu' is running"},
+		"stale":             {linkstate.Cursor{Heard: now.Add(-linkstate.StaleAfter)}, "eu is stale: no contact for 45s.", "muster ctl dc forget eu"},
+		"stale with reason": {linkstate.Cursor{Heard: now.Add(-time.Hour - time.Millisecond), Error: "denied", Replaced: now}, "no contact for 1h0m0s.", "The link reports: denied. Check"},
+		"stuck":             {linkstate.Cursor{Heard: now, Error: "denied\x1b"}, "eu has problems", "The link reports: denied"},
 		"partial":           {linkstate.Cursor{Heard: now, Skipped: 1, SkipReasons: []string{"k is too large"}}, "eu has problems", "k is too large"},
 		"warning":           {linkstate.Cursor{Heard: now, Warnings: []string{"expires soon"}}, "eu has problems", "expires soon"},
-		"holding":           {linkstate.Cursor{Heard: now, To: "x/", Replaced: now}, "eu in x/ may hold too much", "--accept-source"},
+		"holding":           {linkstate.Cursor{Heard: now, To: "x/", Replaced: now}, "eu in x/ may contain obsolete entries", "--accept-source"},
 	} {
 		found := copyFindings([]linkstate.Copy{{DC: "us", Cursor: linkstate.Cursor{Heard: now}}, {DC: "eu", Cursor: c.Cursor}}, now)
 		if len(found) != min(len(c.problem), 1) {

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestASnapshotFileHasTheHashOfItsMember(t *testing.T) {
+func TestSnapshotHashMatchesMember(t *testing.T) {
 	endpoint := mustertest.Start(t, 1).Endpoints()[0]
 	file := filepath.Join(t.TempDir(), "saved.db")
 	run := func(args ...string) string {

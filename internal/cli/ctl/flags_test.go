@@ -25,15 +25,15 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// once runs a command to its end.
-func once(t *testing.T, stdin string, args ...string) outcome {
+// runToEnd runs a command and returns its outcome.
+func runToEnd(t *testing.T, stdin string, args ...string) outcome {
 	t.Helper()
 	var out, errOut bytes.Buffer
 	code := execute(t.Context(), args, strings.NewReader(stdin), &out, &errOut)
 	return outcome{out.String(), errOut.String(), code}
 }
 
-// echoServer answers a get with the token it came with, and knows one user.
+// echoServer responds to a get with the request's token. It has one user.
 type echoServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedAuthServer
@@ -69,27 +69,27 @@ func echo(t *testing.T, opts ...grpc.ServerOption) (addr string) {
 	return l.Addr().String()
 }
 
-func TestAFlagWinsOverTheEnvironmentAndOurVariableOverEtcds(t *testing.T) {
+func TestFlagAndVariablePrecedence(t *testing.T) {
 	addr := echo(t)
 	t.Setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:1")
 	t.Setenv("MUSTERCTL_ENDPOINTS", addr)
 	t.Setenv("ETCDCTL_WRITE_OUT", "fields")
 	t.Setenv("ETCDCTL_API", "3")
-	if o := once(t, "", "get", "k", "-w", "simple"); o.code != 0 || o.stdout != "k\n\n" || o.stderr != "" {
+	if o := runToEnd(t, "", "get", "k", "-w", "simple"); o.code != 0 || o.stdout != "k\n\n" || o.stderr != "" {
 		t.Errorf("with a flag: %+v", o)
 	}
-	if o := once(t, "", "get", "k"); o.code != 0 || !strings.HasPrefix(o.stdout, `"ClusterID" : 0`) {
+	if o := runToEnd(t, "", "get", "k"); o.code != 0 || !strings.HasPrefix(o.stdout, `"ClusterID" : 0`) {
 		t.Errorf("without: %+v", o)
 	}
 	t.Setenv("MUSTERCTL_ENDPOINTS", "")
 	t.Setenv("ETCDCTL_ENDPOINTS", "")
 	t.Setenv("MUSTER_ENDPOINTS", addr)
-	if o := once(t, "", "get", "k", "-w", "simple"); o.code != 0 || o.stdout != "k\n\n" || o.stderr != "" {
+	if o := runToEnd(t, "", "get", "k", "-w", "simple"); o.code != 0 || o.stdout != "k\n\n" || o.stderr != "" {
 		t.Errorf("with the registrar's variable: %+v", o)
 	}
 }
 
-// A write to the wrong cluster is worse than none.
+// Failing is safer than writing to the wrong cluster.
 func TestVariablesThatNameTwoClustersAreRefused(t *testing.T) {
 	addr := echo(t)
 	_, port, _ := strings.Cut(addr, ":")
@@ -107,15 +107,15 @@ func TestVariablesThatNameTwoClustersAreRefused(t *testing.T) {
 		t.Setenv("MUSTER_ENDPOINTS", c.muster)
 		t.Setenv("ETCDCTL_ENDPOINTS", c.etcdctl)
 		t.Setenv("MUSTERCTL_ENDPOINTS", c.musterctl)
-		o := once(t, "", append(strings.Fields(c.args), "get", "k")...)
+		o := runToEnd(t, "", append(strings.Fields(c.args), "get", "k")...)
 		if c.refused == "" && (o.code != 0 || o.stderr != "") || c.refused != "" && (o.code != exitArgs || !strings.Contains(o.stderr, c.refused)) {
 			t.Errorf("%+v: %+v", c, o)
 		}
 	}
 }
 
-// Whoever types a flag doesn't expect a variable to set it aside.
-func TestAFlagWinsOverVariablesOfItsRivals(t *testing.T) {
+// An explicit flag must not be overridden by the variable of a conflicting flag.
+func TestFlagOverridesVariablesOfConflictingFlags(t *testing.T) {
 	addr := echo(t)
 	for _, c := range []struct{ variable, flags, token string }{
 		{"ETCDCTL_DISCOVERY_SRV=nowhere.invalid", "", ""},
@@ -127,7 +127,7 @@ func TestAFlagWinsOverVariablesOfItsRivals(t *testing.T) {
 		name, value, _ := strings.Cut(c.variable, "=")
 		t.Run(name+" "+c.flags, func(t *testing.T) {
 			t.Setenv(name, value)
-			o := once(t, "", append(strings.Fields("get k --print-value-only --endpoints "+addr), strings.Fields(c.flags)...)...)
+			o := runToEnd(t, "", append(strings.Fields("get k --print-value-only --endpoints "+addr), strings.Fields(c.flags)...)...)
 			if o.code != 0 || o.stdout != c.token+"\n" {
 				t.Errorf("%+v; want token %q", o, c.token)
 			}
@@ -135,24 +135,24 @@ func TestAFlagWinsOverVariablesOfItsRivals(t *testing.T) {
 	}
 }
 
-func TestEnvironmentThatMeansNothingIsNamed(t *testing.T) {
+func TestUnknownVariablesAreReported(t *testing.T) {
 	addr := echo(t)
 	t.Setenv("ETCDCTL_ENDPOINT", "nowhere")
-	if o := once(t, "", "get", "k", "--endpoints", addr); o.code != 0 || !strings.Contains(o.stderr, "Warning: environment variable ETCDCTL_ENDPOINT ") {
+	if o := runToEnd(t, "", "get", "k", "--endpoints", addr); o.code != 0 || !strings.Contains(o.stderr, "Warning: environment variable ETCDCTL_ENDPOINT ") {
 		t.Errorf("a name that is no flag: %+v", o)
 	}
 	t.Setenv("ETCDCTL_DIAL_TIMEOUT", "soon")
-	if o := once(t, "", "get", "k"); o.code != exitArgs || !strings.Contains(o.stderr, `ETCDCTL_DIAL_TIMEOUT="soon"`) {
+	if o := runToEnd(t, "", "get", "k"); o.code != exitArgs || !strings.Contains(o.stderr, `ETCDCTL_DIAL_TIMEOUT="soon"`) {
 		t.Errorf("a value that can't be used: %+v", o)
 	}
 	t.Setenv("ETCDCTL_DIAL_TIMEOUT", "")
 	t.Setenv("ETCDCTL_API", "2")
-	if o := once(t, "", "get", "k"); o.code != exitArgs || !strings.Contains(o.stderr, "--api 2") {
+	if o := runToEnd(t, "", "get", "k"); o.code != exitArgs || !strings.Contains(o.stderr, "--api 2") {
 		t.Errorf("another version of the API: %+v", o)
 	}
 }
 
-func TestWhoAsksIsTakenFromFlagsOrAskedFor(t *testing.T) {
+func TestCredentialsComeFromFlagsOrPrompt(t *testing.T) {
 	addr := echo(t)
 	for _, c := range []struct {
 		flags, stdin, token string
@@ -163,22 +163,22 @@ func TestWhoAsksIsTakenFromFlagsOrAskedFor(t *testing.T) {
 		{"--user root", "typed\n", "root/typed"},
 		{"--auth-jwt-token T", "", "T"},
 	} {
-		o := once(t, c.stdin, append(strings.Fields("get k --print-value-only --endpoints "+addr), strings.Fields(c.flags)...)...)
+		o := runToEnd(t, c.stdin, append(strings.Fields("get k --print-value-only --endpoints "+addr), strings.Fields(c.flags)...)...)
 		if o.code != 0 || o.stdout != c.token+"\n" {
 			t.Errorf("%q: %+v; want token %q", c.flags, o, c.token)
 		}
 	}
 	for _, flags := range []string{"--password pw", "--user root:x --auth-jwt-token T"} {
-		if o := once(t, "", append([]string{"get", "k"}, strings.Fields(flags)...)...); o.code != exitArgs {
+		if o := runToEnd(t, "", append([]string{"get", "k"}, strings.Fields(flags)...)...); o.code != exitArgs {
 			t.Errorf("%q: %+v; want exit code %d", flags, o, exitArgs)
 		}
 	}
-	if o := once(t, "", "get", "k", "--user", "root"); o.code != exitError || !strings.Contains(o.stderr, "no password for --user root") {
+	if o := runToEnd(t, "", "get", "k", "--user", "root"); o.code != exitError || !strings.Contains(o.stderr, "no password for --user root") {
 		t.Errorf("no password to read: %+v", o)
 	}
 }
 
-func TestTLSTrustsOnlyWhatItIsTold(t *testing.T) {
+func TestTLSTrustsOnlyConfiguredCAs(t *testing.T) {
 	dir := t.TempDir()
 	certFile, keyFile := selfSigned(t, dir)
 	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
@@ -207,14 +207,14 @@ func TestTLSTrustsOnlyWhatItIsTold(t *testing.T) {
 		{"no client certificate", []string{"--endpoints", "https://" + addr, "--cacert", certFile, "--command-timeout", "500ms"}, false},
 		{"plain text", []string{"--endpoints", "http://" + addr, "--command-timeout", "500ms"}, false},
 	} {
-		if o := once(t, "", append([]string{"get", "k"}, c.args...)...); (o.code == 0) != c.ok {
+		if o := runToEnd(t, "", append([]string{"get", "k"}, c.args...)...); (o.code == 0) != c.ok {
 			t.Errorf("%s: %+v; want success %t", c.name, o, c.ok)
 		}
 	}
 	for _, args := range [][]string{
 		{"--cacert", ""}, {"--cert", ""}, {"--key", ""}, {"--cert", certFile}, {"--cacert", keyFile}, {"--cacert", filepath.Join(dir, "none")},
 	} {
-		if o := once(t, "", append([]string{"get", "k"}, args...)...); o.code != exitArgs {
+		if o := runToEnd(t, "", append([]string{"get", "k"}, args...)...); o.code != exitArgs {
 			t.Errorf("%q: %+v; want exit code %d", args, o, exitArgs)
 		}
 	}
@@ -248,22 +248,23 @@ func selfSigned(t *testing.T, dir string) (certFile, keyFile string) {
 	return certFile, keyFile
 }
 
-func TestAnUnreachableServerIsNamedWithTheReason(t *testing.T) {
+func TestUnreachableServerErrorHasAddressAndCause(t *testing.T) {
 	t.Parallel()
-	// Long enough for a busy machine to be refused at least once; the call lasts that long.
-	o := once(t, "", "get", "k", "--endpoints", "127.0.0.1:1", "--command-timeout", "3s")
+	// The timeout allows at least one refused connection on a busy machine. The call always takes
+	// this long.
+	o := runToEnd(t, "", "get", "k", "--endpoints", "127.0.0.1:1", "--command-timeout", "3s")
 	if o.code != exitError || !strings.HasPrefix(o.stderr, "Error: context deadline exceeded\n") ||
 		!strings.Contains(o.stderr, "no member answered at 127.0.0.1:1 within 3s (dial tcp 127.0.0.1:1: connect: connection refused)") {
 		t.Errorf("get: %+v", o)
 	}
-	o = once(t, "", "endpoint", "health", "--endpoints", "127.0.0.1:1", "--command-timeout", "200ms")
+	o = runToEnd(t, "", "endpoint", "health", "--endpoints", "127.0.0.1:1", "--command-timeout", "200ms")
 	if o.code != exitError || o.stdout != "" || !strings.HasPrefix(o.stderr, "127.0.0.1:1 is unhealthy: ") {
 		t.Errorf("endpoint health: %+v", o)
 	}
 }
 
 func TestARequestOverTheLimitIsNotSent(t *testing.T) {
-	o := once(t, strings.Repeat("x", 2000), "put", "k", "--endpoints", echo(t), "--max-request-bytes", "1000")
+	o := runToEnd(t, strings.Repeat("x", 2000), "put", "k", "--endpoints", echo(t), "--max-request-bytes", "1000")
 	if o.code != exitError || !strings.Contains(o.stderr, "larger than max") {
 		t.Errorf("put: %+v", o)
 	}
@@ -280,7 +281,7 @@ func TestDeletingARangeCanBeInterrupted(t *testing.T) {
 	}
 }
 
-func TestEveryCommandTeachesByExample(t *testing.T) {
+func TestEveryCommandHasAnExample(t *testing.T) {
 	for _, root := range []*cobra.Command{Command(), Etcdctl()} {
 		visit(root, func(cmd *cobra.Command) {
 			if cmd.Example == "" || cmd.Short == "" {
@@ -304,11 +305,11 @@ func TestHelpAndOptionsAndCompletionPrint(t *testing.T) {
 		{"completion fish", "complete -c etcdctl"},
 		{"completion powershell", "Register-ArgumentCompleter"},
 	} {
-		if o := once(t, "", strings.Fields(c.args)...); o.code != 0 || !strings.Contains(o.stdout, c.want) {
+		if o := runToEnd(t, "", strings.Fields(c.args)...); o.code != 0 || !strings.Contains(o.stdout, c.want) {
 			t.Errorf("%s: exit code %d, stderr %q; want %q in the output", c.args, o.code, o.stderr, c.want)
 		}
 	}
-	if o := once(t, "", "completion", "tcsh"); o.code != exitArgs {
+	if o := runToEnd(t, "", "completion", "tcsh"); o.code != exitArgs {
 		t.Errorf("completion tcsh: %+v", o)
 	}
 }

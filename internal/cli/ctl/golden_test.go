@@ -17,14 +17,15 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// TestAnswersAreEtcdctls compares with what etcdctl 3.7.3 printed against a Muster server. A "ctl" block was recorded
-// from etcdctl, an "ours" block holds where we differ on purpose. To record again:
+// TestOutputMatchesEtcdctl compares the output with that of etcdctl 3.7.3 against a Muster server.
+// A "ctl" block was recorded from etcdctl, and an "ours" block holds a deliberate difference. To
+// record again:
 //
-//	MUSTER_CTL_RECORD=/path/to/etcdctl go test ./internal/cli/ctl -run TestAnswersAreEtcdctls -rewrite
+//	MUSTER_CTL_RECORD=/path/to/etcdctl go test ./internal/cli/ctl -run TestOutputMatchesEtcdctl -rewrite
 //
-// The first line of a block is the command, what follows it the input. until=N ends the command after N lines of output.
-// A line "lease grant" names its lease $1, $2 and so on for the commands after it.
-func TestAnswersAreEtcdctls(t *testing.T) {
+// The first line of a block is the command, and the rest is its input. until=N stops the command
+// after N lines of output. Each "lease grant" defines $1, $2 and so on for later commands.
+func TestOutputMatchesEtcdctl(t *testing.T) {
 	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	run := map[string]runner{"ours": inProcess, "ctl": inProcess}
 	if bin := os.Getenv("MUSTER_CTL_RECORD"); bin != "" {
@@ -72,7 +73,8 @@ type outcome struct {
 	code           int
 }
 
-// String is what is compared: of stderr, what comes before our hints and etcdctl's usage, without its client's log.
+// String returns the text to compare. It omits our hints, etcdctl's usage text and its client log
+// from stderr.
 func (o outcome) String(lines int) string {
 	s := o.stdout
 	if lines > 0 {
@@ -97,7 +99,7 @@ type runner func(*testing.T, command) outcome
 
 // lineLimit ends a command once it has printed enough lines.
 type lineLimit struct {
-	buf  bytes.Buffer // not embedded: its ReadFrom would go round Write
+	buf  bytes.Buffer // not embedded, because its ReadFrom would bypass Write
 	left int
 	end  func()
 }
@@ -141,7 +143,7 @@ func external(t *testing.T, bin string, c command) outcome {
 	return outcome{out.buf.String(), errOut.String(), code}
 }
 
-// safeBuffer is written by a command and by the commands it runs.
+// A safeBuffer can be written concurrently by a command and its children.
 type safeBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -159,9 +161,9 @@ func (b *safeBuffer) String() string {
 	return b.buf.String()
 }
 
-// normalizer replaces what differs from run to run.
+// A normalizer replaces the values that differ between runs.
 type normalizer struct {
-	names  []string // pairs of a text and its name
+	names  []string // pairs of a value and its placeholder
 	leases []string
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestTheHintGoesByWhatAMemberAnswered(t *testing.T) {
+func TestHintDependsOnMemberResponse(t *testing.T) {
 	for _, c := range []struct {
 		args, line, hint string
 		answer           error
@@ -24,27 +24,27 @@ func TestTheHintGoesByWhatAMemberAnswered(t *testing.T) {
 		{"lease timetolive 1", "Error: context deadline exceeded\n", `answered "etcdserver: request timed out"`, rpctypes.ErrGRPCTimeout},
 	} {
 		addr := echo(t, grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return c.answer }))
-		o := once(t, "", append([]string{"--endpoints", addr, "--command-timeout", "1s"}, strings.Fields(c.args)...)...)
+		o := runToEnd(t, "", append([]string{"--endpoints", addr, "--command-timeout", "1s"}, strings.Fields(c.args)...)...)
 		if o.code == 0 || !strings.HasPrefix(o.stderr, c.line) || !strings.Contains(o.stderr, c.hint) {
 			t.Errorf("%s: %+v; want %q, then %q", c.args, o, c.line, c.hint)
 		}
 	}
 }
 
-func TestAPeerPortIsToldFromAClientPort(t *testing.T) {
+func TestHintRecognizesPeerPort(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	peer := transport.Open(transport.Config{Listeners: []net.Listener{lis}, Self: 1, ClusterID: 1})
 	defer peer.Close()
-	o := once(t, "", "--endpoints", lis.Addr().String(), "--command-timeout", "1s", "get", "x")
+	o := runToEnd(t, "", "--endpoints", lis.Addr().String(), "--command-timeout", "1s", "get", "x")
 	if o.code == 0 || !strings.Contains(o.stderr, "a member's peer port") {
 		t.Errorf("%+v", o)
 	}
 }
 
-func TestWhatEndedWithItsClusterSaysSo(t *testing.T) {
+func TestHintReportsReplacedCluster(t *testing.T) {
 	if got := advice(fmt.Errorf("%w: %w", sdk.ErrSessionLost, sdk.ErrOtherCluster), &globals{}); !strings.Contains(got, "restored") {
 		t.Errorf("the advice is %q", got)
 	}
@@ -52,16 +52,16 @@ func TestWhatEndedWithItsClusterSaysSo(t *testing.T) {
 
 func TestCoordinationNeedsAName(t *testing.T) {
 	for _, args := range [][]string{{"lock", ""}, {"lock", "", "true"}, {"queue", "put", "", "x"}, {"barrier", "wait", ""}, {"elect", "", "me"}} {
-		if o := once(t, "", args...); o.code != exitArgs || !strings.Contains(o.stderr, "the name is empty") {
+		if o := runToEnd(t, "", args...); o.code != exitArgs || !strings.Contains(o.stderr, "the name is empty") {
 			t.Errorf("%q: %+v", args, o)
 		}
 	}
 }
 
-func TestShortPasswordsAreTakenWithAWarning(t *testing.T) {
+func TestShortPasswordIsAcceptedWithWarning(t *testing.T) {
 	addr := echo(t)
 	for password, warned := range map[string]bool{"1234567": true, "12345678": false} {
-		o := once(t, password+"\n"+password+"\n", "--endpoints", addr, "user", "add", "anne")
+		o := runToEnd(t, password+"\n"+password+"\n", "--endpoints", addr, "user", "add", "anne")
 		if strings.Contains(o.stderr, "Warning: a password of 7 characters") != warned || !strings.Contains(o.stderr, "method UserAdd") {
 			t.Errorf("%s: %+v", password, o)
 		}
@@ -83,8 +83,8 @@ func TestAnEmptyPasswordIsRefusedBeforeAnythingIsSent(t *testing.T) {
 		{[]string{"user", "passwd", "carl", "--interactive=false"}, "", "no password for user carl in the input"},
 		{[]string{"put", "k", "--user", "carl", "--password", ""}, "value\n", "--password is empty"},
 	} {
-		o := once(t, c.stdin, append(c.args, "--endpoints", "127.0.0.1:1", "--command-timeout", "1ms")...)
-		if o.code == 0 || !strings.Contains(o.stderr, c.said) || !strings.Contains(o.stderr, "is the variable set") && !strings.Contains(o.stderr, "or the variable set") {
+		o := runToEnd(t, c.stdin, append(c.args, "--endpoints", "127.0.0.1:1", "--command-timeout", "1ms")...)
+		if o.code == 0 || !strings.Contains(o.stderr, c.said) || !strings.Contains(o.stderr, "check that the variable is set") && !strings.Contains(o.stderr, "check the file or variable") {
 			t.Errorf("%q: %+v; want %q and the remedy", c.args, o, c.said)
 		}
 	}
@@ -92,7 +92,7 @@ func TestAnEmptyPasswordIsRefusedBeforeAnythingIsSent(t *testing.T) {
 
 func TestAPasswordInAnotherEncodingIsRefused(t *testing.T) {
 	for _, saved := range []string{"p\xe4ssword\r\n", "\xff\xfep\x00w\x00"} {
-		o := once(t, saved, "user", "add", "carl", "--interactive=false", "--endpoints", "127.0.0.1:1", "--command-timeout", "1ms")
+		o := runToEnd(t, saved, "user", "add", "carl", "--interactive=false", "--endpoints", "127.0.0.1:1", "--command-timeout", "1ms")
 		if o.code == 0 || !strings.Contains(o.stderr, "save the file as UTF-8") {
 			t.Errorf("%q: %+v", saved, o)
 		}
@@ -103,7 +103,7 @@ func TestALoginWithAnEmptyPasswordNamesTheVariable(t *testing.T) {
 	addr := echo(t, grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 		return nil, rpctypes.ErrGRPCAuthFailed
 	}))
-	o := once(t, "", "get", "k", "--endpoints", addr, "--user", "carl:")
+	o := runToEnd(t, "", "get", "k", "--endpoints", addr, "--user", "carl:")
 	if o.code != exitConnection || !strings.Contains(o.stderr, "the password after --user carl: is empty") {
 		t.Errorf("%+v", o)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Exit code 2 would tell a script that its command never ran.
-func TestAHoldThatEndsWithARefusedLoginExitsWith1(t *testing.T) {
+// Exit code 2 would wrongly indicate that the command never ran.
+func TestLockLostToLoginFailureExitsWith1(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := sdk.NewSession(t.Context(), membertest.Open(t).Client(t))
 		if err != nil {

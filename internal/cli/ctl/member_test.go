@@ -18,18 +18,18 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// says runs a command against a cluster and returns exit code, output and errors.
-func says(t *testing.T, endpoint string, args ...string) (code int, out, errOut string) {
+// runAgainst runs a command against a cluster and returns its exit code, stdout and stderr.
+func runAgainst(t *testing.T, endpoint string, args ...string) (code int, out, errOut string) {
 	t.Helper()
 	var o, e bytes.Buffer
 	code = execute(context.WithoutCancel(t.Context()), append([]string{"--endpoints", endpoint}, args...), strings.NewReader(""), &o, &e)
 	return code, o.String(), e.String()
 }
 
-func TestMembersAreAddedUpdatedAndRemovedAsByEtcdctl(t *testing.T) {
+func TestMemberCommandsMatchEtcdctl(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	endpoint := cluster.Endpoints()[0]
-	code, out, errOut := says(t, endpoint, "member", "add", "m1", "--peer-urls=http://127.0.0.1:1,http://127.0.0.1:2", "--learner")
+	code, out, errOut := runAgainst(t, endpoint, "member", "add", "m1", "--peer-urls=http://127.0.0.1:1,http://127.0.0.1:2", "--learner")
 	added := regexp.MustCompile(`^Member +([0-9a-f]+) added as learner to cluster +[0-9a-f]+\n\nETCD_NAME="m1"\nETCD_INITIAL_CLUSTER="(.*)"\nETCD_INITIAL_ADVERTISE_PEER_URLS="http://127.0.0.1:1,http://127.0.0.1:2"\nETCD_INITIAL_CLUSTER_STATE="existing"\n$`).FindStringSubmatch(out)
 	if code != 0 || added == nil || strings.Count(added[2], "m1=http://127.0.0.1:") != 2 || !strings.Contains(added[2], "m0=http://") {
 		t.Fatalf("exit code %d, output %q, errors %q", code, out, errOut)
@@ -55,7 +55,7 @@ func TestMembersAreAddedUpdatedAndRemovedAsByEtcdctl(t *testing.T) {
 		{"member add m2 --peer-urls=abc", 1, "", `--peer-urls: "abc" is not a URL: write http://host:port`},
 		{"member add m2 --peer-urls=http://a:1,http://b", 1, "", `--peer-urls: "http://b" has no port`},
 		{"member update " + id + " --peer-urls=ftp://a:1", 1, "", `scheme "ftp" is not supported`},
-		{"member add m2 --peer-urls=http://a:1/", 1, "", "nothing behind it"},
+		{"member add m2 --peer-urls=http://a:1/", 1, "", "without a path"},
 		{"member replace m7", 1, "", `no member has the name or id "m7"`},
 		{"member replace m0 --peer-urls=http://a", 128, "", "has no port"},
 		{"member remove xyz", 128, "", "expecting ID in Hex"},
@@ -66,17 +66,17 @@ func TestMembersAreAddedUpdatedAndRemovedAsByEtcdctl(t *testing.T) {
 		{"endpoint hashkv", 0, `^127\S+, \d+, 1\n$`, ""},
 		{"endpoint hashkv --rev 1000", 1, "", "Failed to get the hash of endpoint"},
 	} {
-		code, out, errOut := says(t, strings.TrimPrefix(endpoint, "http://"), strings.Fields(c.args)...)
+		code, out, errOut := runAgainst(t, strings.TrimPrefix(endpoint, "http://"), strings.Fields(c.args)...)
 		if code != c.code || !regexp.MustCompile(c.out).MatchString(out) || !strings.Contains(errOut, c.err) {
 			t.Errorf("%s: exit code %d, output %q, errors %q; want %d, %q, %q", c.args, code, out, errOut, c.code, c.out, c.err)
 		}
 	}
 }
 
-// Leadership is moved when a member is down, too; then above all.
-func TestMoveLeaderPassesOverEndpointsThatDoNotAnswer(t *testing.T) {
+// Leadership is often moved because a member is down.
+func TestMoveLeaderSkipsUnreachableEndpoints(t *testing.T) {
 	live := strings.TrimPrefix(mustertest.Start(t, 1).Endpoints()[0], "http://")
-	_, out, _ := says(t, live, "member", "list")
+	_, out, _ := runAgainst(t, live, "member", "list")
 	id, _, _ := strings.Cut(out, ",")
 	const dead = "127.0.0.1:1"
 	failed := "Failed to get the status of endpoint " + dead
@@ -88,7 +88,7 @@ func TestMoveLeaderPassesOverEndpointsThatDoNotAnswer(t *testing.T) {
 		{dead + "," + live, 0, "Leadership transferred from " + id + " to " + id, failed},
 		{dead, 1, "", "connection refused"},
 	} {
-		code, out, errOut := says(t, c.endpoints, "move-leader", id)
+		code, out, errOut := runAgainst(t, c.endpoints, "move-leader", id)
 		if code != c.code || strings.TrimSpace(out) != c.out || !strings.Contains(errOut, c.err) {
 			t.Errorf("%s: exit code %d, output %q, errors %q; want %d, %q, %q", c.endpoints, code, out, errOut, c.code, c.out, c.err)
 		}
@@ -98,28 +98,28 @@ func TestMoveLeaderPassesOverEndpointsThatDoNotAnswer(t *testing.T) {
 func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	endpoint := cluster.Endpoints()[0]
-	if code, _, errOut := says(t, endpoint, "put", "k", strings.Repeat("v", 100_000)); code != 0 {
+	if code, _, errOut := runAgainst(t, endpoint, "put", "k", strings.Repeat("v", 100_000)); code != 0 {
 		t.Fatal(errOut)
 	}
 	dir := t.TempDir()
 	file := filepath.Join(dir, "s.db")
-	if code, out, errOut := says(t, endpoint, "snapshot", "save", file); code != 0 || out != "Snapshot saved at "+file+"\nServer version 3.7.0\n" {
+	if code, out, errOut := runAgainst(t, endpoint, "snapshot", "save", file); code != 0 || out != "Snapshot saved at "+file+"\nServer version 3.7.0\n" {
 		t.Fatalf("exit code %d, output %q, errors %q", code, out, errOut)
 	}
 	if names, err := filepath.Glob(file + "*"); err != nil || len(names) != 1 {
 		t.Errorf("left behind: %v, %v", names, err)
 	}
-	if code, out, errOut := says(t, endpoint, "snapshot", "status", file); code != 0 || !regexp.MustCompile(`^[0-9a-f]+, 2, 1, 1\d\d kB, 3.6.0\n$`).MatchString(out) {
+	if code, out, errOut := runAgainst(t, endpoint, "snapshot", "status", file); code != 0 || !regexp.MustCompile(`^[0-9a-f]+, 2, 1, 1\d\d kB, 3.6.0\n$`).MatchString(out) {
 		t.Errorf("status: exit code %d, output %q, errors %q", code, out, errOut)
 	}
 	data := filepath.Join(dir, "data")
-	if code, out, errOut := says(t, endpoint, "snapshot", "restore", file, "--data-dir", data); code != 0 || !strings.Contains(out, "begins at revision 3 or higher") {
+	if code, out, errOut := runAgainst(t, endpoint, "snapshot", "restore", file, "--data-dir", data); code != 0 || !strings.Contains(out, "begins at revision 3 or higher") {
 		t.Errorf("restore: exit code %d, output %q, errors %q", code, out, errOut)
 	}
-	if code, _, errOut := says(t, endpoint, "snapshot", "restore", file, "--data-dir", data); code != 1 || !strings.Contains(errOut, "not empty") {
+	if code, _, errOut := runAgainst(t, endpoint, "snapshot", "restore", file, "--data-dir", data); code != 1 || !strings.Contains(errOut, "not empty") {
 		t.Errorf("restoring again: exit code %d, errors %q", code, errOut)
 	}
-	if code, out, errOut := says(t, endpoint, "snapshot", "restore", file, "--data-dir", data+"2", "--bump-revision", "0"); code != 0 || !strings.Contains(out, "begins at revision 2") {
+	if code, out, errOut := runAgainst(t, endpoint, "snapshot", "restore", file, "--data-dir", data+"2", "--bump-revision", "0"); code != 0 || !strings.Contains(out, "begins at revision 2") {
 		t.Errorf("restore without a bump: exit code %d, output %q, errors %q", code, out, errOut)
 	}
 	for flags, want := range map[string]string{
@@ -131,7 +131,7 @@ func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 		"--name=m1 --initial-cluster=m1=http://a:1,m2=http://a:1":                       "each member needs its own",
 	} {
 		args := append([]string{"snapshot", "restore", file, "--data-dir", data + "3"}, strings.Fields(flags)...)
-		if code, _, errOut := says(t, endpoint, args...); code != exitArgs || !strings.Contains(errOut, want) {
+		if code, _, errOut := runAgainst(t, endpoint, args...); code != exitArgs || !strings.Contains(errOut, want) {
 			t.Errorf("restore %s: exit code %d, errors %q; want %d, %q", flags, code, errOut, exitArgs, want)
 		}
 	}
@@ -151,7 +151,7 @@ func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 		if err := os.WriteFile(short, b[:len(b)-c.cut], 0o600); err != nil {
 			t.Fatal(err)
 		}
-		code, out, errOut := says(t, endpoint, "snapshot", "status", short, "-w", "simple")
+		code, out, errOut := runAgainst(t, endpoint, "snapshot", "status", short, "-w", "simple")
 		if code != c.code || !strings.Contains(out, c.out) || !strings.Contains(errOut, c.err) || c.err == "" && errOut != "" {
 			t.Errorf("status of a file %s: exit code %d, output %q, errors %q; want %d, %q, %q", c.why, code, out, errOut, c.code, c.out, c.err)
 		}
@@ -161,16 +161,16 @@ func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, verb := range []string{"status", "restore"} {
-		if code, _, errOut := says(t, endpoint, "snapshot", verb, file); code != 1 || !strings.Contains(errOut, "corrupt") || !strings.Contains(errOut, "take another copy") {
+		if code, _, errOut := runAgainst(t, endpoint, "snapshot", verb, file); code != 1 || !strings.Contains(errOut, "corrupt") || !strings.Contains(errOut, "take another copy") {
 			t.Errorf("%s of a damaged file: exit code %d, errors %q", verb, code, errOut)
 		}
 	}
-	if code, _, errOut := says(t, endpoint+",http://127.0.0.1:1", "snapshot", "save", file); code != 5 || !strings.Contains(errOut, "not multiple") {
+	if code, _, errOut := runAgainst(t, endpoint+",http://127.0.0.1:1", "snapshot", "save", file); code != 5 || !strings.Contains(errOut, "not multiple") {
 		t.Errorf("saving from two members: exit code %d, errors %q", code, errOut)
 	}
 }
 
-func TestASnapshotThatMayNotBeOnDiskDoesNotGetItsName(t *testing.T) {
+func TestUnsyncedSnapshotIsNotRenamed(t *testing.T) {
 	state := []byte("all there is")
 	hash := sha256.Sum256(state)
 	broken := errors.New("the disk is broken")

@@ -13,16 +13,16 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestWithoutAQuorumTheHintSaysSoAndWhatToDo(t *testing.T) {
+func TestHintExplainsLostQuorum(t *testing.T) {
 	cluster := mustertest.Start(t, 2)
 	endpoint, client := cluster.Endpoints()[0], cluster.Client()
 	conn, err := client.ConnTo(endpoint)
 	if err != nil {
 		t.Fatal(err)
 	}
-	deadline, tick := time.After(patience), time.NewTicker(10*time.Millisecond)
+	deadline, tick := time.After(testTimeout), time.NewTicker(10*time.Millisecond)
 	defer tick.Stop()
-	for { // a member tells where its clients find it once it serves
+	for { // a member publishes its client URLs once it is serving
 		list, err := pb.NewClusterClient(conn).MemberList(t.Context(), &pb.MemberListRequest{})
 		if err == nil && !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return len(m.ClientURLs) == 0 }) {
 			break
@@ -55,7 +55,7 @@ func TestWithoutAQuorumTheHintSaysSoAndWhatToDo(t *testing.T) {
 			out, errOut := newScreen(), newScreen()
 			code := execute(t.Context(), append([]string{"--endpoints", endpoint, "--command-timeout", "1s"}, strings.Fields(args)...), in, out, errOut)
 			said := errOut.String()
-			if code == 0 || strings.Contains(said, "no member answered") || strings.Contains(said, "https against http") {
+			if code == 0 || strings.Contains(said, "no member answered") || strings.Contains(said, "including http or https") {
 				t.Errorf("%s: exit code %d, %q: a member did answer", args, code, said)
 			}
 			for _, want := range []string{"no leader", "more than half", "'endpoint status --cluster'"} {
@@ -65,7 +65,7 @@ func TestWithoutAQuorumTheHintSaysSoAndWhatToDo(t *testing.T) {
 			}
 		})
 	}
-	// What is advised works: a member's own list needs no quorum.
+	// The suggested commands work, because a member's local list needs no quorum.
 	for args, want := range map[string]string{
 		"endpoint status --cluster": endpoint, "endpoint hashkv --cluster": endpoint, "member list --consistency s": endpoint, "endpoint health": "",
 	} {

@@ -38,8 +38,8 @@ func printed(t *testing.T, format string, r result) string {
 	return b.String()
 }
 
-// The tables are etcdctl 3.7.3's.
-func TestTablesAreEtcdctls(t *testing.T) {
+// The expected tables come from etcdctl 3.7.3.
+func TestTablesMatchEtcdctl(t *testing.T) {
 	for _, c := range []struct {
 		r    result
 		want string
@@ -97,8 +97,8 @@ func TestProtobufIsTheWholeMessage(t *testing.T) {
 	}
 }
 
-// The sizes are what etcdctl's library makes of them.
-func TestSizesAreForPeople(t *testing.T) {
+// The expected sizes come from the library that etcdctl uses.
+func TestSizesMatchEtcdctl(t *testing.T) {
 	for n, want := range map[int64]string{
 		0: "0 B", 9: "9 B", 10: "10 B", 999: "999 B", 1000: "1.0 kB", 1234: "1.2 kB", 9949: "9.9 kB", 9950: "10 kB", 20480: "20 kB",
 		82854982: "83 MB", 2 << 30: "2.1 GB", 8 << 30: "8.6 GB",
@@ -138,8 +138,8 @@ func TestPrefixesEndBeforeTheNextKey(t *testing.T) {
 	}
 }
 
-// FuzzTransactionLines checks that a comparison or a request that is read is a whole one, and that a comparison written
-// out again is read as the same.
+// FuzzTransactionLines checks that every parsed comparison or request is complete, and that
+// comparisons survive a round trip.
 func FuzzTransactionLines(f *testing.F) {
 	f.Add(`mod("k") > "0"`)
 	f.Add(`put k "v" --lease 1f`)
@@ -179,7 +179,7 @@ func compareLine(t *testing.T, c *pb.Compare) string {
 	return fmt.Sprintf("%s(%q) %s %q", target, c.Key, result[c.Result], operand)
 }
 
-// FuzzWords checks that the words of a line, each in quotes, are read as the same again.
+// FuzzWords checks that the words of a line survive quoting and splitting.
 func FuzzWords(f *testing.F) {
 	f.Add(`put 'a "b" \n' "\x00\u00e9" x`)
 	f.Add("watch\tfoo -- echo \"\"\r")
@@ -200,8 +200,9 @@ func FuzzWords(f *testing.F) {
 	})
 }
 
-// Whoever may register a service or name a member writes these texts; an operator reads them in his terminal.
-func TestNoFormObeysWhatUsersWrite(t *testing.T) {
+// Any client that registers a service or names a member controls text that is shown on an
+// operator's terminal.
+func TestAllFormatsEscapeUserText(t *testing.T) {
 	say := func(s string) []result {
 		kv := &mvccpb.KeyValue{Key: []byte(s), Value: []byte(s)}
 		instance := instanceLine{ID: s, Status: s, Node: s, Endpoints: []string{s}, Reason: s, Health: &discovery.Health{Reason: s}}
@@ -241,7 +242,7 @@ func TestNoFormObeysWhatUsersWrite(t *testing.T) {
 	}
 }
 
-// As etcdctl prints them: scripts and files want the bytes.
+// Scripts need the raw bytes, which etcdctl prints too.
 func TestKeysAndValuesAreRawUnlessATerminalShowsThem(t *testing.T) {
 	kv := &mvccpb.KeyValue{Key: []byte("k\n\x1b"), Value: []byte("a: 1\n\tb: \x1b[2J\xff")}
 	r := getResult{RangeResponse: &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{kv}}}
@@ -258,7 +259,7 @@ func TestAnErrorIsOneLineOfText(t *testing.T) {
 	addr := echo(t, grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 		return nil, status.Error(codes.FailedPrecondition, "x\x1b[2J\nError: y\u202e")
 	}))
-	o := once(t, "", "get", "k", "--endpoints", addr)
+	o := runToEnd(t, "", "get", "k", "--endpoints", addr)
 	if first, _, _ := strings.Cut(o.stderr, "\n"); termescape.Lines(o.stderr) != o.stderr || !strings.Contains(first, "y") {
 		t.Errorf("%+v", o)
 	}

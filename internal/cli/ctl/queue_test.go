@@ -15,7 +15,7 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 	run := func(in string, args ...string) (string, int) {
 		t.Helper()
 		r := start(t, endpoint, strings.NewReader(in), args...)
-		code := r.ended()
+		code := r.wait()
 		return r.out.String() + r.err.String(), code
 	}
 
@@ -66,10 +66,10 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 			`[ "$MUSTER_ITEM_ATTEMPT" = 2 ] || exit 1; cat >> `+done+`; echo "did $MUSTER_ITEM"`)
 		run("a", "queue", "put", "jobs")
 		run("b", "queue", "put", "jobs")
-		w.shows("did a")
-		w.shows("did b")
+		w.awaitOutput("did a")
+		w.awaitOutput("did b")
 		w.interrupt()
-		if code := w.ended(); code != 0 {
+		if code := w.wait(); code != 0 {
 			t.Errorf("exit code %d, %s", code, w.err)
 		}
 		if b, err := os.ReadFile(done); err != nil || len(b) != 2 {
@@ -83,13 +83,13 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 			t.Errorf("got %q, %d", out, code)
 		}
 		follower := start(t, endpoint, empty, "topic", "subscribe", "news", "--cursor", "me")
-		follower.shows("c\n")
+		follower.awaitOutput("c\n")
 		if out, _ := run("d", "topic", "publish", "news", "--max-count", "1"); out != "4\n" {
 			t.Errorf("published number %q", out)
 		}
-		follower.shows("d\n")
+		follower.awaitOutput("d\n")
 		follower.interrupt()
-		if code := follower.ended(); code != 0 {
+		if code := follower.wait(); code != 0 {
 			t.Errorf("exit code %d", code)
 		}
 		if out, _ := run("", "topic", "subscribe", "news", "--from", "oldest", "--count", "1"); out != "d\n" {

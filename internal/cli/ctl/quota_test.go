@@ -43,7 +43,7 @@ func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
 	if out := expect("alarm list", 0, ""); out != "" {
 		t.Errorf("alarms: %s", out)
 	}
-	// Doctor's exit code is left open: the disk of a busy machine is a finding.
+	// Doctor's exit code is not checked, because it may report a slow disk on a busy machine.
 	out := expect("doctor -w json", -1, `"used_keys":1,"limit_keys":1,"state":"full"`)
 	if findings, _, _ := strings.Cut(out, `"quotas"`); strings.Contains(findings, "/a/") || !strings.Contains(out, `"limit_keys":null,"state":"near"`) {
 		t.Errorf("doctor: %s", out)

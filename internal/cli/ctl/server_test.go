@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// patience bounds how long a test waits for what must come.
-const patience = 20 * time.Second
+// testTimeout limits how long a test waits for an expected event.
+const testTimeout = 20 * time.Second
 
 // running is a command that hasn't ended yet.
 type running struct {
@@ -38,27 +38,27 @@ func start(t *testing.T, endpoint string, in io.Reader, args ...string) *running
 	return r
 }
 
-// ended waits for the exit code.
-func (r *running) ended() int {
+// wait waits for the command to exit and returns its exit code.
+func (r *running) wait() int {
 	r.t.Helper()
 	select {
 	case code := <-r.code:
 		return code
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		r.t.Fatalf("command hasn't ended; it printed %q and %q", r.out, r.err)
 		return 0
 	}
 }
 
-// shows waits until the output contains text.
-func (r *running) shows(text string) {
+// awaitOutput waits until the output contains text.
+func (r *running) awaitOutput(text string) {
 	r.t.Helper()
 	if !r.out.wait(text) {
 		r.t.Fatalf("output is %q, stderr %q; want %q in it", r.out, r.err, text)
 	}
 }
 
-// screen is an output that can be waited for.
+// A screen is an output buffer whose content can be awaited.
 type screen struct {
 	mu      sync.Mutex
 	text    strings.Builder
@@ -82,7 +82,7 @@ func (s *screen) String() string {
 }
 
 func (s *screen) wait(text string) bool {
-	timeout := time.After(patience)
+	timeout := time.After(testTimeout)
 	for {
 		s.mu.Lock()
 		found, changed := strings.Contains(s.text.String(), text), s.changed
@@ -122,29 +122,30 @@ func TestWithAServer(t *testing.T) {
 
 	t.Run("an interrupted lock is free and its lease revoked", func(t *testing.T) {
 		holder := start(t, endpoint, empty, "lock", "l1")
-		holder.shows("l1/")
+		holder.awaitOutput("l1/")
 		waiter := start(t, endpoint, empty, "lock", "l1")
-		inLine(t, client, "l1/", 2)
+		awaitKeys(t, client, "l1/", 2)
 		waiter.interrupt()
-		if code := waiter.ended(); code != exitError || !strings.Contains(waiter.err.String(), "Error: context canceled\n") {
+		if code := waiter.wait(); code != exitError || !strings.Contains(waiter.err.String(), "Error: context canceled\n") {
 			t.Errorf("the waiter exits %d with %q", code, waiter.err)
 		}
 		holder.interrupt()
-		if code := holder.ended(); code != 0 {
+		if code := holder.wait(); code != 0 {
 			t.Errorf("the holder exits %d with %q; want 0", code, holder.err)
 		}
 		nothingLeft(t, "l1/")
 	})
 
 	t.Run("lock runs a command with its key and rising revision and hands on its exit code", func(t *testing.T) {
-		for _, outer := range []string{"ETCD_LOCK_KEY", "ETCD_LOCK_REV", "MUSTER_LOCK_TOKEN"} { // as inside another lock's command
+		// as inside another lock's command
+		for _, outer := range []string{"ETCD_LOCK_KEY", "ETCD_LOCK_REV", "MUSTER_LOCK_TOKEN"} {
 			t.Setenv(outer, "outer")
 		}
 		last := 0
 		for range 2 {
 			r := start(t, endpoint, strings.NewReader("input"), "lock", "l2", "--", "sh", "-c",
 				"echo $ETCD_LOCK_KEY; echo rev=$ETCD_LOCK_REV; echo token=$MUSTER_LOCK_TOKEN; cat; exit 3")
-			if code := r.ended(); code != 3 {
+			if code := r.wait(); code != 3 {
 				t.Errorf("exit code %d with %q; want 3", code, r.err)
 			}
 			out := r.out.String()
@@ -160,18 +161,18 @@ func TestWithAServer(t *testing.T) {
 
 	t.Run("lock stops its command when the key is deleted", func(t *testing.T) {
 		r := start(t, endpoint, empty, "lock", "l6", "--ttl", "600", "--", "sh", "-c", "trap '' TERM; echo ready; while :; do sleep 0.1; done")
-		r.shows("ready")
-		start(t, endpoint, empty, "del", "l6/", "--prefix").ended()
-		if code := r.ended(); code != 1 || !strings.Contains(r.err.String(), "the key was deleted") {
+		r.awaitOutput("ready")
+		start(t, endpoint, empty, "del", "l6/", "--prefix").wait()
+		if code := r.wait(); code != 1 || !strings.Contains(r.err.String(), "the key was deleted") {
 			t.Errorf("exit code %d with %q; want 1 and the reason", code, r.err)
 		}
 	})
 
 	t.Run("an interrupt is passed on to lock's command", func(t *testing.T) {
 		r := start(t, endpoint, empty, "lock", "l3", "--", "sh", "-c", "trap 'exit 9' TERM; echo ready; while :; do sleep 0.01; done")
-		r.shows("ready")
+		r.awaitOutput("ready")
 		r.interrupt()
-		if code := r.ended(); code != 9 {
+		if code := r.wait(); code != 9 {
 			t.Errorf("exit code %d with %q; want 9", code, r.err)
 		}
 		nothingLeft(t, "l3/")
@@ -179,20 +180,20 @@ func TestWithAServer(t *testing.T) {
 
 	t.Run("a leader resigns when interrupted, and observers see who leads", func(t *testing.T) {
 		first := start(t, endpoint, empty, "elect", "e1", "first")
-		first.shows("first")
+		first.awaitOutput("first")
 		observer := start(t, endpoint, empty, "elect", "e1", "-l")
-		observer.shows("first")
+		observer.awaitOutput("first")
 		second := start(t, endpoint, empty, "elect", "e1", "second")
-		inLine(t, client, "e1/", 2)
+		awaitKeys(t, client, "e1/", 2)
 		first.interrupt()
-		if code := first.ended(); code != 0 {
+		if code := first.wait(); code != 0 {
 			t.Errorf("the first leader exits %d with %q", code, first.err)
 		}
-		second.shows("second")
-		observer.shows("second")
+		second.awaitOutput("second")
+		observer.awaitOutput("second")
 		observer.interrupt()
 		second.interrupt()
-		if a, b := observer.ended(), second.ended(); a != 0 || b != 0 {
+		if a, b := observer.wait(), second.wait(); a != 0 || b != 0 {
 			t.Errorf("exit codes %d and %d; want 0", a, b)
 		}
 		nothingLeft(t, "e1/")
@@ -210,9 +211,9 @@ func TestWithAServer(t *testing.T) {
 		}
 		id := fmt.Sprintf("%016x", l.ID)
 		r := start(t, endpoint, empty, "lease", "keep-alive", id)
-		r.shows("lease " + id + " keepalived with TTL(600)\n")
+		r.awaitOutput("lease " + id + " keepalived with TTL(600)\n")
 		r.interrupt()
-		r.ended()
+		r.wait()
 		if _, err := client.TimeToLive(t.Context(), l.ID, false); err != nil {
 			t.Errorf("after the interrupt: %v", err)
 		}
@@ -220,7 +221,7 @@ func TestWithAServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		r = start(t, endpoint, empty, "lease", "keep-alive", id)
-		if code, want := r.ended(), "lease "+id+" expired or revoked.\n"; code != 0 || r.out.String() != want {
+		if code, want := r.wait(), "lease "+id+" expired or revoked.\n"; code != 0 || r.out.String() != want {
 			t.Errorf("exit code %d, output %q; want 0 and %q", code, r.out, want)
 		}
 	})
@@ -231,17 +232,17 @@ func TestWithAServer(t *testing.T) {
 		r := start(t, endpoint, in, "watch", "-i")
 		fmt.Fprintln(lines, "watch i/ --prefix --prev-kv")
 		fmt.Fprintln(lines, `watch "j" -- echo seen`)
-		// The second answer comes after the second watch stands.
+		// The second response arrives after the second watch is created.
 		for range 2 {
 			fmt.Fprintln(lines, "progress")
 		}
-		r.shows("progress notify: ")
+		r.awaitOutput("progress notify: ")
 		put(t, "i/1", "one")
-		r.shows("PUT\ni/1\none\n")
+		r.awaitOutput("PUT\ni/1\none\n")
 		put(t, "j", "two")
-		r.shows("PUT\nj\ntwo\nseen\n")
+		r.awaitOutput("PUT\nj\ntwo\nseen\n")
 		lines.Close()
-		if code := r.ended(); code != exitInput {
+		if code := r.wait(); code != exitInput {
 			t.Errorf("exit code %d at the end of input; want %d", code, exitInput)
 		}
 	})
@@ -251,7 +252,7 @@ func TestWithAServer(t *testing.T) {
 	t.Run("a signal ends a watch with the shell's code for it", func(t *testing.T) {
 		put(t, "w0", "1")
 		r := start(t, endpoint, empty, "watch", "w0", "--rev", "1")
-		r.shows("PUT\nw0\n1\n")
+		r.awaitOutput("PUT\nw0\n1\n")
 		self, err := os.FindProcess(os.Getpid())
 		if err == nil {
 			err = self.Signal(syscall.SIGTERM)
@@ -259,7 +260,7 @@ func TestWithAServer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if code := r.ended(); code != 143 || r.err.String() != "" {
+		if code := r.wait(); code != 143 || r.err.String() != "" {
 			t.Errorf("exit code %d with %q; want 143 and nothing said", code, r.err)
 		}
 	})
@@ -267,35 +268,35 @@ func TestWithAServer(t *testing.T) {
 	t.Run("a watch goes on after the server was gone, without gap or repetition", func(t *testing.T) {
 		r := start(t, endpoint, empty, "watch", "w1", "--rev", "1")
 		put(t, "w1", "one")
-		r.shows("one")
+		r.awaitOutput("one")
 		cluster.Kill(0)
 		if !r.err.wait("Warning: the watch has no connection") {
 			t.Errorf("stderr is %q; want a warning", r.err)
 		}
 		cluster.Restart(0)
-		// A write may go out on the connection to the killed process; a read is repeated.
+		// A write could be sent on the connection to the killed process, whereas a read is retried.
 		if _, err := client.Get(t.Context(), "w1"); err != nil {
 			t.Fatal(err)
 		}
 		put(t, "w1", "two")
-		r.shows("two")
+		r.awaitOutput("two")
 		if got, want := r.out.String(), "PUT\nw1\none\nPUT\nw1\ntwo\n"; got != want {
 			t.Errorf("output is %q, want %q", got, want)
 		}
 		r.interrupt()
-		r.ended()
+		r.wait()
 	})
 
 	t.Run("lock's command is killed before the lease can end", func(t *testing.T) {
 		pidFile := filepath.Join(t.TempDir(), "pid")
-		// A tenth of the lease is all the time that this process has for it, on whatever machine.
+		// This process has only a tenth of the TTL to react, even on a slow machine.
 		r := start(t, endpoint, empty, "lock", "l4", "--ttl", "5", "--", "sh", "-c", "trap '' TERM; sleep 600 & echo $! >"+pidFile+"; echo ready; wait; wait")
-		r.shows("ready")
+		r.awaitOutput("ready")
 		ttl := grantedTTL(t, client)
 		cluster.Pause(0)
 		paused := time.Now()
 		defer cluster.Resume(0)
-		if code := r.ended(); code != exitError || !strings.Contains(r.err.String(), "session expired") {
+		if code := r.wait(); code != exitError || !strings.Contains(r.err.String(), "session expired") {
 			t.Errorf("exit code %d with %q", code, r.err)
 		}
 		if took := time.Since(paused); took > ttl {
@@ -316,22 +317,22 @@ func TestWithAServer(t *testing.T) {
 
 	t.Run("a command that stops because the lease is late wasn't done, whatever it says", func(t *testing.T) {
 		r := start(t, endpoint, empty, "lock", "l5", "--ttl", "5", "--", "sh", "-c", "trap 'exit 0' TERM; echo ready; sleep 600 & wait")
-		r.shows("ready")
+		r.awaitOutput("ready")
 		cluster.Pause(0)
 		defer cluster.Resume(0)
-		if code := r.ended(); code != exitError || !strings.Contains(r.err.String(), "session about to expire") && !strings.Contains(r.err.String(), "session expired") {
+		if code := r.wait(); code != exitError || !strings.Contains(r.err.String(), "session about to expire") && !strings.Contains(r.err.String(), "session expired") {
 			t.Errorf("exit code %d with %q", code, r.err)
 		}
 	})
 
-	// The last one: it compacts what others would watch from.
+	// This subtest runs last, because it compacts history that the others watch.
 	t.Run("checks measure and clean up", func(t *testing.T) { testChecks(t, client, endpoint) })
 }
 
-// inLine waits until n keys stand under prefix.
-func inLine(t *testing.T, client *sdk.Client, prefix string, n int) {
+// awaitKeys waits until there are n keys under prefix.
+func awaitKeys(t *testing.T, client *sdk.Client, prefix string, n int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	keys := make(map[string]bool)
 	for b, err := range client.Watch(ctx, prefix, sdk.WithPrefix(), sdk.WithRev(1)) {
@@ -353,7 +354,7 @@ func inLine(t *testing.T, client *sdk.Client, prefix string, n int) {
 	}
 }
 
-// grantedTTL is the TTL of the only lease.
+// grantedTTL returns the TTL of the only lease.
 func grantedTTL(t *testing.T, client *sdk.Client) time.Duration {
 	t.Helper()
 	leases, err := client.Leases(t.Context())
@@ -367,7 +368,7 @@ func grantedTTL(t *testing.T, client *sdk.Client) time.Duration {
 	return l.Granted
 }
 
-// alive tells whether a process runs; one that has ended and waits to be reaped doesn't.
+// alive reports whether a process is running. A zombie is not.
 func alive(pid int) bool {
 	if p, err := os.FindProcess(pid); err != nil || p.Signal(syscall.Signal(0)) != nil {
 		return false
@@ -426,12 +427,12 @@ func testServices(t *testing.T, client *sdk.Client, endpoint string) {
 `[1:]},
 	} {
 		r := start(t, endpoint, strings.NewReader(""), append([]string{"service"}, strings.Fields(c.args)...)...)
-		if code := r.ended(); code != 0 || r.out.String() != c.want {
+		if code := r.wait(); code != 0 || r.out.String() != c.want {
 			t.Errorf("service %s: exit code %d with %q, output\n%s\nwant\n%s", c.args, code, r.err, r.out, c.want)
 		}
 	}
 	r := start(t, endpoint, strings.NewReader(""), "service", "show", "web", "-w", "json")
-	r.ended()
+	r.wait()
 	for _, want := range []string{`"status":"CRITICAL","serving":false`, `"reason":"connection refused"`, `"health":{`, `"record":{`} {
 		if !strings.Contains(r.out.String(), want) {
 			t.Errorf("json is %s; want %s in it", r.out, want)

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
-func TestServiceShowSaysWhereAServiceFailsOver(t *testing.T) {
+func TestServiceShowReportsFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := membertest.Open(t).Client(t)
 		for _, step := range []string{"key dc/name us", "inst web/a 10.0.0.1:80", "inst eu:web/e 10.2.0.1:80", `svc web {"failover_dcs":["eu"]}`} {

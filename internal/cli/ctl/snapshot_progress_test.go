@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-func TestASnapshotThatTakesLongTellsHowFarItIs(t *testing.T) {
+func TestSlowSnapshotReportsProgress(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		begin, end string
@@ -41,7 +41,7 @@ func TestASnapshotThatTakesLongTellsHowFarItIs(t *testing.T) {
 	}
 }
 
-func TestASnapshotThatIsQuickTellsNothing(t *testing.T) {
+func TestFastSnapshotReportsNoProgress(t *testing.T) {
 	var out strings.Builder
 	p := newTransfer(&out, "s.db")
 	if _, err := p.track(func() (*pb.SnapshotResponse, error) { return &pb.SnapshotResponse{Blob: []byte("all")}, nil })(); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestABackupHasAllThatWasAcknowledged(t *testing.T) {
+func TestBackupContainsAllAcknowledgedWrites(t *testing.T) {
 	dir := t.TempDir()
 	data, copied := filepath.Join(dir, "data"), filepath.Join(dir, "backups", "monday")
 	server := mustertest.Start(t, 1, "--data-dir", data)

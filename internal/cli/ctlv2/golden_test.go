@@ -22,35 +22,36 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const goldenFile = "testdata/golden.txt"
 
-// recordedAt stands in the file for the URL of whoever answers.
+// recordedAt is the placeholder for the server's URL in the golden file.
 const recordedAt = "http://127.0.0.1:2379"
 
-// differences are commands that we answer otherwise than etcdctl, on purpose.
+// differences holds the commands whose output deliberately differs from etcdctl's.
 var differences = map[string]string{
-	// etcdctl goes on without one, and has the server refuse it.
+	// etcdctl continues with an empty password, which the server rejects.
 	"user passwd nobody": "New password: Error reading password: EOF\nexit 1\n",
 	// etcdctl prints its whole help to stdout as well.
 	"get --bogus /a": "Incorrect Usage: unknown flag: --bogus; see 'etcdctl get --help'\nexit 1\n",
-	// etcdctl writes the value all the same, and says so after that.
+	// etcdctl writes the value first and reports the error afterwards.
 	"-o bogus set /a 1": "Error:  Unsupported output format: bogus; choose simple, extended, json\nexit 1\n",
-	// etcdctl goes on with a link.
+	// etcdctl also prints a link.
 	"member remove golden": "Found a member named golden; if this is correct, please use its ID, eg:\n\tetcdctl member remove 9e737febb6b99eee\n" +
 		"Couldn't find a member in the cluster with an ID of golden.\nexit 1\n",
 }
 
-// TestCommandsAskAndAnswerAsEtcdctl holds requests, output and exit codes against those of Debian's etcdctl 3.4.23, which were
-// recorded together with the answers of etcd 3.4.23. A block of the file is
+// TestRequestsAndOutputMatchEtcdctl compares requests, output and exit codes with those of Debian's
+// etcdctl 3.4.23, recorded against etcd 3.4.23. A block of the file has this form:
 //
 //	$ the command's arguments
-//	| a change that somebody else makes while the command waits for one (only recording needs it)
+//	| a change made by another client while the command waits (used only for recording)
 //	> a request
 //	< its status, X-Etcd-Index and body
-//	the output, stderr's lines as well, and the exit code unless it is 0
+//	stdout and stderr, and the exit code unless it is 0
 //
-// The first question for the members, which nearly all commands begin with, is left out. To record again, with a fresh etcd:
+// The initial member list request, which nearly all commands send, is omitted. To record again,
+// with a fresh etcd:
 //
-//	MUSTER_CTLV2_RECORD="/usr/bin/etcdctl http://127.0.0.1:2379" go test ./internal/cli/ctlv2 -run TestCommandsAskAndAnswerAsEtcdctl
-func TestCommandsAskAndAnswerAsEtcdctl(t *testing.T) {
+//	MUSTER_CTLV2_RECORD="/usr/bin/etcdctl http://127.0.0.1:2379" go test ./internal/cli/ctlv2 -run TestRequestsAndOutputMatchEtcdctl
+func TestRequestsAndOutputMatchEtcdctl(t *testing.T) {
 	golden, err := os.ReadFile(goldenFile)
 	if err != nil {
 		t.Fatal(err)
@@ -120,7 +121,8 @@ func (b *block) String() string {
 	return s.String() + b.output
 }
 
-// play runs the command against the recorded answers, or records those of a server. It is interrupted when it waits for more than there is.
+// play runs the command against the recorded responses, or records those of a server. It interrupts
+// a command that waits for more responses than were recorded.
 func (b *block) play(t *testing.T, server string, run func(context.Context, []string, io.Writer) int) string {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -170,7 +172,8 @@ func (b *block) play(t *testing.T, server string, run func(context.Context, []st
 	return text
 }
 
-// record asks the server what the command asked us, and has the next change made once it waits.
+// record forwards the command's request to the server, and makes the next change once the request
+// is waiting.
 func (b *block) record(t *testing.T, server string, r *http.Request, body, request string, waits bool) {
 	send := func(method, uri, contentType, body string, user *http.Request) (string, error) {
 		req, err := http.NewRequest(method, server+uri, strings.NewReader(body))
@@ -197,7 +200,8 @@ func (b *block) record(t *testing.T, server string, r *http.Request, body, reque
 	if waits {
 		change := strings.Fields(b.changes[len(b.exchanges)])
 		changing.Go(func() {
-			<-time.After(300 * time.Millisecond) // only here, where nothing tells that etcd has the watch
+			// recording only; etcd does not signal that the watch is established
+			<-time.After(300 * time.Millisecond)
 			if _, err := send(change[0], change[1], "application/x-www-form-urlencoded", strings.Join(change[2:], ""), r); err != nil {
 				t.Error(err)
 			}
@@ -230,7 +234,7 @@ func execute(ctx context.Context, args []string, in io.Reader, out io.Writer) in
 	case errors.As(err, &coded):
 		return coded.ExitCode()
 	}
-	return -1 // an error that nobody reported
+	return -1 // an unreported error
 }
 
 func external(ctx context.Context, binary string, args []string, out io.Writer) int {
@@ -242,7 +246,7 @@ func external(ctx context.Context, binary string, args []string, out io.Writer) 
 	return cmd.ProcessState.ExitCode()
 }
 
-// lockedBuffer is written by the command and by those that it starts.
+// A lockedBuffer can be written concurrently by a command and its children.
 type lockedBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer

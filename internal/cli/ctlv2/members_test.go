@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// member answers requests on keys, and tells nobody of other members.
+// member starts a fake member that serves key requests and lists no other members.
 func member(t *testing.T, keys http.HandlerFunc) (url string) {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -23,7 +23,7 @@ func member(t *testing.T, keys http.HandlerFunc) (url string) {
 	return s.URL
 }
 
-func works(w http.ResponseWriter, r *http.Request) {
+func serveOK(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Etcd-Index", "7")
 	fmt.Fprintf(w, `{"action":"set","node":{"key":"/k","value":%q}}`, r.PostFormValue("value"))
 }
@@ -35,11 +35,11 @@ func run(t *testing.T, stdin string, args ...string) (out string, code int) {
 	return b.String(), code
 }
 
-func TestARequestGoesToAnotherMemberUnlessTheFirstMayHaveDoneIt(t *testing.T) {
+func TestOnlySafeRequestsAreRetriedOnAnotherMember(t *testing.T) {
 	dies := member(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	leaderless := member(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
-	closed := nowhere(t)
-	other := member(t, works)
+	closed := unusedURL(t)
+	other := member(t, serveOK)
 	for _, c := range []struct {
 		first, command string
 		code           int
@@ -56,8 +56,8 @@ func TestARequestGoesToAnotherMemberUnlessTheFirstMayHaveDoneIt(t *testing.T) {
 	}
 }
 
-// nowhere is a URL at which nobody listens.
-func nowhere(t *testing.T) string {
+// unusedURL returns a URL at which nothing listens.
+func unusedURL(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -67,8 +67,8 @@ func nowhere(t *testing.T) string {
 	return "http://" + l.Addr().String()
 }
 
-func TestWhoDoesNotAnswerIsNamed(t *testing.T) {
-	closed := nowhere(t)
+func TestErrorNamesUnresponsiveMember(t *testing.T) {
+	closed := unusedURL(t)
 	refused := "dial tcp " + strings.TrimPrefix(closed, "http://") + ": connect: connection refused"
 	want := "Error:  client: etcd cluster is unavailable or misconfigured; error #0: " + refused + "\n\nerror #0: " + refused + "\n\n"
 	if out, code := run(t, "", "--endpoints", closed, "get", "/k"); code != exitConnection || out != want {
@@ -88,7 +88,7 @@ func TestPasswordAndValueComeFromOneInput(t *testing.T) {
 		if name, password, _ := r.BasicAuth(); name != "alice" || password != "pw" {
 			t.Errorf("asked by %q with %q", name, password)
 		}
-		works(w, r)
+		serveOK(w, r)
 	})
 	out, code := run(t, "pw\nthe value\n", "--endpoints", url, "--username", "alice", "set", "/k")
 	if code != 0 || out != "Password: the value\n\n" {

@@ -61,12 +61,12 @@ func inside(e *Exam) { e.Inside = true }
 
 func size(n int) fault { return func(e *Exam) { *e = *healthy(n) } }
 
-// mute members don't answer the examiner.
+// mute makes the named members unreachable for the examiner.
 func mute(names string) fault {
 	return on(names, func(m *Member) { m.Status, m.Vitals, m.Error = nil, nil, "refused" })
 }
 
-// cut members are not reached by their peers.
+// cut makes the named members unreachable for their peers.
 func cut(names string) fault {
 	return func(e *Exam) {
 		for _, m := range e.measured() {
@@ -186,7 +186,7 @@ func TestQuorumCountsOnlyVotersThatRun(t *testing.T) {
 	}.check(t)
 }
 
-func TestAbsentMembersAndWrongURLsAreToldApart(t *testing.T) {
+func TestAbsentMembersAreDistinguishedFromWrongURLs(t *testing.T) {
 	diverged := on("b", func(m *Member) { m.Vitals.Diverged = []uint64{99, 12} })
 	rules{
 		"diverged and stopped":     {all(diverged, down("c")), "diverged(c)"},
@@ -211,7 +211,7 @@ func TestAbsentMembersAndWrongURLsAreToldApart(t *testing.T) {
 	}.check(t)
 }
 
-func TestSpaceTellsHistoryFromLiveData(t *testing.T) {
+func TestSpaceDistinguishesHistoryFromLiveData(t *testing.T) {
 	// The arguments are history, live data, percent, quota and retention.
 	rules{
 		"live data below the limit":    {filled("abc", 799, 0), ""},

@@ -11,21 +11,21 @@ import (
 func testSemaphore(t *testing.T, client *sdk.Client, endpoint string) {
 	none := strings.NewReader("")
 	holder := start(t, endpoint, none, "semaphore", "s1", "--permits", "2", "--take", "2")
-	holder.shows("s1/")
+	holder.awaitOutput("s1/")
 	waiter := start(t, endpoint, none, "semaphore", "s1", "--", "sh", "-c", "echo $MUSTER_LOCK_TOKEN; exit 7")
-	inLine(t, client, "s1/", 2)
+	awaitKeys(t, client, "s1/", 2)
 	if waiter.out.String() != "" {
 		t.Errorf("a third permit of two: %q", waiter.out)
 	}
 	holder.interrupt()
-	if code := holder.ended(); code != 0 {
+	if code := holder.wait(); code != 0 {
 		t.Errorf("the holder exits %d with %q", code, holder.err)
 	}
-	if code := waiter.ended(); code != 7 || !strings.HasPrefix(waiter.out.String(), "0.") {
+	if code := waiter.wait(); code != 7 || !strings.HasPrefix(waiter.out.String(), "0.") {
 		t.Errorf("exit code %d, output %q; want the command's, and a token", code, waiter.out)
 	}
 	wrong := start(t, endpoint, none, "semaphore", "s1", "--permits", "3")
-	if code := wrong.ended(); code != exitError || !strings.Contains(wrong.err.String(), "it is 2 and not 3") {
+	if code := wrong.wait(); code != exitError || !strings.Contains(wrong.err.String(), "it is 2 and not 3") {
 		t.Errorf("another limit: exit code %d with %q", code, wrong.err)
 	}
 }
@@ -34,7 +34,7 @@ func testBarrier(t *testing.T, endpoint string) {
 	none := strings.NewReader("")
 	do := func(what string) {
 		t.Helper()
-		if r := start(t, endpoint, none, "barrier", what, "b1"); r.ended() != 0 {
+		if r := start(t, endpoint, none, "barrier", what, "b1"); r.wait() != 0 {
 			t.Fatalf("%s: %q", what, r.err)
 		}
 	}
@@ -43,11 +43,11 @@ func testBarrier(t *testing.T, endpoint string) {
 	impatient := start(t, endpoint, none, "barrier", "wait", "b1")
 	waiter := start(t, endpoint, none, "barrier", "wait", "b1")
 	impatient.interrupt()
-	if code := impatient.ended(); code != exitError {
+	if code := impatient.wait(); code != exitError {
 		t.Errorf("an interrupted wait exits %d; want %d", code, exitError)
 	}
 	do("lower")
-	if code := waiter.ended(); code != 0 {
+	if code := waiter.wait(); code != 0 {
 		t.Errorf("the waiter exits %d with %q", code, waiter.err)
 	}
 }
@@ -56,28 +56,28 @@ func testGroup(t *testing.T, client *sdk.Client, endpoint string) {
 	none := strings.NewReader("")
 	watch := start(t, endpoint, none, "group", "watch", "g1")
 	first := start(t, endpoint, none, "group", "join", "g1", "first")
-	first.shows("first")
-	watch.shows("+ first, g1/") // from here on it misses nobody
+	first.awaitOutput("first")
+	watch.awaitOutput("+ first, g1/") // the watch is now established
 	first.interrupt()
-	first.ended()
+	first.wait()
 	member := start(t, endpoint, none, "group", "join", "g1", "anne", "--", "sh", "-c", "echo here; read line; exit 0")
-	if code := member.ended(); code != 0 || member.out.String() != "here\n" {
+	if code := member.wait(); code != 0 || member.out.String() != "here\n" {
 		t.Errorf("the member's command exits %d with %q, %q", code, member.out, member.err)
 	}
-	watch.shows("+ anne, g1/")
-	watch.shows("- anne, g1/")
+	watch.awaitOutput("+ anne, g1/")
+	watch.awaitOutput("- anne, g1/")
 	watch.interrupt()
-	if code := watch.ended(); code != 0 {
+	if code := watch.wait(); code != 0 {
 		t.Errorf("the watch exits %d with %q", code, watch.err)
 	}
 	member = start(t, endpoint, none, "group", "join", "g1", "bob")
-	member.shows("bob")
+	member.awaitOutput("bob")
 	list := start(t, endpoint, none, "group", "list", "g1", "-w", "json")
 	var got groupResult
-	if code := list.ended(); code != 0 || json.Unmarshal([]byte(list.out.String()), &got) != nil || len(got.Members) != 1 || got.Members[0].Value != "bob" {
+	if code := list.wait(); code != 0 || json.Unmarshal([]byte(list.out.String()), &got) != nil || len(got.Members) != 1 || got.Members[0].Value != "bob" {
 		t.Errorf("list exits %d with %s, %s; want bob alone", code, list.out, list.err)
 	}
 	member.interrupt()
-	member.ended()
-	inLine(t, client, "g1/", 0)
+	member.wait()
+	awaitKeys(t, client, "g1/", 0)
 }

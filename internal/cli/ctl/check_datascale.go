@@ -68,12 +68,7 @@ func (v *invocation) residentMemory(ctx context.Context) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	url := v.g.endpoints[0]
-	if !strings.Contains(url, "://") && tls != nil {
-		url = "https://" + url
-	} else if !strings.Contains(url, "://") {
-		url = "http://" + url
-	}
+	url := withScheme(v.g.endpoints[0], tls != nil)
 	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/metrics", nil)

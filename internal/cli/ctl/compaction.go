@@ -27,11 +27,7 @@ Current values are kept.`,
 			if err != nil {
 				return &failure{code: exitError, text: err.Error(), hint: "REVISION must be a number; 'endpoint status -w fields' shows the current revision"}
 			}
-			conn, err := v.conn(ctx)
-			if err != nil {
-				return err
-			}
-			if _, err := call(ctx, v, pb.NewKVClient(conn).Compact, &pb.CompactionRequest{Revision: rev, Physical: physical}); err != nil {
+			if _, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Compact, &pb.CompactionRequest{Revision: rev, Physical: physical}); err != nil {
 				return err
 			}
 			_, err = fmt.Fprintln(v.out, "compacted revision", rev)

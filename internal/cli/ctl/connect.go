@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/internal/cli/connect"
@@ -107,13 +108,23 @@ func (g *globals) checkLogin() error {
 // dialer returns a dial function that applies --dial-timeout and the keep-alive flags. It returns
 // nil for Unix sockets, which the SDK dials itself.
 func (g *globals) dialer(endpoints []string) func(context.Context, string) (net.Conn, error) {
-	for _, e := range endpoints {
-		if strings.HasPrefix(e, "unix") {
-			return nil
-		}
+	if slices.ContainsFunc(endpoints, func(e string) bool { return strings.HasPrefix(e, "unix") }) {
+		return nil
 	}
 	d := &net.Dialer{Timeout: g.dialTimeout, KeepAliveConfig: net.KeepAliveConfig{
 		Enable: g.keepAliveTime > 0, Idle: g.keepAliveTime, Interval: g.keepAliveTimeout / 3, Count: 3,
 	}}
 	return func(ctx context.Context, addr string) (net.Conn, error) { return d.DialContext(ctx, "tcp", addr) }
+}
+
+// withScheme prefixes an endpoint that has no scheme with https:// if secure, and otherwise
+// http://.
+func withScheme(endpoint string, secure bool) string {
+	switch {
+	case strings.Contains(endpoint, "://"):
+		return endpoint
+	case secure:
+		return "https://" + endpoint
+	}
+	return "http://" + endpoint
 }

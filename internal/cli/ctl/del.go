@@ -52,11 +52,7 @@ which Ctrl-C cancels. --range skips the delay.`,
 					return err
 				}
 			}
-			conn, err := v.conn(ctx)
-			if err != nil {
-				return err
-			}
-			resp, err := call(ctx, v, pb.NewKVClient(conn).DeleteRange, req)
+			resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.DeleteRange, req)
 			if err != nil {
 				return err
 			}

@@ -65,7 +65,7 @@ func quotaHistory(quotas []quotaNote, retentions []string) *finding {
 	}
 	return &finding{
 		Problem: "Prefix quotas count neither history nor leases, and a member keeps all history: " +
-			"a user who overwrites one key or grants leases can still fill the store for everybody.",
+			"a user who overwrites one key or grants leases can still fill the store for all users.",
 		Remedy: "Start all members with --auto-compaction-retention auto, which bounds the history. " +
 			"If the store fills anyway, look for unused leases with `muster ctl lease list`.",
 	}

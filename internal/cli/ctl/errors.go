@@ -131,20 +131,15 @@ func errorText(err error) string {
 		switch text := e.Status.Message(); {
 		case strings.HasPrefix(text, "etcdserver: "):
 			return text
-		case e.Status.Code() == codes.DeadlineExceeded, e.Status.Code() == codes.Canceled:
-			return strings.ToLower(status.FromContextError(contextError(e.Status.Code())).Message())
+		case e.Status.Code() == codes.DeadlineExceeded:
+			return context.DeadlineExceeded.Error()
+		case e.Status.Code() == codes.Canceled:
+			return context.Canceled.Error()
 		default:
 			return e.Status.Err().Error()
 		}
 	}
 	return err.Error()
-}
-
-func contextError(c codes.Code) error {
-	if c == codes.DeadlineExceeded {
-		return context.DeadlineExceeded
-	}
-	return context.Canceled
 }
 
 const adviceThrottled = "the member is overloaded, or is throttling this user after failed logins; check the password and retry more slowly"
@@ -161,7 +156,7 @@ func advice(err error, g *globals) string {
 		{sdk.ErrUnknownOutcome, "the request was sent but no response arrived, so it may or may not have taken effect; check before repeating it"},
 		{sdk.ErrNoLeader, adviceNoLeader}, // must come first: it also matches ErrUnavailable
 		{sdk.ErrUnavailable, unavailableAdvice(err, g)},
-		{sdk.ErrLeaseNotFound, "the lease has expired, was revoked or never existed; 'lease list' shows the current leases"},
+		{sdk.ErrLeaseNotFound, adviceLeaseNotFound},
 		{sdk.ErrCompacted, "that revision has been compacted; omit --rev or use a later revision"},
 		{sdk.ErrFutureRevision, "the store has not reached that revision; 'endpoint status -w fields' shows the current one"},
 		{sdk.ErrKeyNotFound, "--ignore-value and --ignore-lease need a key that exists; put it with a value first"},
@@ -230,8 +225,9 @@ func isLoginFailure(err error) bool {
 
 // Advice shared by several commands.
 const (
-	adviceLogin    = "give --user NAME:PASSWORD, or --user NAME to be prompted for the password"
-	adviceNoLeader = "the cluster has no leader: more than half of the voting members must be running and connected; check them" +
+	adviceLeaseNotFound = "the lease has expired, was revoked or never existed; 'lease list' shows the current leases"
+	adviceLogin         = "give --user NAME:PASSWORD, or --user NAME to be prompted for the password"
+	adviceNoLeader      = "the cluster has no leader: more than half of the voting members must be running and connected; check them" +
 		" with 'endpoint status --cluster' and start those that are down"
 	adviceNoSpace = "the store is full: compact the history ('compaction'), delete keys, or raise the members' " +
 		"--quota-backend-bytes; the alarm ('alarm list') clears automatically once there is space, unless it was " +

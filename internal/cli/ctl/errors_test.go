@@ -13,7 +13,8 @@ import (
 
 func TestAdviceFollowsTheStatusAndNotTheText(t *testing.T) {
 	const text = "etcdserver: re-configuration failed due to not enough started members"
-	for _, code := range []codes.Code{codes.FailedPrecondition, codes.Unknown} { // Muster's and etcd's
+	// Muster's and etcd's
+	for _, code := range []codes.Code{codes.FailedPrecondition, codes.Unknown} {
 		err := wrapFailure(exitError, "removing: %s", &sdk.Error{Status: status.New(code, text)})
 		if got := advice(err, &globals{}); !strings.Contains(got, "too few members") {
 			t.Errorf("code %v: got %q", code, got)

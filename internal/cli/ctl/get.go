@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/musterhq/muster/sdk"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -173,9 +174,7 @@ func (o *getFlags) request(args []string) (*pb.RangeRequest, error) {
 
 // badValue returns the error for an unsupported flag value.
 func badValue(format string, args ...any) error {
-	f := &failure{code: exitFeature}
-	f.text = badArgs(format, args...).Error()
-	return f
+	return &failure{code: exitFeature, text: fmt.Sprintf(format, args...)}
 }
 
 // isSerializable parses --consistency.
@@ -214,13 +213,4 @@ func keyRange(args []string, prefix, fromKey bool) (key, end []byte, err error) 
 }
 
 // prefixEnd returns the first key after all keys with the prefix.
-func prefixEnd(prefix []byte) []byte {
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
-			end := append([]byte(nil), prefix[:i+1]...)
-			end[i]++
-			return end
-		}
-	}
-	return []byte{0}
-}
+func prefixEnd(prefix []byte) []byte { return []byte(sdk.PrefixEnd(string(prefix))) }

@@ -55,12 +55,8 @@ func (in *inspector) route(endpoint string) (string, *http.Transport) {
 	t := &http.Transport{TLSClientConfig: in.tls, DisableKeepAlives: true}
 	dialer := &net.Dialer{Timeout: in.g.dialTimeout}
 	t.DialContext = dialer.DialContext
-	switch scheme, path, found := strings.Cut(endpoint, "://"); {
-	case !found && in.tls != nil:
-		endpoint = "https://" + endpoint
-	case !found:
-		endpoint = "http://" + endpoint
-	case strings.HasPrefix(scheme, "unix"):
+	endpoint = withScheme(endpoint, in.tls != nil)
+	if scheme, path, _ := strings.Cut(endpoint, "://"); strings.HasPrefix(scheme, "unix") {
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return dialer.DialContext(ctx, "unix", path) }
 		endpoint = strings.Replace(scheme, "unix", "http", 1) + "://localhost"
 	}

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -104,11 +105,21 @@ func call[Req, Resp any](
 ) (Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
 	defer cancel()
-	limit := v.g.maxRequestBytes
-	if limit == 0 {
-		limit = 2 << 20
+	return method(ctx, req, grpc.MaxCallSendMsgSize(cmp.Or(v.g.maxRequestBytes, 2<<20)))
+}
+
+// invoke connects to the cluster and calls method on the service that newClient creates.
+func invoke[Client, Req, Resp any](
+	ctx context.Context, v *invocation, newClient func(grpc.ClientConnInterface) Client,
+	method func(Client, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
+) (none Resp, _ error) {
+	conn, err := v.conn(ctx)
+	if err != nil {
+		return none, err
 	}
-	return method(ctx, req, grpc.MaxCallSendMsgSize(limit))
+	return call(ctx, v, func(ctx context.Context, r Req, opts ...grpc.CallOption) (Resp, error) {
+		return method(newClient(conn), ctx, r, opts...)
+	}, req)
 }
 
 // interruptible returns a context that SIGINT or SIGTERM cancels, with a signaled error as the

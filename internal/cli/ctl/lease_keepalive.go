@@ -41,10 +41,7 @@ longer exists. On exit the lease is not revoked; it expires after its TTL.`,
 			}
 			resp, err := v.renew(ctx, conn, id)
 			if err == nil && resp.GetTTL() <= 0 {
-				err = &failure{
-					code: exitConnection, text: "etcdserver: requested lease not found",
-					hint: "the lease has expired, was revoked or never existed; 'lease list' shows the current leases",
-				}
+				err = &failure{code: exitConnection, text: "etcdserver: requested lease not found", hint: adviceLeaseNotFound}
 			}
 			if err != nil {
 				return wrapFailure(exitConnection, "", err)

@@ -178,11 +178,7 @@ func holdEnded(held context.Context, s *sdk.Session, text string) error {
 // printKey prints a key at revision rev, or its current value if rev is 0. gone is the error text
 // for a missing key.
 func (v *invocation) printKey(ctx context.Context, p Printer, key string, rev int64, gone string) error {
-	conn, err := v.conn(ctx)
-	if err != nil {
-		return err
-	}
-	resp, err := call(ctx, v, pb.NewKVClient(conn).Range, &pb.RangeRequest{Key: []byte(key), Revision: rev})
+	resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Range, &pb.RangeRequest{Key: []byte(key), Revision: rev})
 	if err != nil {
 		return err
 	}

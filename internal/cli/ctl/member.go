@@ -40,11 +40,7 @@ func memberListCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			conn, err := v.conn(ctx)
-			if err != nil {
-				return err
-			}
-			resp, err := call(ctx, v, pb.NewClusterClient(conn).MemberList, &pb.MemberListRequest{Linearizable: !local})
+			resp, err := invoke(ctx, v, pb.NewClusterClient, pb.ClusterClient.MemberList, &pb.MemberListRequest{Linearizable: !local})
 			if err != nil {
 				return err
 			}

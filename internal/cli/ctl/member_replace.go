@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,9 +69,7 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 	if peerURLs != "" {
 		urls = strings.Split(peerURLs, ",")
 	}
-	if name == "" {
-		name = old.GetName()
-	}
+	name = cmp.Or(name, old.GetName())
 	remove := func() error {
 		return v.retryStep(ctx, "remove the old member", func() error {
 			_, err := call(ctx, v, cluster.MemberRemove, &pb.MemberRemoveRequest{ID: old.GetID()})

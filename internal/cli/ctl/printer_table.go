@@ -37,13 +37,11 @@ func (p *tablePrinter) Print(r result) error {
 	}
 	var b strings.Builder
 	rule := func(left, middle, right string) {
-		for i, n := range width {
+		for _, n := range width {
 			b.WriteString(left + strings.Repeat("─", n+2))
 			left = middle
-			if i == len(width)-1 {
-				b.WriteString(right + "\n")
-			}
 		}
+		b.WriteString(right + "\n")
 	}
 	line := func(cells []string, before func(room int) int) {
 		for i, c := range cells {

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/termescape"
 )
 
@@ -103,8 +104,8 @@ func TestSizesMatchEtcdctl(t *testing.T) {
 		0: "0 B", 9: "9 B", 10: "10 B", 999: "999 B", 1000: "1.0 kB", 1234: "1.2 kB", 9949: "9.9 kB", 9950: "10 kB", 20480: "20 kB",
 		82854982: "83 MB", 2 << 30: "2.1 GB", 8 << 30: "8.6 GB",
 	} {
-		if got := bytesize(n); got != want {
-			t.Errorf("bytesize(%d) = %q, want %q", n, got, want)
+		if got := phrase.Bytes(n); got != want {
+			t.Errorf("phrase.Bytes(%d) = %q, want %q", n, got, want)
 		}
 	}
 }

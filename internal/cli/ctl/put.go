@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -47,11 +46,7 @@ Put '--' before a value that begins with '-'.`,
 			if err != nil {
 				return err
 			}
-			conn, err := v.conn(ctx)
-			if err != nil {
-				return err
-			}
-			resp, err := call(ctx, v, pb.NewKVClient(conn).Put, req)
+			resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Put, req)
 			if err != nil {
 				return err
 			}
@@ -92,8 +87,3 @@ func (o *putFlags) request(args []string, in io.Reader) (*pb.PutRequest, error) 
 	req.Lease = id
 	return req, nil
 }
-
-// noInput replaces standard input for the lines of a transaction, which must contain their values.
-type noInput struct{}
-
-func (noInput) Read([]byte) (int, error) { return 0, errors.New("no input") }

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"iter"
@@ -74,7 +75,7 @@ puts nothing and prints the ID of the first item.`,
 			return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
 				ids, err := q.Put(ctx, ms...)
 				if len(ids) > 0 {
-					err = firstOf(err, p.Print(queuedResult{ids}))
+					err = cmp.Or(err, p.Print(queuedResult{ids}))
 				}
 				return err
 			}, queue.WithMaxDepth(maxDepth))
@@ -102,15 +103,6 @@ func (v *invocation) readValues(args []string) ([][]byte, error) {
 		out = append(out, []byte(a))
 	}
 	return out, nil
-}
-
-func firstOf(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func queueListCommand(g *globals, name, short, long string, list func(*queue.Queue, context.Context) iter.Seq2[queue.Entry, error]) *cobra.Command {
@@ -188,7 +180,7 @@ func queueReplayCommand(g *globals) *cobra.Command {
 					do = q.Drop
 				}
 				n, err := do(ctx, args[1:]...)
-				return firstOf(err, p.Print(replayedResult{n}))
+				return cmp.Or(err, p.Print(replayedResult{n}))
 			})
 		}),
 	}

@@ -37,15 +37,8 @@ func callAuthAndPrint[Req any, Resp authResponse](
 func callAuth[Req any, Resp authResponse](
 	ctx context.Context, v *invocation,
 	method func(pb.AuthClient, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
-) (none Resp, _ error) {
-	conn, err := v.conn(ctx)
-	if err != nil {
-		return none, err
-	}
-	client := pb.NewAuthClient(conn)
-	return call(ctx, v, func(ctx context.Context, r Req, opts ...grpc.CallOption) (Resp, error) {
-		return method(client, ctx, r, opts...)
-	}, req)
+) (Resp, error) {
+	return invoke(ctx, v, pb.NewAuthClient, method, req)
 }
 
 // An authResult is a response with functions that print its simple form and its fields after the

@@ -162,7 +162,7 @@ func (r statusResult) table() (header []string, rows [][]string) {
 		}
 		rows = append(rows, []string{
 			e.Endpoint, fmt.Sprintf("%x", s.GetHeader().GetMemberId()), s.GetVersion(), s.GetStorageVersion(),
-			bytesize(s.GetDbSize()), bytesize(s.GetDbSizeInUse()), fmt.Sprintf("%d%%", unused), bytesize(s.GetDbSizeQuota()),
+			phrase.Bytes(s.GetDbSize()), phrase.Bytes(s.GetDbSizeInUse()), fmt.Sprintf("%d%%", unused), phrase.Bytes(s.GetDbSizeQuota()),
 			strconv.FormatBool(s.GetLeader() == s.GetHeader().GetMemberId()), strconv.FormatBool(s.GetIsLearner()),
 			fmt.Sprint(s.GetRaftTerm()), fmt.Sprint(s.GetRaftIndex()), fmt.Sprint(s.GetRaftAppliedIndex()),
 			strings.Join(s.GetErrors(), ", "),
@@ -173,8 +173,4 @@ func (r statusResult) table() (header []string, rows [][]string) {
 		"endpoint", "ID", "version", "storage version", "db size", "in use", "percentage not in use", "quota", "is leader", "is learner",
 		"raft term", "raft index", "raft applied index", "errors", "downgrade target version", "downgrade enabled",
 	}, rows
-}
-
-func bytesize(n int64) string {
-	return phrase.Bytes(n)
 }

@@ -81,10 +81,7 @@ func (r queueStatsResult) fields(t *text) {
 func (r queueStatsResult) json(bool) any { return r }
 
 func (r queueStatsResult) table() (header []string, rows [][]string) {
-	row := []string{fmt.Sprintf("%gs", r.Oldest)}
-	for _, n := range []int64{r.Consumers, r.Dead, r.Delayed, r.Working, r.Ready} {
-		row = append([]string{strconv.FormatInt(n, 10)}, row...)
-	}
+	row := []string{decimal(r.Ready), decimal(r.Working), decimal(r.Delayed), decimal(r.Dead), decimal(r.Consumers), fmt.Sprintf("%gs", r.Oldest)}
 	return []string{"ready", "working", "delayed", "dead", "consumers", "oldest"}, [][]string{row}
 }
 

@@ -128,7 +128,7 @@ elapses or 'service resume' is run. It replaces any earlier override.`,
 		if maintenance {
 			o.Admin = discovery.AdminMaintenance
 		}
-		return setOverride(ctx, c, ref, d.override(o), d.duration)
+		return overrideChange(discovery.SetOverride(ctx, c, ref, d.override(o), d.duration))
 	})
 	d.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "mark the instance as in maintenance rather than draining, so that nothing waits for it")
@@ -148,7 +148,7 @@ any earlier override, including a drain, and lasts until --for elapses or 'servi
 		if weight == 0 {
 			return change{}, badArgs("service weight needs --to, above 0; 'service drain' takes an instance out of traffic")
 		}
-		return setOverride(ctx, c, ref, d.override(discovery.Override{Weight: weight}), d.duration)
+		return overrideChange(discovery.SetOverride(ctx, c, ref, d.override(discovery.Override{Weight: weight}), d.duration))
 	})
 	d.addFlags(cmd.Flags())
 	cmd.Flags().Uint32Var(&weight, "to", 0, "traffic weight, from 1 to 65535")
@@ -188,10 +188,6 @@ those. 'service show -w json' shows the author and reason for a month.`,
 	})
 	d.addAuthorFlags(cmd.Flags())
 	return cmd
-}
-
-func setOverride(ctx context.Context, c *sdk.Client, ref discovery.Ref, o discovery.Override, lasts time.Duration) (change, error) {
-	return overrideChange(discovery.SetOverride(ctx, c, ref, o, lasts))
 }
 
 func overrideChange(d discovery.Decision, err error) (change, error) {

@@ -101,7 +101,7 @@ func (v *invocation) noteFailover(ctx context.Context, policy discovery.Service)
 	route, err := v.readRoute(ctx, policy)
 	switch dc := route.Whole.DC; {
 	case err != nil:
-		fmt.Fprintf(v.err, "Warning: cannot tell where the service fails over to: %v\n", err)
+		fmt.Fprintf(v.err, "Warning: cannot determine where the service fails over to: %v\n", err)
 	case dc != "":
 		stale := ""
 		if !route.StaleSince.IsZero() {

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -70,10 +71,7 @@ func (v *invocation) awaitDelivery(ctx context.Context, httpClient *http.Client,
 	var all sync.WaitGroup
 	for i, m := range members {
 		all.Go(func() {
-			name := m.Name
-			if name == "" {
-				name = strconv.FormatUint(m.ID, 16)
-			}
+			name := cmp.Or(m.Name, strconv.FormatUint(m.ID, 16))
 			err := v.queryDelivery(ctx, httpClient, m.ClientURLs, query, &answers[i])
 			if err != nil {
 				late[i] = []string{fmt.Sprintf("member %s (%v)", name, err)}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/vfs"
 )
 
@@ -159,6 +160,6 @@ func (r snapshotStatus) json(bool) any { return r.Status }
 
 func (r snapshotStatus) table() (header []string, rows [][]string) {
 	return []string{"hash", "revision", "total keys", "total size", "version"}, [][]string{{
-		fmt.Sprintf("%x", r.Hash), fmt.Sprint(r.Revision), fmt.Sprint(r.TotalKey), bytesize(r.TotalSize), r.Version,
+		fmt.Sprintf("%x", r.Hash), fmt.Sprint(r.Revision), fmt.Sprint(r.TotalKey), phrase.Bytes(r.TotalSize), r.Version,
 	}}
 }

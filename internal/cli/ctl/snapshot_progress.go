@@ -6,6 +6,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
 // A transfer reports the progress of a slow snapshot download. On a terminal it redraws one line;
@@ -40,7 +42,7 @@ func (t *transfer) track(recv func() (*pb.SnapshotResponse, error)) func() (*pb.
 		}
 		t.received += int64(len(resp.GetBlob()))
 		if now := t.now(); now.Sub(t.lastReport) >= t.interval {
-			fmt.Fprintf(t.w, "%sSaving %s: %s of %s%s", t.begin, t.name, bytesize(t.received), bytesize(t.received+int64(resp.GetRemainingBytes())), t.end)
+			fmt.Fprintf(t.w, "%sSaving %s: %s of %s%s", t.begin, t.name, phrase.Bytes(t.received), phrase.Bytes(t.received+int64(resp.GetRemainingBytes())), t.end)
 			t.lastReport, t.shown = now, true
 		}
 		return resp, nil

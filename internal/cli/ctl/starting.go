@@ -23,13 +23,7 @@ func (g *globals) startupStatus(ctx context.Context, endpoint string) string {
 	if err != nil || strings.HasPrefix(endpoint, "unix") {
 		return ""
 	}
-	if !strings.Contains(endpoint, "://") {
-		scheme := "http://"
-		if config != nil {
-			scheme = "https://"
-		}
-		endpoint = scheme + endpoint
-	}
+	endpoint = withScheme(endpoint, config != nil)
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/readyz", http.NoBody)
 	if err != nil {
 		return ""

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/reqstats"
 	"github.com/musterhq/muster/internal/inspect"
+	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -105,7 +106,7 @@ func (r loadReport) simple(t *text) {
 		t.printf("\nREQUESTS/S  WRITES/S     IN/S    OUT/S  KEEP-ALIVES/S  WATCHES  %s\n", strings.ToUpper(title))
 		for _, row := range rows {
 			t.printf("%10.1f %9.1f %8s %8s %14.1f %8.0f  %s\n",
-				row.Requests, row.Writes, bytesize(int64(row.BytesIn)), bytesize(int64(row.BytesOut)), row.KeepAlives, row.Watches, rowName(row))
+				row.Requests, row.Writes, phrase.Bytes(int64(row.BytesIn)), phrase.Bytes(int64(row.BytesOut)), row.KeepAlives, row.Watches, rowName(row))
 		}
 	}
 }

@@ -136,10 +136,7 @@ func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Mess
 		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		err := t.Save(saving, cursor, m)
 		cancel()
-		if !sdk.IsTransient(err) {
-			return err
-		}
-		if !retry.Sleep(ctx, time.Second/4) {
+		if !sdk.IsTransient(err) || !retry.Sleep(ctx, time.Second/4) {
 			return err
 		}
 	}

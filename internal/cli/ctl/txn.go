@@ -49,11 +49,7 @@ has version "0". A request is a get, put or del command with its flags.`,
 			if err != nil {
 				return err
 			}
-			conn, err := v.conn(ctx)
-			if err != nil {
-				return err
-			}
-			resp, err := call(ctx, v, pb.NewKVClient(conn).Txn, req)
+			resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Txn, req)
 			if err != nil {
 				return err
 			}

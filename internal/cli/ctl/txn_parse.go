@@ -108,7 +108,7 @@ func parseRequest(line string) (*pb.RequestOp, error) {
 		var o putFlags
 		o.register(f)
 		request = func(args []string) (*pb.RequestOp, error) {
-			req, err := o.request(args, noInput{})
+			req, err := o.request(args, strings.NewReader("")) // a line must contain its value
 			return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: req}}, err
 		}
 	case "del":

@@ -19,7 +19,6 @@ import (
 func (v *invocation) watchInteractively(ctx context.Context, s *watchStream, show *watchPrinter) error {
 	show.interactive = true
 	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	var streaming sync.WaitGroup
 	defer streaming.Wait()
 	defer cancel(nil)

@@ -5,6 +5,7 @@
 package doctor
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -99,10 +100,7 @@ func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 }
 
 func (m *Member) name() string {
-	if m.Name != "" {
-		return m.Name
-	}
-	return membership.FormatID(m.ID)
+	return cmp.Or(m.Name, membership.FormatID(m.ID))
 }
 
 // TwoClusters returns a member's reports that its flags point to a different cluster than its data

@@ -42,7 +42,7 @@ func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
 		}
 		q := httptest.NewRequest(http.MethodGet, Path+strings.TrimSuffix(f.Name(), "index.html"), nil)
 		if !bytes.Equal(serve(Auto, q).Body.Bytes(), want) {
-			t.Fatalf("dist/%s differs from what the sources give: run go generate ./internal/console", f.Name())
+			t.Fatalf("dist/%s is out of date: run go generate ./internal/console", f.Name())
 		}
 		q.Header.Set("Accept-Encoding", "br, gzip")
 		body := serve(Auto, q).Body

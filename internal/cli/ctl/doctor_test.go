@@ -148,7 +148,7 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 		"down":             {ail: unreached, also: 2, findings: 1, want: "it is broken).\n  Start it"},
 		"starting":         {ail: func(p []*fakeMember) { unreached(p); p[2].starting = "its log" }, findings: 1, want: "m3 is starting: its log."},
 		"no client URL":    {ail: func(p []*fakeMember) { unreached(p); p[2].ClientURLs = nil }, findings: 1, want: "it has not published a client URL"},
-		"another's URL":    {ail: func(p []*fakeMember) { p[2].ClientURLs = p[1].ClientURLs }, findings: 1, want: "m2 does."},
+		"another's URL":    {ail: func(p []*fakeMember) { p[2].ClientURLs = p[1].ClientURLs }, findings: 1, want: "m2 answers there."},
 		"second URL works": {ail: func(p []*fakeMember) {
 			p[3].statusErr, p[2].ClientURLs = refused, []string{p[3].url, p[1].url, p[2].url}
 		}, want: "All is well"},

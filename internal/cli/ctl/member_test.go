@@ -35,7 +35,7 @@ func TestMemberCommandsMatchEtcdctl(t *testing.T) {
 		t.Fatalf("exit code %d, output %q, errors %q", code, out, errOut)
 	}
 	if want := "--name=m0 --initial-cluster=" + added[2] + " --initial-cluster-state=existing\n"; !strings.Contains(errOut, want) {
-		t.Errorf("the one that was alone isn't told to start with %q, but %q", want, errOut)
+		t.Errorf("the note for the first member lacks %q: %q", want, errOut)
 	}
 	id := added[1]
 	for _, c := range []struct {
@@ -161,7 +161,7 @@ func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, verb := range []string{"status", "restore"} {
-		if code, _, errOut := runAgainst(t, endpoint, "snapshot", verb, file); code != 1 || !strings.Contains(errOut, "corrupt") || !strings.Contains(errOut, "take another copy") {
+		if code, _, errOut := runAgainst(t, endpoint, "snapshot", verb, file); code != 1 || !strings.Contains(errOut, "corrupt") || !strings.Contains(errOut, "use another copy") {
 			t.Errorf("%s of a damaged file: exit code %d, errors %q", verb, code, errOut)
 		}
 	}
@@ -195,7 +195,7 @@ func TestUnsyncedSnapshotIsNotRenamed(t *testing.T) {
 			return nil
 		}), "/backups/s.db", recv)
 		if names, _ := disk.ReadDir("/backups"); !errors.Is(err, broken) || len(names) != 0 {
-			t.Errorf("%v fails: %v, and in the directory are %v", kind, err, names)
+			t.Errorf("with a failing %v: got error %v and files %v", kind, err, names)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func TestHintExplainsLostQuorum(t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("a member hasn't told its client URLs: %v, %v", list, err)
+			t.Fatalf("a member has not published its client URLs: %v, %v", list, err)
 		}
 	}
 	cluster.Kill(1)
@@ -76,7 +76,7 @@ func TestHintExplainsLostQuorum(t *testing.T) {
 				t.Errorf("%s: exit code %d, %q, %q; want %q in it", args, code, out, errOut, want)
 			}
 			if args == "endpoint health" && !strings.Contains(errOut.String(), "more than half") {
-				t.Errorf("%s: %q does not say what a cluster needs", args, errOut)
+				t.Errorf("%s: %q does not explain the quorum requirement", args, errOut)
 			}
 		})
 	}

@@ -150,7 +150,7 @@ func FuzzTransactionLines(f *testing.F) {
 		if c, err := parseCompare(line); err == nil {
 			again, err := parseCompare(compareLine(t, c))
 			if err != nil || !proto.Equal(c, again) {
-				t.Errorf("%q makes %v, which is written as %s and read as %v, %v", line, c, compareLine(t, c), again, err)
+				t.Errorf("%q parses as %v, formats as %s and parses again as %v, %v", line, c, compareLine(t, c), again, err)
 			}
 		}
 		if r, err := parseRequest(line); err == nil && r.GetRequest() == nil {

@@ -19,7 +19,7 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 		return r.out.String() + r.err.String(), code
 	}
 
-	t.Run("a command that fails gives the item back, with its exit code", func(t *testing.T) {
+	t.Run("a failed command requeues the item and sets the exit code", func(t *testing.T) {
 		run("", "queue", "put", "q", "hello", "world")
 		out, code := run("", "queue", "take", "q", "--max-attempts", "2", "--", "sh", "-c", `echo "$MUSTER_ITEM $MUSTER_ITEM_ATTEMPT $(cat)"; exit 7`)
 		if code != 7 || !strings.HasPrefix(out, "hello 1 hello\n") {
@@ -60,7 +60,7 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 		}
 	})
 
-	t.Run("a worker goes on after failures until it is told to stop", func(t *testing.T) {
+	t.Run("a worker continues after failures until interrupted", func(t *testing.T) {
 		done := filepath.Join(t.TempDir(), "done")
 		w := start(t, endpoint, empty, "queue", "take", "jobs", "--forever", "--", "sh", "-c",
 			`[ "$MUSTER_ITEM_ATTEMPT" = 2 ] || exit 1; cat >> `+done+`; echo "did $MUSTER_ITEM"`)
@@ -77,7 +77,7 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 		}
 	})
 
-	t.Run("a subscriber with a cursor goes on where it was", func(t *testing.T) {
+	t.Run("a subscriber resumes from its cursor", func(t *testing.T) {
 		run("", "topic", "publish", "news", "a", "b", "c")
 		if out, code := run("", "topic", "subscribe", "news", "--cursor", "me", "--count", "2"); out != "a\nb\n" || code != 0 {
 			t.Errorf("got %q, %d", out, code)
@@ -97,7 +97,7 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 		}
 	})
 
-	t.Run("what contradicts itself is refused", func(t *testing.T) {
+	t.Run("conflicting flags are rejected", func(t *testing.T) {
 		for _, args := range []string{"queue take q --forever --no-wait", "topic subscribe t --cursor a --from oldest", "topic subscribe t --from yesterday", "queue put"} {
 			if out, code := run("", strings.Fields(args)...); code != exitArgs {
 				t.Errorf("%s: exit code %d, %s", args, code, out)

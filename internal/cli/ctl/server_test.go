@@ -136,7 +136,7 @@ func TestWithAServer(t *testing.T) {
 		nothingLeft(t, "l1/")
 	})
 
-	t.Run("lock runs a command with its key and rising revision and hands on its exit code", func(t *testing.T) {
+	t.Run("lock runs a command with its key and rising revision and returns its exit code", func(t *testing.T) {
 		// as inside another lock's command
 		for _, outer := range []string{"ETCD_LOCK_KEY", "ETCD_LOCK_REV", "MUSTER_LOCK_TOKEN"} {
 			t.Setenv(outer, "outer")
@@ -199,10 +199,10 @@ func TestWithAServer(t *testing.T) {
 		nothingLeft(t, "e1/")
 	})
 
-	t.Run("a semaphore's permits go round", func(t *testing.T) { testSemaphore(t, client, endpoint) })
-	t.Run("who waits at a barrier goes on once it is lowered", func(t *testing.T) { testBarrier(t, endpoint) })
-	t.Run("a mirror has what there was and what changes", func(t *testing.T) { testMirror(t, client, endpoint) })
-	t.Run("a group's members are seen to come and go", func(t *testing.T) { testGroup(t, client, endpoint) })
+	t.Run("a released permit passes to the next waiter", func(t *testing.T) { testSemaphore(t, client, endpoint) })
+	t.Run("lowering a barrier releases its waiters", func(t *testing.T) { testBarrier(t, endpoint) })
+	t.Run("a mirror copies existing keys and later changes", func(t *testing.T) { testMirror(t, client, endpoint) })
+	t.Run("group joins and leaves are reported", func(t *testing.T) { testGroup(t, client, endpoint) })
 
 	t.Run("keep-alive leaves the lease when interrupted and ends when it is revoked", func(t *testing.T) {
 		l, err := client.Grant(t.Context(), 10*time.Minute)
@@ -249,7 +249,7 @@ func TestWithAServer(t *testing.T) {
 
 	t.Run("services show the effective status of instances", func(t *testing.T) { testServices(t, client, endpoint) })
 
-	t.Run("a signal ends a watch with the shell's code for it", func(t *testing.T) {
+	t.Run("a signal ends a watch with exit code 128 plus the signal", func(t *testing.T) {
 		put(t, "w0", "1")
 		r := start(t, endpoint, empty, "watch", "w0", "--rev", "1")
 		r.awaitOutput("PUT\nw0\n1\n")
@@ -261,11 +261,11 @@ func TestWithAServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		if code := r.wait(); code != 143 || r.err.String() != "" {
-			t.Errorf("exit code %d with %q; want 143 and nothing said", code, r.err)
+			t.Errorf("exit code %d with %q; want 143 and no output", code, r.err)
 		}
 	})
 
-	t.Run("a watch goes on after the server was gone, without gap or repetition", func(t *testing.T) {
+	t.Run("a watch resumes after a restart without gaps or duplicates", func(t *testing.T) {
 		r := start(t, endpoint, empty, "watch", "w1", "--rev", "1")
 		put(t, "w1", "one")
 		r.awaitOutput("one")
@@ -315,7 +315,7 @@ func TestWithAServer(t *testing.T) {
 		}
 	})
 
-	t.Run("a command that stops because the lease is late wasn't done, whatever it says", func(t *testing.T) {
+	t.Run("a command stopped for a late renewal fails even if it exits with 0", func(t *testing.T) {
 		r := start(t, endpoint, empty, "lock", "l5", "--ttl", "5", "--", "sh", "-c", "trap 'exit 0' TERM; echo ready; sleep 600 & wait")
 		r.awaitOutput("ready")
 		cluster.Pause(0)

@@ -35,7 +35,7 @@ func TestSlowSnapshotReportsProgress(t *testing.T) {
 			}
 			p.done()
 			if out.String() != c.want {
-				t.Errorf("told %q, want %q", out.String(), c.want)
+				t.Errorf("printed %q, want %q", out.String(), c.want)
 			}
 		})
 	}
@@ -48,6 +48,6 @@ func TestFastSnapshotReportsNoProgress(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p.done(); out.Len() != 0 {
-		t.Errorf("told %q", out.String())
+		t.Errorf("printed %q", out.String())
 	}
 }

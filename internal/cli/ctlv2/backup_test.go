@@ -42,7 +42,7 @@ func TestBackupContainsAllAcknowledgedWrites(t *testing.T) {
 			t.Fatal(err)
 		}
 		if rev := state.KV.Rev(); rev != 4 {
-			t.Errorf("the backup stands at revision %d, want 4", rev)
+			t.Errorf("the backup is at revision %d, want 4", rev)
 		}
 	}
 	backup(copied + " of a member that runs")
@@ -52,7 +52,7 @@ func TestBackupContainsAllAcknowledgedWrites(t *testing.T) {
 		t.Errorf("beside the backups: %v, %v", left, err)
 	}
 	if out, code := run(t, "", "backup", "--data-dir", data, "--backup-dir", copied); code != exitError || !strings.Contains(out, "not empty") {
-		t.Errorf("into a directory that is there: exit %d, %s", code, out)
+		t.Errorf("into an existing directory: exit %d, %s", code, out)
 	}
 	if out, code := run(t, "", "backup", "--data-dir", dir, "--backup-dir", copied+"2"); code != exitError || !strings.Contains(out, "no member's data directory") {
 		t.Errorf("of something else: exit %d, %s", code, out)

@@ -51,7 +51,7 @@ func TestOnlySafeRequestsAreRetriedOnAnotherMember(t *testing.T) {
 		{leaderless, "mk", exitServer},
 	} {
 		if out, code := run(t, "", "--endpoints", c.first+","+other, c.command, "/k", "v"); code != c.code || code == 0 && out != "v\n" {
-			t.Errorf("%s, asked of %s first, exits with %d, want %d: %s", c.command, c.first, code, c.code, out)
+			t.Errorf("%s, sent to %s first, exits with %d, want %d: %s", c.command, c.first, code, c.code, out)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestErrorNamesUnresponsiveMember(t *testing.T) {
 	}
 	silent := member(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	if out, code := run(t, "", "--endpoints", silent, "--timeout", "50ms", "get", "/k"); code != exitServer || !strings.Contains(out, silent+" exceeded header timeout") {
-		t.Errorf("a member that says nothing: exit %d, %s", code, out)
+		t.Errorf("an unresponsive member: exit %d, %s", code, out)
 	}
 	if out, code := run(t, "", "--endpoints", silent, "--timeout", "0", "--total-timeout", "50ms", "get", "/k"); code != exitServer || !strings.Contains(out, silent) {
 		t.Errorf("no time left: exit %d, %s", code, out)

@@ -12,12 +12,12 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-func TestCallersKeepToTheirRolesAlsoAfterARebootWithoutTheCluster(t *testing.T) {
+func TestRolesAreEnforcedAfterRebootDuringOutage(t *testing.T) {
 	c := startCluster(t, 1)
-	h := newHost(t, c.Endpoints(), "h", withUsers(t, c), service("web", "10.0.0.1"), service("db", "10.0.0.2"))
+	h := newHost(t, c.Endpoints(), "h", enableAuth(t, c), service("web", "10.0.0.1"), service("db", "10.0.0.2"))
 	ctl(t, c, addUser("narrow", "read", "/muster/v1/inst/default/web/")...)
 	ctl(t, c, addUser("former", "readwrite", "/muster/")...)
-	h.finds("db", "10.0.0.2")
+	h.awaitAddresses("db", "10.0.0.2")
 	eventually(t, "an unknown name, though the agent may not read /skydns/", "NXDOMAIN", func() string { return resolve(h.dns, "x.muster.internal.").text })
 	login := call("POST", member(c), "/v3/auth/authenticate", `{"name":"narrow","password":"secret"}`)
 	token := regexp.MustCompile(`"token":"([^"]+)`).FindStringSubmatch(login)[1]
@@ -58,7 +58,7 @@ func TestCallersKeepToTheirRolesAlsoAfterARebootWithoutTheCluster(t *testing.T) 
 	}
 }
 
-func TestACallerWithoutCredentialsIsNotTheUserOfTheAgentsCertificate(t *testing.T) {
+func TestAnonymousCallerDoesNotGetAgentIdentity(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, args := range []string{"pki init", "pki issue member m 127.0.0.1", "pki issue client root"} {
@@ -72,7 +72,7 @@ func TestACallerWithoutCredentialsIsNotTheUserOfTheAgentsCertificate(t *testing.
 	defer server.Kill()
 	h := newHost(t, []string{endpoint}, "h", fmt.Sprintf("cacert: %s/ca.crt\ncert: %[1]s/client.crt\nkey: %[1]s/client.key", dir+"/pki/root"),
 		service("web", "10.0.0.1"))
-	h.finds("web", "10.0.0.1")
+	h.awaitAddresses("web", "10.0.0.1")
 	for _, command := range []string{"user add root:secret", "auth enable"} {
 		run(dir, strings.Fields("ctl --command-timeout=1m --cacert=pki/root/ca.crt --cert=pki/root/client.crt --key=pki/root/client.key --endpoints="+endpoint+" "+command)...)
 	}

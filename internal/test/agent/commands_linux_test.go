@@ -14,7 +14,7 @@ import (
 func TestDrainAndMaintenanceTakeAHostOutAndSIGTERMDoesNot(t *testing.T) {
 	c := startCluster(t, 1)
 	h := newHost(t, c.Endpoints(), "h", "drain: {delay: 300ms}\nlease-ttl: 1h", service("web", "10.0.0.1"))
-	h.finds("web", "10.0.0.1")
+	h.awaitAddresses("web", "10.0.0.1")
 	contains(t, run("", "agent", "--config", h.file()), "another agent or a member is using")
 	h.stop()
 	contains(t, ctl(t, c, "service show web"), "PASSING")
@@ -23,16 +23,16 @@ func TestDrainAndMaintenanceTakeAHostOutAndSIGTERMDoesNot(t *testing.T) {
 
 	contains(t, h.agent("maintenance", "on", "--reason", "new kernel"), "h: maintenance until", "new kernel")
 	h.reboot()
-	h.finds("web", "")
+	h.awaitAddresses("web", "")
 	contains(t, h.agent("status"), "h-web: maintenance until")
 	equal(t, "maintenance off", h.agent("maintenance", "off"), "h: not in maintenance")
-	h.finds("web", "10.0.0.1")
+	h.awaitAddresses("web", "10.0.0.1")
 
 	equal(t, "drain", h.agent("drain"), "draining")
-	h.finds("web", "")
+	h.awaitAddresses("web", "")
 	contains(t, h.agent("status", "--ready", "-w", "json"), `"ready":false`, "exit status 1")
 	equal(t, "cancel", h.agent("drain", "--cancel"), "drain cancelled")
-	h.finds("web", "10.0.0.1")
+	h.awaitAddresses("web", "10.0.0.1")
 	began := time.Now()
 	equal(t, "drain --wait", h.agent("drain", "--wait"), "drained")
 	if time.Since(began) < 300*time.Millisecond {
@@ -58,10 +58,10 @@ func TestARefusedReloadChangesNothing(t *testing.T) {
 		contains(t, h.agent("reload"), want, "exit status 1")
 		contains(t, h.agent("status"), want)
 	}
-	h.finds("web", "10.0.0.1")
+	h.awaitAddresses("web", "10.0.0.1")
 	h.configure("{name: job, addr: 10.0.0.1, ports: {http: 80}, checks: [{ttl: 1h}]}")
 	must(t, h.cmd.Process.Signal(syscall.SIGHUP))
-	h.finds("web", "")
+	h.awaitAddresses("web", "")
 	contains(t, h.agent("checks"), "default/job/h-job/ttl  CRITICAL")
 }
 

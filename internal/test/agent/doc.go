@@ -1,5 +1,6 @@
-// Package agent holds tests only. They run real agents beside a real cluster on Linux, and play systemd's part in a restart.
+// Package agent tests real agents against a real cluster on Linux. The tests take the role of
+// systemd when an agent restarts.
 //
-// Flags lengthen them: -outage for the time without a cluster, -agents for the rolling restart, and -footprint to measure memory and
-// processor time.
+// Flags enable longer runs: -outage sets the length of the cluster outage, -agents sets the number
+// of agents in the rolling restart, and -footprint measures memory and CPU time.
 package agent

@@ -14,10 +14,11 @@ import (
 
 var footprint = flag.Duration("footprint", 0, "measure the agent's memory and processor time for this long")
 
-// The agent has 50 services with an HTTP check each, and follows 1,000 other instances. It gets a query and a lookup every second.
+// The agent has 50 services with an HTTP check each, and follows 1,000 other instances. It gets a
+// query and a lookup every second.
 func TestFootprint(t *testing.T) {
 	if *footprint == 0 {
-		t.Skip("a measurement: give -footprint 40s")
+		t.Skip("run with -footprint 40s to measure")
 	}
 	c := startCluster(t, 1)
 	healthy := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
@@ -31,10 +32,10 @@ func TestFootprint(t *testing.T) {
 	}
 	h := newHost(t, c.Endpoints(), "h", "", services...)
 	for i := range 50 {
-		h.finds(fmt.Sprint("s", i), "10.0.0.1")
+		h.awaitAddresses(fmt.Sprint("s", i), "10.0.0.1")
 	}
 	contains(t, h.agent("status"), "instances: 1050")
-	<-time.After(10 * time.Second) // one round of checks: the start is not measured
+	<-time.After(10 * time.Second) // exclude startup and the first round of checks
 
 	pid, began := h.cmd.Process.Pid, time.Now()
 	before, err := process.CPU(pid)

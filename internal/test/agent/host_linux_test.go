@@ -22,7 +22,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// host is one machine with an agent. The test stands in for its systemd: it waits for READY and keeps the agent's sockets.
+// A host is a machine with an agent. The test acts as its systemd: it waits for READY and stores
+// the agent's sockets.
 type host struct {
 	t         *testing.T
 	dir, base string
@@ -34,7 +35,7 @@ type host struct {
 	kept   map[string]*os.File
 }
 
-// newHost starts an agent. settings are lines of its file that never change.
+// newHost starts an agent. settings holds the fixed lines of its configuration file.
 func newHost(t *testing.T, endpoints []string, name, settings string, services ...string) *host {
 	h := &host{t: t, dir: t.TempDir(), kept: map[string]*os.File{}}
 	h.base = fmt.Sprintf("endpoints: %s\ndata-dir: %s/data\nnode: {name: %s}\ndns-listen: 127.0.0.1:0\nhttp-listen: 127.0.0.1:0\n%s\n",
@@ -131,7 +132,8 @@ func (h *host) agent(args ...string) string {
 	return run("", append([]string{"agent"}, append(args, "--config", h.file())...)...)
 }
 
-// answer is the result of a lookup: sorted addresses or a status, and the age if the agent gave one.
+// answer is the result of a lookup: sorted addresses or a status, and the age if the agent gave
+// one.
 type answer struct{ text, age string }
 
 func resolve(server, name string) answer {
@@ -161,7 +163,8 @@ func resolve(server, name string) answer {
 
 func sorted(items []string) string { return strings.Join(slices.Sorted(slices.Values(items)), " ") }
 
-// request uses a new connection, so that the client never retries. header holds names and values in turn.
+// request uses a new connection, so that the client never retries. header holds alternating names
+// and values.
 func request(method, server, path, body string, header ...string) (*http.Response, error) {
 	q, err := http.NewRequest(method, "http://"+server+path, strings.NewReader(body))
 	if err != nil {
@@ -185,7 +188,7 @@ func call(method, server, path, body string, header ...string) string {
 	return fmt.Sprint(r.StatusCode, " ", string(text))
 }
 
-// lookup asks over HTTP. server may begin with NAME:PASSWORD@.
+// lookup looks up a service over HTTP. server may begin with NAME:PASSWORD@.
 func lookup(server, name string, header ...string) answer {
 	r, err := request("GET", server, "/v1/services/"+name, "", header...)
 	if err != nil {
@@ -203,16 +206,16 @@ func lookup(server, name string, header ...string) answer {
 	return answer{sorted(addrs), r.Header.Get("Age")}
 }
 
-// finds waits until DNS and HTTP give these addresses as a current answer.
-func (h *host) finds(name, want string) {
+// awaitAddresses waits until both DNS and HTTP return these addresses in a fresh answer.
+func (h *host) awaitAddresses(name, want string) {
 	h.t.Helper()
 	eventually(h.t, name+" by DNS and HTTP", fmt.Sprint(answer{text: want}, answer{text: want}), func() string {
 		return strings.Replace(fmt.Sprint(resolve(h.dns, name), lookup(h.http, name)), "NXDOMAIN", "", 1)
 	})
 }
 
-// stores waits until a file of the data directory holds all the texts.
-func (h *host) stores(file string, texts ...string) {
+// awaitStored waits until a file in the data directory contains all the texts.
+func (h *host) awaitStored(file string, texts ...string) {
 	h.t.Helper()
 	eventually(h.t, "missing in "+file, "", func() string {
 		data, _ := os.ReadFile(filepath.Join(h.dir, "data", file))

@@ -95,8 +95,9 @@ func addUser(name, access, prefix string) []string {
 	}
 }
 
-// withUsers turns users on, and returns settings for agents whose default user may read the registry.
-func withUsers(t *testing.T, c *mustertest.Cluster) string {
+// enableAuth enables authentication and returns settings for agents whose default user may read the
+// registry.
+func enableAuth(t *testing.T, c *mustertest.Cluster) string {
 	ctl(t, c, addUser("agent", "readwrite", "/muster/")...)
 	ctl(t, c, addUser("reader", "read", "/muster/")...)
 	ctl(t, c, "user add root:secret", "auth enable")

@@ -22,7 +22,7 @@ var outage = flag.Duration("outage", 0, "how long the cluster stays down, at lea
 
 func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 	c := startCluster(t, 3)
-	settings := withUsers(t, c) + "etcd: {listen: '127.0.0.1:0', prefixes: [config/]}"
+	settings := enableAuth(t, c) + "etcd: {listen: '127.0.0.1:0', prefixes: [config/]}"
 	ctl(t, c, "role grant-permission agent read config/ --prefix", "role grant-permission reader read config/ --prefix", "put config/a 1")
 	const web = "10.0.0.0 10.0.0.1 10.0.0.2"
 	addrs := strings.Fields(web)
@@ -31,12 +31,12 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		hosts = append(hosts, newHost(t, c.Endpoints(), fmt.Sprint("h", i), settings, service("web", addr), service("job0", addr)))
 	}
 	for _, h := range hosts {
-		h.finds("web", web)
-		h.stores("registry.copy", "h0-web", "h1-web", "h2-web")
-		h.stores("permits", "reader")
+		h.awaitAddresses("web", web)
+		h.awaitStored("registry.copy", "h0-web", "h1-web", "h2-web")
+		h.awaitStored("permits", "reader")
 		eventually(t, "an etcd read", "1", h.readConfig)
-		h.restart() // stores all that it knows
-		h.finds("web", web)
+		h.restart() // flushes the agent's state to disk
+		h.awaitAddresses("web", web)
 		info, err := os.Stat(filepath.Join(h.dir, "data", "registry.copy"))
 		must(t, err)
 		equal(t, "mode of the copy", info.Mode().String(), "-rw-------")
@@ -54,7 +54,7 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		hosts[2-round%2].reboot()
 		equal(t, "reload", hosts[0].agent("reload"), "reloaded")
 		for _, h := range hosts {
-			h.answersStale("web", web, down)
+			h.awaitStale("web", web, down)
 			eventually(t, "an etcd read", "1, aged", h.readConfig)
 		}
 	}
@@ -67,9 +67,9 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 	back := time.Now()
 	last := fmt.Sprint("job", round)
 	for _, h := range hosts {
-		h.finds("web", web)
-		h.finds(last, web)
-		h.finds("job0", "")
+		h.awaitAddresses("web", web)
+		h.awaitAddresses(last, web)
+		h.awaitAddresses("job0", "")
 		eventually(t, "an etcd read", "1", h.readConfig)
 	}
 	for _, server := range []string{"root:secret@" + member(c), hosts[0].http, hosts[1].http, hosts[2].http} {
@@ -78,7 +78,7 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		})
 	}
 	if time.Since(back) > time.Minute {
-		t.Error("agreeing took more than a minute")
+		t.Error("the agents took more than a minute to converge")
 	}
 	t.Logf("down for %v with %d rounds of restarts and reboots; all agreed %v after", back.Sub(down), round, time.Since(back))
 }
@@ -97,8 +97,9 @@ func (h *host) readConfig() string {
 	return string(r.Kvs[0].Value)
 }
 
-// answersStale demands the addresses in every answer, until DNS, HTTP and the metric all give an age that goes back to down.
-func (h *host) answersStale(name, want string, down time.Time) {
+// awaitStale waits until DNS, HTTP and the metric all report an age that dates back to down. Every
+// answer meanwhile must contain the addresses.
+func (h *host) awaitStale(name, want string, down time.Time) {
 	h.t.Helper()
 	eventually(h.t, "ages that are missing or wrong", "", func() (wrong string) {
 		least := time.Since(down) - time.Second
@@ -118,7 +119,7 @@ func (h *host) answersStale(name, want string, down time.Time) {
 func TestAnswersEndAtMaxStale(t *testing.T) {
 	c := startCluster(t, 1)
 	h := newHost(t, c.Endpoints(), "h", "max-stale: 2s", service("web", "10.0.0.1"))
-	h.finds("web", "10.0.0.1")
+	h.awaitAddresses("web", "10.0.0.1")
 	c.Kill(0)
 	eventually(t, "DNS", "SERVFAIL", func() string { return resolve(h.dns, "web").text })
 	contains(t, call("GET", h.http, "/v1/services/web", ""), "503", "--max-stale")
@@ -131,9 +132,9 @@ func TestStoredRecordsAreAnsweredAfterARebootWithoutTheCluster(t *testing.T) {
 	c := startCluster(t, 1)
 	ctl(t, c, "dns set db.muster.internal A 10.0.0.9")
 	h := newHost(t, c.Endpoints(), "h", "", service("web", "10.0.0.1"))
-	h.stores("dns-records.copy", "10.0.0.9")
-	h.stores("registry.copy", "h-web")
-	h.stores("permits", "users_on")
+	h.awaitStored("dns-records.copy", "10.0.0.9")
+	h.awaitStored("registry.copy", "h-web")
+	h.awaitStored("permits", "users_on")
 	c.Kill(0)
 	h.reboot()
 	equal(t, "DNS", resolve(h.dns, "db.muster.internal.").text, "10.0.0.9")

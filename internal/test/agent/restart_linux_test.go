@@ -14,7 +14,7 @@ import (
 
 var agents = flag.Int("agents", 3, "how many agents the rolling restart has")
 
-// Every agent is asked all the time, the restarting one included, and no question is repeated.
+// Every agent is queried continuously, even while it restarts, and no query is retried.
 func TestARollingRestartMissesNoService(t *testing.T) {
 	c := startCluster(t, 1)
 	var hosts []*host
@@ -27,7 +27,7 @@ func TestARollingRestartMissesNoService(t *testing.T) {
 	}
 	for _, h := range hosts {
 		for i := range hosts {
-			h.finds(fmt.Sprint("s", i), addr(i))
+			h.awaitAddresses(fmt.Sprint("s", i), addr(i))
 		}
 	}
 	leases := sorted(strings.Fields(ctl(t, c, "lease list")))
@@ -67,7 +67,7 @@ func TestARollingRestartMissesNoService(t *testing.T) {
 	t.Logf("%d queries and lookups during %d restarts", asked.Load(), 2*len(hosts))
 }
 
-func TestSocketsOfAnEarlierConfigurationAreGivenUp(t *testing.T) {
+func TestSocketsOfEarlierConfigurationAreClosed(t *testing.T) {
 	c := startCluster(t, 1)
 	h := newHost(t, c.Endpoints(), "h", "metrics-listen: 127.0.0.1:0")
 	metrics := h.address("metrics-listen")

@@ -1,14 +1,15 @@
-// Package compat holds today's program to what earlier releases offered: exported
-// Go names, commands, flags, configuration keys, HTTP routes, JSON fields, metrics.
+// Package compat checks that the current code still provides everything that earlier releases did:
+// exported Go names, commands, flags, configuration keys, HTTP routes, JSON fields and metrics.
 // Only tests import it.
 //
-//   - A folder here is named after the release whose records it has: one text file for each
-//     [Kind], a thing and what it means on each line.
-//   - [Hold] fails a test for each thing that is gone or means something else, and
-//     says whom that breaks.
-//   - stored.tar.gz has a member's data, a snapshot and a registrar's lease file, and stored.txt what is in them: internal/test/e2e opens them.
-//   - agent.tar.gz has an agent's data directory and those of two linked members, from 8d35abb on.
-//   - breaks.txt lists what changed all the same, with the reason. docs/operate/upgrade.md tells users.
+//   - Each subdirectory records one release. It has a text file for each [Kind], with one name and
+//     its definition per line.
+//   - [Hold] fails a test for each name that was removed or changed, and explains the effect.
+//   - stored.tar.gz contains a member's data, a snapshot and a registrar's lease file, and
+//     stored.txt lists their contents. Package internal/test/e2e opens them.
+//   - agent.tar.gz, since 0.3.0, contains the data directories of an agent and two linked members.
+//   - breaks.txt lists deliberate changes with their reasons. docs/operate/upgrade.md describes
+//     them for users.
 //
-// What is new needs no line before it is released: `make record-release` writes the next folder then.
+// New features need no entry until `make record-release` records the next release.
 package compat

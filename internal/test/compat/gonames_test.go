@@ -16,8 +16,8 @@ import (
 
 const module = "github.com/musterhq/muster/"
 
-// forImport are the folders whose packages other programs import: ARCHITECTURE.md says so to users.
-var forImport = []string{"sdk", "recipes", "discovery", "registrar", "dnsserver"}
+// importableRoots lists the directories whose packages ARCHITECTURE.md declares importable.
+var importableRoots = []string{"sdk", "recipes", "discovery", "registrar", "dnsserver"}
 
 func TestReleasedGoNamesStay(t *testing.T) {
 	now := Offer{}
@@ -32,11 +32,11 @@ func TestReleasedGoNamesStay(t *testing.T) {
 	Hold(t, Go, now, nil)
 }
 
-// loadPackages reads what the compiler says of the packages for import.
+// loadPackages returns the compiler's type information for the importable packages.
 func loadPackages(t *testing.T) []*types.Package {
 	t.Helper()
 	args := []string{"list", "-export", "-deps", "-json=ImportPath,Export"}
-	for _, folder := range forImport {
+	for _, folder := range importableRoots {
 		args = append(args, module+folder+"/...")
 	}
 	cmd := exec.CommandContext(t.Context(), "go", args...)
@@ -73,7 +73,7 @@ func loadPackages(t *testing.T) []*types.Package {
 	return pkgs
 }
 
-// names writes down what a package exports.
+// names collects a package's exported names and their definitions.
 type names struct {
 	of  Offer
 	pkg *types.Package
@@ -117,7 +117,7 @@ func (n names) typeName(o *types.TypeName) {
 		}
 	}
 	if types.IsInterface(o.Type()) {
-		return // its methods stand in its type
+		return // an interface's methods are part of its type text
 	}
 	byValue := types.NewMethodSet(o.Type())
 	for m := range types.NewMethodSet(types.NewPointer(o.Type())).Methods() {
@@ -131,7 +131,8 @@ func (n names) typeName(o *types.TypeName) {
 	}
 }
 
-// typeText is a type in Go's words, with nothing that its users needn't know: no names of parameters, no aliases.
+// typeText formats t in Go syntax, without parameter names or aliases, which do not affect
+// compatibility.
 func typeText(t types.Type) string {
 	switch t := types.Unalias(t).(type) {
 	case *types.Signature:
@@ -194,7 +195,8 @@ func signature(s *types.Signature) string {
 	}
 }
 
-// interfaceText has all methods: who implements an interface breaks by one more. Nobody else can where one is unexported.
+// interfaceText lists all methods, because adding one breaks implementations. An interface with an
+// unexported method cannot be implemented elsewhere.
 func interfaceText(t *types.Interface) string {
 	var parts []string
 	for m := range t.Methods() {

@@ -11,64 +11,64 @@ import (
 	"testing"
 )
 
-var record = flag.String("record", "", "write down what this program offers as what the release with this `name` promises")
+var record = flag.String("record", "", "record the current interfaces as the release with this `name`")
 
-// Recording is the name of the release that is being recorded, empty in other tests.
+// Recording returns the name of the release being recorded, or "" in a normal test run.
 func Recording() string { return *record }
 
-// Kind is one kind of promise.
+// A Kind is a category of compatibility guarantee.
 type Kind struct {
-	Name   string // that of its file, without .txt
-	Breaks string // whom a loss breaks
+	Name   string // name of the record file, without .txt
+	Breaks string // effect of an incompatible change on users
 }
 
-// The kinds that there are.
+// The kinds of guarantee that each release records.
 var (
-	Go       = Kind{"go", "Go programs that use it no longer compile, or do something else"}
-	Commands = Kind{"commands", "scripts and service units that say it fail, or do something else"}
-	Config   = Kind{"config", "processes that have it in their configuration don't start, or do something else"}
-	HTTP     = Kind{"http", "programs that ask for it over HTTP fail, or miss what they read"}
-	Metrics  = Kind{"metrics", "dashboards and alerts that ask for it stay empty"}
+	Go       = Kind{"go", "Go programs that use it no longer compile or behave differently"}
+	Commands = Kind{"commands", "scripts and service units that use it fail or behave differently"}
+	Config   = Kind{"config", "processes configured with it fail to start or behave differently"}
+	HTTP     = Kind{"http", "HTTP clients that use it fail or miss data"}
+	Metrics  = Kind{"metrics", "dashboards and alerts that query it get no data"}
 )
 
-// Offer is what a program offers: the name of each thing, and what it means.
+// An Offer maps each name that a program provides to its definition.
 type Offer map[string]string
 
-// Hold compares what is offered now with the records of all releases. What is implied is offered as well, and isn't
-// recorded as it follows from the rest.
+// Hold compares now with the records of all releases. Entries in implied also count as provided,
+// but are not recorded because they follow from the others.
 func Hold(t *testing.T, kind Kind, now, implied Offer) {
 	t.Helper()
 	if *record != "" {
 		write(t, kind, now)
 		return
 	}
-	known := breaks(t)
+	known := readBreaks(t)
 	for _, release := range Releases(t) {
-		then := read(t, filepath.Join(Folder(t), release, kind.Name+".txt"))
-		for _, name := range slices.Sorted(maps.Keys(then)) {
-			is, there := now[name]
-			if also, ok := implied[name]; !there && ok {
-				is, there = also, true
+		recorded := read(t, filepath.Join(Folder(t), release, kind.Name+".txt"))
+		for _, name := range slices.Sorted(maps.Keys(recorded)) {
+			current, exists := now[name]
+			if also, ok := implied[name]; !exists && ok {
+				current, exists = also, true
 			}
 			line := release + " " + kind.Name + " " + name
 			_, listed := known[line]
 			switch {
-			case there && is == then[name]:
+			case exists && current == recorded[name]:
 				if listed {
-					t.Errorf("breaks.txt lists %q, which is as it was: remove that line", line)
+					t.Errorf("breaks.txt lists %q, which is unchanged: remove that line", line)
 				}
 			case listed:
-			case !there:
-				t.Errorf("%s is gone, which release %s had: %s.\n\tGive it back; it may be deprecated beside what takes its place.", name, release, kind.Breaks)
+			case !exists:
+				t.Errorf("%s existed in release %s and was removed: %s.\n\tRestore it; it may be marked as deprecated.", name, release, kind.Breaks)
 			default:
-				t.Errorf("%s is no longer what it was in release %s: %s.\n\twas: %s\n\tis:  %s\n\tGive the old meaning back, and the new one a name of its own.",
-					name, release, kind.Breaks, then[name], is)
+				t.Errorf("%s has changed since release %s: %s.\n\twas: %s\n\tis:  %s\n\tRestore the old definition and use a new name for the new one.",
+					name, release, kind.Breaks, recorded[name], current)
 			}
 		}
 	}
 }
 
-// Releases are the names of those that there are records of.
+// Releases returns the names of the recorded releases.
 func Releases(t *testing.T) []string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(Folder(t), "*", Go.Name+".txt"))
@@ -81,7 +81,7 @@ func Releases(t *testing.T) []string {
 	return found
 }
 
-// Folder is this package's, whichever package is tested.
+// Folder returns this package's directory, regardless of which package is being tested.
 func Folder(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()
@@ -97,23 +97,23 @@ func Folder(t *testing.T) string {
 	return ""
 }
 
-// means stands between a thing's name and its meaning.
-const means = " = "
+// separator separates a name from its definition in a record file.
+const separator = " = "
 
 func write(t *testing.T, kind Kind, now Offer) {
 	t.Helper()
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(now)) {
-		if strings.Contains(name, means) || strings.Contains(name+now[name], "\n") {
+		if strings.Contains(name, separator) || strings.Contains(name+now[name], "\n") {
 			t.Fatalf("%q can't be recorded", name)
 		}
-		b.WriteString(name + means + now[name] + "\n")
+		b.WriteString(name + separator + now[name] + "\n")
 	}
 	dir := filepath.Join(Folder(t), *record)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, kind.Name+".txt"), []byte(b.String()), 0o644); err != nil { //nolint:gosec // for everybody to read
+	if err := os.WriteFile(filepath.Join(dir, kind.Name+".txt"), []byte(b.String()), 0o644); err != nil { //nolint:gosec // the records are public
 		t.Fatal(err)
 	}
 }
@@ -126,26 +126,26 @@ func read(t *testing.T, path string) Offer {
 	}
 	offer := Offer{}
 	for line := range strings.Lines(string(text)) {
-		name, meaning, ok := strings.Cut(strings.TrimSuffix(line, "\n"), means)
+		name, meaning, ok := strings.Cut(strings.TrimSuffix(line, "\n"), separator)
 		if !ok {
-			t.Fatalf("%s: %q lacks %q", path, line, means)
+			t.Fatalf("%s: %q lacks %q", path, line, separator)
 		}
 		offer[name] = meaning
 	}
 	return offer
 }
 
-// breaks are the changes that were decided, each with its reason. Users find them in the page on upgrades, but for those whose
-// reason begins with "same: ": other words for what it was.
-func breaks(t *testing.T) Offer {
+// readBreaks returns the deliberate changes and their reasons. It checks that the upgrade guide
+// mentions each one, unless its reason begins with "same: ", which marks an equivalent definition.
+func readBreaks(t *testing.T) Offer {
 	t.Helper()
 	known := read(t, filepath.Join(Folder(t), "breaks.txt"))
 	page, err := os.ReadFile(filepath.Join(Folder(t), "../../../docs/operate/upgrade.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for line, why := range known {
-		if strings.HasPrefix(why, "same: ") {
+	for line, reason := range known {
+		if strings.HasPrefix(reason, "same: ") {
 			continue
 		}
 		_, name, _ := strings.Cut(line, " ")
@@ -155,13 +155,13 @@ func breaks(t *testing.T) Offer {
 		}
 		name = name[strings.LastIndexByte(name, ' ')+1:]
 		if !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("breaks.txt lists %q, and docs/operate/upgrade.md doesn't tell users of `%s`", line, name)
+			t.Errorf("breaks.txt lists %q, and docs/operate/upgrade.md does not mention `%s`", line, name)
 		}
 	}
 	return known
 }
 
-// Names are those of all releases that begin so, without that beginning.
+// Names returns the names in any release that begin with prefix, with the prefix removed.
 func Names(t *testing.T, kind Kind, prefix string) map[string]bool {
 	t.Helper()
 	names := map[string]bool{}

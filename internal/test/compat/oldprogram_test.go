@@ -13,14 +13,15 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// What follows is a program as users of release 879c6ff wrote it: it compiles against that one, too. Keep it so.
+// This file is a program written against release 0.1.0. It must keep compiling against that
+// release.
 
 var (
 	_ registrar.Store = ownStore{}
 	_ catalog.Source  = ownSource{}
 )
 
-// ownStore is a store with what a registrar needed then, and no more.
+// ownStore implements only the methods that a registrar's store needed in 0.1.0.
 type ownStore struct{ to registrar.Store }
 
 func (s ownStore) Grant(ctx context.Context, ttl time.Duration) (sdk.Lease, error) {
@@ -53,7 +54,7 @@ func (s ownStore) Fetch(ctx context.Context, refs ...discovery.Ref) (map[discove
 	return s.to.Fetch(ctx, refs...)
 }
 
-// ownSource is a way to the registry's keys that the program chose itself.
+// ownSource is the program's custom source of registry keys.
 type ownSource struct{ client *sdk.Client }
 
 func (s ownSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) {

@@ -29,27 +29,29 @@ import (
 
 var alertsToo = flag.Bool("alerts", false, "fire every alert in a real Prometheus, which takes some minutes")
 
-// hurry is how much shorter all times in the rules are made. Their thresholds stay.
-const hurry = 20
+// ruleSpeedup divides the durations in the alert rules. Thresholds are unchanged.
+const ruleSpeedup = 20
 
-// lasts is what "for" becomes: on a busy machine a member may be silent for some seconds.
-const lasts = 20 * time.Second
+// alertHoldTime replaces each rule's "for" duration. It allows for a member that is unresponsive
+// for a few seconds on a busy machine.
+const alertHoldTime = 20 * time.Second
 
-func hurried(rules string) string {
+func speedUpRules(rules string) string {
 	return regexp.MustCompile(`(for: |\[|:)(\d+[smh])\b`).ReplaceAllStringFunc(rules, func(s string) string {
 		i := strings.IndexAny(s, "0123456789")
 		d, err := time.ParseDuration(s[i:])
 		if err != nil {
-			panic(err) // the pattern finds nothing else
+			panic(err) // the pattern matches only valid durations
 		}
-		if d /= hurry; s[:i] == "for: " && d > 0 {
-			d = lasts
+		if d /= ruleSpeedup; s[:i] == "for: " && d > 0 {
+			d = alertHoldTime
 		}
 		return fmt.Sprintf("%s%dms", s[:i], d.Milliseconds())
 	})
 }
 
-// monitoring is a Prometheus that scrapes every other second and judges each.
+// monitoring is a Prometheus server that scrapes every two seconds and evaluates rules every
+// second.
 type monitoring struct {
 	url, targets string
 	began        time.Time
@@ -63,7 +65,7 @@ func startMonitoring(t *testing.T, rules ...string) *monitoring {
 		t.Fatal(err)
 	}
 	for i, text := range rules {
-		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("rules%d.yaml", i)), []byte(hurried(text)), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("rules%d.yaml", i)), []byte(speedUpRules(text)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -77,15 +79,15 @@ scrape_configs: [{job_name: none, file_sd_configs: [{files: [targets/*.json]}]}]
 	}
 	addr := freePort(t)
 	m.url = "http://" + addr
-	p := start(t, program.NewOutput(), dir, nil, tool(t, "prometheus", "prometheus"),
+	p := start(t, program.NewOutput(), dir, nil, requireTool(t, "prometheus", "prometheus"),
 		"--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr)
-	if err := p.AwaitLine(within(t, patience), "Server is ready"); err != nil {
+	if err := p.AwaitLine(within(t, waitTimeout), "Server is ready"); err != nil {
 		t.Fatalf("prometheus %v", err)
 	}
 	return m
 }
 
-// scrape has a cluster's members monitored as a job of their own, and returns once they are.
+// scrape adds the members as a separate job and waits until Prometheus scrapes them.
 func (m *monitoring) scrape(t *testing.T, job string, members ...*Member) {
 	t.Helper()
 	var endpoints []string
@@ -101,16 +103,16 @@ func (m *monitoring) scrape(t *testing.T, job string, members ...*Member) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.Remove(monitored) })
-	eventually(t, "Prometheus has seen them", func() bool { return len(m.since(t, fmt.Sprintf("up{job=%q} == 1", job))) == len(members) })
+	eventually(t, "Prometheus has seen them", func() bool { return len(m.queryRange(t, fmt.Sprintf("up{job=%q} == 1", job))) == len(members) })
 }
 
 type series struct {
 	Metric map[string]string
-	Values [][2]any // of time and text
+	Values [][2]any // pairs of timestamp and value
 }
 
-// since gives what a query has found in each second since the beginning.
-func (m *monitoring) since(t *testing.T, query string) []series {
+// queryRange returns the query's result for each second since monitoring started.
+func (m *monitoring) queryRange(t *testing.T, query string) []series {
 	t.Helper()
 	args := url.Values{"query": {query}, "start": {fmt.Sprint(m.began.Unix())}, "end": {fmt.Sprint(time.Now().Unix())}, "step": {"1"}}
 	r, err := http.PostForm(m.url+"/api/v1/query_range", args)
@@ -128,21 +130,21 @@ func (m *monitoring) since(t *testing.T, query string) []series {
 	return answer.Data.Result
 }
 
-// fired lists the alerts that have fired for a job.
-func (m *monitoring) fired(t *testing.T, job string) []string {
+// firedAlerts returns the alerts that have fired for a job.
+func (m *monitoring) firedAlerts(t *testing.T, job string) []string {
 	t.Helper()
 	var names []string
-	for _, s := range m.since(t, fmt.Sprintf("ALERTS{alertstate='firing',job=%q}", job)) {
+	for _, s := range m.queryRange(t, fmt.Sprintf("ALERTS{alertstate='firing',job=%q}", job)) {
 		names = append(names, s.Metric["alertname"])
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// moves reports whether a query has found anything but zeros.
-func (m *monitoring) moves(t *testing.T, query string) bool {
+// hasNonzero reports whether the query has returned any nonzero value.
+func (m *monitoring) hasNonzero(t *testing.T, query string) bool {
 	t.Helper()
-	for _, s := range m.since(t, query) {
+	for _, s := range m.queryRange(t, query) {
 		for _, v := range s.Values {
 			if text, ok := v[1].(string); ok && text != "0" && text != "NaN" {
 				return true
@@ -152,10 +154,10 @@ func (m *monitoring) moves(t *testing.T, query string) bool {
 	return false
 }
 
-// ailments break real members in the way that an alert is for, and say which those are.
-var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []string){
+// alertScenarios each inject a fault into real members and return the alerts that must fire.
+var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (alerts []string){
 	"a lost quorum": func(t *testing.T, watch func(...*Member)) []string {
-		c := calmCluster(t, 3)
+		c := startStableCluster(t, 3)
 		leader := c.Leader(t, connect(t, c.Endpoints()...))
 		watch(c.Members...)
 		for _, m := range c.Members {
@@ -164,17 +166,17 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 			}
 		}
 		for range 10 {
-			go trickle(t.Context(), connect(t, leader.Client))
+			go runLightLoad(t.Context(), connect(t, leader.Client))
 		}
 		return []string{"MusterMemberDown", "MusterNoLeader", "MusterProposalsFail", "MusterRequestsFail", "MusterDNSStale"}
 	},
 	"a link to a replaced cluster": func(t *testing.T, watch func(...*Member)) []string {
-		us := calmCluster(t, 1)
+		us := startStableCluster(t, 1)
 		watch(us.Members...)
 		own := "--endpoints=" + us.Members[0].Client
 		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
 		for range 2 {
-			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+calmCluster(t, 1).Members[0].Client)
+			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+startStableCluster(t, 1).Members[0].Client)
 			if err := link.AwaitLine(within(t, time.Minute), "the source was listed"); err != nil {
 				t.Fatal(err)
 			}
@@ -183,7 +185,7 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		return []string{"MusterLinkStale", "MusterLinkDeletesHeld"}
 	},
 	"a value too large for a link": func(t *testing.T, watch func(...*Member)) []string {
-		us, eu := calmCluster(t, 1, "--max-request-bytes=100000"), calmCluster(t, 1)
+		us, eu := startStableCluster(t, 1, "--max-request-bytes=100000"), startStableCluster(t, 1)
 		watch(us.Members...)
 		own := "--endpoints=" + us.Members[0].Client
 		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
@@ -192,7 +194,7 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		return []string{"MusterLinkKeysSkipped"}
 	},
 	"an agent without its cluster": func(t *testing.T, watch func(...*Member)) []string {
-		c, addr := calmCluster(t, 1), freePort(t)
+		c, addr := startStableCluster(t, 1), freePort(t)
 		start(t, program.NewOutput(), t.TempDir(), nil, muster, "agent", "--endpoints="+c.Members[0].Client,
 			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
 		watch(&Member{Member: cluster.Member{Client: addr}})
@@ -207,7 +209,7 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 			w := newWire(t, m.Peer)
 			wires = append(wires, w)
 			initial += m.Name + "=http://" + w.Endpoints[0] + ","
-			m.Args = append(calm, "--initial-advertise-peer-urls=http://"+w.Endpoints[0])
+			m.Args = append(slowElectionFlags, "--initial-advertise-peer-urls=http://"+w.Endpoints[0])
 		}
 		for _, m := range c.Members {
 			m.Args = append(m.Args, strings.TrimSuffix(initial, ","))
@@ -232,7 +234,8 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 					if err != nil || st.Leader != st.Header.MemberId {
 						continue
 					}
-					_ = m.Cmd.Process.Signal(syscall.SIGSTOP) // or it is gone, at the test's end
+					// fails if the member has already exited
+					_ = m.Cmd.Process.Signal(syscall.SIGSTOP)
 					select {
 					case <-time.After(2 * time.Second):
 					case <-t.Context().Done():
@@ -244,28 +247,28 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		return []string{"MusterLeaderChanges"}
 	},
 	"a slow disk": func(t *testing.T, watch func(...*Member)) []string {
-		c := calmCluster(t, 1)
+		c := startStableCluster(t, 1)
 		m := c.Members[0]
 		watch(m)
 		const syncs = "fsync,fdatasync"
-		start(t, program.NewOutput(), "", nil, tool(t, "strace", "strace"),
+		start(t, program.NewOutput(), "", nil, requireTool(t, "strace", "strace"),
 			"-f", "-p", fmt.Sprint(m.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=400000")
-		go trickle(t.Context(), connect(t, m.Client))
+		go runLightLoad(t.Context(), connect(t, m.Client))
 		return []string{"MusterDiskSlow"}
 	},
 	"no space in the quota": func(t *testing.T, watch func(...*Member)) []string {
-		c := calmCluster(t, 1, "--quota-backend-bytes=2000000")
+		c := startStableCluster(t, 1, "--quota-backend-bytes=2000000")
 		watch(c.Members...)
 		cl := connect(t, c.Endpoints()...)
 		for i := 0; ; i++ {
-			if _, err := cl.Put(within(t, patience), fmt.Sprint(i), strings.Repeat("x", 10_000)); err != nil {
+			if _, err := cl.Put(within(t, waitTimeout), fmt.Sprint(i), strings.Repeat("x", 10_000)); err != nil {
 				break
 			}
 		}
 		return []string{"MusterSpaceLow", "MusterSpaceGone"}
 	},
 	"a full prefix": func(t *testing.T, watch func(...*Member)) []string {
-		c := calmCluster(t, 1)
+		c := startStableCluster(t, 1)
 		watch(c.Members...)
 		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "quota", "set", "/shop/", "--keys=1")
 		put(t, connect(t, c.Endpoints()...), "/shop/a", "apple")
@@ -273,7 +276,7 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 	},
 	"a full disk": func(t *testing.T, watch func(...*Member)) []string {
 		v := newVolume(t, "400m")
-		m := newMember(t, "m1", calm...)
+		m := newMember(t, "m1", slowElectionFlags...)
 		m.Dir = filepath.Join(v.Dir, "data")
 		m.Start(t)
 		watch(m)
@@ -289,17 +292,17 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		return []string{"MusterDiskFull"}
 	},
 	"other data": func(t *testing.T, watch func(...*Member)) []string {
-		c := calmCluster(t, 3)
+		c := startStableCluster(t, 3)
 		watch(c.Members...)
 		put(t, connect(t, c.Endpoints()...), disputedKey, trueValue)
 		c.CatchUp(t)
 		c.Members[2].Stop(t)
-		alter(t, c.Members[2], trueValue, forgedValue)
+		alterCheckpoint(t, c.Members[2], trueValue, forgedValue)
 		c.Members[2].Launch(t)
 		return []string{"MusterDiverged"}
 	},
 	"hosts that are cut off": func(t *testing.T, watch func(...*Member)) []string {
-		c := calmCluster(t, 1)
+		c := startStableCluster(t, 1)
 		watch(c.Members...)
 		a := registryOf(c.Members[0])
 		for i := range 60 {
@@ -308,7 +311,7 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		return []string{"MusterLeasesSuspect"}
 	},
 	"clients that don't read": func(t *testing.T, watch func(...*Member)) []string {
-		c := calmCluster(t, 1)
+		c := startStableCluster(t, 1)
 		watch(c.Members...)
 		cl := connect(t, c.Endpoints()...)
 		stream := must[pb.Watch_WatchClient](t)(pb.NewWatchClient(cl.ActiveConnection()).Watch(t.Context()))
@@ -325,8 +328,8 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 	},
 	"two releases": func(t *testing.T, watch func(...*Member)) []string {
 		dir := t.TempDir()
-		buildRelease(t, "879c6ff", dir) // of a lower feature level
-		c := newCluster(t, 3, calm...)
+		buildRelease(t, "879c6ff", dir) // has a lower feature level
+		c := newCluster(t, 3, slowElectionFlags...)
 		c.Members[0].Program = filepath.Join(dir, "muster")
 		for _, m := range c.Members {
 			m.Launch(t)
@@ -338,7 +341,7 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		return []string{"MusterUpgradeUnfinished"}
 	},
 	"a crowd of connections": func(t *testing.T, watch func(...*Member)) []string {
-		m := newMember(t, "m1", calm...)
+		m := newMember(t, "m1", slowElectionFlags...)
 		m.Program = filepath.Join(t.TempDir(), "few-files")
 		if err := os.WriteFile(m.Program, []byte("#!/bin/sh\nulimit -n 200\nexec "+muster+` "$@"`), 0o700); err != nil { //nolint:gosec // it is run
 			t.Fatal(err)
@@ -346,32 +349,34 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		m.Start(t)
 		watch(m)
 		for i := 0; metric(t, m, "process_open_fds") < 0.85*metric(t, m, "process_max_fds"); i++ {
-			host := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(1+i%2))}} // a single one isn't given so many
+			// connections are limited per client address
+			host := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(1+i%2))}}
 			cl := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{
 				Endpoints:   []string{m.Client},
 				DialOptions: withDialer(func(ctx context.Context, addr string) (net.Conn, error) { return host.DialContext(ctx, "tcp", addr) }),
 			}))
 			t.Cleanup(func() { cl.Close() })
-			_ = must[*clientv3.GetResponse](t)(cl.Get(within(t, patience), "k")) // who says nothing is hung up on
+			// The member closes connections that never send a request.
+			_ = must[*clientv3.GetResponse](t)(cl.Get(within(t, waitTimeout), "k"))
 		}
 		return []string{"MusterFilesLow"}
 	},
 }
 
-// calm is for members that a busy machine shouldn't make elect.
-var calm = []string{"--heartbeat-interval=100", "--election-timeout=2000"}
+// slowElectionFlags prevent spurious elections on a busy machine.
+var slowElectionFlags = []string{"--heartbeat-interval=100", "--election-timeout=2000"}
 
-func calmCluster(t *testing.T, n int, args ...string) *Cluster {
+func startStableCluster(t *testing.T, n int, args ...string) *Cluster {
 	t.Helper()
-	return startCluster(t, n, append(slices.Clone(calm), args...)...)
+	return startCluster(t, n, append(slices.Clone(slowElectionFlags), args...)...)
 }
 
-// trickle does what clients do all day, until it is told to stop.
-func trickle(ctx context.Context, cl *clientv3.Client) {
+// runLightLoad sends typical client requests until ctx is canceled.
+func runLightLoad(ctx context.Context, cl *clientv3.Client) {
 	watch := cl.Watch(ctx, "trickle")
 	for i := 0; ctx.Err() == nil; i++ {
 		one, cancel := context.WithTimeout(ctx, 3*time.Second)
-		_, _ = cl.Put(one, "trickle", strconv.Itoa(i)) // where there is no quorum it fails, as it should
+		_, _ = cl.Put(one, "trickle", strconv.Itoa(i)) // fails without a quorum
 		_, _ = cl.Get(one, "trickle")
 		if lease, err := cl.Grant(one, 10); err == nil {
 			_, _ = cl.KeepAliveOnce(one, lease.ID)
@@ -386,41 +391,42 @@ func trickle(ctx context.Context, cl *clientv3.Client) {
 	}
 }
 
-// All that is monitored is judged by a real Prometheus: members that are broken in each way fire what is for that, a
-// cluster that is well fires nothing, and the dashboards' queries find something that moves, etcd's own as well.
-func TestEveryAlertFiresForWhatItIsForAndForNothingElse(t *testing.T) {
+// A real Prometheus evaluates the rules. Each fault must fire its alerts, a healthy cluster must
+// fire none, and the dashboard queries, including etcd's, must return nonzero data.
+func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	if !*alertsToo {
 		t.Skip("left to make alerts")
 	}
 	const deploy = "../../../deploy/monitoring/"
 	rules := string(must[[]byte](t)(os.ReadFile(deploy + "alerts.yaml")))
-	theirs, theirQueries := etcdsOwn(t)
+	theirs, theirQueries := etcdMixin(t)
 	m := startMonitoring(t, rules, theirs)
 	const well = "muster-and-etcd"
-	c := calmCluster(t, 3, "--snapshot-count=100") // as if it had run for long: with some checkpoints
+	// Write checkpoints, as a long-running cluster would.
+	c := startStableCluster(t, 3, "--snapshot-count=100")
 	m.scrape(t, well, c.Members...)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	go trickle(ctx, connect(t, c.Endpoints()...))
+	go runLightLoad(ctx, connect(t, c.Endpoints()...))
 
 	untested := map[string]bool{}
 	for _, found := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(rules, -1) {
 		untested[found[1]] = true
 	}
 	jobs := []string{well}
-	for name := range ailments {
+	for name := range alertScenarios {
 		jobs = append(jobs, "muster-and-etcd-"+strings.ReplaceAll(name, " ", "-"))
 	}
 	fired := make(chan string, 100)
 	t.Run("broken", func(t *testing.T) {
-		for name, ail := range ailments {
+		for name, ail := range alertScenarios {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				job := "muster-and-etcd-" + strings.ReplaceAll(name, " ", "-")
 				wanted := ail(t, func(members ...*Member) { m.scrape(t, job, members...) })
 				deadline := time.Now().Add(5 * time.Minute)
 				for {
-					got := m.fired(t, job)
+					got := m.firedAlerts(t, job)
 					missing := slices.DeleteFunc(slices.Clone(wanted), func(a string) bool { return slices.Contains(got, a) })
 					if len(missing) == 0 {
 						t.Logf("fired %v", got)
@@ -444,7 +450,7 @@ func TestEveryAlertFiresForWhatItIsForAndForNothingElse(t *testing.T) {
 	if len(untested) > 0 {
 		t.Errorf("not seen to fire: %v", untested)
 	}
-	if got := m.fired(t, well); len(got) > 0 {
+	if got := m.firedAlerts(t, well); len(got) > 0 {
 		t.Errorf("a cluster that is well has fired %v", got)
 	}
 
@@ -464,7 +470,7 @@ func TestEveryAlertFiresForWhatItIsForAndForNothingElse(t *testing.T) {
 	queries = slices.Compact(queries)
 	for _, q := range queries {
 		if !slices.ContainsFunc(jobs, func(job string) bool {
-			return m.moves(t, strings.NewReplacer("$__rate_interval", "30s", "$job", job, "$cluster", job, "$instance", ".*").Replace(q))
+			return m.hasNonzero(t, strings.NewReplacer("$__rate_interval", "30s", "$job", job, "$cluster", job, "$instance", ".*").Replace(q))
 		}) {
 			t.Errorf("finds nothing that moves: %s", q)
 		}
@@ -472,8 +478,8 @@ func TestEveryAlertFiresForWhatItIsForAndForNothingElse(t *testing.T) {
 	t.Logf("%d queries of dashboards", len(queries))
 }
 
-// etcdsOwn reads the alerts and the dashboards' queries out of etcd's source, as a release of it has them.
-func etcdsOwn(t *testing.T) (rules string, queries []string) {
+// etcdMixin returns the alert rules and dashboard queries from the source of an etcd release.
+func etcdMixin(t *testing.T) (rules string, queries []string) {
 	t.Helper()
 	mod := string(must[[]byte](t)(os.ReadFile("../../bench/etcdserver/go.mod")))
 	version := regexp.MustCompile(`etcd/server/v3 (v\S+)`).FindStringSubmatch(mod)[1]

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// segments are a stopped member's log files, oldest first.
+// segments returns a stopped member's log files, oldest first.
 func segments(t *testing.T, m *Member) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(m.Dir, "log", "*.wal"))
@@ -21,8 +21,8 @@ func segments(t *testing.T, m *Member) []string {
 	return files
 }
 
-// patch changes a file's bytes from where text stands.
-func patch(t *testing.T, file, text string, change func([]byte)) (offset int) {
+// patchFile calls change on the file's bytes, starting at text, and returns that offset.
+func patchFile(t *testing.T, file, text string, change func([]byte)) (offset int) {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -39,8 +39,8 @@ func patch(t *testing.T, file, text string, change func([]byte)) (offset int) {
 	return at
 }
 
-// killedWithLog leaves a member's log full of acknowledged records that no
-// checkpoint holds.
+// killedWithLog returns a killed member whose log holds acknowledged records that are in no
+// checkpoint.
 func killedWithLog(t *testing.T) *Member {
 	t.Helper()
 	m := newMember(t, "m1")
@@ -57,7 +57,7 @@ func requireValues(t *testing.T, m *Member, n int) {
 	t.Helper()
 	r := get(t, connect(t, m.Client), "k", clientv3.WithPrefix())
 	if len(r.Kvs) != n {
-		t.Errorf("%d keys are there, want %d", len(r.Kvs), n)
+		t.Errorf("got %d keys, want %d", len(r.Kvs), n)
 	}
 	for i, kv := range r.Kvs {
 		if string(kv.Key) != fmt.Sprintf("k%02d", i) || string(kv.Value) != fmt.Sprintf("value-%02d", i) {
@@ -66,22 +66,22 @@ func requireValues(t *testing.T, m *Member, n int) {
 	}
 }
 
-func TestADamagedRecordInTheMiddleOfTheLogIsRefusedByFileAndOffset(t *testing.T) {
+func TestCorruptLogRecordIsReportedWithFileAndOffset(t *testing.T) {
 	m := killedWithLog(t)
 	file := segments(t, m)[0]
-	at := patch(t, file, "value-20", func(b []byte) { b[0] ^= 1 })
+	at := patchFile(t, file, "value-20", func(b []byte) { b[0] ^= 1 })
 	before, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // and nothing is made worse by trying again
-		refused(t, m, 1, filepath.Base(file), "offset", "corrupt", "restore")
+	for range 2 { // a second attempt must not add damage
+		requireStartFails(t, m, 1, filepath.Base(file), "offset", "corrupt", "restore")
 	}
 	after, err := os.ReadFile(file)
 	if err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the damaged file was changed (%v)", err)
 	}
-	patch(t, file, string(before[at:at+8]), func(b []byte) { b[0] ^= 1 })
+	patchFile(t, file, string(before[at:at+8]), func(b []byte) { b[0] ^= 1 })
 	m.Start(t)
 	requireValues(t, m, 50)
 }
@@ -96,8 +96,8 @@ func TestATornTailIsRepaired(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := killedWithLog(t)
 			file := segments(t, m)[len(segments(t, m))-1]
-			// The last record stands for one that was being written when the power went.
-			patch(t, file, "value-49", tear)
+			// Simulate a power failure while the last record was being written.
+			patchFile(t, file, "value-49", tear)
 			m.Start(t)
 			requireValues(t, m, 49)
 			if !strings.Contains(m.Log(), "repaired") {
@@ -112,7 +112,7 @@ func TestATornTailIsRepaired(t *testing.T) {
 	t.Run("cut short", func(t *testing.T) {
 		m := killedWithLog(t)
 		file := segments(t, m)[len(segments(t, m))-1]
-		at := patch(t, file, "value-49", func([]byte) {})
+		at := patchFile(t, file, "value-49", func([]byte) {})
 		if err := os.Truncate(file, int64(at)+2); err != nil {
 			t.Fatal(err)
 		}
@@ -122,7 +122,7 @@ func TestATornTailIsRepaired(t *testing.T) {
 	t.Run("garbage behind the end", func(t *testing.T) {
 		m := killedWithLog(t)
 		file := segments(t, m)[len(segments(t, m))-1]
-		patch(t, file, "value-49", func(b []byte) { copy(b[4096:], strings.Repeat("garbage!", 1024)) })
+		patchFile(t, file, "value-49", func(b []byte) { copy(b[4096:], strings.Repeat("garbage!", 1024)) })
 		m.Start(t)
 		requireValues(t, m, 50)
 	})

@@ -10,23 +10,23 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// hangDisk has every sync of a member's files take a minute, as a volume does whose
-// host has lost its storage, until the test lets go.
-func hangDisk(t *testing.T, m *Member) (letGo func()) {
+// hangDisk delays every sync of the member's files by a minute, like a volume that has lost its
+// backing storage. The returned function removes the delay.
+func hangDisk(t *testing.T, m *Member) (release func()) {
 	t.Helper()
 	const syncs = "fsync,fdatasync"
-	strace := start(t, program.NewOutput(), "", nil, tool(t, "strace", "strace"),
+	strace := start(t, program.NewOutput(), "", nil, requireTool(t, "strace", "strace"),
 		"-f", "-p", fmt.Sprint(m.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=60s")
-	if err := strace.AwaitLine(within(t, patience), "attached"); err != nil {
+	if err := strace.AwaitLine(within(t, waitTimeout), "attached"); err != nil {
 		t.Fatalf("strace %v", err)
 	}
 	return strace.Kill
 }
 
-// leased puts a key under a lease of some seconds.
-func leased(t *testing.T, cl *clientv3.Client, key string, ttl int64) clientv3.LeaseID {
+// putWithLease puts key under a new lease of ttl seconds.
+func putWithLease(t *testing.T, cl *clientv3.Client, key string, ttl int64) clientv3.LeaseID {
 	t.Helper()
-	lease, err := cl.Grant(within(t, patience), ttl)
+	lease, err := cl.Grant(within(t, waitTimeout), ttl)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,11 +37,11 @@ func leased(t *testing.T, cl *clientv3.Client, key string, ttl int64) clientv3.L
 func requireHeld(t *testing.T, cl *clientv3.Client, key string) {
 	t.Helper()
 	if r := get(t, cl, key); len(r.Kvs) != 1 {
-		t.Errorf("%s went with its lease, which was renewed all the time", key)
+		t.Errorf("%s expired although its lease was renewed continuously", key)
 	}
 }
 
-func TestALockOutlivesTheLeadersDisk(t *testing.T) {
+func TestLockSurvivesHungLeaderDisk(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
 	old := c.Leader(t, connect(t, c.Endpoints()...))
@@ -53,7 +53,7 @@ func TestALockOutlivesTheLeadersDisk(t *testing.T) {
 	}
 	cl := connect(t, healthy...)
 	const ttl = 3 * time.Second
-	alive, err := cl.KeepAlive(t.Context(), leased(t, cl, "lock", int64(ttl/time.Second)))
+	alive, err := cl.KeepAlive(t.Context(), putWithLease(t, cl, "lock", int64(ttl/time.Second)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestALockOutlivesTheLeadersDisk(t *testing.T) {
 	put(t, cl, "k", "written by the others")
 	for time.Since(hung) < 2*ttl {
 		if _, ok := <-alive; !ok {
-			t.Fatalf("%v after the disk hung the client gave its lease up", time.Since(hung))
+			t.Fatalf("the client abandoned its lease %v after the disk hung", time.Since(hung))
 		}
 	}
 	requireHeld(t, cl, "lock")
@@ -73,8 +73,8 @@ func TestALockOutlivesTheLeadersDisk(t *testing.T) {
 	put(t, connect(t, old.Client), "k", "and it is well again")
 }
 
-// The way to the leader loses what is on it, and is there again before anybody would elect.
-func TestALockOutlivesAMomentWithoutAConnectionBetweenMembers(t *testing.T) {
+// The connection to the leader drops its in-flight data and recovers before the election timeout.
+func TestLockSurvivesBriefPeerDisconnection(t *testing.T) {
 	c := newCluster(t, 3)
 	wires := map[*Member]*wire{}
 	initial := "--initial-cluster="
@@ -95,16 +95,16 @@ func TestALockOutlivesAMomentWithoutAConnectionBetweenMembers(t *testing.T) {
 		follower = c.Members[1]
 	}
 	cl := connect(t, follower.Client)
-	lease := leased(t, cl, "lock", 5)
+	lease := putWithLease(t, cl, "lock", 5)
 	wires[leader].stall(true, true)
 	answered := make(chan error, 1)
 	go func() {
-		_, err := cl.KeepAliveOnce(watching(t), lease)
+		_, err := cl.KeepAliveOnce(watchContext(t), lease)
 		answered <- err
 	}()
 	<-time.After(300 * time.Millisecond)
 	wires[leader].cut()
-	wires[leader].flow()
+	wires[leader].resume()
 	if err := <-answered; err != nil {
 		t.Errorf("the renewal that was under way: %v", err)
 	}

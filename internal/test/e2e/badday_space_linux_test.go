@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// volume is a small file system of its own, seen from outside through the
-// process that holds its mount namespace. It vanishes with that process.
+// A volume is a small private file system, accessed through the process that holds its mount
+// namespace. It disappears when that process exits.
 type volume struct {
 	Dir string
 	in  *bufio.Writer
@@ -85,7 +85,7 @@ func (v *volume) do(command string) error {
 	}
 }
 
-func TestAFullDiskStopsTheMemberAndCostsNothingThatWasAcknowledged(t *testing.T) {
+func TestFullDiskStopsMemberWithoutLosingAcknowledgedWrites(t *testing.T) {
 	v := newVolume(t, "150m")
 	m := newMember(t, "m1")
 	m.Dir = filepath.Join(v.Dir, "data")
@@ -94,7 +94,7 @@ func TestAFullDiskStopsTheMemberAndCostsNothingThatWasAcknowledged(t *testing.T)
 	value := strings.Repeat("x", 1<<20)
 	acked := 0
 	for {
-		if _, err := cl.Put(within(t, patience), fmt.Sprintf("k%04d", acked), value); err != nil {
+		if _, err := cl.Put(within(t, waitTimeout), fmt.Sprintf("k%04d", acked), value); err != nil {
 			t.Logf("the put after %d MiB: %v", acked, err)
 			break
 		}
@@ -102,16 +102,16 @@ func TestAFullDiskStopsTheMemberAndCostsNothingThatWasAcknowledged(t *testing.T)
 			t.Fatal("the disk doesn't get full")
 		}
 	}
-	m.wait(t, patience)
+	m.wait(t, waitTimeout)
 	requireRefusal(t, result{m.Cmd.ProcessState.ExitCode(), "", m.Log()}, 1, "no space left on device", m.Dir, "make room")
-	// Without room it says so again, and breaks nothing.
-	refused(t, m, 1, "no space left on device", m.Dir)
+	// A restart on the full disk reports the same error and damages nothing.
+	requireStartFails(t, m, 1, "no space left on device", m.Dir)
 	v.mount(t, "size=800m")
 	m.Start(t)
 	cl = connect(t, m.Client)
 	r := get(t, cl, "k", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if len(r.Kvs) < acked || len(r.Kvs) > acked+1 {
-		t.Errorf("%d keys are there, %d were acknowledged", len(r.Kvs), acked)
+		t.Errorf("got %d keys, but %d were acknowledged", len(r.Kvs), acked)
 	}
 	put(t, cl, "k", "goes on")
 	if state, _ := m.Stop(t); !state.Success() && state.ExitCode() > 0 {
@@ -119,14 +119,14 @@ func TestAFullDiskStopsTheMemberAndCostsNothingThatWasAcknowledged(t *testing.T)
 	}
 }
 
-// What a member has on its disk is enough to start again: room for a whole segment of its log isn't needed, nor any other.
+// A restart must not need free space, in particular not enough for a whole log segment.
 func TestAMemberOnAnAlmostFullDiskStartsAgain(t *testing.T) {
 	v := newVolume(t, "160m")
 	m := newMember(t, "m1")
 	m.Dir = filepath.Join(v.Dir, "data")
 	m.Start(t)
 	cl, value := connect(t, m.Client), strings.Repeat("x", 1<<20)
-	for i := range 70 { // the second segment of 64 MiB is in use, and a third doesn't fit
+	for i := range 70 { // reach the second 64 MiB segment; a third does not fit
 		put(t, cl, fmt.Sprintf("k%04d", i), value)
 	}
 	m.Stop(t)
@@ -140,7 +140,7 @@ func TestAMemberOnAnAlmostFullDiskStartsAgain(t *testing.T) {
 	cl = connect(t, m.Client)
 	put(t, cl, "k", "on a full disk")
 	if n := len(get(t, cl, "k", clientv3.WithPrefix(), clientv3.WithKeysOnly()).Kvs); n != 71 {
-		t.Errorf("%d keys are there, want 71", n)
+		t.Errorf("got %d keys, want 71", n)
 	}
 }
 
@@ -149,16 +149,16 @@ func TestAReadOnlyDiskIsRefusedAtStart(t *testing.T) {
 	m := newMember(t, "m1")
 	m.Dir = filepath.Join(v.Dir, "data")
 	v.mount(t, "ro")
-	refused(t, m, 1, "read-only file system", m.Dir)
+	requireStartFails(t, m, 1, "read-only file system", m.Dir)
 	v.mount(t, "rw")
 	m.Start(t)
 	put(t, connect(t, m.Client), "k", "v")
 	m.Kill()
 	v.mount(t, "ro")
-	refused(t, m, 1, "read-only file system", m.Dir)
+	requireStartFails(t, m, 1, "read-only file system", m.Dir)
 	v.mount(t, "rw")
 	m.Start(t)
 	if kv := get(t, connect(t, m.Client), "k").Kvs; len(kv) != 1 {
-		t.Errorf("what was written before: %v", kv)
+		t.Errorf("reading the earlier write: %v", kv)
 	}
 }

@@ -9,9 +9,8 @@ import (
 	"testing"
 )
 
-// requireRefusal checks how a program ended that couldn't do what it was asked
-// for: it exits with the code, and one line on stderr says what and why. What it
-// has logged before is not counted, if it is no error.
+// requireRefusal checks that a program exited with code and printed one error line on stderr that
+// contains all of wants. Earlier log lines are ignored unless they are errors.
 func requireRefusal(t *testing.T, r result, code int, wants ...string) {
 	t.Helper()
 	requireNoTrace(t, "muster", r.stdout+r.stderr)
@@ -35,13 +34,13 @@ func requireRefusal(t *testing.T, r result, code int, wants ...string) {
 	}
 	for _, want := range wants {
 		if !strings.Contains(plain[0], want) {
-			t.Errorf("%q doesn't say %q", plain[0], want)
+			t.Errorf("%q does not contain %q", plain[0], want)
 		}
 	}
 }
 
-// refused runs a member that must refuse to start.
-func refused(t *testing.T, m *Member, code int, wants ...string) {
+// requireStartFails runs a member and checks that it refuses to start.
+func requireStartFails(t *testing.T, m *Member, code int, wants ...string) {
 	t.Helper()
 	requireRefusal(t, runProgram(t, nil, "", muster, m.Flags()...), code, wants...)
 }
@@ -55,7 +54,7 @@ func writeFile(t *testing.T, name, content string) string {
 	return path
 }
 
-func TestMistakesOnTheCommandLineAreNamedWithTheirRemedy(t *testing.T) {
+func TestServerUsageErrorsSuggestRemedy(t *testing.T) {
 	tests := []struct {
 		name  string
 		args  []string
@@ -82,7 +81,7 @@ func TestMistakesOnTheCommandLineAreNamedWithTheirRemedy(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			m := newMember(t, "m1")
 			m.Args = test.args
-			refused(t, m, 2, test.wants...)
+			requireStartFails(t, m, 2, test.wants...)
 			if _, err := os.Stat(m.Dir); err == nil {
 				t.Error("a data directory was made")
 			}
@@ -90,7 +89,7 @@ func TestMistakesOnTheCommandLineAreNamedWithTheirRemedy(t *testing.T) {
 	}
 }
 
-func TestMistakesOfOtherCommandsAreNamedToo(t *testing.T) {
+func TestOtherCommandsReportUsageErrors(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		args  []string
@@ -123,7 +122,7 @@ func TestMistakesOfOtherCommandsAreNamedToo(t *testing.T) {
 	}
 }
 
-func TestAPortThatIsTakenEndsTheMemberBeforeItHasWrittenAnything(t *testing.T) {
+func TestPortInUseStopsMemberBeforeAnyWrite(t *testing.T) {
 	for _, flag := range []string{"--listen-client-urls", "--listen-peer-urls", "--dns-listen"} {
 		t.Run(flag, func(t *testing.T) {
 			m := newMember(t, "m1")
@@ -133,7 +132,7 @@ func TestAPortThatIsTakenEndsTheMemberBeforeItHasWrittenAnything(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer taken.Close()
-			refused(t, m, 1, flag, addr, "address already in use", "stop")
+			requireStartFails(t, m, 1, flag, addr, "address already in use", "stop")
 			if _, err := os.Stat(m.Dir); err == nil && flag != "--dns-listen" {
 				t.Error("a data directory was made")
 			}
@@ -143,20 +142,20 @@ func TestAPortThatIsTakenEndsTheMemberBeforeItHasWrittenAnything(t *testing.T) {
 	}
 }
 
-func TestADataDirectoryThatIsNotOursIsLeftAlone(t *testing.T) {
+func TestForeignDataDirectoryIsNotModified(t *testing.T) {
 	t.Run("of another cluster", func(t *testing.T) {
 		m := newMember(t, "m1")
 		m.Start(t)
 		put(t, connect(t, m.Client), "k", "v")
 		m.Stop(t)
 		other := newMember(t, "other", "--initial-cluster-token=other")
-		// A lone member may have any name and address. These flags describe one of two.
+		// A single member may change its name and address, so describe a two-member cluster.
 		other.Args = append(other.Args, "--initial-cluster=other=http://"+other.Peer+",second=http://"+freePort(t))
 		other.Dir = m.Dir
-		refused(t, other, 1, "belongs to another cluster", m.Dir, "--data-dir")
+		requireStartFails(t, other, 1, "belongs to another cluster", m.Dir, "--data-dir")
 		m.Start(t)
 		if kv := get(t, connect(t, m.Client), "k").Kvs; len(kv) != 1 {
-			t.Errorf("what was in it: %v", kv)
+			t.Errorf("the directory's original contents: %v", kv)
 		}
 	})
 	t.Run("in use", func(t *testing.T) {
@@ -164,7 +163,7 @@ func TestADataDirectoryThatIsNotOursIsLeftAlone(t *testing.T) {
 		m.Start(t)
 		other := newMember(t, "m1")
 		other.Dir = m.Dir
-		refused(t, other, 1, "in use by another process", m.Dir)
+		requireStartFails(t, other, 1, "in use by another process", m.Dir)
 		put(t, connect(t, m.Client), "k", "v")
 	})
 	t.Run("etcd's", func(t *testing.T) {
@@ -172,7 +171,7 @@ func TestADataDirectoryThatIsNotOursIsLeftAlone(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(m.Dir, "member", "wal"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		refused(t, m, 1, "etcd", m.Dir, "muster import")
+		requireStartFails(t, m, 1, "etcd", m.Dir, "muster import")
 		entries, err := os.ReadDir(m.Dir)
 		if err != nil || len(entries) != 1 {
 			t.Errorf("the directory holds %v now, %v; want member alone", entries, err)
@@ -183,7 +182,7 @@ func TestADataDirectoryThatIsNotOursIsLeftAlone(t *testing.T) {
 		if err := os.WriteFile(m.Dir, []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		refused(t, m, 1, "data directory", m.Dir)
+		requireStartFails(t, m, 1, "data directory", m.Dir)
 	})
 	t.Run("inside a file", func(t *testing.T) {
 		m := newMember(t, "m1")
@@ -191,6 +190,6 @@ func TestADataDirectoryThatIsNotOursIsLeftAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.Dir = filepath.Join(m.Dir, "data")
-		refused(t, m, 1, "data directory", m.Dir)
+		requireStartFails(t, m, 1, "data directory", m.Dir)
 	})
 }

@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func TestAValueOfTenMebibytesIsRefusedAndTheConnectionGoesOn(t *testing.T) {
+func TestOversizedValueIsRejectedWithoutClosingConnection(t *testing.T) {
 	m := newMember(t, "m1")
 	m.Start(t)
 	var dials int
@@ -31,9 +31,9 @@ func TestAValueOfTenMebibytesIsRefusedAndTheConnectionGoesOn(t *testing.T) {
 	}
 	defer cl.Close()
 	put(t, cl, "k", "before")
-	watch := cl.Watch(watching(t), "k")
+	watch := cl.Watch(watchContext(t), "k")
 	for _, size := range []int{1536 << 10, 2 << 20, 10 << 20} {
-		_, err := cl.Put(within(t, patience), "k", strings.Repeat("x", size))
+		_, err := cl.Put(within(t, waitTimeout), "k", strings.Repeat("x", size))
 		if err == nil || !strings.Contains(err.Error(), "too large") && !strings.Contains(err.Error(), "larger than max") {
 			t.Errorf("a value of %d bytes: %v", size, err)
 		}
@@ -49,15 +49,15 @@ func TestAValueOfTenMebibytesIsRefusedAndTheConnectionGoesOn(t *testing.T) {
 	}
 }
 
-func TestGarbageOnEveryPortHarmsNobody(t *testing.T) {
+func TestGarbageOnEveryPortIsHarmless(t *testing.T) {
 	c := startCluster(t, 3)
 	m := c.Members[0]
 	cl := connect(t, m.Client)
 	put(t, cl, "k", "v")
-	watch := cl.Watch(watching(t), "k", clientv3.WithCreatedNotify())
+	watch := cl.Watch(watchContext(t), "k", clientv3.WithCreatedNotify())
 	<-watch
 	for _, m := range c.Members {
-		awaitAnswer(t, m.DNS, webName, 0) // it has its index
+		awaitAnswer(t, m.DNS, webName, 0) // wait for the DNS index to load
 	}
 	term := statusOf(t, cl, m).RaftTerm
 
@@ -86,7 +86,7 @@ func TestGarbageOnEveryPortHarmsNobody(t *testing.T) {
 				t.Fatalf("%s: %v", addr, err)
 			}
 			conn.SetDeadline(time.Now().Add(time.Second))
-			_, _ = conn.Write(p) // the member may have hung up already
+			_, _ = conn.Write(p) // the member may have closed the connection
 			if tcp, ok := conn.(*net.TCPConn); ok {
 				tcp.CloseWrite()
 			}
@@ -116,7 +116,7 @@ func TestGarbageOnEveryPortHarmsNobody(t *testing.T) {
 		}
 		q := new(dns.Msg).SetQuestion("muster.internal.", dns.TypeSOA)
 		for _, network := range []string{"udp", "tcp"} {
-			r, _, err := (&dns.Client{Net: network, Timeout: patience}).Exchange(q, m.DNS)
+			r, _, err := (&dns.Client{Net: network, Timeout: waitTimeout}).Exchange(q, m.DNS)
 			if err != nil || len(r.Answer) != 1 {
 				t.Errorf("%s over %s: %v, %v", m.Name, network, r, err)
 			}
@@ -133,7 +133,7 @@ func TestGarbageOnEveryPortHarmsNobody(t *testing.T) {
 	}
 	for _, m := range c.Members {
 		if i := strings.Index(m.Log(), `"level":"error"`); i >= 0 {
-			t.Errorf("%s logged garbage as an error of its own: %s", m.Name, firstLine(m.Log()[i:]))
+			t.Errorf("%s logged malformed input as an error: %s", m.Name, firstLine(m.Log()[i:]))
 		}
 		if n := strings.Count(m.Log(), "\n"); n > 400 {
 			t.Errorf("%s logged %d lines: garbage must not fill the disk", m.Name, n)

@@ -20,11 +20,10 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// patience is for what takes a fraction of a second on a machine with nothing
-// else to do.
-const patience = 20 * time.Second
+// waitTimeout bounds operations that take a fraction of a second on an idle machine.
+const waitTimeout = 20 * time.Second
 
-// host is where all that the tests start listens.
+// host is the address on which all test processes listen.
 var host = cluster.Loopback
 
 func freePort(t *testing.T) string {
@@ -32,7 +31,7 @@ func freePort(t *testing.T) string {
 	return cluster.FreeAddrOn(t, host)
 }
 
-// Member is a muster server with ports and a directory of its own.
+// A Member is a muster server with its own ports and data directory.
 type Member struct {
 	cluster.Member
 	DNS      string // host:port
@@ -68,53 +67,53 @@ func newMember(t *testing.T, name string, args ...string) *Member {
 	return m
 }
 
-// Flags returns the command line after "muster".
+// Flags returns the member's command-line arguments.
 func (m *Member) Flags() []string {
 	return slices.Concat([]string{"server"}, m.Member.Flags(), []string{"--dns-listen=" + m.DNS}, cluster.FastElections, m.Args)
 }
 
-// Launch starts the program and doesn't wait for it.
+// Launch starts the member without waiting for it to become ready.
 func (m *Member) Launch(t *testing.T) {
 	t.Helper()
 	m.process = start(t, m.out, "", nil, cmp.Or(m.Program, muster), m.Flags()...)
 }
 
-// Start returns once the member serves.
+// Start starts the member and waits until it is ready.
 func (m *Member) Start(t *testing.T) {
 	t.Helper()
 	m.Launch(t)
 	m.AwaitReady(t)
 }
 
-// AwaitReady waits for the line that etcd's supervisors wait for.
+// AwaitReady waits for the etcd-compatible readiness line in the log.
 func (m *Member) AwaitReady(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if err := m.AwaitLine(ctx, cluster.ReadyLine); err != nil {
 		t.Fatalf("%s %v", m.Name, err)
 	}
 }
 
-// Stop is SIGTERM; it returns how the process ended and how long that took.
+// Stop sends SIGTERM and returns the exit state and the time that the shutdown took.
 func (m *Member) Stop(t *testing.T) (*os.ProcessState, time.Duration) {
 	t.Helper()
 	began := time.Now()
 	m.signal(t, syscall.SIGTERM)
-	state := m.wait(t, patience)
+	state := m.wait(t, waitTimeout)
 	return state, time.Since(began)
 }
 
-// Pause and Cont are SIGSTOP and SIGCONT.
+// Pause suspends the member with SIGSTOP.
 func (m *Member) Pause(t *testing.T) { t.Helper(); m.signal(t, syscall.SIGSTOP) }
 
-// Cont lets a paused process go on.
+// Cont resumes a paused member with SIGCONT.
 func (m *Member) Cont(t *testing.T) { t.Helper(); m.signal(t, syscall.SIGCONT) }
 
-// Cluster is members that know each other.
+// A Cluster is a group of members configured as peers.
 type Cluster struct{ Members []*Member }
 
-// newCluster makes a cluster of n members, not yet started.
+// newCluster returns a cluster of n members that have not been started.
 func newCluster(t *testing.T, n int, args ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{}
@@ -130,7 +129,7 @@ func newCluster(t *testing.T, n int, args ...string) *Cluster {
 	return c
 }
 
-// startCluster returns once all its members serve.
+// startCluster starts n members and waits until all are ready.
 func startCluster(t *testing.T, n int, args ...string) *Cluster {
 	t.Helper()
 	c := newCluster(t, n, args...)
@@ -143,7 +142,7 @@ func startCluster(t *testing.T, n int, args ...string) *Cluster {
 	return c
 }
 
-// Endpoints are all members' client addresses.
+// Endpoints returns the client addresses of all members.
 func (c *Cluster) Endpoints() []string {
 	var e []string
 	for _, m := range c.Members {
@@ -152,7 +151,7 @@ func (c *Cluster) Endpoints() []string {
 	return e
 }
 
-// Leader asks the members until one says that it leads.
+// Leader polls the members until one reports that it is the leader, and returns it.
 func (c *Cluster) Leader(t *testing.T, cl *clientv3.Client) *Member {
 	t.Helper()
 	var leader *Member
@@ -169,7 +168,7 @@ func (c *Cluster) Leader(t *testing.T, cl *clientv3.Client) *Member {
 	return leader
 }
 
-// MakeLeader returns once m has been made the leader.
+// MakeLeader transfers leadership to m and waits for the transfer to finish.
 func (c *Cluster) MakeLeader(t *testing.T, cl *clientv3.Client, m *Member) {
 	t.Helper()
 	eventually(t, m.Name+" leads", func() bool {
@@ -185,7 +184,7 @@ func (c *Cluster) MakeLeader(t *testing.T, cl *clientv3.Client, m *Member) {
 	})
 }
 
-// CatchUp returns once every member has applied all that was acknowledged.
+// CatchUp waits until every member has applied all acknowledged writes.
 func (c *Cluster) CatchUp(t *testing.T) {
 	t.Helper()
 	for _, m := range c.Members {
@@ -203,24 +202,24 @@ func memberStatus(t *testing.T, cl *clientv3.Client, m *Member) (*clientv3.Statu
 	return cl.Status(ctx, m.Client)
 }
 
-// statusOf is that of a member that runs, however busy the machine is.
+// statusOf returns the status of a running member, allowing for a busy machine.
 func statusOf(t *testing.T, cl *clientv3.Client, m *Member) *clientv3.StatusResponse {
 	t.Helper()
-	return must[*clientv3.StatusResponse](t)(cl.Status(within(t, patience), m.Client))
+	return must[*clientv3.StatusResponse](t)(cl.Status(within(t, waitTimeout), m.Client))
 }
 
-// connect opens etcd's official client.
+// connect returns an official etcd client for the endpoints.
 func connect(t *testing.T, endpoints ...string) *clientv3.Client {
 	t.Helper()
 	cfg := clientv3.Config{
 		Endpoints: endpoints, DialTimeout: 2 * time.Second, BackoffWaitBetween: 10 * time.Millisecond,
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
-			// gRPC waits for a second and more before it tries a dead server again.
+			// By default gRPC waits a second or more before it reconnects.
 			Backoff: backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond}, MinConnectTimeout: time.Second,
 		})},
 	}
-	if e, ok := entranceOf(endpoints[0]); ok {
-		e.open(t, &cfg)
+	if e, ok := rootLoginFor(endpoints[0]); ok {
+		e.configure(t, &cfg)
 	}
 	cl, err := clientv3.New(cfg)
 	if err != nil {
@@ -234,12 +233,12 @@ func withDialer(dial func(context.Context, string) (net.Conn, error)) []grpc.Dia
 	return []grpc.DialOption{grpc.WithContextDialer(dial)}
 }
 
-func eventually(t *testing.T, what string, is func() bool) {
+func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	cluster.Eventually(t, patience, 5*time.Millisecond, what, is)
+	cluster.Eventually(t, waitTimeout, 5*time.Millisecond, what, cond)
 }
 
-// within is a context for one call.
+// within returns a context that times out after d.
 func within(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)

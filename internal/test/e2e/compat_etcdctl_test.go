@@ -15,14 +15,14 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// etcdctl is etcd's own, of the release whose wire is spoken here.
+// etcdctl runs the etcdctl of the etcd release whose protocol Muster implements.
 type etcdctl struct{ path, endpoints string }
 
-// buildEtcdctl compiles it as the module beside this file pins it: what stands on
-// the PATH may be of any release, and print other things.
+// buildEtcdctl builds the version pinned in etcdctl/go.mod. An etcdctl on PATH could be any version
+// and print different output.
 func buildEtcdctl(t *testing.T) string {
 	t.Helper()
-	path, err := filepath.Abs("../../../bin/etcdctl") // kept there, so that it is linked once
+	path, err := filepath.Abs("../../../bin/etcdctl") // cached there to avoid relinking
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,13 +37,13 @@ func buildEtcdctl(t *testing.T) string {
 func (e etcdctl) env() []string {
 	vars := []string{"ETCDCTL_ENDPOINTS=" + e.endpoints}
 	first, _, _ := strings.Cut(e.endpoints, ",")
-	if login, ok := entranceOf(first); ok {
+	if login, ok := rootLoginFor(first); ok {
 		vars = append(vars, login.env()...)
 	}
 	return vars
 }
 
-// run returns what is printed on stdout; the command must succeed.
+// run runs a command that must succeed and returns its stdout.
 func (e etcdctl) run(t *testing.T, stdin string, args ...string) string {
 	t.Helper()
 	r := runProgram(t, e.env(), stdin, e.path, args...)
@@ -127,14 +127,14 @@ func (e etcdctl) testWatch(t *testing.T) {
 	w := e.start(t, "watch", "--prefix", "watch/", "--prev-kv", fmt.Sprint("--rev=", rev))
 	e.want(t, "OK\n", "put", "watch/a", "2")
 	e.want(t, "1\n", "del", "watch/a")
-	if err := w.AwaitLine(within(t, patience), "DELETE\nwatch/a\n2\nwatch/a\n\n"); err != nil {
+	if err := w.AwaitLine(within(t, waitTimeout), "DELETE\nwatch/a\n2\nwatch/a\n\n"); err != nil {
 		t.Error(err)
 	}
 	w.Kill()
 	if want := "PUT\nwatch/a\n1\nPUT\nwatch/a\n1\nwatch/a\n2\nDELETE\nwatch/a\n2\nwatch/a\n\n"; w.Log() != want {
 		t.Errorf("watch prints %q, want %q", w.Log(), want)
 	}
-	// A command for each event, told of it by its environment.
+	// etcdctl runs a command for each event and passes the event in environment variables.
 	file := filepath.Join(t.TempDir(), "events")
 	w = e.start(t, "watch", "watch/b", fmt.Sprint("--rev=", rev), "--", "sh", "-c", `echo "$ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE" >> `+file)
 	e.want(t, "OK\n", "put", "watch/b", "x")
@@ -162,7 +162,7 @@ func (e etcdctl) testLease(t *testing.T) {
 	}
 	e.want(t, "OK\n", "put", "lease/a", "1", "--lease="+id[1])
 	alive := e.start(t, "lease", "keep-alive", id[1])
-	if err := alive.AwaitLine(within(t, patience), "lease "+id[1]+" keepalived with TTL(2)\n"); err != nil {
+	if err := alive.AwaitLine(within(t, waitTimeout), "lease "+id[1]+" keepalived with TTL(2)\n"); err != nil {
 		t.Fatal(err)
 	}
 	if got := e.run(t, "", "lease", "timetolive", "--keys", id[1]); !regexp.MustCompile(`granted with TTL\(2s\), remaining\([012]s\), attached keys\(\[lease/a\]\)`).MatchString(got) {
@@ -183,7 +183,7 @@ func (e etcdctl) testLease(t *testing.T) {
 
 func (e etcdctl) testLock(t *testing.T) {
 	holder := e.start(t, "lock", "lock/x", "--ttl=5")
-	if err := holder.AwaitLine(within(t, patience), "lock/x/"); err != nil {
+	if err := holder.AwaitLine(within(t, waitTimeout), "lock/x/"); err != nil {
 		t.Fatal(err)
 	}
 	out := t.TempDir() + "/got-it"
@@ -195,8 +195,8 @@ func (e etcdctl) testLock(t *testing.T) {
 		t.Error("two hold the lock")
 	}
 	holder.signal(t, syscall.SIGINT)
-	holder.wait(t, patience)
-	if state := next.wait(t, patience); state.ExitCode() != 0 {
+	holder.wait(t, waitTimeout)
+	if state := next.wait(t, waitTimeout); state.ExitCode() != 0 {
 		t.Errorf("lock with a command: %v, %s", state, next.Log())
 	}
 	if _, err := os.Stat(out); err != nil {
@@ -206,18 +206,18 @@ func (e etcdctl) testLock(t *testing.T) {
 
 func (e etcdctl) testElect(t *testing.T) {
 	leader := e.start(t, "elect", "elect/x", "one")
-	if err := leader.AwaitLine(within(t, patience), "one\n"); err != nil {
+	if err := leader.AwaitLine(within(t, waitTimeout), "one\n"); err != nil {
 		t.Fatal(err)
 	}
 	observer := e.start(t, "elect", "--listen", "elect/x")
-	if err := observer.AwaitLine(within(t, patience), "one\n"); err != nil {
+	if err := observer.AwaitLine(within(t, waitTimeout), "one\n"); err != nil {
 		t.Fatal(err)
 	}
 	next := e.start(t, "elect", "elect/x", "two")
 	leader.signal(t, syscall.SIGINT)
-	leader.wait(t, patience)
+	leader.wait(t, waitTimeout)
 	for _, p := range []*process{next, observer} {
-		if err := p.AwaitLine(within(t, patience), "two\n"); err != nil {
+		if err := p.AwaitLine(within(t, waitTimeout), "two\n"); err != nil {
 			t.Error(err)
 		}
 	}
@@ -231,7 +231,7 @@ func (e etcdctl) testCompaction(t *testing.T) {
 	e.fails(t, 1, "etcdserver: mvcc: required revision has been compacted", "compaction", fmt.Sprint(rev))
 	e.fails(t, 1, "etcdserver: mvcc: required revision is a future revision", "compaction", fmt.Sprint(rev+1000))
 	w := e.start(t, "watch", "compact/a", fmt.Sprint("--rev=", rev+1))
-	if err := w.AwaitLine(within(t, patience), "PUT\ncompact/a\n2\n"); err != nil {
+	if err := w.AwaitLine(within(t, waitTimeout), "PUT\ncompact/a\n2\n"); err != nil {
 		t.Error(err)
 	}
 	w.Kill()

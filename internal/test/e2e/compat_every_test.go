@@ -13,10 +13,10 @@ import (
 	"go.etcd.io/etcd/client/v3/kubernetes"
 )
 
-// callError is what a call in a row was refused with.
+// callError wraps the error of a failed call in a table row.
 type callError struct{ error }
 
-// ok is what a call returned; a refusal ends the row.
+// ok returns v, or aborts the current row if err is not nil.
 func ok[T any](v T, err error) T {
 	if err != nil {
 		panic(callError{err})
@@ -24,7 +24,7 @@ func ok[T any](v T, err error) T {
 	return v
 }
 
-// outcome is what a row returns, or why a call in it was refused.
+// outcome runs row and returns its result or error as text.
 func outcome(row func() any) (text string) {
 	defer func() {
 		switch failed := recover().(type) {
@@ -38,11 +38,11 @@ func outcome(row func() any) (text string) {
 	return fmt.Sprint(row())
 }
 
-// TestEveryMethodOfEtcdsClientAnswers calls each once, in an order in which each finds what it needs; the tests of
-// compat_test.go look closer at those that matter most. A method that a later client brings has no row and fails it.
-func TestEveryMethodOfEtcdsClientAnswers(t *testing.T) {
+// TestEveryEtcdClientMethodWorks calls each method once, in dependency order. compat_test.go covers
+// the important ones in depth. The test fails if a newer client adds a method that has no row.
+func TestEveryEtcdClientMethodWorks(t *testing.T) {
 	c := startCluster(t, 1)
-	ctx := within(t, 2*patience)
+	ctx := within(t, 2*waitTimeout)
 	cl := connect(t, c.Endpoints()...)
 	first := c.Members[0].Client
 	var root *clientv3.Client
@@ -117,13 +117,15 @@ func TestEveryMethodOfEtcdsClientAnswers(t *testing.T) {
 
 		{"Maintenance.Status", "3.7.3", func() any { return ok(cl.Status(ctx, first)).Version }},
 		{"Maintenance.AlarmList", 0, func() any { return len(ok(cl.AlarmList(ctx)).Alarms) }},
-		{"Maintenance.AlarmDisarm", 0, func() any { return len(ok(cl.AlarmDisarm(ctx, new(clientv3.AlarmMember))).Alarms) }}, // all there are
+		// An empty AlarmMember disarms all alarms.
+		{"Maintenance.AlarmDisarm", 0, func() any { return len(ok(cl.AlarmDisarm(ctx, new(clientv3.AlarmMember))).Alarms) }},
 		{"Maintenance.Defragment", "done", func() any { return done(ok(cl.Defragment(ctx, first))) }},
 		{"Maintenance.HashKV", true, func() any { return ok(cl.HashKV(ctx, first, 0)).Hash != 0 }},
 		{"Maintenance.Downgrade", rpctypes.ErrorDesc(rpctypes.ErrGRPCInvalidDowngradeTargetVersion), func() any {
 			return ok(cl.Downgrade(ctx, clientv3.DowngradeValidate, "3.1.0"))
 		}},
-		{"Maintenance.Snapshot", 32, func() any { return ok(io.Copy(io.Discard, ok(cl.Snapshot(ctx)))) % 512 }}, // whole sectors and a sum
+		// A snapshot consists of 512-byte sectors and a 32-byte checksum.
+		{"Maintenance.Snapshot", 32, func() any { return ok(io.Copy(io.Discard, ok(cl.Snapshot(ctx)))) % 512 }},
 		{"Maintenance.SnapshotWithVersion", "3.7.0", func() any {
 			r := ok(cl.SnapshotWithVersion(ctx))
 			ok(io.Copy(io.Discard, r.Snapshot))
@@ -135,7 +137,7 @@ func TestEveryMethodOfEtcdsClientAnswers(t *testing.T) {
 		{"concurrency's locks", true, func() any {
 			mine, other := ok(concurrency.NewSession(cl)), ok(concurrency.NewSession(cl))
 			defer mine.Close()
-			other.Orphan() // keeps its lease and renews it no more
+			other.Orphan() // stop renewing the lease without revoking it
 			lock := concurrency.NewLocker(mine, "lock")
 			lock.Lock()
 			defer lock.Unlock()
@@ -150,7 +152,7 @@ func TestEveryMethodOfEtcdsClientAnswers(t *testing.T) {
 			return read("a")
 		}},
 		{"Kubernetes' client", "true 1 1 false new", func() any {
-			k := ok(kubernetes.New(clientv3.Config{Endpoints: c.Endpoints(), DialTimeout: patience}))
+			k := ok(kubernetes.New(clientv3.Config{Endpoints: c.Endpoints(), DialTimeout: waitTimeout}))
 			defer k.Close()
 			put := ok(k.Kubernetes.OptimisticPut(ctx, "/registry/a", []byte("new"), 0, kubernetes.PutOptions{}))
 			list := ok(k.Kubernetes.List(ctx, "/registry/", kubernetes.ListOptions{Limit: 5}))
@@ -176,7 +178,7 @@ func TestEveryMethodOfEtcdsClientAnswers(t *testing.T) {
 		{"Auth.AuthEnable", "done", func() any { return done(ok(cl.AuthEnable(ctx))) }},
 		{"Auth.AuthStatus", true, func() any { return ok(cl.AuthStatus(ctx)).Enabled }},
 		{"Auth.Authenticate", true, func() any {
-			root = ok(clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: "root", Password: "s", DialTimeout: patience}))
+			root = ok(clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: "root", Password: "s", DialTimeout: waitTimeout}))
 			return ok(cl.Authenticate(ctx, "root", "s")).Token != ""
 		}},
 		{"Auth.RoleGet", 1, func() any { return len(ok(root.RoleGet(ctx, "app")).Perm) }},
@@ -200,7 +202,7 @@ func TestEveryMethodOfEtcdsClientAnswers(t *testing.T) {
 	} {
 		for i := range api.NumMethod() {
 			if name := api.Name() + "." + api.Method(i).Name; !called[name] {
-				t.Errorf("%s is never called: give it a row", name)
+				t.Errorf("%s is never called: add a row for it", name)
 			}
 		}
 	}

@@ -47,7 +47,7 @@ func testRangeExtents(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 }
 
 func testRangeOrder(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	// Creation b a c, last change c b a, versions 1 2 3, values z y x.
+	// Create order: b a c. Modification order: c b a. Versions: 1 2 3. Values: z y x.
 	first := put(t, cl, p+"b", "0").Header.Revision
 	put(t, cl, p+"a", "0")
 	put(t, cl, p+"c", "z")
@@ -88,7 +88,7 @@ func testRangeOrder(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 func testRangeRevisions(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 	one := put(t, cl, p+"k", "1").Header.Revision
 	put(t, cl, p+"k", "2")
-	del := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, patience), p+"k")).Header.Revision
+	del := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, waitTimeout), p+"k")).Header.Revision
 	again := put(t, cl, p+"k", "3").Header.Revision
 	for rev, want := range map[int64]string{one - 1: "", one: "1", one + 1: "2", del: "", again: "3", 0: "3"} {
 		r := get(t, cl, p+"k", clientv3.WithRev(rev))
@@ -102,9 +102,9 @@ func testRangeRevisions(t *testing.T, c *Cluster, cl *clientv3.Client, p string)
 	}
 	kv := get(t, cl, p+"k").Kvs[0]
 	if kv.Version != 1 || kv.CreateRevision != again || kv.ModRevision != again {
-		t.Errorf("created anew: %v, want version 1 and revisions %d", kv, again)
+		t.Errorf("recreated key: %v, want version 1 and revisions %d", kv, again)
 	}
-	_, err := cl.Get(within(t, patience), p+"k", clientv3.WithRev(again+1000))
+	_, err := cl.Get(within(t, waitTimeout), p+"k", clientv3.WithRev(again+1000))
 	requireError(t, "future revision", err, rpctypes.ErrFutureRev)
 	for _, m := range c.Members {
 		member := connect(t, m.Client)
@@ -122,16 +122,16 @@ func testPutOptions(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	if r := put(t, cl, p+"k", "2", clientv3.WithPrevKV()); r.PrevKv == nil || string(r.PrevKv.Value) != "1" {
 		t.Errorf("previous value: %v", r.PrevKv)
 	}
-	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), 60))
+	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), 60))
 	put(t, cl, p+"k", "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease.ID))
 	put(t, cl, p+"k", "3", clientv3.WithIgnoreLease())
 	kv := get(t, cl, p+"k").Kvs[0]
 	if string(kv.Value) != "3" || kv.Lease != int64(lease.ID) || kv.Version != 4 {
 		t.Errorf("after ignoring value, then lease: %v", kv)
 	}
-	_, err := cl.Put(within(t, patience), p+"absent", "", clientv3.WithIgnoreValue())
+	_, err := cl.Put(within(t, waitTimeout), p+"absent", "", clientv3.WithIgnoreValue())
 	requireError(t, "ignore value of an absent key", err, rpctypes.ErrKeyNotFound)
-	_, err = cl.Put(within(t, patience), p+"k", "v", clientv3.WithLease(12345))
+	_, err = cl.Put(within(t, waitTimeout), p+"k", "v", clientv3.WithLease(12345))
 	requireError(t, "put under an unknown lease", err, rpctypes.ErrLeaseNotFound)
 }
 
@@ -140,22 +140,22 @@ func testDelete(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 		put(t, cl, p+k, k)
 	}
 	rev := get(t, cl, p).Header.Revision
-	r := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, patience), p+"x"))
+	r := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, waitTimeout), p+"x"))
 	if r.Deleted != 0 || r.Header.Revision != rev {
 		t.Errorf("delete of nothing: %v, want revision %d still", r, rev)
 	}
-	r = must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, patience), p+"b", clientv3.WithRange(p+"d"), clientv3.WithPrevKV()))
+	r = must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, waitTimeout), p+"b", clientv3.WithRange(p+"d"), clientv3.WithPrevKV()))
 	if r.Deleted != 2 || len(r.PrevKvs) != 2 || string(r.PrevKvs[0].Value) != "b" || r.Header.Revision != rev+1 {
 		t.Errorf("delete of a range: %v", r)
 	}
-	r = must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, patience), p, clientv3.WithPrefix()))
+	r = must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, waitTimeout), p, clientv3.WithPrefix()))
 	if r.Deleted != 2 || len(r.PrevKvs) != 0 || get(t, cl, p, clientv3.WithPrefix()).Count != 0 {
 		t.Errorf("delete of a prefix: %v", r)
 	}
 }
 
 func testTxnCompares(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), 60))
+	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), 60))
 	rev := put(t, cl, p+"k", "m").Header.Revision
 	put(t, cl, p+"k", "n", clientv3.WithLease(lease.ID))
 	k := p + "k"
@@ -178,13 +178,13 @@ func testTxnCompares(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 		{clientv3.Compare(clientv3.Value(p), "=", "n").WithPrefix(), true},
 		{clientv3.Compare(clientv3.ModRevision(p), ">", rev+1).WithPrefix(), false},
 	} {
-		r := must[*clientv3.TxnResponse](t)(cl.Txn(within(t, patience)).If(c.cmp).Then(clientv3.OpGet(k)).Commit())
+		r := must[*clientv3.TxnResponse](t)(cl.Txn(within(t, waitTimeout)).If(c.cmp).Then(clientv3.OpGet(k)).Commit())
 		if r.Succeeded != c.want || r.Succeeded != (len(r.Responses) == 1) {
 			t.Errorf("compare %d (%v): succeeded %v, %d responses", i, c.cmp, r.Succeeded, len(r.Responses))
 		}
 	}
-	// A txn is one revision, whatever it does; its reads see its writes.
-	r := must[*clientv3.TxnResponse](t)(cl.Txn(within(t, patience)).
+	// A transaction uses a single revision, and its reads see its own writes.
+	r := must[*clientv3.TxnResponse](t)(cl.Txn(within(t, waitTimeout)).
 		If(clientv3.Compare(clientv3.Version(k), "=", 99)).
 		Else(clientv3.OpPut(p+"x", "1"), clientv3.OpPut(p+"y", "1"), clientv3.OpGet(p+"x"), clientv3.OpDelete(k, clientv3.WithPrevKV())).Commit())
 	if r.Succeeded || r.Header.Revision != rev+2 || len(r.Responses) != 4 {
@@ -203,8 +203,8 @@ func testTxnNested(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	is := func(v string) []clientv3.Cmp {
 		return []clientv3.Cmp{clientv3.Compare(clientv3.Value(p+"k"), "=", v)}
 	}
-	// The inner compares see what was before the whole txn.
-	r := must[*clientv3.TxnResponse](t)(cl.Txn(within(t, patience)).If(is("1")...).Then(
+	// Nested comparisons see the state from before the outer transaction.
+	r := must[*clientv3.TxnResponse](t)(cl.Txn(within(t, waitTimeout)).If(is("1")...).Then(
 		clientv3.OpPut(p+"k", "2"),
 		clientv3.OpTxn(is("1"), []clientv3.Op{
 			clientv3.OpPut(p+"inner", "then"),
@@ -230,30 +230,30 @@ func testTxnNested(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 
 func testTxnRefused(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	rev := get(t, cl, p).Header.Revision
-	_, err := cl.Txn(within(t, patience)).Then(clientv3.OpPut(p+"k", "1"), clientv3.OpPut(p+"k", "2")).Commit()
+	_, err := cl.Txn(within(t, waitTimeout)).Then(clientv3.OpPut(p+"k", "1"), clientv3.OpPut(p+"k", "2")).Commit()
 	requireError(t, "two puts of one key", err, rpctypes.ErrDuplicateKey)
-	_, err = cl.Txn(within(t, patience)).Then(clientv3.OpPut(p+"k", "1"), clientv3.OpDelete(p, clientv3.WithPrefix())).Commit()
+	_, err = cl.Txn(within(t, waitTimeout)).Then(clientv3.OpPut(p+"k", "1"), clientv3.OpDelete(p, clientv3.WithPrefix())).Commit()
 	requireError(t, "a put and a delete of one key", err, rpctypes.ErrDuplicateKey)
-	_, err = cl.Txn(within(t, patience)).Then(clientv3.OpPut(p+"k", "1"),
+	_, err = cl.Txn(within(t, waitTimeout)).Then(clientv3.OpPut(p+"k", "1"),
 		clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(p+"k", "2")}, nil)).Commit()
 	requireError(t, "a put and a nested put of one key", err, rpctypes.ErrDuplicateKey)
 	ops := make([]clientv3.Op, 129)
 	for i := range ops {
 		ops[i] = clientv3.OpPut(fmt.Sprint(p, i), "")
 	}
-	_, err = cl.Txn(within(t, patience)).Then(ops...).Commit()
+	_, err = cl.Txn(within(t, waitTimeout)).Then(ops...).Commit()
 	requireError(t, "129 operations", err, rpctypes.ErrTooManyOps)
-	// An operation that fails takes the others with it.
-	_, err = cl.Txn(within(t, patience)).Then(clientv3.OpPut(p+"k", "1"), clientv3.OpPut(p+"l", "2", clientv3.WithLease(4711))).Commit()
+	// One failed operation aborts the whole transaction.
+	_, err = cl.Txn(within(t, waitTimeout)).Then(clientv3.OpPut(p+"k", "1"), clientv3.OpPut(p+"l", "2", clientv3.WithLease(4711))).Commit()
 	requireError(t, "a put under an unknown lease", err, rpctypes.ErrLeaseNotFound)
 	if r := get(t, cl, p, clientv3.WithPrefix()); r.Count != 0 || r.Header.Revision != rev {
 		t.Errorf("refused txns left %v at revision %d, want nothing at %d", r.Kvs, r.Header.Revision, rev)
 	}
-	must[*clientv3.TxnResponse](t)(cl.Txn(within(t, patience)).Then(ops[:128]...).Commit())
+	must[*clientv3.TxnResponse](t)(cl.Txn(within(t, waitTimeout)).Then(ops[:128]...).Commit())
 }
 
 func testErrors(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	ctx := within(t, patience)
+	ctx := within(t, waitTimeout)
 	_, err := cl.Get(ctx, "")
 	requireError(t, "get without key", err, rpctypes.ErrEmptyKey)
 	_, err = cl.Put(ctx, "", "v")
@@ -284,10 +284,10 @@ func testCompaction(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	old := put(t, cl, p+"k", "1").Header.Revision
 	put(t, cl, p+"k", "2")
 	rev := put(t, cl, p+"k", "3").Header.Revision
-	must[*clientv3.CompactResponse](t)(cl.Compact(within(t, patience), rev-1, clientv3.WithCompactPhysical()))
-	_, err := cl.Get(within(t, patience), p+"k", clientv3.WithRev(old))
+	must[*clientv3.CompactResponse](t)(cl.Compact(within(t, waitTimeout), rev-1, clientv3.WithCompactPhysical()))
+	_, err := cl.Get(within(t, waitTimeout), p+"k", clientv3.WithRev(old))
 	requireError(t, "get before the compaction", err, rpctypes.ErrCompacted)
-	_, err = cl.Compact(within(t, patience), rev-1)
+	_, err = cl.Compact(within(t, waitTimeout), rev-1)
 	requireError(t, "compaction once more", err, rpctypes.ErrCompacted)
 	for at, want := range map[int64]string{rev - 1: "2", rev: "3"} {
 		if r := get(t, cl, p+"k", clientv3.WithRev(at)); len(r.Kvs) != 1 || string(r.Kvs[0].Value) != want {

@@ -15,7 +15,7 @@ import (
 )
 
 func testLease(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
-	ctx := within(t, patience)
+	ctx := within(t, waitTimeout)
 	a := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(ctx, 60))
 	b := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(ctx, 60))
 	if a.ID == 0 || a.ID == b.ID || a.TTL != 60 {
@@ -31,7 +31,7 @@ func testLease(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 	if ttl.GrantedTTL != 60 || ttl.TTL < 50 || ttl.TTL > 60 || len(ttl.Keys) != 2 || string(ttl.Keys[0]) != p+"1" || string(ttl.Keys[1]) != p+"2" {
 		t.Errorf("time to live: %v", ttl)
 	}
-	c.CatchUp(t) // the list is each member's own
+	c.CatchUp(t) // each member lists leases from its local state
 	all := must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(ctx))
 	for _, id := range []clientv3.LeaseID{a.ID, b.ID} {
 		if !slices.ContainsFunc(all.Leases, func(l clientv3.LeaseStatus) bool { return l.ID == id }) {
@@ -49,12 +49,12 @@ func testLease(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 }
 
 func testLeaseExpiry(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	ctx, stop := context.WithCancel(watching(t))
+	ctx, stop := context.WithCancel(watchContext(t))
 	defer stop()
 	l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(ctx, 2))
 	put(t, cl, p+"b", "", clientv3.WithLease(l.ID))
 	rev := put(t, cl, p+"a", "", clientv3.WithLease(l.ID)).Header.Revision
-	gone := cl.Watch(watching(t), p, clientv3.WithPrefix(), clientv3.WithRev(rev+1))
+	gone := cl.Watch(watchContext(t), p, clientv3.WithPrefix(), clientv3.WithRev(rev+1))
 	alive, err := cl.KeepAlive(ctx, l.ID)
 	if err != nil {
 		t.Fatal(err)
@@ -72,15 +72,15 @@ func testLeaseExpiry(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	}
 	stop()
 	r := <-gone
-	// Both keys in one revision, in order.
+	// Both keys must be deleted in one revision, in key order.
 	if len(r.Events) != 2 || eventText(r.Events[0], p) != "-a" || eventText(r.Events[1], p) != "-b" || r.Events[0].Kv.ModRevision != r.Events[1].Kv.ModRevision {
 		t.Errorf("the expiry: %v", r.Events)
 	}
-	// clientv3 may have sent one more after the last that was seen here.
+	// clientv3 may have sent another keepalive after the last one observed here.
 	if took := time.Since(last); took < 1900*time.Millisecond || took > 6*time.Second {
 		t.Errorf("expired %v after the last keep-alive, want 2 s and a bit", took)
 	}
-	if r, err := cl.TimeToLive(within(t, patience), l.ID); err != nil || r.TTL != -1 {
+	if r, err := cl.TimeToLive(within(t, waitTimeout), l.ID); err != nil || r.TTL != -1 {
 		t.Errorf("time to live of an expired lease: %v, %v", r, err)
 	}
 }
@@ -103,7 +103,7 @@ func testMutex(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 		m := concurrency.NewMutex(session(t, cl), p+"lock")
 		wg.Go(func() {
 			for range rounds {
-				if err := m.Lock(within(t, patience)); err != nil {
+				if err := m.Lock(within(t, waitTimeout)); err != nil {
 					t.Error(err)
 					return
 				}
@@ -112,7 +112,7 @@ func testMutex(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 				}
 				entered.Add(1)
 				inside.Add(-1)
-				if err := m.Unlock(within(t, patience)); err != nil {
+				if err := m.Unlock(within(t, waitTimeout)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -122,18 +122,18 @@ func testMutex(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	if n := entered.Load(); n != contenders*rounds {
 		t.Errorf("locked %d times", n)
 	}
-	// What a dead holder held, its lease gives up.
+	// A dead holder's lock is released when its lease ends.
 	dead, heir := session(t, cl), session(t, cl)
 	held := concurrency.NewMutex(dead, p+"lock")
-	if err := held.Lock(within(t, patience)); err != nil {
+	if err := held.Lock(within(t, waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	next := concurrency.NewMutex(heir, p+"lock")
-	if err := next.TryLock(within(t, patience)); !errors.Is(err, concurrency.ErrLocked) {
+	if err := next.TryLock(within(t, waitTimeout)); !errors.Is(err, concurrency.ErrLocked) {
 		t.Errorf("try lock: %v, want %v", err, concurrency.ErrLocked)
 	}
-	must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(within(t, patience), dead.Lease()))
-	if err := next.Lock(within(t, patience)); err != nil {
+	must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(within(t, waitTimeout), dead.Lease()))
+	if err := next.Lock(within(t, waitTimeout)); err != nil {
 		t.Error(err)
 	}
 }
@@ -141,10 +141,10 @@ func testMutex(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 func testElection(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	one, two := session(t, cl), session(t, cl)
 	first, second := concurrency.NewElection(one, p+"e"), concurrency.NewElection(two, p+"e")
-	if err := first.Campaign(within(t, patience), "first"); err != nil {
+	if err := first.Campaign(within(t, waitTimeout), "first"); err != nil {
 		t.Fatal(err)
 	}
-	observed := second.Observe(watching(t))
+	observed := second.Observe(watchContext(t))
 	leader := func(want string) {
 		t.Helper()
 		select {
@@ -152,25 +152,25 @@ func testElection(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 			if len(r.Kvs) != 1 || string(r.Kvs[0].Value) != want {
 				t.Errorf("observed %v, want %s", r.Kvs, want)
 			}
-		case <-within(t, patience).Done():
+		case <-within(t, waitTimeout).Done():
 			t.Fatalf("%s wasn't observed", want)
 		}
 	}
 	leader("first")
 	won := make(chan error, 1)
-	go func() { won <- second.Campaign(within(t, patience), "second") }()
-	if err := first.Proclaim(within(t, patience), "first again"); err != nil {
+	go func() { won <- second.Campaign(within(t, waitTimeout), "second") }()
+	if err := first.Proclaim(within(t, waitTimeout), "first again"); err != nil {
 		t.Fatal(err)
 	}
 	leader("first again")
-	if err := first.Resign(within(t, patience)); err != nil {
+	if err := first.Resign(within(t, waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-won; err != nil {
 		t.Fatal(err)
 	}
 	leader("second")
-	r, err := first.Leader(within(t, patience))
+	r, err := first.Leader(within(t, waitTimeout))
 	if err != nil || string(r.Kvs[0].Value) != "second" {
 		t.Errorf("leader: %v, %v", r, err)
 	}

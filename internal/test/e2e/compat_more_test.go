@@ -19,14 +19,14 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// What comes with etcd's client beside the client itself.
+// The tests in this file cover the helper packages that ship with etcd's client.
 
 func testNamespace(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 	inside := connect(t, c.Endpoints()...)
 	inside.KV, inside.Watcher, inside.Lease = namespace.NewKV(inside.KV, p), namespace.NewWatcher(inside.Watcher, p), namespace.NewLease(inside.Lease, p)
 	created := put(t, inside, "a", "1").Header.Revision
 	put(t, cl, p+"b", "2")
-	requireEvents(t, inside.Watch(watching(t), "", clientv3.WithPrefix(), clientv3.WithRev(created)), "", "+a=1", "+b=2")
+	requireEvents(t, inside.Watch(watchContext(t), "", clientv3.WithPrefix(), clientv3.WithRev(created)), "", "+a=1", "+b=2")
 	if got := keys(get(t, inside, "", clientv3.WithFromKey()), ""); got != "ab" {
 		t.Errorf("keys inside: %q", got)
 	}
@@ -42,20 +42,20 @@ func testNaming(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	}
 	service := grpc.NewServer()
 	grpc_health_v1.RegisterHealthServer(service, health.NewServer())
-	go func() { _ = service.Serve(listener) }() // until it is stopped
+	go func() { _ = service.Serve(listener) }() // returns when the server is stopped
 	defer service.Stop()
 
 	m := must[endpoints.Manager](t)(endpoints.NewManager(cl, p+"service"))
-	updates := must[endpoints.WatchChannel](t)(m.NewWatchChannel(watching(t)))
-	if err := m.AddEndpoint(within(t, patience), p+"service/1", endpoints.Endpoint{Addr: listener.Addr().String()}); err != nil {
+	updates := must[endpoints.WatchChannel](t)(m.NewWatchChannel(watchContext(t)))
+	if err := m.AddEndpoint(within(t, waitTimeout), p+"service/1", endpoints.Endpoint{Addr: listener.Addr().String()}); err != nil {
 		t.Fatal(err)
 	}
 	for u := range updates {
-		if len(u) == 0 { // there was nothing at first
+		if len(u) == 0 { // the initial update is empty
 			continue
 		}
 		if u[0].Op != endpoints.Add || u[0].Endpoint.Addr != listener.Addr().String() {
-			t.Errorf("the manager is told %v", u[0])
+			t.Errorf("unexpected endpoint update %v", u[0])
 		}
 		break
 	}
@@ -66,7 +66,7 @@ func testNaming(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	found := must[*grpc.ClientConn](t)(grpc.NewClient("etcd:///"+p+"service",
 		grpc.WithResolvers(byName), grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer found.Close()
-	if _, err := grpc_health_v1.NewHealthClient(found).Check(within(t, patience), &grpc_health_v1.HealthCheckRequest{}); err != nil {
+	if _, err := grpc_health_v1.NewHealthClient(found).Check(within(t, waitTimeout), &grpc_health_v1.HealthCheckRequest{}); err != nil {
 		t.Errorf("a service found by its name: %v", err)
 	}
 }
@@ -82,14 +82,14 @@ func testLeasing(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 		t.Fatal(err)
 	}
 	defer otherDone()
-	ctx := within(t, patience)
+	ctx := within(t, waitTimeout)
 	must[*clientv3.PutResponse](t)(owner.Put(ctx, p+"k", "1"))
 	for _, kv := range []clientv3.KV{owner, other, owner} {
 		if r := must[*clientv3.GetResponse](t)(kv.Get(ctx, p+"k")); len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "1" {
 			t.Errorf("read %v", r.Kvs)
 		}
 	}
-	// The owner gives the key up for who writes it, and reads what that one wrote.
+	// The owner releases the key when another client writes it, and then reads the new value.
 	must[*clientv3.PutResponse](t)(other.Put(ctx, p+"k", "2"))
 	if r := must[*clientv3.GetResponse](t)(owner.Get(ctx, p+"k")); string(r.Kvs[0].Value) != "2" {
 		t.Errorf("the owner still reads %v", r.Kvs)
@@ -98,12 +98,12 @@ func testLeasing(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 
 func testMirror(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	var want []string
-	for i := range 1100 { // more than it asks for at a time
+	for i := range 1100 { // more than one page
 		want = append(want, fmt.Sprintf("%s%04d", p, i))
 		put(t, cl, want[i], "")
 	}
 	s := mirror.NewSyncer(cl, p, 0)
-	pages, errs := s.SyncBase(within(t, patience))
+	pages, errs := s.SyncBase(within(t, waitTimeout))
 	var got []string
 	for r := range pages {
 		for _, kv := range r.Kvs {
@@ -113,19 +113,19 @@ func testMirror(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	if err := <-errs; err != nil || !slices.Equal(got, want) {
 		t.Errorf("%d keys mirrored of %d: %v", len(got), len(want), err)
 	}
-	updates := s.SyncUpdates(watching(t))
+	updates := s.SyncUpdates(watchContext(t))
 	put(t, cl, p+"new", "1")
 	requireEvents(t, updates, p, "+new=1")
 }
 
-// What was read once is not unread by asking a member that lags.
+// Reading from a lagging member must not return an older revision than an earlier read.
 func testOrdering(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	ctx := within(t, patience)
+	ctx := within(t, waitTimeout)
 	for i := range 10 {
 		kv, want := ordering.NewKV(cl.KV, ordering.NewOrderViolationSwitchEndpointClosure(cl)), fmt.Sprint(i)
 		must[*clientv3.PutResponse](t)(kv.Put(ctx, p+"k", want))
 		must[*clientv3.GetResponse](t)(kv.Get(ctx, p+"k"))
-		for range 3 { // the client asks another member each time
+		for range 3 { // the client rotates through the members
 			if r := must[*clientv3.GetResponse](t)(kv.Get(ctx, p+"k", clientv3.WithSerializable())); len(r.Kvs) != 1 || string(r.Kvs[0].Value) != want {
 				t.Errorf("read %v after %s", r.Kvs, want)
 			}

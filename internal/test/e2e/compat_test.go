@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// compatTest is one thing that works with etcd's official client. It has the
-// prefix p of the key space to itself, but revisions are shared.
+// A compatTest checks one feature with etcd's official client. It has exclusive use of the key
+// prefix p, but shares revisions with other tests.
 type compatTest struct {
 	name string
 	run  func(t *testing.T, c *Cluster, cl *clientv3.Client, p string)
@@ -65,10 +65,11 @@ func runCompat(t *testing.T, c *Cluster) {
 	}
 }
 
-// Many programs always log in, and go on if they are told that they needn't.
+// Many programs always authenticate, and continue if the server replies that authentication is
+// disabled.
 func TestCompatLoginWithoutUsers(t *testing.T) {
 	c := startCluster(t, 1)
-	cl, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), DialTimeout: patience, Username: "vault", Password: "secret"})
+	cl, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), DialTimeout: waitTimeout, Username: "vault", Password: "secret"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +77,7 @@ func TestCompatLoginWithoutUsers(t *testing.T) {
 	put(t, cl, "k", "v")
 }
 
-// must makes a test of what a call returned.
+// must returns a function that fails the test if err is not nil and otherwise returns v.
 func must[T any](t *testing.T) func(v T, err error) T {
 	return func(v T, err error) T {
 		t.Helper()
@@ -89,7 +90,7 @@ func must[T any](t *testing.T) func(v T, err error) T {
 
 func put(t *testing.T, cl *clientv3.Client, key, value string, opts ...clientv3.OpOption) *clientv3.PutResponse {
 	t.Helper()
-	r, err := cl.Put(within(t, patience), key, value, opts...)
+	r, err := cl.Put(within(t, waitTimeout), key, value, opts...)
 	if err != nil {
 		t.Fatalf("put %s: %v", key, err)
 	}
@@ -98,14 +99,14 @@ func put(t *testing.T, cl *clientv3.Client, key, value string, opts ...clientv3.
 
 func get(t *testing.T, cl *clientv3.Client, key string, opts ...clientv3.OpOption) *clientv3.GetResponse {
 	t.Helper()
-	r, err := cl.Get(within(t, patience), key, opts...)
+	r, err := cl.Get(within(t, waitTimeout), key, opts...)
 	if err != nil {
 		t.Fatalf("get %s: %v", key, err)
 	}
 	return r
 }
 
-// keys are a reply's, without the prefix.
+// keys returns the keys in r without prefix.
 func keys(r *clientv3.GetResponse, prefix string) string {
 	s := ""
 	for _, kv := range r.Kvs {
@@ -123,7 +124,7 @@ func requireError(t *testing.T, what string, err, want error) {
 
 func testMembers(t *testing.T, c *Cluster, cl *clientv3.Client, _ string) {
 	put(t, cl, "members", "x")
-	r := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, patience)))
+	r := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, waitTimeout)))
 	if len(r.Members) != len(c.Members) {
 		t.Fatalf("members: %v", r.Members)
 	}
@@ -147,15 +148,15 @@ func testMembers(t *testing.T, c *Cluster, cl *clientv3.Client, _ string) {
 			t.Errorf("status of %s: %v", m.Name, st)
 		}
 		one := connect(t, m.Client)
-		h, err := grpc_health_v1.NewHealthClient(one.ActiveConnection()).Check(within(t, patience), &grpc_health_v1.HealthCheckRequest{})
+		h, err := grpc_health_v1.NewHealthClient(one.ActiveConnection()).Check(within(t, waitTimeout), &grpc_health_v1.HealthCheckRequest{})
 		if err != nil || h.Status != grpc_health_v1.HealthCheckResponse_SERVING {
 			t.Errorf("health of %s: %v, %v", m.Name, h, err)
 		}
 	}
 	if len(leaders) != 1 || leaders[0] {
-		t.Errorf("leaders %v: want all members to name one", leaders)
+		t.Errorf("leaders = %v, want the same on all members", leaders)
 	}
-	// Every member serves alone, reads and writes alike.
+	// Each member serves both reads and writes as the client's only endpoint.
 	for i, m := range c.Members {
 		one := connect(t, m.Client)
 		want := fmt.Sprint(i)
@@ -164,8 +165,7 @@ func testMembers(t *testing.T, c *Cluster, cl *clientv3.Client, _ string) {
 			t.Errorf("%s doesn't read its own write: %v", m.Name, got.Kvs)
 		}
 	}
-	// What isn't there yet says so, by name.
-	_, err := cl.HashKV(within(t, patience), c.Members[0].Client, 0)
+	_, err := cl.HashKV(within(t, waitTimeout), c.Members[0].Client, 0)
 	if status.Code(err) != codes.Unimplemented && err != nil {
 		t.Errorf("HashKV: %v, want an answer or Unimplemented", err)
 	}

@@ -11,12 +11,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// requireEvents reads a watch until it has told of as many events as are
-// wanted, each as "+key=value" or "-key", with "(previous)" behind it.
+// requireEvents reads len(want) events and compares them with want. An event is written as
+// "+key=value" or "-key", optionally followed by "(previous)".
 func requireEvents(t *testing.T, ch clientv3.WatchChan, prefix string, want ...string) {
 	t.Helper()
 	var got []string
-	ctx := within(t, patience)
+	ctx := within(t, waitTimeout)
 	for len(got) < len(want) {
 		select {
 		case r, ok := <-ch:
@@ -27,11 +27,11 @@ func requireEvents(t *testing.T, ch clientv3.WatchChan, prefix string, want ...s
 				got = append(got, eventText(e, prefix))
 			}
 		case <-ctx.Done():
-			t.Fatalf("the watch told of %q only, want %q", got, want)
+			t.Fatalf("the watch delivered only %q, want %q", got, want)
 		}
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("the watch told of %q, want %q", got, want)
+		t.Errorf("the watch delivered %q, want %q", got, want)
 	}
 }
 
@@ -46,8 +46,8 @@ func eventText(e *clientv3.Event, prefix string) string {
 	return s
 }
 
-// watching is a context for a watch, which ends with the test.
-func watching(t *testing.T) context.Context {
+// watchContext returns a context that is canceled when the test ends.
+func watchContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(t.Context()))
 	t.Cleanup(cancel)
 	return ctx
@@ -56,10 +56,10 @@ func watching(t *testing.T) context.Context {
 func testWatchRevisions(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	first := put(t, cl, p+"k", "1").Header.Revision
 	put(t, cl, p+"k", "2")
-	must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, patience), p+"k"))
-	past := cl.Watch(watching(t), p+"k", clientv3.WithRev(first))
-	second := cl.Watch(watching(t), p+"k", clientv3.WithRev(first+1))
-	future := cl.Watch(watching(t), p+"k", clientv3.WithRev(first+4), clientv3.WithCreatedNotify())
+	must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, waitTimeout), p+"k"))
+	past := cl.Watch(watchContext(t), p+"k", clientv3.WithRev(first))
+	second := cl.Watch(watchContext(t), p+"k", clientv3.WithRev(first+1))
+	future := cl.Watch(watchContext(t), p+"k", clientv3.WithRev(first+4), clientv3.WithCreatedNotify())
 	if r := <-future; !r.Created || len(r.Events) > 0 {
 		t.Fatalf("created notification: %v", r)
 	}
@@ -73,14 +73,14 @@ func testWatchRevisions(t *testing.T, _ *Cluster, cl *clientv3.Client, p string)
 func testWatchOptions(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	rev := put(t, cl, p+"a", "0").Header.Revision
 	from := func(opts ...clientv3.OpOption) clientv3.WatchChan {
-		return cl.Watch(watching(t), p, append(opts, clientv3.WithPrefix(), clientv3.WithRev(rev+1))...)
+		return cl.Watch(watchContext(t), p, append(opts, clientv3.WithPrefix(), clientv3.WithRev(rev+1))...)
 	}
 	all, noPut, noDelete := from(clientv3.WithPrevKV()), from(clientv3.WithFilterPut()), from(clientv3.WithFilterDelete())
-	some := cl.Watch(watching(t), p+"b", clientv3.WithRange(p+"c"), clientv3.WithRev(rev+1))
+	some := cl.Watch(watchContext(t), p+"b", clientv3.WithRange(p+"c"), clientv3.WithRev(rev+1))
 	put(t, cl, p+"a", "1")
 	put(t, cl, p+"b", "2")
 	put(t, cl, p+"c", "3")
-	must[*clientv3.TxnResponse](t)(cl.Txn(within(t, patience)).Then(
+	must[*clientv3.TxnResponse](t)(cl.Txn(within(t, waitTimeout)).Then(
 		clientv3.OpDelete(p+"a"), clientv3.OpPut(p+"b", "4"), clientv3.OpDelete(p+"c", clientv3.WithFromKey(), clientv3.WithRange(p+"d"))).Commit())
 	requireEvents(t, all, p, "+a=1(0)", "+b=2", "+c=3", "-a(1)", "+b=4(2)", "-c(3)")
 	requireEvents(t, noPut, p, "-a", "-c")
@@ -89,15 +89,15 @@ func testWatchOptions(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 }
 
 func testWatchProgress(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	ctx := watching(t)
+	ctx := watchContext(t)
 	ch := cl.Watch(ctx, p+"k", clientv3.WithCreatedNotify())
 	<-ch
 	put(t, cl, p+"k", "1")
 	requireEvents(t, ch, p, "+k=1")
 	rev := put(t, cl, p+"other", "1").Header.Revision
-	deadline := within(t, patience)
+	deadline := within(t, waitTimeout)
 	for {
-		// A member that is behind answers with where it stands.
+		// A lagging member replies with its own, older revision.
 		if err := cl.RequestProgress(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +116,7 @@ func testWatchProgress(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) 
 }
 
 func testWatchFragments(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	// One txn whose events, with previous values, are more than a response may hold.
+	// With previous values, the events of this transaction exceed the size limit of a response.
 	big := strings.Repeat("x", 32<<10)
 	ops := make([]clientv3.Op, 40)
 	for i := range ops {
@@ -124,9 +124,9 @@ func testWatchFragments(t *testing.T, _ *Cluster, cl *clientv3.Client, p string)
 	}
 	var rev int64
 	for range 2 {
-		rev = must[*clientv3.TxnResponse](t)(cl.Txn(within(t, patience)).Then(ops...).Commit()).Header.Revision
+		rev = must[*clientv3.TxnResponse](t)(cl.Txn(within(t, waitTimeout)).Then(ops...).Commit()).Header.Revision
 	}
-	ch := cl.Watch(watching(t), p, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithFragment(), clientv3.WithRev(rev))
+	ch := cl.Watch(watchContext(t), p, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithFragment(), clientv3.WithRev(rev))
 	for got := 0; got < len(ops); {
 		select {
 		case r := <-ch:
@@ -139,7 +139,7 @@ func testWatchFragments(t *testing.T, _ *Cluster, cl *clientv3.Client, p string)
 				}
 				got++
 			}
-		case <-within(t, patience).Done():
+		case <-within(t, waitTimeout).Done():
 			t.Fatalf("%d events of %d", got, len(ops))
 		}
 	}
@@ -148,22 +148,22 @@ func testWatchFragments(t *testing.T, _ *Cluster, cl *clientv3.Client, p string)
 func testWatchEnds(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 	rev := put(t, cl, p+"k", "1").Header.Revision
 	put(t, cl, p+"k", "2")
-	must[*clientv3.CompactResponse](t)(cl.Compact(within(t, patience), rev+1))
-	c.CatchUp(t) // a member that is behind may still serve it
-	r := <-cl.Watch(watching(t), p+"k", clientv3.WithRev(rev))
+	must[*clientv3.CompactResponse](t)(cl.Compact(within(t, waitTimeout), rev+1))
+	c.CatchUp(t) // a lagging member may still serve the revision
+	r := <-cl.Watch(watchContext(t), p+"k", clientv3.WithRev(rev))
 	requireError(t, "watch of what is compacted", r.Err(), rpctypes.ErrCompacted)
 	if r.CompactRevision != rev+1 || !r.Canceled {
-		t.Errorf("watch of what is compacted: %+v, want compact revision %d", r, rev+1)
+		t.Errorf("watch from a compacted revision: %+v, want compact revision %d", r, rev+1)
 	}
-	requireEvents(t, cl.Watch(watching(t), p+"k", clientv3.WithRev(rev+1)), p, "+k=2")
+	requireEvents(t, cl.Watch(watchContext(t), p+"k", clientv3.WithRev(rev+1)), p, "+k=2")
 
-	stays := cl.Watch(watching(t), p+"k", clientv3.WithCreatedNotify())
+	stays := cl.Watch(watchContext(t), p+"k", clientv3.WithCreatedNotify())
 	<-stays
-	ctx, cancel := context.WithCancel(watching(t))
+	ctx, cancel := context.WithCancel(watchContext(t))
 	goes := cl.Watch(ctx, p+"k", clientv3.WithCreatedNotify())
 	<-goes
 	cancel()
-	for range goes { // closed in the end
+	for range goes { // wait for the channel to close
 	}
 	put(t, cl, p+"k", "3")
 	requireEvents(t, stays, p, "+k=3")
@@ -171,7 +171,7 @@ func testWatchEnds(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 
 func testWatchMany(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	const watches = 200
-	ctx := watching(t)
+	ctx := watchContext(t)
 	chans := make([]clientv3.WatchChan, watches)
 	for i := range chans {
 		chans[i] = cl.Watch(ctx, fmt.Sprint(p, i), clientv3.WithCreatedNotify())

@@ -20,13 +20,13 @@ import (
 
 const (
 	webName = "web.default.svc.muster.internal."
-	// sidecarTTL is the shortest that a registrar takes.
+	// sidecarTTL is the shortest TTL that a registrar accepts.
 	sidecarTTL = 3 * time.Second
 )
 
-// ask returns how many SRV records a name has, and the response code; -1 if
-// there was no answer.
-func ask(server, name string) (records, code int) {
+// querySRV returns the number of SRV records for name and the response code, or -1 if the server
+// did not respond.
+func querySRV(server, name string) (records, code int) {
 	c := dns.Client{Timeout: time.Second}
 	r, _, err := c.Exchange(new(dns.Msg).SetQuestion(name, dns.TypeSRV), server)
 	if err != nil {
@@ -35,12 +35,11 @@ func ask(server, name string) (records, code int) {
 	return len(r.Answer), r.Rcode
 }
 
-// awaitAnswer asks, without a pause, until the name has so many records, and
-// returns when it had.
+// awaitAnswer polls without delay until name has want records, and returns that time.
 func awaitAnswer(t *testing.T, server, name string, want int) time.Time {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; {
-		records, code := ask(server, name)
+	for deadline := time.Now().Add(waitTimeout); ; {
+		records, code := querySRV(server, name)
 		now := time.Now()
 		if records == want && (code == dns.RcodeSuccess || code == dns.RcodeNameError) {
 			return now
@@ -51,8 +50,8 @@ func awaitAnswer(t *testing.T, server, name string, want int) time.Time {
 	}
 }
 
-// sidecar starts a registrar for a service.
-func sidecar(t *testing.T, c *Cluster, name string, args ...string) *process {
+// startSidecar starts a registrar for a service.
+func startSidecar(t *testing.T, c *Cluster, name string, args ...string) *process {
 	t.Helper()
 	return start(t, program.NewOutput(), t.TempDir(), nil, muster, append([]string{
 		"registrar", "run", "--name=" + name, "--id=" + name + "-1", "--addr=127.0.0.1", "--ttl=" + sidecarTTL.String(),
@@ -60,8 +59,8 @@ func sidecar(t *testing.T, c *Cluster, name string, args ...string) *process {
 	}, args...)...)
 }
 
-// registered returns the moment a watcher is told of the instance.
-func registered(t *testing.T, ch clientv3.WatchChan) time.Time {
+// awaitRegistration returns the time at which the watch reports the instance.
+func awaitRegistration(t *testing.T, ch clientv3.WatchChan) time.Time {
 	t.Helper()
 	for {
 		select {
@@ -71,31 +70,31 @@ func registered(t *testing.T, ch clientv3.WatchChan) time.Time {
 					return time.Now()
 				}
 			}
-		case <-within(t, patience).Done():
+		case <-within(t, waitTimeout).Done():
 			t.Fatal("no instance is registered")
 		}
 	}
 }
 
-func TestDNSAnswersAtOnceAndForgetsASidecarThatWasKilled(t *testing.T) {
+func TestDNSAddsSidecarPromptlyAndRemovesItAfterKill(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
 	cl := connect(t, c.Endpoints()...)
 	server := c.Members[0].DNS
-	awaitAnswer(t, server, webName, 0) // it has its index
+	awaitAnswer(t, server, webName, 0) // wait for the DNS index to load
 	var visible, whole, gone []time.Duration
 	for i := range 5 {
 		name := fmt.Sprintf("web%d", i)
 		fqdn := name + ".default.svc.muster.internal."
-		watch := cl.Watch(watching(t), "/muster/v1/inst/default/"+name+"/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+		watch := cl.Watch(watchContext(t), "/muster/v1/inst/default/"+name+"/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 		<-watch
 		began := time.Now()
-		p := sidecar(t, c, name, "--port=http=8080")
-		put := registered(t, watch)
+		p := startSidecar(t, c, name, "--port=http=8080")
+		put := awaitRegistration(t, watch)
 		answered := awaitAnswer(t, server, fqdn, 1)
 		visible, whole = append(visible, max(0, answered.Sub(put))), append(whole, answered.Sub(began))
 		if i > 1 {
-			continue // two deaths are enough
+			continue // two kills are enough
 		}
 		killed := time.Now()
 		p.Kill()
@@ -104,17 +103,17 @@ func TestDNSAnswersAtOnceAndForgetsASidecarThatWasKilled(t *testing.T) {
 			t.Errorf("%s was answered for %v after the sidecar's death, TTL %v", name, took, sidecarTTL)
 		}
 	}
-	report(t, "from the registration (seen by a watch) to the DNS answer", visible)
-	report(t, "from the start of the sidecar to the DNS answer", whole)
-	report(t, "from kill -9 of the sidecar to no answer", gone)
-	// One of them may have met another process's turn on the processor.
+	logDurations(t, "from the registration (seen by a watch) to the DNS answer", visible)
+	logDurations(t, "from the start of the sidecar to the DNS answer", whole)
+	logDurations(t, "from kill -9 of the sidecar to no answer", gone)
+	// Use the median, because scheduling can delay a single sample.
 	if m := median(visible); m > 50*time.Millisecond {
 		t.Errorf("DNS needs %v to know a registration, want at most 50 ms", m)
 	}
 }
 
 func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
-	dig := tool(t, "dig", "bind9-dnsutils")
+	dig := requireTool(t, "dig", "bind9-dnsutils")
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	elsewhere := freePort(t)
@@ -125,7 +124,7 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := sidecar(t, c, "web", "--port=http="+port, "--tag=v2", "--check=http:/healthz", "--check-interval=200ms", "--", "sleep", "1000")
+	p := startSidecar(t, c, "web", "--port=http="+port, "--tag=v2", "--check=http:/healthz", "--check-interval=200ms", "--", "sleep", "1000")
 	awaitAnswer(t, m.DNS, webName, 1)
 	awaitAnswer(t, elsewhere, webName, 1)
 	for _, server := range []string{m.DNS, elsewhere} {
@@ -169,9 +168,9 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 			}
 		}
 	}
-	// SIGTERM: out of DNS first, then the command is stopped, then the key is gone.
+	// On SIGTERM the sidecar leaves DNS, then stops the command, then deletes the key.
 	p.signal(t, syscall.SIGTERM)
-	p.wait(t, patience)
+	p.wait(t, waitTimeout)
 	for _, server := range []string{m.DNS, elsewhere} {
 		awaitAnswer(t, server, webName, 0)
 	}
@@ -179,43 +178,43 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 	if kvs := get(t, cl, "/muster/v1/", clientv3.WithPrefix()).Kvs; len(kvs) > 0 {
 		t.Errorf("left behind by an orderly end: %v", kvs)
 	}
-	if l := must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, patience))); len(l.Leases) > 0 {
+	if l := must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))); len(l.Leases) > 0 {
 		t.Errorf("leases left behind: %v", l.Leases)
 	}
 	requireNoTrace(t, "the sidecar", p.Log())
 }
 
-func TestTheSidecarRegistersAnewAfterTheClusterWasAway(t *testing.T) {
+func TestSidecarReregistersAfterOutage(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	separate := freePort(t)
 	start(t, program.NewOutput(), t.TempDir(), nil, muster, "dns", "--endpoints="+m.Client, "--listen="+separate)
-	p := sidecar(t, c, "web", "--port=http=8080")
+	p := startSidecar(t, c, "web", "--port=http=8080")
 	awaitAnswer(t, m.DNS, webName, 1)
 	awaitAnswer(t, separate, webName, 1)
 
-	// Away for longer than the lease is granted for.
+	// Keep the cluster down for longer than the lease's TTL.
 	m.Kill()
 	away := time.NewTimer(sidecarTTL + time.Second)
-	if records, code := ask(separate, webName); records != 1 || code != dns.RcodeSuccess {
-		t.Error("a DNS server that has lost the store must answer what it knows")
+	if records, code := querySRV(separate, webName); records != 1 || code != dns.RcodeSuccess {
+		t.Error("a DNS server that is disconnected from the store must answer from its cache")
 	}
 	<-away.C
 	m.Start(t)
 	awaitAnswer(t, m.DNS, webName, 1)
 
-	// What was registered is taken away behind the sidecar's back: key and lease.
+	// Remove the sidecar's key and lease from another client.
 	cl := connect(t, m.Client)
-	for _, l := range must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, patience))).Leases {
-		must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(within(t, patience), l.ID))
+	for _, l := range must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))).Leases {
+		must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(within(t, waitTimeout), l.ID))
 	}
 	began := time.Now()
 	awaitAnswer(t, m.DNS, webName, 1)
 	awaitAnswer(t, separate, webName, 1)
-	t.Logf("registered anew %v after the lease was revoked", time.Since(began))
+	t.Logf("registered again %v after the lease was revoked", time.Since(began))
 
-	// The sidecar itself is held up until its lease is gone.
+	// Suspend the sidecar until its lease expires.
 	p.signal(t, syscall.SIGSTOP)
 	awaitAnswer(t, m.DNS, webName, 0)
 	p.signal(t, syscall.SIGCONT)
@@ -223,8 +222,8 @@ func TestTheSidecarRegistersAnewAfterTheClusterWasAway(t *testing.T) {
 	requireNoTrace(t, "the sidecar", p.Log())
 }
 
-// report prints measured times.
-func report(t *testing.T, what string, d []time.Duration) {
+// logDurations logs measured durations.
+func logDurations(t *testing.T, what string, d []time.Duration) {
 	t.Helper()
 	t.Logf("%s: median %v, longest %v", what, median(d).Round(100*time.Microsecond), slices.Max(d).Round(100*time.Microsecond))
 }

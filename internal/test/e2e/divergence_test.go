@@ -20,9 +20,9 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// alter gives a stopped member another state: its newest checkpoint is written
-// anew with one text in place of another of the same length, valid in all its checksums.
-func alter(t *testing.T, m *Member, text, other string) {
+// alterCheckpoint changes a stopped member's state. It rewrites the newest checkpoint, with valid
+// checksums, replacing text with other, which must have the same length.
+func alterCheckpoint(t *testing.T, m *Member, text, other string) {
 	t.Helper()
 	dir, err := checkpoint.OpenDir(checkpoint.Config{FS: vfs.OS(), Dir: filepath.Join(m.Dir, "checkpoints")})
 	if err != nil {
@@ -59,7 +59,7 @@ func alter(t *testing.T, m *Member, text, other string) {
 		}})
 	}
 	if changed != 1 {
-		t.Fatalf("%q stands %d times in the checkpoint of %s, want once", text, changed, m.Name)
+		t.Fatalf("%q occurs %d times in the checkpoint of %s, want once", text, changed, m.Name)
 	}
 	var file bytes.Buffer
 	if _, err := checkpoint.Write(&file, buckets); err != nil {
@@ -86,10 +86,11 @@ func memberID(t *testing.T, c *Cluster, m *Member) string {
 	return fmt.Sprintf("%x", statusOf(t, connect(t, m.Client), m).Header.MemberId)
 }
 
-// requireStopped waits for a member to find out that it has diverged. It must have logged each of the errors before, and no others.
+// requireStopped waits for a member to detect its divergence and exit. The member must first have
+// logged exactly the errors in before.
 func requireStopped(t *testing.T, m *Member, id string, before ...string) {
 	t.Helper()
-	m.wait(t, patience)
+	m.wait(t, waitTimeout)
 	log := m.Log()
 	for _, msg := range before {
 		line := regexp.MustCompile(`(?m)^.*"level":"error".*` + msg + `.*\n`)
@@ -102,7 +103,7 @@ func requireStopped(t *testing.T, m *Member, id string, before ...string) {
 		m.Name, id, "diverged", "at index", "its hash is", "theirs is", "member remove "+id, "--initial-cluster-state=existing")
 }
 
-// requireRemedy carries out the commands that a member gave at its end, word for word.
+// requireRemedy runs, verbatim, the recovery commands that the member printed on exit.
 func requireRemedy(t *testing.T, m *Member) {
 	t.Helper()
 	quoted := regexp.MustCompile("`muster ([^`]+)`").FindAllStringSubmatch(m.Log(), -1)
@@ -133,8 +134,9 @@ func hashes(t *testing.T, endpoints []string) map[string]bool {
 	return all
 }
 
-func TestAMemberWhoseStateDiffersStopsAndSaysWhatToDo(t *testing.T) {
-	// Or the replacement would have to wait until the members have been connected for five seconds.
+func TestDivergedMemberStopsAndPrintsRemedy(t *testing.T) {
+	// With the strict check, the replacement must wait until the members have been connected for
+	// five seconds.
 	c := startCluster(t, 3, "--strict-reconfig-check=false")
 	cl := connect(t, c.Endpoints()...)
 	put(t, cl, disputedKey, trueValue)
@@ -149,9 +151,9 @@ func TestAMemberWhoseStateDiffersStopsAndSaysWhatToDo(t *testing.T) {
 	}
 	id := memberID(t, c, odd)
 	odd.Stop(t)
-	alter(t, odd, trueValue, forgedValue)
+	alterCheckpoint(t, odd, trueValue, forgedValue)
 
-	// Nobody writes: the restart alone must do.
+	// The restart alone, without any write, must trigger detection.
 	began := time.Now()
 	odd.Launch(t)
 	requireStopped(t, odd, id)
@@ -162,7 +164,7 @@ func TestAMemberWhoseStateDiffersStopsAndSaysWhatToDo(t *testing.T) {
 		}
 		eventually(t, m.Name+" counts the diverged member", func() bool { return metric(t, m, "muster_server_diverged_members_total") == 1 })
 		if !strings.Contains(m.Log(), `"member":"`+id) {
-			t.Errorf("%s doesn't log who has diverged:\n%s", m.Name, tail(m.Log()))
+			t.Errorf("%s does not log which member diverged:\n%s", m.Name, tail(m.Log()))
 		}
 		one := connect(t, m.Client)
 		if kv := get(t, one, disputedKey).Kvs; len(kv) != 1 || string(kv[0].Value) != trueValue {
@@ -170,11 +172,11 @@ func TestAMemberWhoseStateDiffersStopsAndSaysWhatToDo(t *testing.T) {
 		}
 		put(t, one, "goes on", m.Name)
 	}
-	// A supervisor that starts it again gets the same.
+	// A restart by a supervisor fails in the same way.
 	odd.Launch(t)
 	requireStopped(t, odd, id)
 
-	// The remedy, as the message has it.
+	// Apply the remedy from the error message.
 	requireRemedy(t, odd)
 	odd.Dir += "-new"
 	odd.Args = append(odd.Args, "--initial-cluster-state=existing")
@@ -186,7 +188,7 @@ func TestAMemberWhoseStateDiffersStopsAndSaysWhatToDo(t *testing.T) {
 	}
 }
 
-func TestNothingIsServedWhileNobodyCanTellWhoIsRightAndThenTheOddLeaderStops(t *testing.T) {
+func TestHashTieSuspendsServiceUntilDivergedLeaderStops(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
 	put(t, connect(t, c.Endpoints()...), disputedKey, trueValue)
@@ -196,9 +198,9 @@ func TestNothingIsServedWhileNobodyCanTellWhoIsRightAndThenTheOddLeaderStops(t *
 	for _, m := range c.Members {
 		m.Stop(t)
 	}
-	alter(t, odd, trueValue, forgedValue)
+	alterCheckpoint(t, odd, trueValue, forgedValue)
 
-	// One against one, and the third is away.
+	// With the third member down, neither hash has a majority.
 	two := &Cluster{Members: []*Member{odd, other}}
 	for _, m := range two.Members {
 		m.Launch(t)
@@ -214,11 +216,11 @@ func TestNothingIsServedWhileNobodyCanTellWhoIsRightAndThenTheOddLeaderStops(t *
 			_, err := one.Get(within(t, time.Second), disputedKey)
 			return rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrCorrupt)
 		})
-		_, err := one.Get(within(t, patience), disputedKey, clientv3.WithSerializable())
+		_, err := one.Get(within(t, waitTimeout), disputedKey, clientv3.WithSerializable())
 		requireError(t, "serializable read from "+m.Name, err, rpctypes.ErrCorrupt)
-		_, err = one.Txn(within(t, patience)).Then(clientv3.OpGet(disputedKey)).Commit()
+		_, err = one.Txn(within(t, waitTimeout)).Then(clientv3.OpGet(disputedKey)).Commit()
 		requireError(t, "reading txn at "+m.Name, err, rpctypes.ErrCorrupt)
-		_, err = one.Put(within(t, patience), "k", "v")
+		_, err = one.Put(within(t, waitTimeout), "k", "v")
 		requireError(t, "put to "+m.Name, err, rpctypes.ErrCorrupt)
 	}
 	if all := hashes(t, two.Endpoints()); len(all) != 2 {
@@ -242,7 +244,7 @@ func TestNothingIsServedWhileNobodyCanTellWhoIsRightAndThenTheOddLeaderStops(t *
 	}
 }
 
-func TestRemovingTheOddOneOfTwoMembersLetsTheOtherServe(t *testing.T) {
+func TestRemovingDivergedMemberOfTwoResumesService(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 2, "--strict-reconfig-check=false")
 	put(t, connect(t, c.Endpoints()...), disputedKey, trueValue)
@@ -251,13 +253,13 @@ func TestRemovingTheOddOneOfTwoMembersLetsTheOtherServe(t *testing.T) {
 	cl := connect(t, other.Client)
 	id := statusOf(t, connect(t, odd.Client), odd).Header.MemberId
 	odd.Stop(t)
-	alter(t, odd, trueValue, forgedValue)
+	alterCheckpoint(t, odd, trueValue, forgedValue)
 	odd.Launch(t)
 	eventually(t, "nothing is served", func() bool {
 		_, err := cl.Get(within(t, time.Second), disputedKey)
 		return rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrCorrupt)
 	})
-	must[*clientv3.MemberRemoveResponse](t)(cl.MemberRemove(within(t, patience), id))
+	must[*clientv3.MemberRemoveResponse](t)(cl.MemberRemove(within(t, waitTimeout), id))
 	eventually(t, "the other serves", func() bool {
 		_, err := cl.Put(within(t, time.Second), "goes on", "")
 		return err == nil

@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/bench/dnsload"
 )
 
-// requests is how many a member's gRPC services have had, from inside as well.
-func requests(t *testing.T, a api) (sum int) {
+// grpcRequestCount returns the number of gRPC requests that a member has received, including
+// internal ones.
+func grpcRequestCount(t *testing.T, a api) (sum int) {
 	t.Helper()
 	for line := range strings.Lines(a.want(t, 200, "GET", "/metrics", "")) {
 		if strings.HasPrefix(line, "grpc_server_started_total{") {
@@ -37,19 +38,20 @@ func addressesOf(t *testing.T, m *Member, name string) (found []string) {
 	return found
 }
 
-// CoreDNS' etcd plugin asks the store for each key's lease at each query.
+// A query must not cost a store request. CoreDNS's etcd plugin reads each key's lease on every
+// query.
 func TestTrapLeaseTTLReadPerQuery(t *testing.T) {
 	m := startCluster(t, 1).Members[0]
 	a := registryOf(m)
 	a.register(t, "web/instances/a", `{"endpoints":[{"name":"http","addr":"10.0.0.1","port":1}],"ttl":60}`)
 	const name = "web.svc.muster.internal."
 	eventually(t, "the instance is in DNS", func() bool { return len(addressesOf(t, m, name)) > 0 })
-	before := requests(t, a)
+	before := grpcRequestCount(t, a)
 	r, err := dnsload.Run(t.Context(), dnsload.Config{Addr: m.DNS, Names: []string{name, "nope.svc.muster.internal."}, Total: 20000, Window: 16})
 	if err != nil || r.Received < 10000 {
 		t.Fatalf("%d queries were answered: %v", r.Received, err)
 	}
-	if before == 0 || requests(t, a) > before+10 {
-		t.Errorf("the store had %d requests before %d queries, %d after them", before, r.Received, requests(t, a))
+	if before == 0 || grpcRequestCount(t, a) > before+10 {
+		t.Errorf("the store had %d requests before %d queries, %d after them", before, r.Received, grpcRequestCount(t, a))
 	}
 }

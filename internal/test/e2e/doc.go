@@ -1,24 +1,21 @@
-// Package e2e starts the real muster program and looks at it from outside, as
-// a user's supervisor, client or resolver would: etcd's official Go client and
-// Debian's etcdctl, dig, signals, full disks, damaged files, garbage on ports.
+// Package e2e tests the muster binary from outside, as a supervisor, client or resolver would. It
+// uses etcd's Go client, etcdctl, dig, signals, full disks, damaged files and malformed input.
 //
-// There is nothing here but tests. TestMain builds ./cmd/muster once, without
-// cgo, as a release is; MUSTER_E2E_BINARY names a program to test instead.
+// The package contains only tests. TestMain builds ./cmd/muster once, without cgo, like a release.
+// Set MUSTER_E2E_BINARY to test another binary.
 //
-//   - process is a program that was started (e2e/program): its log line by
-//     line, how it ended.
-//   - Member is a muster server on ports and a directory of its own, which keep
-//     from one Start to the next; Cluster is one or three of them.
-//   - A run is a program that is expected to end by itself.
+//   - A process is a running program, with its log and exit status.
+//   - A Member is a muster server whose ports and directory persist across restarts.
+//   - A Cluster is a group of members, usually one or three.
+//   - A result is the output and exit code of a short-lived program.
 //
-// What every test checks without asking: no process may print a stack trace,
-// and none may outlive the test that started it (nor the package: TestMain
-// looks). Members' logs and data are kept, and named, when a test fails.
+// Every test also checks that no process prints a stack trace or outlives the test. When a test
+// fails, the members' logs and data are kept and their paths are printed.
 //
-// A file with compat in its name holds what makes the server pass for etcd,
-// badday what a user or a machine does wrong, discovery the way from a
-// registration to a DNS answer. What happens under kills is internal/test/chaos.
+// The compat files test etcd compatibility, the badday files cover user errors and machine
+// failures, and discovery_test.go follows a registration to its DNS answer. Package
+// internal/test/chaos tests random kills.
 //
-// go test -short runs none of it: these are minutes of real time, and the race
-// detector doesn't reach into other processes.
+// With -short all tests are skipped: they take minutes, and the race detector cannot observe other
+// processes.
 package e2e

@@ -19,8 +19,9 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// doctorSays waits until muster ctl doctor says all of it: some ailments take a moment to show, and to go.
-func doctorSays(t *testing.T, args []string, wants ...string) {
+// awaitDoctorOutput waits until muster ctl doctor prints all of wants. Some problems take a moment
+// to appear or clear.
+func awaitDoctorOutput(t *testing.T, args []string, wants ...string) {
 	t.Helper()
 	var r result
 	defer func() {
@@ -39,10 +40,10 @@ func doctorSays(t *testing.T, args []string, wants ...string) {
 	})
 }
 
-// Each cluster that ails is healed by the remedy that it is told.
+// Each faulty cluster is repaired with the remedy that the doctor prints.
 func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 	t.Parallel()
-	c := newJoining(t, 3, "")
+	c := newJoiningCluster(t, 3, "")
 	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
 	v := newVolume(t, "400m")
 	m3.Dir = filepath.Join(v.Dir, "data")
@@ -82,7 +83,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		}, []string{"There is no quorum", "m2 and m3 don't", "Start them"}},
 		{"a slow disk", func(t *testing.T) func(*testing.T) {
 			const syncs = "fsync,fdatasync"
-			strace := start(t, program.NewOutput(), "", nil, tool(t, "strace", "strace"),
+			strace := start(t, program.NewOutput(), "", nil, requireTool(t, "strace", "strace"),
 				"-f", "-p", fmt.Sprint(m2.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=200000")
 			return func(*testing.T) { strace.Kill() }
 		}, []string{"m2 has a slow disk"}},
@@ -103,7 +104,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 				put(t, cl, fmt.Sprint("large/", i), strings.Repeat("x", 100_000))
 			}
 			return func(t *testing.T) {
-				r := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, patience), "large/", clientv3.WithPrefix()))
+				r := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, waitTimeout), "large/", clientv3.WithPrefix()))
 				runProgram(t, nil, "", muster, "ctl", "--endpoints="+m1.Client, "compaction", fmt.Sprint(r.Header.Revision))
 			}
 		}, []string{"% of the quota of 2.0 MB", "Compact the history"}},
@@ -112,14 +113,14 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 			return func(t *testing.T) { restart(t, m2) }
 		}, []string{"m2 runs, but doesn't answer at the client URL that it tells everybody, http://" + m3.Client + ": m3 does", "--advertise-client-urls"}},
 		{"a clock that is off", func(t *testing.T) func(*testing.T) {
-			restart(t, m2, "--advertise-client-urls=http://"+anHourAhead(t, m2.Client))
+			restart(t, m2, "--advertise-client-urls=http://"+startSkewProxy(t, m2.Client))
 			return func(t *testing.T) { restart(t, m2) }
 		}, []string{"The clock of m2 is 1h0m", "ahead of the others'", "NTP"}},
 		{"a diverged member", func(t *testing.T) func(*testing.T) {
 			m2.Stop(t)
-			alter(t, m2, trueValue, forgedValue)
+			alterCheckpoint(t, m2, trueValue, forgedValue)
 			m2.Launch(t)
-			m2.wait(t, patience)
+			m2.wait(t, waitTimeout)
 			return func(t *testing.T) {
 				if err := os.RemoveAll(m2.Dir); err != nil {
 					t.Fatal(err)
@@ -129,18 +130,18 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		}, []string{"m2 has diverged", "Delete its data directory; if it is started with --join, start it"}},
 	} {
 		heal := c.ail(t)
-		doctorSays(t, args, c.wants...)
+		awaitDoctorOutput(t, args, c.wants...)
 		heal(t)
-		doctorSays(t, args, "All is well: 3 members serve")
+		awaitDoctorOutput(t, args, "All is well: 3 members serve")
 		if t.Failed() {
 			t.Fatalf("that was %s", c.name)
 		}
 	}
-	doctorSays(t, []string{"--endpoints=" + m1.Client + ",127.0.0.1:1"}, "No member answers at 127.0.0.1:1 (dial tcp 127.0.0.1:1: connect: connection refused)", "Correct --endpoints")
+	awaitDoctorOutput(t, []string{"--endpoints=" + m1.Client + ",127.0.0.1:1"}, "No member answers at 127.0.0.1:1 (dial tcp 127.0.0.1:1: connect: connection refused)", "Correct --endpoints")
 }
 
-// anHourAhead is an address that leads to another, whose HTTP answers are dated an hour later there.
-func anHourAhead(t *testing.T, to string) string {
+// startSkewProxy returns the address of a proxy that dates HTTP responses one hour ahead.
+func startSkewProxy(t *testing.T, to string) string {
 	t.Helper()
 	l := must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { l.Close() })
@@ -201,9 +202,9 @@ func TestTheDoctorSeesACertificateThatIsAboutToExpire(t *testing.T) {
 	}
 	m.Start(t)
 	args := append([]string{"--endpoints=https://" + m.Client}, d.ctl("anne")...)
-	doctorSays(t, args, "The certificate of m1 at https://"+m.Client+" expires in 5 hours", "Issue it again")
+	awaitDoctorOutput(t, args, "The certificate of m1 at https://"+m.Client+" expires in 5 hours", "Issue it again")
 	if err := os.WriteFile(file, good, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	doctorSays(t, args, "All is well")
+	awaitDoctorOutput(t, args, "All is well")
 }

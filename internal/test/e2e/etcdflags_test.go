@@ -11,9 +11,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// What etcd's less usual flags do; docs/reference/etcd-flags.md lists all of them.
+// These tests cover etcd's less common flags. docs/reference/etcd-flags.md lists all flags.
 
-func TestHTTPHasAPortOfItsOwnAndTheLogADirectory(t *testing.T) {
+func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 	web, home := freePort(t), t.TempDir()
 	logFile := filepath.Join(home, "log.json")
 	m := newMember(t, "m1", "--listen-client-http-urls=http://"+web, "--cors=https://console.example", "--socket-reuse-port",
@@ -26,7 +26,7 @@ func TestHTTPHasAPortOfItsOwnAndTheLogADirectory(t *testing.T) {
 	}
 
 	ask := func(address, origin string) (*http.Response, error) {
-		req, err := http.NewRequestWithContext(within(t, patience), http.MethodGet, "http://"+address+"/version", http.NoBody)
+		req, err := http.NewRequestWithContext(within(t, waitTimeout), http.MethodGet, "http://"+address+"/version", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,7 +50,7 @@ func TestHTTPHasAPortOfItsOwnAndTheLogADirectory(t *testing.T) {
 	for i := range 30 {
 		put(t, cl, fmt.Sprint("k", i), "v")
 	}
-	if err := m.AwaitLine(within(t, patience), "saved snapshot"); err != nil {
+	if err := m.AwaitLine(within(t, waitTimeout), "saved snapshot"); err != nil {
 		t.Errorf("--snapshot-count: %v", err)
 	}
 	if b, err := os.ReadFile(logFile); err != nil || !strings.Contains(string(b), "ready to serve client requests") {
@@ -58,7 +58,7 @@ func TestHTTPHasAPortOfItsOwnAndTheLogADirectory(t *testing.T) {
 	}
 
 	m.Stop(t)
-	m.Args = plain // the data directory knows where its log is
+	m.Args = plain // the data directory records the log's location
 	m.Start(t)
 	if resp := get(t, cl, "k29"); len(resp.Kvs) != 1 {
 		t.Errorf("after a restart: %v", resp)
@@ -68,7 +68,7 @@ func TestHTTPHasAPortOfItsOwnAndTheLogADirectory(t *testing.T) {
 	}
 }
 
-func TestMembersFindEachOtherByATokenInAnotherCluster(t *testing.T) {
+func TestBootstrapWithDiscoveryToken(t *testing.T) {
 	registry := startCluster(t, 1).Members[0]
 	put(t, connect(t, registry.Client), "/_etcd/registry/new/_config/size", "3")
 	c := &Cluster{}
@@ -80,18 +80,18 @@ func TestMembersFindEachOtherByATokenInAnotherCluster(t *testing.T) {
 	for _, m := range c.Members {
 		m.AwaitReady(t)
 	}
-	members := must[*clientv3.MemberListResponse](t)(connect(t, c.Members[0].Client).MemberList(within(t, patience)))
+	members := must[*clientv3.MemberListResponse](t)(connect(t, c.Members[0].Client).MemberList(within(t, waitTimeout)))
 	if len(members.Members) != 3 {
 		t.Errorf("%v", members.Members)
 	}
 
 	late := newMember(t, "m4", "--discovery-token=new", "--discovery-endpoints="+registry.Client)
 	late.Launch(t)
-	if state := late.wait(t, patience); state.ExitCode() != 1 || !strings.Contains(late.Log(), "has its 3 members already") {
+	if state := late.wait(t, waitTimeout); state.ExitCode() != 1 || !strings.Contains(late.Log(), "has its 3 members already") {
 		t.Errorf("a fourth: %v\n%s", state, tail(late.Log()))
 	}
 
-	// Who has its data needs nobody: the registry may be gone.
+	// A member that has data restarts without the discovery cluster.
 	registry.Stop(t)
 	c.Members[0].Stop(t)
 	c.Members[0].Start(t)

@@ -16,20 +16,20 @@ import (
 func startEndpoint(t *testing.T, args ...string) *process {
 	t.Helper()
 	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, args...)
-	if err := p.AwaitLine(within(t, patience), "agent is ready"); err != nil {
+	if err := p.AwaitLine(within(t, waitTimeout), "agent is ready"); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { requireNoTrace(t, "the etcd endpoint", p.Log()) })
 	return p
 }
 
-// startBehindAgent starts a member with TLS and users, and an agent at the address that the member advertises. The agent's own certificate
-// is root's. restart replaces the agent by a new process.
+// startBehindAgent starts a member with TLS and authentication, and an agent on the member's
+// advertised address. The agent uses root's certificate. restart replaces the agent process.
 func startBehindAgent(t *testing.T) (c *Cluster, restart func()) {
 	t.Helper()
 	c = startSecured(t, "m1")
 	m, hidden := c.Members[0], freePort(t)
-	e, _ := entranceOf(m.Client)
+	e, _ := rootLoginFor(m.Client)
 	e.run(t, "issue", "client", "root")
 	m.process.Kill()
 	m.Args = append(m.Args, "--listen-client-urls=https://"+hidden)
@@ -41,7 +41,7 @@ func startBehindAgent(t *testing.T) (c *Cluster, restart func()) {
 	agent := startEndpoint(t, args...)
 	return c, func() {
 		agent.signal(t, syscall.SIGTERM)
-		agent.wait(t, patience)
+		agent.wait(t, waitTimeout)
 		agent = startEndpoint(t, args...)
 	}
 }
@@ -58,11 +58,11 @@ func TestCompatEtcdctlThroughAnAgentOverTLSWithUsers(t *testing.T) {
 	runEtcdctl(t, c)
 }
 
-func TestEtcdEndpointLendsItsCertificateToNobodyAndOutlivesTheCluster(t *testing.T) {
+func TestEtcdEndpointHidesAgentIdentityAndSurvivesOutage(t *testing.T) {
 	t.Parallel()
 	c, restart := startBehindAgent(t)
 	m := c.Members[0]
-	e, _ := entranceOf(m.Client)
+	e, _ := rootLoginFor(m.Client)
 	cl := connect(t, m.Client)
 	put(t, cl, "kv/k", "secret")
 	get(t, cl, "kv/k", clientv3.WithSerializable())
@@ -88,18 +88,18 @@ func TestEtcdEndpointLendsItsCertificateToNobodyAndOutlivesTheCluster(t *testing
 	}
 	m.Start(t)
 	eventually(t, "the same client writes again", func() bool {
-		_, err := cl.Put(within(t, patience), "kv/k", "new")
+		_, err := cl.Put(within(t, waitTimeout), "kv/k", "new")
 		return err == nil
 	})
 }
 
-func TestEtcdEndpointLeavesMembersThatHangOrDie(t *testing.T) {
+func TestEtcdEndpointFailsOverFromHungOrDeadMembers(t *testing.T) {
 	t.Parallel()
 	c, address := startCluster(t, 3), freePort(t)
 	startEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", strings.Join(c.Endpoints(), ","), "--etcd-listen", address)
 	cl, direct := connect(t, address), connect(t, c.Endpoints()...)
 	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(t.Context(), 600)).ID
-	changes := cl.Watch(within(t, 4*patience), "k", clientv3.WithCreatedNotify())
+	changes := cl.Watch(within(t, 4*waitTimeout), "k", clientv3.WithCreatedNotify())
 	byID := map[uint64]*Member{}
 	for _, m := range c.Members {
 		byID[statusOf(t, direct, m).Header.MemberId] = m
@@ -112,7 +112,7 @@ func TestEtcdEndpointLeavesMembersThatHangOrDie(t *testing.T) {
 			}
 			return err == nil
 		})
-		must[*clientv3.LeaseKeepAliveResponse](t)(cl.KeepAliveOnce(within(t, patience), lease))
+		must[*clientv3.LeaseKeepAliveResponse](t)(cl.KeepAliveOnce(within(t, waitTimeout), lease))
 		return header
 	}
 	watched := byID[(<-changes).Header.MemberId]

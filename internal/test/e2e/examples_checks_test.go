@@ -33,11 +33,11 @@ type exampleRig struct {
 	services []*process // must run until they are stopped
 	balancer *process
 	names    int
-	totalDir string // of the HTTP workers
-	total    int    // the sum of their items
+	totalDir string // where the HTTP workers keep their total
+	total    int    // the expected sum of their items
 }
 
-// exampleCheck requires new evidence that an example works.
+// An exampleCheck waits for new evidence that an example works.
 type exampleCheck func()
 
 // examples maps an example's name to a function that starts it.
@@ -74,7 +74,7 @@ func (r *exampleRig) verify(event string, checks []exampleCheck) {
 	for _, check := range checks {
 		check()
 	}
-	r.t.Logf("all work %v after %s", time.Since(began).Round(time.Second), event)
+	r.t.Logf("all examples work %v after %s", time.Since(began).Round(time.Second), event)
 }
 
 // unique returns a name that is neither equal to nor a prefix of an earlier one.
@@ -121,7 +121,7 @@ func (r *exampleRig) await(what string, met func() bool, processes ...*process) 
 	}
 }
 
-// awaitOutput calls trigger, if any, and waits until one of the processes prints text anew.
+// awaitOutput calls trigger, if any, and waits until one of the processes prints text again.
 func (r *exampleRig) awaitOutput(text string, trigger func(), processes ...*process) {
 	r.t.Helper()
 	count := func() (n int) {

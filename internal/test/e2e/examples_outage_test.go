@@ -39,7 +39,7 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 				run  func() (commands []exampleCheck)
 			}{
 				{"the outage", func() []exampleCheck {
-					// First there is no quorum, then no member at all.
+					// Lose the quorum first, then the last member.
 					c.Members[0].Kill()
 					c.Members[1].Kill()
 					r.down = true
@@ -77,8 +77,8 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	}
 }
 
-// buildExamples copies the examples into a new module, which it sets up as docs/guides/go.md says, and
-// returns the directory of their binaries.
+// buildExamples copies the examples into a new module, which it sets up as docs/guides/go.md says,
+// and returns the directory of their binaries.
 func buildExamples(t *testing.T) string {
 	t.Helper()
 	root, module, bin := must[string](t)(filepath.Abs("../../..")), t.TempDir(), t.TempDir()
@@ -116,7 +116,7 @@ func relaunch(t *testing.T, c *Cluster) {
 	}
 }
 
-// restoreCluster takes a backup and, a little later, replaces all members by restores of it.
+// restoreCluster takes a backup and, a little later, restores all members from it.
 func restoreCluster(t *testing.T, c *Cluster) {
 	t.Helper()
 	snapshot := func(args ...string) {

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// incident is staged with real processes through one member, and explained by another.
+// An incident is staged with real processes through one member and explained by another.
 type incident struct {
 	*testing.T
 	through, asked *Member
@@ -55,11 +55,11 @@ func (i incident) register(service string) {
 	i.http(i.through, http.MethodPut, "/v1/services/"+service+"/instances/one", `{"node":"`+service+`-host","ttl":600,"endpoints":[{"addr":"192.0.2.1","port":80}]}`)
 }
 
-// await looks until it finds want, in which … stands for anything.
+// await polls look until its result matches want, in which … is a wildcard.
 func (i incident) await(want string, look func() string) string {
 	i.Helper()
 	pattern := regexp.MustCompile("(?s)" + strings.ReplaceAll(regexp.QuoteMeta(want), "…", ".*"))
-	for deadline := time.Now().Add(patience); ; time.Sleep(300 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(300 * time.Millisecond) {
 		if got := look(); pattern.MatchString(got) {
 			return got
 		} else if time.Now().After(deadline) {
@@ -78,14 +78,14 @@ func (i incident) answers(route, want string) {
 	i.await(want, func() string { return i.http(i.asked, http.MethodGet, "/v1/inspect/"+route, "") })
 }
 
-// hold starts a holder of a lock.
+// hold starts a process that holds a lock.
 func (i incident) hold(name, ttl string) *process {
 	p := i.background("ctl", "lock", name, "--ttl="+ttl)
 	i.answers("explain/lock?name="+name, "lock.acquired…127.0.0.1")
 	return p
 }
 
-// A cause that stands before "Timeline" is in the summary, where a reader looks first.
+// A cause that is expected before "Timeline" must appear in the summary at the top of the output.
 var incidents = map[string]func(incident){
 	"a failing check": func(i incident) {
 		var broken atomic.Bool
@@ -183,7 +183,8 @@ func TestExplainNamesTheCauseOfAnIncident(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3, "--election-timeout=2000")
 	done := make(chan bool)
-	for name, stage := range incidents { // they mostly wait, so all run at once however few processors there are
+	// The subtests mostly wait, so run them all at once regardless of the number of processors.
+	for name, stage := range incidents {
 		go func() { done <- t.Run(name, func(t *testing.T) { stage(incident{t, c.Members[0], c.Members[1]}) }) }()
 	}
 	for range incidents {
@@ -191,7 +192,7 @@ func TestExplainNamesTheCauseOfAnIncident(t *testing.T) {
 	}
 }
 
-func TestExplainKnowsOfMembersThatWereAway(t *testing.T) {
+func TestExplainReportsMemberDowntime(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3, "--election-timeout=1000")
 	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
@@ -205,7 +206,7 @@ func TestExplainKnowsOfMembersThatWereAway(t *testing.T) {
 	i.answers("top", "missing.unreachable")
 	holder.Kill()
 
-	m3.Start(t) // with an empty journal: the others tell it
+	m3.Start(t) // its journal is empty, so it relies on its peers
 	incident{t, m3, m3}.says("explain key k", "was created…by 127.0.0.1:")
 	m1.Stop(t)
 	m2.Stop(t)

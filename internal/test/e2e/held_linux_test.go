@@ -9,21 +9,22 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// The kernel ends the command with the program that held its lock, but not what the command had started.
-func TestNothingWorksOnUnderALockWhoseHolderWasKilled(t *testing.T) {
+// When the lock holder dies, the kernel kills its command but not the command's children.
+func TestKillingLockHolderEndsCommandsChildren(t *testing.T) {
 	c := startCluster(t, 1)
 	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, "ctl", "--endpoints="+strings.Join(c.Endpoints(), ","),
 		"lock", "nightly", "--", "sh", "-c", "sleep 600 & echo pid $! .; wait")
-	if err := p.AwaitLine(within(t, patience), " ."); err != nil {
+	if err := p.AwaitLine(within(t, waitTimeout), " ."); err != nil {
 		t.Fatal(err)
 	}
 	_, pid, _ := strings.Cut(p.Log(), "pid ")
 	pid, _, _ = strings.Cut(pid, " ")
 	running := func() bool {
 		command, err := os.ReadFile("/proc/" + pid + "/cmdline")
-		return err == nil && len(command) > 0 // one that has ended and waits to be reaped has none
+		return err == nil && len(command) > 0 // a zombie has an empty command line
 	}
-	eventually(t, "what the command has started to run", running) // for a moment it has no command line
+	// its command line is briefly empty
+	eventually(t, "the command's child to run", running)
 	p.signal(t, syscall.SIGKILL)
-	eventually(t, "what the command had started to end", func() bool { return !running() })
+	eventually(t, "the command's child to exit", func() bool { return !running() })
 }

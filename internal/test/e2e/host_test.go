@@ -37,7 +37,7 @@ func newAgentHost(t *testing.T, dir, config string) *agentHost {
 	return &agentHost{dir: dir, dns: loopback(), http: loopback(), consul: loopback(), etcd: loopback()}
 }
 
-// start runs the agent from binary, and returns once it answers on its control socket.
+// start runs the agent from binary and waits until its control socket responds.
 func (h *agentHost) start(t *testing.T, binary string, endpoints ...string) {
 	t.Helper()
 	p := start(t, program.NewOutput(), h.dir, nil, binary, "agent", "--config=agent.yaml", "--data-dir=agent",
@@ -57,7 +57,7 @@ func (h *agentHost) start(t *testing.T, binary string, endpoints ...string) {
 func (h *agentHost) stop(t *testing.T) {
 	t.Helper()
 	h.signal(t, syscall.SIGTERM)
-	h.wait(t, patience)
+	h.wait(t, waitTimeout)
 }
 
 // rendered returns the contents of the file "out", or "" if it does not exist.
@@ -89,7 +89,7 @@ func awaitAddresses(t *testing.T, server, name string, want ...string) {
 // requestAs sends an HTTP request as login, which is NAME:PASSWORD or empty.
 func requestAs(t *testing.T, login, method, url, body string) (status int, answer string) {
 	t.Helper()
-	q := must[*http.Request](t)(http.NewRequestWithContext(within(t, patience), method, "http://"+url, strings.NewReader(body)))
+	q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), method, "http://"+url, strings.NewReader(body)))
 	if name, password, ok := strings.Cut(login, ":"); ok {
 		q.SetBasicAuth(name, password)
 	}

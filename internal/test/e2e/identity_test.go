@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// joining is a member that was added through a cluster, with the flags that it is to have.
-func joining(t *testing.T, cl *clientv3.Client, name string, others ...*Member) *Member {
+// addMember adds a member through cl and returns it, configured with the flags to join.
+func addMember(t *testing.T, cl *clientv3.Client, name string, others ...*Member) *Member {
 	t.Helper()
 	m := newMember(t, name)
 	cluster := []string{name + "=http://" + m.Peer}
@@ -30,39 +30,39 @@ func joining(t *testing.T, cl *clientv3.Client, name string, others ...*Member) 
 	return m
 }
 
-// One member, grown to three; the first one loses its disk, and its supervisor knows
-// only the command that it was begun with.
-func TestAMemberThatLostItsDiskServesNobodyUnderItsFirstCommand(t *testing.T) {
+// A cluster grows from one member to three. The first member then loses its disk, and its
+// supervisor restarts it with the original bootstrap command.
+func TestWipedMemberRefusesOriginalBootstrapCommand(t *testing.T) {
 	t.Parallel()
 	first := newMember(t, "m1")
 	first.Start(t)
 	cl := connect(t, first.Client)
 	old := statusOf(t, cl, first).Header
-	b := joining(t, cl, "m2", first)
+	b := addMember(t, cl, "m2", first)
 	b.Start(t)
-	c := joining(t, cl, "m3", first, b)
+	c := addMember(t, cl, "m3", first, b)
 	c.Start(t)
 	first.Kill()
 	first.Args = []string{"--initial-cluster=m1=http://" + first.Peer + ",m2=http://" + b.Peer, "--initial-cluster-state=existing"}
-	first.Start(t) // as 'member add' says
+	first.Start(t) // with the flags that 'member add' prints
 	first.Kill()
 	first.Args = nil
 	if err := os.RemoveAll(first.Dir); err != nil {
 		t.Fatal(err)
 	}
 	served := make(chan error, 1)
-	go func() { // whoever has its address and nothing else
-		_, err := cl.Put(within(t, patience), "k", "lost")
+	go func() { // a client that knows only this member's address
+		_, err := cl.Put(within(t, waitTimeout), "k", "lost")
 		served <- err
 	}()
 	for _, when := range []string{"at first", "and with its peers gone"} {
 		first.Launch(t)
-		if state := first.wait(t, patience); state.ExitCode() != 1 {
+		if state := first.wait(t, waitTimeout); state.ExitCode() != 1 {
 			t.Errorf("%s: exit code %d, want 1", when, state.ExitCode())
 		}
 		for _, part := range []string{"has already run", membership.FormatID(old.ClusterId), "member remove " + membership.FormatID(old.MemberId), "member add m1 --peer-urls=http://" + first.Peer, b.Client} {
 			if !strings.Contains(first.Log(), part) {
-				t.Errorf("%s: it doesn't say %q:\n%s", when, part, tail(first.Log()))
+				t.Errorf("%s: the output lacks %q:\n%s", when, part, tail(first.Log()))
 			}
 		}
 		b.Kill()
@@ -74,9 +74,9 @@ func TestAMemberThatLostItsDiskServesNobodyUnderItsFirstCommand(t *testing.T) {
 	}
 }
 
-// A member that is back answers its clients when it has what they were told meanwhile,
-// not when its port is open.
-func TestTheFirstAnswerOfAMemberThatWasAwayIsComplete(t *testing.T) {
+// A restarted member must not answer clients as soon as its port opens. It must first apply the
+// writes that were acknowledged while it was down.
+func TestRestartedMemberCatchesUpBeforeAnswering(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
 	late := c.Members[2]
@@ -87,7 +87,7 @@ func TestTheFirstAnswerOfAMemberThatWasAwayIsComplete(t *testing.T) {
 	for i := range 100 {
 		wg.Go(func() {
 			for range 100 {
-				if r, err := cl.Put(within(t, patience), fmt.Sprint("k", i), strings.Repeat("v", 1000)); err == nil {
+				if r, err := cl.Put(within(t, waitTimeout), fmt.Sprint("k", i), strings.Repeat("v", 1000)); err == nil {
 					last.Store(max(last.Load(), r.Header.Revision))
 				}
 			}
@@ -105,8 +105,8 @@ func TestTheFirstAnswerOfAMemberThatWasAwayIsComplete(t *testing.T) {
 	})
 }
 
-// The hosts of a cluster are taken for a new one, one after the other, under another token.
-func TestANewClusterIsFoundedMemberByMemberWhereAnOldOneRuns(t *testing.T) {
+// The hosts of a running cluster move one at a time to a new cluster with a different token.
+func TestNewClusterBootstrapsOnHostsOfRunningCluster(t *testing.T) {
 	t.Parallel()
 	old := startCluster(t, 3)
 	for i, m := range old.Members {
@@ -117,14 +117,14 @@ func TestANewClusterIsFoundedMemberByMemberWhereAnOldOneRuns(t *testing.T) {
 		m.Args = append(m.Args, "--initial-cluster-token=new")
 		m.Launch(t)
 		if i == 1 {
-			m.AwaitReady(t) // two of three
+			m.AwaitReady(t) // two of three form a quorum
 		}
 	}
 	old.Members[2].AwaitReady(t)
 }
 
-// A container has another address at each start, and nobody gives it a name.
-func TestALoneMemberGoesOnWhateverItsFlagsSayOfItsFounding(t *testing.T) {
+// A container gets a new address at each start and has no configured name.
+func TestSingleMemberRestartsWithChangedBootstrapFlags(t *testing.T) {
 	t.Parallel()
 	m := newMember(t, "default")
 	m.Args = []string{"--initial-advertise-peer-urls=http://localhost:" + portOf(m.Peer)}
@@ -137,14 +137,14 @@ func TestALoneMemberGoesOnWhateverItsFlagsSayOfItsFounding(t *testing.T) {
 		if kv := get(t, cl, "k").Kvs; len(kv) != 1 {
 			t.Errorf("%s: its data are gone: %v", what, kv)
 		}
-		l, err := cl.MemberList(within(t, patience))
+		l, err := cl.MemberList(within(t, waitTimeout))
 		if err != nil || len(l.Members) != 1 || len(l.Members[0].PeerURLs) != 1 || l.Members[0].PeerURLs[0] != peerURL {
 			t.Errorf("%s: it advertises %v, %v, want %s", what, l, err, peerURL)
 		}
 	}
 	m.Stop(t)
 	m.Args = nil
-	goesOn("nothing said", "http://localhost:"+portOf(m.Peer)) // which still leads to it
+	goesOn("nothing said", "http://localhost:"+portOf(m.Peer)) // this address still reaches it
 	m.Kill()
 	m.Peer = freePort(t)
 	goesOn("another address", "http://"+m.Peer)
@@ -155,12 +155,12 @@ func TestALoneMemberGoesOnWhateverItsFlagsSayOfItsFounding(t *testing.T) {
 
 func portOf(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
 
-// Who copies a directory to make another member would have two that vote as one.
-func TestACopyOfAMemberThatRunsIsNotStarted(t *testing.T) {
+// Starting a copy of a data directory would create two members that share one vote.
+func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 	t.Parallel()
 	first := newMember(t, "m1")
 	first.Start(t)
-	second := joining(t, connect(t, first.Client), "m2", first)
+	second := addMember(t, connect(t, first.Client), "m2", first)
 	second.Start(t)
 	second.Stop(t)
 	copied := newMember(t, "m2")
@@ -168,8 +168,9 @@ func TestACopyOfAMemberThatRunsIsNotStarted(t *testing.T) {
 		t.Fatal(err)
 	}
 	second.Start(t)
-	refused(t, copied, 1, "runs already", "http://"+second.Peer, copied.Dir)
-	// Without the original, and with all that it had, it is a member that has moved, and says how the others learn of that.
+	requireStartFails(t, copied, 1, "runs already", "http://"+second.Peer, copied.Dir)
+	// Once the original is gone, a complete copy counts as a moved member. It logs how to update
+	// its address on the other members.
 	second.Kill()
 	if err := os.RemoveAll(copied.Dir); err != nil {
 		t.Fatal(err)
@@ -179,12 +180,12 @@ func TestACopyOfAMemberThatRunsIsNotStarted(t *testing.T) {
 	}
 	copied.Start(t)
 	if want := "--peer-urls=http://" + copied.Peer; !strings.Contains(copied.Log(), want) {
-		t.Errorf("it doesn't say %q:\n%s", want, tail(copied.Log()))
+		t.Errorf("the output lacks %q:\n%s", want, tail(copied.Log()))
 	}
 }
 
-// Two clusters would both be healthy, and each client's writes land in one of them.
-func TestAMemberWithDataOfItsOwnDoesNotPretendToJoin(t *testing.T) {
+// Otherwise there would be two healthy clusters, each receiving some of the clients' writes.
+func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 	t.Parallel()
 	cluster, own := newMember(t, "m1"), newMember(t, "m2")
 	cluster.Start(t)
@@ -197,7 +198,7 @@ func TestAMemberWithDataOfItsOwnDoesNotPretendToJoin(t *testing.T) {
 		{"--initial-cluster=m1=http://" + cluster.Peer + ",m2=http://" + own.Peer},
 	} {
 		own.Args = flags
-		refused(t, own, 1, "another one", own.Dir, "http://"+cluster.Peer, "delete the data directory")
+		requireStartFails(t, own, 1, "another one", own.Dir, "http://"+cluster.Peer, "delete the data directory")
 	}
 	own.Args = nil
 	own.Start(t)
@@ -206,8 +207,8 @@ func TestAMemberWithDataOfItsOwnDoesNotPretendToJoin(t *testing.T) {
 	}
 }
 
-// The other cluster may come up later than the member that was to join it.
-func TestAMemberWhoseFlagsLeadToAnotherClusterSaysSoUntilTheyDoNot(t *testing.T) {
+// The cluster to join may start later than the joining member.
+func TestMemberReportsClusterMismatchUntilFlagsAreFixed(t *testing.T) {
 	t.Parallel()
 	cluster, own := newMember(t, "m1"), newMember(t, "m2")
 	own.Start(t)
@@ -216,19 +217,19 @@ func TestAMemberWhoseFlagsLeadToAnotherClusterSaysSoUntilTheyDoNot(t *testing.T)
 	own.Start(t)
 	cluster.Start(t)
 	for _, command := range []string{"doctor", "member list", "endpoint status"} {
-		eventually(t, command+" tells of two clusters", func() bool {
+		eventually(t, command+" reports two clusters", func() bool {
 			r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints=" + own.Client}, strings.Fields(command)...)...)
 			said := r.stdout + r.stderr
 			return strings.Contains(said, "two clusters") && strings.Contains(said, "http://"+cluster.Peer)
 		})
 	}
 	if !strings.Contains(own.Log(), "two clusters") {
-		t.Errorf("its log doesn't tell of them:\n%s", tail(own.Log()))
+		t.Errorf("the log does not mention the two clusters:\n%s", tail(own.Log()))
 	}
 	own.Stop(t)
 	own.Args = nil
 	own.Start(t)
 	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+own.Client, "member", "list"); strings.Contains(r.stderr, "two clusters") {
-		t.Errorf("the flags are right again, and it says %s", r.stderr)
+		t.Errorf("after correcting the flags, it still reports %s", r.stderr)
 	}
 }

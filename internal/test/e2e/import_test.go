@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// unpackEtcd lays out the data directory of a real etcd that was killed right after its last write, which its log alone has: it writes its
-// database ten times a second.
+// unpackEtcd extracts the data directory of a real etcd that was killed right after its last write.
+// That write is only in the log, because etcd commits its database every 100 ms.
 func unpackEtcd(t *testing.T, file string) (dir string) {
 	t.Helper()
 	f := must[*os.File](t)(os.Open(file))
@@ -43,9 +43,11 @@ func unpackEtcd(t *testing.T, file string) (dir string) {
 	}
 }
 
-// The directories were left by: put a 1, put a 2, put gone x, del gone, compaction 3, put leased v (lease of 3600 s), a role app for app/, users root (secret) and anne
-// (pass, app), auth enable, put app/1 to app/8 as anne, and a txn as root that found a to be 2 and put a 3 and last x.
-func TestTheDataDirectoryOfEtcdIsTakenOver(t *testing.T) {
+// The directories were produced by: put a 1, put a 2, put gone x, del gone, compaction 3, put
+// leased v (3600 s lease), add role app for app/, add users root (password secret) and anne
+// (password pass, role app), auth enable, put app/1 to app/8 as anne, and a transaction as root
+// that compared a with 2 and put a 3 and last x.
+func TestImportEtcdDataDirectory(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/etcd/killed-*.tar.bz2")
 	if err != nil || len(files) != 3 {
@@ -61,7 +63,7 @@ func TestTheDataDirectoryOfEtcdIsTakenOver(t *testing.T) {
 			}
 			m.Start(t)
 			as := func(name, password string) *clientv3.Client {
-				cl := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{m.Client}, Username: name, Password: password, DialTimeout: patience}))
+				cl := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{m.Client}, Username: name, Password: password, DialTimeout: waitTimeout}))
 				t.Cleanup(func() { cl.Close() })
 				return cl
 			}
@@ -75,12 +77,12 @@ func TestTheDataDirectoryOfEtcdIsTakenOver(t *testing.T) {
 				t.Errorf("a was %v at revision 5", kvs)
 			}
 			lease := clientv3.LeaseID(get(t, root, "leased").Kvs[0].Lease)
-			if ttl, err := root.TimeToLive(within(t, patience), lease, clientv3.WithAttachedKeys()); err != nil || ttl.GrantedTTL != 3600 || len(ttl.Keys) != 1 {
+			if ttl, err := root.TimeToLive(within(t, waitTimeout), lease, clientv3.WithAttachedKeys()); err != nil || ttl.GrantedTTL != 3600 || len(ttl.Keys) != 1 {
 				t.Errorf("the lease: %v, %v", ttl, err)
 			}
 			put(t, anne, "app/9", "v9")
-			if _, err := anne.Put(within(t, patience), "a", "4"); err == nil {
-				t.Error("anne may write what isn't hers")
+			if _, err := anne.Put(within(t, waitTimeout), "a", "4"); err == nil {
+				t.Error("anne can write outside her role's range")
 			}
 		})
 	}

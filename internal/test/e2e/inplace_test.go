@@ -16,22 +16,21 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// What scripts, dashboards and clients of etcd's meet when a member of Muster
-// has taken its place.
+// Scripts, dashboards and clients written for etcd must keep working when Muster replaces it.
 
-func TestAMemberStartsWithWhatEtcdWasStartedWith(t *testing.T) {
+func TestMemberStartsWithEtcdConfiguration(t *testing.T) {
 	sample, err := filepath.Abs("testdata/etcd.conf.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := startCluster(t, 1, "--config-file", sample, "--max-wals", "3", "--logger", "zap", "--advertise-client-urls", "http://0.0.0.0:0", "--metrics=extensive")
 	m := c.Members[0]
-	// It has said that it is ready: so is its DNS.
-	if _, code := ask(m.DNS, webName); code != dns.RcodeNameError {
+	// Once the member reports readiness, its DNS server must be ready too.
+	if _, code := querySRV(m.DNS, webName); code != dns.RcodeNameError {
 		t.Errorf("DNS answers with code %d", code)
 	}
 	cl := connect(t, m.Client)
-	members := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, patience)))
+	members := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, waitTimeout)))
 	if want := "http://0.0.0.0" + m.Client[strings.LastIndexByte(m.Client, ':'):]; members.Members[0].ClientURLs[0] != want {
 		t.Errorf("advertised: %v, want %s", members.Members[0].ClientURLs, want)
 	}
@@ -63,9 +62,9 @@ func TestAMemberStartsWithWhatEtcdWasStartedWith(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer large.Close()
-	_, err = large.Put(within(t, patience), "k", strings.Repeat("x", 2<<20-100))
+	_, err = large.Put(within(t, waitTimeout), "k", strings.Repeat("x", 2<<20-100))
 	requireError(t, "a value of 2 MiB", err, rpctypes.ErrRequestTooLarge)
-	if _, err = large.Put(within(t, patience), "k", strings.Repeat("x", 10<<20)); status.Code(err) != codes.ResourceExhausted {
+	if _, err = large.Put(within(t, waitTimeout), "k", strings.Repeat("x", 10<<20)); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("a value of 10 MiB: %v; want it refused by the transport", err)
 	}
 }
@@ -74,24 +73,24 @@ func TestLeasesAreListedByExpiryAndTheHashOutlivesARestart(t *testing.T) {
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	cl := connect(t, m.Client)
-	// The hash covers what a new leader writes at its first tick.
-	if err := m.AwaitLine(within(t, patience), "all members speak a newer feature level"); err != nil {
+	// Wait for the entry that a new leader writes at its first tick, because it changes the hash.
+	if err := m.AwaitLine(within(t, waitTimeout), "all members speak a newer feature level"); err != nil {
 		t.Fatal(err)
 	}
 	var want []clientv3.LeaseID
 	for _, ttl := range []int64{3000, 2000, 1000} {
-		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), ttl))
+		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), ttl))
 		want = append([]clientv3.LeaseID{l.ID}, want...)
 	}
 	put(t, cl, "k", "v")
-	for i, l := range must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, patience))).Leases {
+	for i, l := range must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))).Leases {
 		if l.ID != want[i] {
 			t.Errorf("lease %d is %x, want %x", i, l.ID, want[i])
 		}
 	}
 	hash := func() uint32 {
 		t.Helper()
-		r := must[*pb.HashResponse](t)(pb.NewMaintenanceClient(cl.ActiveConnection()).Hash(within(t, patience), &pb.HashRequest{}, grpc.WaitForReady(true)))
+		r := must[*pb.HashResponse](t)(pb.NewMaintenanceClient(cl.ActiveConnection()).Hash(within(t, waitTimeout), &pb.HashRequest{}, grpc.WaitForReady(true)))
 		return r.Hash
 	}
 	before := hash()
@@ -102,11 +101,11 @@ func TestLeasesAreListedByExpiryAndTheHashOutlivesARestart(t *testing.T) {
 	}
 	put(t, cl, "k", "w")
 	if hash() == before {
-		t.Error("the hash doesn't heed what is stored")
+		t.Error("the hash does not depend on the stored data")
 	}
 }
 
-func TestStrictReconfigCheckIsTheAskedMembers(t *testing.T) {
+func TestStrictReconfigCheckFollowsReceivingMember(t *testing.T) {
 	c := newCluster(t, 3)
 	lax := c.Members[1]
 	lax.Args = append(lax.Args, "--strict-reconfig-check=false")
@@ -116,14 +115,14 @@ func TestStrictReconfigCheckIsTheAskedMembers(t *testing.T) {
 	for _, m := range c.Members {
 		m.AwaitReady(t)
 	}
-	// Until then the leader's counts, as in earlier releases.
-	if err := lax.AwaitLine(within(t, patience), "all members speak a newer feature level"); err != nil {
+	// Until the feature level rises, the leader's setting applies, as in earlier releases.
+	if err := lax.AwaitLine(within(t, waitTimeout), "all members speak a newer feature level"); err != nil {
 		t.Fatal(err)
 	}
 	c.MakeLeader(t, connect(t, c.Endpoints()...), c.Members[0])
 	c.Members[2].Kill()
 	add := func(m *Member) error {
-		_, err := connect(t, m.Client).MemberAddAsLearner(within(t, patience), []string{"http://" + freePort(t)})
+		_, err := connect(t, m.Client).MemberAddAsLearner(within(t, waitTimeout), []string{"http://" + freePort(t)})
 		return err
 	}
 	requireError(t, "a strict member is asked", add(c.Members[0]), rpctypes.ErrUnhealthy)

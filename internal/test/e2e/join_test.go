@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// newJoining is a cluster whose members have one list of peers in common, and a secret, or certificates from d.
-func newJoining(t *testing.T, n int, d issued) *Cluster {
+// newJoiningCluster returns a cluster whose members share a peer list and authenticate with either
+// a secret or certificates from d.
+func newJoiningCluster(t *testing.T, n int, d pkiDir) *Cluster {
 	t.Helper()
 	c := &Cluster{}
 	var peers []string
@@ -49,14 +50,15 @@ func newJoining(t *testing.T, n int, d issued) *Cluster {
 	return c
 }
 
-// steadyLoad writes through all members and notes what was acknowledged, and how long a write took at most.
+// steadyLoad writes through all members and records the acknowledged writes and the highest
+// latency.
 type steadyLoad struct {
 	client  *sdk.Client
 	stop    atomic.Bool
 	wg      sync.WaitGroup
 	mu      sync.Mutex
 	acked   map[string]string
-	unknown int // writes of which nobody knows
+	unknown int // writes with an unknown outcome
 	longest time.Duration
 }
 
@@ -77,7 +79,7 @@ func (c *Cluster) load(t *testing.T, config *tls.Config) *steadyLoad {
 				began := time.Now()
 				_, err := l.client.Put(ctx, key, []byte(value))
 				cancel()
-				l.note(key, value, time.Since(began), err)
+				l.record(key, value, time.Since(began), err)
 			}
 		})
 	}
@@ -92,7 +94,7 @@ func sdkClient(t *testing.T, config *tls.Config, endpoints ...string) *sdk.Clien
 	return client
 }
 
-func (l *steadyLoad) note(key, value string, took time.Duration, err error) {
+func (l *steadyLoad) record(key, value string, took time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.longest = max(l.longest, took)
@@ -115,12 +117,12 @@ func (l *steadyLoad) count() int {
 	return len(l.acked)
 }
 
-// check ends the load: all that was acknowledged is there, and nobody had to wait long.
+// check stops the load and verifies that all acknowledged writes exist and none exceeded longest.
 func (l *steadyLoad) check(t *testing.T, longest time.Duration) {
 	t.Helper()
 	l.end()
 	l.compare(t)
-	t.Logf("%d keys written; the longest write took %v, of %d nobody knows", len(l.acked), l.longest, l.unknown)
+	t.Logf("%d keys written; the longest write took %v, %d had an unknown outcome", len(l.acked), l.longest, l.unknown)
 	if l.longest > longest {
 		t.Errorf("a write took %v", l.longest)
 	}
@@ -129,25 +131,25 @@ func (l *steadyLoad) check(t *testing.T, longest time.Duration) {
 func (l *steadyLoad) compare(t *testing.T) {
 	t.Helper()
 	for key, want := range l.acked {
-		r := must[sdk.GetResult](t)(l.client.Get(within(t, patience), key))
+		r := must[sdk.GetResult](t)(l.client.Get(within(t, waitTimeout), key))
 		if kv, ok := r.First(); !ok || string(kv.Value) != want {
 			t.Fatalf("%s is %q, and %q was acknowledged", key, kv.Value, want)
 		}
 	}
 }
 
-func TestMembersThatLostTheirDisksTakeTheirPlacesByTheSameCommandLine(t *testing.T) {
+func TestWipedMembersRejoinWithSameCommandLine(t *testing.T) {
 	t.Parallel()
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("TLS %t", secure), func(t *testing.T) {
 			t.Parallel()
-			var d issued
+			var d pkiDir
 			var config *tls.Config
 			if secure {
 				d = issue(t, "m1", "m2", "m3")
 				config = d.config(t, "anne")
 			}
-			c := newJoining(t, 3, d)
+			c := newJoiningCluster(t, 3, d)
 			for _, m := range c.Members {
 				m.Launch(t)
 			}
@@ -162,14 +164,14 @@ func TestMembersThatLostTheirDisksTakeTheirPlacesByTheSameCommandLine(t *testing
 				}
 				m.Start(t)
 			}
-			load.check(t, 2*time.Second) // two election time-outs
+			load.check(t, 2*time.Second) // two election timeouts
 		})
 	}
 }
 
-func TestWhoMayNotJoinHearsWhy(t *testing.T) {
+func TestRejectedJoinReportsReason(t *testing.T) {
 	t.Parallel()
-	c := newJoining(t, 1, "")
+	c := newJoiningCluster(t, 1, "")
 	first := c.Members[0]
 	first.Start(t)
 	token := first.Args[len(first.Args)-1]
@@ -179,7 +181,7 @@ func TestWhoMayNotJoinHearsWhy(t *testing.T) {
 	} {
 		m := newMember(t, x.name, "--join=http://"+first.Peer, x.flag)
 		m.Launch(t)
-		if err := m.AwaitLine(within(t, patience), x.says); err != nil {
+		if err := m.AwaitLine(within(t, waitTimeout), x.says); err != nil {
 			t.Errorf("%s: %v", x.says, err)
 		}
 		m.Kill()

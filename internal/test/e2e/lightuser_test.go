@@ -33,18 +33,18 @@ var (
 	lightEtcd = flag.String("light-user-etcd", "", "an etcd server to measure under the same writes and reads")
 )
 
-// The goal for each of the light user's operations.
+// These constants set the latency goal for each of the light user's operations.
 const (
 	leastSuccess  = 0.999
 	longestMedian = 100 * time.Millisecond
 	mostSlowdown  = 5 // times the idle median, if that is longer
 )
 
-// heavyLoad is the work of the user "heavy", who runs in another process.
+// heavyLoad describes the workload of the user "heavy", which runs in another process.
 type heavyLoad struct {
 	name    string
 	clients int
-	members int  // with three, the users are at different followers
+	members int  // with three, the users connect to different followers
 	etcd    bool // also run against etcd
 }
 
@@ -92,13 +92,14 @@ func startComparedEtcd(t *testing.T) (addr string) {
 	m := cluster.NewMember(t, "e")
 	addr = m.Client
 	p := start(t, program.NewOutput(), "", nil, *lightEtcd, append(m.Flags(), cluster.InitialCluster(m), "--log-level=error")...)
-	if _, err := connect(t, addr).Get(within(t, patience), "x"); err != nil {
+	if _, err := connect(t, addr).Get(within(t, waitTimeout), "x"); err != nil {
 		t.Fatalf("etcd: %v: %s", err, tail(p.Log()))
 	}
 	return addr
 }
 
-// runBeside measures the light user alone and beside load, prints both and returns the missed goals.
+// runBeside measures the light user with and without load, prints both results and returns the
+// missed goals.
 func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (missed []string) {
 	t.Helper()
 	token := prepareUsers(t, heavyAddr, load)
@@ -108,7 +109,7 @@ func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (misse
 	const rampUp = time.Second
 	spec := must[[]byte](t)(json.Marshal(heavySpec{load.name, heavyAddr, token, load.clients, *lightFor + rampUp}))
 	heavy := start(t, program.NewOutput(), "", []string{heavyEnv + "=" + string(spec)}, must[string](t)(os.Executable()))
-	if err := heavy.AwaitLine(within(t, patience), heavyBegun); err != nil {
+	if err := heavy.AwaitLine(within(t, waitTimeout), heavyBegun); err != nil {
 		t.Fatalf("the heavy user: %v: %s", err, tail(heavy.Log()))
 	}
 	pace(t.Context(), rampUp)
@@ -136,12 +137,12 @@ func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (misse
 			missed = append(missed, fmt.Sprintf("%s: the median is %v; want less than %v", op.name, m.quantile(50), goal))
 		}
 	}
-	_ = w.Flush() // to memory
+	_ = w.Flush() // writes to memory cannot fail
 	t.Logf("%d heavy clients: %s\n%s", load.clients, report, &table)
 	return missed
 }
 
-// prepareUsers stores the load's data, enables users and returns a token of the heavy one.
+// prepareUsers stores the load's data, enables authentication and returns the heavy user's token.
 func prepareUsers(t *testing.T, addr string, load heavyLoad) string {
 	t.Helper()
 	admin, ctx := connect(t, addr), within(t, 2*time.Minute)
@@ -177,7 +178,7 @@ func prepareUsers(t *testing.T, addr string, load heavyLoad) string {
 	return must[*clientv3.AuthenticateResponse](t)(admin.Authenticate(ctx, "heavy", "heavy")).Token
 }
 
-// lightOperation is repeated with a pause, beside the others.
+// A lightOperation is a request that is repeated at intervals, concurrently with the others.
 type lightOperation struct {
 	name  string
 	pause time.Duration
@@ -237,7 +238,7 @@ func lightOperations(t *testing.T, addr string) []lightOperation {
 	}
 }
 
-// lightResult holds the times of all requests of one operation, including those that failed.
+// lightResult holds the latencies of all requests of one operation, including failed ones.
 type lightResult struct {
 	times    []time.Duration
 	failures []error

@@ -12,11 +12,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// load writes until it is stopped, and keeps a lease alive.
+// A load writes continuously and keeps a lease alive until it is stopped.
 type load struct {
 	lease   clientv3.LeaseID
 	stop    context.CancelFunc
-	kept    chan error // what became of the lease
+	kept    chan error // receives the result of the keepalive loop
 	done    sync.WaitGroup
 	writers [4]writer
 }
@@ -24,7 +24,8 @@ type load struct {
 // writer writes one key after another.
 type writer struct {
 	written atomic.Int64
-	longest time.Duration // between two writes that were acknowledged; to be read once it is done
+	// longest gap between acknowledged writes; read only after the writer exits
+	longest time.Duration
 }
 
 func startLoad(t *testing.T, c *Cluster) *load {
@@ -32,7 +33,7 @@ func startLoad(t *testing.T, c *Cluster) *load {
 	cl := connect(t, c.Endpoints()...)
 	ctx, stop := context.WithCancel(t.Context())
 	l := &load{stop: stop, kept: make(chan error, 1)}
-	l.lease = must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), 20)).ID
+	l.lease = must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), 20)).ID
 	put(t, cl, "held", "", clientv3.WithLease(l.lease))
 	alive := must[<-chan *clientv3.LeaseKeepAliveResponse](t)(cl.KeepAlive(ctx, l.lease))
 	go func() {
@@ -55,7 +56,8 @@ func (w *writer) run(ctx context.Context, cl *clientv3.Client, i int) {
 	last := time.Now()
 	for ctx.Err() == nil {
 		one, cancel := context.WithTimeout(ctx, time.Second)
-		if _, err := cl.Put(one, loadKey(i, w.written.Load()), "x"); err == nil { // or once more: it changes nothing
+		// retrying is safe: the put is idempotent
+		if _, err := cl.Put(one, loadKey(i, w.written.Load()), "x"); err == nil {
 			w.written.Add(1)
 			w.longest, last = max(w.longest, time.Since(last)), time.Now()
 		}
@@ -63,7 +65,7 @@ func (w *writer) run(ctx context.Context, cl *clientv3.Client, i int) {
 	}
 }
 
-// written is how many writes were acknowledged.
+// written returns the number of acknowledged writes.
 func (l *load) written() (n int64) {
 	for i := range l.writers {
 		n += l.writers[i].written.Load()
@@ -71,7 +73,7 @@ func (l *load) written() (n int64) {
 	return n
 }
 
-// longest is how long a writer waited at most. To be asked once the load is finished.
+// longest returns the longest wait of any writer. Call it only after finish.
 func (l *load) longest() (d time.Duration) {
 	for i := range l.writers {
 		d = max(d, l.writers[i].longest)
@@ -79,14 +81,14 @@ func (l *load) longest() (d time.Duration) {
 	return d
 }
 
-// goesOn returns once more has been written.
-func (l *load) goesOn(t *testing.T) {
+// awaitProgress waits until more writes have been acknowledged.
+func (l *load) awaitProgress(t *testing.T) {
 	t.Helper()
 	before := l.written()
 	eventually(t, "writes go on", func() bool { return l.written() > before+20 })
 }
 
-// finish ends it and looks at every member for all that was acknowledged.
+// finish stops the load and checks that every member has all acknowledged writes.
 func (l *load) finish(t *testing.T, c *Cluster) {
 	t.Helper()
 	l.stop()

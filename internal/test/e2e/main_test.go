@@ -11,27 +11,27 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// muster is the program under test; TestMain sets it once.
+// muster is the path of the binary under test. TestMain sets it.
 var muster string
 
 func TestMain(m *testing.M) {
 	if spec := os.Getenv(recipeWorkerEnv); spec != "" {
-		os.Exit(recipeWorker(spec)) // a client process of the recipes' tests
+		os.Exit(recipeWorker(spec)) // a client process of the recipe tests
 	}
 	if spec := os.Getenv(floodEnv); spec != "" {
-		os.Exit(floodWorker(spec)) // the crowd of the overload tests
+		os.Exit(floodWorker(spec)) // the load generator of the overload tests
 	}
 	if spec := os.Getenv(heavyEnv); spec != "" {
-		os.Exit(heavyWorker(spec)) // the heavy user beside a light one
+		os.Exit(heavyWorker(spec)) // the heavy user of the fairness test
 	}
 	flag.Set("test.parallel", "3") // the parallel tests mostly wait for timers
 	flag.Parse()
 	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
 }
 
-// tool finds a program of others. Without it nothing is proved, so that is a
-// failure and not a skip.
-func tool(t *testing.T, name, debianPackage string) string {
+// requireTool returns the path of a third-party program. A missing program fails the test instead
+// of skipping it, so that lost coverage is noticed.
+func requireTool(t *testing.T, name, debianPackage string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {

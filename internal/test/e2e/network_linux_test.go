@@ -11,7 +11,7 @@ import (
 
 // This test follows docs/operate/tls.md and docs/guides/network.md in order, on three hosts and an
 // operator's machine. Each has its own network namespace and directory.
-func TestThePagesAboutNetworksLeadToThreeMembersWithUsers(t *testing.T) {
+func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 	t.Parallel()
 	if exec.Command("unshare", "-rnm", "true").Run() != nil {
 		t.Skip("needs permission to create network namespaces")
@@ -55,7 +55,8 @@ func TestThePagesAboutNetworksLeadToThreeMembersWithUsers(t *testing.T) {
 	}
 }
 
-// hosts is the operator's session. It supplies the password when `--user root` prompts for it.
+// hosts is the operator's shell session. It supplies the password when `--user root` prompts for
+// it.
 const hosts = `cd $0; export PATH=$0:$PATH
 mount -t tmpfs none /run; mkdir /run/netns; ip link set lo up
 ip link add br0 type bridge; ip addr add 10.0.0.100/24 dev br0; ip link set br0 up

@@ -31,12 +31,12 @@ import (
 
 var overloadFor = flag.Duration("overload", 0, "how long to overload; 0: a few seconds, with a smaller crowd")
 
-// crowd is what comes at a member, or at three: ten times as many writes as they
-// take on, each begun again as soon as it is answered.
+// A crowd describes an overload: ten times as many concurrent writes as the members accept, each
+// resent as soon as it is answered.
 type crowd struct {
 	accepted int           // --max-pending-requests
-	duration time.Duration // of the overload
-	ttl      time.Duration // of the leases to be kept alive
+	duration time.Duration // how long the overload lasts
+	ttl      time.Duration // TTL of the leases that must survive
 	flags    []string
 }
 
@@ -44,22 +44,22 @@ func overload() crowd {
 	if *overloadFor > 0 {
 		return crowd{accepted: 2000, duration: *overloadFor, ttl: 6 * time.Second}
 	}
-	// On a machine with other things to do a heartbeat may be seconds late.
+	// On a busy machine a heartbeat may be seconds late.
 	return crowd{
 		accepted: 200, duration: time.Second, ttl: 30 * time.Second,
 		flags: []string{"--heartbeat-interval=100", "--election-timeout=3000"},
 	}
 }
 
-func TestOverloadOfOneMemberCostsNeitherAcknowledgedWritesNorLeases(t *testing.T) {
-	overloaded(t, 1, overload())
+func TestOverloadOfOneMemberKeepsWritesAndLeases(t *testing.T) {
+	runOverload(t, 1, overload())
 }
 
-func TestOverloadOfThreeMembersCostsNeitherAcknowledgedWritesNorLeases(t *testing.T) {
-	overloaded(t, 3, overload())
+func TestOverloadOfThreeMembersKeepsWritesAndLeases(t *testing.T) {
+	runOverload(t, 3, overload())
 }
 
-func overloaded(t *testing.T, members int, crowd crowd) {
+func runOverload(t *testing.T, members int, crowd crowd) {
 	clients := 10 * crowd.accepted * members
 	c := startCluster(t, members, append(crowd.flags, fmt.Sprint("--max-pending-requests=", crowd.accepted))...)
 	admin := connect(t, c.Endpoints()...)
@@ -87,9 +87,9 @@ func overloaded(t *testing.T, members int, crowd crowd) {
 		t.Error("nothing was refused: that was no overload")
 	}
 	for what, n := range report.Errors {
-		// What was let in may take too long, if there is little processor time to be had.
+		// An admitted request may still time out when the CPU is saturated.
 		if what != refusal && what != late {
-			t.Errorf("%d of the crowd's writes ended with %q", n, what)
+			t.Errorf("%d flood writes failed with %q", n, what)
 		}
 	}
 	st := statusOf(t, admin, leader)
@@ -98,17 +98,18 @@ func overloaded(t *testing.T, members int, crowd crowd) {
 	}
 	tenants.verify(t, admin)
 
-	// Each acknowledged write of the crowd raised its key's version by one.
+	// Each acknowledged flood write incremented its key's version.
 	var versions int64
 	for _, kv := range get(t, admin, "f", clientv3.WithPrefix()).Kvs {
 		versions += kv.Version
 	}
 	if done, begun := int64(bearable.Done+report.Done), int64(bearable.Begun+report.Begun); versions < done || versions > begun {
-		t.Errorf("%d of the crowd's writes are there, %d were acknowledged and %d begun", versions, done, begun)
+		t.Errorf("%d flood writes were applied, %d acknowledged and %d sent", versions, done, begun)
 	}
 
-	// What a watcher that doesn't read may hold: its budget.
-	const budget, smallest = 4 << 20, floodValue + 16 // bytes, of an event
+	// A stalled watcher may buffer no more than its budget.
+	// in bytes; smallest is the minimum event size
+	const budget, smallest = 4 << 20, floodValue + 16
 	t.Logf("the watcher that doesn't read: %.0f of %d events wait in memory, that is %.1f MiB", pending, versions, pending*smallest/(1<<20))
 	if pending*smallest > budget {
 		t.Errorf("%v events pending; want at most %d", pending, budget/smallest)
@@ -126,15 +127,15 @@ func overloaded(t *testing.T, members int, crowd crowd) {
 		}
 		t.Logf("%s: at most %d MiB resident, with %d MiB stored", m.Name, mem.Peak>>20, st.DbSizeInUse>>20)
 		if limit := 2*st.DbSizeInUse + fixed; mem.Peak > limit {
-			t.Errorf("%s took %d MiB; want at most twice what is stored and %d MiB, %d MiB", m.Name, mem.Peak>>20, fixed>>20, limit>>20)
+			t.Errorf("%s used %d MiB; want at most twice the stored size plus %d MiB (%d MiB)", m.Name, mem.Peak>>20, fixed>>20, limit>>20)
 		}
 	}
 }
 
 const floodValue = 256
 
-// floodEnv makes the test's program a crowd: a process of its own, so that the
-// tenants' measurements are not those of a busy client.
+// floodEnv makes the test binary run as the load generator. A separate process keeps client-side
+// contention out of the tenants' measurements.
 const floodEnv = "MUSTER_E2E_FLOOD"
 
 type floodSpec struct {
@@ -144,7 +145,7 @@ type floodSpec struct {
 	Duration time.Duration
 }
 
-// floodReport is what it prints.
+// floodReport is the load generator's output.
 type floodReport struct {
 	Begun, Done uint64
 	Errors      map[string]uint64
@@ -153,7 +154,7 @@ type floodReport struct {
 
 func (r *floodReport) perSecond(n uint64) float64 { return float64(n) / r.Elapsed.Seconds() }
 
-// flood puts to keys that begin with prefix, on all members, as fast as answers come.
+// flood puts keys under prefix through all members, as fast as they respond.
 func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration) (r floodReport) {
 	t.Helper()
 	spec, err := json.Marshal(floodSpec{c.Endpoints(), prefix, clients, d})
@@ -169,7 +170,7 @@ func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration
 		t.Fatalf("the crowd: %v: %s", state, tail(p.Log()))
 	}
 	if err := json.Unmarshal([]byte(p.Log()), &r); err != nil {
-		t.Fatalf("the crowd said %q: %v", tail(p.Log()), err)
+		t.Fatalf("cannot parse the load generator's output %q: %v", tail(p.Log()), err)
 	}
 	return r
 }
@@ -177,7 +178,7 @@ func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration
 func floodWorker(text string) int {
 	const (
 		keys   = 1000
-		digits = 2 // tag and length; then the prefix
+		digits = 2 // offset past the protobuf tag and length
 	)
 	var spec floodSpec
 	err := json.Unmarshal([]byte(text), &spec)
@@ -213,14 +214,14 @@ func floodWorker(text string) int {
 	return 0
 }
 
-// tenants are those who are there all along: some write and note what was
-// acknowledged, others keep leases alive.
+// tenants are the well-behaved clients that run throughout the overload. Some write and record
+// acknowledgements, and the others keep leases alive.
 type tenants struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
 	sessions []*sdk.Session
-	created  []int64 // revisions of their keys
+	created  []int64 // create revisions of the leased keys
 
 	mu struct {
 		sync.Mutex
@@ -237,7 +238,7 @@ const leaseholders, writers = 5, 8
 func startTenants(t *testing.T, c *Cluster, ttl time.Duration) *tenants {
 	t.Helper()
 	n := &tenants{}
-	cl, err := sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints(), Timeout: patience})
+	cl, err := sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints(), Timeout: waitTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +259,7 @@ func startTenants(t *testing.T, c *Cluster, ttl time.Duration) *tenants {
 			t.Fatal(err)
 		}
 		n.sessions, n.created = append(n.sessions, s), append(n.created, r.Header.Revision)
-		// The session renews by itself; this only measures.
+		// The session renews its own lease. These extra renewals only measure latency.
 		n.wg.Go(func() { n.renew(ctx, cl, s.Lease()) })
 	}
 	for i := range writers {
@@ -327,7 +328,7 @@ func quantiles(d []time.Duration) string {
 	return fmt.Sprintf("%d (median %v, p99 %v)", len(s), s[len(s)/2].Round(10*time.Microsecond), s[len(s)*99/100].Round(10*time.Microsecond))
 }
 
-// verify reads what was acknowledged, and looks for the leases.
+// verify checks that the acknowledged writes and the leases still exist.
 func (n *tenants) verify(t *testing.T, cl *clientv3.Client) {
 	t.Helper()
 	there := map[string]bool{}
@@ -355,7 +356,7 @@ func (n *tenants) verify(t *testing.T, cl *clientv3.Client) {
 	}
 }
 
-// slowWatcher asks for all the crowd writes and doesn't read.
+// A slowWatcher watches all flood writes but does not read its stream.
 type slowWatcher struct{ stream pb.Watch_WatchClient }
 
 func startSlowWatcher(t *testing.T, m *Member) *slowWatcher {
@@ -365,7 +366,7 @@ func startSlowWatcher(t *testing.T, m *Member) *slowWatcher {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	stream, err := pb.NewWatchClient(conn).Watch(watching(t))
+	stream, err := pb.NewWatchClient(conn).Watch(watchContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -379,7 +380,7 @@ func startSlowWatcher(t *testing.T, m *Member) *slowWatcher {
 	return &slowWatcher{stream}
 }
 
-// catchUp reads at last: nothing was lost.
+// catchUp reads the stream and checks that no event was lost.
 func (w *slowWatcher) catchUp(t *testing.T, events int64) {
 	t.Helper()
 	var told, last int64
@@ -401,7 +402,7 @@ func (w *slowWatcher) catchUp(t *testing.T, events int64) {
 	}
 }
 
-// metric reads one number off a member.
+// metric returns the value of one of a member's metrics.
 func metric(t *testing.T, m *Member, name string) float64 {
 	t.Helper()
 	_, after, _ := strings.Cut(metrics(t, m), "\n"+name+" ")

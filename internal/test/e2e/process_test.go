@@ -15,10 +15,10 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// process is a program that was started by a test, which it doesn't survive.
+// A process is a program started by a test. It is killed when the test ends.
 type process struct{ *program.Process }
 
-// start runs a program in an environment of PATH and env alone.
+// start starts a program whose environment contains only PATH and env.
 func start(t *testing.T, out *program.Output, dir string, env []string, path string, args ...string) *process {
 	t.Helper()
 	p, err := program.Start(out, dir, env, path, args...)
@@ -36,27 +36,28 @@ func (p *process) signal(t *testing.T, sig syscall.Signal) {
 	}
 }
 
-// wait returns how the process ended.
-func (p *process) wait(t *testing.T, patience time.Duration) *os.ProcessState {
+// wait waits for the process to exit and returns its state.
+func (p *process) wait(t *testing.T, timeout time.Duration) *os.ProcessState {
 	t.Helper()
-	if !p.ExitsWithin(patience) {
-		t.Fatalf("%s still runs after %v; it said:\n%s", filepath.Base(p.Cmd.Path), patience, tail(p.Log()))
+	if !p.ExitsWithin(timeout) {
+		t.Fatalf("%s still runs after %v; output:\n%s", filepath.Base(p.Cmd.Path), timeout, tail(p.Log()))
 	}
 	return p.Cmd.ProcessState
 }
 
 func tail(s string) string { return program.Tail(s) }
 
-// result is how a program ended that was expected to end by itself.
+// A result holds the output and exit code of a program that ran to completion.
 type result struct {
 	code           int
 	stdout, stderr string
 }
 
-// runProgram waits for a program to end.
+// runProgram runs a program to completion.
 func runProgram(t *testing.T, env []string, stdin, path string, args ...string) result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute) // ends only what hangs
+	// only a hung program takes this long
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Dir = t.TempDir()
@@ -72,15 +73,15 @@ func runProgram(t *testing.T, env []string, stdin, path string, args ...string) 
 		t.Fatalf("%s %v: %v", path, args, err)
 	}
 	if ctx.Err() != nil {
-		t.Fatalf("%s %v doesn't end; it said:\n%s%s", filepath.Base(path), args, tail(out.String()), tail(errs.String()))
+		t.Fatalf("%s %v did not exit; output:\n%s%s", filepath.Base(path), args, tail(out.String()), tail(errs.String()))
 	}
 	return result{cmd.ProcessState.ExitCode(), out.String(), errs.String()}
 }
 
-// requireNoTrace fails if a program has printed what only its authors want to see.
-func requireNoTrace(t *testing.T, who, text string) {
+// requireNoTrace fails the test if text contains a stack trace.
+func requireNoTrace(t *testing.T, name, text string) {
 	t.Helper()
 	if trace := program.Trace(text); trace != "" {
-		t.Errorf("%s printed a stack trace:\n%s", who, trace)
+		t.Errorf("%s printed a stack trace:\n%s", name, trace)
 	}
 }

@@ -105,11 +105,11 @@ func (w *worker) pool() turn {
 			case remaining < 0:
 				return errors.New("another client's turn")
 			case remaining == 0:
-				stop() // this item must still be acked
+				stop() // the current item must still be acknowledged
 			}
 			if rand.IntN(2) == 0 && item.Ack(ctx) == nil {
 				w.report(recipeEvent{Event: "done", Who: who, At: clock(), Item: item.ID})
-			} else { // Work acks it
+			} else { // Work acknowledges the item
 				w.report(recipeEvent{Event: "perhaps done", Who: who, At: clock(), Item: item.ID})
 			}
 			return nil

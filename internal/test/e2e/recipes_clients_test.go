@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// recipeClient is a worker process with its wire to the members or the agent.
+// A recipeClient is a worker process and its proxied connection to the members or the agent.
 type recipeClient struct {
 	spec recipeSpec
 	wire *wire

@@ -17,15 +17,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// wire is the network between members and a client process, or other members: a proxy for
-// each address, whose connections can stand still, break, or end on one side.
+// A wire simulates the network between members and a client or other members. It runs one proxy per
+// address, whose connections can be stalled, cut or half-closed.
 type wire struct {
 	Endpoints []string
 
 	wg sync.WaitGroup
 	mu struct {
 		sync.Mutex
-		up, down chan struct{} // closed while bytes flow to, and from, the members
+		up, down chan struct{} // closed while bytes may flow to (up) or from (down) the members
 		conns    []*net.TCPConn
 		toServer []*net.TCPConn
 		closed   bool
@@ -59,7 +59,7 @@ func newWire(t *testing.T, targets ...string) *wire {
 		w.mu.Lock()
 		w.mu.closed = true
 		w.mu.Unlock()
-		w.flow()
+		w.resume()
 		w.cut()
 		w.wg.Wait()
 	})
@@ -91,7 +91,7 @@ func (w *wire) serve(l net.Listener, target string) {
 	}
 }
 
-// pump copies while bytes may flow in its direction.
+// pump copies bytes in one direction, blocking while that direction is stalled.
 func (w *wire) pump(to, from *net.TCPConn, gate func() chan struct{}) {
 	buf := make([]byte, 32<<10)
 	for {
@@ -107,7 +107,7 @@ func (w *wire) pump(to, from *net.TCPConn, gate func() chan struct{}) {
 			}
 		}
 		if errors.Is(err, io.EOF) {
-			_ = to.CloseWrite() // the other direction goes on
+			_ = to.CloseWrite() // the other direction stays open
 			return
 		}
 		if err != nil {
@@ -129,8 +129,8 @@ func (w *wire) stall(up, down bool) {
 	}
 }
 
-// flow lets everything through again, what was held first.
-func (w *wire) flow() {
+// resume ends a stall. Buffered bytes are delivered first.
+func (w *wire) resume() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range []*chan struct{}{&w.mu.up, &w.mu.down} {
@@ -152,7 +152,7 @@ func (w *wire) cut() {
 	w.mu.conns, w.mu.toServer = nil, nil
 }
 
-// halfClose ends the direction towards the members: they may still answer.
+// halfClose closes the direction toward the members, which can still respond.
 func (w *wire) halfClose() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -161,14 +161,14 @@ func (w *wire) halfClose() {
 	}
 }
 
-// standstill is a time in which a client process was stopped.
-type standstill struct {
+// A suspension is an interval during which a client process was stopped.
+type suspension struct {
 	name     string
 	from, to time.Duration
 }
 
-// nemesis does harm to a cluster and its clients, one fault after the other; only
-// stopped clients overlap with others.
+// A nemesis injects faults into a cluster and its clients, one at a time. Only client suspensions
+// overlap with other faults.
 type nemesis struct {
 	t       *testing.T
 	c       *Cluster
@@ -183,11 +183,12 @@ type nemesis struct {
 	mu      struct {
 		sync.Mutex
 		stopped     map[*recipeClient]bool
-		standstills []standstill
+		standstills []suspension
 	}
 }
 
-// fault is one kind of harm. It returns when it is over, but for a stopped client.
+// A fault is one kind of failure. Its function returns when the fault has ended, except for client
+// suspensions.
 type fault struct {
 	name string
 	do   func(*nemesis)
@@ -210,7 +211,8 @@ func recipeFaults() []fault {
 	}
 }
 
-// between is a random time; faults are shorter if each comes only once.
+// between returns a random duration from ms to toMS milliseconds, or a third of it in the short
+// run.
 func (n *nemesis) between(ms, toMS int) time.Duration {
 	d := time.Duration(ms+n.rng.IntN(toMS-ms)) * time.Millisecond
 	if *recipesFor == 0 {
@@ -221,8 +223,8 @@ func (n *nemesis) between(ms, toMS int) time.Duration {
 
 func (n *nemesis) anyClient() *recipeClient { return n.clients[n.rng.IntN(len(n.clients))] }
 
-// inflict does each kind of harm once, and then goes on at random until the time is over.
-func (n *nemesis) inflict(until time.Time) {
+// injectFaults injects each fault once, and then random faults until the deadline.
+func (n *nemesis) injectFaults(until time.Time) {
 	all := recipeFaults()
 	for i := 0; i < len(all) || time.Now().Before(until); i++ {
 		f := all[i%len(all)]
@@ -252,13 +254,13 @@ func (n *nemesis) stall(up, down bool) {
 	w := n.anyClient().wire
 	w.stall(up, down)
 	pause(n.between(200, 2000))
-	w.flow()
+	w.resume()
 }
 
-// stopClient stops a client process that holds something until its lease has
-// ended, while other harm goes on.
+// stopClient suspends a client that currently holds a recipe until its lease expires. Other faults
+// continue meanwhile.
 func (n *nemesis) stopClient() {
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for time.Now().Before(deadline) {
 		c := n.anyClient()
 		n.mu.Lock()
@@ -269,8 +271,8 @@ func (n *nemesis) stopClient() {
 		}
 		from := clock()
 		c.signal(n.t, syscall.SIGSTOP)
-		// Standing still it can't leave any more, once what it had sent has arrived.
-		if lease := n.front(c.spec.Line); lease == 0 || !strings.Contains(c.Log(), fmt.Sprintf(`"lease":%d`, lease)) {
+		// Once its in-flight requests have arrived, a suspended client cannot release its hold.
+		if lease := n.frontLease(c.spec.Line); lease == 0 || !strings.Contains(c.Log(), fmt.Sprintf(`"lease":%d`, lease)) {
 			c.signal(n.t, syscall.SIGCONT)
 			pause(n.between(1, 50))
 			continue
@@ -286,15 +288,16 @@ func (n *nemesis) stopClient() {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			delete(n.mu.stopped, c)
-			n.mu.standstills = append(n.mu.standstills, standstill{c.spec.Name, from, to})
+			n.mu.standstills = append(n.mu.standstills, suspension{c.spec.Name, from, to})
 		})
 		return
 	}
-	n.t.Errorf("no client holds anything for %v", patience)
+	n.t.Errorf("no client holds anything for %v", waitTimeout)
 }
 
-// front is the lease of whoever stands first in a line, 0 if nobody does or nobody can tell.
-func (n *nemesis) front(line string) int64 {
+// frontLease returns the lease of the first waiter in a wait queue, or 0 if the queue is empty or
+// unreadable.
+func (n *nemesis) frontLease(line string) int64 {
 	ctx, cancel := context.WithTimeout(n.t.Context(), time.Second)
 	defer cancel()
 	r, err := n.admin.Get(ctx, line+"/", clientv3.WithFirstCreate()...)
@@ -304,22 +307,22 @@ func (n *nemesis) front(line string) int64 {
 	return r.Kvs[0].Lease
 }
 
-// revoke takes the lease of whoever stands first in a line away.
+// revoke revokes the lease of the first waiter in a wait queue.
 func (n *nemesis) revoke() {
-	ctx, cancel := context.WithTimeout(n.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(n.t.Context(), waitTimeout)
 	defer cancel()
 	line := n.anyClient().spec.Line
 	for ctx.Err() == nil {
-		lease := n.front(line)
+		lease := n.frontLease(line)
 		if lease == 0 {
 			continue
 		}
-		n.revoked[lease] = true // also if nobody can tell whether it was
+		n.revoked[lease] = true // even if the outcome is unknown
 		if _, err := n.admin.Revoke(ctx, clientv3.LeaseID(lease)); err == nil {
 			return
 		}
 	}
-	n.t.Errorf("nobody stands in %s for %v", line, patience)
+	n.t.Errorf("wait queue %s has been empty for %v", line, waitTimeout)
 }
 
 func (n *nemesis) String() string {
@@ -330,10 +333,9 @@ func (n *nemesis) String() string {
 	return s
 }
 
-// stoppedWhile is the time, if there is one, that a process was stopped for after
-// a moment and before another.
-func stoppedWhile(all []standstill, name string, after, before time.Duration) bool {
-	return slices.ContainsFunc(all, func(s standstill) bool {
+// stoppedWhile reports whether the named process was suspended between after and before.
+func stoppedWhile(all []suspension, name string, after, before time.Duration) bool {
+	return slices.ContainsFunc(all, func(s suspension) bool {
 		return s.name == name && after < s.from && s.to <= before
 	})
 }

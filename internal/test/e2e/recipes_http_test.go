@@ -18,9 +18,9 @@ import (
 )
 
 var (
-	// errTryAgain marks a failure that a fault explains and that the next attempt may not meet.
+	// errTryAgain marks a transient failure that an injected fault explains.
 	errTryAgain = errors.New("try again")
-	// errHoldGone is the status 404: the lease no longer holds the lock or item.
+	// errHoldGone represents status 404: the lease no longer holds the lock or item.
 	errHoldGone = fmt.Errorf("%w: no longer held", errTryAgain)
 	// errWaitOver means that a request's wait parameter ran out.
 	errWaitOver = fmt.Errorf("the wait is over: %w", context.DeadlineExceeded)
@@ -103,7 +103,7 @@ func nextEvent(lines *bufio.Scanner) (name, id string, a httpAnswer, err error) 
 		case "id":
 			id = value
 		case "data":
-			if err := json.Unmarshal([]byte(value), &a); err != nil { // cut off
+			if err := json.Unmarshal([]byte(value), &a); err != nil { // truncated event
 				return name, id, a, errors.Join(errTryAgain, err)
 			}
 			return name, id, a, nil
@@ -117,7 +117,8 @@ func (w *worker) acquireHTTP(ctx context.Context, path string, byConnection bool
 	path += fmt.Sprintf("ttl=%d", int(w.callTTL().Seconds()))
 	if !byConnection {
 		if w.calm.Err() != nil {
-			// A client that hangs up may miss a lease that was granted, and only expiry ends that.
+			// A client that disconnects may miss a granted lease, which then remains until it
+			// expires.
 			deadline, _ := ctx.Deadline()
 			path += fmt.Sprintf("&wait=%dms", max(time.Until(deadline).Milliseconds(), 0))
 			ctx = context.WithoutCancel(ctx)
@@ -200,7 +201,8 @@ func (w *worker) jobHTTP() turn {
 	return func(ctx context.Context, who string, _ bool) error {
 		n++
 		called := clock()
-		putting := either(w.calm.Err() == nil, ctx, context.WithoutCancel(ctx)) // abandon the claim instead
+		// abandon the claim instead
+		putting := either(w.calm.Err() == nil, ctx, context.WithoutCancel(ctx))
 		a, err := w.post(putting, path+"/items", fmt.Sprintf("%s-%d", who, n))
 		if err != nil {
 			return err

@@ -22,7 +22,7 @@ func (p progress) add(e recipeEvent) {
 	}
 }
 
-// check fails if a resource served nobody for much longer than any fault lasts.
+// check fails the test if a resource served no client for much longer than any fault lasts.
 func (p progress) check(t *testing.T, began, ended time.Duration) {
 	t.Helper()
 	resources := []string{queueKey, topicKey, counterKey, ledgerKey}
@@ -40,26 +40,26 @@ func (p progress) check(t *testing.T, began, ended time.Duration) {
 				longest, from = at-times[i], times[i]
 			}
 		}
-		if longest > patience {
-			t.Errorf("%s served nobody for %v, from %v after the first fault", resource, longest, from-began)
+		if longest > waitTimeout {
+			t.Errorf("%s served no client for %v, from %v after the first fault", resource, longest, from-began)
 		}
 		summary = append(summary, fmt.Sprint(resource, " ", longest.Round(time.Millisecond)))
 	}
 	t.Log("longest stalls:", strings.Join(summary, ", "))
 }
 
-// requireNoLeftovers waits until the store has no lease, and no key but the clients' data.
+// requireNoLeftovers waits until the store has no leases and no keys other than the clients' data.
 func requireNoLeftovers(t *testing.T, admin *clientv3.Client) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; pause(50 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; pause(50 * time.Millisecond) {
 		var left []string
 		for _, kv := range get(t, admin, "\x00", clientv3.WithFromKey(), clientv3.WithKeysOnly()).Kvs {
 			if !isData(string(kv.Key)) {
 				left = append(left, fmt.Sprintf("key %q with lease %x", kv.Key, kv.Lease))
 			}
 		}
-		for _, l := range must[*clientv3.LeaseLeasesResponse](t)(admin.Leases(within(t, patience))).Leases {
-			info := must[*clientv3.LeaseTimeToLiveResponse](t)(admin.TimeToLive(within(t, patience), l.ID))
+		for _, l := range must[*clientv3.LeaseLeasesResponse](t)(admin.Leases(within(t, waitTimeout))).Leases {
+			info := must[*clientv3.LeaseTimeToLiveResponse](t)(admin.TimeToLive(within(t, waitTimeout), l.ID))
 			left = append(left, fmt.Sprintf("lease %x with a TTL of %d s", l.ID, info.GrantedTTL))
 		}
 		if len(left) == 0 {

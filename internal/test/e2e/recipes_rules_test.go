@@ -10,17 +10,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// lineRule is what a recipe's line promises.
+// A lineRule describes the guarantees of a recipe's wait queue.
 type lineRule struct {
 	recipe string
-	// served tells whether a key holds, by the keys that stand and their create revisions.
+	// served reports whether key is a holder, given the create revisions of all keys in the queue.
 	served func(standing map[string]int64, key string) bool
-	// many is how many may hold at once; 0: any number of those that don't want to be alone.
-	many int
+	// maxHolders limits concurrent holders. Zero allows any number of non-exclusive holders.
+	maxHolders int
 }
 
-// ahead counts the keys with a lesser revision, those of one part of the line only if it is named.
-func ahead(standing map[string]int64, key, part string) (n int) {
+// countAhead counts the keys created before key. A non-empty part restricts the count to that part
+// of the queue.
+func countAhead(standing map[string]int64, key, part string) (n int) {
 	for other, rev := range standing {
 		if rev < standing[key] && strings.Contains(other, part) {
 			n++
@@ -29,17 +30,17 @@ func ahead(standing map[string]int64, key, part string) (n int) {
 	return n
 }
 
-func firstOfAll(standing map[string]int64, key string) bool { return ahead(standing, key, "") == 0 }
+func isFirst(standing map[string]int64, key string) bool { return countAhead(standing, key, "") == 0 }
 
 var lineRules = []lineRule{
-	{"lock", firstOfAll, 1},
-	{"election", firstOfAll, 1},
-	{"semaphore", func(standing map[string]int64, key string) bool { return ahead(standing, key, "") < recipePermits }, recipePermits},
+	{"lock", isFirst, 1},
+	{"election", isFirst, 1},
+	{"semaphore", func(standing map[string]int64, key string) bool { return countAhead(standing, key, "") < recipePermits }, recipePermits},
 	{"rwlock", func(standing map[string]int64, key string) bool {
 		if strings.Contains(key, "/read/") {
-			return ahead(standing, key, "/write/") == 0
+			return countAhead(standing, key, "/write/") == 0
 		}
-		return firstOfAll(standing, key)
+		return isFirst(standing, key)
 	}, 0},
 }
 
@@ -48,9 +49,9 @@ func ruleOf(line string) lineRule {
 	return lineRules[i]
 }
 
-// checkBesides holds what the clients believed against each other: who was told
-// that it held while others did, and whether so many may.
-func (r *recipeReports) checkBesides(t *testing.T, n *nemesis) {
+// checkOverlaps compares the clients' reports and verifies that the recipe allows every overlap
+// between holders.
+func (r *recipeReports) checkOverlaps(t *testing.T, n *nemesis) {
 	t.Helper()
 	slices.SortFunc(r.turns, func(a, b *recipeTurn) int {
 		if c := strings.Compare(a.line, b.line); c != 0 {
@@ -59,7 +60,7 @@ func (r *recipeReports) checkBesides(t *testing.T, n *nemesis) {
 		return int(a.from - b.from)
 	})
 	tokens := map[int64]string{}
-	var beside []*recipeTurn // earlier turns that were not over when this one began
+	var beside []*recipeTurn // earlier turns still in progress when this one began
 	for i, turn := range r.turns {
 		if other, twice := tokens[turn.token]; twice {
 			t.Errorf("%s: token %d was given to %s and to %s", turn.line, turn.token, other, turn.who)
@@ -70,49 +71,50 @@ func (r *recipeReports) checkBesides(t *testing.T, n *nemesis) {
 		}
 		beside = slices.DeleteFunc(beside, func(b *recipeTurn) bool { return len(b.alive) == 0 || b.alive[len(b.alive)-1] <= turn.from })
 		rule := ruleOf(turn.line)
-		if i > 0 && rule.many == 1 && r.turns[i-1].line == turn.line && r.turns[i-1].token > turn.token {
+		if i > 0 && rule.maxHolders == 1 && r.turns[i-1].line == turn.line && r.turns[i-1].token > turn.token {
 			t.Errorf("%s: %s knew of its token %d after %s of its token %d",
 				turn.line, turn.who, turn.token, r.turns[i-1].who, r.turns[i-1].token)
 		}
 		alone := slices.IndexFunc(beside, func(b *recipeTurn) bool { return b.alone })
-		if rule.many > 0 && len(beside) >= rule.many || rule.many == 0 && (alone >= 0 || turn.alone && len(beside) > 0) {
+		if rule.maxHolders > 0 && len(beside) >= rule.maxHolders || rule.maxHolders == 0 && (alone >= 0 || turn.alone && len(beside) > 0) {
 			var others []string
 			for _, b := range beside {
 				others = append(others, fmt.Sprintf("%s (token %d, told %v later)", b.who, b.token, b.alive[len(b.alive)-1]-turn.from))
 			}
-			t.Errorf("%s: %s held with token %d (alone: %v) while others were told that they held: %s",
+			t.Errorf("%s: %s held with token %d (alone: %v) concurrently with these holders: %s",
 				turn.line, turn.who, turn.token, turn.alone, strings.Join(others, ", "))
 		}
-		if !n.revoked[turn.lease] { // else it learns of that with its next renewal; the guard protects until then
+		// A revoked holder finds out only at its next renewal. Until then the guard protects its
+		// writes.
+		if !n.revoked[turn.lease] {
 			beside = append(beside, turn)
 		}
 	}
 }
 
-// checkSums compares the counter with what was acknowledged: each addition was of one.
+// checkSums compares the counter with the acknowledged increments.
 func (r *recipeReports) checkSums(t *testing.T, cl *clientv3.Client) {
 	t.Helper()
 	value := string(get(t, cl, counterKey).Kvs[0].Value)
 	sum, err := strconv.Atoi(value)
 	if err != nil || sum < len(r.sums) || sum > len(r.sums)+r.doubtful {
-		t.Errorf("the counter is %s after %d additions and %d of which nobody knows", value, len(r.sums), r.doubtful)
+		t.Errorf("the counter is %s after %d additions and %d with an unknown outcome", value, len(r.sums), r.doubtful)
 	}
 	slices.Sort(r.sums)
 	if all := len(r.sums); len(slices.Compact(r.sums)) != all {
-		t.Errorf("some of %d additions came to the same sum", all)
+		t.Errorf("some of %d additions returned the same sum", all)
 	}
 }
 
-// checkHistory goes through everything that ever happened in the store: each
-// guarded write must be by somebody who was served, and the double barrier must
-// have opened for as many as it takes, who stood before it at once.
+// checkHistory replays the store's history. Each guarded write must come from a current holder, and
+// the double barrier must open only when enough participants are waiting at the same time.
 func checkHistory(t *testing.T, c *Cluster, cl *clientv3.Client) (writes, parties int) {
 	t.Helper()
 	end := put(t, cl, "the end", "").Header.Revision
-	lines := map[string]map[string]int64{} // create revisions of the keys that stand, by line
-	last := map[string]int64{}             // token of the last guarded write, by line
-	gathered := gathering{stood: map[int64][]int64{}}
-	for r := range cl.Watch(watching(t), "\x00", clientv3.WithFromKey(), clientv3.WithRev(1)) {
+	lines := map[string]map[string]int64{} // create revisions of existing keys, by queue
+	last := map[string]int64{}             // token of the last guarded write, by queue
+	gathered := barrierHistory{stood: map[int64][]int64{}}
+	for r := range cl.Watch(watchContext(t), "\x00", clientv3.WithFromKey(), clientv3.WithRev(1)) {
 		if err := r.Err(); err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +153,8 @@ func checkHistory(t *testing.T, c *Cluster, cl *clientv3.Client) (writes, partie
 	return writes, parties
 }
 
-// lineOf is the line that a key stands in, "line/lock" for "line/lock/7b-11"; fences stand beside theirs.
+// lineOf returns the wait queue of a key, such as "line/lock" for "line/lock/7b-11". Fence keys are
+// stored next to their queue.
 func lineOf(key string) string {
 	parts := strings.SplitN(key, "/", 3)
 	if len(parts) < 3 || parts[0] != "line" || strings.Contains(key, "\x00") {
@@ -173,21 +176,21 @@ func checkWrite(t *testing.T, standing map[string]int64, line string, e *clientv
 			writer = key
 		}
 	}
-	if writer == "" || !rule.served(standing, writer) || rule.many == 1 && token < last[line] {
-		t.Errorf("%s: revision %d is a write with token %d; in the line stood %v, the last write's token was %d",
+	if writer == "" || !rule.served(standing, writer) || rule.maxHolders == 1 && token < last[line] {
+		t.Errorf("%s: revision %d is a write with token %d; the queue held %v, the last write's token was %d",
 			line, e.Kv.ModRevision, token, standing, last[line])
 	}
 	last[line] = token
 }
 
-// gathering is who stood before the double barrier when each of them came: by
-// create revision, those of the others. Who came up to last is in an earlier party.
-type gathering struct {
+// barrierHistory records, for each arrival at the double barrier, the create revisions of the
+// participants already waiting. Arrivals up to revision last belong to earlier groups.
+type barrierHistory struct {
 	stood map[int64][]int64
 	last  int64
 }
 
-func (g *gathering) arrive(standing map[string]int64, rev int64) {
+func (g *barrierHistory) arrive(standing map[string]int64, rev int64) {
 	for _, other := range standing {
 		if other > g.last {
 			g.stood[rev] = append(g.stood[rev], other)
@@ -195,8 +198,9 @@ func (g *gathering) arrive(standing map[string]int64, rev int64) {
 	}
 }
 
-// open takes "open 17": all up to revision 17 are let in, who came after the last party.
-func (g *gathering) open(t *testing.T, state string) {
+// open checks a state such as "open 17", which admits all arrivals after the previous group up to
+// revision 17.
+func (g *barrierHistory) open(t *testing.T, state string) {
 	t.Helper()
 	last, err := strconv.ParseInt(strings.TrimPrefix(state, "open "), 10, 64)
 	if err != nil {
@@ -204,7 +208,7 @@ func (g *gathering) open(t *testing.T, state string) {
 	}
 	stood := slices.DeleteFunc(g.stood[last], func(rev int64) bool { return rev <= g.last })
 	if len(stood) < partySize {
-		t.Errorf("the double barrier was opened with %q when %v stood before it; it takes %d", state, stood, partySize)
+		t.Errorf("the double barrier was opened with %q while %v were waiting; it requires %d", state, stood, partySize)
 	}
 	for rev := range g.stood {
 		if rev <= last {

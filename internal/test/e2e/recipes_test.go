@@ -19,19 +19,23 @@ var (
 	recipesSeed = flag.Uint64("recipes-seed", 0, "seed of the faults; 0: a fresh one")
 )
 
-// recipeTTL is the lease of the recipes' users.
+// recipeTTL is the lease TTL of the recipe clients.
 const recipeTTL = 2 * time.Second
 
-// The promises are those of the recipes' docs, and of correctness.md §3 and §4:
-// tokens rise; who writes under a guard is served in the store, and beside no more
-// than may be; a handle is over before its lease can end, and to a client that was
-// stopped before it writes; a double barrier opens only for so many at once; the
-// counter is the sum of what was acknowledged; what is put into a queue is done, not
-// early and not again; messages have one order for all; every waiter ends; nothing is left in a
-// line, nor after the sessions' end.
+// TestRecipesUnderFaults checks the guarantees in the recipes' documentation and in correctness.md
+// §3 and §4:
 //
-// Clients use handles, the calls that run a function, or HTTP, directly and through an agent. The
-// long run adds clients of the last release.
+//   - Fencing tokens increase.
+//   - Guarded writes come only from holders, and the number of holders stays within its limit.
+//   - A handle ends before its lease can expire, even if the client was suspended.
+//   - A double barrier opens only when enough participants are waiting.
+//   - The counter equals the sum of the acknowledged additions.
+//   - Queue items are completed, never early and never twice.
+//   - All subscribers see messages in the same order.
+//   - Every wait ends, and no keys remain in wait queues or after the sessions close.
+//
+// Clients use handles, callback APIs or HTTP, directly and through an agent. The long run adds
+// clients of the last release.
 func TestRecipesUnderFaults(t *testing.T) {
 	seed := *recipesSeed
 	if seed == 0 {
@@ -54,19 +58,20 @@ func TestRecipesUnderFaults(t *testing.T) {
 	n.mu.stopped = map[*recipeClient]bool{}
 	stopPatient := startPatientWaiters(t, c, agent)
 	began := clock()
-	n.inflict(time.Now().Add(*recipesFor))
+	n.injectFaults(time.Now().Add(*recipesFor))
 	c.CatchUp(t)
-	// On a slow machine one round of faults leaves too little to check. A party writes the barrier's key three times at most.
+	// On a slow machine one round of faults produces too little to check. Each group writes the
+	// barrier's key at most three times.
 	for round := 0; round < 10 && min(versionOf(t, admin, barrierKey), versionOf(t, admin, counterKey)/2) < 15; round++ {
-		n.inflict(time.Now())
+		n.injectFaults(time.Now())
 		c.CatchUp(t)
 	}
 
 	ended := clock()
 	stopPatient()
 
-	// Faults have stopped: every waiter ends, and while the sessions live on
-	// nothing is left in the lines.
+	// After the faults stop, every wait must end and the queues must drain while the sessions are
+	// still alive.
 	for _, rc := range clients {
 		rc.signal(t, syscall.SIGUSR1)
 	}
@@ -143,29 +148,30 @@ func requireSettled(t *testing.T, rc *recipeClient) {
 	}
 }
 
-// recipeTurn is one holder's time at the front, as it was told.
+// A recipeTurn is one period of holding a recipe, as the client observed it.
 type recipeTurn struct {
 	who, line string
 	token     int64
 	lease     int64
 	alone     bool
-	from      time.Duration   // when it knew
-	alive     []time.Duration // when it looked and was told that it still held
-	over      time.Duration   // when it looked and was told that it did not
+	from      time.Duration   // when the acquisition returned
+	alive     []time.Duration // when checks reported that it still held
+	over      time.Duration   // when a check reported that it no longer held
 }
 
 type recipeReports struct {
 	turns           []*recipeTurn
 	refused, failed int
-	// Of the clients that were stopped while they held: those that looked
-	// afterwards, and those that were then told that it was over.
+	// stoppedHolding counts suspended holders that checked their handle after resuming.
+	// overAfterStop counts those that found it ended.
 	stoppedHolding, overAfterStop int
-	zombies                       []string // guard refused a holder that took itself for one
-	sums                          []int64  // that additions came to
-	doubtful                      int      // additions of which nobody knows
-	work                          *workReports
-	progress                      progress
-	transfers                     transfers
+	// writes that the guard rejected although the handle was live
+	zombies   []string
+	sums      []int64 // values returned by additions
+	doubtful  int     // additions with an unknown outcome
+	work      *workReports
+	progress  progress
+	transfers transfers
 }
 
 func readReports(t *testing.T, clients []*recipeClient) *recipeReports {
@@ -207,22 +213,22 @@ func readReports(t *testing.T, clients []*recipeClient) *recipeReports {
 			case "violation":
 				t.Errorf("%s: %s", e.Who, e.Err)
 			case "went back":
-				t.Errorf("an observer was told of something earlier again: %s", line)
+				t.Errorf("an observer went back to an earlier state: %s", line)
 			}
 		}
 	}
 	return r
 }
 
-// check holds what the clients believed against each other.
+// check verifies that the clients' reports are consistent with each other.
 func (r *recipeReports) check(t *testing.T, n *nemesis) {
 	t.Helper()
-	r.checkBesides(t, n)
+	r.checkOverlaps(t, n)
 	for _, turn := range r.turns {
 		client, _, _ := strings.Cut(turn.who, ".")
 		for _, at := range turn.alive {
 			if stoppedWhile(n.mu.standstills, client, turn.from, at) {
-				t.Errorf("%s was stopped for longer than its TTL and then told that it still held token %d", turn.who, turn.token)
+				t.Errorf("%s was stopped for longer than its TTL but its handle still held token %d", turn.who, turn.token)
 			}
 		}
 		for _, s := range n.mu.standstills {

@@ -14,24 +14,24 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// What all clients do together beside holding something, each with a goroutine
-// of its own.
+// In addition to holding a recipe, every client runs the shared activities in this file, each in
+// its own goroutine.
 const (
 	counterKey  = "line/counter"
 	barrierKey  = "line/barrier"
 	groupKey    = "line/group"
-	partySize   = 3 // of the double barrier; there are more clients
+	partySize   = 3 // the double barrier's size, less than the number of clients
 	electionKey = "line/election"
 )
 
 func (w *worker) together() []turn { return []turn{w.adder(), w.meet, w.join, w.job(), w.publish()} }
 
-// adder adds one to the counter, with one Counter a session.
+// adder returns a turn that increments the counter, using one Counter per session.
 func (w *worker) adder() turn {
 	var own *counter.Counter
 	var of *sdk.Session
 	return func(ctx context.Context, who string, _ bool) error {
-		s, err := w.current(ctx)
+		s, err := w.currentSession(ctx)
 		if err != nil {
 			return err
 		}
@@ -50,10 +50,10 @@ func (w *worker) adder() turn {
 	}
 }
 
-// meet goes through the double barrier with others. Once faults have stopped
-// there may be too few of them.
+// meet passes through the double barrier. After the faults stop, too few other clients may remain
+// to open it.
 func (w *worker) meet(ctx context.Context, _ string, _ bool) error {
-	s, err := w.current(ctx)
+	s, err := w.currentSession(ctx)
 	if err != nil {
 		return err
 	}
@@ -75,9 +75,9 @@ func (w *worker) meet(ctx context.Context, _ string, _ bool) error {
 	return nil
 }
 
-// join is a member for a while.
+// join joins the group for a short time.
 func (w *worker) join(ctx context.Context, who string, _ bool) error {
-	s, err := w.current(ctx)
+	s, err := w.currentSession(ctx)
 	if err != nil {
 		return err
 	}
@@ -91,8 +91,7 @@ func (w *worker) join(ctx context.Context, who string, _ bool) error {
 	return m.Leave(leaving)
 }
 
-// observe checks that what an observer is told never goes back: of the election's
-// leaders and of the group's views.
+// observe checks that the observed election leaders and group views never go back in time.
 func (w *worker) observe(ctx context.Context) {
 	var leader, view int64
 	check := func(what string, last *int64, next int64) {

@@ -88,7 +88,7 @@ func (w *worker) followLedger(ctx context.Context) {
 		}
 		last = n
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 	defer cancel()
 	r, err := w.client.Get(ctx, ledgerKey)
 	kv, _ := r.First()

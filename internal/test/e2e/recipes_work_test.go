@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// All clients put items into one queue and do each other's, and publish to one
-// topic, to which all subscribe.
+// All clients share one queue, as producers and consumers, and one topic, as publishers and
+// subscribers.
 const (
 	queueKey = "work/queue"
 	topicKey = "work/topic"
@@ -27,14 +27,14 @@ const (
 
 func workQueue(c *sdk.Client) *queue.Queue { return queue.New(c, queueKey, queue.WithMaxAttempts(0)) }
 
-// job puts an item, and does one that may be another's.
+// job returns a turn that puts an item and completes one, which may be another client's.
 func (w *worker) job() turn {
 	var q *queue.Queue
 	var own *queue.Consumer
 	var of *sdk.Session
 	n := 0
 	return func(ctx context.Context, who string, _ bool) error {
-		s, err := w.current(ctx)
+		s, err := w.currentSession(ctx)
 		if err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func (w *worker) job() turn {
 	}
 }
 
-// publish says something to all.
+// publish returns a turn that publishes a message to the topic.
 func (w *worker) publish() turn {
 	var to *topic.Topic
 	n := 0
@@ -102,7 +102,7 @@ func (w *worker) publish() turn {
 	}
 }
 
-// listen checks that a subscriber gets everything, once and in order.
+// listen checks that a subscriber receives every message once and in order.
 func (w *worker) listen(ctx context.Context) {
 	last := topic.Message{}
 	for ctx.Err() == nil {
@@ -125,11 +125,11 @@ func (w *worker) listen(ctx context.Context) {
 	}
 }
 
-// workReports are what clients told of the queue and the topic.
+// workReports collects the clients' reports about the queue and the topic.
 type workReports struct {
-	due       map[string]time.Duration // when an item that was put may be claimed
-	claimed   map[string]time.Duration // when it was first
-	done      map[string]bool          // false: perhaps
+	due       map[string]time.Duration // earliest time at which each item may be claimed
+	claimed   map[string]time.Duration // time of each item's first claim
+	done      map[string]bool          // false means that the outcome is unknown
 	published map[int64]string
 }
 
@@ -161,7 +161,8 @@ func (r *workReports) add(t *testing.T, e recipeEvent) {
 	}
 }
 
-// drain does what is left in the queue once all clients have ended, and gives back the leases that only time would end.
+// drain completes the remaining items after all clients have exited, and revokes the leases that
+// would otherwise have to expire.
 func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 	t.Helper()
 	client, err := sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints()})
@@ -179,7 +180,7 @@ func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 		t.Fatal(err)
 	}
 	defer consumer.Close()
-	eventually(t, "all that was put is done", func() bool {
+	eventually(t, "all queued items are done", func() bool {
 		some, err := consumer.TryClaim(t.Context(), 30)
 		if err != nil {
 			t.Fatal(err)
@@ -199,16 +200,17 @@ func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 	}
 	for _, l := range leases.Leases {
 		info, err := admin.TimeToLive(t.Context(), l.ID, clientv3.WithAttachedKeys())
-		if err == nil && info.GrantedTTL > int64(calmTTL.Seconds()) { // it keeps late copies of puts away, for an hour
-			_, _ = admin.Revoke(t.Context(), l.ID) // unless it has ended meanwhile
+		// this one-hour lease deduplicates delayed puts
+		if err == nil && info.GrantedTTL > int64(calmTTL.Seconds()) {
+			_, _ = admin.Revoke(t.Context(), l.ID) // it may have expired already
 		}
 	}
 	return done
 }
 
-// check holds what clients told against each other and against the store's
-// history: no item is claimed before it is due; each is there once, until it was
-// done, and never again; messages are where their publishers were told.
+// check compares the clients' reports with each other and with the store's history. No item may be
+// claimed before it is due, stored twice or stored again after completion. Each message must be at
+// the position returned to its publisher.
 func (r *workReports) check(t *testing.T, admin *clientv3.Client) {
 	t.Helper()
 	for id, due := range r.due {
@@ -218,7 +220,7 @@ func (r *workReports) check(t *testing.T, admin *clientv3.Client) {
 	}
 	end := put(t, admin, "work/end", "").Header.Revision
 	values, gone := map[string]string{}, map[string]bool{}
-	for w := range admin.Watch(watching(t), "work/", clientv3.WithPrefix(), clientv3.WithRev(1)) {
+	for w := range admin.Watch(watchContext(t), "work/", clientv3.WithPrefix(), clientv3.WithRev(1)) {
 		if err := w.Err(); err != nil {
 			t.Fatal(err)
 		}
@@ -241,7 +243,7 @@ func (r *workReports) check(t *testing.T, admin *clientv3.Client) {
 				seq, _, _ := strings.Cut(id, "-")
 				n, err := strconv.ParseInt(seq, 16, 64)
 				if told, ok := r.published[n]; err != nil || ok && told != string(e.Kv.Value) {
-					t.Errorf("message %d is %q; its publisher was told that it is %q (%v)", n, e.Kv.Value, told, err)
+					t.Errorf("message %d is %q; its publisher reported %q (%v)", n, e.Kv.Value, told, err)
 				}
 				if other, twice := values["topic "+string(e.Kv.Value)]; twice {
 					t.Errorf("%q was published as %s and as %s", e.Kv.Value, other, seq)

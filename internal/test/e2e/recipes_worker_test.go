@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// recipeWorkerEnv makes the test's program a client that uses a recipe as the
-// docs teach it. Being a process of its own it can be stopped and go on.
+// recipeWorkerEnv makes the test binary run as a client that uses a recipe as documented. A
+// separate process can be suspended and resumed.
 const recipeWorkerEnv = "MUSTER_E2E_RECIPE_WORKER"
 
 // The styles in which a worker uses the recipes.
@@ -31,7 +31,7 @@ const (
 	styleHTTP    = "http"  // the HTTP routes
 )
 
-// recipeSpec is what the variable holds. The last release's worker reads it too.
+// recipeSpec is the value of recipeWorkerEnv. The last release's worker reads it too.
 type recipeSpec struct {
 	Name, Line string
 	Recipe     string   // lock, election, semaphore or rwlock
@@ -41,27 +41,27 @@ type recipeSpec struct {
 	HTTP       []string // addresses of the HTTP routes
 }
 
-// recipeEvent is one line of what a worker reports on stdout.
+// A recipeEvent is one line of a worker's report on stdout.
 type recipeEvent struct {
 	Event string        `json:"event"`
 	Who   string        `json:"who"`
 	Line  string        `json:"line"`
-	At    time.Duration `json:"at"` // machine's clock
+	At    time.Duration `json:"at"` // wall-clock time
 	Token int64         `json:"token,omitempty"`
 	Lease int64         `json:"lease,omitempty"`
-	Alone bool          `json:"alone,omitempty"` // nobody else may hold it
+	Alone bool          `json:"alone,omitempty"` // the hold is exclusive
 	Alive bool          `json:"alive,omitempty"`
-	Item  string        `json:"item,omitempty"` // of the queue, or a message
+	Item  string        `json:"item,omitempty"` // a queue item or a message
 	Err   string        `json:"err,omitempty"`
 }
 
-// clock is the same in all processes of a machine.
+// clock returns the wall-clock time, which is comparable across processes.
 func clock() time.Duration { return time.Duration(time.Now().UnixNano()) }
 
 const (
-	// workersPerProcess share one session.
+	// workersPerProcess is the number of goroutines that share one session.
 	workersPerProcess = 2
-	// recipePermits are the semaphore's.
+	// recipePermits is the semaphore's capacity.
 	recipePermits = 2
 	// settleTime bounds every wait once faults have stopped.
 	settleTime = 60 * time.Second
@@ -69,8 +69,8 @@ const (
 	calmTTL = 10 * time.Minute
 )
 
-// worker is the process: SIGUSR1 tells it that faults have stopped, whereupon
-// each goroutine takes one more turn and says so; SIGTERM ends it.
+// A worker is the state of a client process. SIGUSR1 signals that the faults have stopped, after
+// which each goroutine takes one more turn and reports it. SIGTERM stops the process.
 type worker struct {
 	recipeSpec
 	client *sdk.Client
@@ -139,7 +139,7 @@ func openFromEnv() (*sdk.Client, error) {
 	return sdk.Open(context.Background(), cfg)
 }
 
-// activities returns the worker's turns and observers. Each runs in a goroutine of its own.
+// activities returns the worker's turns and observers. Each runs in its own goroutine.
 func (w *worker) activities() (turns []turn, observers []func(context.Context)) {
 	holders := func(take turn) []turn { return slices.Repeat([]turn{take}, workersPerProcess) }
 	switch w.Style {
@@ -151,10 +151,10 @@ func (w *worker) activities() (turns []turn, observers []func(context.Context)) 
 	return append(holders(w.turn), w.together()...), append(observers, w.observe, w.listen)
 }
 
-// callTTL returns the TTL for a call that has a lease of its own.
+// callTTL returns the TTL for a call that grants its own lease.
 func (w *worker) callTTL() time.Duration { return either(w.calm.Err() == nil, w.TTL, calmTTL) }
 
-// violation reports a broken promise, which fails the test.
+// violation reports a violated guarantee, which fails the test.
 func (w *worker) violation(who, format string, args ...any) {
 	w.report(recipeEvent{Event: "violation", Who: who, At: clock(), Err: fmt.Sprintf(format, args...)})
 }
@@ -170,27 +170,27 @@ func (w *worker) report(e recipeEvent) {
 	fmt.Println(string(line))
 }
 
-// current is the session in use, a new one if the last is lost.
-func (w *worker) current(ctx context.Context) (*sdk.Session, error) {
+// currentSession returns the worker's session, replacing it if it was lost.
+func (w *worker) currentSession(ctx context.Context) (*sdk.Session, error) {
 	w.session.Lock()
 	defer w.session.Unlock()
 	if s := w.session.Session; s != nil {
 		if s.Err() == nil {
 			return s, nil
 		}
-		s.Orphan() // lost: what is left of it ends by itself
+		s.Orphan() // the lost session's lease will expire
 	}
 	s, err := sdk.NewSession(ctx, w.client, sdk.WithTTL(w.TTL))
 	w.session.Session = s
 	return s, err
 }
 
-// turn is one use of a recipe; try: without waiting, where there is such a way.
+// A turn is one use of a recipe. If try is set, it uses the non-blocking variant, if any.
 type turn func(ctx context.Context, who string, try bool) error
 
 func (w *worker) work(who string, take turn) {
 	for w.calm.Err() == nil {
-		// Most wait until they are served; some lose patience, some won't wait.
+		// Most turns wait until they succeed. Some time out early, and some do not wait.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(100+rand.IntN(400))*time.Millisecond)
 		if rand.IntN(4) > 0 {
 			cancel()
@@ -231,14 +231,14 @@ func (w *worker) work(who string, take turn) {
 	}
 }
 
-// held is what all that can be held has in common.
+// held is the interface common to all recipe handles.
 type held interface {
 	Context() context.Context
 	Token() sdk.Token
 	Guard() []sdk.Cmp
 }
 
-// acquire also tells whether nobody else may hold it meanwhile.
+// acquire acquires the worker's recipe. alone reports whether the hold is exclusive.
 func (w *worker) acquire(ctx context.Context, s *sdk.Session, try bool) (h held, leave func(context.Context) error, alone bool, err error) {
 	switch w.Recipe {
 	case "election":
@@ -281,19 +281,19 @@ func either[F any](first bool, a, b F) F {
 	return b
 }
 
-// busy tells whether a try was refused, which is no failure.
-func busy(err error) bool {
+// isBusy reports whether err is the expected result of a non-blocking attempt on a held recipe.
+func isBusy(err error) bool {
 	return errors.Is(err, lock.ErrLocked) || errors.Is(err, rwlock.ErrLocked) || errors.Is(err, semaphore.ErrBusy)
 }
 
-// turn is one time at the front of the line.
+// turn acquires, uses and releases the recipe once.
 func (w *worker) turn(ctx context.Context, who string, try bool) error {
-	s, err := w.current(ctx)
+	s, err := w.currentSession(ctx)
 	if err != nil {
 		return err
 	}
 	h, leave, alone, err := w.acquire(ctx, s, try && w.calm.Err() == nil)
-	if busy(err) {
+	if isBusy(err) {
 		return nil
 	}
 	if err != nil {
@@ -344,5 +344,5 @@ func (w *worker) write(h held, who string, token int64) {
 
 func guardedKey(line string) string { return "guarded/" + line }
 
-// pause is the time that work takes.
+// pause simulates work that takes d.
 func pause(d time.Duration) { <-time.After(d) }

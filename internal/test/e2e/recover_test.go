@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// Two of three members are lost under load. The third was the leader: it has all that was acknowledged, though
-// no disk says any more that the last of it was committed.
-func TestTheLastMemberBeginsANewClusterWithAllItKnows(t *testing.T) {
+// Two of three members are lost under load. The survivor was the leader, so it has every
+// acknowledged write, although no disk records that the last ones were committed.
+func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	for name, byFlag := range map[string]bool{"by command": false, "by --force-new-cluster": true} {
 		t.Run(name, func(t *testing.T) {
@@ -40,16 +40,16 @@ func TestTheLastMemberBeginsANewClusterWithAllItKnows(t *testing.T) {
 				t.Errorf("a revision of the lost cluster can come again: %d", resp.Kvs[0].CreateRevision)
 			}
 
-			// The flag may stay: it gives nobody up who joins later.
+			// Leaving the flag set must not remove members that join later.
 			next := newMember(t, "m4", "--join=http://"+leader.Peer)
 			next.Start(t)
 			leader.Stop(t)
 			leader.Start(t)
-			if list, err := cl.MemberList(within(t, patience)); err != nil || len(list.Members) != 2 {
+			if list, err := cl.MemberList(within(t, waitTimeout)); err != nil || len(list.Members) != 2 {
 				t.Errorf("after another start: %v, %v", list, err)
 			}
 			if files, err := filepath.Glob(filepath.Join(leader.Dir, "before-recovery.db")); err != nil || len(files) != 1 {
-				t.Errorf("what was there before is gone: %v", err)
+				t.Errorf("earlier data was lost: %v", err)
 			}
 		})
 	}

@@ -13,16 +13,15 @@ import (
 	"time"
 )
 
-// The mistakes that people make in their first hour with the registrar, and
-// what they are told.
+// These tests cover common mistakes of new registrar users and the resulting messages.
 
-// says runs a command again and again until it prints text.
-func says(t *testing.T, text string, args ...string) {
+// awaitCommandOutput reruns a command until it prints text.
+func awaitCommandOutput(t *testing.T, text string, args ...string) {
 	t.Helper()
 	last := ""
 	defer func() {
 		if t.Failed() {
-			t.Logf("muster %v last said:\n%s", args, last)
+			t.Logf("last output of muster %v:\n%s", args, last)
 		}
 	}()
 	eventually(t, strings.Join(args, " ")+" says "+text, func() bool {
@@ -32,69 +31,69 @@ func says(t *testing.T, text string, args ...string) {
 	})
 }
 
-func TestWhatAnInstanceWaitsForIsSaidByListShowAndLog(t *testing.T) {
+func TestPendingInstanceReasonAppearsInListShowAndLog(t *testing.T) {
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	backend := httptest.NewServer(http.NotFoundHandler())
 	defer backend.Close()
 	port := backend.URL[strings.LastIndexByte(backend.URL, ':')+1:]
-	p := sidecar(t, c, "web", "--port=http="+port, "--check=http:/healthz")
+	p := startSidecar(t, c, "web", "--port=http="+port, "--check=http:/healthz")
 	closed := freePort(t)
-	sidecar(t, c, "db", "--port="+closed[strings.LastIndexByte(closed, ':')+1:], "--check=tcp")
+	startSidecar(t, c, "db", "--port="+closed[strings.LastIndexByte(closed, ':')+1:], "--check=tcp")
 	want := "waiting for its first pass: 404 from " + backend.URL + "/healthz"
-	says(t, "default, web, 0, 1, web-1: "+want, "ctl", "--endpoints="+m.Client, "service", "list")
-	says(t, "web-1, STARTING, ", "ctl", "--endpoints="+m.Client, "service", "show", "web")
-	says(t, want, "ctl", "--endpoints="+m.Client, "service", "show", "web")
-	says(t, closed+": connect: connection refused", "ctl", "--endpoints="+m.Client, "service", "show", "db")
-	if err := p.AwaitLine(within(t, patience), want); err != nil {
+	awaitCommandOutput(t, "default, web, 0, 1, web-1: "+want, "ctl", "--endpoints="+m.Client, "service", "list")
+	awaitCommandOutput(t, "web-1, STARTING, ", "ctl", "--endpoints="+m.Client, "service", "show", "web")
+	awaitCommandOutput(t, want, "ctl", "--endpoints="+m.Client, "service", "show", "web")
+	awaitCommandOutput(t, closed+": connect: connection refused", "ctl", "--endpoints="+m.Client, "service", "show", "db")
+	if err := p.AwaitLine(within(t, waitTimeout), want); err != nil {
 		t.Errorf("the log: %v", err)
 	}
 	awaitAnswer(t, m.DNS, webName, 0)
 }
 
-func TestOfTwoRegistrarsOfOneNodeTheOtherTakesOver(t *testing.T) {
+func TestSecondRegistrarOfNodeTakesOver(t *testing.T) {
 	c := startCluster(t, 1)
-	first := sidecar(t, c, "web", "--port=http=8080", "--node=h1")
+	first := startSidecar(t, c, "web", "--port=http=8080", "--node=h1")
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)
-	second := sidecar(t, c, "web", "--port=http=8080", "--node=h1")
+	second := startSidecar(t, c, "web", "--port=http=8080", "--node=h1")
 	for p, warning := range map[*process]string{
 		first:  "two registrars run for this node, and the later one has its instances",
 		second: "took instances over from another registrar of this node; if it still runs, stop one of the two",
 	} {
-		if err := p.AwaitLine(within(t, patience), warning); err != nil {
+		if err := p.AwaitLine(within(t, waitTimeout), warning); err != nil {
 			t.Error(err)
 		}
 	}
 	second.signal(t, syscall.SIGTERM)
-	second.wait(t, patience)
+	second.wait(t, waitTimeout)
 	began := time.Now()
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)
 	t.Logf("back %v after the later registrar had gone", time.Since(began))
 }
 
-func TestARegistrarLeavesSoonThoughTheClusterIsAway(t *testing.T) {
+func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
-	patient, hurried := sidecar(t, c, "web", "--port=http=8080"), sidecar(t, c, "db", "--port=5432", "--drain-delay=1m")
+	patient, hurried := startSidecar(t, c, "web", "--port=http=8080"), startSidecar(t, c, "db", "--port=5432", "--drain-delay=1m")
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)
 	awaitAnswer(t, c.Members[0].DNS, "db.default.svc.muster.internal.", 1)
-	hurried.signal(t, syscall.SIGTERM) // it waits its minute
-	if err := hurried.AwaitLine(within(t, patience), "draining"); err != nil {
+	hurried.signal(t, syscall.SIGTERM) // starts its one-minute drain
+	if err := hurried.AwaitLine(within(t, waitTimeout), "draining"); err != nil {
 		t.Fatal(err)
 	}
 	c.Members[0].Kill()
 	patient.signal(t, syscall.SIGTERM)
 	hurried.signal(t, syscall.SIGTERM)
 	began := time.Now()
-	hurried.wait(t, patience)
+	hurried.wait(t, waitTimeout)
 	t.Logf("told twice: %v", time.Since(began))
-	patient.wait(t, patience)
+	patient.wait(t, waitTimeout)
 	t.Logf("told once: %v", time.Since(began))
 }
 
-// In a network of its own, where loopback has a second address that stands for
-// the one by which others reach the host.
-func TestBesideAMemberTheAddressThatOthersReachIsRegistered(t *testing.T) {
+// The test runs in a network namespace where a second address on loopback acts as the host's
+// external address.
+func TestRegistrarOnMemberHostRegistersExternalAddress(t *testing.T) {
 	if runtime.GOOS != "linux" || exec.Command("unshare", "-rn", "true").Run() != nil {
 		t.Skip("needs Linux and leave to make a network namespace")
 	}

@@ -14,15 +14,15 @@ import (
 	"github.com/musterhq/muster/discovery/httpapi"
 )
 
-// api is the registry over HTTP, as anybody without our code sees it.
+// api is the base URL of the registry's HTTP API. Its methods use plain HTTP, without the SDK.
 type api string
 
 func registryOf(m *Member) api { return api("http://" + m.Client) }
 
-// do returns an answer's code and body.
+// do sends a request and returns the response's status code and body.
 func (a api) do(t *testing.T, method, path, body string) (int, string) {
 	t.Helper()
-	q, err := http.NewRequestWithContext(within(t, patience), method, string(a)+path, strings.NewReader(body))
+	q, err := http.NewRequestWithContext(within(t, waitTimeout), method, string(a)+path, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func (a api) do(t *testing.T, method, path, body string) (int, string) {
 	return r.StatusCode, string(b)
 }
 
-// want makes a request that must end with a code and say all of the texts.
+// want sends a request and checks that the response has the status code and contains all texts.
 func (a api) want(t *testing.T, code int, method, path, body string, texts ...string) string {
 	t.Helper()
 	got, answer := a.do(t, method, path, body)
@@ -58,7 +58,7 @@ func (a api) register(t *testing.T, name, registration string) httpapi.Grant {
 	return g
 }
 
-// events is a stream; each is its name, its data and its id.
+// events reads a stream of server-sent events, each with a name, data and ID.
 type events struct {
 	body  *http.Response
 	lines *bufio.Scanner
@@ -67,7 +67,7 @@ type events struct {
 
 func (a api) follow(t *testing.T, path, lastID string) *events {
 	t.Helper()
-	q, err := http.NewRequestWithContext(watching(t), http.MethodGet, string(a)+path, nil)
+	q, err := http.NewRequestWithContext(watchContext(t), http.MethodGet, string(a)+path, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,10 +83,10 @@ func (a api) follow(t *testing.T, path, lastID string) *events {
 	return &events{body: r, lines: bufio.NewScanner(r.Body)}
 }
 
-// next returns an event's name and data, passing over bookmarks.
+// next returns the name and data of the next event, skipping bookmarks.
 func (e *events) next(t *testing.T) (name, data string) {
 	t.Helper()
-	stop := time.AfterFunc(patience, func() { e.body.Body.Close() })
+	stop := time.AfterFunc(waitTimeout, func() { e.body.Body.Close() })
 	defer stop.Stop()
 	for e.lines.Scan() {
 		field, value, _ := strings.Cut(e.lines.Text(), ": ")
@@ -113,12 +113,12 @@ func (e *events) want(t *testing.T, name string, texts ...string) {
 	}
 }
 
-func TestEveryRouteOfTheRegistryServesWhoHasOnlyHTTP(t *testing.T) {
+func TestEveryRegistryRouteWorksOverPlainHTTP(t *testing.T) {
 	c := startCluster(t, 1)
 	a := registryOf(c.Members[0])
 	g := a.register(t, "web/instances/web-1", `{"endpoints":[{"name":"http","addr":"10.0.0.7","port":8080},{"name":"metrics","addr":"10.0.0.7","port":9100}],"ttl":30,"tags":["v2"],"zone":"a"}`)
 	if g.TTL != 30 || g.RenewEvery != 10 {
-		t.Errorf("the registration says %+v", g)
+		t.Errorf("unexpected registration %+v", g)
 	}
 	two := a.register(t, "web/instances/web-2", fmt.Sprintf(`{"endpoints":[{"name":"http","addr":"10.0.0.8","port":8080}],"lease":%q}`, g.Lease))
 	now := fmt.Sprintf("?min_rev=%d", two.Rev)
@@ -133,7 +133,7 @@ func TestEveryRouteOfTheRegistryServesWhoHasOnlyHTTP(t *testing.T) {
 	a.want(t, 200, "GET", "/v1/sd/prometheus?service=web", "", `"targets":["10.0.0.7:9100"]`, `"__meta_muster_tags":",v2,"`, `"targets":["10.0.0.8:8080"]`)
 	a.want(t, 200, "GET", "/v1/openapi.json", "", `"/v1/services/{service}/instances/{id}"`)
 
-	// Failed, it is in no lookup and in no DNS answer; and there again once it passes.
+	// A failing instance disappears from lookups and DNS, and returns when it passes again.
 	awaitAnswer(t, c.Members[0].DNS, webName, 3)
 	a.want(t, 204, "PUT", "/v1/services/web/instances/web-2/health", `{"status":"critical","reason":"no database"}`)
 	awaitAnswer(t, c.Members[0].DNS, webName, 2)
@@ -151,18 +151,18 @@ func TestEveryRouteOfTheRegistryServesWhoHasOnlyHTTP(t *testing.T) {
 	awaitAnswer(t, c.Members[0].DNS, webName, 0)
 	a.want(t, 404, "POST", "/v1/leases/"+g.Lease+"/renew", "", "register again")
 
-	// What can't be is refused with what to do about it, and leaves no lease behind.
+	// An invalid request is rejected with a remedy and leaves no lease behind.
 	a.want(t, 404, "GET", "/v1/services/web/instances/web-1", "", "register it with PUT")
 	a.want(t, 400, "PUT", "/v1/services/web/instances/web-1", `{"endpoint":[]}`, `unknown field \"endpoint\"`)
 	a.want(t, 400, "PUT", "/v1/services/web/instances/web-1", `{"endpoints":[{"addr":"0.0.0.0","port":1}]}`, "use the address that clients connect to")
 	a.want(t, 400, "PUT", "/v1/services/we_b/instances/web-1", `{}`, "not a DNS label")
 	a.want(t, 400, "GET", "/v1/watch", "", "name 1 to")
-	if r, err := connect(t, c.Members[0].Client).Leases(within(t, patience)); err != nil || len(r.Leases) != 0 {
+	if r, err := connect(t, c.Members[0].Client).Leases(within(t, waitTimeout)); err != nil || len(r.Leases) != 0 {
 		t.Errorf("%d leases left behind: %v", len(r.Leases), err)
 	}
 
-	// What a registrar keeps is the registrar's.
-	sidecar(t, c, "api", "--port=http=8080")
+	// An instance that a registrar manages cannot be changed over HTTP.
+	startSidecar(t, c, "api", "--port=http=8080")
 	awaitAnswer(t, c.Members[0].DNS, "api.default.svc.muster.internal.", 1)
 	for _, q := range [][3]string{
 		{"PUT", "", `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`}, {"DELETE", "", ""}, {"PUT", "/health", `{"status":"critical"}`},
@@ -171,7 +171,7 @@ func TestEveryRouteOfTheRegistryServesWhoHasOnlyHTTP(t *testing.T) {
 	}
 }
 
-func TestAStreamGoesOnWhereItWasAfterARestart(t *testing.T) {
+func TestStreamResumesAfterRestart(t *testing.T) {
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	a := registryOf(m)
@@ -184,11 +184,12 @@ func TestAStreamGoesOnWhereItWasAfterARestart(t *testing.T) {
 	s.want(t, "change", `"changed":[{"id":"a"`)
 	a.register(t, "web/instances/b", one(1))
 	s.want(t, "change", `"changed":[{"id":"b"`)
-	a.register(t, "other/instances/x", one(1)) // wakes nobody here
+	a.register(t, "other/instances/x", one(1)) // must not produce an event on this stream
 	a.want(t, 204, "DELETE", "/v1/services/web/instances/b", "")
 	s.want(t, "change", `"removed":["b"]`)
 
-	// What is missed leaves traces in the store's history alone: the member starts anew and knows no removals.
+	// The restarted member has no memory of removals, so it must find the missed changes in the
+	// store's history.
 	a.want(t, 204, "DELETE", "/v1/services/web/instances/a", "")
 	a.register(t, "web/instances/c", one(1))
 	m.Stop(t)
@@ -198,13 +199,13 @@ func TestAStreamGoesOnWhereItWasAfterARestart(t *testing.T) {
 	a.register(t, "web/instances/c", one(2))
 	back.want(t, "change", `"changed":[{"id":"c"`, `"port":2`)
 
-	// Several services share a stream, and its ids: nothing is told twice.
+	// Several services share one stream and its IDs. No event is repeated.
 	both := a.follow(t, "/v1/watch?service=web&service=other", back.id)
 	a.register(t, "other/instances/y", one(1))
 	both.want(t, "change", `"service":"other"`, `"changed":[{"id":"y"`)
 }
 
-// Who resumes from history that is compacted is never told anything again, and doesn't know.
+// The trap: a client that resumes from a compacted revision silently stops receiving events.
 func TestTrapAWatchDiesWithItsHistory(t *testing.T) {
 	m := startCluster(t, 1).Members[0]
 	a := registryOf(m)
@@ -214,9 +215,9 @@ func TestTrapAWatchDiesWithItsHistory(t *testing.T) {
 	s.want(t, "snapshot", `"id":"a"`)
 	a.want(t, 204, "DELETE", "/v1/services/web/instances/a", "")
 	last := a.register(t, "web/instances/c", one)
-	m.Stop(t) // what the member itself remembers is gone, too
+	m.Stop(t) // also discards the member's in-memory history
 	m.Start(t)
-	if _, err := connect(t, m.Client).Compact(within(t, patience), last.Rev); err != nil {
+	if _, err := connect(t, m.Client).Compact(within(t, waitTimeout), last.Rev); err != nil {
 		t.Fatal(err)
 	}
 	back := a.follow(t, "/v1/services/web", s.id)
@@ -225,7 +226,8 @@ func TestTrapAWatchDiesWithItsHistory(t *testing.T) {
 	back.want(t, "change", `"id":"d"`)
 }
 
-// Where the agent and the store both say what an instance is, a restart of the one undoes what was decided in the other.
+// The trap: if both the agent and the store define an instance's state, restarting one undoes
+// changes made in the other.
 func TestTrapTwoSourcesOfTruth(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
@@ -238,7 +240,7 @@ func TestTrapTwoSourcesOfTruth(t *testing.T) {
 			t.Fatalf("service %v: exit code %d, %s%s\n\twant …%s…", args, r.code, r.stdout, r.stderr, want)
 		}
 	}
-	agent := sidecar(t, c, "web", "--port=http=8080")
+	agent := startSidecar(t, c, "web", "--port=http=8080")
 	awaitAnswer(t, m.DNS, webName, 1)
 	ctl("web/web-1: drain until ", "drain", "web/web-1", "--for=1h", "--by=ann", "--reason=new disk")
 	awaitAnswer(t, m.DNS, webName, 0)
@@ -252,7 +254,7 @@ func TestTrapTwoSourcesOfTruth(t *testing.T) {
 		})
 	}
 	status("not registered")
-	sidecar(t, c, "web", "--port=http=8080")
+	startSidecar(t, c, "web", "--port=http=8080")
 	status(`"status":"DRAINING","serving":false,"reason":"new disk"`)
 	awaitAnswer(t, m.DNS, webName, 0)
 	ctl("by ann: new disk", "show", "web")
@@ -264,7 +266,7 @@ func TestTrapTwoSourcesOfTruth(t *testing.T) {
 	status(`"serving":true,"endpoints":[{"name":"http","proto":"tcp","addr":"127.0.0.1","port":8080}],"node"`)
 	status(`"weight":7`)
 
-	// Over HTTP, and each has an end.
+	// Set overrides over HTTP, each with an expiry.
 	a.want(t, 200, "PUT", "/v1/services/web/instances/web-1/override", `{"state":"maintenance","for":2}`, `"state":"maintenance","until":`, `"by":"127.0.0.1"`)
 	status("MAINTENANCE")
 	status("PASSING")
@@ -274,18 +276,18 @@ func TestTrapTwoSourcesOfTruth(t *testing.T) {
 	status("PASSING")
 	a.want(t, 404, "PUT", "/v1/services/web/instances/web-9/drain", "", "not registered")
 	a.want(t, 400, "PUT", "/v1/services/web/instances/web-1/override", `{}`, "give drain, maintenance or a weight")
-	if r, err := connect(t, m.Client).Leases(within(t, patience)); err != nil || len(r.Leases) != 2 {
-		t.Errorf("%d leases, want the agent's and that of the note who has ended the last decision: %v", len(r.Leases), err)
+	if r, err := connect(t, m.Client).Leases(within(t, waitTimeout)); err != nil || len(r.Leases) != 2 {
+		t.Errorf("%d leases, want the agent's and the one that records who ended the last override: %v", len(r.Leases), err)
 	}
 	agent.Kill()
 	ctl("deregistered", "deregister", "web/web-1", "--by=ann", "--reason=its host is gone")
 	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+m.Client, "service", "show", "web"); r.code == 0 ||
 		!strings.Contains(r.stderr, "web-1 was deregistered") || !strings.Contains(r.stderr, " by ann: its host is gone") {
-		t.Errorf("of who is gone: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		t.Errorf("for a missing instance: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }
 
-func TestADrainThatWaitsReturnsOnceEverybodyHasHeard(t *testing.T) {
+func TestDrainWaitReturnsAfterPropagation(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
 	a := registryOf(c.Members[0])
@@ -310,13 +312,13 @@ func TestADrainThatWaitsReturnsOnceEverybodyHasHeard(t *testing.T) {
 		t.Fatalf("drain: after %v %s%s, want the default TTL's 5 s as that was handed out", time.Since(began), r.stdout, r.stderr)
 	}
 	for _, m := range c.Members {
-		if records, _ := ask(m.DNS, name); records != 2 {
+		if records, _ := querySRV(m.DNS, name); records != 2 {
 			t.Errorf("%s has %d records after the wait, want 2", m.DNS, records)
 		}
 	}
 	follower.want(t, "change", `"removed":["web-1"]`)
 
-	// A node takes all that runs there along, and leaves what was decided about one.
+	// Draining a node affects all its instances and preserves per-instance overrides.
 	if r := ctl("node", "drain", "h1", "--maintenance", "--reason=new kernel"); r.code != 0 {
 		t.Fatalf("node drain: %s%s", r.stdout, r.stderr)
 	}
@@ -335,14 +337,15 @@ func TestADrainThatWaitsReturnsOnceEverybodyHasHeard(t *testing.T) {
 	if r.code == 0 || !strings.Contains(r.stderr, "heard of by member "+c.Members[1].Name) {
 		t.Errorf("with a member gone: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
-	get(t, connect(t, c.Members[0].Client), "/muster/v1/") // as the DNS server of the first release, which knows of no drains, looks for a sign of life
+	// Imitate the liveness probe of the 0.1.0 DNS server, which does not support drains.
+	get(t, connect(t, c.Members[0].Client), "/muster/v1/")
 	if r := ctl("service", "drain", "web.shop/web-2", "--wait=1s"); r.code == 0 || !strings.Contains(r.stderr, "a program of commit 879c6ff") {
 		t.Errorf("with a program of the first release: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }
 
-// Whoever was told that a write is done finds it in the first snapshot of any stream, at whichever member.
-func TestAStreamBeginsWithAllThatWasAcknowledged(t *testing.T) {
+// An acknowledged write must appear in the first snapshot of any later stream, on any member.
+func TestFirstSnapshotIncludesAcknowledgedWrites(t *testing.T) {
 	c := startCluster(t, 3)
 	a := registryOf(c.Members[0])
 	for i := range 12 {
@@ -354,8 +357,9 @@ func TestAStreamBeginsWithAllThatWasAcknowledged(t *testing.T) {
 	a.want(t, 400, "GET", "/v1/watch?service=web&min_rev=x", "", "not a revision")
 }
 
-// A browser's EventSource comes back after a broken connection and after a stream that has ended. Any answer but 200 ends it for good.
-func TestABrowsersStreamComesBackHoweverLongAMemberStarts(t *testing.T) {
+// A browser's EventSource reconnects after a broken connection or an ended stream, but gives up
+// permanently on any status other than 200.
+func TestEventSourceReconnectsDuringSlowStart(t *testing.T) {
 	const site = "https://console.example"
 	c := startCluster(t, 3, "--cors="+site)
 	m := c.Members[0]
@@ -368,7 +372,7 @@ func TestABrowsersStreamComesBackHoweverLongAMemberStarts(t *testing.T) {
 	}
 	m.Launch(t)
 	for others := c.Members[1:]; ; {
-		q, err := http.NewRequestWithContext(within(t, patience), http.MethodGet, string(a)+"/v1/services/web", nil)
+		q, err := http.NewRequestWithContext(within(t, waitTimeout), http.MethodGet, string(a)+"/v1/services/web", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -380,10 +384,10 @@ func TestABrowsersStreamComesBackHoweverLongAMemberStarts(t *testing.T) {
 			if q.Context().Err() != nil {
 				t.Fatal(err)
 			}
-			continue // it doesn't listen yet
+			continue // the member is not listening yet
 		}
 		if form := r.Header.Get("Content-Type"); r.StatusCode != http.StatusOK || form != "text/event-stream" || r.Header.Get("Access-Control-Allow-Origin") != site {
-			t.Fatalf("a starting member says %s with %v", r.Status, r.Header)
+			t.Fatalf("a starting member responded %s with %v", r.Status, r.Header)
 		}
 		lines := bufio.NewScanner(r.Body)
 		for lines.Scan() && !strings.Contains(lines.Text(), `"changed":[{"id":"a"`) {
@@ -393,7 +397,7 @@ func TestABrowsersStreamComesBackHoweverLongAMemberStarts(t *testing.T) {
 		if told {
 			return
 		}
-		for _, o := range others { // it has answered without a majority
+		for _, o := range others { // the member has responded without a quorum
 			o.Launch(t)
 		}
 		others = nil

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Who renews learns whether he is still registered: the lease alone doesn't say so.
-func TestARenewalTellsWhatItsLeaseHasLost(t *testing.T) {
+// A renewal reports whether the instance is still registered, which a live lease does not imply.
+func TestRenewalReportsLostInstances(t *testing.T) {
 	c := startCluster(t, 3)
 	a, b := registryOf(c.Members[0]), registryOf(c.Members[1])
 	at := func(port int, more string) string {
@@ -20,7 +20,7 @@ func TestARenewalTellsWhatItsLeaseHasLost(t *testing.T) {
 	a.register(t, "web.shop/instances/two", at(1, `,"lease":"`+mine+`"`))
 	renew(200, mine)
 
-	// Removed by an operator, over HTTP, with ctl or as a key.
+	// An operator removes the instance over HTTP, with ctl, or by deleting its key.
 	for _, remove := range []func(){
 		func() { b.want(t, 204, "DELETE", "/v1/services/web/instances/one", "") },
 		func() {
@@ -40,14 +40,14 @@ func TestARenewalTellsWhatItsLeaseHasLost(t *testing.T) {
 		renew(200, mine)
 	}
 
-	// Another program has it, for as long as that lives. Nothing that the first one says is about the other's.
+	// Another program takes over the instance. The first program's requests must not affect it.
 	theirs := b.register(t, "web.shop/instances/two", at(2, `,"ttl":60`)).Lease
 	renew(409, mine, "another program has registered web.shop/two", `"instances":["web.shop/two"]`)
 	renew(200, theirs)
 	health := `{"status":"critical","lease":"` + mine + `"}`
 	a.want(t, 409, "PUT", "/v1/services/web.shop/instances/two/health", health)
 	a.want(t, 204, "DELETE", "/v1/services/web.shop/instances/two?lease="+mine, "")
-	renew(200, mine) // he has left, and misses nothing
+	renew(200, mine) // after deregistering, the lease has no lost instances
 	renew(200, theirs)
 	a.register(t, "web.shop/instances/two", at(1, `,"lease":"`+mine+`"`))
 	renew(409, theirs)
@@ -56,10 +56,10 @@ func TestARenewalTellsWhatItsLeaseHasLost(t *testing.T) {
 	a.want(t, 404, "PUT", "/v1/services/web.shop/instances/two/health", health)
 	renew(404, mine, "has ended")
 
-	// A registrar's is its own.
+	// A registrar takes over the instance.
 	last := a.register(t, "api/instances/api-1", at(1, `,"ttl":60`)).Lease
 	a.want(t, 204, "DELETE", "/v1/services/api/instances/api-1", "")
-	sidecar(t, c, "api", "--port=http=8080")
+	startSidecar(t, c, "api", "--port=http=8080")
 	awaitAnswer(t, c.Members[0].DNS, "api.default.svc.muster.internal.", 1)
 	renew(409, last, "the registrar")
 }

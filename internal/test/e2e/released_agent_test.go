@@ -38,7 +38,7 @@ templates:
 `
 )
 
-// sampleSite is an agent and a link in the data centre us, which copies from eu.
+// A sampleSite is an agent and a link in the data center us, which replicates from eu.
 type sampleSite struct {
 	us, eu *Member
 	agent  *agentHost
@@ -83,7 +83,8 @@ func registerAt(t *testing.T, login string, m *Member, service, addr, ttl string
 	return answer.Lease
 }
 
-// checkLookups reads from each of the agent's copies, and as a user that it has to remember.
+// checkLookups reads from each of the agent's caches, including as a user whose credentials are
+// cached.
 func (s *sampleSite) checkLookups(t *testing.T) {
 	t.Helper()
 	for name, addr := range map[string]string{
@@ -102,7 +103,8 @@ func (s *sampleSite) checkLookups(t *testing.T) {
 	}
 }
 
-// TestRecordReleasedAgentData saves every file that the agent and the link write. See make record-release.
+// TestRecordReleasedAgentData saves every file that the agent and the link write. See make
+// record-release.
 func TestRecordReleasedAgentData(t *testing.T) {
 	if compat.Recording() == "" {
 		t.Skip("for releases: make record-release")
@@ -136,7 +138,7 @@ func TestRecordReleasedAgentData(t *testing.T) {
 
 	s.agent.stop(t)
 	s.link.signal(t, syscall.SIGTERM)
-	s.link.wait(t, patience)
+	s.link.wait(t, waitTimeout)
 	s.us.Stop(t)
 	s.eu.Stop(t)
 	if err := pack(filepath.Join(compat.Folder(t), compat.Recording(), agentArchive), dir); err != nil {

@@ -25,13 +25,15 @@ import (
 )
 
 const (
-	// storedAt is the identity of the member whose data is kept. It listens elsewhere.
+	// storedAt is the advertised peer URL in the recorded data. The member listens on a different
+	// address.
 	storedAt  = "--initial-advertise-peer-urls=http://127.0.0.1:2380"
 	rootsWord = "open sesame"
 	agentFile = "lease: {ttl: 1h, file: %s}\nnode: {name: h1, addr: 10.0.0.1}\nstore: {endpoints: [%q]%s}\napi: {http: %q}\nservices: [{name: web, ports: {http: 80}, tags: [v2]}]\n"
 )
 
-// TestRecordReleasedData writes what the program under test stores, and what is in it. See make record-release.
+// TestRecordReleasedData archives the files that the binary stores, with a listing of their
+// contents. See make record-release.
 func TestRecordReleasedData(t *testing.T) {
 	if compat.Recording() == "" {
 		t.Skip("for releases: make record-release")
@@ -51,7 +53,7 @@ func TestRecordReleasedData(t *testing.T) {
 	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(t.Context(), 1_000_000)).ID
 	must[*clientv3.TxnResponse](t)(cl.Txn(t.Context()).Then(clientv3.OpPut("app/leased", "1", clientv3.WithLease(lease)), clientv3.OpPut("app/too", "2")).Commit())
 	user := ""
-	if _, err := cl.RoleAdd(t.Context(), "reader"); err == nil { // the first release has no users
+	if _, err := cl.RoleAdd(t.Context(), "reader"); err == nil { // 0.1.0 has no authentication
 		user = ", user: root, password_file: " + filepath.Join(dir, "password")
 		for _, err := range []error{
 			os.WriteFile(filepath.Join(dir, "password"), []byte(rootsWord), 0o600),
@@ -70,13 +72,13 @@ func TestRecordReleasedData(t *testing.T) {
 	agent.Kill()
 	snapshot := must[io.ReadCloser](t)(cl.Snapshot(t.Context()))
 	db := must[[]byte](t)(io.ReadAll(snapshot))
-	all := contents(t, cl)
+	all := dumpContents(t, cl)
 	m.Stop(t)
 	to := filepath.Join(compat.Folder(t), compat.Recording())
 	for _, err := range []error{
 		os.WriteFile(filepath.Join(dir, "snapshot.db"), db, 0o600),
 		pack(filepath.Join(to, "stored.tar.gz"), dir),
-		os.WriteFile(filepath.Join(to, "stored.txt"), []byte(all), 0o644), //nolint:gosec // for everybody to read
+		os.WriteFile(filepath.Join(to, "stored.txt"), []byte(all), 0o644), //nolint:gosec // the records are public
 	} {
 		if err != nil {
 			t.Fatal(err)
@@ -84,7 +86,7 @@ func TestRecordReleasedData(t *testing.T) {
 	}
 }
 
-func TestWhatEarlierReleasesStoredOpens(t *testing.T) {
+func TestDataOfEarlierReleasesOpens(t *testing.T) {
 	for _, release := range compat.Releases(t) {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
@@ -98,7 +100,7 @@ func TestWhatEarlierReleasesStoredOpens(t *testing.T) {
 			m.Dir = filepath.Join(dir, "data")
 			m.Start(t)
 			cl := asUser(t, m.Client, "root", rootsWord)
-			if got := contents(t, cl); got != want {
+			if got := dumpContents(t, cl); got != want {
 				t.Errorf("the data directory had\n%s\nand has\n%s", want, got)
 			}
 			before := get(t, cl, "/muster/", clientv3.WithPrefix()).Kvs
@@ -122,7 +124,7 @@ func TestWhatEarlierReleasesStoredOpens(t *testing.T) {
 				t.Fatal(res.stderr)
 			}
 			r.Start(t)
-			if got := contents(t, asUser(t, r.Client, "root", rootsWord)); got != want {
+			if got := dumpContents(t, asUser(t, r.Client, "root", rootsWord)); got != want {
 				t.Errorf("the snapshot had\n%s\nand has\n%s", want, got)
 			}
 		})
@@ -131,10 +133,10 @@ func TestWhatEarlierReleasesStoredOpens(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// asUser logs in where there are users.
+// asUser returns a client that logs in if authentication is enabled.
 func asUser(t *testing.T, endpoint, name, password string) *clientv3.Client {
 	t.Helper()
-	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: patience, Username: name, Password: password})
+	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: waitTimeout, Username: name, Password: password})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +144,7 @@ func asUser(t *testing.T, endpoint, name, password string) *clientv3.Client {
 	return cl
 }
 
-// startAgent returns once a registrar has registered its service.
+// startAgent starts a registrar and waits until it has registered its service.
 func startAgent(t *testing.T, lease, endpoint, user string) *process {
 	t.Helper()
 	api := freePort(t)
@@ -162,10 +164,10 @@ func startAgent(t *testing.T, lease, endpoint, user string) *process {
 	return agent
 }
 
-// contents is all that a client can find out about what is stored: each revision that there is, leases, users.
-func contents(t *testing.T, cl *clientv3.Client) string {
+// dumpContents returns all state that a client can read: every revision, the leases and the users.
+func dumpContents(t *testing.T, cl *clientv3.Client) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	var b strings.Builder
 	for rev := must[*clientv3.GetResponse](t)(cl.Get(ctx, "x")).Header.Revision; rev > 0; rev-- {
@@ -189,13 +191,13 @@ func contents(t *testing.T, cl *clientv3.Client) string {
 	}
 	users, err := cl.UserList(ctx)
 	if err != nil {
-		return b.String() // the first release has none
+		return b.String() // 0.1.0 has no users
 	}
 	for _, u := range users.Users {
 		fmt.Fprintf(&b, "user %s: %v\n", u, must[*clientv3.AuthUserGetResponse](t)(cl.UserGet(ctx, u)).Roles)
 	}
 	for _, r := range must[*clientv3.AuthRoleListResponse](t)(cl.RoleList(ctx)).Roles {
-		// protobuf prints one space or two between fields, by a hash of the binary.
+		// protobuf prints one or two spaces between fields, depending on a hash of the binary.
 		permissions := fmt.Sprint(must[*clientv3.AuthRoleGetResponse](t)(cl.RoleGet(ctx, r)).Perm)
 		fmt.Fprintf(&b, "role %s: %s\n", r, strings.ReplaceAll(permissions, "  ", " "))
 	}
@@ -242,7 +244,8 @@ func unpack(file, dir string) error {
 		} else if err = os.MkdirAll(filepath.Dir(path), 0o700); err == nil {
 			var b []byte
 			if b, err = io.ReadAll(from); err == nil {
-				err = errors.Join(os.WriteFile(path, bytes.TrimRight(b, "\x00"), 0o600), os.Truncate(path, h.Size)) // a log's free room takes none
+				// Write the log's preallocated zeros as a sparse tail.
+				err = errors.Join(os.WriteFile(path, bytes.TrimRight(b, "\x00"), 0o600), os.Truncate(path, h.Size))
 			}
 		}
 		if err != nil {

@@ -11,10 +11,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The settings that the command prints are those that the new member is started with.
+// The new member starts with exactly the settings that the command prints.
 func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, "--strict-reconfig-check=false") // or it would have to wait until the members have been connected for five seconds
+	// With the strict check, the command must wait until the members have been connected for five
+	// seconds.
+	c := startCluster(t, 3, "--strict-reconfig-check=false")
 	cl := connect(t, c.Endpoints()...)
 	put(t, cl, "k", "v")
 	lost := c.Members[2]
@@ -24,7 +26,7 @@ func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	}
 	out := lost.out
 	command := start(t, out, "", nil, muster, "ctl", "--endpoints="+c.Members[0].Client, "member", "replace", lost.Name)
-	if err := command.AwaitLine(within(t, patience), "Start it with these settings"); err != nil {
+	if err := command.AwaitLine(within(t, waitTimeout), "Start it with these settings"); err != nil {
 		t.Fatal(err)
 	}
 	cluster := regexp.MustCompile(`ETCD_INITIAL_CLUSTER="(.*)"`).FindStringSubmatch(command.Log())
@@ -33,10 +35,10 @@ func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	}
 	lost.Args = []string{"--initial-cluster=" + cluster[1], "--initial-cluster-state=existing"}
 	lost.Start(t)
-	if state := command.wait(t, patience); !state.Success() {
+	if state := command.wait(t, waitTimeout); !state.Success() {
 		t.Errorf("the command ended with %v", state)
 	}
-	if r := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, patience))); len(r.Members) != 3 || slices.ContainsFunc(r.Members, func(m *pb.Member) bool { return m.IsLearner }) {
+	if r := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, waitTimeout))); len(r.Members) != 3 || slices.ContainsFunc(r.Members, func(m *pb.Member) bool { return m.IsLearner }) {
 		t.Errorf("the members are %v", r.Members)
 	}
 }

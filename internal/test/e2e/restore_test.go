@@ -35,7 +35,7 @@ func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(home, strings.ReplaceAll(name, " ", "-"))
 			ctl(t, append([]string{"snapshot", "restore", file, "--data-dir", dir}, flags...)...)
-			// Elsewhere than on the well-known ports, but reached there as far as it tells others.
+			// Listen on free ports, but advertise the default peer URLs.
 			client := freePort(t)
 			args := append([]string{
 				"server", "--data-dir=" + dir, "--listen-client-urls=http://" + client, "--dns-listen=", "--unsafe-no-fsync",

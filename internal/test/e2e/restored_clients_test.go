@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// A program on the SDK outlives the cluster: a backup is started in its place, at the same address. The backup was taken while the lock
-// was held, so its key and lease are in there, too.
-func TestAProgramGoesOnAfterARestoreAndItsLockEnds(t *testing.T) {
+// The cluster is restored from a backup, at the same address, while an SDK client keeps running.
+// The backup was taken while the client held a lock, so it contains the lock's key and lease.
+func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 	t.Parallel()
 	old := newMember(t, "m1", "--unsafe-no-fsync")
 	old.Start(t)
@@ -23,7 +23,8 @@ func TestAProgramGoesOnAfterARestoreAndItsLockEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	s, err := sdk.NewSession(t.Context(), c, sdk.WithTTL(time.Minute)) // its deadline isn't what ends it
+	// A long TTL rules out expiry as the reason that the session ends.
+	s, err := sdk.NewSession(t.Context(), c, sdk.WithTTL(time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +40,7 @@ func TestAProgramGoesOnAfterARestoreAndItsLockEnds(t *testing.T) {
 	defer kept.Close()
 	put := func(key string) sdk.PutResult {
 		t.Helper()
-		r, err := c.Put(within(t, patience), key, nil)
+		r, err := c.Put(within(t, waitTimeout), key, nil)
 		if err != nil {
 			t.Fatalf("put %s: %v", key, err)
 		}
@@ -52,7 +53,7 @@ func TestAProgramGoesOnAfterARestoreAndItsLockEnds(t *testing.T) {
 			watched <- err
 		}
 	}()
-	if err := <-watched; err != nil { // the event that there was
+	if err := <-watched; err != nil { // the event from before the restore
 		t.Fatal(err)
 	}
 
@@ -69,7 +70,7 @@ func TestAProgramGoesOnAfterARestoreAndItsLockEnds(t *testing.T) {
 	rev := put("config/b").Header.Revision
 	select {
 	case <-l.Context().Done():
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 	}
 	if err := context.Cause(l.Context()); !errors.Is(err, sdk.ErrSessionLost) || !errors.Is(err, sdk.ErrOtherCluster) {
 		t.Errorf("the lock's context ends with %v; want ErrSessionLost and ErrOtherCluster", err)
@@ -80,7 +81,7 @@ func TestAProgramGoesOnAfterARestoreAndItsLockEnds(t *testing.T) {
 	if err := <-watched; !errors.Is(err, sdk.ErrOtherCluster) || !errors.Is(err, sdk.ErrCompacted) {
 		t.Errorf("the watch ends with %v; want ErrOtherCluster and ErrCompacted", err)
 	}
-	if v, err := kept.Wait(within(t, patience), rev); err != nil || v.Len() != 2 {
+	if v, err := kept.Wait(within(t, waitTimeout), rev); err != nil || v.Len() != 2 {
 		t.Errorf("the copy of a prefix doesn't go on: %v, %v", v, err)
 	}
 	next, err := sdk.NewSession(t.Context(), c)
@@ -91,7 +92,7 @@ func TestAProgramGoesOnAfterARestoreAndItsLockEnds(t *testing.T) {
 	if err := s.Close(t.Context()); err != nil {
 		t.Errorf("close of the lost session: %v", err)
 	}
-	if _, err := lock.NewMutex(next, "job").Lock(within(t, patience)); err != nil {
+	if _, err := lock.NewMutex(next, "job").Lock(within(t, waitTimeout)); err != nil {
 		t.Errorf("the lock in the new cluster: %v", err)
 	}
 }

@@ -10,35 +10,35 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// entrances has, by their addresses, the members that don't let everybody in: connect and etcdctl come there as root.
-var entrances sync.Map
+// rootLogins maps the addresses of secured members to the credentials that connect and etcdctl use.
+var rootLogins sync.Map
 
-// entrance is what root shows.
-type entrance struct {
-	issued
+// A rootAuth holds root's credentials for a secured member.
+type rootAuth struct {
+	pkiDir
 	password string
 }
 
-func entranceOf(address string) (entrance, bool) {
-	e, ok := entrances.Load(address)
+func rootLoginFor(address string) (rootAuth, bool) {
+	e, ok := rootLogins.Load(address)
 	if !ok {
-		return entrance{}, false
+		return rootAuth{}, false
 	}
-	return e.(entrance), true
+	return e.(rootAuth), true
 }
 
-// startSecured returns once all members serve, over TLS and to users alone.
+// startSecured starts members with TLS and authentication, and waits until all are ready.
 func startSecured(t *testing.T, members ...string) *Cluster {
 	t.Helper()
-	e := entrance{issue(t, members...), "open sesame"}
+	e := rootAuth{issue(t, members...), "open sesame"}
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte(e.password), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	c := newCluster(t, len(members), "--initial-root-password-file="+file, "--bcrypt-cost=4")
-	c.secure(e.issued)
+	c.secure(e.pkiDir)
 	for _, m := range c.Members {
-		entrances.Store(m.Client, e)
+		rootLogins.Store(m.Client, e)
 		m.Launch(t)
 	}
 	for _, m := range c.Members {
@@ -47,13 +47,13 @@ func startSecured(t *testing.T, members ...string) *Cluster {
 	return c
 }
 
-func (e entrance) open(t *testing.T, cfg *clientv3.Config) {
+func (e rootAuth) configure(t *testing.T, cfg *clientv3.Config) {
 	t.Helper()
 	cfg.TLS, cfg.Username, cfg.Password = e.config(t, "anne"), "root", e.password
 }
 
-// env is the same for etcdctl.
-func (e entrance) env() []string {
+// env returns the credentials as environment variables for etcdctl.
+func (e rootAuth) env() []string {
 	vars := []string{"ETCDCTL_USER=root:" + e.password}
 	for i, flag := range e.ctl("anne") {
 		if name, ok := strings.CutPrefix(flag, "--"); ok {

@@ -31,12 +31,11 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	c.MakeLeader(t, clients[told], told)
 	eventually(t, "both have the leader's quota", func() bool { return quotaOf(told) == quota && quotaOf(untold) == quota })
 	c.MakeLeader(t, clients[untold], untold)
-	// A leader settles its settings no later than it has all compare their hashes,
-	// which is an entry and happens after each write. The first such may come before
-	// the index is read, so there is a second write.
+	// A leader proposes its settings no later than the hash-check entry that follows each write.
+	// The first such entry may be applied before the index is read, so the test writes twice.
 	written := func(key string) uint64 {
 		t.Helper()
-		put, err := clients[untold].Put(within(t, patience), key, "v")
+		put, err := clients[untold].Put(within(t, waitTimeout), key, "v")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -58,17 +57,17 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	})
 	for _, m := range c.Members {
 		if got := quotaOf(m); got != quota {
-			t.Errorf("%s: the quota is %d after a leader that was not told one, want %d", m.Name, got, quota)
+			t.Errorf("%s: the quota is %d under a leader without the flag, want %d", m.Name, got, quota)
 		}
 		var many []clientv3.Op
 		for i := range ops {
 			many = append(many, clientv3.OpPut(fmt.Sprint("k", i), "v"))
 		}
-		if _, err := clients[m].Txn(within(t, patience)).Then(many...).Commit(); err != nil {
+		if _, err := clients[m].Txn(within(t, waitTimeout)).Then(many...).Commit(); err != nil {
 			t.Errorf("%s: a txn of %d operations: %v", m.Name, ops, err)
 		}
-		if _, err := clients[m].Txn(within(t, patience)).Then(append(many, clientv3.OpGet("k"))...).Commit(); err == nil {
-			t.Errorf("%s took a txn of %d operations", m.Name, ops+1)
+		if _, err := clients[m].Txn(within(t, waitTimeout)).Then(append(many, clientv3.OpGet("k"))...).Commit(); err == nil {
+			t.Errorf("%s accepted a txn of %d operations", m.Name, ops+1)
 		}
 	}
 }

@@ -35,8 +35,9 @@ func dialPlain(t *testing.T, addr string) *grpc.ClientConn {
 	return conn
 }
 
-// fillRoom puts from many goroutines until the test ends. It returns once a put has been refused.
-func fillRoom(ctx context.Context, t *testing.T, conn *grpc.ClientConn) {
+// saturateWrites puts from many goroutines until the test ends. It returns once a put has been
+// rejected.
+func saturateWrites(ctx context.Context, t *testing.T, conn *grpc.ClientConn) {
 	t.Helper()
 	var refused atomic.Bool
 	var wg sync.WaitGroup
@@ -53,7 +54,7 @@ func fillRoom(ctx context.Context, t *testing.T, conn *grpc.ClientConn) {
 	eventually(t, "a put is refused", refused.Load)
 }
 
-// writeOverHTTP writes a few times by each of the member's HTTP APIs.
+// writeOverHTTP writes a few times through each of the member's HTTP APIs.
 func writeOverHTTP(t *testing.T, client *http.Client, addr, token string) {
 	t.Helper()
 	for i := range 3 {
@@ -65,7 +66,7 @@ func writeOverHTTP(t *testing.T, client *http.Client, addr, token string) {
 			{"POST", fmt.Sprint("/v1/locks/light-", i), ""},
 			{"POST", "/v1/queues/light-queue/items", "item"},
 		} {
-			q := must[*http.Request](t)(http.NewRequestWithContext(within(t, patience), r.method, "http://"+addr+r.path, strings.NewReader(r.body)))
+			q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), r.method, "http://"+addr+r.path, strings.NewReader(r.body)))
 			if token != "" {
 				q.Header.Set("Authorization", token)
 			}
@@ -95,13 +96,13 @@ func TestAFloodOfWritesLeavesRoomForAnotherUser(t *testing.T) {
 		return metadata.AppendToOutgoingContext(t.Context(), rpctypes.TokenFieldNameGRPC, token)
 	}
 	conn := dialPlain(t, m.Client) // both users share it, as behind an agent
-	fillRoom(as(heavy), t, conn)
+	saturateWrites(as(heavy), t, conn)
 	for range 10 {
 		if _, err := pb.NewKVClient(conn).Put(as(light), &pb.PutRequest{Key: []byte("/light/key")}); err != nil {
 			t.Errorf("a put on the heavy user's connection: %v", err)
 		}
 	}
-	if _, err := admin.Authenticate(within(t, patience), "heavy", "heavy"); err != nil {
+	if _, err := admin.Authenticate(within(t, waitTimeout), "heavy", "heavy"); err != nil {
 		t.Errorf("the heavy user's own login: %v", err)
 	}
 	writeOverHTTP(t, http.DefaultClient, m.Client, light)
@@ -110,7 +111,7 @@ func TestAFloodOfWritesLeavesRoomForAnotherUser(t *testing.T) {
 func TestAFloodOfWritesLeavesRoomForAnotherAddressAndForHealthChanges(t *testing.T) {
 	m := startSmallMember(t)
 	conn := dialPlain(t, m.Client)
-	fillRoom(t.Context(), t, conn)
+	saturateWrites(t.Context(), t, conn)
 	other := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	client := &http.Client{Transport: &http.Transport{DialContext: other.DialContext}}
 	defer client.CloseIdleConnections()
@@ -118,7 +119,7 @@ func TestAFloodOfWritesLeavesRoomForAnotherAddressAndForHealthChanges(t *testing
 	health := &pb.PutRequest{Key: []byte("/muster/v1/health/default/other/a")}
 	for range 10 {
 		txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: health}}}}
-		if _, err := pb.NewKVClient(conn).Txn(within(t, patience), txn); err != nil {
+		if _, err := pb.NewKVClient(conn).Txn(within(t, waitTimeout), txn); err != nil {
 			t.Errorf("a health change on the flooding connection: %v", err)
 		}
 	}
@@ -130,7 +131,7 @@ func TestManyWrongPasswordsNeverLookLikeAnOutage(t *testing.T) {
 	prepareUsers(t, m.Client, heavyLoad{})
 	cl := connect(t, m.Client)
 	for range 4 {
-		if _, err := cl.Authenticate(within(t, patience), "heavy", "old"); !errors.Is(err, rpctypes.ErrAuthFailed) {
+		if _, err := cl.Authenticate(within(t, waitTimeout), "heavy", "old"); !errors.Is(err, rpctypes.ErrAuthFailed) {
 			t.Fatalf("a wrong password: %v", err)
 		}
 	}
@@ -158,7 +159,7 @@ func TestManyWrongPasswordsNeverLookLikeAnOutage(t *testing.T) {
 			})
 		}
 	}
-	must[*clientv3.AuthenticateResponse](t)(cl.Authenticate(within(t, patience), "light", "light"))
+	must[*clientv3.AuthenticateResponse](t)(cl.Authenticate(within(t, waitTimeout), "light", "light"))
 	wg.Wait()
 	for _, route := range routes {
 		if _, ok := throttled.Load(route); !ok {

@@ -26,7 +26,7 @@ func init() {
 		_, target := startStalledAgent(t)
 		return target
 	}})
-	if os.Getenv(stalledClientsEnv) != "" { // it has no quick routes
+	if os.Getenv(stalledClientsEnv) != "" { // this suite has no routes in the short run
 		stalledSuites = append(stalledSuites, stalledSuite{"agent-oversize", startOversizeAgent})
 	}
 }
@@ -44,8 +44,8 @@ type stalledAgent struct {
 	*process
 	member                                    *Member
 	http, consul, etcd, dns, gateway, metrics string
-	root                                      httpUser // at the member
-	heavy                                     grpcUser // at the agent
+	root                                      httpUser // connected to the member
+	heavy                                     grpcUser // connected to the agent
 	routes                                    []stalledRoute
 	oversize                                  []stalledRoute // see startOversizeAgent
 }
@@ -106,8 +106,8 @@ func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 	return a, stalledTarget{pid: a.Cmd.Process.Pid, limit: limit, routes: a.routes, probe: probe}
 }
 
-// idleBytes returns the agent's resident memory once it has loaded its catalog and its copy, and
-// before it has built any large answer.
+// idleBytes returns the agent's resident memory after it has loaded its catalog and key cache, and
+// before it has built any large response.
 func (a *stalledAgent) idleBytes(t *testing.T, overGRPC grpcUser, overHTTP httpUser) int64 {
 	eventually(t, "the agent has loaded its catalog", func() bool {
 		_, err := overHTTP.call(t, "GET /v1/services", "")
@@ -149,7 +149,8 @@ func (a *stalledAgent) header(addr string, pairs ...string) http.Header {
 	return h
 }
 
-// addGeneric drives a route without knowing it: it reads nothing, or stops in the middle of a body.
+// addGeneric adds clients that work for any route: they read nothing, or stop in the middle of a
+// body.
 func (a *stalledAgent) addGeneric(port, addr, route string, size int) {
 	method, path, _ := strings.Cut(route, " ")
 	if method == http.MethodGet {
@@ -212,7 +213,7 @@ func (a *stalledAgent) addHTTPRoutes(t *testing.T) {
 	a.add("http subscribers of new messages", false, withWrites(subscribe, func() { a.root.must(t, "POST /v1/topics/live", strings.Repeat("x", 500_000)) }))
 }
 
-// withWrites returns stall, and makes large changes after each 250 clients.
+// withWrites wraps stall so that it calls write after every 250 clients.
 func withWrites(stall func(*testing.T) io.Closer, write func()) func(*testing.T) io.Closer {
 	clients := 0
 	return func(t *testing.T) io.Closer {
@@ -292,14 +293,16 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 	}
 }
 
-// repliesReplaced reports when two replies have arrived, stalled, and made way for the next.
+// repliesReplaced returns a function that reports whether two replies have arrived, stalled and
+// been evicted for later ones.
 func (a *stalledAgent) repliesReplaced(t *testing.T) func() bool {
 	const reclaimed = `muster_budget_reclaimed_total{part="answers"}`
 	before := a.metric(t, reclaimed)
 	return func() bool { return a.metric(t, reclaimed) >= before+2 }
 }
 
-// refusedAsTooLarge makes the call to its end, which must be a refusal. The route's peak includes it.
+// refusedAsTooLarge completes the call and checks that it is rejected. The call counts toward the
+// route's peak memory.
 func (a *stalledAgent) refusedAsTooLarge(call largeCall) func(*testing.T) func() bool {
 	return func(t *testing.T) func() bool {
 		if err := a.heavy.call(t, call.method, call.request, new(emptypb.Empty)); !strings.Contains(fmt.Sprint(err), "ranges overlap") {
@@ -309,7 +312,8 @@ func (a *stalledAgent) refusedAsTooLarge(call largeCall) func(*testing.T) func()
 	}
 }
 
-// stallDistinctWatches returns clients whose watches all cover the key /live/, but cannot be shared.
+// stallDistinctWatches returns clients whose watches all cover the key /live/, but cannot be
+// shared.
 func (a *stalledAgent) stallDistinctWatches() func(*testing.T) io.Closer {
 	clients := 0
 	return func(t *testing.T) io.Closer {
@@ -326,7 +330,7 @@ func (a *stalledAgent) addOtherListeners(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.add("dns", false, stallAfter(a.dns, strings.Repeat(string(append([]byte{0, byte(len(query))}, query...)), 2000)))
-	// The gateway passes bytes on, so its clients need a token of the member.
+	// The gateway only forwards bytes, so its clients need a token issued by the member.
 	const bigRange = `{"key":"L2JpZy8=","range_end":"L2JpZzA="}`
 	atMember := http.Header{"Authorization": {loginHTTP(t, a.member, "heavy").token}}
 	httpUser{url: "http://" + a.gateway}.requireAccepted(t, "POST", "/v3/kv/range", atMember, bigRange)

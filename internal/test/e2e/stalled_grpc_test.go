@@ -29,11 +29,11 @@ import (
 
 func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-grpc", startStalledGRPC}) }
 
-// largeCall is a call with a large or endless answer. Methods without one are driven generically.
+// A largeCall is a call with a large or unbounded response. Other methods get generic clients.
 type largeCall struct {
 	method, variant string
 	request         proto.Message
-	repeat          int // the request is sent so many more times
+	repeat          int // number of additional times to send the request
 	root, quick     bool
 }
 
@@ -70,15 +70,16 @@ func largeCalls() []largeCall {
 		{method: "etcdserverpb.Auth/RoleGet", request: &pb.AuthRoleGetRequest{Role: "heavy"}},
 		{method: "etcdserverpb.Maintenance/Snapshot", request: &pb.SnapshotRequest{}, root: true},
 		{method: "etcdserverpb.Maintenance/HashKV", request: &pb.HashKVRequest{}, root: true},
-		{method: "v3lockpb.Lock/Lock", request: named("/lock", 0, nil)},
-		{method: "v3electionpb.Election/Campaign", request: named("/election", 0, nil)},
-		{method: "v3electionpb.Election/Leader", request: named("/election", 0, nil)},
-		{method: "v3electionpb.Election/Observe", request: named("/election", 0, nil), quick: true},
+		{method: "v3lockpb.Lock/Lock", request: namedRequest("/lock", 0, nil)},
+		{method: "v3electionpb.Election/Campaign", request: namedRequest("/election", 0, nil)},
+		{method: "v3electionpb.Election/Leader", request: namedRequest("/election", 0, nil)},
+		{method: "v3electionpb.Election/Observe", request: namedRequest("/election", 0, nil), quick: true},
 	}
 }
 
-// named returns a request to the lock or election service, whose fields have the same numbers.
-func named(name string, lease uint64, value []byte) proto.Message {
+// namedRequest returns a request for the lock or election service, which use the same field
+// numbers.
+func namedRequest(name string, lease uint64, value []byte) proto.Message {
 	b := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), name)
 	b = protowire.AppendVarint(protowire.AppendTag(b, 2, protowire.VarintType), lease)
 	m := new(emptypb.Empty)
@@ -127,7 +128,7 @@ func startStalledGRPC(t *testing.T) stalledTarget {
 		routes = append(routes, stalledRoute{name: method + " (upload)", quick: row.Name == "Put", stall: stallUpload(m.Client, method, heavy.token)})
 	}
 	routes = append(routes, heavy.crowds(t, m.Client)...)
-	// It comes last because its history adds to the data.
+	// This call comes last because its history increases the stored data.
 	add(largeCall{method: "etcdserverpb.KV/Put", variant: "prev_kv", request: &pb.PutRequest{Key: []byte("/previous"), IgnoreValue: true, PrevKv: true}})
 
 	dataBytes := func() int64 {
@@ -167,8 +168,8 @@ func seedLargeCalls(t *testing.T, root grpcUser) {
 	}
 	root.must(t, "etcdserverpb.KV/Put", &pb.PutRequest{Key: []byte("/previous"), Value: value[:40_000]})
 	root.grant(t, "heavy", strings.Repeat("x", len(value)), "")
-	root.must(t, "v3lockpb.Lock/Lock", named("/lock", 2, nil))
-	root.must(t, "v3electionpb.Election/Campaign", named("/election", 2, value))
+	root.must(t, "v3lockpb.Lock/Lock", namedRequest("/lock", 2, nil))
+	root.must(t, "v3electionpb.Election/Campaign", namedRequest("/election", 2, value))
 }
 
 // grpcUser makes a user's calls on one connection, whose streams stall when they are not read.
@@ -185,7 +186,7 @@ func loginGRPC(t *testing.T, addr, name string) grpcUser {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	r, err := pb.NewAuthClient(conn).Authenticate(within(t, patience), &pb.AuthenticateRequest{Name: name, Password: "secret"})
+	r, err := pb.NewAuthClient(conn).Authenticate(within(t, waitTimeout), &pb.AuthenticateRequest{Name: name, Password: "secret"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -193,7 +194,7 @@ func loginGRPC(t *testing.T, addr, name string) grpcUser {
 }
 
 func (u grpcUser) call(t *testing.T, method string, request, reply proto.Message) error {
-	return u.conn.Invoke(metadata.AppendToOutgoingContext(within(t, patience), "token", u.token), "/"+method, request, reply)
+	return u.conn.Invoke(metadata.AppendToOutgoingContext(within(t, waitTimeout), "token", u.token), "/"+method, request, reply)
 }
 
 func (u grpcUser) must(t *testing.T, method string, request proto.Message) {
@@ -268,7 +269,7 @@ func (u grpcUser) crowds(t *testing.T, addr string) []stalledRoute {
 		{name: "many watchers", stall: open(conn, "etcdserverpb.Watch/Watch", watchers, watch)},
 		{name: "many idle keep-alive streams", stall: many(open(conn, "etcdserverpb.Lease/LeaseKeepAlive", 0, nil))},
 		{name: "many calls without a request", stall: many(open(conn, "etcdserverpb.KV/Range", 0, nil))},
-		{name: "many lock waiters", stall: many(open(conn, "v3lockpb.Lock/Lock", 1, func() proto.Message { return named("/lock", 0, nil) }))},
+		{name: "many lock waiters", stall: many(open(conn, "v3lockpb.Lock/Lock", 1, func() proto.Message { return namedRequest("/lock", 0, nil) }))},
 	}
 }
 
@@ -313,8 +314,8 @@ func stallGRPC(addr, method, token string, window uint32, body []byte, complete 
 	return stallAfter(addr, grpcOpening(method, token, window, body, complete))
 }
 
-// stallUpload returns a client that sends all but the end of a large request, as fast as the server
-// lets it.
+// stallUpload returns a client that sends all but the end of a large request, as fast as flow
+// control allows.
 func stallUpload(addr, method, token string) func(*testing.T) io.Closer {
 	const size, window = 1_400_000, 60_000
 	open := stallAfter(addr)

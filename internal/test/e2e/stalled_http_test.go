@@ -23,7 +23,7 @@ import (
 
 func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-http", startStalledHTTP}) }
 
-// largeRequest is a request with a large answer. Routes without one are driven generically.
+// A largeRequest is a request with a large response. Other routes get generic clients.
 type largeRequest struct {
 	route, query, body string
 	events, quick      bool
@@ -78,7 +78,7 @@ func startStalledHTTP(t *testing.T) stalledTarget {
 	seedLargeAnswers(t, root)
 
 	limit, goroutines := 2*light.metric(t, "etcd_mvcc_db_total_size_in_use_in_bytes")+256<<20, light.metric(t, "go_goroutines")
-	// A few remain for the probe's connections.
+	// Allow some extra goroutines for the probe's connections.
 	idle := func() bool { return light.metric(t, "go_goroutines") < goroutines+50 }
 	routes := append(stalledHTTPRoutes(t, m, root), stalledRoute{name: "metrics listener", stall: stallHTTP(metrics, "GET", "/metrics", nil, "")})
 	return stalledTarget{pid: m.Cmd.Process.Pid, limit: limit, idle: idle, routes: routes, probe: func() error {
@@ -146,7 +146,8 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 
 	// Clients that wait for the next large value all get it at once.
 	value, events := strings.Repeat("A", 1_000_000), header("Accept", "text/event-stream")
-	proclaim := func() { user.must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) } // live/1
+	// live/1
+	proclaim := func() { user.must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) }
 	for name, stall := range map[string]func(*testing.T) io.Closer{
 		"observers":         stallHTTP(m.Client, "GET", "/v1/elections/live", events, ""),
 		"gateway observers": stallHTTP(m.Client, "POST", "/v3/election/observe", header(), `{"name":"bGl2ZQ=="}`),
@@ -242,7 +243,7 @@ func loginHTTP(t *testing.T, m *Member, name string) httpUser {
 }
 
 func (u httpUser) open(t *testing.T, method, target string, header http.Header, body string) (*http.Response, error) {
-	q, err := http.NewRequestWithContext(within(t, patience), method, u.url+target, strings.NewReader(body))
+	q, err := http.NewRequestWithContext(within(t, waitTimeout), method, u.url+target, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -256,7 +257,7 @@ func (u httpUser) open(t *testing.T, method, target string, header http.Header, 
 	return r, err
 }
 
-// requireAccepted fails if the member refuses a request, which would then test nothing.
+// requireAccepted fails if the member rejects a request, because stalling it would test nothing.
 func (u httpUser) requireAccepted(t *testing.T, method, target string, header http.Header, body string) {
 	t.Helper()
 	r, err := u.open(t, method, target, header, body)

@@ -25,7 +25,7 @@ type stalledSuite struct {
 	start func(t *testing.T) stalledTarget
 }
 
-// stalledTarget is a running process with enough data to make its answers large.
+// A stalledTarget is a running process with enough data to make its responses large.
 type stalledTarget struct {
 	pid   int
 	limit int64 // peak resident bytes
@@ -33,27 +33,27 @@ type stalledTarget struct {
 	added  func() int64
 	routes []stalledRoute
 	probe  func() error // makes another user's requests
-	// idle, if set, reports whether the work for clients that have left has ended.
+	// idle, if set, reports whether the server has finished all work for disconnected clients.
 	idle func() bool
 }
 
 type stalledRoute struct {
 	name  string
-	quick bool // it is also part of the short run
+	quick bool // include the route in the short run
 	// stall opens one client that makes no progress. It must not wait for an answer.
 	stall func(t *testing.T) io.Closer
-	// witness, if set, is called before the clients arrive. They stall at least until its result
-	// reports that the server has done the work that the route is about.
+	// witness, if set, is called before the clients connect. They stall at least until the returned
+	// function reports that the server has done the work under test.
 	witness func(t *testing.T) func() bool
 }
 
-// generic reports whether the route is driven without knowledge of it, like many others.
+// generic reports whether the route uses a generic client instead of a tailored one.
 func (r stalledRoute) generic() bool {
 	return !r.quick && (strings.Contains(r.name, "generic") || strings.HasSuffix(r.name, "(upload)"))
 }
 
-// stallTimes says how long clients stall: for at least least, and then until the peak has been flat
-// for flat, but no longer than most.
+// stallTimes sets how long clients stall: for the duration least, then until peak memory has been
+// unchanged for flat, up to a total of most.
 type stallTimes struct{ least, flat, most time.Duration }
 
 var (
@@ -91,15 +91,15 @@ func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
 			target := suite.start(t)
 			for _, route := range target.routes {
 				if all || route.quick {
-					t.Run(strings.ReplaceAll(route.name, "/", "_"), func(t *testing.T) { target.endure(t, route, clients, times) })
+					t.Run(strings.ReplaceAll(route.name, "/", "_"), func(t *testing.T) { target.runRoute(t, route, clients, times) })
 				}
 			}
 		})
 	}
 }
 
-// endure stalls clients on one route, and probes the target meanwhile.
-func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int, times stallTimes) {
+// runRoute stalls clients on one route and probes the target meanwhile.
+func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients int, times stallTimes) {
 	const resetPeak = "5"
 	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", target.pid), []byte(resetPeak), 0o200); err != nil {
 		t.Logf("the peak includes earlier routes: %v", err)
@@ -191,7 +191,7 @@ func stallHTTP(addr, method, target string, header http.Header, body string) fun
 func stallAfter(addr string, parts ...string) func(*testing.T) io.Closer {
 	return func(t *testing.T) io.Closer {
 		t.Helper()
-		conn, err := net.DialTimeout("tcp", addr, patience)
+		conn, err := net.DialTimeout("tcp", addr, waitTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -201,7 +201,7 @@ func stallAfter(addr string, parts ...string) func(*testing.T) io.Closer {
 		_ = tcp.SetWriteBuffer(64 << 10)
 		_ = tcp.SetLinger(0)
 		go func() {
-			const piece = 16 << 10 // each is copied
+			const piece = 16 << 10 // limits the size of each copy
 			for _, part := range parts {
 				for ; part != ""; part = part[min(piece, len(part)):] {
 					if _, err := io.WriteString(conn, part[:min(piece, len(part))]); err != nil {

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// probe asks a member over HTTP, with as much patience as a supervisor has.
+// probe sends an HTTP request to a member, with a timeout typical of a supervisor.
 func probe(t *testing.T, addr, path string) (code int, text string) {
 	t.Helper()
 	web := &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
@@ -27,27 +27,27 @@ func probe(t *testing.T, addr, path string) (code int, text string) {
 	return r.StatusCode, string(b)
 }
 
-// requireAnswers holds a member that can't serve to answering at once, with the reason.
-func requireAnswers(t *testing.T, addr, why string) {
+// requireAnswers checks that a member that cannot serve yet responds immediately with the reason.
+func requireAnswers(t *testing.T, addr, reason string) {
 	t.Helper()
 	for path, want := range map[string]struct {
 		code int
 		says string
 	}{
-		"/health":  {http.StatusServiceUnavailable, why},
-		"/readyz":  {http.StatusServiceUnavailable, why},
+		"/health":  {http.StatusServiceUnavailable, reason},
+		"/readyz":  {http.StatusServiceUnavailable, reason},
 		"/livez":   {http.StatusOK, "ok"},
 		"/version": {http.StatusOK, `"etcdserver":`},
 		"/metrics": {http.StatusOK, "etcd_disk_wal_fsync_duration_seconds"},
 	} {
 		code, text := probe(t, addr, path)
-		if code != want.code || !strings.Contains(strings.ToLower(text), why) && !strings.Contains(text, want.says) {
+		if code != want.code || !strings.Contains(strings.ToLower(text), reason) && !strings.Contains(text, want.says) {
 			t.Errorf("%s: %d %.300q, want %d and %q", path, code, text, want.code, want.says)
 		}
 	}
 }
 
-func TestAMemberThatCannotServeYetSaysWhy(t *testing.T) {
+func TestUnreadyMemberReportsReason(t *testing.T) {
 	t.Parallel()
 	metrics := freePort(t)
 	first, second := newMember(t, "m1"), newMember(t, "m2")
@@ -68,16 +68,16 @@ func TestAMemberThatCannotServeYetSaysWhy(t *testing.T) {
 	cl := connect(t, first.Client)
 	put := make(chan error, 1)
 	go func() {
-		_, err := cl.Put(within(t, patience), "k", "v")
+		_, err := cl.Put(within(t, waitTimeout), "k", "v")
 		put <- err
 	}()
-	second.Start(t) // and a client that was there before is served without another connection of its own
+	second.Start(t) // the waiting client must be served without reconnecting
 	first.AwaitReady(t)
 	if err := <-put; err != nil {
 		t.Errorf("a client that waited: %v", err)
 	}
 
-	// With its data, and without a quorum.
+	// Restart with existing data but without a quorum.
 	second.Kill()
 	first.Kill()
 	first.Launch(t)
@@ -92,7 +92,7 @@ func TestALearnerIsReadyAtOnce(t *testing.T) {
 	cl := connect(t, first.Client)
 	learner := newMember(t, "m2")
 	learner.Args = []string{"--initial-cluster=m1=http://" + first.Peer + ",m2=http://" + learner.Peer, "--initial-cluster-state=existing"}
-	if _, err := cl.MemberAddAsLearner(within(t, patience), []string{"http://" + learner.Peer}); err != nil {
+	if _, err := cl.MemberAddAsLearner(within(t, waitTimeout), []string{"http://" + learner.Peer}); err != nil {
 		t.Fatal(err)
 	}
 	start := time.Now()
@@ -100,7 +100,7 @@ func TestALearnerIsReadyAtOnce(t *testing.T) {
 	if took := time.Since(start); took > 8*time.Second {
 		t.Errorf("it took %v", took)
 	}
-	if _, err := connect(t, learner.Client).Get(within(t, patience), "k", clientv3.WithSerializable()); err != nil {
+	if _, err := connect(t, learner.Client).Get(within(t, waitTimeout), "k", clientv3.WithSerializable()); err != nil {
 		t.Error(err)
 	}
 }

@@ -28,16 +28,16 @@ func readFile(t *testing.T, path string) string {
 	return string(b)
 }
 
-// supervised runs a unit's command as systemd does: what the unit says, its environment, and a socket
-// to tell how the process stands.
+// supervised is a unit's command, run as systemd would run it, with the unit's environment and a
+// notification socket.
 type supervised struct {
 	*process
 	socket *net.UnixConn
-	all    bool // NotifyAccess=all: also what the unit's other processes tell counts
+	all    bool // NotifyAccess=all: accept notifications from any process of the unit
 }
 
-// startUnit runs the unit with addresses, paths and variables replaced: pairs of old and new, as strings.NewReplacer has them.
-// Its environment files are given as text.
+// startUnit runs a unit after applying replace, a list of old and new strings as for
+// strings.NewReplacer. environment is the text of the unit's environment files.
 func startUnit(t *testing.T, text, environment string, replace ...string) supervised {
 	t.Helper()
 	options, err := unit.DeserializeOptions(strings.NewReader(strings.NewReplacer(replace...).Replace(text)))
@@ -88,14 +88,14 @@ func startUnit(t *testing.T, text, environment string, replace ...string) superv
 	for name, value := range variables {
 		env = append(env, name+"="+value)
 	}
-	// What systemd makes of quotes and variables is here what a shell does.
+	// The shell approximates systemd's handling of quotes and variables.
 	return supervised{start(t, program.NewOutput(), "", env, "/bin/bash", "-c", "exec "+command), socket, all}
 }
 
-// hear waits for a state that the process tells.
-func (s supervised) hear(t *testing.T, want string) {
+// awaitNotify waits for the process to send the notification want.
+func (s supervised) awaitNotify(t *testing.T, want string) {
 	t.Helper()
-	if err := s.socket.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := s.socket.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	buf := make([]byte, 4096)
@@ -109,12 +109,13 @@ func (s supervised) hear(t *testing.T, want string) {
 			return
 		}
 		if err != nil || got != "WATCHDOG=1" {
-			t.Fatalf("systemd hears %q, %v; want %q; the process said:\n%s", got, err, want, tail(s.Log()))
+			t.Fatalf("got notification %q, %v; want %q; process output:\n%s", got, err, want, tail(s.Log()))
 		}
 	}
 }
 
-// read gives a message and the process that sent it, as the kernel knows it.
+// read reads one notification and returns its length and the sender's PID, as reported by the
+// kernel.
 func (s supervised) read(buf []byte) (n, pid int, err error) {
 	about := make([]byte, syscall.CmsgSpace(syscall.SizeofUcred))
 	n, size, _, _, err := s.socket.ReadMsgUnix(buf, about)
@@ -136,31 +137,31 @@ func (s supervised) read(buf []byte) (n, pid int, err error) {
 func (s supervised) stop(t *testing.T) {
 	t.Helper()
 	s.signal(t, syscall.SIGTERM)
-	s.hear(t, "STOPPING=1")
-	s.wait(t, patience)
+	s.awaitNotify(t, "STOPPING=1")
+	s.wait(t, waitTimeout)
 }
 
-func TestTheSystemdUnitsTellWhenTheyServeThatTheyLiveAndWhenTheyStop(t *testing.T) {
+func TestSystemdUnitsNotifyReadyWatchdogAndStopping(t *testing.T) {
 	client, peer, dns, apart := freePort(t), freePort(t), freePort(t), freePort(t)
 	s := startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+dns+
 		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+peer,
 		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
-	s.hear(t, "READY=1")
+	s.awaitNotify(t, "READY=1")
 	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+client, "endpoint", "health"); r.code != 0 {
 		t.Errorf("ready, but %+v", r)
 	}
-	s.hear(t, "WATCHDOG=1")
+	s.awaitNotify(t, "WATCHDOG=1")
 
 	answers := startUnit(t, readFile(t, unitDir+"/muster-dns.service"), "MUSTER_DNS_FLAGS=--listen="+apart+" --endpoints="+client, "/usr/bin/muster", muster)
-	answers.hear(t, "READY=1")
+	answers.awaitNotify(t, "READY=1")
 	config := filepath.Join(t.TempDir(), "registrar.yaml")
 	if err := os.WriteFile(config, []byte("store: {endpoints: ['"+client+"']}\ndrain: {delay: 0s}\nservices: [{name: web, addr: 10.0.0.7, ports: {http: 80}}]\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	registers := startUnit(t, readFile(t, unitDir+"/muster-registrar.service"), "", "/usr/bin/muster", muster, "/etc/muster/registrar.yaml", config)
-	registers.hear(t, "READY=1")
-	eventually(t, "the DNS server apart tells of what the registrar registers", func() bool {
-		records, _ := ask(apart, "web.default.svc.muster.internal.")
+	registers.awaitNotify(t, "READY=1")
+	eventually(t, "the standalone DNS server resolves the registered service", func() bool {
+		records, _ := querySRV(apart, "web.default.svc.muster.internal.")
 		return records > 0
 	})
 	registers.stop(t)
@@ -168,8 +169,8 @@ func TestTheSystemdUnitsTellWhenTheyServeThatTheyLiveAndWhenTheyStop(t *testing.
 	s.stop(t)
 }
 
-// unitOfAService is the one that docs/guides/registrar.md has.
-func unitOfAService(t *testing.T) string {
+// registrarGuideUnit returns the unit from docs/guides/registrar.md.
+func registrarGuideUnit(t *testing.T) string {
 	t.Helper()
 	_, text, _ := strings.Cut(readFile(t, "../../../docs/guides/registrar.md"), "```ini\n")
 	text, _, found := strings.Cut(text, "```")
@@ -179,30 +180,31 @@ func unitOfAService(t *testing.T) string {
 	return text
 }
 
-// That unit, with muster dns in the place of somebody's service: the one that tells systemd isn't the unit's first process.
-func TestACommandUnderTheRegistrarTellsSystemdThatItServes(t *testing.T) {
+// The test runs the guide's unit with muster dns as the service, so the notification comes from a
+// child of the unit's main process.
+func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 	client, dns := freePort(t), freePort(t)
 	member := startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+freePort(t)+
 		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+freePort(t),
 		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
-	member.hear(t, "READY=1")
-	s := startUnit(t, unitOfAService(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster, "/usr/bin/web --listen :8080", muster+" dns --endpoints "+client+" --listen "+dns, " -- ", " --drain-delay 0s -- ")
-	s.hear(t, "READY=1")
+	member.awaitNotify(t, "READY=1")
+	s := startUnit(t, registrarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster, "/usr/bin/web --listen :8080", muster+" dns --endpoints "+client+" --listen "+dns, " -- ", " --drain-delay 0s -- ")
+	s.awaitNotify(t, "READY=1")
 	awaitAnswer(t, dns, "web.svc.muster.internal.", 1)
 	s.stop(t)
 	member.stop(t)
 }
 
-func TestTheSystemdUnitsAreSoundAndTheirSettingsAreKnown(t *testing.T) {
+func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 	help := runProgram(t, nil, "", muster, "server", "--help").stdout
 	for _, v := range regexp.MustCompile(`(?m)^(?:#|Environment=)?MUSTER_([A-Z_]+)=`).FindAllStringSubmatch(readFile(t, unitDir+"/server.env")+readFile(t, unitDir+"/muster.service"), -1) {
 		if flag := "--" + strings.ToLower(strings.ReplaceAll(v[1], "_", "-")) + " "; !strings.Contains(help, flag) {
-			t.Errorf("MUSTER_%s stands for no flag", v[1])
+			t.Errorf("MUSTER_%s does not correspond to a flag", v[1])
 		}
 	}
 	analyze, err := exec.LookPath("systemd-analyze")
 	if err != nil {
-		t.Skip("without systemd nobody can judge the units")
+		t.Skip("verifying the units requires systemd")
 	}
 	units, err := filepath.Glob(unitDir + "/*.service")
 	if err != nil || len(units) != 5 {
@@ -211,22 +213,22 @@ func TestTheSystemdUnitsAreSoundAndTheirSettingsAreKnown(t *testing.T) {
 	for _, path := range units {
 		verifyUnit(t, analyze, filepath.Base(path), readFile(t, path))
 	}
-	verifyUnit(t, analyze, "web.service", unitOfAService(t))
+	verifyUnit(t, analyze, "web.service", registrarGuideUnit(t))
 }
 
 func verifyUnit(t *testing.T, analyze, name, text string) {
 	t.Helper()
-	// It wants the program to be where the unit says.
+	// systemd-analyze requires the unit's executable to exist.
 	copied := filepath.Join(t.TempDir(), name)
 	if err := os.WriteFile(copied, []byte(strings.ReplaceAll(text, "/usr/bin/muster", muster)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// Unknown keys are told, and are no failure.
+	// Unknown keys produce output but exit code 0, so check both.
 	if r := runProgram(t, nil, "", analyze, "verify", "--man=no", copied); r.code != 0 || r.stdout+r.stderr != "" {
 		t.Errorf("systemd-analyze verify: %+v", r)
 	}
 	if name == "web.service" {
-		return // how it is confined is its owner's business
+		return // sandboxing this unit is up to the user
 	}
 	r := runProgram(t, nil, "", analyze, "security", "--offline=true", "--no-pager", copied)
 	if !regexp.MustCompile(`Overall exposure level for \S+ [\d.]+ (OK|SAFE|PERFECT)`).MatchString(r.stdout) {
@@ -234,7 +236,8 @@ func verifyUnit(t *testing.T, analyze, name, text string) {
 	}
 }
 
-// The unit and the settings that distributions and introductions gave etcd, but for addresses and directories.
+// The unit and settings are those that distributions and tutorials use for etcd. Only addresses and
+// directories are changed.
 func TestEtcdsOwnSystemdUnitAndSettingsStartMuster(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Symlink(muster, filepath.Join(dir, "etcd")); err != nil {
@@ -243,7 +246,7 @@ func TestEtcdsOwnSystemdUnitAndSettingsStartMuster(t *testing.T) {
 	client, peer := freePort(t), freePort(t)
 	s := startUnit(t, readFile(t, "testdata/etcd.service"), readFile(t, "testdata/etcd.conf"),
 		"/usr/bin/etcd", filepath.Join(dir, "etcd"), "/var/lib/etcd", dir, "localhost:2379", client, "localhost:2380", peer)
-	s.hear(t, "READY=1")
+	s.awaitNotify(t, "READY=1")
 	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+client, "put", "k", "v"); r.stdout != "OK\n" {
 		t.Errorf("put: %+v", r)
 	}

@@ -23,12 +23,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// issued is a folder that `muster pki` made, for members at 127.0.0.1.
-type issued string
+// pkiDir is a directory of certificates that `muster pki` issued for members at 127.0.0.1.
+type pkiDir string
 
-func issue(t *testing.T, members ...string) issued {
+func issue(t *testing.T, members ...string) pkiDir {
 	t.Helper()
-	dir := issued(t.TempDir())
+	dir := pkiDir(t.TempDir())
 	dir.run(t, "init")
 	dir.run(t, "issue", "client", "anne")
 	for _, m := range members {
@@ -37,30 +37,30 @@ func issue(t *testing.T, members ...string) issued {
 	return dir
 }
 
-func (d issued) run(t *testing.T, args ...string) {
+func (d pkiDir) run(t *testing.T, args ...string) {
 	t.Helper()
 	if r := runProgram(t, nil, "", muster, append([]string{"pki", "--dir", string(d)}, args...)...); r.code != 0 {
 		t.Fatalf("muster pki %v: %s", args, r.stderr)
 	}
 }
 
-func (d issued) path(name ...string) string {
+func (d pkiDir) path(name ...string) string {
 	return filepath.Join(append([]string{string(d)}, name...)...)
 }
 
-// config is a client's, by the certificate that user has in folder d.
-func (d issued) config(t *testing.T, user string) *tls.Config {
+// config returns a client TLS configuration that uses the user's certificate in d.
+func (d pkiDir) config(t *testing.T, user string) *tls.Config {
 	t.Helper()
 	return must[*tls.Config](t)(sdk.LoadTLS(d.path("ca.crt"), d.path(user, "client.crt"), d.path(user, "client.key")))
 }
 
-// ctl are the same as flags.
-func (d issued) ctl(user string) []string {
+// ctl returns the muster ctl flags that select the user's certificate.
+func (d pkiDir) ctl(user string) []string {
 	return []string{"--cacert", d.path("ca.crt"), "--cert", d.path(user, "client.crt"), "--key", d.path(user, "client.key")}
 }
 
-// secure has the members speak TLS alone.
-func (c *Cluster) secure(d issued) {
+// secure configures the members to accept only TLS.
+func (c *Cluster) secure(d pkiDir) {
 	var initial []string
 	for _, m := range c.Members {
 		initial = append(initial, m.Name+"=https://"+m.Peer)
@@ -75,23 +75,24 @@ func (c *Cluster) secure(d issued) {
 	}
 }
 
-func TestEtcdctlAndBrowsersComeByTLSAndOthersHearWhyNot(t *testing.T) {
-	path := tool(t, "etcdctl", "etcd-client")
+func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
+	path := requireTool(t, "etcdctl", "etcd-client")
 	d := issue(t, "m1")
 	d.run(t, "issue", "client", "bob")
 	d.run(t, "revoke", d.path("bob", "client.crt"))
 	foreign := issue(t)
-	expired(t, d, "carl")
+	issueExpired(t, d, "carl")
 	c := newCluster(t, 1, "--client-crl-file="+d.path("revoked.crl"))
 	c.secure(d)
 	m := c.Members[0]
-	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client+",http://"+m.Client) // both on one port
+	// both on one port
+	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client+",http://"+m.Client)
 	m.Start(t)
 
 	e := etcdctl{path, "https://" + m.Client}
 	e.want(t, "OK\n", append(d.ctl("anne"), "put", "k", "v")...)
 	etcdctl{path, "http://" + m.Client}.want(t, "k\nv\n", "get", "k")
-	for _, protocols := range [][]string{nil, {"h2", "http/1.1"}} { // curl's, a browser's
+	for _, protocols := range [][]string{nil, {"h2", "http/1.1"}} { // as curl and as a browser
 		config := d.config(t, "anne")
 		config.NextProtos = protocols
 		web := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
@@ -117,10 +118,10 @@ func TestEtcdctlAndBrowsersComeByTLSAndOthersHearWhyNot(t *testing.T) {
 		{"a foreign member", "give that one with --cacert", "", foreign.ctl("anne")},
 	} {
 		t.Run(w.who, func(t *testing.T) {
-			t.Parallel() // each tries for as long as it may
+			t.Parallel() // each case retries until its timeout
 			r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", "https://" + m.Client, "--command-timeout=2s", "get", "k"}, w.flags...)...)
 			if r.code == 0 || !strings.Contains(r.stderr, w.told) {
-				t.Errorf("told %q, want %q", r.stderr, w.told)
+				t.Errorf("stderr = %q, want %q", r.stderr, w.told)
 			}
 			if w.logged != "" {
 				eventually(t, "the log says "+w.logged, func() bool { return strings.Contains(m.Log(), w.logged) })
@@ -129,8 +130,8 @@ func TestEtcdctlAndBrowsersComeByTLSAndOthersHearWhyNot(t *testing.T) {
 	}
 }
 
-// expired gives a client a certificate that is no longer valid.
-func expired(t *testing.T, d issued, name string) {
+// issueExpired issues an expired client certificate.
+func issueExpired(t *testing.T, d pkiDir, name string) {
 	t.Helper()
 	a := must[*pki.Authority](t)(pki.LoadAuthority(d.path("ca.crt"), d.path("ca.key")))
 	i := must[*pki.Issued](t)(a.Issue(pki.Request{CommonName: name, Valid: -time.Minute}))
@@ -139,9 +140,9 @@ func expired(t *testing.T, d issued, name string) {
 	}
 }
 
-// All that a cluster and its agents show and trust is replaced while they run, by certificates of other authorities, and clients write all
-// the while.
-func TestCertificatesAndAuthoritiesAreReplacedWithoutARefusedRequest(t *testing.T) {
+// All certificates and CAs of a running cluster and its agents are replaced while clients write
+// continuously.
+func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 	names := []string{"m1", "m2", "m3"}
 	d, next := issue(t, names...), issue(t, names...)
 	c := newCluster(t, 3)
@@ -161,16 +162,16 @@ func TestCertificatesAndAuthoritiesAreReplacedWithoutARefusedRequest(t *testing.
 	resolver := freePort(t)
 	start(t, program.NewOutput(), t.TempDir(), nil, muster,
 		append([]string{"dns", "--endpoints=" + strings.Join(c.Endpoints(), ","), "--listen=" + resolver}, d.ctl("agent")...)...)
-	registrar := sidecar(t, c, "web", append(d.ctl("agent"), "--port=http=8080", "--ttl=1h")...)
+	registrar := startSidecar(t, c, "web", append(d.ctl("agent"), "--port=http=8080", "--ttl=1h")...)
 	awaitAnswer(t, resolver, webName, 1)
-	var anne atomic.Pointer[issued] // where she has her certificate from
+	var anne atomic.Pointer[pkiDir] // the directory of anne's current certificate
 	anne.Store(&d)
-	write := func(ctx context.Context) error { // as a client that comes anew each time
+	write := func(ctx context.Context) error { // uses a new connection each time
 		config, err := sdk.LoadTLS(d.path("ca.crt"), anne.Load().path("anne", "client.crt"), anne.Load().path("anne", "client.key"))
 		if err != nil {
 			return err
 		}
-		cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: config, DialTimeout: patience})
+		cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: config, DialTimeout: waitTimeout})
 		if err != nil {
 			return err
 		}
@@ -183,7 +184,7 @@ func TestCertificatesAndAuthoritiesAreReplacedWithoutARefusedRequest(t *testing.
 	ended := make(chan error, 1)
 	go func() {
 		for ctx.Err() == nil {
-			call, done := context.WithTimeout(context.WithoutCancel(ctx), patience)
+			call, done := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 			err := write(call)
 			done()
 			if err != nil {
@@ -200,13 +201,14 @@ func TestCertificatesAndAuthoritiesAreReplacedWithoutARefusedRequest(t *testing.
 		eventually(t, "clients come and write", func() bool { return written.Load() >= from+3 || len(ended) > 0 })
 	}
 	some()
-	// First everybody trusts both authorities, then the certificates change, then the old authorities go.
+	// First trust both CAs, then replace the certificates, then remove the old CAs.
 	for _, ca := range []string{"ca.crt", "peer-ca.crt"} {
 		replace(t, d.path(ca), read(t, d.path(ca)), read(t, next.path(ca)))
 	}
 	some()
 	for _, pair := range []string{"m1/server", "m2/server", "m3/server", "m1/peer", "m2/peer", "m3/peer", "agent/client"} {
-		// As a person would, one file after the other: for a moment they don't fit.
+		// Replace one file at a time, as an operator would, so key and certificate briefly
+		// mismatch.
 		replace(t, d.path(pair+".key"), read(t, next.path(pair+".key")))
 		replace(t, d.path(pair+".crt"), read(t, next.path(pair+".crt")))
 	}
@@ -220,7 +222,8 @@ func TestCertificatesAndAuthoritiesAreReplacedWithoutARefusedRequest(t *testing.
 	if err := <-ended; err != nil {
 		t.Fatal(err)
 	}
-	// Who comes back meets the others by the new certificates alone, and so do agents, whose connections have all ended then.
+	// Restarting the members closes all connections, so members and agents must reconnect with only
+	// the new certificates.
 	for _, m := range c.Members {
 		m.Stop(t)
 		m.Start(t)
@@ -238,7 +241,7 @@ func replace(t *testing.T, file string, parts ...[]byte) {
 	}
 }
 
-func TestAMemberThatAnybodyCouldReachDoesNotStart(t *testing.T) {
+func TestExposedInsecureMemberDoesNotStart(t *testing.T) {
 	flags := func(m *Member) []string {
 		return append(m.Flags(), "--listen-client-urls=http://0.0.0.0:0", "--advertise-client-urls=http://127.0.0.1:1")
 	}
@@ -247,7 +250,7 @@ func TestAMemberThatAnybodyCouldReachDoesNotStart(t *testing.T) {
 	if r.code != 2 || !strings.Contains(r.stderr, "--listen-client-urls http://0.0.0.0:0") || !strings.Contains(r.stderr, "--allow-insecure") {
 		t.Errorf("exits with %d: %s", r.code, r.stderr)
 	}
-	// Who stands in for etcd starts as etcd does, and says so.
+	// When invoked as etcd, the member starts as etcd would and logs a warning.
 	link := filepath.Join(t.TempDir(), "etcd")
 	if err := os.Symlink(muster, link); err != nil {
 		t.Fatal(err)
@@ -257,11 +260,11 @@ func TestAMemberThatAnybodyCouldReachDoesNotStart(t *testing.T) {
 	if !strings.Contains(m.Log(), "listening without TLS") {
 		t.Error("it does not warn")
 	}
-	// What has served goes on, whatever a new cluster is refused for.
+	// An existing member restarts even with settings that a new cluster would reject.
 	m.Stop(t)
 	m.process = start(t, m.out, "", nil, muster, flags(m)...)
 	m.AwaitReady(t)
 	if !strings.Contains(m.Log(), "a new cluster would be refused with these settings") {
-		t.Error("it goes on without a warning")
+		t.Error("the member restarted without a warning")
 	}
 }

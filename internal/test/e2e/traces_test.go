@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// collector is OpenTelemetry's, as far as a server sees it.
+// collector is a fake OpenTelemetry trace collector.
 type collector struct {
 	coltracepb.UnimplementedTraceServiceServer
 	mu    sync.Mutex // guards spans
@@ -68,7 +68,7 @@ func TestACallIsSeenInItsCallersTrace(t *testing.T) {
 	cl := connect(t, m.Client)
 	parent := func(trace int, sampled string) string { return fmt.Sprintf("00-%032x-%016x-%s", trace, 7, sampled) }
 	in := func(trace int, sampled string) context.Context {
-		return metadata.AppendToOutgoingContext(within(t, patience), "traceparent", parent(trace, sampled))
+		return metadata.AppendToOutgoingContext(within(t, waitTimeout), "traceparent", parent(trace, sampled))
 	}
 
 	must[*clientv3.PutResponse](t)(cl.Put(in(1, "01"), "k", "secret"))
@@ -93,7 +93,7 @@ func TestACallIsSeenInItsCallersTrace(t *testing.T) {
 	}
 	r.Body.Close()
 
-	m.Stop(t) // sends the last ones
+	m.Stop(t) // flushes the remaining spans
 	spans := c.all()
 	for _, want := range []string{
 		"1 one store etcdserverpb.KV/Put ", `1 one store put key=k`,
@@ -107,7 +107,7 @@ func TestACallIsSeenInItsCallersTrace(t *testing.T) {
 		}
 	}
 	if strings.Contains(spans, "unwanted") || strings.Contains(spans, "secret") {
-		t.Error("there are spans nobody asked for, or values in them")
+		t.Error("got unrequested spans, or spans that contain values")
 	}
 	if t.Failed() {
 		t.Log(spans)

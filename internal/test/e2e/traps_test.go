@@ -16,10 +16,11 @@ import (
 	"github.com/musterhq/muster/discovery/httpapi"
 )
 
-// The traps that other registries fell into; each test has its trap's name. Those not here: DNS's in dns_traps_test.go and in
-// dnsserver, those about resolvers in internal/test/ecosystem, those about streams in registry_http_test.go and in discovery/httpapi.
+// These tests cover known failure modes ("traps") of other registries, and each is named after one.
+// DNS traps are in dns_traps_test.go and dnsserver, resolver traps in internal/test/ecosystem, and
+// stream traps in registry_http_test.go and discovery/httpapi.
 
-// statuses counts a service's instances by status, and those that get traffic.
+// statuses counts a service's instances by status, and those that receive traffic.
 func (a api) statuses(t *testing.T, service string) map[string]int {
 	t.Helper()
 	var s httpapi.Service
@@ -36,7 +37,8 @@ func (a api) statuses(t *testing.T, service string) map[string]int {
 	return counts
 }
 
-// Registries that keep what isn't heard of keep it for ever, or call it well.
+// The trap: a registry that preserves unresponsive instances keeps them forever or reports them as
+// healthy.
 func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
 	t.Parallel()
 	const agents, each, ttl = 12, 5, 3
@@ -54,15 +56,15 @@ func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
 			a.register(t, fmt.Sprintf("web/instances/a%d-%d", i, k+1), body)
 		}
 	}
-	lock := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), ttl))
-	must[*clientv3.PutResponse](t)(cl.Put(within(t, patience), "lock/x", "", clientv3.WithLease(lock.ID)))
+	lock := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), ttl))
+	must[*clientv3.PutResponse](t)(cl.Put(within(t, waitTimeout), "lock/x", "", clientv3.WithLease(lock.ID)))
 	renewing := leases
 	renew := func() {
 		for _, l := range renewing {
 			a.want(t, 200, "POST", "/v1/leases/"+l+"/renew", "")
 		}
 	}
-	renew() // all at once, however long it took to register them
+	renew() // align the deadlines, however long registration took
 	began := time.Now()
 	renewing = leases[: agents/2 : agents/2]
 	await := func(what string, ok func() bool) time.Duration {
@@ -75,28 +77,28 @@ func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
 	if got := a.statuses(t, "web"); got["serving"] != 2*half || got["PASSING"] != half {
 		t.Errorf("%v, want all served and half of them marked", got)
 	}
-	if records, code := ask(m.DNS, webName); records == 0 || code != dns.RcodeSuccess {
+	if records, code := querySRV(m.DNS, webName); records == 0 || code != dns.RcodeSuccess {
 		t.Errorf("DNS has %d answers, code %d", records, code)
 	}
 	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+m.Client, "alarm", "list"); !strings.Contains(r.stdout, "alarm:SUSPECT") {
 		t.Errorf("no alarm: %s%s", r.stdout, r.stderr)
 	}
-	if r := must[*clientv3.AlarmResponse](t)(cl.AlarmList(within(t, patience))); len(r.Alarms) != 0 {
-		t.Errorf("etcd's clients hear of %v, and take the member for ill", r.Alarms)
+	if r := must[*clientv3.AlarmResponse](t)(cl.AlarmList(within(t, waitTimeout))); len(r.Alarms) != 0 {
+		t.Errorf("etcd clients see %v and would consider the member unhealthy", r.Alarms)
 	}
-	if r := must[*clientv3.StatusResponse](t)(cl.Status(within(t, patience), m.Client)); len(r.Errors) != 0 {
+	if r := must[*clientv3.StatusResponse](t)(cl.Status(within(t, waitTimeout), m.Client)); len(r.Errors) != 0 {
 		t.Errorf("status has %q", r.Errors)
 	}
 	if took := await("the lock is free", func() bool { return len(get(t, cl, "lock/x").Kvs) == 0 }); took > (ttl+2)*time.Second {
 		t.Errorf("the lock's lease of %d s ended after %v", ttl, took)
 	}
-	// One is heard of again, one registers anew.
+	// One instance resumes renewing, and another registers again.
 	renewing = append(renewing, leases[agents/2])
 	a.register(t, fmt.Sprintf("web/instances/a%d-0", agents-1), `{"endpoints":[{"addr":"10.0.0.9","port":1}],"ttl":60}`)
 	await("who is heard of is trusted", func() bool { return a.statuses(t, "web")["PASSING"] == half+each+1 })
 	took := await("the others are gone", func() bool { return a.statuses(t, "web")["SUSPECT"] == 0 })
 	if took < 4*time.Second || took > 20*time.Second {
-		t.Errorf("the suspects went after %v", took)
+		t.Errorf("the suspect instances were removed after %v", took)
 	}
 	if got := a.statuses(t, "web")["PASSING"]; got != half+each+1 {
 		t.Errorf("%d instances are left, want %d", got, half+each+1)
@@ -106,13 +108,14 @@ func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
 	})
 }
 
-// Leases that end together when the leader has stood still take every instance with them, though all renew.
+// The trap: after a leader stall, all leases expire together and remove instances that were still
+// renewing.
 func TestTrapMassExpiryAfterAStall(t *testing.T) {
 	t.Parallel()
 	const leases, ttl = 1000, 4
 	c := startCluster(t, 3)
 	stalled := c.Leader(t, connect(t, c.Endpoints()...))
-	var others []string // a connection to who stands still tells nothing of that
+	var others []string // a connection to the stalled member would hang silently
 	for _, m := range c.Members {
 		if m != stalled {
 			others = append(others, m.Client)
@@ -121,8 +124,9 @@ func TestTrapMassExpiryAfterAStall(t *testing.T) {
 	cl := connect(t, others...)
 	var ended atomic.Int64
 	for range leases {
-		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), ttl))
-		alive, err := cl.KeepAlive(t.Context(), l.ID) // who insists on a leader gives his leases up as soon as there is none
+		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), ttl))
+		// No WithRequireLeader: such a client drops its leases as soon as there is no leader.
+		alive, err := cl.KeepAlive(t.Context(), l.ID)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,12 +142,12 @@ func TestTrapMassExpiryAfterAStall(t *testing.T) {
 	leader := c.Leader(t, cl)
 	leader.Kill()
 	leader.Start(t)
-	if n := len(must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, patience))).Leases); n != leases || ended.Load() != 0 {
+	if n := len(must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))).Leases); n != leases || ended.Load() != 0 {
 		t.Errorf("%d leases of %d are left, and %d clients gave theirs up", n, leases, ended.Load())
 	}
 }
 
-// A registry that has just started and knows nothing yet tells everybody that there is nobody.
+// The trap: a registry that has just started and loaded nothing yet returns empty results.
 func TestTrapEmptyAnswersAfterARestart(t *testing.T) {
 	c := startCluster(t, 1)
 	m := c.Members[0]
@@ -152,7 +156,7 @@ func TestTrapEmptyAnswersAfterARestart(t *testing.T) {
 	for range 3 {
 		m.Kill()
 		wrong := make(chan string, 1)
-		go func() { // asks from before it listens on
+		go func() { // start polling before the member listens
 			for answered := 0; answered < 3; {
 				for _, path := range []string{"/v1/services/web", "/v1/sd/prometheus", "/v1/services"} {
 					r, err := http.Get(string(a) + path) //nolint:noctx // it ends with the member
@@ -178,13 +182,13 @@ func TestTrapEmptyAnswersAfterARestart(t *testing.T) {
 		}
 	}
 	a.want(t, 204, "DELETE", "/v1/services/web/instances/a", "")
-	eventually(t, "who deregisters the last one is believed", func() bool {
+	eventually(t, "deregistering the last instance takes effect", func() bool {
 		_, body := a.do(t, "GET", "/v1/sd/prometheus", "")
 		return body == "[]\n"
 	})
 }
 
-// A second registration with the same lease, or one that is taken back, ends the first.
+// The trap: adding or removing a second registration on the same lease removes the first.
 func TestTrapOneLeaseForSeveralServices(t *testing.T) {
 	t.Parallel()
 	const ttl = 2
@@ -204,14 +208,16 @@ func TestTrapOneLeaseForSeveralServices(t *testing.T) {
 	}
 }
 
-// Without its final slash the prefix of namespace user, or of service web, is also that of user-admin and web-admin.
+// The trap: without a trailing slash, the prefix of namespace user or service web also matches
+// user-admin or web-admin.
 func TestTrapPrefixWithoutSlashOverHTTP(t *testing.T) {
 	a := registryOf(startCluster(t, 1).Members[0])
 	var last int64
 	for _, name := range []string{"web.user", "web-admin.user", "web.user-admin"} {
 		last = a.register(t, name+"/instances/of-"+strings.ReplaceAll(name, ".", "-"), `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`).Rev
 	}
-	for _, from := range []string{fmt.Sprintf("?min_rev=%d", last), "?min_rev=1"} { // the store, and memory
+	// from the store, and from memory
+	for _, from := range []string{fmt.Sprintf("?min_rev=%d", last), "?min_rev=1"} {
 		body := a.want(t, 200, "GET", "/v1/services/web.user"+from, "", "of-web-user")
 		if strings.Contains(body, "admin") {
 			t.Errorf("web.user%s: %s", from, body)
@@ -222,7 +228,7 @@ func TestTrapPrefixWithoutSlashOverHTTP(t *testing.T) {
 	}
 }
 
-// One instance's check that flaps writes its siblings anew, and for a moment they are as ill.
+// The trap: one instance's flapping check rewrites its siblings, which briefly appear unhealthy.
 func TestTrapAFlapTouchesSiblings(t *testing.T) {
 	a := registryOf(startCluster(t, 1).Members[0])
 	for _, id := range []string{"a", "b", "c"} {
@@ -240,7 +246,7 @@ func TestTrapAFlapTouchesSiblings(t *testing.T) {
 	}
 }
 
-// Who can register can have commands run on every host.
+// The trap: permission to register a service allows running commands on every host.
 func TestTrapChecksThatRunCommands(t *testing.T) {
 	a := registryOf(startCluster(t, 1).Members[0])
 	for _, check := range []string{`"checks":[{"exec":["id"]}]`, `"check":{"script":"id"}`, `"check":{"args":["id"]}`, `"exec":["id"]`} {

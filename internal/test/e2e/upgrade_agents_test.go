@@ -23,7 +23,8 @@ services: [{name: api, ports: {http: 80}, checks: [{ttl: 1h}]}]
 templates: [{dest: out, contents: '{{range service "api"}}{{.Address}} {{end}}{{keyOrDefault "config/round" ""}}'}]
 `
 
-// startAgents starts an agent of today's release, and one of the earlier release if it has one.
+// startAgents starts an agent of the current version, and one of the earlier release if it has an
+// agent.
 func (u *upgrade) startAgents(t *testing.T) {
 	t.Helper()
 	binaries := []string{muster}
@@ -65,7 +66,7 @@ func (u *upgrade) checkAgents(t *testing.T) {
 	}
 	u.round++
 	round := fmt.Sprint(u.round)
-	eventually(t, "the round is written", func() bool { return second(u.cl.Put(within(t, patience), "config/round", round)) == nil })
+	eventually(t, "the round is written", func() bool { return second(u.cl.Put(within(t, waitTimeout), "config/round", round)) == nil })
 	for _, a := range u.agents {
 		awaitAddresses(t, a.dns, "api.svc.muster.internal", addrs(nil)...)
 		want := strings.Join(append(addrs(nil), round), " ")
@@ -89,7 +90,7 @@ func (u *upgrade) agentLeases(t *testing.T) string {
 	return strings.Join(leases, " ")
 }
 
-// upgradeAgents restarts the earlier release's agent as today's, and then as its own again.
+// upgradeAgents upgrades the earlier release's agent to the current version and then downgrades it.
 func (u *upgrade) upgradeAgents(t *testing.T) {
 	t.Helper()
 	for _, a := range u.agents[1:] {

@@ -23,7 +23,8 @@ import (
 
 var upgradeTime = flag.Duration("upgrades", 0, "upgrade one member and three from every release, and change the releases of the three at random for so long; 0: three members, from the last release")
 
-// releasesEnv names the folder of the earlier releases' programs, for the copy of the test that has a network of its own.
+// releasesEnv passes the directory of the earlier releases' binaries to the test process in the
+// network namespace.
 const releasesEnv = "MUSTER_E2E_RELEASES"
 
 // releaseSource extracts a commit into a temporary directory and returns that directory.
@@ -37,7 +38,7 @@ func releaseSource(t *testing.T, commit string) string {
 	return source
 }
 
-// buildRelease compiles the program as of a commit, and testdata/oldprogram on that one's packages, into dir.
+// buildRelease builds muster and testdata/oldprogram into dir from the source at commit.
 func buildRelease(t *testing.T, commit, dir string) {
 	t.Helper()
 	source := releaseSource(t, commit)
@@ -51,7 +52,8 @@ func buildRelease(t *testing.T, commit, dir string) {
 	}
 }
 
-// TestClustersAreUpgradedUnderLoad has members listen on a network address, as those of users do. See make upgrades.
+// TestClustersAreUpgradedUnderLoad runs members on a non-loopback address, as in production. See
+// make upgrades.
 func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 	dir := os.Getenv(releasesEnv)
 	if dir == "" {
@@ -68,10 +70,10 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 			buildRelease(t, release, to)
 		}
 		if exec.Command("unshare", "-rn", "true").Run() == nil {
-			inNetwork(t, releasesEnv+"="+dir)
+			runInNamespace(t, releasesEnv+"="+dir)
 			return
 		}
-		t.Log("no network of its own is to be had: members listen on loopback")
+		t.Log("cannot create a network namespace; members listen on loopback")
 	} else {
 		host = "10.0.0.1"
 		if out, err := exec.Command("sh", "-c", "ip link set lo up && ip address add "+host+"/32 dev lo").CombinedOutput(); err != nil {
@@ -92,8 +94,8 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 	}
 }
 
-// inNetwork runs this test in a copy of the program that has a network of its own.
-func inNetwork(t *testing.T, env string) {
+// runInNamespace reruns the current test in a new network namespace.
+func runInNamespace(t *testing.T, env string) {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -108,19 +110,19 @@ func inNetwork(t *testing.T, env string) {
 	}
 }
 
-// upgrade is a cluster on its way from one release to the next, with all that uses it.
+// An upgrade is a cluster that is moving from one release to the next, together with its clients.
 type upgrade struct {
 	*Cluster
-	old        string // the earlier release's program
+	old        string // the earlier release's binary
 	level      float64
 	cl         *clientv3.Client
 	load       *load
-	clients    map[string]*process // old ones, which go on all the time
-	dns        string              // where an old DNS server answers
+	clients    map[string]*process // clients of the earlier release, which run throughout
+	dns        string              // address of the earlier release's DNS server
 	registered int64
-	agents     []*upgradeAgent // today's, then the earlier release's
-	leases     string          // of the agents' instances before the upgrade
-	round      int             // of checkAgents
+	agents     []*upgradeAgent // the current version first, then the earlier release
+	leases     string          // the agents' leases before the upgrade
+	round      int             // number of checkAgents calls
 }
 
 func startUpgrade(t *testing.T, dir string, n int) *upgrade {
@@ -128,7 +130,7 @@ func startUpgrade(t *testing.T, dir string, n int) *upgrade {
 	u := &upgrade{old: filepath.Join(dir, "muster"), level: 1}
 	var args []string
 	if strings.Contains(runProgram(t, nil, "", u.old, "server", "--help").stdout, "--allow-insecure") {
-		args = append(args, "--allow-insecure") // the first release served everybody unasked
+		args = append(args, "--allow-insecure") // 0.1.0 allowed insecure access by default
 	}
 	u.Cluster = newCluster(t, n, args...)
 	for _, m := range u.Members {
@@ -138,7 +140,8 @@ func startUpgrade(t *testing.T, dir string, n int) *upgrade {
 	for _, m := range u.Members {
 		m.AwaitReady(t)
 	}
-	if strings.Contains(metrics(t, u.Members[0]), "\nmuster_server_feature_level ") { // the first release tells none
+	// 0.1.0 reports no feature level
+	if strings.Contains(metrics(t, u.Members[0]), "\nmuster_server_feature_level ") {
 		u.level = metric(t, u.Members[0], "muster_server_feature_level")
 	}
 	u.cl = connect(t, u.Endpoints()...)
@@ -154,16 +157,16 @@ func startUpgrade(t *testing.T, dir string, n int) *upgrade {
 		locks := get(t, u.cl, "job", clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
 		return locks == 1 && len(u.resolve()) == 1
 	})
-	u.registered = u.web(t)
+	u.registered = u.webRevision(t)
 	u.clients["program"] = start(t, program.NewOutput(), "", nil, filepath.Join(dir, "oldprogram"), endpoints)
 	u.startAgents(t)
 	u.leases = u.agentLeases(t)
 	u.load = startLoad(t, u.Cluster)
-	u.goesOn(t)
+	u.awaitProgress(t)
 	return u
 }
 
-// resolve asks the old DNS server where web is.
+// resolve looks up the service web on the old DNS server.
 func (u *upgrade) resolve() []dns.RR {
 	c := dns.Client{Timeout: time.Second}
 	r, _, err := c.Exchange(new(dns.Msg).SetQuestion("web.svc.muster.internal.", dns.TypeA), u.dns)
@@ -173,8 +176,8 @@ func (u *upgrade) resolve() []dns.RR {
 	return r.Answer
 }
 
-// web is the revision at which its one instance was registered.
-func (u *upgrade) web(t *testing.T) int64 {
+// webRevision returns the revision at which the only instance of web was registered.
+func (u *upgrade) webRevision(t *testing.T) int64 {
 	t.Helper()
 	r := get(t, u.cl, "/muster/v1/inst/default/web/", clientv3.WithPrefix())
 	if len(r.Kvs) != 1 {
@@ -183,13 +186,14 @@ func (u *upgrade) web(t *testing.T) int64 {
 	return r.Kvs[0].CreateRevision
 }
 
-// lower tells whether the earlier release speaks a lower feature level. To be asked once the first member is new.
-func (u *upgrade) lower(t *testing.T) bool {
+// oldLevelIsLower reports whether the earlier release has a lower feature level. Call it after
+// upgrading the first member.
+func (u *upgrade) oldLevelIsLower(t *testing.T) bool {
 	t.Helper()
 	return u.level < metric(t, u.Members[0], "muster_server_feature_level")
 }
 
-// steps goes forwards and back while not all are new.
+// steps upgrades the members, and tests rollback while some still run the old release.
 func (u *upgrade) steps(t *testing.T) {
 	t.Helper()
 	first := u.Members[0]
@@ -202,7 +206,7 @@ func (u *upgrade) steps(t *testing.T) {
 	u.change(t, first, muster)
 	u.change(t, u.Members[1], muster)
 	u.MakeLeader(t, u.cl, u.Members[1])
-	u.goesOn(t)
+	u.awaitProgress(t)
 	u.checkAgents(t)
 	for end := time.Now().Add(*upgradeTime); time.Now().Before(end); {
 		if m := u.Members[rand.IntN(2)]; m.Program == u.old {
@@ -219,7 +223,7 @@ func (u *upgrade) steps(t *testing.T) {
 			u.change(t, m, muster)
 		}
 	}
-	if u.lower(t) {
+	if u.oldLevelIsLower(t) {
 		if r := runProgram(t, nil, "", muster, "ctl", "--endpoints", first.Client, "doctor"); !strings.Contains(r.stdout, "releases are apart: m3 runs an older one") {
 			t.Errorf("the doctor says %s%s", r.stdout, r.stderr)
 		}
@@ -232,11 +236,11 @@ func (u *upgrade) change(t *testing.T, m *Member, to string) {
 	m.Stop(t)
 	m.Program = to
 	m.Start(t)
-	u.goesOn(t)
+	u.awaitProgress(t)
 }
 
-// goesOn returns once more has been written, and each old client has shown that it works.
-func (u *upgrade) goesOn(t *testing.T) {
+// awaitProgress waits until more writes have succeeded and each old client has made progress.
+func (u *upgrade) awaitProgress(t *testing.T) {
 	t.Helper()
 	turn := func() string {
 		for _, kv := range get(t, u.cl, "program/turn").Kvs {
@@ -245,8 +249,8 @@ func (u *upgrade) goesOn(t *testing.T) {
 		return ""
 	}
 	before := turn()
-	u.load.goesOn(t)
-	eventually(t, "the old program on the SDK goes on", func() bool { return u.clients["program"].Ended() || turn() != before })
+	u.load.awaitProgress(t)
+	eventually(t, "the old SDK client makes progress", func() bool { return u.clients["program"].Ended() || turn() != before })
 	for name, p := range u.clients {
 		if p.Ended() {
 			t.Fatalf("the old %s has ended:\n%s", name, p.Log())
@@ -260,7 +264,7 @@ func (u *upgrade) goesOn(t *testing.T) {
 	}
 }
 
-// finish looks at what was kept, and ends what the old programs have begun.
+// finish verifies the stored data and stops the old programs.
 func (u *upgrade) finish(t *testing.T) {
 	t.Helper()
 	for _, m := range u.Members {
@@ -275,46 +279,48 @@ func (u *upgrade) finish(t *testing.T) {
 	}
 	last := u.Members[len(u.Members)-1]
 	switch {
-	case !u.lower(t):
+	case !u.oldLevelIsLower(t):
 		u.change(t, last, u.old)
 		u.change(t, last, muster)
 	case len(u.Members) > 1:
-		u.requireNoWayBack(t, last)
+		u.requireNoDowngrade(t, last)
 	}
-	if now := u.web(t); now != u.registered {
-		t.Errorf("the old registrar's service was registered anew, at revision %d after %d", now, u.registered)
+	if now := u.webRevision(t); now != u.registered {
+		t.Errorf("the old registrar's service was registered again, at revision %d after %d", now, u.registered)
 	}
-	u.endClients(t)
+	u.stopClients(t)
 	u.load.finish(t, u.Cluster)
-	if r := must[*clientv3.AlarmResponse](t)(u.cl.AlarmList(within(t, patience))); len(r.Alarms) != 0 {
+	if r := must[*clientv3.AlarmResponse](t)(u.cl.AlarmList(within(t, waitTimeout))); len(r.Alarms) != 0 {
 		t.Errorf("alarms %v", r.Alarms)
 	}
-	// An election takes up to two time-outs of half a second, and as long again where votes are split. A lone member starts in less.
+	// An election takes up to two 500 ms timeouts, or twice that after a split vote. A single
+	// member restarts faster.
 	t.Logf("%d writes, the longest wait for one was %v", u.load.written(), u.load.longest())
 	if u.load.longest() > 3*time.Second {
 		t.Errorf("writes were refused for %v", u.load.longest())
 	}
 }
 
-// endClients ends the old clients, which give back what they hold.
-func (u *upgrade) endClients(t *testing.T) {
+// stopClients stops the old clients, which release everything they hold.
+func (u *upgrade) stopClients(t *testing.T) {
 	t.Helper()
 	next := start(t, program.NewOutput(), "", nil, muster, "ctl", "--endpoints", u.Members[0].Client, "lock", "job", "echo", "mine now")
 	eventually(t, "a new client waits for the lock", func() bool { return get(t, u.cl, "job", clientv3.WithPrefix()).Count == 2 })
 	u.clients["lock"].signal(t, syscall.SIGTERM)
-	if err := next.AwaitLine(within(t, patience), "mine now"); err != nil {
-		t.Errorf("the lock that an old client gave back: %v", err)
+	if err := next.AwaitLine(within(t, waitTimeout), "mine now"); err != nil {
+		t.Errorf("the lock that an old client released: %v", err)
 	}
 	u.clients["program"].signal(t, syscall.SIGTERM)
-	if state := u.clients["program"].wait(t, patience); !state.Success() || get(t, u.cl, "program/lock", clientv3.WithPrefix()).Count != 0 {
-		t.Errorf("the old program on the SDK ended with %v and said: %s", state, u.clients["program"].Log())
+	if state := u.clients["program"].wait(t, waitTimeout); !state.Success() || get(t, u.cl, "program/lock", clientv3.WithPrefix()).Count != 0 {
+		t.Errorf("the old program on the SDK exited with %v; output: %s", state, u.clients["program"].Log())
 	}
 	u.clients["registrar"].signal(t, syscall.SIGTERM)
 	eventually(t, "the old DNS server hears that web is gone", func() bool { return len(u.resolve()) == 0 })
 }
 
-// requireNoWayBack: once all are new, a release of a lower level is refused by name, as a member that joins and on newer data.
-func (u *upgrade) requireNoWayBack(t *testing.T, last *Member) {
+// requireNoDowngrade checks that a fully upgraded cluster rejects a release with a lower feature
+// level, both when it joins and when it opens newer data.
+func (u *upgrade) requireNoDowngrade(t *testing.T, last *Member) {
 	t.Helper()
 	joiner := newMember(t, "m4", last.Args[0]+",m4=http://", "--initial-cluster-state=existing")
 	joiner.Args[0] += joiner.Peer
@@ -323,22 +329,22 @@ func (u *upgrade) requireNoWayBack(t *testing.T, last *Member) {
 	}
 	joiner.Program = u.old
 	eventually(t, "a learner is added", func() bool {
-		_, err := u.cl.MemberAddAsLearner(within(t, patience), []string{"http://" + joiner.Peer})
+		_, err := u.cl.MemberAddAsLearner(within(t, waitTimeout), []string{"http://" + joiner.Peer})
 		return err == nil
 	})
 	joiner.Launch(t)
 	last.Stop(t)
 	last.Program = u.old
 	last.Launch(t)
-	last.wait(t, patience)
+	last.wait(t, waitTimeout)
 	requireRefusal(t, result{last.Cmd.ProcessState.ExitCode(), "", last.Log()}, 1, "newer release")
 	last.Program = muster
 	last.Start(t)
 	refusal := "this release is too old to join the cluster"
-	if u.level == 1 { // the first release knows no levels
+	if u.level == 1 { // 0.1.0 does not check feature levels
 		refusal = "it answers in format 3, this release reads 2"
 	}
-	if state := joiner.wait(t, patience); state.Success() || !strings.Contains(joiner.Log(), refusal) {
-		t.Errorf("a joiner that is too old ended with %v and said:\n%s", state, tail(joiner.Log()))
+	if state := joiner.wait(t, waitTimeout); state.Success() || !strings.Contains(joiner.Log(), refusal) {
+		t.Errorf("a joiner that is too old exited with %v; output:\n%s", state, tail(joiner.Log()))
 	}
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
-// One login holds on all members, and users go with a snapshot. What they log in with
-// stands nowhere on a disk.
-func TestUsersHoldOnAllMembersAndGoWithASnapshot(t *testing.T) {
+// One token is valid on all members, and snapshots include users. Login secrets are never written
+// to disk.
+func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
 	const password = "correct horse battery"
 	c := startCluster(t, 3, "--bcrypt-cost=4", "--unsafe-no-fsync")
 	anybody := connect(t, c.Endpoints()...)
@@ -77,9 +77,10 @@ func TestUsersHoldOnAllMembersAndGoWithASnapshot(t *testing.T) {
 	m.Stop(t)
 }
 
-// Nobody gets a word in before there are users, whichever member he asks. The password's file is for that one time.
-func TestAClusterIsFoundedWithUsersOn(t *testing.T) {
-	path := tool(t, "etcdctl", "etcd-client")
+// No member serves a request before authentication is enabled. The password file is used only at
+// bootstrap.
+func TestBootstrapWithAuthEnabled(t *testing.T) {
+	path := requireTool(t, "etcdctl", "etcd-client")
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("open sesame\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -90,7 +91,7 @@ func TestAClusterIsFoundedWithUsersOn(t *testing.T) {
 		e.fails(t, 1, "user name is empty", "get", "k")
 		e.want(t, "OK\n", "--user=root:open sesame", "put", "k", "v")
 	}
-	// Who turns users off has them off, whoever starts again with the flag.
+	// Once disabled, authentication stays disabled even if a member restarts with the flag.
 	m := c.Members[0]
 	e := etcdctl{path, m.Client}
 	e.want(t, "Authentication Disabled\n", "--user=root:open sesame", "auth", "disable")
@@ -102,9 +103,10 @@ func TestAClusterIsFoundedWithUsersOn(t *testing.T) {
 	e.want(t, "k\nv\n", "get", "k")
 }
 
-// A certificate says who its holder is wherever he asks. What acts for others inside a member has none to show: were it the
-// member's own, whose name is a user's here, everybody would be root (CVE-2018-16886).
-func TestACertificateNamesItsHoldersUserAndNobodyElses(t *testing.T) {
+// A client certificate identifies its user on every API. Internal proxies must not present the
+// member's own certificate, whose name is also a user here, or every caller would be root
+// (CVE-2018-16886).
+func TestCertificateAuthenticatesOnlyItsHolder(t *testing.T) {
 	d := issue(t, "m1")
 	d.run(t, "issue", "client", "root")
 	c := newCluster(t, 1, "--unsafe-no-fsync")
@@ -131,7 +133,7 @@ func TestACertificateNamesItsHoldersUserAndNobodyElses(t *testing.T) {
 		t.Errorf("anne reads another's: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 
-	anne := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{"https://" + m.Client}, TLS: d.config(t, "anne"), DialTimeout: patience}))
+	anne := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{"https://" + m.Client}, TLS: d.config(t, "anne"), DialTimeout: waitTimeout}))
 	defer anne.Close()
 	anybody, ctx := connect(t, m.Client), within(t, time.Minute)
 	lock := func(c *clientv3.Client, name string) error {
@@ -139,7 +141,7 @@ func TestACertificateNamesItsHoldersUserAndNobodyElses(t *testing.T) {
 		return rpctypes.Error(err)
 	}
 	if err := lock(anne, "/app/lock"); err != nil {
-		t.Errorf("anne locks what is hers: %v", err)
+		t.Errorf("anne cannot lock a key in her range: %v", err)
 	}
 	requireError(t, "anne locks another's", lock(anne, "/theirs"), rpctypes.ErrPermissionDenied)
 	requireError(t, "nobody locks", lock(anybody, "/app/other"), rpctypes.ErrUserEmpty)
@@ -160,7 +162,7 @@ func TestACertificateNamesItsHoldersUserAndNobodyElses(t *testing.T) {
 	}
 }
 
-// requireNowhere looks for secrets in all files below a directory.
+// requireNowhere fails the test if any file under dir contains one of the secrets.
 func requireNowhere(t *testing.T, dir string, secrets ...string) {
 	t.Helper()
 	files := 0
@@ -171,7 +173,7 @@ func requireNowhere(t *testing.T, dir string, secrets ...string) {
 		b, err := os.ReadFile(path)
 		for _, s := range secrets {
 			if bytes.Contains(b, []byte(s)) {
-				t.Errorf("%q stands in %s", s, path)
+				t.Errorf("found %q in %s", s, path)
 			}
 		}
 		files++

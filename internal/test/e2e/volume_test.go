@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// newRoot is what the root of a volume looks like that was just formatted.
+// newRoot returns a directory that looks like the root of a freshly formatted volume.
 func newRoot(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -58,8 +58,9 @@ func TestDataMayLiveAtAVolumesRoot(t *testing.T) {
 	}
 }
 
-// Of the programs that etcd comes with, each goes on where the one before has left its work.
-func TestWhatIsRestoredUnderTheNamesOfEtcdsToolsIsStartedUnderEtcds(t *testing.T) {
+// When the binary is invoked under the names of etcd's tools, each tool must find the previous
+// one's output.
+func TestRestoreAndStartUnderEtcdToolNames(t *testing.T) {
 	t.Parallel()
 	old := newMember(t, "old", "--unsafe-no-fsync")
 	old.Start(t)
@@ -76,7 +77,7 @@ func TestWhatIsRestoredUnderTheNamesOfEtcdsToolsIsStartedUnderEtcds(t *testing.T
 	}
 	for tool, name := range map[string]string{"etcdutl": "m1", "etcdctl": "default"} {
 		p := start(t, old.out, home, nil, filepath.Join(home, tool), "snapshot", "restore", "backup.db", "--name="+name)
-		if s := p.wait(t, patience); !s.Success() {
+		if s := p.wait(t, waitTimeout); !s.Success() {
 			t.Fatalf("%s: %v: %s", tool, s, p.Log())
 		}
 		client := freePort(t)

@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// The tests of Kubernetes' storage layer, as their authors publish them. Where these start etcd's server in their own process,
-// testdata/apiserver has them start a member.
+// This test runs the unmodified tests of the Kubernetes storage layer. testdata/apiserver replaces
+// their embedded etcd server with a Muster member.
 func TestKubernetesStoragePassesItsOwnTests(t *testing.T) {
-	everything(t)
+	requireAll(t)
 	for _, name := range []string{"storagebackend/factory", "etcd3", "cacher"} {
 		t.Run(name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-timeout=1h", "k8s.io/apiserver/pkg/storage/"+name)
@@ -23,11 +23,11 @@ func TestKubernetesStoragePassesItsOwnTests(t *testing.T) {
 	}
 }
 
-// The Helm chart is installed and upgraded in a real API server, by the test that stands with it.
-func TestKubernetesTakesTheChart(t *testing.T) {
-	everything(t)
+// This test runs the Helm chart's own install and upgrade test against a real API server.
+func TestKubernetesAcceptsHelmChart(t *testing.T) {
+	requireAll(t)
 	members := startSecured(t, 1)
-	api := startAPI(t, kubernetes(t), members)
+	api := startAPI(t, findAPIServer(t), members)
 	startTokenController(t, api, members)
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-run=TestAnAPIServer", ".",
 		"-args", "-api="+api.url, "-api-ca="+filepath.Join(members.pki, "ca.crt"), "-api-token=secret")
@@ -37,7 +37,7 @@ func TestKubernetesTakesTheChart(t *testing.T) {
 	}
 }
 
-// startTokenController runs the part of Kubernetes that makes the chart's join token.
+// startTokenController runs the Kubernetes controller that generates the chart's join token.
 func startTokenController(t *testing.T, api *apiServer, members *secured) {
 	t.Helper()
 	home := t.TempDir()
@@ -51,6 +51,6 @@ users: [{name: u, user: {token: secret}}]
 	if err := os.WriteFile(filepath.Join(home, "config"), config, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, home, nil, filepath.Join(filepath.Dir(kubernetes(t)), "kube-controller-manager"), "--kubeconfig=config", "--secure-port=0", "--leader-elect=false",
+	launch(t, home, nil, filepath.Join(filepath.Dir(findAPIServer(t)), "kube-controller-manager"), "--kubeconfig=config", "--secure-port=0", "--leader-elect=false",
 		"--controllers=serviceaccount-token-controller", "--service-account-private-key-file", filepath.Join(members.pki, "m0/server.key"))
 }

@@ -22,9 +22,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// secured is a cluster that is served over TLS, to who shows a certificate.
+// secured is a cluster that requires TLS client certificates.
 type secured struct {
-	pki      string // clients are the folder client there
+	pki      string // client certificates are in its subdirectory "client"
 	urls     []string
 	commands [][]string
 	outputs  []*program.Output
@@ -59,7 +59,7 @@ func startSecured(t *testing.T, n int, flags ...string) *secured {
 		c.running = append(c.running, c.start(t, i))
 	}
 	for _, p := range c.running {
-		says(t, p, cluster.ReadyLine)
+		awaitOutput(t, p, cluster.ReadyLine)
 	}
 	return c
 }
@@ -74,7 +74,7 @@ func (c *secured) start(t *testing.T, i int) *program.Process {
 	return p
 }
 
-// restart is an operator's: the member ends in order and is awaited when it is back.
+// restart stops member i gracefully, starts it again and waits until it is ready.
 func (c *secured) restart(t *testing.T, i int) {
 	t.Helper()
 	if err := c.running[i].Cmd.Process.Signal(syscall.SIGTERM); err != nil {
@@ -82,11 +82,11 @@ func (c *secured) restart(t *testing.T, i int) {
 	}
 	<-c.running[i].Done
 	c.running[i] = c.start(t, i)
-	says(t, c.running[i], cluster.ReadyLine)
+	awaitOutput(t, c.running[i], cluster.ReadyLine)
 }
 
-// wellBehaved looks for errors in what the members said.
-func (c *secured) wellBehaved(t *testing.T) {
+// requireNoErrors fails the test if a member logged an error.
+func (c *secured) requireNoErrors(t *testing.T) {
 	t.Helper()
 	for i, out := range c.outputs {
 		for line := range strings.Lines(out.String()) {
@@ -97,15 +97,15 @@ func (c *secured) wellBehaved(t *testing.T) {
 	}
 }
 
-// kubernetes finds kube-apiserver where .ci/install puts it, or on PATH.
-func kubernetes(t *testing.T) string {
+// findAPIServer returns the path of kube-apiserver, from .ci/install or PATH.
+func findAPIServer(t *testing.T) string {
 	t.Helper()
 	own, err := filepath.Abs("../../../bin/kubernetes/bin/kube-apiserver")
 	if err == nil {
 		_, err = os.Stat(own)
 	}
 	if err != nil {
-		return foreign(t, "kube-apiserver")
+		return findProgram(t, "kube-apiserver")
 	}
 	return own
 }
@@ -117,7 +117,7 @@ type apiServer struct {
 	stop   func()
 }
 
-// startAPI starts an API server for which everybody who knows the token is an administrator.
+// startAPI starts an API server that grants administrator access to a static token.
 func startAPI(t *testing.T, path string, members *secured, flags ...string) *apiServer {
 	t.Helper()
 	home, addr := t.TempDir(), cluster.FreeAddr(t)
@@ -150,17 +150,17 @@ func startAPI(t *testing.T, path string, members *secured, flags ...string) *api
 	return api
 }
 
-// refusal is an answer that isn't a success.
-type refusal struct {
+// A statusError is an unsuccessful HTTP response.
+type statusError struct {
 	code int
 	text string
 }
 
-func (r *refusal) Error() string { return fmt.Sprintf("%d: %s", r.code, r.text) }
+func (r *statusError) Error() string { return fmt.Sprintf("%d: %s", r.code, r.text) }
 
-// code is the status of a refusal, 0 where there was no answer or no refusal.
-func code(err error) int {
-	var r *refusal
+// statusCode returns the HTTP status in err, or 0 if err is not a statusError.
+func statusCode(err error) int {
+	var r *statusError
 	if errors.As(err, &r) {
 		return r.code
 	}
@@ -181,12 +181,12 @@ func (a *apiServer) do(ctx context.Context, method, path, body string) (io.ReadC
 	if r.StatusCode/100 != 2 {
 		defer r.Body.Close()
 		text, err := io.ReadAll(r.Body)
-		return nil, errors.Join(&refusal{r.StatusCode, string(text)}, err)
+		return nil, errors.Join(&statusError{r.StatusCode, string(text)}, err)
 	}
 	return r.Body, nil
 }
 
-// call makes a request and reads the answer into a value, unless that is nil.
+// call sends a request and decodes the response into into, unless it is nil.
 func (a *apiServer) call(ctx context.Context, method, path, body string, into any) error {
 	answer, err := a.do(ctx, method, path, body)
 	if err != nil {
@@ -200,8 +200,9 @@ func (a *apiServer) call(ctx context.Context, method, path, body string, into an
 	return json.NewDecoder(answer).Decode(into)
 }
 
-// watch hands on the events of a watch until the test ends, and why it ended before.
-func (a *apiServer) watch(t *testing.T, path string, hear func(event string, o object, err error)) {
+// watch passes each watch event to handle until the test ends. If the watch ends early, it passes
+// the error.
+func (a *apiServer) watch(t *testing.T, path string, handle func(event string, o object, err error)) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	events, err := a.do(ctx, http.MethodGet, path, "")
@@ -218,11 +219,11 @@ func (a *apiServer) watch(t *testing.T, path string, hear func(event string, o o
 			}
 			if err := decoder.Decode(&event); err != nil {
 				if ctx.Err() == nil {
-					hear("", object{}, fmt.Errorf("it ended: %w", err))
+					handle("", object{}, fmt.Errorf("it ended: %w", err))
 				}
 				return
 			}
-			hear(event.Type, event.Object, nil)
+			handle(event.Type, event.Object, nil)
 		}
 	}()
 	t.Cleanup(func() {
@@ -232,8 +233,8 @@ func (a *apiServer) watch(t *testing.T, path string, hear func(event string, o o
 	})
 }
 
-// counted adds up the metrics whose line begins so.
-func (a *apiServer) counted(t *testing.T, prefix string) (sum float64) {
+// sumMetrics returns the sum of the metrics whose lines begin with prefix.
+func (a *apiServer) sumMetrics(t *testing.T, prefix string) (sum float64) {
 	t.Helper()
 	metrics, err := a.do(t.Context(), http.MethodGet, "/metrics", "")
 	if err != nil {

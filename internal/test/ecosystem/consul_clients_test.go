@@ -24,8 +24,8 @@ type consulPort struct {
 	process   *program.Process
 }
 
-// startConsulPort starts an agent of a member. config is its configuration file.
-func startConsulPort(t *testing.T, member entrance, config string, flags ...string) consulPort {
+// startConsulPort starts an agent connected to member. config is its configuration file.
+func startConsulPort(t *testing.T, member testEndpoint, config string, flags ...string) consulPort {
 	t.Helper()
 	c := consulPort{t: t, dir: t.TempDir()}
 	c.process = launch(t, c.dir, nil, append([]string{
@@ -42,13 +42,14 @@ func startConsulPort(t *testing.T, member entrance, config string, flags ...stri
 	return c
 }
 
-// onBothAgents runs a test against Muster and, with -all, against a real Consul, which shows that the test expects Consul's behaviour.
+// onBothAgents runs a test against Muster and, with -all, against a real Consul, which shows that
+// the test expects Consul's behaviour.
 func onBothAgents(t *testing.T, test func(*testing.T, consulPort)) {
-	t.Run("muster", func(t *testing.T) { test(t, startConsulPort(t, startEntrance(t, ""), "")) })
+	t.Run("muster", func(t *testing.T) { test(t, startConsulPort(t, startEndpoint(t, ""), "")) })
 	t.Run("consul", func(t *testing.T) {
-		everything(t)
+		requireAll(t)
 		c := consulPort{t: t, addr: cluster.FreeAddr(t), dir: t.TempDir()}
-		launch(t, c.dir, nil, consul(t), "agent", "-server", "-bootstrap", "-node=h1", "-bind=127.0.0.1", "-data-dir=data", "-hcl", fmt.Sprintf(
+		launch(t, c.dir, nil, findConsul(t), "agent", "-server", "-bootstrap", "-node=h1", "-bind=127.0.0.1", "-data-dir=data", "-hcl", fmt.Sprintf(
 			"disable_update_check = true\nperformance {raft_multiplier = 1}\nports {http = %s, server = %s, serf_lan = %s, serf_wan = -1, dns = -1, grpc = -1}",
 			c.port(), freePort(t), freePort(t)))
 		c.expect("GET catalog/nodes => 200 lan")
@@ -58,7 +59,7 @@ func onBothAgents(t *testing.T, test func(*testing.T, consulPort)) {
 
 func (c consulPort) port() string { return c.addr[strings.LastIndex(c.addr, ":")+1:] }
 
-// expect plays a line in the form of testdata/consul/calls.txt.
+// expect sends and checks one request, written in the format of testdata/consul/calls.txt.
 func (c consulPort) expect(line string) {
 	c.t.Helper()
 	call, want, _ := strings.Cut(line, " => ")
@@ -102,14 +103,14 @@ func (c consulPort) run(command ...string) {
 	}
 }
 
-// installedIn finds a program that .ci/install has put below bin.
+// installedIn returns the path of a program that .ci/install placed under bin.
 func installedIn(t *testing.T, path string) string {
 	t.Helper()
 	path, err := filepath.Abs("../../../bin/" + path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return foreign(t, path)
+	return findProgram(t, path)
 }
 
 // servePage starts a web server and returns its port.
@@ -123,22 +124,22 @@ func servePage(t *testing.T, text string) string {
 }
 
 func TestConsulsGoClient(t *testing.T) {
-	everything(t) // it builds the client
+	requireAll(t) // building the client is slow
 	t.Parallel()
 	onBothAgents(t, func(_ *testing.T, c consulPort) { c.run("go", "test", "-vet=off", "-count=1", ".") })
 }
 
 func TestConsulsNodeClient(t *testing.T) {
-	file(t, "testdata/consul/node_modules/consul")
+	requireFile(t, "testdata/consul/node_modules/consul")
 	t.Parallel()
-	onBothAgents(t, func(t *testing.T, c consulPort) { c.run(foreign(t, "node"), "client.js", c.port()) })
+	onBothAgents(t, func(t *testing.T, c consulPort) { c.run(findProgram(t, "node"), "client.js", c.port()) })
 }
 
-// This client writes by GET, which Consul itself no longer takes.
+// This client writes with GET requests, which Consul itself no longer accepts.
 func TestConsulsPythonClient(t *testing.T) {
-	file(t, "/usr/lib/python3/dist-packages/consul/std.py")
+	requireFile(t, "/usr/lib/python3/dist-packages/consul/std.py")
 	t.Parallel()
-	c := startConsulPort(t, startEntrance(t, ""), "")
+	c := startConsulPort(t, startEndpoint(t, ""), "")
 	c.run("/usr/bin/python3", "client.py", c.port())
 }
 
@@ -157,12 +158,12 @@ func TestConsulCallsOfFabioSpringAndRegistrator(t *testing.T) {
 	})
 }
 
-// Debian builds its Prometheus without consul_sd, so this one is conda-forge's.
+// Debian builds Prometheus without consul_sd, so this test uses the conda-forge build.
 func TestConsulDiscoveryOfPrometheus(t *testing.T) {
-	everything(t)
+	requireAll(t)
 	t.Parallel()
-	c, web := startConsulPort(t, startEntrance(t, ""), ""), cluster.FreeAddr(t)
-	config := strings.ReplaceAll(blockOf(t, "reference/consul.md", "yaml"), "127.0.0.1:8500", c.addr+", refresh_interval: 1s")
+	c, web := startConsulPort(t, startEndpoint(t, ""), ""), cluster.FreeAddr(t)
+	config := strings.ReplaceAll(codeBlockIn(t, "reference/consul.md", "yaml"), "127.0.0.1:8500", c.addr+", refresh_interval: 1s")
 	launch(t, c.dir, nil, installedIn(t, "prometheus/bin/prometheus"), "--web.listen-address", web, "--storage.tsdb.path", "tsdb",
 		"--config.file", write(t, c.dir, "prometheus.yml", "global: {scrape_interval: 1s}\n"+config))
 	targets := func() string { return fetch(t, "http://"+web+"/api/v1/targets") }
@@ -177,9 +178,9 @@ func TestConsulDiscoveryOfPrometheus(t *testing.T) {
 }
 
 func TestConsulProvidersOfTraefik(t *testing.T) {
-	everything(t)
+	requireAll(t)
 	t.Parallel()
-	c, web := startConsulPort(t, startEntrance(t, ""), ""), cluster.FreeAddr(t)
+	c, web := startConsulPort(t, startEndpoint(t, ""), ""), cluster.FreeAddr(t)
 	c.expect("PUT kv/traefik/http/routers/k/rule Path(`/kv`) => 200")
 	c.expect("PUT kv/traefik/http/routers/k/service web@consulcatalog => 200")
 	launch(t, c.dir, nil, installedIn(t, "traefik/bin/traefik"), "--global.checknewversion=false", "--global.sendanonymoususage=false",
@@ -200,15 +201,16 @@ func TestConsulProvidersOfTraefik(t *testing.T) {
 	answers("/tag", "404")
 }
 
-// consul-template runs against the Consul port. The agent's own templates must write the same bytes.
+// consul-template runs against the Consul port. The agent's own templates must write the same
+// bytes.
 func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
-	everything(t)
+	requireAll(t)
 	t.Parallel()
 	source, err := filepath.Abs("testdata/consul/all.tmpl")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := startConsulPort(t, startEntrance(t, ""), fmt.Sprintf("templates: [{source: %q, dest: ours}]", source))
+	c := startConsulPort(t, startEndpoint(t, ""), fmt.Sprintf("templates: [{source: %q, dest: ours}]", source))
 	for _, call := range []string{
 		`agent/service/register {"Name":"web","ID":"w2","Port":81,"Tags":["b","a"],"Meta":{"team":"search"}}`,
 		`agent/service/register {"Name":"Db_1","Port":5432,"Check":{"TTL":"1h"}}`, "kv/app/limit 5", "kv/app/empty", "kv/app/db/host x",
@@ -235,10 +237,10 @@ func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	agreeOn("maintenance")
 }
 
-// The agent is root here, so any call that it made in its own name would succeed.
+// The agent is root here, so any call made with the agent's identity would succeed.
 func TestConsulCallersActAsThemselves(t *testing.T) {
 	t.Parallel()
-	member := startEntrance(t, "secret")
+	member := startEndpoint(t, "secret")
 	ctl := func(lines ...string) {
 		t.Helper()
 		for _, line := range lines {
@@ -270,9 +272,9 @@ func TestConsulCallersActAsThemselves(t *testing.T) {
 }
 
 func TestConsulAndTheAgentAreComparedByBench(t *testing.T) {
-	everything(t)
+	requireAll(t)
 	t.Parallel()
-	out, err := exec.CommandContext(t.Context(), muster, "bench", "compare-blocking", "--consul", consul(t), "--rounds=1", "--watchers=10", "--changes=2").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), muster, "bench", "compare-blocking", "--consul", findConsul(t), "--rounds=1", "--watchers=10", "--changes=2").CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "tell 10 that follow") || !strings.Contains(string(out), "processor time") || strings.Contains(string(out), "NaN") {
 		t.Errorf("%v\n%s", err, out)
 	}
@@ -280,7 +282,7 @@ func TestConsulAndTheAgentAreComparedByBench(t *testing.T) {
 
 func TestConsulClientsAndTemplatesSeeALinkedDataCentre(t *testing.T) {
 	t.Parallel()
-	us, eu := startEntrance(t, ""), startEntrance(t, "")
+	us, eu := startEndpoint(t, ""), startEndpoint(t, "")
 	here := startConsulPort(t, us, `templates: [{contents: '{{range service "web@eu"}}{{.Port}}{{end}}', dest: out}]`)
 	there := startConsulPort(t, eu, "")
 	here.run(muster, "ctl", "--endpoints", us.addr, "dc", "name", "us")

@@ -8,31 +8,32 @@ import (
 	"testing"
 )
 
-// consul finds Consul where .ci/install puts it, or on PATH.
-func consul(t *testing.T) string {
+// findConsul returns the path of Consul, from .ci/install or PATH.
+func findConsul(t *testing.T) string {
 	t.Helper()
 	own, err := filepath.Abs("../../../bin/consul/bin/consul")
 	if err == nil {
 		_, err = os.Stat(own)
 	}
 	if err != nil {
-		return foreign(t, "consul")
+		return findProgram(t, "consul")
 	}
 	return own
 }
 
-// TestThePageAboutConsulLeadsHere has the page's service in a real Consul and in a member, and its keys copied.
-func TestThePageAboutConsulLeadsHere(t *testing.T) {
+// TestConsulMigrationGuide registers the guide's service in a real Consul and in a member, and
+// copies the keys.
+func TestConsulMigrationGuide(t *testing.T) {
 	const page = "operate/from-consul.md"
-	path, dir := consul(t), t.TempDir()
+	path, dir := findConsul(t), t.TempDir()
 	for _, link := range [][2]string{{path, "consul"}, {muster, "muster"}} {
 		if err := os.Symlink(link[0], filepath.Join(dir, link[1])); err != nil {
 			t.Fatal(err)
 		}
 	}
-	write(t, dir, "web.json", blockOf(t, page, "json"))
-	write(t, dir, "registrar.yaml", blockOf(t, page, "yaml"))
-	write(t, dir, "copy", blockOf(t, page, "sh"))
+	write(t, dir, "web.json", codeBlockIn(t, page, "json"))
+	write(t, dir, "registrar.yaml", codeBlockIn(t, page, "yaml"))
+	write(t, dir, "copy", codeBlockIn(t, page, "sh"))
 	write(t, dir, "healthz", "well\n")
 	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", "--kill-child", "--pid", "--fork", "bash", "-c", `export PATH=$PWD:$PATH
 ip link set lo up; ip address add 10.0.0.7/32 dev lo

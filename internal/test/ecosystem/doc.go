@@ -1,18 +1,19 @@
-// Package ecosystem drives programs that others wrote, unmodified, against real
-// members: clients of other languages, resolvers, supervisors, dashboards.
+// Package ecosystem runs unmodified third-party programs against real members: clients in other
+// languages, resolvers, supervisors and dashboards.
 //
-// There is nothing here but tests, a file a program (or family of programs).
-// Each program has one smoke test of seconds, which every run of the tests has,
-// and what proves more asks everything(t) first: `make ecosystem` runs that.
+// The package contains only tests, with one file per program or family of programs. Each program
+// has a short smoke test that always runs. Longer tests call requireAll and run only in `make
+// ecosystem`.
 //
-// Which Debian packages they come from stands in .ci/programs; .ci/install
-// installs them for CI and for `make ecosystem`. `make test` installs none of
-// them, and skips, saying so, the smoke tests of what this machine lacks. In CI
-// (CI=true) and with -all a missing program is a failure.
+// .ci/programs lists the required Debian packages, and .ci/install installs them for CI and `make
+// ecosystem`. `make test` installs nothing and skips the tests of missing programs. In CI (CI=true)
+// and with -all, a missing program is a failure.
 //
-// Of npm's packages testdata/node names some, with exact versions; they are installed there.
+// The npm packages are pinned and installed in testdata/node.
 //
-// Kubernetes' API server and Consul are conda-forge's, which micromamba installs into bin/kubernetes and bin/consul; those on the PATH will do, too.
+// micromamba installs the Kubernetes API server and Consul from conda-forge into bin/kubernetes and
+// bin/consul. Binaries on PATH also work.
 //
-// Members are sdk/mustertest's, or for clients that are to come over TLS, too, and as users, eachEntrance's.
+// Members come from sdk/mustertest, or from forEachEndpoint for clients that are also tested with
+// TLS and authentication.
 package ecosystem

@@ -9,16 +9,17 @@ import (
 	"testing"
 )
 
-// npm's etcd3 against its own suite. The newest release has none with it, so the last one that was published is run on it.
+// The newest release of npm's etcd3 ships no tests, so this runs the last published suite against
+// it.
 func TestNodesEtcd3PassesItsOwnSuite(t *testing.T) {
-	node := foreign(t, "node")
+	node := findProgram(t, "node")
 	modules, err := filepath.Abs("testdata/node/node_modules")
 	if err != nil {
 		t.Fatal(err)
 	}
-	file(t, filepath.Join(modules, "etcd3"))
-	eachEntrance(t, func(t *testing.T, e entrance, plain bool) {
-		home := layOut(t, modules, e)
+	requireFile(t, filepath.Join(modules, "etcd3"))
+	forEachEndpoint(t, func(t *testing.T, e testEndpoint, plain bool) {
+		home := installSuite(t, modules, e)
 		tests := []string{"crud", "transactions"}
 		if *all {
 			tests = []string{"client", "connection-pool", "crud", "lease", "lock", "namespacing", "range", "roles", "stm", "transactions", "watch"}
@@ -31,7 +32,8 @@ func TestNodesEtcd3PassesItsOwnSuite(t *testing.T) {
 		if plain {
 			env = append(env, "PLAIN=1")
 		} else {
-			// These turn users on and off by themselves, which the other way has.
+			// These tests enable and disable authentication themselves, so they run only in the
+			// plain-text variant.
 			tests = slices.DeleteFunc(tests, func(name string) bool { return name == "roles" || name == "connection-pool" })
 			args = append(args, "--fgrep=#114", "--invert")
 			env = append(env, "PASSWORD="+e.password)
@@ -48,8 +50,9 @@ func TestNodesEtcd3PassesItsOwnSuite(t *testing.T) {
 	})
 }
 
-// layOut puts the suite where its authors have it, beside the library, with the member's certificates as its own.
-func layOut(t *testing.T, modules string, e entrance) (home string) {
+// installSuite copies the suite next to the library, as upstream expects, and replaces its
+// certificates with the member's.
+func installSuite(t *testing.T, modules string, e testEndpoint) (home string) {
 	t.Helper()
 	home = filepath.Join(t.TempDir(), "etcd3")
 	certs := filepath.Join(home, "src/test/certs")

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// Debian's python3-etcd3, of which the Debian package has no tests: the script goes through what it can do.
-func TestPythonsEtcd3DoesAllItCan(t *testing.T) {
-	file(t, "/usr/lib/python3/dist-packages/etcd3/__init__.py")
-	eachEntrance(t, func(t *testing.T, e entrance, plain bool) {
+// Debian's python3-etcd3 package ships no tests, so a script exercises the library's features.
+func TestPythonEtcd3Features(t *testing.T) {
+	requireFile(t, "/usr/lib/python3/dist-packages/etcd3/__init__.py")
+	forEachEndpoint(t, func(t *testing.T, e testEndpoint, plain bool) {
 		host, port, err := net.SplitHostPort(e.addr)
 		if err != nil {
 			t.Fatal(err)
@@ -19,7 +19,7 @@ func TestPythonsEtcd3DoesAllItCan(t *testing.T) {
 		if !plain {
 			args = append(args, filepath.Join(e.pki, "ca.crt"), e.user, e.password)
 		}
-		// Debian's own Python: another one doesn't have its packages.
+		// Only Debian's Python interpreter sees Debian's packages.
 		if out, err := exec.CommandContext(t.Context(), "/usr/bin/python3", args...).CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
 		}

@@ -8,13 +8,13 @@ import (
 )
 
 func TestDebiansEtcdctlReadsWhatItWrote(t *testing.T) {
-	etcdctl := foreign(t, "etcdctl")
+	etcdctl := findProgram(t, "etcdctl")
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	run := func(args ...string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), etcdctl, append([]string{"--endpoints", member}, args...)...)
 		cmd.Env = append(cmd.Environ(), "ETCDCTL_API=3")
-		out, err := cmd.Output() // the client library talks on stderr
+		out, err := cmd.Output() // the client library logs to stderr
 		if err != nil {
 			t.Fatalf("etcdctl %v: %v", args, err)
 		}
@@ -24,6 +24,6 @@ func TestDebiansEtcdctlReadsWhatItWrote(t *testing.T) {
 		t.Errorf("put said %q", got)
 	}
 	if got, want := run("get", "greeting"), "greeting\nhello\n"; got != want {
-		t.Errorf("get said %q, want %q", got, want)
+		t.Errorf("get printed %q, want %q", got, want)
 	}
 }

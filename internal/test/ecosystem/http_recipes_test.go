@@ -16,18 +16,19 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Python goes through an agent and the shell to a member, both as users. Go fills the queue, and holds the lock until both wait for it.
+// The Python client connects through an agent and the shell client directly, both authenticated.
+// The test fills the queue and holds the lock until both are waiting for it.
 func TestPythonAndShellShareAQueueAndALockOverHTTP(t *testing.T) {
-	python := foreign(t, "/usr/bin/python3")
-	foreign(t, "curl")
-	foreign(t, "jq")
+	python := findProgram(t, "/usr/bin/python3")
+	findProgram(t, "curl")
+	findProgram(t, "jq")
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	e, agent, dir, ctx := startEntrance(t, "open sesame"), cluster.FreeAddr(t), t.TempDir(), t.Context()
+	e, agent, dir, ctx := startEndpoint(t, "open sesame"), cluster.FreeAddr(t), t.TempDir(), t.Context()
 	login := e.user + ":" + e.password
 	startUntil(t, dir, "agent is ready", "agent", "--data-dir", "agent", "--endpoints", e.addr, "--user", login, "--http-listen", agent)
 	client, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{e.addr}, Username: e.user, Password: e.password})

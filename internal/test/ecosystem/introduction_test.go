@@ -20,31 +20,31 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// The walk that people learnt etcd by, in testdata/introduction*.txt: the same lines come from Debian's etcdctl and from
-// `muster ctl`. After a change, what Debian's prints is written down by
+// testdata/introduction*.txt follows etcd's classic tutorial. Debian's etcdctl and `muster ctl`
+// must print the same lines. To record the output of Debian's etcdctl after a change, run:
 //
 //	go test ./internal/test/ecosystem -run TestTheIntroduction/etcdctl -rewrite
-func TestTheIntroductionIsTrue(t *testing.T) {
+func TestTheIntroductionOutputMatches(t *testing.T) {
 	for _, who := range []string{"etcdctl", "muster ctl"} {
 		t.Run(who, func(t *testing.T) {
 			t.Parallel()
 			command := muster + " ctl"
 			if who == "etcdctl" {
-				command = foreign(t, "etcdctl")
+				command = findProgram(t, "etcdctl")
 			}
 			data := filepath.Join(t.TempDir(), "data")
 			one := mustertest.Start(t, 1, "--data-dir", data)
-			walk(t, command, one.Endpoints()[0], "testdata/introduction.txt")
-			walk(t, command, mustertest.Start(t, 3).Endpoints()[0], "testdata/introduction-members.txt")
-			if who == "muster ctl" { // etcdctl's backup reads the files of etcd's own server
+			runTutorial(t, command, one.Endpoints()[0], "testdata/introduction.txt")
+			runTutorial(t, command, mustertest.Start(t, 3).Endpoints()[0], "testdata/introduction-members.txt")
+			if who == "muster ctl" { // etcdctl's backup command reads only etcd's own file format
 				one.Kill(0)
-				walk(t, command, startBackupOf(t, data), "testdata/introduction-backup.txt")
+				runTutorial(t, command, startBackupOf(t, data), "testdata/introduction-backup.txt")
 			}
 		})
 	}
 }
 
-// startBackupOf begins a cluster with a backup of a member that is stopped, and returns its URL.
+// startBackupOf starts a cluster from a backup of a stopped member and returns its URL.
 func startBackupOf(t *testing.T, data string) (url string) {
 	t.Helper()
 	saved := filepath.Join(t.TempDir(), "saved")
@@ -60,26 +60,27 @@ func startBackupOf(t *testing.T, data string) (url string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(server.Kill)
-	says(t, server, "ready to serve client requests")
+	awaitOutput(t, server, "ready to serve client requests")
 	return url
 }
 
-func says(t *testing.T, p *program.Process, text string) {
+func awaitOutput(t *testing.T, p *program.Process, text string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), soon)
+	ctx, cancel := context.WithTimeout(t.Context(), roleTimeout)
 	defer cancel()
 	if err := p.AwaitLine(ctx, text); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// walk runs what a file says, as a shell does for which `etcdctl` is the command. What should succeed "eventually" is repeated
-// until it does. Of a "watch" it waits until the member has one more watcher, and a "watched" shows what came of it, once it has
-// ended or, "until" it has printed that line, is interrupted.
-func walk(t *testing.T, command, member, file string) {
+// runTutorial runs the file's commands in a shell in which `etcdctl` invokes command. A step marked
+// "eventually" is retried until it succeeds. A "watch" step waits until the member has one more
+// watcher. A "watched" step returns the watcher's output after it exits or, with "until", after it
+// prints that line and is interrupted.
+func runTutorial(t *testing.T, command, member, file string) {
 	t.Helper()
 	dir := t.TempDir()
-	// Each request goes to that member: a plain read from another one may be a moment behind.
+	// Send every request to this member, because a local read from another may be stale.
 	script := fmt.Sprintf("#!/bin/sh\nexec %s --no-sync \"$@\"\n", command)
 	if err := os.WriteFile(filepath.Join(dir, "etcdctl"), []byte(script), 0o755); err != nil {
 		t.Fatal(err)
@@ -101,22 +102,23 @@ func walk(t *testing.T, command, member, file string) {
 	datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
 		switch d.Cmd {
 		case "watch":
-			before := watchers(t, member)
+			before := countWatchers(t, member)
 			watching = start(t, "exec "+d.Input)
-			eventually(t, d.Input, func() bool { return watchers(t, member) > before })
+			eventually(t, d.Input, func() bool { return countWatchers(t, member) > before })
 			return ""
 		case "watched":
 			if d.HasArg("until") {
 				var last string
 				d.ScanArgs(t, "until", &last)
-				says(t, watching, last+"\n")
+				awaitOutput(t, watching, last+"\n")
 				_ = watching.Cmd.Process.Signal(syscall.SIGINT) // it may have ended
 			}
 			<-watching.Done
 			return watching.Log()
 		}
 		out, code := shell(t, d.Input)
-		if d.HasArg("eventually") { // members must have known each other for some seconds before another may join
+		// a join is rejected until the members have been connected for a few seconds
+		if d.HasArg("eventually") {
 			eventually(t, d.Input, func() bool {
 				if code != 0 {
 					out, code = shell(t, d.Input)
@@ -127,12 +129,12 @@ func walk(t *testing.T, command, member, file string) {
 		if code != 0 {
 			out += fmt.Sprintf("exit %d\n", code)
 		}
-		return sameEverywhere(out)
+		return normalizeOutput(out)
 	})
 }
 
-// watchers is how many a member has.
-func watchers(t *testing.T, member string) int {
+// countWatchers returns the number of watchers on a member.
+func countWatchers(t *testing.T, member string) int {
 	t.Helper()
 	r, err := http.Get(member + "/v2/stats/store")
 	if err != nil {
@@ -146,8 +148,9 @@ func watchers(t *testing.T, member string) int {
 	return stats.Watchers
 }
 
-// sameEverywhere names what each cluster has its own of: ids, ports, who leads. Members come in the order of their ids.
-func sameEverywhere(out string) string {
+// normalizeOutput replaces IDs, ports and the leader's identity with placeholders. Members are
+// listed in ID order.
+func normalizeOutput(out string) string {
 	out = regexp.MustCompile(`\b[0-9a-f]{13,16}\b`).ReplaceAllString(out, "ID")
 	out = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllString(out, "HOST:PORT")
 	out = regexp.MustCompile(`isLeader=(true|false)`).ReplaceAllString(out, "isLeader=BOOL")

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// kinds are where objects of some kinds stand: two of Kubernetes' own, and one that the test defines.
+// kinds maps object kinds to API paths. Two are built in, and the test defines the third.
 var kinds = map[string]string{
 	"ConfigMap": "/api/v1/namespaces/default/configmaps",
 	"Lease":     "/apis/coordination.k8s.io/v1/namespaces/default/leases",
@@ -27,24 +27,26 @@ const trees = `{"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResource
   "group": "example.com", "scope": "Namespaced", "names": {"plural": "trees", "singular": "tree", "kind": "Tree"},
   "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}}]}}`
 
-// Kubernetes' API server, as it is released, has three members as its etcd, over TLS. They are restarted one after another while
-// objects are written, listed and watched: none is lost, no watch misses a change, and lists come from the server's own cache.
-func TestKubernetesKeepsItsObjectsHere(t *testing.T) {
-	server := kubernetes(t)
+// An unmodified Kubernetes API server uses three members over TLS as its etcd. The members restart
+// in turn while objects are written, listed and watched. No object may be lost, no watch may miss a
+// change, and lists must come from the watch cache.
+func TestKubernetesObjectsSurviveRollingRestart(t *testing.T) {
+	server := findAPIServer(t)
 	each, page := 16, 5
 	if *all {
 		each, page = 1667, 500
 	}
-	members := startSecured(t, 3, "--watch-progress-notify-interval=5s") // as docs/operate/kubernetes.md says
+	// as docs/operate/kubernetes.md recommends
+	members := startSecured(t, 3, "--watch-progress-notify-interval=5s")
 	api := startAPI(t, server, members, "--etcd-compaction-interval=20s")
 	var ready error
 	eventually(t, "there is a namespace", func() bool {
 		ready = api.call(t.Context(), http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", trees, nil)
-		return (ready == nil || code(ready) == http.StatusConflict) && api.call(t.Context(), http.MethodGet, "/api/v1/namespaces/default", "", nil) == nil
+		return (ready == nil || statusCode(ready) == http.StatusConflict) && api.call(t.Context(), http.MethodGet, "/api/v1/namespaces/default", "", nil) == nil
 	})
-	var shelves []*shelf
+	var trackers []*tracker
 	for kind := range kinds {
-		shelves = append(shelves, openShelf(t, api, kind))
+		trackers = append(trackers, startTracker(t, api, kind))
 	}
 
 	const writers = 8
@@ -52,11 +54,11 @@ func TestKubernetesKeepsItsObjectsHere(t *testing.T) {
 	var filled sync.WaitGroup
 	var restarted atomic.Bool
 	filled.Add(writers)
-	for w := range writers { // each has its own objects
+	for w := range writers { // each writer has its own objects
 		busy.Go(func() error {
 			for round := 0; round == 0 || !restarted.Load(); round++ {
 				for i := w; i < each && (round == 0 || !restarted.Load()); i += writers {
-					for _, s := range shelves {
+					for _, s := range trackers {
 						if err := s.write(t, fmt.Sprintf("o%05d", i), round); err != nil {
 							return err
 						}
@@ -70,7 +72,7 @@ func TestKubernetesKeepsItsObjectsHere(t *testing.T) {
 		})
 	}
 	filled.Wait()
-	for _, s := range shelves {
+	for _, s := range trackers {
 		busy.Go(func() error {
 			for !restarted.Load() {
 				if objects, err := s.list(t, page, ""); err == nil && len(objects) != each {
@@ -80,7 +82,7 @@ func TestKubernetesKeepsItsObjectsHere(t *testing.T) {
 			return nil
 		})
 	}
-	caches := api.counted(t, "apiserver_watch_cache_initializations_total")
+	caches := api.sumMetrics(t, "apiserver_watch_cache_initializations_total")
 	for i := range members.running {
 		members.restart(t, i)
 	}
@@ -89,59 +91,60 @@ func TestKubernetesKeepsItsObjectsHere(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, s := range shelves {
-		s.toldAll(t)
+	for _, s := range trackers {
+		s.awaitAllEvents(t)
 		s.compare(t, page)
 	}
-	if n := api.counted(t, "apiserver_watch_cache_initializations_total") - caches; n != 0 {
-		t.Errorf("%v watches didn't go on after the restarts, and their caches were filled anew", n)
+	if n := api.sumMetrics(t, "apiserver_watch_cache_initializations_total") - caches; n != 0 {
+		t.Errorf("%v watches did not resume after the restarts, and their caches were reloaded", n)
 	}
-	// A list that is to be up to date needs the members' word on how far the cache is, and no list of theirs.
-	before := api.counted(t, `apiserver_watch_cache_consistent_read_total{fallback="true"`)
+	// A consistent list needs only a progress notification from the members, not a range read.
+	before := api.sumMetrics(t, `apiserver_watch_cache_consistent_read_total{fallback="true"`)
 	for i := range 20 {
-		s := shelves[i%len(shelves)]
+		s := trackers[i%len(trackers)]
 		if err := s.write(t, "o00000", -i); err != nil {
 			t.Fatal(err)
 		}
 		if objects, err := s.list(t, 0, ""); err != nil || objects["o00000"] != s.version("o00000") {
-			t.Errorf("a list has version %s of what was written as %s, %v", objects["o00000"], s.version("o00000"), err)
+			t.Errorf("listed version %s, want %s: %v", objects["o00000"], s.version("o00000"), err)
 		}
 	}
-	if n := api.counted(t, `apiserver_watch_cache_consistent_read_total{fallback="true"`) - before; n != 0 {
+	if n := api.sumMetrics(t, `apiserver_watch_cache_consistent_read_total{fallback="true"`) - before; n != 0 {
 		t.Errorf("%v of 20 lists didn't come from the watch cache", n)
 	}
-	if n := api.counted(t, `apiserver_watch_cache_consistent_read_total{fallback="false"`); n < 20 {
+	if n := api.sumMetrics(t, `apiserver_watch_cache_consistent_read_total{fallback="false"`); n < 20 {
 		t.Errorf("%v lists came from the watch cache", n)
 	}
-	members.wellBehaved(t)
+	members.requireNoErrors(t)
 	if !*all {
 		return
 	}
 
 	eventually(t, "an old version is compacted", func() bool {
-		_, err := shelves[0].list(t, 0, "&resourceVersionMatch=Exact&resourceVersion="+shelves[0].from)
-		return code(err) == http.StatusGone
+		_, err := trackers[0].list(t, 0, "&resourceVersionMatch=Exact&resourceVersion="+trackers[0].from)
+		return statusCode(err) == http.StatusGone
 	})
 	api.stop()
-	plain := startAPI(t, server, members, "--watch-cache=false") // all its lists are the members'
-	for _, s := range shelves {
+	// serves every list from the members
+	plain := startAPI(t, server, members, "--watch-cache=false")
+	for _, s := range trackers {
 		s.api = plain
 		s.compare(t, page)
 	}
-	members.wellBehaved(t)
+	members.requireNoErrors(t)
 }
 
-// shelf has the objects of a kind: what was written, and what a watch told of it.
-type shelf struct {
+// A tracker records the written and the watched versions of the objects of one kind.
+type tracker struct {
 	api        *apiServer
 	kind, path string
 	from       string // the version at which the watch began
 
 	mu struct {
 		sync.Mutex
-		current       map[string]string // by name, the version that its writer was told last
-		written, told map[string]bool   // name and version
-		wrong         []error
+		current          map[string]string // last acknowledged version, by name
+		written, watched map[string]bool   // keyed by name and version
+		wrong            []error
 	}
 }
 
@@ -157,43 +160,44 @@ type object struct {
 	Items []object `json:"items,omitempty"`
 }
 
-// openShelf begins to watch a kind that has no objects yet but Kubernetes' own.
-func openShelf(t *testing.T, api *apiServer, kind string) *shelf {
+// startTracker starts watching a kind that has only built-in objects so far.
+func startTracker(t *testing.T, api *apiServer, kind string) *tracker {
 	t.Helper()
-	s := &shelf{api: api, kind: kind, path: kinds[kind]}
-	s.mu.current, s.mu.written, s.mu.told = map[string]string{}, map[string]bool{}, map[string]bool{}
+	s := &tracker{api: api, kind: kind, path: kinds[kind]}
+	s.mu.current, s.mu.written, s.mu.watched = map[string]string{}, map[string]bool{}, map[string]bool{}
 	var start object
 	eventually(t, kind+"s are served", func() bool { return api.call(t.Context(), http.MethodGet, s.path, "", &start) == nil })
 	s.from = start.Metadata.ResourceVersion
-	api.watch(t, s.path+"?watch=1&resourceVersion="+s.from, s.hear)
+	api.watch(t, s.path+"?watch=1&resourceVersion="+s.from, s.handleEvent)
 	return s
 }
 
-// hear takes an event of the watch.
-func (s *shelf) hear(event string, o object, err error) {
+// handleEvent records a watch event.
+func (s *tracker) handleEvent(event string, o object, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
 		s.mu.wrong = append(s.mu.wrong, err)
 		return
 	}
-	s.mu.told[o.Metadata.Name+"@"+o.Metadata.ResourceVersion] = true
+	s.mu.watched[o.Metadata.Name+"@"+o.Metadata.ResourceVersion] = true
 	if event != "ADDED" && event != "MODIFIED" {
 		s.mu.wrong = append(s.mu.wrong, fmt.Errorf("%s %s", event, o.Metadata.Name))
 	}
 }
 
-func (s *shelf) version(name string) string {
+func (s *tracker) version(name string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.current[name]
 }
 
-// write creates or changes an object. While a member goes, an API server may not know what became of a write.
-func (s *shelf) write(t *testing.T, name string, round int) error {
+// write creates or updates an object. The outcome of a write may be unknown while a member
+// restarts.
+func (s *tracker) write(t *testing.T, name string, round int) error {
 	var o object
 	o.APIVersion, o.Kind, o.Metadata.Name = versions[s.kind], s.kind, name
-	for end := time.Now().Add(soon); ; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(roleTimeout); ; time.Sleep(50 * time.Millisecond) {
 		o.Metadata.Annotations = map[string]string{"round": fmt.Sprint(round)}
 		o.Metadata.ResourceVersion = s.version(name)
 		method, path := http.MethodPut, s.path+"/"+name
@@ -202,7 +206,7 @@ func (s *shelf) write(t *testing.T, name string, round int) error {
 		}
 		var is object
 		err := s.api.call(t.Context(), method, path, encode(o), &is)
-		if code(err) == http.StatusConflict { // an earlier try was carried out
+		if statusCode(err) == http.StatusConflict { // an earlier attempt succeeded
 			err = s.api.call(t.Context(), http.MethodGet, s.path+"/"+name, "", &is)
 		}
 		if err == nil {
@@ -212,14 +216,14 @@ func (s *shelf) write(t *testing.T, name string, round int) error {
 			s.mu.Unlock()
 			return nil
 		}
-		if code(err) == http.StatusUnprocessableEntity || time.Now().After(end) {
+		if statusCode(err) == http.StatusUnprocessableEntity || time.Now().After(end) {
 			return fmt.Errorf("write %s %s: %w", s.kind, name, err)
 		}
 	}
 }
 
-// list gives the version of each object, by pages that must be of one state.
-func (s *shelf) list(t *testing.T, page int, more string) (map[string]string, error) {
+// list returns the version of each object. All pages must come from the same snapshot.
+func (s *tracker) list(t *testing.T, page int, more string) (map[string]string, error) {
 	found, at, next := map[string]string{}, "", ""
 	for {
 		var o object
@@ -230,7 +234,7 @@ func (s *shelf) list(t *testing.T, page int, more string) (map[string]string, er
 			return nil, fmt.Errorf("a page is of version %s, the one before of %s", o.Metadata.ResourceVersion, at)
 		}
 		for _, i := range o.Items {
-			if strings.HasPrefix(i.Metadata.Name, "o") { // the others are Kubernetes' own
+			if strings.HasPrefix(i.Metadata.Name, "o") { // skip built-in objects
 				found[i.Metadata.Name] = i.Metadata.ResourceVersion
 			}
 		}
@@ -240,14 +244,14 @@ func (s *shelf) list(t *testing.T, page int, more string) (map[string]string, er
 	}
 }
 
-// toldAll waits until the watch has told of each version that a writer knows of.
-func (s *shelf) toldAll(t *testing.T) {
+// awaitAllEvents waits until the watch has delivered every acknowledged version.
+func (s *tracker) awaitAllEvents(t *testing.T) {
 	t.Helper()
 	eventually(t, "the watch of "+s.kind+"s has told of all that was written", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for o := range s.mu.written {
-			if !s.mu.told[o] {
+			if !s.mu.watched[o] {
 				return false
 			}
 		}
@@ -261,8 +265,8 @@ func (s *shelf) toldAll(t *testing.T) {
 	t.Logf("%s: %d objects, %d versions", s.kind, len(s.mu.current), len(s.mu.written))
 }
 
-// compare holds what is listed against what was written last.
-func (s *shelf) compare(t *testing.T, page int) {
+// compare checks the listed objects against the latest writes.
+func (s *tracker) compare(t *testing.T, page int) {
 	t.Helper()
 	objects, err := s.list(t, page, "")
 	if err != nil {
@@ -271,6 +275,6 @@ func (s *shelf) compare(t *testing.T, page int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !maps.Equal(objects, s.mu.current) {
-		t.Errorf("%d %ss are there, want %d as they were written last", len(objects), s.kind, len(s.mu.current))
+		t.Errorf("listed %d %ss, want %d at their latest versions", len(objects), s.kind, len(s.mu.current))
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 var all = flag.Bool("all", false, "run everything, as make ecosystem does, not only a smoke test of each program")
 
-// muster is the program under test, for tests that start it by themselves.
+// muster is the path of the binary under test, for tests that start it directly.
 var muster string
 
 func TestMain(m *testing.M) {
@@ -21,26 +21,26 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
 }
 
-// foreign finds a program of others, by its name or path. Where tests are
-// expected to prove something (in CI, with -all) a missing one is a failure.
-func foreign(t *testing.T, name string) string {
+// findProgram returns the path of a third-party program, given its name or path. A missing program
+// fails the test in CI or with -all, and skips it otherwise.
+func findProgram(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		missing(t, name)
+		reportMissing(t, name)
 	}
 	return path
 }
 
-// file finds a library of others.
-func file(t *testing.T, path string) {
+// requireFile is like findProgram for a third-party library file.
+func requireFile(t *testing.T, path string) {
 	t.Helper()
 	if _, err := os.Stat(path); err != nil {
-		missing(t, path)
+		reportMissing(t, path)
 	}
 }
 
-func missing(t *testing.T, name string) {
+func reportMissing(t *testing.T, name string) {
 	t.Helper()
 	if *all || os.Getenv("CI") != "" {
 		t.Fatalf("%s is needed: .ci/install ecosystem installs it", name)
@@ -48,8 +48,8 @@ func missing(t *testing.T, name string) {
 	t.Skipf("%s isn't on this machine: .ci/install ecosystem installs it", name)
 }
 
-// everything leaves a test to `make ecosystem`.
-func everything(t *testing.T) {
+// requireAll skips the test unless -all is set, as it is by `make ecosystem`.
+func requireAll(t *testing.T) {
 	t.Helper()
 	if !*all {
 		t.Skip("left to make ecosystem")

@@ -47,8 +47,8 @@ func alerts(t *testing.T) []alert {
 	return rules.Groups[0].Rules
 }
 
-// queries are those of the dashboard's panels.
-func queries(t *testing.T) []string {
+// dashboardQueries returns the queries of the dashboard's panels.
+func dashboardQueries(t *testing.T) []string {
 	t.Helper()
 	text, err := os.ReadFile(monitoring + "dashboard.json")
 	if err != nil {
@@ -72,12 +72,12 @@ func queries(t *testing.T) []string {
 	return all
 }
 
-func TestPrometheusTakesTheAlertsAndTheDashboardsQueries(t *testing.T) {
-	promtool := foreign(t, "promtool")
-	// A recording rule for each query: promtool reads rules alone.
+func TestPrometheusAcceptsAlertsAndDashboardQueries(t *testing.T) {
+	promtool := findProgram(t, "promtool")
+	// promtool checks only rules, so wrap each query in a recording rule.
 	var rules strings.Builder
 	rules.WriteString("groups:\n- name: dashboard\n  rules:\n")
-	for i, q := range queries(t) {
+	for i, q := range dashboardQueries(t) {
 		fmt.Fprintf(&rules, "  - {record: 'query:%d', expr: %q}\n", i, q)
 	}
 	board := filepath.Join(t.TempDir(), "dashboard.yaml")
@@ -110,7 +110,7 @@ func TestEachAlertFiresInATestAndHasARunbook(t *testing.T) {
 	}
 }
 
-// What etcd's own alerts and dashboard ask for (contrib/mixin).
+// mixin lists the metrics that etcd's alerts and dashboard use (contrib/mixin).
 var mixin = strings.Fields(`
 etcd_network_peer_sent_failures_total etcd_server_has_leader etcd_server_leader_changes_seen_total grpc_server_handled_total grpc_server_handling_seconds_bucket
 etcd_network_peer_round_trip_time_seconds_bucket etcd_server_proposals_failed_total etcd_disk_wal_fsync_duration_seconds_bucket etcd_disk_backend_commit_duration_seconds_bucket
@@ -118,24 +118,25 @@ etcd_mvcc_db_total_size_in_bytes etcd_mvcc_db_total_size_in_use_in_bytes etcd_se
 etcd_network_client_grpc_received_bytes_total etcd_network_client_grpc_sent_bytes_total etcd_network_peer_received_bytes_total etcd_network_peer_sent_bytes_total
 etcd_server_proposals_applied_total etcd_server_proposals_committed_total etcd_server_proposals_pending`)
 
-// What stays at zero here, since it takes more than this test to move it.
-var calm = []string{
-	"muster_leases_suspect",                            // hundreds of registrations lost at once
-	"muster_watch_fell_behind_total",                   // a client that doesn't read
-	"etcd_debugging_mvcc_slow_watcher_total",           // the same
-	"etcd_server_proposals_pending",                    // a moment's
-	"etcd_disk_backend_commit_duration_seconds_bucket", // a checkpoint, after tens of thousands of writes
+// mayStayZero lists the metrics that this test's workload does not change.
+var mayStayZero = []string{
+	"muster_leases_suspect",                            // needs hundreds of lost registrations
+	"muster_watch_fell_behind_total",                   // needs a stalled client
+	"etcd_debugging_mvcc_slow_watcher_total",           // needs a stalled client
+	"etcd_server_proposals_pending",                    // nonzero only briefly
+	"etcd_disk_backend_commit_duration_seconds_bucket", // needs a checkpoint
 }
 
-func TestWhatIsMonitoredMoves(t *testing.T) {
+func TestMonitoredMetricsChange(t *testing.T) {
 	wanted := slices.Clone(mixin)
 	for _, a := range alerts(t) {
 		wanted = append(wanted, metricsOf(a.Expr)...)
 	}
-	for _, q := range queries(t) {
+	for _, q := range dashboardQueries(t) {
 		wanted = append(wanted, metricsOf(q)...)
 	}
-	// These have a row only while there is such a member, a link, an agent or a quota; internal/test/e2e makes them.
+	// These series exist only for certain members, links, agents or quotas. internal/test/e2e
+	// covers them.
 	wanted = slices.DeleteFunc(wanted, func(name string) bool {
 		return name == "muster_server_diverged" || strings.HasPrefix(name, "muster_link_") || strings.HasPrefix(name, "muster_agent_") ||
 			strings.HasPrefix(name, "muster_quota_")
@@ -143,7 +144,7 @@ func TestWhatIsMonitoredMoves(t *testing.T) {
 	slices.Sort(wanted)
 	wanted = slices.Compact(wanted)
 	c := mustertest.Start(t, 3, "--dns-listen=127.0.0.1:0", "--metrics=extensive")
-	seen := map[string]float64{} // a metric's largest value
+	seen := map[string]float64{} // the largest value of each metric
 	scrape := func(member int) map[string]float64 {
 		now := metrics(t, c.Endpoints()[member])
 		for name, value := range now {
@@ -154,7 +155,7 @@ func TestWhatIsMonitoredMoves(t *testing.T) {
 	client := c.Client()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err := client.Grant(ctx, time.Second); err != nil { // it will have expired
+	if _, err := client.Grant(ctx, time.Second); err != nil { // left to expire
 		t.Fatal(err)
 	}
 	for i := range 20 {
@@ -167,7 +168,7 @@ func TestWhatIsMonitoredMoves(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i := range 3 { // while somebody watches
+		for i := range 3 { // sample while the watch is open
 			if scrape(i)["etcd_server_is_leader"] == 1 {
 				leader = i
 			}
@@ -178,7 +179,7 @@ func TestWhatIsMonitoredMoves(t *testing.T) {
 		scrape(leader)
 	}
 
-	// A leader without the others: what it is told to write fails.
+	// Stop the followers so that writes to the leader fail.
 	for i := range 3 {
 		if i != leader {
 			c.Kill(i)
@@ -193,21 +194,21 @@ func TestWhatIsMonitoredMoves(t *testing.T) {
 		scrape(leader)
 		still = slices.DeleteFunc(slices.Clone(wanted), func(name string) bool {
 			_, exists := seen[name]
-			return seen[name] > 0 || exists && slices.Contains(calm, name)
+			return seen[name] > 0 || exists && slices.Contains(mayStayZero, name)
 		})
 		moving = len(still) == 0
 	}
 	if len(still) > 0 {
-		t.Errorf("not there, or always 0: %v", still)
+		t.Errorf("metrics that are missing or always 0: %v", still)
 	}
 }
 
-// metricsOf finds the members' metrics in a query.
+// metricsOf returns the names of the member metrics in a query.
 func metricsOf(query string) []string {
 	return regexp.MustCompile(`\b(?:etcd|muster|grpc_server|process)_[a-z_]+\b`).FindAllString(query, -1)
 }
 
-// metrics are a member's, summed over their labels.
+// metrics returns a member's metrics, summed over their labels.
 func metrics(t *testing.T, endpoint string) map[string]float64 {
 	t.Helper()
 	resp, err := http.Get(endpoint + "/metrics")

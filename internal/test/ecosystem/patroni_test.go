@@ -19,10 +19,10 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// soon bounds how long a database may take to change its role: Patroni leaves a dead leader 20 s at least.
-const soon = time.Minute
+// roleTimeout bounds a database's role change. Patroni waits at least 20 s for a dead leader.
+const roleTimeout = time.Minute
 
-// database is a PostgreSQL server and the Patroni that decides whether it may lead.
+// A database is a PostgreSQL server and the Patroni process that manages it.
 type database struct {
 	name, config, data, port string
 	api                      string
@@ -32,43 +32,43 @@ type database struct {
 func TestPatroniElectsAPrimary(t *testing.T) {
 	members := mustertest.Start(t, 3)
 	first := startDatabase(t, "first", members.Endpoints())
-	first.awaits(t, "primary")
+	first.awaitRole(t, "primary")
 	first.query(t, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)", "")
 }
 
 func TestPatroniSwitchesOverAndFailsOver(t *testing.T) {
-	everything(t)
+	requireAll(t)
 	members := mustertest.Start(t, 3)
 	first := startDatabase(t, "first", members.Endpoints())
-	first.awaits(t, "primary")
+	first.awaitRole(t, "primary")
 	first.query(t, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)", "")
 	second := startDatabase(t, "second", members.Endpoints())
-	second.awaits(t, "replica")
+	second.awaitRole(t, "replica")
 
-	out, err := exec.CommandContext(t.Context(), foreign(t, "patronictl"), "-c", first.config, "switchover",
+	out, err := exec.CommandContext(t.Context(), findProgram(t, "patronictl"), "-c", first.config, "switchover",
 		"--master", "first", "--candidate", "second", "--force", "tests").CombinedOutput()
 	if err != nil {
 		t.Fatalf("switchover: %v\n%s", err, out)
 	}
-	second.awaits(t, "primary")
-	first.awaits(t, "replica")
+	second.awaitRole(t, "primary")
+	first.awaitRole(t, "replica")
 	second.query(t, "INSERT INTO t VALUES (2)", "")
-	eventually(t, "the replica has what the primary has", func() bool { return first.ask("SELECT count(*) FROM t") == "2" })
+	eventually(t, "the replica has caught up with the primary", func() bool { return first.runSQL("SELECT count(*) FROM t") == "2" })
 
-	// A member goes, and with it the machine of the primary.
+	// Kill a member and the primary at the same time.
 	members.Kill(0)
 	second.kill()
-	first.awaits(t, "primary")
+	first.awaitRole(t, "primary")
 	first.query(t, "INSERT INTO t VALUES (3)", "")
 	first.query(t, "SELECT string_agg(n::text, ' ' ORDER BY n) FROM t", "1 2 3")
 }
 
 func startDatabase(t *testing.T, name string, members []string) *database {
 	t.Helper()
-	patroni := foreign(t, "patroni")
+	patroni := findProgram(t, "patroni")
 	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	if len(servers) == 0 {
-		missing(t, "postgres")
+		reportMissing(t, "postgres")
 	}
 	dir, err := os.MkdirTemp("", "patroni-") //nolint:usetesting // another user must get there
 	if err != nil {
@@ -115,7 +115,8 @@ postgresql:
 	return d
 }
 
-// asPostgres is the beginning of a command line that runs as PostgreSQL's user, whose folder dir becomes.
+// asPostgres makes the postgres user the owner of dir and returns a command prefix that runs as
+// that user.
 func asPostgres(t *testing.T, dir string) []string {
 	t.Helper()
 	u, err := user.Lookup("postgres")
@@ -130,21 +131,21 @@ func asPostgres(t *testing.T, dir string) []string {
 	return []string{"setpriv", "--reuid=" + u.Uid, "--regid=" + u.Gid, "--clear-groups", "--pdeathsig=TERM"}
 }
 
-// kill ends Patroni and its server without warning, as when their machine goes.
+// kill kills Patroni and its server, simulating a machine failure.
 func (d *database) kill() {
 	d.patroni.Kill()
 	b, err := os.ReadFile(filepath.Join(d.data, "postmaster.pid"))
 	if err != nil {
-		return // it doesn't run
+		return // the server is not running
 	}
 	line, _, _ := strings.Cut(string(b), "\n")
 	if pid, err := strconv.Atoi(line); err == nil && pid > 1 {
-		_ = syscall.Kill(pid, syscall.SIGKILL) // its children see that and end
+		_ = syscall.Kill(pid, syscall.SIGKILL) // its children notice and exit
 	}
 }
 
-// awaits waits until Patroni says that the server has a role.
-func (d *database) awaits(t *testing.T, role string) {
+// awaitRole waits until Patroni reports that the server has the role.
+func (d *database) awaitRole(t *testing.T, role string) {
 	t.Helper()
 	eventually(t, d.name+" is "+role, func() bool {
 		r, err := http.Get(d.api + "/" + role)
@@ -156,8 +157,8 @@ func (d *database) awaits(t *testing.T, role string) {
 	})
 }
 
-// ask returns what a query gives, or why it fails.
-func (d *database) ask(query string) string {
+// runSQL returns the output of a query, or its error.
+func (d *database) runSQL(query string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	out, _ := exec.CommandContext(ctx, "psql", "-XAtq", "-h", "127.0.0.1", "-p", d.port, "-U", "postgres", "-c", query).CombinedOutput()
@@ -166,12 +167,12 @@ func (d *database) ask(query string) string {
 
 func (d *database) query(t *testing.T, query, want string) {
 	t.Helper()
-	if got := d.ask(query); got != want {
+	if got := d.runSQL(query); got != want {
 		t.Fatalf("%s answers %q to %s, want %q", d.name, got, query, want)
 	}
 }
 
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	cluster.Eventually(t, soon, 50*time.Millisecond, what, holds)
+	cluster.Eventually(t, roleTimeout, 50*time.Millisecond, what, holds)
 }

@@ -22,23 +22,24 @@ import (
 
 type fields = map[string]any
 
-// podman is a `podman system service` of the test's own, behind a proxy. Podman creates, lists, inspects and removes the containers.
-// They can't start on every build machine, so the proxy plays that they run. It also drops and repeats events.
+// podman is a private `podman system service` behind a proxy. Podman creates, lists, inspects and
+// removes the containers. Some build machines cannot start containers, so the proxy simulates
+// running ones. It also drops and repeats events.
 type podman struct {
 	t      *testing.T
 	direct *http.Transport
 	proxy  *httptest.Server
 
 	mu      sync.Mutex
-	states  map[string]fields // of the containers that are played as running, by id
+	states  map[string]fields // simulated container states, by ID
 	streams map[chan fields]bool
 	past    []fields
-	faults  *rand.Rand // nil: every event arrives once
+	faults  *rand.Rand // if nil, every event is delivered once
 	away    bool
 }
 
 func startPodman(t *testing.T) *podman {
-	path := foreign(t, "podman")
+	path := findProgram(t, "podman")
 	if os.Geteuid() != 0 {
 		t.Skip("rootless Podman leaves a process behind")
 	}
@@ -53,11 +54,12 @@ func startPodman(t *testing.T) *podman {
 		"--network-config-dir="+dir+"/net", "--storage-driver=vfs", "system", "service", "--time=0", "unix://"+socket)
 	p := &podman{t: t, states: map[string]fields{}, streams: map[chan fields]bool{}}
 	p.direct = &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) }}
-	becomes(t, time.Minute, "Podman listens", func() bool {
+	waitUntil(t, time.Minute, "Podman listens", func() bool {
 		conn, err := net.Dial("unix", socket)
 		return err == nil && conn.Close() == nil
 	})
-	p.call("POST", "/libpod/images/import?reference=localhost/empty", make([]byte, 1024)) // an empty tar file
+	// an empty tar file
+	p.call("POST", "/libpod/images/import?reference=localhost/empty", make([]byte, 1024))
 	p.proxy = httptest.NewServer(p)
 	t.Cleanup(p.proxy.Close)
 	return p
@@ -93,8 +95,8 @@ func (p *podman) locked(change func()) {
 	change()
 }
 
-// play acts out start, die, kill SIGNAL or health_status STATUS.
-func (p *podman) play(id, action, detail string) {
+// simulate simulates start, die, kill SIGNAL or health_status STATUS.
+func (p *podman) simulate(id, action, detail string) {
 	attributes := fields{}
 	p.locked(func() {
 		switch action {
@@ -116,7 +118,7 @@ func (p *podman) emit(event fields) {
 	defer p.mu.Unlock()
 	p.past = append(p.past, event)
 	sent := []fields{event}
-	if p.faults != nil { // lost, as it is, followed by an old one, or repeated after that
+	if p.faults != nil { // drop the event, or deliver it with random replays
 		sent = []fields{event, p.past[p.faults.IntN(len(p.past))], event}[:p.faults.IntN(4)]
 	}
 	for stream := range p.streams {
@@ -145,7 +147,7 @@ func (p *podman) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// overlay puts the played states into Podman's lists and inspections.
+// overlay adds the simulated states to Podman's list and inspect responses.
 func (p *podman) overlay(r *http.Response) error {
 	if r.StatusCode != http.StatusOK || !strings.HasSuffix(r.Request.URL.Path, "/json") {
 		return nil
@@ -169,7 +171,7 @@ func (p *podman) overlay(r *http.Response) error {
 	return err
 }
 
-// events merges Podman's own events with the played ones.
+// events merges Podman's events with the simulated ones.
 func (p *podman) events(w http.ResponseWriter, q *http.Request) {
 	stream := make(chan fields, 1<<14)
 	p.locked(func() { p.streams[stream] = true })

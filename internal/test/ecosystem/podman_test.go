@@ -20,7 +20,8 @@ import (
 
 func (p *podman) flag() string { return "--docker-host=tcp://" + p.proxy.Listener.Addr().String() }
 
-// A hundred services come from ten containers, or from a hundred with -all. Half have registrator's labels.
+// A hundred services come from ten containers, or from a hundred with -all. Half have registrator's
+// labels.
 func TestTrapLostContainerEventsLeaveGhosts(t *testing.T) {
 	t.Parallel()
 	engine, h := startPodman(t), newSourceHost(t)
@@ -42,21 +43,22 @@ func TestTrapLostContainerEventsLeaveGhosts(t *testing.T) {
 			ports[port], services[c] = 20000+port, append(services[c], fmt.Sprintf("s%d:%d PASSING", port, 20000+port))
 		}
 		ids[c] = engine.create(fmt.Sprint("c", c), labels, ports)
-		engine.play(ids[c], "start", "")
+		engine.simulate(ids[c], "start", "")
 	}
-	h.has(slices.Concat(services...)...)
+	h.awaitInstances(slices.Concat(services...)...)
 
 	// Containers stop, and all but the last fifth start again.
 	for c, id := range ids {
-		engine.play(id, "kill", "15")
-		engine.play(id, "die", "")
+		engine.simulate(id, "kill", "15")
+		engine.simulate(id, "die", "")
 		if c < n*4/5 {
-			engine.play(id, "start", "")
+			engine.simulate(id, "start", "")
 		}
 	}
-	h.has(slices.Concat(services[:n*4/5]...)...)
+	h.awaitInstances(slices.Concat(services[:n*4/5]...)...)
 
-	// An operator drains an instance. The agent is killed, misses changes, and comes back while the engine is away.
+	// An operator drains an instance. The agent is killed, misses changes, and restarts while the
+	// engine is down.
 	drained := discovery.Ref{NS: "default", Svc: "s1", ID: "h1-c0-s1"}
 	if _, err := discovery.SetOverride(t.Context(), h.client, drained, discovery.Override{Admin: discovery.AdminDrain}, time.Hour); err != nil {
 		t.Fatal(err)
@@ -64,50 +66,50 @@ func TestTrapLostContainerEventsLeaveGhosts(t *testing.T) {
 	services[0][0] = "s1:20001 DRAINING"
 	h.agent.Kill()
 	engine.call("DELETE", "/containers/"+ids[1], nil)
-	engine.play(ids[n-1], "start", "")
+	engine.simulate(ids[n-1], "start", "")
 	engine.locked(func() { engine.away = true })
 	h.start(nil, engine.flag(), "--docker-resync=2s", "--service=marker")
 	h.reports("! engine at")
-	h.has(append(slices.Concat(services[:n*4/5]...), "marker PASSING")...)
+	h.awaitInstances(append(slices.Concat(services[:n*4/5]...), "marker PASSING")...)
 	engine.locked(func() { engine.away = false })
 	services[1] = []string{"marker PASSING"}
-	h.has(append(slices.Concat(services[:n*4/5]...), services[n-1]...)...)
+	h.awaitInstances(append(slices.Concat(services[:n*4/5]...), services[n-1]...)...)
 
 	engine.proxy.CloseClientConnections()
 	for _, id := range slices.Delete(ids, 1, 2) {
 		engine.call("DELETE", "/containers/"+id, nil)
 	}
-	h.has("marker PASSING")
+	h.awaitInstances("marker PASSING")
 }
 
 func TestEventsAloneRegisterDrainAndRemoveAContainer(t *testing.T) {
 	t.Parallel()
 	engine, h := startPodman(t), newSourceHost(t)
-	engine.play(engine.create("typo", map[string]string{"muster.prot": "80"}, nil), "start", "")
+	engine.simulate(engine.create("typo", map[string]string{"muster.prot": "80"}, nil), "start", "")
 	h.start(nil, engine.flag(), "--docker-resync=1h", "--service={name: beside, checks: [{container: web}]}")
 	h.reports(`container typo: service "typo": "prot" is unknown`)
-	becomes(t, time.Minute, "the agent follows events", func() (so bool) {
+	waitUntil(t, time.Minute, "the agent follows events", func() (so bool) {
 		engine.locked(func() { so = len(engine.streams) > 0 })
 		return so
 	})
 	web := engine.create("web", map[string]string{"muster.enable": "true"}, map[int]int{80: 20080})
-	engine.play(web, "start", "")
-	h.has("beside PASSING", "web:20080 PASSING")
-	engine.play(web, "kill", "1")
-	engine.play(web, "health_status", "unhealthy")
-	h.has("beside CRITICAL", "web:20080 CRITICAL")
-	engine.play(web, "health_status", "healthy")
-	h.has("beside PASSING", "web:20080 PASSING")
-	engine.play(web, "kill", "15")
-	h.has("beside PASSING", "web:20080 DRAINING")
-	engine.call("DELETE", "/containers/"+web, nil) // this event is Podman's own
-	h.has("beside CRITICAL")
+	engine.simulate(web, "start", "")
+	h.awaitInstances("beside PASSING", "web:20080 PASSING")
+	engine.simulate(web, "kill", "1")
+	engine.simulate(web, "health_status", "unhealthy")
+	h.awaitInstances("beside CRITICAL", "web:20080 CRITICAL")
+	engine.simulate(web, "health_status", "healthy")
+	h.awaitInstances("beside PASSING", "web:20080 PASSING")
+	engine.simulate(web, "kill", "15")
+	h.awaitInstances("beside PASSING", "web:20080 DRAINING")
+	engine.call("DELETE", "/containers/"+web, nil) // Podman itself emits this event
+	h.awaitInstances("beside CRITICAL")
 }
 
 // The files, labels and Prometheus configuration are those of docs/guides/services.md.
 func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
-	everything(t)
-	prometheus, engine, h := foreign(t, "prometheus"), startPodman(t), newSourceHost(t)
+	requireAll(t)
+	prometheus, engine, h := findProgram(t, "prometheus"), startPodman(t), newSourceHost(t)
 	dir, resolver := t.TempDir(), cluster.FreeAddr(t)
 	h.start(nil, engine.flag(), "--services-dir="+dir, "--dns-listen="+resolver, "--http-listen=127.0.0.1:0")
 	var want []string
@@ -120,15 +122,15 @@ func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
 		if want = append(want, fmt.Sprintf("%s:%d PASSING", name, port)); i < 10 {
 			write(t, dir, name+".yaml", fmt.Sprintf("{name: %s, ports: {http: %d}, checks: [{http: /health}]}", name, port))
 		} else {
-			engine.play(engine.create(name, map[string]string{"muster.name": name, "muster.check.http": "/health"}, map[int]int{80: port}), "start", "")
+			engine.simulate(engine.create(name, map[string]string{"muster.name": name, "muster.check.http": "/health"}, map[int]int{80: port}), "start", "")
 		}
 	}
-	h.has(want...)
-	config := "global: {scrape_interval: 1s}\n" + strings.Replace(blockOf(t, "guides/services.md", "yaml"), "127.0.0.1:8521", h.address("http-listen"), 1)
+	h.awaitInstances(want...)
+	config := "global: {scrape_interval: 1s}\n" + strings.Replace(codeBlockIn(t, "guides/services.md", "yaml"), "127.0.0.1:8521", h.address("http-listen"), 1)
 	launch(t, h.dir, nil, prometheus, "--config.file="+write(t, h.dir, "prometheus.yml", config), "--web.listen-address="+cluster.FreeAddr(t), "--storage.tsdb.path=tsdb")
 	for i := range 20 {
 		name := fmt.Sprint("s", i)
-		becomes(t, 2*time.Minute, name+" is checked, resolved and scraped", func() bool {
+		waitUntil(t, 2*time.Minute, name+" is checked, resolved and scraped", func() bool {
 			_, checked := requests.Load(name + "/health")
 			_, scraped := requests.Load(name + "/metrics")
 			return checked && scraped && len(lookup(t, resolver, name+".svc.muster.internal.", dns.TypeSRV).Answer) == 1

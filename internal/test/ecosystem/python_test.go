@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// python runs Debian's, whose packages no other one on the PATH has.
+// python runs Debian's Python, the only interpreter that sees Debian's packages.
 func python(t *testing.T, env []string, args ...string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "/usr/bin/python3", args...)
@@ -24,13 +24,14 @@ func python(t *testing.T, env []string, args ...string) {
 }
 
 func TestPythonEtcdReadsWritesWatchesAndLocks(t *testing.T) {
-	file(t, "/usr/lib/python3/dist-packages/etcd/client.py")
+	requireFile(t, "/usr/lib/python3/dist-packages/etcd/client.py")
 	python(t, nil, append([]string{"testdata/python-etcd.py"}, mustertest.Start(t, 3).Endpoints()...)...)
 }
 
-// The program of docs/reference/json.md runs as it stands there, and waits while another holds its lock.
-func TestThePagesPythonReadsLocksAndWatches(t *testing.T) {
-	python := foreign(t, "python3")
+// The program in docs/reference/json.md runs unmodified and waits while another client holds its
+// lock.
+func TestDocumentedPythonReadsLocksAndWatches(t *testing.T) {
+	python := findProgram(t, "python3")
 	client := mustertest.Start(t, 1).Client()
 	session, err := sdk.NewSession(t.Context(), client)
 	if err != nil {
@@ -42,10 +43,10 @@ func TestThePagesPythonReadsLocksAndWatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	text := strings.Replace(blockOf(t, "reference/json.md", "python"), "http://127.0.0.1:2379", client.Endpoints()[0], 1)
+	text := strings.Replace(codeBlockIn(t, "reference/json.md", "python"), "http://127.0.0.1:2379", client.Endpoints()[0], 1)
 	p := launch(t, dir, nil, python, write(t, dir, "job.py", text))
-	says(t, p, "app/greeting is hello")
-	eventually(t, "it stands in line", func() bool {
+	awaitOutput(t, p, "app/greeting is hello")
+	eventually(t, "the client is waiting for the lock", func() bool {
 		r, err := client.Get(t.Context(), "nightly/", sdk.WithPrefix())
 		return err == nil && r.Count == 2
 	})
@@ -55,30 +56,30 @@ func TestThePagesPythonReadsLocksAndWatches(t *testing.T) {
 	if err := held.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	says(t, p, "report is written: True")
+	awaitOutput(t, p, "report is written: True")
 	eventually(t, "it hears of a change", func() bool {
 		_, err := client.Put(t.Context(), "app/greeting", []byte("hello again"))
 		return err == nil && strings.Contains(p.Log(), "PUT app/greeting hello again")
 	})
 }
 
-// What docs/guides/login.md shows, as root.
-func TestThePagesPythonLogsIn(t *testing.T) {
-	python, e := foreign(t, "python3"), startEntrance(t, "open sesame")
+// This test runs the example in docs/guides/login.md as root.
+func TestDocumentedPythonLogsIn(t *testing.T) {
+	python, e := findProgram(t, "python3"), startEndpoint(t, "open sesame")
 	if out, err := exec.CommandContext(t.Context(), muster, "pki", "--dir", e.pki, "issue", "client", "anne").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	text := strings.NewReplacer("anne:pw", "root:open sesame", "127.0.0.1:2379", e.addr).Replace(blockOf(t, "guides/login.md", "python"))
+	text := strings.NewReplacer("anne:pw", "root:open sesame", "127.0.0.1:2379", e.addr).Replace(codeBlockIn(t, "guides/login.md", "python"))
 	p := launch(t, filepath.Dir(e.pki), nil, python, "-c", text)
-	says(t, p, `{"header":{"cluster_id"`)
+	awaitOutput(t, p, `{"header":{"cluster_id"`)
 }
 
-// Its authors' tests start a program named etcd, three at a time, and kill some. Those about users are left out: they
-// expect what etcd answered before 2.3.
+// The upstream tests start three instances of a program named etcd and kill some. The
+// authentication tests are excluded because they expect the responses of etcd before 2.3.
 func TestPythonEtcdsOwnTestsPass(t *testing.T) {
-	everything(t)
-	file(t, "/usr/lib/python3/dist-packages/etcd/tests/integration/test_simple.py")
-	file(t, "/usr/lib/python3/dist-packages/nose/tools/__init__.py")
+	requireAll(t)
+	requireFile(t, "/usr/lib/python3/dist-packages/etcd/tests/integration/test_simple.py")
+	requireFile(t, "/usr/lib/python3/dist-packages/nose/tools/__init__.py")
 	dir := t.TempDir()
 	if err := os.Symlink(muster, filepath.Join(dir, "etcd")); err != nil {
 		t.Fatal(err)

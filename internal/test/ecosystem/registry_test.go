@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// launch starts a program of others that runs until the test's end.
+// launch starts a third-party program that runs until the test ends.
 func launch(t *testing.T, dir string, env []string, command ...string) *program.Process {
 	t.Helper()
 	p, err := program.Start(program.NewOutput(), dir, env, command[0], command[1:]...)
@@ -35,7 +35,7 @@ func launch(t *testing.T, dir string, env []string, command ...string) *program.
 	return p
 }
 
-// fetch is a GET, empty as long as nobody answers.
+// fetch returns the body of a GET response, or "" if the server does not respond.
 func fetch(t *testing.T, url string) string {
 	t.Helper()
 	q, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
@@ -55,7 +55,7 @@ func fetch(t *testing.T, url string) string {
 }
 
 func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
-	curl := foreign(t, "curl")
+	curl := findProgram(t, "curl")
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	var lease, rev, id string
 	const one = "/v1/services/web/instances/web-1"
@@ -113,7 +113,7 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 			args = append(args, "-d", c.body)
 		}
 		if stream {
-			args = append(args, "--no-buffer", "--max-time", "1") // it would go on
+			args = append(args, "--no-buffer", "--max-time", "1") // the stream never ends
 		}
 		out, err := exec.CommandContext(t.Context(), curl, args...).CombinedOutput()
 		if err != nil && !stream || !strings.Contains(string(out), c.want) {
@@ -140,9 +140,10 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 	}
 }
 
-// oapi-codegen makes a client of the description, whose types are strict, and a program uses it.
+// oapi-codegen generates a strictly typed client from the OpenAPI document, and a test program uses
+// it.
 func TestAGeneratedClientSpeaksToTheRegistry(t *testing.T) {
-	everything(t) // it builds the generator
+	requireAll(t) // building the generator is slow
 	member, dir := mustertest.Start(t, 1).Endpoints()[0], t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("testdata/openapi")); err != nil {
 		t.Fatal(err)
@@ -159,13 +160,13 @@ func TestAGeneratedClientSpeaksToTheRegistry(t *testing.T) {
 		}
 	}
 	if want := "one DRAINING 0 ann\nlate: []\ninstance default/web/two is not registered: register it with PUT\n"; string(said) != want {
-		t.Errorf("it said %q, want %q", said, want)
+		t.Errorf("output = %q, want %q", said, want)
 	}
 }
 
-// A browser's EventSource reconnects by itself and says what it has seen last.
+// A browser's EventSource reconnects automatically and sends the last event ID it received.
 func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
-	chromium := foreign(t, "chromium")
+	chromium := findProgram(t, "chromium")
 	seen := make(chan string, 100)
 	var member string
 	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
@@ -203,7 +204,7 @@ func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
 			if !strings.HasPrefix(got, event) || !strings.Contains(got, text) {
 				t.Fatalf("the page saw %s, want a %s with %s", got, event, text)
 			}
-		case <-time.After(3 * patience):
+		case <-time.After(3 * startTimeout):
 			t.Fatalf("the page has seen no %s", event)
 		}
 	}
@@ -220,8 +221,8 @@ func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
 	want("change", `"id":"c"`)
 }
 
-// Some calls answer nothing. The helpers of docs/reference/http.md are copied for those, too.
-func TestThePagesHelpersTakeAnEmptyAnswer(t *testing.T) {
+// The helpers in docs/reference/http.md must also handle responses without a body.
+func TestDocumentedHelpersAcceptEmptyResponse(t *testing.T) {
 	member, dir := mustertest.Start(t, 1).Endpoints()[0], t.TempDir()
 	for _, l := range []struct{ language, program, file, end, call string }{
 		{"python", "python3", "hello.py", "def announce", `print(muster("DELETE", "/v1/services/web/instances/one"))`},
@@ -235,7 +236,7 @@ func TestThePagesHelpersTakeAnEmptyAnswer(t *testing.T) {
 			t.Logf("without %s, which this machine hasn't", l.program)
 			continue
 		}
-		helper, _, _ := strings.Cut(block(t, l.language), l.end)
+		helper, _, _ := strings.Cut(codeBlock(t, l.language), l.end)
 		cmd := exec.CommandContext(t.Context(), l.program, write(t, dir, l.file, helper+l.call))
 		cmd.Env = append(cmd.Environ(), "MUSTER="+member)
 		want := map[string]string{"python": "None", "js": "null", "java": "204"}[l.language]
@@ -245,13 +246,13 @@ func TestThePagesHelpersTakeAnEmptyAnswer(t *testing.T) {
 	}
 }
 
-// block is the first one in a language on the page about HTTP.
-func block(t *testing.T, language string) string {
+// codeBlock returns the first code block in the given language in docs/reference/http.md.
+func codeBlock(t *testing.T, language string) string {
 	t.Helper()
-	return blockOf(t, "reference/http.md", language)
+	return codeBlockIn(t, "reference/http.md", language)
 }
 
-func blockOf(t *testing.T, page, language string) string {
+func codeBlockIn(t *testing.T, page, language string) string {
 	t.Helper()
 	all, err := os.ReadFile("../../../docs/" + page)
 	if err != nil {
@@ -265,10 +266,10 @@ func blockOf(t *testing.T, page, language string) string {
 	return text
 }
 
-// The programs of docs/reference/http.md run as they stand there, register themselves, find each other, and Debian's Prometheus scrapes
-// them with the configuration that stands there.
-func TestThePagesServicesFindEachOtherAndAreScraped(t *testing.T) {
-	prometheus := foreign(t, "prometheus")
+// The programs in docs/reference/http.md run unmodified, register themselves and find each other.
+// Debian's Prometheus scrapes them with the configuration from that page.
+func TestDocumentedServicesFindEachOtherAndAreScraped(t *testing.T) {
+	prometheus := findProgram(t, "prometheus")
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	var services []string
 	for _, l := range []struct{ language, program, file string }{{"python", "python3", "hello.py"}, {"js", "node", "hello.js"}, {"java", "java", "Hello.java"}} {
@@ -277,7 +278,7 @@ func TestThePagesServicesFindEachOtherAndAreScraped(t *testing.T) {
 			continue
 		}
 		dir := t.TempDir()
-		launch(t, dir, []string{"MUSTER=" + member, "HOME=" + os.Getenv("HOME")}, l.program, write(t, dir, l.file, block(t, l.language)))
+		launch(t, dir, []string{"MUSTER=" + member, "HOME=" + os.Getenv("HOME")}, l.program, write(t, dir, l.file, codeBlock(t, l.language)))
 		services = append(services, strings.TrimSuffix(l.program, "3")+"-hello")
 	}
 	for _, name := range services {
@@ -288,7 +289,7 @@ func TestThePagesServicesFindEachOtherAndAreScraped(t *testing.T) {
 	}
 
 	dir, listen := t.TempDir(), cluster.FreeAddr(t)
-	config := strings.Replace(block(t, "yaml"), "http://127.0.0.1:2379/", member+"/", 1)
+	config := strings.Replace(codeBlock(t, "yaml"), "http://127.0.0.1:2379/", member+"/", 1)
 	launch(t, dir, nil, prometheus, "--config.file="+write(t, dir, "prometheus.yml", "global: {scrape_interval: 1s}\n"+config),
 		"--storage.tsdb.path="+dir, "--web.listen-address="+listen)
 	for _, name := range services {

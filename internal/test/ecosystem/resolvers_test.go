@@ -21,15 +21,17 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// patience is how long a program may take to start.
-const patience = 20 * time.Second
+// startTimeout is how long a program may take to start.
+const startTimeout = 20 * time.Second
 
-// resolver is a program that is told by docs/guides/dns.md's snippet to ask a member for muster.internal.
+// A resolver is a DNS server that forwards muster.internal to a member, configured with a snippet
+// from docs/guides/dns.md.
 type resolver struct {
 	name    string
 	program string
-	member  string // how the snippet writes the member's address
-	// start returns the command that runs it in dir on port with the snippet, whose files it writes there.
+	member  string // the member's address as it appears in the snippet
+	// start writes the configuration files to dir and returns the command that runs the resolver on
+	// port.
 	start func(t *testing.T, dir, port, snippet string) []string
 }
 
@@ -59,7 +61,7 @@ var dnsmasq = resolver{
 	},
 }
 
-// coreDNS is built by make ecosystem: Debian has none.
+// coreDNS is built by make ecosystem, because Debian has no package for it.
 var coreDNS = resolver{
 	"CoreDNS", "../../../bin/bench-coredns", "127.0.0.1:8600",
 	func(t *testing.T, dir, port, snippet string) []string {
@@ -77,7 +79,8 @@ func write(t *testing.T, dir, name, text string) string {
 	return path
 }
 
-// snippet is the first block under a heading of docs/guides/dns.md, with a member's address put in.
+// snippet returns the first code block under a heading of docs/guides/dns.md, with the member's
+// address substituted.
 func snippet(t *testing.T, heading, written, member string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/guides/dns.md")
@@ -93,10 +96,11 @@ func snippet(t *testing.T, heading, written, member string) string {
 	return strings.ReplaceAll(block, written, strings.ReplaceAll(written, "8600", member))
 }
 
-// run starts the resolver in front of a member's DNS port and returns its address. edit may change the snippet.
+// run starts the resolver in front of a member's DNS port and returns its address. edit may change
+// the snippet.
 func (r resolver) run(t *testing.T, member string, edit func(string) string) string {
 	t.Helper()
-	path := foreign(t, r.program)
+	path := findProgram(t, r.program)
 	path, err := filepath.Abs(path)
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +123,7 @@ func (r resolver) run(t *testing.T, member string, edit func(string) string) str
 		}
 	})
 	addr := "127.0.0.1:" + port
-	becomes(t, patience, r.name+" listens", func() bool {
+	waitUntil(t, startTimeout, r.name+" listens", func() bool {
 		if p.Ended() {
 			t.Fatalf("%s has ended", r.name)
 		}
@@ -132,9 +136,9 @@ func (r resolver) run(t *testing.T, member string, edit func(string) string) str
 	return addr
 }
 
-func becomes(t *testing.T, limit time.Duration, what string, so func() bool) {
+func waitUntil(t *testing.T, limit time.Duration, what string, cond func() bool) {
 	t.Helper()
-	cluster.Eventually(t, limit, 20*time.Millisecond, what, so)
+	cluster.Eventually(t, limit, 20*time.Millisecond, what, cond)
 }
 
 // freePort returns the port of a reserved loopback address.
@@ -143,8 +147,9 @@ func freePort(t *testing.T) string {
 	return strings.TrimPrefix(cluster.FreeAddr(t), cluster.Loopback+":")
 }
 
-// registry is a member with the service web, and its DNS port.
-func registry(t *testing.T, flags ...string) (register func(svc, id, ip string), port string) {
+// startRegistry starts a member with the service web. It returns a function that registers
+// instances, and the DNS port.
+func startRegistry(t *testing.T, flags ...string) (register func(svc, id, ip string), port string) {
 	t.Helper()
 	port = freePort(t)
 	members := mustertest.Start(t, 1, append(flags, "--dns-listen", "127.0.0.1:"+port)...)
@@ -161,12 +166,12 @@ func registry(t *testing.T, flags ...string) (register func(svc, id, ip string),
 	return register, port
 }
 
-// lookup asks a resolver as a program's stub resolver does.
+// lookup queries a resolver as a stub resolver would.
 func lookup(t *testing.T, resolver, name string, qtype uint16) *dns.Msg {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 	defer cancel()
-	client := dns.Client{Timeout: patience}
+	client := dns.Client{Timeout: startTimeout}
 	m, _, err := client.ExchangeContext(ctx, new(dns.Msg).SetQuestion(name, qtype), resolver)
 	if err != nil {
 		t.Fatalf("%s %s: %v", name, dns.TypeToString[qtype], err)
@@ -185,8 +190,8 @@ func addresses(m *dns.Msg) []string {
 	return out
 }
 
-// finds asks a resolver for all that a program may want to know.
-func finds(t *testing.T, resolver string) {
+// checkLookups checks the common query types through a resolver.
+func checkLookups(t *testing.T, resolver string) {
 	t.Helper()
 	const web = "web.svc.muster.internal."
 	if got := addresses(lookup(t, resolver, web, dns.TypeA)); !slices.Equal(got, []string{"10.0.0.1", "10.0.0.2"}) {
@@ -195,48 +200,49 @@ func finds(t *testing.T, resolver string) {
 	if m := lookup(t, resolver, "_http._tcp."+web, dns.TypeSRV); len(m.Answer) != 2 {
 		t.Errorf("web's ports: %v", m)
 	}
-	// What musl needs, and BIND refused when the denial's start of authority was above the zone it asked for: consul#3439.
+	// musl needs an empty NOERROR answer. BIND rejects one whose SOA is above the queried zone
+	// (consul#3439).
 	if m := lookup(t, resolver, web, dns.TypeAAAA); m.Rcode != dns.RcodeSuccess || len(m.Answer) != 0 {
 		t.Errorf("IPv6 addresses, of which web has none: %v", m)
 	}
 	if m := lookup(t, resolver, "nope.svc.muster.internal.", dns.TypeA); m.Rcode != dns.RcodeNameError {
-		t.Errorf("a service that there isn't: %v", m)
+		t.Errorf("query for an unknown service: %v", m)
 	}
 }
 
-func TestUnboundAsksAMember(t *testing.T) {
-	_, port := registry(t)
-	finds(t, unbound.run(t, port, nil))
+func TestUnboundForwardsToMember(t *testing.T) {
+	_, port := startRegistry(t)
+	checkLookups(t, unbound.run(t, port, nil))
 }
 
-func TestBINDAsksAMember(t *testing.T) {
-	_, port := registry(t)
-	finds(t, bind.run(t, port, nil))
+func TestBINDForwardsToMember(t *testing.T) {
+	_, port := startRegistry(t)
+	checkLookups(t, bind.run(t, port, nil))
 }
 
-func TestDnsmasqAsksAMember(t *testing.T) {
-	_, port := registry(t)
-	finds(t, dnsmasq.run(t, port, nil))
+func TestDnsmasqForwardsToMember(t *testing.T) {
+	_, port := startRegistry(t)
+	checkLookups(t, dnsmasq.run(t, port, nil))
 }
 
-func TestAMemberAsksDnsmasqForOtherNames(t *testing.T) {
+func TestMemberForwardsOtherNamesToDnsmasq(t *testing.T) {
 	other := dnsmasq.run(t, "8600", func(string) string { return "address=/printer.example/10.9.9.9\n" })
-	_, port := registry(t, "--dns-forward", other)
+	_, port := startRegistry(t, "--dns-forward", other)
 	m := lookup(t, "127.0.0.1:"+port, "printer.example.", dns.TypeA)
 	if got := addresses(m); !slices.Equal(got, []string{"10.9.9.9"}) || !m.RecursionAvailable {
 		t.Errorf("a member answered %v", m)
 	}
 }
 
-func TestCoreDNSAsksAMember(t *testing.T) {
-	everything(t)
-	_, port := registry(t)
-	finds(t, coreDNS.run(t, port, nil))
+func TestCoreDNSForwardsToMember(t *testing.T) {
+	requireAll(t)
+	_, port := startRegistry(t)
+	checkLookups(t, coreDNS.run(t, port, nil))
 }
 
-// CoreDNS' etcd plugin reads SkyDNS's keys from a member.
+// CoreDNS's etcd plugin reads SkyDNS keys from a member.
 func TestCoreDNSServesSkyDNSKeysFromAMember(t *testing.T) {
-	everything(t)
+	requireAll(t)
 	members := mustertest.Start(t, 1, "--dns-listen=")
 	if _, err := members.Client().Put(t.Context(), "/skydns/example/web/a", []byte(`{"host":"10.0.0.1","port":80}`)); err != nil {
 		t.Fatal(err)
@@ -249,20 +255,21 @@ func TestCoreDNSServesSkyDNSKeysFromAMember(t *testing.T) {
 	}
 }
 
-// TestTrapStartOfAuthorityAboveTheZone: who delegates svc.muster.internal alone takes no denial in the name of muster.internal.
+// A resolver that delegates only svc.muster.internal rejects negative answers with the SOA of
+// muster.internal.
 func TestTrapStartOfAuthorityAboveTheZone(t *testing.T) {
-	everything(t)
-	_, port := registry(t)
+	requireAll(t)
+	_, port := startRegistry(t)
 	for _, r := range []resolver{unbound, bind} {
 		t.Run(r.name, func(t *testing.T) {
-			finds(t, r.run(t, port, func(s string) string { return strings.ReplaceAll(s, `"muster.internal"`, `"svc.muster.internal"`) }))
+			checkLookups(t, r.run(t, port, func(s string) string { return strings.ReplaceAll(s, `"muster.internal"`, `"svc.muster.internal"`) }))
 		})
 	}
 }
 
-func TestAnAddressHasANameThroughAResolver(t *testing.T) {
-	everything(t)
-	_, port := registry(t)
+func TestReverseLookupThroughResolver(t *testing.T) {
+	requireAll(t)
+	_, port := startRegistry(t)
 	for _, r := range []resolver{unbound, bind, dnsmasq} {
 		t.Run(r.name, func(t *testing.T) {
 			at := r.run(t, port, func(s string) string {
@@ -273,16 +280,17 @@ func TestAnAddressHasANameThroughAResolver(t *testing.T) {
 				t.Errorf("10.0.0.1 is %v", m)
 			}
 			if m := lookup(t, at, "9.9.0.10.in-addr.arpa.", dns.TypePTR); m.Rcode != dns.RcodeNameError {
-				t.Errorf("an address that nobody registered: %v", m)
+				t.Errorf("query for an unregistered address: %v", m)
 			}
 		})
 	}
 }
 
-// TestTrapNegativeCacheHidesNewServices: asked for a moment too early, a service is found six seconds after it was registered.
+// Despite negative caching, a service that was queried too early must resolve within six seconds of
+// its registration.
 func TestTrapNegativeCacheHidesNewServices(t *testing.T) {
-	everything(t)
-	register, port := registry(t)
+	requireAll(t)
+	register, port := startRegistry(t)
 	for _, r := range []resolver{unbound, bind, dnsmasq, coreDNS} {
 		t.Run(r.name, func(t *testing.T) {
 			at := r.run(t, port, nil)
@@ -292,21 +300,21 @@ func TestTrapNegativeCacheHidesNewServices(t *testing.T) {
 				t.Fatalf("before it is registered: %v", m)
 			}
 			register(svc, "a", "10.0.0.3")
-			becomes(t, 6*time.Second, "the new service is found", func() bool { return len(addresses(lookup(t, at, name, dns.TypeA))) > 0 })
+			waitUntil(t, 6*time.Second, "the new service is found", func() bool { return len(addresses(lookup(t, at, name, dns.TypeA))) > 0 })
 		})
 	}
 }
 
-// alone runs a script as root of a network and a file system of its own, with a member whose DNS is on port 53 and knows web at
-// 127.0.0.1. $0 is muster.
-func alone(t *testing.T, script string) string {
+// runIsolated runs a script as root in private network and mount namespaces. A member there serves
+// DNS on port 53 and resolves web to 127.0.0.1. $0 is the muster binary.
+func runIsolated(t *testing.T, script string) string {
 	t.Helper()
 	if runtime.GOOS != "linux" || exec.Command("unshare", "-rnm", "true").Run() != nil {
 		t.Skip("needs Linux and leave to make a network namespace")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*startTimeout)
 	defer cancel()
-	// Without an address that isn't loopback's neither glibc nor systemd-resolved thinks that there is a network.
+	// glibc and systemd-resolved consider the network down unless it has a non-loopback address.
 	cmd := exec.CommandContext(ctx, "unshare", "-rnm", "--kill-child", "--pid", "--fork", "bash", "-ec", `
 ip link set lo up
 ip link add eth0 type veth peer name eth1
@@ -342,22 +350,22 @@ int main(int argc, char **argv) {
 			puts(inet_ntop(AF_INET, &((struct sockaddr_in *)found->ai_addr)->sin_addr, ip, sizeof ip));
 }`
 
-// Both ask for A and AAAA at once; musl gives up if one of them is denied.
+// Both query A and AAAA together. musl fails if either query returns NXDOMAIN.
 func TestGlibcAndMuslResolveAService(t *testing.T) {
 	dir := t.TempDir()
 	program := filepath.Join(dir, "resolve")
-	if out, err := exec.Command(foreign(t, "musl-gcc"), "-static", "-o", program, write(t, dir, "resolve.c", resolve)).CombinedOutput(); err != nil {
+	if out, err := exec.Command(findProgram(t, "musl-gcc"), "-static", "-o", program, write(t, dir, "resolve.c", resolve)).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	got := alone(t, "getent ahostsv4 web.svc.muster.internal | grep STREAM; "+program+" web.svc.muster.internal")
+	got := runIsolated(t, "getent ahostsv4 web.svc.muster.internal | grep STREAM; "+program+" web.svc.muster.internal")
 	if f := strings.Fields(got); len(f) < 3 || f[0] != "127.0.0.1" || f[len(f)-1] != "127.0.0.1" {
 		t.Errorf("glibc and musl found %q", got)
 	}
 }
 
-// Installing it would make it the machine's own resolver, so it is only unpacked.
-func TestSystemdResolvedAsksAMember(t *testing.T) {
-	everything(t)
+// The package is only unpacked, because installing it would replace the machine's resolver.
+func TestSystemdResolvedForwardsToMember(t *testing.T) {
+	requireAll(t)
 	dir := t.TempDir()
 	for _, args := range [][]string{{"apt-get", "-q", "download", "systemd-resolved"}, {"sh", "-c", "dpkg -x systemd-resolved_*.deb ."}} {
 		cmd := exec.Command(args[0], args[1:]...)
@@ -372,8 +380,8 @@ func TestSystemdResolvedAsksAMember(t *testing.T) {
 		{"in resolv.conf", "systemd-resolved with static servers", "--forward 10.9.8.7", `echo nameserver 10.9.8.7 > resolv.conf`},
 	} {
 		conf := write(t, t.TempDir(), "muster.conf", snippet(t, host.heading, "127.0.0.1:8600", "8600"))
-		// The host's own servers are played by another zone.
-		got := alone(t, `
+		// Another zone simulates the host's regular DNS servers.
+		got := runIsolated(t, `
 $0 dns --listen 10.9.8.7:53 --zone elsewhere.example. > theirs.log 2>&1 &
 $0 dns --listen 127.0.0.1:8600 `+host.forward+` > ours.log 2>&1 &
 for at in "10.9.8.7 web.svc.elsewhere.example" "127.0.0.1 -p 8600 web.svc.muster.internal"; do

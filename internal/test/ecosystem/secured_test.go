@@ -12,27 +12,28 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// entrance is a member that answers http and https on one port, and what a client has to show there.
-type entrance struct {
+// A testEndpoint is a member that serves HTTP and HTTPS on one port, with the credentials for it.
+type testEndpoint struct {
 	addr string // host:port
-	pki  string // what muster pki made, the authority's ca.crt and the member's m1/server.crt and .key
-	// user and password are empty where everybody is served.
+	pki  string // directory from muster pki, with ca.crt, m1/server.crt and m1/server.key
+	// user and password are empty if authentication is disabled.
 	user, password string
 }
 
-// eachEntrance runs a test over plain text without users and over TLS with users, directly and through an agent.
-func eachEntrance(t *testing.T, test func(t *testing.T, e entrance, plain bool)) {
+// forEachEndpoint runs a test in plain text without authentication and over TLS with
+// authentication, both directly and through an agent.
+func forEachEndpoint(t *testing.T, test func(t *testing.T, e testEndpoint, plain bool)) {
 	t.Helper()
-	t.Run("over plain text", func(t *testing.T) { test(t, startEntrance(t, ""), true) })
-	t.Run("over TLS with users", func(t *testing.T) { test(t, startEntrance(t, "open sesame"), false) })
-	t.Run("through an agent over TLS with users", func(t *testing.T) { test(t, startEntrance(t, "open sesame").behindAgent(t), false) })
+	t.Run("over plain text", func(t *testing.T) { test(t, startEndpoint(t, ""), true) })
+	t.Run("over TLS with users", func(t *testing.T) { test(t, startEndpoint(t, "open sesame"), false) })
+	t.Run("through an agent over TLS with users", func(t *testing.T) { test(t, startEndpoint(t, "open sesame").behindAgent(t), false) })
 	if *all {
-		t.Run("through an agent over plain text", func(t *testing.T) { test(t, startEntrance(t, "").behindAgent(t), true) })
+		t.Run("through an agent over plain text", func(t *testing.T) { test(t, startEndpoint(t, "").behindAgent(t), true) })
 	}
 }
 
 // behindAgent starts an agent for the member, and returns the agent's etcd endpoint.
-func (e entrance) behindAgent(t *testing.T) entrance {
+func (e testEndpoint) behindAgent(t *testing.T) testEndpoint {
 	t.Helper()
 	member := e.addr
 	e.addr = cluster.FreeAddr(t)
@@ -47,11 +48,12 @@ func (e entrance) behindAgent(t *testing.T) entrance {
 	return e
 }
 
-// startEntrance starts a member that has users if there is a password for root.
-func startEntrance(t *testing.T, password string) entrance {
+// startEndpoint starts a member. If password is not empty, it enables authentication with that root
+// password.
+func startEndpoint(t *testing.T, password string) testEndpoint {
 	t.Helper()
 	home := t.TempDir()
-	e := entrance{addr: cluster.FreeAddr(t), pki: filepath.Join(home, "pki")}
+	e := testEndpoint{addr: cluster.FreeAddr(t), pki: filepath.Join(home, "pki")}
 	for _, args := range [][]string{{"init"}, {"issue", "member", "m1", "127.0.0.1", "localhost"}} {
 		if out, err := exec.CommandContext(t.Context(), muster, append([]string{"pki", "--dir", e.pki}, args...)...).CombinedOutput(); err != nil {
 			t.Fatalf("muster pki %v: %v\n%s", args, err, out)

@@ -41,7 +41,7 @@ func (h *sourceHost) start(env []string, flags ...string) {
 	h.agent = launch(h.t, h.dir, env, append([]string{
 		muster, "agent", "--data-dir=data", "--node-name=h1", "--node-addr=127.0.0.1", "--lease-ttl=5m", "--endpoints=" + h.cluster.Endpoints()[0],
 	}, flags...)...)
-	says(h.t, h.agent, "agent is ready")
+	awaitOutput(h.t, h.agent, "agent is ready")
 }
 
 func (h *sourceHost) address(flag string) string {
@@ -55,8 +55,9 @@ func (h *sourceHost) run(args ...string) (string, error) {
 	return string(out), err
 }
 
-// until polls slowly, since each look costs a process or a listing.
-func (h *sourceHost) until(want string, look func() string) {
+// await polls look until it matches want. It polls slowly because each call starts a process or
+// lists keys.
+func (h *sourceHost) await(want string, look func() string) {
 	h.t.Helper()
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		if got := look(); strings.Contains(got, want) {
@@ -69,13 +70,14 @@ func (h *sourceHost) until(want string, look func() string) {
 
 func (h *sourceHost) reports(text string) {
 	h.t.Helper()
-	h.until(text, func() string { out, _ := h.run("agent", "status"); return out })
+	h.await(text, func() string { out, _ := h.run("agent", "status"); return out })
 }
 
-// has waits until the store holds exactly these instances, each written as NAME[:PORT] STATUS.
-func (h *sourceHost) has(want ...string) {
+// awaitInstances waits until the store holds exactly these instances, each written as NAME[:PORT]
+// STATUS.
+func (h *sourceHost) awaitInstances(want ...string) {
 	h.t.Helper()
-	h.until(fmt.Sprint(slices.Sorted(slices.Values(want)), nil), func() string {
+	h.await(fmt.Sprint(slices.Sorted(slices.Values(want)), nil), func() string {
 		records, _, err := discovery.NewRegistry(discovery.RegistryConfig{Store: h.client, Workers: true}).List(h.t.Context(), "", "")
 		var got []string
 		for _, r := range records {
@@ -90,8 +92,9 @@ func (h *sourceHost) has(want ...string) {
 	})
 }
 
-// answers sends "USER METHOD PATH BODY" to /v1/agent/services. The user - sends no credentials.
-func (h *sourceHost) answers(code int, request string) {
+// expectStatus sends "USER METHOD PATH BODY" to /v1/agent/services and checks the status code. The
+// user - sends no credentials.
+func (h *sourceHost) expectStatus(code int, request string) {
 	h.t.Helper()
 	part := strings.SplitN(request+" ", " ", 4)
 	url := "http://" + h.address("http-listen") + strings.TrimSuffix("/v1/agent/services"+part[2], "/")
@@ -109,14 +112,14 @@ func (h *sourceHost) answers(code int, request string) {
 	}
 }
 
-func TestAFolderIsFollowedAndABadFileHarmsNothing(t *testing.T) {
+func TestServiceDirectoryIsWatchedAndBadFileIsHarmless(t *testing.T) {
 	t.Parallel()
 	h, dir := newSourceHost(t), t.TempDir()
 	write(t, dir, "web.yaml", "name: web\nports: {http: 80}")
 	write(t, dir, "web.yaml.bak", "name: old")
 	db := write(t, dir, "DB.JSON", "\ufeff"+`{"service": {"name": "db", "port": 5432}}`+"\r\n")
 	h.start(nil, "--services-dir="+dir)
-	h.has("db:5432 PASSING", "web:80 PASSING")
+	h.awaitInstances("db:5432 PASSING", "web:80 PASSING")
 
 	write(t, dir, "web.yaml", "")
 	write(t, dir, "copy.yaml", "name: web\nports: {http: 81}")
@@ -129,7 +132,7 @@ func TestAFolderIsFollowedAndABadFileHarmsNothing(t *testing.T) {
 	h.reports("exec: not allowed")
 	h.reports("bare.json: the file names no service")
 	h.reports("copy.yaml: default/web/h1-web is also defined")
-	h.has("job PASSING", "web:80 PASSING")
+	h.awaitInstances("job PASSING", "web:80 PASSING")
 	if out, err := h.run("agent", "reload"); err == nil || !strings.Contains(out, "web.yaml: the file names no service") {
 		t.Errorf("reload: %v: %s", err, out)
 	}
@@ -137,11 +140,11 @@ func TestAFolderIsFollowedAndABadFileHarmsNothing(t *testing.T) {
 		t.Error("a command ran from a file that anybody can change")
 	}
 	if os.Chmod(script, 0o644); os.Geteuid() == 0 {
-		h.has("job PASSING", "script PASSING", "web:80 PASSING")
+		h.awaitInstances("job PASSING", "script PASSING", "web:80 PASSING")
 	}
 	h.agent.Kill()
 	h.start(nil)
-	h.has()
+	h.awaitInstances()
 }
 
 func TestTrapTheAgentsAPIRunsCommandsOrLendsItsPermissions(t *testing.T) {
@@ -159,9 +162,9 @@ func TestTrapTheAgentsAPIRunsCommandsOrLendsItsPermissions(t *testing.T) {
 	h.client = h.cluster.Open(sdk.Config{Username: "root", Password: "p"})
 	flags := []string{"--http-listen=127.0.0.1:0", "--user=root", "--password-file=" + write(t, h.dir, "password", "p"), "--service=fixed"}
 	h.start(nil, flags...)
-	h.answers(200, `ann PUT /host:web:80 {"name": "web", "ports": {"http": 80}, "checks": [{"ttl": "1h"}]}`)
-	h.answers(204, `ann PUT /host:web:80/checks/ttl`)
-	h.answers(200, `root PUT /db {"checks": [{"ttl": "1h"}]}`)
+	h.expectStatus(200, `ann PUT /host:web:80 {"name": "web", "ports": {"http": 80}, "checks": [{"ttl": "1h"}]}`)
+	h.expectStatus(204, `ann PUT /host:web:80/checks/ttl`)
+	h.expectStatus(200, `root PUT /db {"checks": [{"ttl": "1h"}]}`)
 	for code, requests := range map[int][]string{
 		400: {`root PUT /x`, `root PUT /x [`, `root PUT /x {"trust": 2}`, `root PUT /x {"id": "y"}`, `root PUT /db/checks/ttl {"state": "critical"}`},
 		401: {`- PUT /x {}`, `- GET /`},
@@ -174,25 +177,25 @@ func TestTrapTheAgentsAPIRunsCommandsOrLendsItsPermissions(t *testing.T) {
 		413: {`root PUT /x ` + strings.Repeat("x", 40<<10)},
 	} {
 		for _, request := range requests {
-			h.answers(code, request)
+			h.expectStatus(code, request)
 		}
 	}
-	h.has("db STARTING", "fixed PASSING", "web:80 PASSING")
+	h.awaitInstances("db STARTING", "fixed PASSING", "web:80 PASSING")
 
 	h.agent.Kill()
 	h.start(nil, flags...)
-	h.answers(204, `root DELETE /db`)
-	h.has("fixed PASSING", "web:80 PASSING")
-	h.answers(204, `ann PUT /host:web:80/checks/ttl {"status": "warning"}`)
-	h.answers(200, `root PUT /crashed {"deregister_after": "1s", "checks": [{"ttl": "1s"}]}`)
+	h.expectStatus(204, `root DELETE /db`)
+	h.awaitInstances("fixed PASSING", "web:80 PASSING")
+	h.expectStatus(204, `ann PUT /host:web:80/checks/ttl {"status": "warning"}`)
+	h.expectStatus(200, `root PUT /crashed {"deregister_after": "1s", "checks": [{"ttl": "1s"}]}`)
 	h.reports("/v1/agent/services: 1")
-	h.answers(404, `root PUT /crashed/checks/ttl`)
+	h.expectStatus(404, `root PUT /crashed/checks/ttl`)
 
 	saved := filepath.Join(h.dir, "data", "api-services.json")
 	os.Remove(saved)
 	os.Mkdir(saved, 0o700)
-	h.answers(507, `root DELETE /host:web:80`)
-	h.has("fixed PASSING", "web:80 WARNING")
+	h.expectStatus(507, `root DELETE /host:web:80`)
+	h.awaitInstances("fixed PASSING", "web:80 WARNING")
 }
 
 func TestASidecarRegistersItsPodAndFollowsAServiceElsewhere(t *testing.T) {
@@ -200,15 +203,15 @@ func TestASidecarRegistersItsPodAndFollowsAServiceElsewhere(t *testing.T) {
 	h := newSourceHost(t)
 	write(t, h.dir, "annotations", "kubernetes.io/config.source=\"api\"\nmuster.check.alias=\"db\"\nmuster.name=\"web\"\nmuster.port=\"8080\"")
 	h.start([]string{"POD_NAME=h1", "POD_NAMESPACE=shop", "POD_IP=10.1.0.7"}, "--kubernetes-annotations=annotations")
-	h.has("web:8080 STARTING")
+	h.awaitInstances("web:8080 STARTING")
 	db, err := discovery.Announce(t.Context(), h.client, discovery.Instance{Svc: "db", Worker: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer db.Close(t.Context())
-	h.until("h1-shop, PASSING, h1, 10.1.0.7:8080", func() string { out, _ := h.run("ctl", "service", "show", "web"); return out })
+	h.await("h1-shop, PASSING, h1, 10.1.0.7:8080", func() string { out, _ := h.run("ctl", "service", "show", "web"); return out })
 	db.Close(t.Context())
-	h.has("web:8080 CRITICAL")
+	h.awaitInstances("web:8080 CRITICAL")
 }
 
 func TestTrapAReloadDropsQueuedDatagrams(t *testing.T) {
@@ -217,7 +220,7 @@ func TestTrapAReloadDropsQueuedDatagrams(t *testing.T) {
 	write(t, h.dir, "web.yaml", "name: web\nports: {http: 80}")
 	h.start(nil, "--services-dir=.", "--dns-listen="+at)
 	const name = "web.svc.muster.internal."
-	h.until("127.0.0.1", func() string { return fmt.Sprint(addresses(lookup(t, at, name, dns.TypeA))) })
+	h.await("127.0.0.1", func() string { return fmt.Sprint(addresses(lookup(t, at, name, dns.TypeA))) })
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	done := make(chan struct{})
@@ -243,5 +246,5 @@ func TestTrapAReloadDropsQueuedDatagrams(t *testing.T) {
 			t.Fatal(out)
 		}
 	}
-	h.has("web:100 PASSING")
+	h.awaitInstances("web:100 PASSING")
 }

@@ -9,12 +9,12 @@ import (
 	"testing"
 )
 
-func TestTemplatesKeepTheirFilesAndSaySoInStatus(t *testing.T) {
+func TestTemplatesUpdateFilesAndReportStatus(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only a file of root's may name commands")
 	}
 	t.Parallel()
-	member := startEntrance(t, "")
+	member := startEndpoint(t, "")
 	c := startConsulPort(t, member, `templates:
   - {contents: '[{{range service "web"}}{{.ID}}{{end}}]', dest: backends}
   - {contents: '{{key "mode"}}', dest: mode, check: "grep -q good {{.Path}}", command: cp mode reloaded}`)
@@ -54,7 +54,7 @@ func TestTemplatesKeepTheirFilesAndSaySoInStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	if said := agent("reload"); !strings.Contains(said, "root alone") {
-		t.Errorf("commands from a file that all may write: %s", said)
+		t.Errorf("commands from a world-writable file: %s", said)
 	}
 	write(t, c.dir, "agent.yaml", "node: {name: h1, addr: 127.0.0.1}\ntemplates: [{contents: new, dest: mode}]")
 	t.Log(agent("reload"))

@@ -1,4 +1,4 @@
-"""What programs do with Debian's python3-etcd, asked of the members whose URLs are the arguments. It ends at the first surprise."""
+"""Tests Debian's python3-etcd against the member URLs given as arguments."""
 import sys
 import threading
 import urllib.parse
@@ -34,14 +34,14 @@ for refused, ask in (
         continue
     raise AssertionError(f"{refused.__name__} was expected")
 
-# History is told in order, to whoever asks for it.
+# A watch from an earlier index replays history in order.
 first = client.write("/seen", 0).modifiedIndex
 for n in range(1, 5):
     client.write("/seen", n)
 events = client.eternal_watch("/seen", index=first)
 assert [next(events).value for _ in range(5)] == ["0", "1", "2", "3", "4"]
 
-# Its lock stands on keys in order; who waits for it watches the key before its own.
+# The lock uses in-order keys. Each waiter watches the key before its own.
 held = etcd.Lock(client, "door")
 assert held.acquire(lock_ttl=60)
 waits = etcd.Lock(connect(), "door")

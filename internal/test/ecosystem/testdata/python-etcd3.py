@@ -1,4 +1,4 @@
-"""Goes through what the client library etcd3 can do: HOST PORT [CA USER PASSWORD]."""
+"""Exercises the etcd3 client library. Arguments: HOST PORT [CA USER PASSWORD]."""
 import sys
 
 import etcd3
@@ -36,7 +36,7 @@ assert next(iter(lease.refresh())).TTL == 60
 lease.revoke()
 assert c.get("/leased") == (None, None)
 
-# Waiting for a lock is broken in Debian's package itself, whatever the server.
+# Waiting for a lock is broken in Debian's package with any server.
 first, second = c.lock("l", ttl=30), c.lock("l", ttl=30)
 assert first.acquire() and first.is_acquired() and not second.is_acquired()
 assert first.release()
@@ -45,7 +45,7 @@ assert second.acquire(timeout=0) and second.release()
 assert [m.name for m in c.members] == ["default"]
 assert c.status().leader.name == "default" and c.status().db_size > 0
 assert list(c.list_alarms()) == []
-if not secured:  # it forgets to say who asks
+if not secured:  # the library sends no credentials with this call
     assert c.hash()
 with open("/dev/null", "wb") as out:
     c.snapshot(out)

@@ -1,4 +1,4 @@
-// Package apiserver names what is tested, so that go.sum has all that its tests need.
+// Package apiserver imports the packages under test, so that go.sum covers their dependencies.
 package apiserver
 
 import (

@@ -1,4 +1,5 @@
-// Package consul_test uses Consul's own Go client against the agent at CONSUL_HTTP_ADDR. TestConsulsGoClient runs it.
+// Package consul_test uses Consul's own Go client against the agent at CONSUL_HTTP_ADDR.
+// TestConsulsGoClient runs it.
 package consul_test
 
 import (
@@ -46,7 +47,8 @@ func TestServicesChecksAndBlockingQueries(t *testing.T) {
 		}
 	}))
 	defer app.Close()
-	// follow blocks from index to index until the service has a status. A query that runs out has missed a change.
+	// follow repeats a blocking query until the service has the status. A timeout means that the
+	// query missed a change.
 	var index uint64
 	follow := func(want string) []*api.ServiceEntry {
 		t.Helper()

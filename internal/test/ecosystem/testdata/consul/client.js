@@ -1,4 +1,4 @@
-// npm's consul against the agent whose port is the argument.
+// Tests npm's consul package against the agent whose port is the argument.
 const assert = require("node:assert");
 const { on } = require("node:events");
 const Consul = require("consul");

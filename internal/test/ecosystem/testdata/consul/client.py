@@ -1,4 +1,4 @@
-"""Debian's python3-consul against the agent whose port is the argument."""
+"""Tests Debian's python3-consul against the agent whose port is the argument."""
 import sys
 import threading
 

@@ -1,4 +1,4 @@
-// Lets the newest etcd3 run the last suite that was published with it, and connects as the environment says.
+// Adapts the last published test suite to the newest etcd3. The environment sets the connection.
 const { ETCD3, ETCD_ADDR, PLAIN, PASSWORD } = process.env;
 const etcd3 = require(ETCD3);
 const policies = require(require.resolve('cockatiel', { paths: [ETCD3] }));
@@ -12,7 +12,7 @@ const { Etcd3 } = etcd3;
 etcd3.Etcd3 = class extends Etcd3 {
   constructor(options) {
     options = { ...options };
-    // The suite's own proxy speaks TLS alone.
+    // The suite's own proxy supports only TLS.
     if (PLAIN && options.hosts === ETCD_ADDR) delete options.credentials;
     if (PASSWORD) options.auth = { username: 'root', password: PASSWORD };
     super(options);

@@ -1,5 +1,5 @@
-// Uses a client that oapi-codegen has made from a member's description of the registry: client.go, beside this file. The argument is the
-// member's URL. Run by TestAGeneratedClientSpeaksToTheRegistry.
+// This program uses client.go, which oapi-codegen generates from a member's OpenAPI document. Its
+// argument is the member's URL. TestAGeneratedClientSpeaksToTheRegistry runs it.
 package main
 
 import (
@@ -10,7 +10,7 @@ import (
 	"os"
 )
 
-// must returns an answer's body, or ends the program with what the member says is wrong.
+// must returns the response body, or exits with the member's error.
 func must[T any](answer *T, refused *Problem, err error) *T {
 	if err != nil {
 		log.Fatal(err)
@@ -21,7 +21,7 @@ func must[T any](answer *T, refused *Problem, err error) *T {
 	return answer
 }
 
-// done ends the program if a call that answers nothing has failed.
+// done exits if a call without a response body failed.
 func done(code int, refused *Problem, err error) {
 	if err != nil || code != http.StatusNoContent {
 		log.Fatalf("%d, %+v, %v", code, refused, err)

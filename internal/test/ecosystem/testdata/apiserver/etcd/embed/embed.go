@@ -1,5 +1,5 @@
-// Package embed stands in for etcd's package of that name, as far as Kubernetes' tests use it: what it starts is the program
-// that MUSTER names, in a process of its own.
+// Package embed replaces the parts of etcd's embed package that the Kubernetes tests use. It runs
+// the binary named by $MUSTER in a separate process.
 package embed
 
 import (
@@ -19,7 +19,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// Config is what the tests set of etcd's.
+// Config holds the etcd settings that the tests use.
 type Config struct {
 	Name, Dir, InitialCluster             string
 	ListenClientUrls, AdvertiseClientUrls []url.URL
@@ -34,17 +34,17 @@ type Config struct {
 	log *zap.Logger
 }
 
-// NewConfig has etcd's defaults.
+// NewConfig returns a Config with etcd's defaults.
 func NewConfig() *Config {
 	return &Config{Name: "default", MaxRequestBytes: 1.5 * 1024 * 1024, WatchProgressNotifyInterval: 10 * time.Minute}
 }
 
-// InitialClusterFromName is a cluster of this member alone.
+// InitialClusterFromName returns the initial cluster string for this member alone.
 func (c *Config) InitialClusterFromName(name string) string {
 	return name + "=" + join(c.AdvertisePeerUrls)
 }
 
-// NewZapLoggerBuilder says who is told of the member's errors.
+// NewZapLoggerBuilder returns an option that sends the member's errors to log.
 func NewZapLoggerBuilder(log *zap.Logger) func(*Config) error {
 	return func(c *Config) error {
 		c.log = log
@@ -58,11 +58,11 @@ type Etcd struct {
 
 	cmd   *exec.Cmd
 	close sync.Once
-	ended chan struct{} // closed once it is gone and all it said was read
+	ended chan struct{} // closed after the process has exited and its output has been read
 	err   chan error
 }
 
-// Server is what etcd has in the process.
+// Server replaces etcd's in-process server.
 type Server struct {
 	ready  chan struct{}
 	member *Etcd
@@ -129,25 +129,25 @@ func (e *Etcd) hear(log *zap.Logger, line string) {
 	}
 }
 
-// Err tells if the member ends by itself.
+// Err returns a channel that receives an error if the member exits unexpectedly.
 func (e *Etcd) Err() <-chan error { return e.err }
 
-// Close ends the member.
+// Close stops the member.
 func (e *Etcd) Close() {
 	e.close.Do(func() { _ = e.cmd.Process.Kill() })
 	<-e.ended
 }
 
-// ReadyNotify is closed once the member serves.
+// ReadyNotify returns a channel that is closed when the member is ready.
 func (s *Server) ReadyNotify() <-chan struct{} { return s.ready }
 
-// Stop ends the member.
+// Stop stops the member.
 func (s *Server) Stop() { s.member.Close() }
 
-// Cluster is the server itself, which knows its URLs.
+// Cluster returns s, which provides ClientURLs.
 func (s *Server) Cluster() *Server { return s }
 
-// ClientURLs are where it serves.
+// ClientURLs returns the member's client URLs.
 func (s *Server) ClientURLs() []string { return s.urls }
 
 func join(urls []url.URL) string {

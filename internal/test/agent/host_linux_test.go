@@ -88,7 +88,7 @@ func (h *host) address(flag string) string {
 }
 
 func (h *host) awaitReady() {
-	must(h.t, h.notify.SetReadDeadline(time.Now().Add(patience)))
+	must(h.t, h.notify.SetReadDeadline(time.Now().Add(waitTimeout)))
 	text, rights := make([]byte, 256), make([]byte, 256)
 	for {
 		n, size, _, _, err := h.notify.ReadMsgUnix(text, rights)
@@ -141,7 +141,7 @@ func resolve(server, name string) answer {
 		name += ".svc.muster.internal."
 	}
 	q := new(dns.Msg).SetQuestion(name, dns.TypeA).SetEdns0(1232, false)
-	r, _, err := (&dns.Client{Timeout: patience}).Exchange(q, server)
+	r, _, err := (&dns.Client{Timeout: waitTimeout}).Exchange(q, server)
 	if err != nil {
 		return answer{text: err.Error()}
 	}
@@ -174,7 +174,7 @@ func request(method, server, path, body string, header ...string) (*http.Respons
 		q.Header.Set(pair[0], pair[1])
 	}
 	q.Close, q.Host = true, q.Header.Get("Host")
-	return (&http.Client{Timeout: 2 * patience}).Do(q)
+	return (&http.Client{Timeout: 2 * waitTimeout}).Do(q)
 }
 
 // call returns the status code and the body.

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 var muster string
 
@@ -58,7 +58,7 @@ func equal(t *testing.T, what, got, want string) {
 
 func eventually(t *testing.T, what, want string, get func() string) {
 	t.Helper()
-	must(t, cluster.Poll(context.Background(), patience, 50*time.Millisecond, func() error {
+	must(t, cluster.Poll(context.Background(), waitTimeout, 50*time.Millisecond, func() error {
 		if got := get(); got != want {
 			return fmt.Errorf("%s: got %q, want %q", what, got, want)
 		}

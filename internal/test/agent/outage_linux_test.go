@@ -85,7 +85,7 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 
 // readConfig logs in at the etcd endpoint and makes a serializable read.
 func (h *host) readConfig() string {
-	client, err := sdk.Open(h.t.Context(), sdk.Config{Endpoints: []string{h.address("etcd-listen")}, Username: "reader", Password: "secret", Timeout: patience})
+	client, err := sdk.Open(h.t.Context(), sdk.Config{Endpoints: []string{h.address("etcd-listen")}, Username: "reader", Password: "secret", Timeout: waitTimeout})
 	must(h.t, err)
 	defer client.Close()
 	var header metadata.MD

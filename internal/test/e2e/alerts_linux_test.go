@@ -103,7 +103,7 @@ func (m *monitoring) scrape(t *testing.T, job string, members ...*Member) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.Remove(monitored) })
-	eventually(t, "Prometheus has seen them", func() bool { return len(m.queryRange(t, fmt.Sprintf("up{job=%q} == 1", job))) == len(members) })
+	eventually(t, "Prometheus has scraped the members", func() bool { return len(m.queryRange(t, fmt.Sprintf("up{job=%q} == 1", job))) == len(members) })
 }
 
 type series struct {
@@ -395,7 +395,7 @@ func runLightLoad(ctx context.Context, cl *clientv3.Client) {
 // fire none, and the dashboard queries, including etcd's, must return nonzero data.
 func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	if !*alertsToo {
-		t.Skip("left to make alerts")
+		t.Skip("run with make alerts")
 	}
 	const deploy = "../../../deploy/monitoring/"
 	rules := string(must[[]byte](t)(os.ReadFile(deploy + "alerts.yaml")))
@@ -448,10 +448,10 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 		delete(untested, a)
 	}
 	if len(untested) > 0 {
-		t.Errorf("not seen to fire: %v", untested)
+		t.Errorf("alerts that never fired: %v", untested)
 	}
 	if got := m.firedAlerts(t, well); len(got) > 0 {
-		t.Errorf("a cluster that is well has fired %v", got)
+		t.Errorf("a healthy cluster fired %v", got)
 	}
 
 	var board struct {
@@ -472,7 +472,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 		if !slices.ContainsFunc(jobs, func(job string) bool {
 			return m.hasNonzero(t, strings.NewReplacer("$__rate_interval", "30s", "$job", job, "$cluster", job, "$instance", ".*").Replace(q))
 		}) {
-			t.Errorf("finds nothing that moves: %s", q)
+			t.Errorf("query returned no nonzero data: %s", q)
 		}
 	}
 	t.Logf("%d queries of dashboards", len(queries))

@@ -106,7 +106,7 @@ func TestLockSurvivesBriefPeerDisconnection(t *testing.T) {
 	wires[leader].cut()
 	wires[leader].resume()
 	if err := <-answered; err != nil {
-		t.Errorf("the renewal that was under way: %v", err)
+		t.Errorf("the in-flight renewal failed: %v", err)
 	}
 	requireHeld(t, cl, "lock")
 }

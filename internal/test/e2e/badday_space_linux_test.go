@@ -40,7 +40,7 @@ func newVolume(t *testing.T, size string) *volume {
 		t.Fatal(err)
 	}
 	if err := cmd.Start(); err != nil {
-		t.Skipf("no mount namespace to be had (%v)", err)
+		t.Skipf("cannot create a mount namespace: %v", err)
 	}
 	t.Cleanup(func() {
 		stdin.Close()

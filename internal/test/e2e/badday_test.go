@@ -25,7 +25,7 @@ func requireRefusal(t *testing.T, r result, code int, wants ...string) {
 		case json.Unmarshal([]byte(line), &entry) != nil:
 			plain = append(plain, line)
 		case entry.Level == "error" && entry.Msg != "member stops":
-			t.Errorf("logged an error besides: %s", line)
+			t.Errorf("logged an additional error: %s", line)
 		}
 	}
 	if len(plain) != 1 || !strings.HasPrefix(plain[0], "muster: ") {

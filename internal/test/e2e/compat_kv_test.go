@@ -117,7 +117,7 @@ func testRangeRevisions(t *testing.T, c *Cluster, cl *clientv3.Client, p string)
 
 func testPutOptions(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	if r := put(t, cl, p+"k", "1", clientv3.WithPrevKV()); r.PrevKv != nil {
-		t.Errorf("previous value of nothing: %v", r.PrevKv)
+		t.Errorf("previous value of a new key: %v", r.PrevKv)
 	}
 	if r := put(t, cl, p+"k", "2", clientv3.WithPrevKV()); r.PrevKv == nil || string(r.PrevKv.Value) != "1" {
 		t.Errorf("previous value: %v", r.PrevKv)
@@ -269,7 +269,7 @@ func testErrors(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	_, err = cl.KeepAliveOnce(ctx, 99)
 	requireError(t, "keep-alive of an unknown lease", err, rpctypes.ErrLeaseNotFound)
 	_, err = cl.Compact(ctx, 1<<40)
-	requireError(t, "compaction of the future", err, rpctypes.ErrFutureRev)
+	requireError(t, "compaction of a future revision", err, rpctypes.ErrFutureRev)
 	_, err = cl.MemberRemove(ctx, 99)
 	if err == nil {
 		t.Error("an unknown member was removed")

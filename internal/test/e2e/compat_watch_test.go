@@ -151,7 +151,7 @@ func testWatchEnds(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 	must[*clientv3.CompactResponse](t)(cl.Compact(within(t, waitTimeout), rev+1))
 	c.CatchUp(t) // a lagging member may still serve the revision
 	r := <-cl.Watch(watchContext(t), p+"k", clientv3.WithRev(rev))
-	requireError(t, "watch of what is compacted", r.Err(), rpctypes.ErrCompacted)
+	requireError(t, "watch from a compacted revision", r.Err(), rpctypes.ErrCompacted)
 	if r.CompactRevision != rev+1 || !r.Canceled {
 		t.Errorf("watch from a compacted revision: %+v, want compact revision %d", r, rev+1)
 	}

@@ -176,7 +176,7 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 	}
 	cl := connect(t, m.Client)
 	if kvs := get(t, cl, "/muster/v1/", clientv3.WithPrefix()).Kvs; len(kvs) > 0 {
-		t.Errorf("left behind by an orderly end: %v", kvs)
+		t.Errorf("left behind after a graceful shutdown: %v", kvs)
 	}
 	if l := must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))); len(l.Leases) > 0 {
 		t.Errorf("leases left behind: %v", l.Leases)

@@ -108,7 +108,7 @@ func requireRemedy(t *testing.T, m *Member) {
 	t.Helper()
 	quoted := regexp.MustCompile("`muster ([^`]+)`").FindAllStringSubmatch(m.Log(), -1)
 	if len(quoted) < 2 {
-		t.Fatalf("no two commands to carry out: %s", tail(m.Log()))
+		t.Fatalf("the message does not contain two commands: %s", tail(m.Log()))
 	}
 	for _, command := range quoted[len(quoted)-2:] {
 		if r := runProgram(t, nil, "", muster, strings.Fields(command[1])...); r.code != 0 {

@@ -22,7 +22,7 @@ var etcdForProxy = flag.String("grpc-proxy", "", "path of an etcd whose grpc-pro
 
 func TestEtcdEndpointCosts(t *testing.T) {
 	if *etcdForProxy == "" {
-		t.Skip("left to make bench-proxy")
+		t.Skip("run with make bench-proxy")
 	}
 	member := startCluster(t, 1, "--unsafe-no-fsync").Members[0]
 	ours, theirs := freePort(t), freePort(t)
@@ -41,7 +41,7 @@ func TestEtcdEndpointCosts(t *testing.T) {
 		slices.Sort(e)
 		t.Logf("processor time a put with %d callers, median of %d: agent %v, etcd grpc-proxy %v", callers, rounds, a[rounds/2], e[rounds/2])
 		if a[rounds/2] > e[rounds/2] {
-			t.Error("the agent takes more")
+			t.Error("the agent uses more CPU time than etcd grpc-proxy")
 		}
 	}
 	etcd.Kill()

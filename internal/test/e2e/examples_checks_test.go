@@ -112,7 +112,7 @@ func (r *exampleRig) await(what string, met func() bool, processes ...*process) 
 			return
 		}
 		if ended || time.Now().After(deadline) {
-			r.t.Errorf("waited in vain for %s", what)
+			r.t.Errorf("timed out waiting for %s", what)
 			for _, p := range processes {
 				r.t.Logf("%v (ended: %v):\n%s", p.Cmd.Args, p.Ended(), tail(p.Log()))
 			}

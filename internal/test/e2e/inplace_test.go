@@ -125,8 +125,8 @@ func TestStrictReconfigCheckFollowsReceivingMember(t *testing.T) {
 		_, err := connect(t, m.Client).MemberAddAsLearner(within(t, waitTimeout), []string{"http://" + freePort(t)})
 		return err
 	}
-	requireError(t, "a strict member is asked", add(c.Members[0]), rpctypes.ErrUnhealthy)
+	requireError(t, "request to a strict member", add(c.Members[0]), rpctypes.ErrUnhealthy)
 	if err := add(lax); err != nil {
-		t.Errorf("one that isn't: %v", err)
+		t.Errorf("request to a non-strict member: %v", err)
 	}
 }

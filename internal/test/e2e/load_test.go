@@ -85,7 +85,7 @@ func (l *load) longest() (d time.Duration) {
 func (l *load) awaitProgress(t *testing.T) {
 	t.Helper()
 	before := l.written()
-	eventually(t, "writes go on", func() bool { return l.written() > before+20 })
+	eventually(t, "writes continue", func() bool { return l.written() > before+20 })
 }
 
 // finish stops the load and checks that every member has all acknowledged writes.

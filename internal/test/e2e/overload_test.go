@@ -84,7 +84,7 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 		clients, crowd.duration, report.perSecond(report.Done), report.perSecond(report.Begun), report.Errors)
 	t.Logf("%v; a write is acknowledged %v after the end", tenants, recovered.Round(time.Millisecond))
 	if report.Errors[refusal] == 0 {
-		t.Error("nothing was refused: that was no overload")
+		t.Error("no request was rejected, so the members were not overloaded")
 	}
 	for what, n := range report.Errors {
 		// An admitted request may still time out when the CPU is saturated.

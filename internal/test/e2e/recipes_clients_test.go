@@ -92,7 +92,7 @@ func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *wire) *r
 	out := program.NewOutput()
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("%s said last:\n%s", spec.Name, tail(out.String()))
+			t.Logf("last output of %s:\n%s", spec.Name, tail(out.String()))
 		}
 	})
 	env := []string{

@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	recipesFor  = flag.Duration("recipes", 0, "how long to maltreat the users of recipes; 0: each fault once")
+	recipesFor  = flag.Duration("recipes", 0, "how long to inject faults; 0 injects each fault once")
 	recipesSeed = flag.Uint64("recipes-seed", 0, "seed of the faults; 0: a fresh one")
 )
 
@@ -81,7 +81,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 	count := func(prefix string) int64 {
 		return get(t, admin, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
 	}
-	eventually(t, "the lines are empty while the sessions live on", func() bool {
+	eventually(t, "the wait queues are empty while the sessions are alive", func() bool {
 		standing := count(barrierKey+"/") + count(groupKey+"/")
 		for _, rule := range lineRules {
 			standing += count("line/" + rule.recipe + "/")
@@ -111,7 +111,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 	t.Logf("%d turns, %d guarded writes, %d refused, %d waits failed, %d of %d stopped clients found their handle over; %d additions, %d parties; faults:\n%v",
 		len(told.turns), writes, told.refused, told.failed, told.overAfterStop, told.stoppedHolding, len(told.sums), parties, n)
 	if len(told.turns) < 20 || writes < 50 || len(n.mu.standstills) == 0 || len(told.sums) < 20 || parties < 5 {
-		t.Error("that is too little to have proved anything")
+		t.Error("too few operations for a meaningful check")
 	}
 }
 

@@ -235,7 +235,7 @@ func (r *workReports) check(t *testing.T, admin *clientv3.Client) {
 					}
 				}
 				if len(r.due) < 20 || len(r.published) < 20 {
-					t.Errorf("%d items and %d messages are too little to have proved anything", len(r.due), len(r.published))
+					t.Errorf("%d items and %d messages are too few for a meaningful check", len(r.due), len(r.published))
 				}
 				t.Logf("%d items put for sure, %d done, %d messages", len(r.due), len(gone), len(r.published))
 				return

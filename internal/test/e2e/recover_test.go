@@ -37,7 +37,7 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 			cl = connect(t, leader.Client)
 			put(t, cl, "after", "x")
 			if resp := get(t, cl, "after"); resp.Kvs[0].CreateRevision < 1_000_000_000 {
-				t.Errorf("a revision of the lost cluster can come again: %d", resp.Kvs[0].CreateRevision)
+				t.Errorf("a revision of the lost cluster could be reused: %d", resp.Kvs[0].CreateRevision)
 			}
 
 			// Leaving the flag set must not remove members that join later.

@@ -86,16 +86,16 @@ func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
 	hurried.signal(t, syscall.SIGTERM)
 	began := time.Now()
 	hurried.wait(t, waitTimeout)
-	t.Logf("told twice: %v", time.Since(began))
+	t.Logf("exit after two signals: %v", time.Since(began))
 	patient.wait(t, waitTimeout)
-	t.Logf("told once: %v", time.Since(began))
+	t.Logf("exit after one signal: %v", time.Since(began))
 }
 
 // The test runs in a network namespace where a second address on loopback acts as the host's
 // external address.
 func TestRegistrarOnMemberHostRegistersExternalAddress(t *testing.T) {
 	if runtime.GOOS != "linux" || exec.Command("unshare", "-rn", "true").Run() != nil {
-		t.Skip("needs Linux and leave to make a network namespace")
+		t.Skip("needs Linux and permission to create a network namespace")
 	}
 	script := `set -e
 ip link set lo up; ip addr add 10.9.8.7/32 dev lo

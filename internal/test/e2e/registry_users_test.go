@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// enableAuth starts a member, runs the ctl commands as root and leaves authentication enabled.
+// enableAuth creates the root user, enables authentication and runs the ctl commands as root.
 func enableAuth(t *testing.T, m *Member, commands ...string) {
 	t.Helper()
 	for _, c := range append([]string{"user add root:p", "role add root", "user grant-role root root", "auth enable"}, commands...) {
@@ -48,7 +48,7 @@ func TestRegistryStreamEndsWhenPermissionIsRevoked(t *testing.T) {
 		"user add ann:p", "user grant-role ann reader", "user add bob:p", "user grant-role bob reader", "user add eve:p", "user grant-role eve reader")
 	root := registryAs("root", m)
 	root.register(t, "web/instances/secret-1", one)
-	nameless.requireEnd(t, "a stream from before users were on")
+	nameless.requireEnd(t, "a stream opened before authentication was enabled")
 
 	streams := map[string]*events{}
 	for _, user := range []string{"ann", "bob", "eve"} {

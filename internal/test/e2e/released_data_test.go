@@ -111,7 +111,7 @@ func TestDataOfEarlierReleasesOpens(t *testing.T) {
 			agent := startAgent(t, filepath.Join(dir, "lease"), m.Client, user)
 			for _, kv := range before {
 				if now := get(t, cl, string(kv.Key)).Kvs; len(now) != 1 || now[0].Lease != kv.Lease || now[0].CreateRevision != kv.CreateRevision {
-					t.Errorf("a registrar with the old one's lease file has made %v of %v", now, kv)
+					t.Errorf("after restarting the registrar with the old lease file: got %v, was %v", now, kv)
 				}
 			}
 			agent.Kill()

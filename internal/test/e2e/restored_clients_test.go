@@ -82,7 +82,7 @@ func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 		t.Errorf("the watch ends with %v; want ErrOtherCluster and ErrCompacted", err)
 	}
 	if v, err := kept.Wait(within(t, waitTimeout), rev); err != nil || v.Len() != 2 {
-		t.Errorf("the copy of a prefix doesn't go on: %v, %v", v, err)
+		t.Errorf("the prefix cache did not resume: %v, %v", v, err)
 	}
 	next, err := sdk.NewSession(t.Context(), c)
 	if err != nil {

@@ -105,7 +105,7 @@ func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients i
 		t.Logf("the peak includes earlier routes: %v", err)
 	}
 	if target.idle != nil {
-		defer eventually(t, "the work for clients that have left ends", target.idle)
+		defer eventually(t, "the work for disconnected clients ends", target.idle)
 	}
 	before := peakResidentBytes(t, target.pid)
 	worked := func() bool { return true }

@@ -198,7 +198,7 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 	some := func() {
 		t.Helper()
 		from := written.Load()
-		eventually(t, "clients come and write", func() bool { return written.Load() >= from+3 || len(ended) > 0 })
+		eventually(t, "clients connect and write", func() bool { return written.Load() >= from+3 || len(ended) > 0 })
 	}
 	some()
 	// First trust both CAs, then replace the certificates, then remove the old CAs.

@@ -95,7 +95,7 @@ func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
 	// One instance resumes renewing, and another registers again.
 	renewing = append(renewing, leases[agents/2])
 	a.register(t, fmt.Sprintf("web/instances/a%d-0", agents-1), `{"endpoints":[{"addr":"10.0.0.9","port":1}],"ttl":60}`)
-	await("who is heard of is trusted", func() bool { return a.statuses(t, "web")["PASSING"] == half+each+1 })
+	await("instances that renew are no longer suspect", func() bool { return a.statuses(t, "web")["PASSING"] == half+each+1 })
 	took := await("the others are gone", func() bool { return a.statuses(t, "web")["SUSPECT"] == 0 })
 	if took < 4*time.Second || took > 20*time.Second {
 		t.Errorf("the suspect instances were removed after %v", took)
@@ -131,7 +131,7 @@ func TestTrapMassExpiryAfterAStall(t *testing.T) {
 			t.Fatal(err)
 		}
 		go func() {
-			for range alive { //nolint:revive // only its end tells something
+			for range alive { //nolint:revive // wait for the channel to close
 			}
 			ended.Add(1)
 		}()

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-var upgradeTime = flag.Duration("upgrades", 0, "upgrade one member and three from every release, and change the releases of the three at random for so long; 0: three members, from the last release")
+var upgradeTime = flag.Duration("upgrades", 0, "how long to switch members between releases at random; nonzero also upgrades one and three members from every release, 0 only three from the last")
 
 // releasesEnv passes the directory of the earlier releases' binaries to the test process in the
 // network namespace.
@@ -153,7 +153,7 @@ func startUpgrade(t *testing.T, dir string, n int) *upgrade {
 		"dns":  start(t, program.NewOutput(), "", nil, u.old, "dns", "--endpoints", endpoints, "--listen", u.dns),
 		"lock": start(t, program.NewOutput(), "", nil, u.old, "ctl", "--endpoints", endpoints, "lock", "job"),
 	}
-	eventually(t, "the old programs are at work", func() bool {
+	eventually(t, "the old programs are running", func() bool {
 		locks := get(t, u.cl, "job", clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
 		return locks == 1 && len(u.resolve()) == 1
 	})
@@ -315,7 +315,7 @@ func (u *upgrade) stopClients(t *testing.T) {
 		t.Errorf("the old program on the SDK exited with %v; output: %s", state, u.clients["program"].Log())
 	}
 	u.clients["registrar"].signal(t, syscall.SIGTERM)
-	eventually(t, "the old DNS server hears that web is gone", func() bool { return len(u.resolve()) == 0 })
+	eventually(t, "the old DNS server no longer resolves web", func() bool { return len(u.resolve()) == 0 })
 }
 
 // requireNoDowngrade checks that a fully upgraded cluster rejects a release with a lower feature

@@ -47,7 +47,7 @@ func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
 		_, err := cl.Get(asAlice, "theirs")
 		requireError(t, m.Name+": another's key", err, rpctypes.ErrPermissionDenied)
 		_, err = cl.Put(ctx, "a/1", "2")
-		requireError(t, m.Name+": a put by nobody", err, rpctypes.ErrUserEmpty)
+		requireError(t, m.Name+": an anonymous put", err, rpctypes.ErrUserEmpty)
 	}
 
 	backup := filepath.Join(t.TempDir(), "backup.db")
@@ -71,7 +71,7 @@ func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
 	m.AwaitReady(t)
 	cl := connect(t, client)
 	_, err := cl.Get(ctx, "a/1")
-	requireError(t, "nobody after a restore", err, rpctypes.ErrUserEmpty)
+	requireError(t, "an anonymous request after a restore", err, rpctypes.ErrUserEmpty)
 	login = must[*clientv3.AuthenticateResponse](t)(cl.Authenticate(ctx, "alice", password))
 	must[*clientv3.GetResponse](t)(cl.Get(metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, login.Token), "a/1"))
 	m.Stop(t)
@@ -130,7 +130,7 @@ func TestCertificateAuthenticatesOnlyItsHolder(t *testing.T) {
 		t.Errorf("anne writes her key: %s", r.stderr)
 	}
 	if r := ctl("anne", "get", "/theirs"); r.code == 0 || !strings.Contains(r.stderr, "permission denied") {
-		t.Errorf("anne reads another's: %d %s%s", r.code, r.stdout, r.stderr)
+		t.Errorf("anne reads another user's key: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 
 	anne := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{"https://" + m.Client}, TLS: d.config(t, "anne"), DialTimeout: waitTimeout}))
@@ -143,8 +143,8 @@ func TestCertificateAuthenticatesOnlyItsHolder(t *testing.T) {
 	if err := lock(anne, "/app/lock"); err != nil {
 		t.Errorf("anne cannot lock a key in her range: %v", err)
 	}
-	requireError(t, "anne locks another's", lock(anne, "/theirs"), rpctypes.ErrPermissionDenied)
-	requireError(t, "nobody locks", lock(anybody, "/app/other"), rpctypes.ErrUserEmpty)
+	requireError(t, "anne locks another user's key", lock(anne, "/theirs"), rpctypes.ErrPermissionDenied)
+	requireError(t, "an anonymous lock request", lock(anybody, "/app/other"), rpctypes.ErrUserEmpty)
 
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: d.config(t, "anne"), DisableKeepAlives: true}}
 	for url, want := range map[string]int{

@@ -231,7 +231,7 @@ func (s *tracker) list(t *testing.T, page int, more string) (map[string]string, 
 			return nil, err
 		}
 		if at != "" && o.Metadata.ResourceVersion != at {
-			return nil, fmt.Errorf("a page is of version %s, the one before of %s", o.Metadata.ResourceVersion, at)
+			return nil, fmt.Errorf("a page has version %s, but the previous page had %s", o.Metadata.ResourceVersion, at)
 		}
 		for _, i := range o.Items {
 			if strings.HasPrefix(i.Metadata.Name, "o") { // skip built-in objects
@@ -247,7 +247,7 @@ func (s *tracker) list(t *testing.T, page int, more string) (map[string]string, 
 // awaitAllEvents waits until the watch has delivered every acknowledged version.
 func (s *tracker) awaitAllEvents(t *testing.T) {
 	t.Helper()
-	eventually(t, "the watch of "+s.kind+"s has told of all that was written", func() bool {
+	eventually(t, "the watch of "+s.kind+"s has delivered all writes", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for o := range s.mu.written {

@@ -52,6 +52,6 @@ func reportMissing(t *testing.T, name string) {
 func requireAll(t *testing.T) {
 	t.Helper()
 	if !*all {
-		t.Skip("left to make ecosystem")
+		t.Skip("run with make ecosystem")
 	}
 }

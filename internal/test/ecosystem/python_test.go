@@ -57,7 +57,7 @@ func TestDocumentedPythonReadsLocksAndWatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitOutput(t, p, "report is written: True")
-	eventually(t, "it hears of a change", func() bool {
+	eventually(t, "the client reports a change", func() bool {
 		_, err := client.Put(t.Context(), "app/greeting", []byte("hello again"))
 		return err == nil && strings.Contains(p.Log(), "PUT app/greeting hello again")
 	})

@@ -233,7 +233,7 @@ func TestDocumentedHelpersAcceptEmptyResponse(t *testing.T) {
 		},
 	} {
 		if _, err := exec.LookPath(l.program); err != nil {
-			t.Logf("without %s, which this machine hasn't", l.program)
+			t.Logf("without %s, which is not installed", l.program)
 			continue
 		}
 		helper, _, _ := strings.Cut(codeBlock(t, l.language), l.end)
@@ -274,7 +274,7 @@ func TestDocumentedServicesFindEachOtherAndAreScraped(t *testing.T) {
 	var services []string
 	for _, l := range []struct{ language, program, file string }{{"python", "python3", "hello.py"}, {"js", "node", "hello.js"}, {"java", "java", "Hello.java"}} {
 		if _, err := exec.LookPath(l.program); err != nil {
-			t.Logf("without %s, which this machine hasn't", l.program)
+			t.Logf("without %s, which is not installed", l.program)
 			continue
 		}
 		dir := t.TempDir()

@@ -310,7 +310,7 @@ func TestTrapNegativeCacheHidesNewServices(t *testing.T) {
 func runIsolated(t *testing.T, script string) string {
 	t.Helper()
 	if runtime.GOOS != "linux" || exec.Command("unshare", "-rnm", "true").Run() != nil {
-		t.Skip("needs Linux and leave to make a network namespace")
+		t.Skip("needs Linux and permission to create a network namespace")
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*startTimeout)
 	defer cancel()

@@ -137,7 +137,7 @@ func TestServiceDirectoryIsWatchedAndBadFileIsHarmless(t *testing.T) {
 		t.Errorf("reload: %v: %s", err, out)
 	}
 	if _, err := os.Stat(filepath.Join(h.dir, "ran")); err == nil {
-		t.Error("a command ran from a file that anybody can change")
+		t.Error("a command ran from a world-writable file")
 	}
 	if os.Chmod(script, 0o644); os.Geteuid() == 0 {
 		h.awaitInstances("job PASSING", "script PASSING", "web:80 PASSING")

@@ -99,8 +99,11 @@ func (o *Options) fill(f vfs.File, write func(io.Writer) error) error {
 			err = file.Chmod(o.Mode)
 		}
 	}
-	if err != nil || simbug.On(simbug.StartsForgotten) {
+	if err != nil {
 		return err
+	}
+	if simbug.On(simbug.StartsForgotten) {
+		return nil
 	}
 	return f.Sync()
 }

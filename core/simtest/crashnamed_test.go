@@ -32,7 +32,7 @@ func (s *lostExpiry) play(w *World) {
 	campaign(w)
 	cut, first := 2450*time.Millisecond, 2500*time.Millisecond
 	if s.stall {
-		// earlier renewals would extend the lease
+		// Earlier renewals would extend the lease.
 		cut, first = 3200*time.Millisecond, 2700*time.Millisecond
 		slow := func(d time.Duration) func() {
 			return func() { w.members[1].slow, w.members[2].slow = d, d }

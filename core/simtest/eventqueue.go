@@ -21,10 +21,7 @@ type simEvent struct {
 }
 
 func (e *simEvent) before(o *simEvent) bool {
-	if e.at != o.at {
-		return e.at < o.at
-	}
-	return e.seq < o.seq
+	return e.at < o.at || e.at == o.at && e.seq < o.seq
 }
 
 func (a *eventQueue) add(at time.Duration, do func()) {

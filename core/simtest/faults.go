@@ -112,8 +112,7 @@ func faultKinds() []faultKind {
 			}
 			d := w.between(100*time.Millisecond, 6*time.Second)
 			m.pausedUntil = max(m.pausedUntil, w.now+d)
-			life := m.incarnation
-			w.after(d, func() { m.wake(life) })
+			m.wakeIn(d)
 			return true
 		}},
 		{"leader pauses and is cut off", 3, func(w *World, _ *member) bool {
@@ -122,10 +121,10 @@ func faultKinds() []faultKind {
 				return false
 			}
 			// After resuming, it acts as leader until it learns of the new term.
-			d, life := w.between(2*time.Second, 6*time.Second), l.incarnation
+			d := w.between(2*time.Second, 6*time.Second)
 			l.pausedUntil = w.now + d
 			w.cutOff(l.slot)
-			w.after(d, func() { l.wake(life) })
+			l.wakeIn(d)
 			w.after(d+2*time.Second, w.net.repair)
 			return true
 		}},
@@ -157,14 +156,21 @@ func faultKinds() []faultKind {
 			if l == nil || w.now < l.pausedUntil {
 				return false
 			}
-			l.step(func(s *node.Stepper) {
-				if to := s.BestFollower(); to != 0 {
-					s.TransferLeader(to)
-				}
-			})
+			l.step(transferLeadership)
 			return true
 		}},
 	}...)
+}
+
+func transferLeadership(s *node.Stepper) {
+	if to := s.BestFollower(); to != 0 {
+		s.TransferLeader(to)
+	}
+}
+
+// enabledKinds returns the kinds that Options.kinds allows.
+func (w *World) enabledKinds(kinds []faultKind) []faultKind {
+	return slices.DeleteFunc(kinds, func(k faultKind) bool { return w.opts.kinds != nil && !slices.Contains(w.opts.kinds, k.name) })
 }
 
 func diskFault(kind vfs.Kind, err error) func(*World, *member) bool {
@@ -210,10 +216,7 @@ func (w *World) nextFault() {
 
 func (w *World) drawFault() faultKind {
 	if w.kinds == nil {
-		w.kinds, w.changes = faultKinds(), operations()
-		if only := w.opts.kinds; only != nil {
-			w.kinds = slices.DeleteFunc(w.kinds, func(k faultKind) bool { return !slices.Contains(only, k.name) })
-		}
+		w.kinds, w.changes = w.enabledKinds(faultKinds()), operations()
 	}
 	if w.shape.churn && w.opts.kinds == nil && w.chance(0.5) {
 		return w.draw(w.changes)

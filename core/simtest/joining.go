@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
@@ -72,7 +73,7 @@ func (m *member) handleJoinError(err error) bool {
 		m.retire()
 	case m.isSelfJoining(): // restarts stand in for the discovery loop
 		w.stats.Seen["looked for the cluster"]++
-		// the known peers may have moved
+		// The known peers may have moved.
 		if via := w.operator.via(); via != nil && (w.calm || w.chance(0.1)) {
 			m.cfg.JoinPeers = w.operator.joinURLs(via, m.urls[0])
 		}
@@ -83,7 +84,7 @@ func (m *member) handleJoinError(err error) bool {
 	case errors.Is(err, join.ErrNoPeer), errors.Is(err, join.ErrNotAdded), errors.Is(err, join.ErrTooFewPeers), errors.Is(err, join.ErrLostData):
 		// The host is partitioned or started too early, so the supervisor retries.
 		w.stats.Seen["join refused"]++
-		// the responder may be unaware of its own removal
+		// The member that responded may be unaware of its own removal.
 		if errors.Is(err, join.ErrNoPeer) || w.calm {
 			w.operator.refreshPeers(m)
 		}
@@ -190,13 +191,7 @@ func (m *member) retire() {
 
 // hosts returns the hosts that have not been retired.
 func (w *World) hosts() []*member {
-	var all []*member
-	for _, m := range w.members {
-		if !m.retired {
-			all = append(all, m)
-		}
-	}
-	return all
+	return slices.DeleteFunc(slices.Clone(w.members), func(m *member) bool { return m.retired })
 }
 
 // randomHost returns a random host that has not been retired.
@@ -242,10 +237,5 @@ func (w *World) unsettledMembers() (left []string) {
 
 // canReachMember reports whether m can dial a current member, which could notify it of its removal.
 func (m *member) canReachMember() bool {
-	for _, p := range m.w.oracle.roster.members {
-		if r := m.dial(p.ID); r != nil {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(m.w.oracle.roster.members, func(p membership.Member) bool { return m.dial(p.ID) != nil })
 }

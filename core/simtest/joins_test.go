@@ -54,7 +54,7 @@ func yetToReplay(o *Options) {
 		w.after(2600*time.Millisecond, func() {
 			j := w.newHost("http://h1:2380", "m2", map[string][]string{a.cfg.Name: a.urls, b.cfg.Name: b.urls})
 			j.startIn(0)
-			// only two members get the next entries
+			// Only two members get the next entries.
 			w.after(2400*time.Millisecond, func() { w.cutOff(b.slot) })
 			w.after(3400*time.Millisecond, func() {
 				if !j.named {

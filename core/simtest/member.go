@@ -305,6 +305,11 @@ func (m *member) do(life int, f func()) {
 	f()
 }
 
+func (m *member) wakeIn(d time.Duration) {
+	life := m.incarnation
+	m.w.after(d, func() { m.wake(life) })
+}
+
 // wake resumes a paused member and runs the events that arrived in the meantime.
 func (m *member) wake(life int) {
 	if m.incarnation != life || !m.up() || m.w.now < m.pausedUntil {
@@ -482,7 +487,7 @@ func (m *member) startApply() {
 	m.applying = true
 	takes := m.lag + m.w.between(10*time.Microsecond, 500*time.Microsecond)
 	if m.applies[0].Restore != nil || m.w.chance(0.005) {
-		// a checkpoint load or a slow apply
+		// Loading a checkpoint is slow, and so is an occasional apply.
 		takes = m.w.between(time.Millisecond, 400*time.Millisecond)
 	}
 	m.w.after(takes, m.jobs.apply)

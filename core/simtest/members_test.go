@@ -331,7 +331,7 @@ func TestPausedLeaderDoesNotPromoteDeadLearner(t *testing.T) {
 						life := l.incarnation
 						w.after(3*time.Second, func() { l.wake(life) })
 						w.operator.request(l, membership.Change{Op: membership.Promote, Member: membership.Member{ID: id}}, func(q *request) { asked = q })
-						// before the leader reads its messages
+						// The learner is gone before the leader reads its messages.
 						w.after(time.Second, w.memberOf(id).retire)
 					})
 				})

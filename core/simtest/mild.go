@@ -1,7 +1,6 @@
 package simtest
 
 import (
-	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -37,10 +36,7 @@ func isMild(o Options) bool {
 // initMild prepares a mild run.
 func (w *World) initMild() {
 	w.opts.Members = max(w.opts.Members, 3) // enough to tolerate one fault
-	w.kinds, w.shape.churn = mildFaults(), false
-	if only := w.opts.kinds; only != nil {
-		w.kinds = slices.DeleteFunc(w.kinds, func(k faultKind) bool { return !slices.Contains(only, k.name) })
-	}
+	w.kinds, w.shape.churn = w.enabledKinds(mildFaults()), false
 	for i := range 3 {
 		k := &leaseHolder{w: w, lease: int64(i+1) << 48, ttl: 8 * time.Second}
 		w.after(3*time.Second, k.grant)
@@ -204,8 +200,7 @@ func mildFaults() []faultKind {
 		one("short crash", 2, 100*time.Millisecond, 3*time.Second, func(w *World, m *member, d time.Duration) { w.crashFor(m, d) }),
 		one("short pause", 3, 100*time.Millisecond, 6*time.Second, func(w *World, m *member, d time.Duration) {
 			m.pausedUntil = w.now + d
-			life := m.incarnation
-			w.after(d, func() { m.wake(life) })
+			m.wakeIn(d)
 		}),
 		one("hand-over", 3, time.Millisecond, 2*time.Millisecond, func(w *World, m *member, _ time.Duration) {
 			m.faulty = false
@@ -213,11 +208,7 @@ func mildFaults() []faultKind {
 			if l == nil {
 				return
 			}
-			l.step(func(s *node.Stepper) {
-				if to := s.BestFollower(); to != 0 {
-					s.TransferLeader(to)
-				}
-			})
+			l.step(transferLeadership)
 			for _, m := range w.members {
 				w.writeNow(m)
 			}

@@ -412,11 +412,7 @@ func (op *operator) requestDuringTransfer(*member) bool {
 	if l == nil || w.now < l.pausedUntil {
 		return false
 	}
-	l.step(func(s *node.Stepper) {
-		if to := s.BestFollower(); to != 0 {
-			s.TransferLeader(to)
-		}
-	})
+	l.step(transferLeadership)
 	for range 5 {
 		w.after(w.between(0, 200*time.Millisecond), func() {
 			if via := op.via(); via != nil && !w.calm {

@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -74,8 +75,7 @@ func (r *roster) voters() int {
 
 // change applies a committed configuration change, or returns the reason why it is invalid.
 func (r *roster) change(index uint64, c membership.Change) error {
-	err := r.validate(c)
-	if err != nil {
+	if err := r.validate(c); err != nil {
 		return err
 	}
 	members := slices.Clone(r.members)
@@ -85,12 +85,7 @@ func (r *roster) change(index uint64, c membership.Change) error {
 		m := c.Member
 		m.IsLearner = c.Op == membership.AddLearner
 		members = append(members, m)
-		slices.SortFunc(members, func(a, b membership.Member) int {
-			if a.ID < b.ID {
-				return -1
-			}
-			return 1
-		})
+		slices.SortFunc(members, func(a, b membership.Member) int { return cmp.Compare(a.ID, b.ID) })
 		r.added[m.ID] = true
 	case membership.Promote:
 		members[i].IsLearner = false

@@ -108,7 +108,7 @@ func (w *World) admit(via, host *member, life, steps int) {
 						w.operator.names[c.Member.ID] = host.cfg.Name
 					}
 					w.stats.Seen["admission: "+string(c.Op)]++
-					// latency of forwarding to the leader
+					// The delay simulates forwarding the change to the leader.
 					w.after(w.between(0, time.Second), func() {
 						w.operator.request(via, c, func(q *request) {
 							if errors.Is(q.err, membership.ErrIDRemoved) && c.Op == membership.AddLearner && host.isSelfJoining() {

@@ -310,7 +310,7 @@ func summary(seeds int, s Stats, took time.Duration) string {
 	return fmt.Sprintf(`simulated %.2f cluster-hours over %d seeds in %v: %d steps, %d messages, %d client operations (%d with unknown outcome)
 checked: %d reads, %d entries replayed, %d watch events, %d states compared, %d histories
 %d faults: %s
-what came of them and of the workload: %s
+other events: %s
 `, s.Simulated.Hours(), seeds, took.Round(time.Second), s.Steps, s.Messages, s.Ops, s.Unknown,
 		s.Reads, s.Replayed, s.Events, s.States, s.Histories, faults, counts(s.Faults), counts(s.Seen))
 }

@@ -77,7 +77,7 @@ func newSoak(first uint64, log io.Writer) *soak {
 		exe, err := os.Executable()
 		cmd := exec.Command(exe, "-test.run=^TestSoakWorker$", "-test.timeout=0", "-worker", fmt.Sprint("-users=", *usersFlag), fmt.Sprint("-quotas=", *quotasFlag))
 		cmd.Err = cmp.Or(cmd.Err, err)
-		// keeps the workers' garbage collectors from competing
+		// One processor each keeps the workers' garbage collectors from competing.
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		return cmd
 	}}
@@ -236,7 +236,7 @@ func useHugePages() {
 	const madvHugepage = 14 // in Linux; package syscall lacks the name
 	if runtime.GOOS == "linux" {
 		_ = syscall.Madvise(make([]byte, workerMemory), madvHugepage) // best effort
-		// returns the memory to the heap
+		// Return the memory to the heap.
 		runtime.GC()
 	}
 }

@@ -73,7 +73,7 @@ type shape struct {
 
 func (w *World) drawShape() shape {
 	return shape{
-		// see "Client load" in DESIGN.md
+		// See "Client load" in DESIGN.md for these think times.
 		think:        []time.Duration{200, 400, 400, 800, 800, 800, 800, 800, 800, 800, 800, 800}[w.rng.IntN(12)] * time.Millisecond,
 		segmentBytes: []int64{4 << 10, 16 << 10, 64 << 10}[w.rng.IntN(3)],
 		keepBytes:    []int{1, 1 << 10, 8 << 10}[w.rng.IntN(3)],
@@ -210,15 +210,9 @@ func (w *World) init() {
 	if w.opts.Members == 0 {
 		w.opts.Members = []int{1, 3, 3, 3, 5}[w.rng.IntN(5)]
 	}
-	if w.opts.Duration == 0 {
-		w.opts.Duration = 60 * time.Second
-	}
-	if w.opts.Clients == 0 {
-		w.opts.Clients = 5
-	}
-	if w.opts.Watchers == 0 {
-		w.opts.Watchers = 3
-	}
+	w.opts.Duration = cmp.Or(w.opts.Duration, 60*time.Second)
+	w.opts.Clients = cmp.Or(w.opts.Clients, 5)
+	w.opts.Watchers = cmp.Or(w.opts.Watchers, 3)
 	w.shape = w.drawShape()
 	if w.opts.shape != nil {
 		w.shape = *w.opts.shape

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"strings"
 	"time"
@@ -41,41 +40,41 @@ func (c *credentials) access(ctx context.Context, addr string, secure bool) (a h
 	name, password, _ := strings.Cut(c.user, ":")
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	a.Token, err = logIn(ctx, addr, a.TLS, name, password)
-	return a, err
-}
-
-func logIn(ctx context.Context, addr string, t *tls.Config, name, password string) (token string, err error) {
 	var r pb.AuthenticateResponse
-	err = callAuth(ctx, addr, h2load.Access{TLS: t}, authCall{"Authenticate", &pb.AuthenticateRequest{Name: name, Password: password}, &r})
-	if err != nil {
-		return "", fmt.Errorf("--user: %w", err)
+	if err := callAll(ctx, addr, a, call{authMethod + "Authenticate", &pb.AuthenticateRequest{Name: name, Password: password}, &r}); err != nil {
+		return a, fmt.Errorf("--user: %w", err)
 	}
-	return r.Token, nil
+	a.Token = r.Token
+	return a, nil
 }
 
-// An authCall is one call to the Auth service.
-type authCall struct {
+// A call is one unary gRPC call.
+type call struct {
 	method         string
 	request, reply proto.Message // a nil reply discards the response
 }
 
-func callAuth(ctx context.Context, addr string, a h2load.Access, all ...authCall) error {
+func (c call) do(ctx context.Context, client *h2load.Client) error {
+	request, err := proto.Marshal(c.request)
+	if err != nil {
+		return err
+	}
+	reply, err := client.Call(ctx, c.method, request)
+	if err != nil || c.reply == nil {
+		return err
+	}
+	return proto.Unmarshal(reply, c.reply)
+}
+
+// callAll makes the calls in order on a new connection, and stops at the first error.
+func callAll(ctx context.Context, addr string, a h2load.Access, all ...call) error {
 	c, err := h2load.Dial(ctx, addr, a)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	for _, one := range all {
-		request, err := proto.Marshal(one.request)
-		if err != nil {
-			return err
-		}
-		reply, err := c.Call(ctx, authMethod+one.method, request)
-		if err == nil && one.reply != nil {
-			err = proto.Unmarshal(reply, one.reply)
-		}
-		if err != nil {
+		if err := one.do(ctx, c); err != nil {
 			return err
 		}
 	}

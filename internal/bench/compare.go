@@ -290,12 +290,7 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 	cmd.SysProcAttr, cmd.Env = ownGroup(), defaultEnviron(os.Environ())
 	var out, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &stderr
-	var err error
-	if c.cores.generator < 0 {
-		err = cmd.Start()
-	} else {
-		err = process.StartOn(cmd, c.cores.generator)
-	}
+	err := startOn(cmd, c.cores.generator)
 	if err == nil {
 		err = cmd.Wait()
 	}
@@ -311,6 +306,35 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 		return nil, fmt.Errorf("load %s: %w", strings.Join(args, " "), context.Cause(ctx))
 	}
 	return &res, nil
+}
+
+// loadDNS sends total DNS queries to s, after an unmeasured warm-up of a tenth as many.
+func (c *comparison) loadDNS(ctx context.Context, s *serverProcess, name, qtype string, total int) (*result, error) {
+	args := []string{"dns", name, "--type", qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid()), "--total"}
+	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(total/10, 1)))...); err != nil {
+		return nil, err
+	}
+	return c.generate(ctx, append(args, strconv.Itoa(total))...)
+}
+
+// measureRounds calls measure for each kind of server in each round, with a new temporary
+// directory.
+func (c *comparison) measureRounds(cmd *cobra.Command, kinds []string, measure func(ctx context.Context, kind, dir string) error) error {
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	for round := 1; round <= c.rounds; round++ {
+		for _, kind := range kinds {
+			fmt.Fprintf(c.log, "round %d/%d %s\n", round, c.rounds, kind)
+			dir, err := os.MkdirTemp("", "muster-bench-")
+			if err == nil {
+				err = errors.Join(measure(ctx, kind, dir), os.RemoveAll(dir))
+			}
+			if err != nil {
+				return fmt.Errorf("bench %s: round %d, %s: %w", cmd.Name(), round, kind, err)
+			}
+		}
+	}
+	return nil
 }
 
 // warmUpSeed differs from the seed of every round, so that the warm-up does not prefetch the keys
@@ -417,10 +441,7 @@ func millionKeys(ctx context.Context, r *run) error {
 		name string
 	}{{syscall.SIGKILL, "SIGKILL"}, {syscall.SIGTERM, "SIGTERM"}} {
 		r.logStep("restart after " + end.name)
-		if err := r.stop(end.sig); err != nil {
-			return err
-		}
-		took, err := r.start(ctx)
+		took, err := r.restart(ctx, end.sig)
 		if err != nil {
 			return err
 		}
@@ -438,11 +459,8 @@ func lists(ctx context.Context, r *run) error {
 	if _, err := r.load(ctx, "put", "--sequential-keys", "--total", all, "--key-space-size", all, "--val-size", "4096"); err != nil {
 		return err
 	}
-	// memory left from loading would hide the cost of lists
-	if err := r.stop(syscall.SIGTERM); err != nil {
-		return err
-	}
-	if _, err := r.start(ctx); err != nil {
+	// Memory left from loading would hide the cost of the lists.
+	if _, err := r.restart(ctx, syscall.SIGTERM); err != nil {
 		return err
 	}
 	for _, l := range []struct {

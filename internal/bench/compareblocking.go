@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -63,12 +62,7 @@ func (c *registryComparison) consulServers(kind, dir string) ([]*serverProcess, 
 	}}}, nil
 }
 
-func (c *registryComparison) measureBlocking(ctx context.Context, kind string) (err error) {
-	dir, err := os.MkdirTemp("", "muster-bench-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+func (c *registryComparison) measureBlocking(ctx context.Context, kind, dir string) (err error) {
 	servers, err := c.consulServers(kind, dir)
 	if err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -65,7 +65,7 @@ Each server runs alone on the first core, with its data on disk. The registry is
 }
 
 // run measures Consul and Muster in turn, and prints the medians below a heading.
-func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, measure func(ctx context.Context, kind string) error) error {
+func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, measure func(ctx context.Context, kind, dir string) error) error {
 	if err := c.prepare(cmd); err != nil {
 		return err
 	}
@@ -77,15 +77,8 @@ func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, mea
 		return usagef("--consul: %w: pass the path of a consul binary, such as conda-forge's", err)
 	}
 	c.binaries[kindConsul], c.binaries[kindMuster] = consul, c.muster
-	ctx, stop := interruptible(cmd)
-	defer stop()
-	for round := 1; round <= c.rounds; round++ {
-		for _, kind := range []string{kindConsul, kindMuster} {
-			fmt.Fprintf(c.log, "round %d/%d %s\n", round, c.rounds, kind)
-			if err := measure(ctx, kind); err != nil {
-				return fmt.Errorf("bench %s: round %d, %s: %w", cmd.Name(), round, kind, err)
-			}
-		}
+	if err := c.measureRounds(cmd, []string{kindConsul, kindMuster}, measure); err != nil {
+		return err
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s; medians of %d rounds\n\n", heading, c.rounds)
@@ -109,12 +102,7 @@ type registryServer struct {
 }
 
 // measure starts one server, runs every part once, and removes the server.
-func (c *registryComparison) measure(ctx context.Context, kind string) (err error) {
-	dir, err := os.MkdirTemp("", "muster-bench-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+func (c *registryComparison) measure(ctx context.Context, kind, dir string) (err error) {
 	transport := &http.Transport{MaxIdleConnsPerHost: c.watchers}
 	defer transport.CloseIdleConnections()
 	d := &registryServer{client: &http.Client{Transport: transport}, domain: ".svc.muster.internal"}
@@ -160,13 +148,7 @@ func newConsul(binary, dir string, core int) (*serverProcess, error) {
 	}
 	var ports [4]int
 	for i, a := range addrs {
-		_, port, err := net.SplitHostPort(a)
-		if err != nil {
-			return nil, err
-		}
-		if ports[i], err = strconv.Atoi(port); err != nil {
-			return nil, err
-		}
+		ports[i] = int(netip.MustParseAddrPort(a).Port())
 	}
 	config, err := json.Marshal(map[string]any{
 		"server": true, "bootstrap": true, "node_name": "bench", "bind_addr": "127.0.0.1", "client_addr": "127.0.0.1", "data_dir": filepath.Join(dir, "data"),
@@ -215,14 +197,13 @@ func (d *registryServer) do(ctx context.Context, method, path string, body any) 
 
 // register registers one instance, as a starting service would.
 func (d *registryServer) register(ctx context.Context, svc, id string, port int) error {
-	var err error
 	if d.consulAPI {
-		_, err = d.do(ctx, http.MethodPut, "/v1/agent/service/register", map[string]any{
+		_, err := d.do(ctx, http.MethodPut, "/v1/agent/service/register", map[string]any{
 			"Name": svc, "ID": svc + "-" + id, "Address": "10.0.0.1", "Port": port, "Tags": []string{"v2"},
 		})
 		return err
 	}
-	_, err = d.do(ctx, http.MethodPut, "/v1/services/"+svc+"/instances/"+id, map[string]any{
+	_, err := d.do(ctx, http.MethodPut, "/v1/services/"+svc+"/instances/"+id, map[string]any{
 		"endpoints": []any{map[string]any{"name": "http", "addr": "10.0.0.1", "port": port}}, "tags": []string{"v2"}, "ttl": 3600,
 	})
 	return err
@@ -233,15 +214,14 @@ func (d *registryServer) fill(ctx context.Context, n int) error {
 	const aService, aHost = 50, 50
 	svc, id, host, port := fmt.Sprintf("svc-%d", n/aService), fmt.Sprintf("i-%d", n), n/aHost, 1+n%65535
 	ip := fmt.Sprintf("10.1.%d.%d", host/250, 1+host%250)
-	var err error
 	if d.consulAPI {
-		_, err = d.do(ctx, http.MethodPut, "/v1/catalog/register", map[string]any{
+		_, err := d.do(ctx, http.MethodPut, "/v1/catalog/register", map[string]any{
 			"Node": fmt.Sprintf("h-%d", host), "Address": ip,
 			"Service": map[string]any{"Service": svc, "ID": id, "Address": ip, "Port": port, "Tags": []string{"v2"}},
 		})
 		return err
 	}
-	_, err = d.do(ctx, http.MethodPut, "/v1/services/"+svc+"/instances/"+id, map[string]any{
+	_, err := d.do(ctx, http.MethodPut, "/v1/services/"+svc+"/instances/"+id, map[string]any{
 		"endpoints": []any{map[string]any{"name": "http", "addr": ip, "port": port}}, "tags": []string{"v2"}, "node": fmt.Sprintf("h-%d", host), "lease": d.lease,
 	})
 	return err
@@ -303,12 +283,7 @@ func (d *registryServer) heap(ctx context.Context) (float64, error) {
 
 // measureDNS measures the CPU time of a DNS query.
 func (c *registryComparison) measureDNS(ctx context.Context, d *registryServer) error {
-	args := []string{"dns", "web" + d.domain, "--server", d.dns, "--server-pid", strconv.Itoa(d.pid()), "--total"}
-	// warm-up
-	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(c.queries/10, 1)))...); err != nil {
-		return err
-	}
-	res, err := c.generate(ctx, append(args, strconv.Itoa(c.queries))...)
+	res, err := c.loadDNS(ctx, d.serverProcess, "web"+d.domain, "A", c.queries)
 	if err != nil {
 		return err
 	}

@@ -4,11 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
@@ -24,6 +23,7 @@ import (
 type dnsComparison struct {
 	comparison
 	total int
+	costs dnsCosts
 }
 
 // The servers, in the order of the table's columns.
@@ -33,13 +33,15 @@ const (
 	musterDNS    = "Muster"
 )
 
+var dnsServers = []string{coreDNSFile, coreDNSCache, musterDNS}
+
 // dnsTarget is the goal for Muster's CPU time per query, as a fraction of that of CoreDNS with its
 // cache.
 const dnsTarget = 0.15
 
 func compareDNSCommand() *cobra.Command {
 	// UDP may lose packets
-	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, mayFail: 0.01}}
+	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, mayFail: 0.01}, costs: dnsCosts{}}
 	var coredns string
 	cmd := &cobra.Command{
 		Use:   "compare-dns --coredns PATH",
@@ -84,7 +86,7 @@ type dnsCost struct {
 
 // medians returns the median cost of each server, in the order of the table's columns.
 func (c dnsCosts) medians(question string, own bool) (all [3]float64) {
-	for i, kind := range []string{coreDNSFile, coreDNSCache, musterDNS} {
+	for i, kind := range dnsServers {
 		all[i] = median(c[dnsCost{question, kind, own}])
 	}
 	return all
@@ -98,27 +100,15 @@ var questions = []struct{ name, qtype string }{
 }
 
 func (c *dnsComparison) run(cmd *cobra.Command) error {
-	ctx, stop := interruptible(cmd)
-	defer stop()
-	costs := dnsCosts{}
-	for round := 1; round <= c.rounds; round++ {
-		for _, kind := range []string{coreDNSFile, coreDNSCache, musterDNS} {
-			fmt.Fprintf(c.log, "round %d/%d %s\n", round, c.rounds, kind)
-			if err := c.measure(ctx, kind, costs); err != nil {
-				return fmt.Errorf("bench compare-dns: round %d, %s: %w", round, kind, err)
-			}
-		}
+	if err := c.measureRounds(cmd, dnsServers, c.measure); err != nil {
+		return err
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "server CPU a query, µs, and outside the kernel alone; medians of %d rounds\n\n", c.rounds)
 	t := newTable(&b, c.output, "question", coreDNSFile, coreDNSCache, musterDNS, "Muster / cache", "target", "")
 	for _, q := range questions {
-		all, own := costs.medians(q.name, false), costs.medians(q.name, true)
-		verdict := "ok"
-		if all[2] > dnsTarget*all[1] {
-			verdict = "MISSED"
-		}
-		t.row(q.qtype+" "+q.name, figure(all[0]), figure(all[1]), figure(all[2]), fmt.Sprintf("%.3f", all[2]/all[1]), fmt.Sprintf("≤ %.2f", dnsTarget), verdict)
+		all, own := c.costs.medians(q.name, false), c.costs.medians(q.name, true)
+		t.row(q.qtype+" "+q.name, figure(all[0]), figure(all[1]), figure(all[2]), fmt.Sprintf("%.3f", all[2]/all[1]), fmt.Sprintf("≤ %.2f", dnsTarget), verdict(all[2] <= dnsTarget*all[1]))
 		t.row("… outside the kernel", figure(own[0]), figure(own[1]), figure(own[2]), fmt.Sprintf("%.3f", own[2]/own[1]), "", "")
 	}
 	t.end()
@@ -127,12 +117,7 @@ func (c *dnsComparison) run(cmd *cobra.Command) error {
 }
 
 // measure starts one server, measures every query, and removes the server.
-func (c *dnsComparison) measure(ctx context.Context, kind string, costs dnsCosts) (err error) {
-	dir, err := os.MkdirTemp("", "muster-bench-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+func (c *dnsComparison) measure(ctx context.Context, kind, dir string) (err error) {
 	var s *serverProcess
 	if kind == musterDNS {
 		s, err = newServer(kindMuster, c.binaries[kind], dir, c.cores.server)
@@ -155,18 +140,13 @@ func (c *dnsComparison) measure(ctx context.Context, kind string, costs dnsCosts
 		return err
 	}
 	for _, q := range questions {
-		args := []string{"dns", q.name, "--type", q.qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid()), "--total"}
-		// warm-up
-		if _, err := c.generate(ctx, append(args, strconv.Itoa(max(c.total/10, 1)))...); err != nil {
-			return err
-		}
-		res, err := c.generate(ctx, append(args, strconv.Itoa(c.total))...)
+		res, err := c.loadDNS(ctx, s, q.name, q.qtype, c.total)
 		if err != nil {
 			return err
 		}
 		for own, share := range map[bool]float64{false: 0, true: res.KernelShare} {
 			k := dnsCost{q.name, kind, own}
-			costs[k] = append(costs[k], res.ServerMicros*(1-share))
+			c.costs[k] = append(c.costs[k], res.ServerMicros*(1-share))
 		}
 	}
 	return nil
@@ -212,13 +192,10 @@ func newCoreDNS(binary, dir string, core int, cached bool) (*serverProcess, erro
 	if cached {
 		cache = "  cache 3600\n"
 	}
-	_, port, err := net.SplitHostPort(addrs[0])
-	if err != nil {
-		return nil, err
-	}
+	port := netip.MustParseAddrPort(addrs[0]).Port()
 	for name, text := range map[string]string{
 		"zone":     zone.String(),
-		"Corefile": fmt.Sprintf("muster.internal:%s {\n  bind 127.0.0.1\n%s  file %s\n}\n", port, cache, filepath.Join(dir, "zone")),
+		"Corefile": fmt.Sprintf("muster.internal:%d {\n  bind 127.0.0.1\n%s  file %s\n}\n", port, cache, filepath.Join(dir, "zone")),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			return nil, err

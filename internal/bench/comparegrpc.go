@@ -110,13 +110,6 @@ func footprint(ctx context.Context, r *run) error {
 
 	name := fmt.Sprintf("%d keys × 256 B", r.size.keys)
 	r.logStep(name)
-	restart := func() error {
-		if err := r.stop(syscall.SIGTERM); err != nil {
-			return err
-		}
-		_, err := r.start(ctx)
-		return err
-	}
 	resident := func(what string) error {
 		retry.Sleep(ctx, r.size.turn)
 		mem, err := process.MemoryOf(r.pid())
@@ -125,14 +118,17 @@ func footprint(ctx context.Context, r *run) error {
 		}
 		return err
 	}
-	if err := restart(); err != nil {
+	if _, err := r.restart(ctx, syscall.SIGTERM); err != nil {
 		return err
 	}
 	n := fmt.Sprint(r.size.keys)
 	if _, err := r.load(ctx, "grpc", "put", "--sequential-keys", "--total", n, "--key-space-size", n); err != nil {
 		return err
 	}
-	if err := errors.Join(resident("resident memory"), restart()); err != nil {
+	if err := resident("resident memory"); err != nil {
+		return err
+	}
+	if _, err := r.restart(ctx, syscall.SIGTERM); err != nil {
 		return err
 	}
 	return resident("resident memory after a restart")

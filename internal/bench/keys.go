@@ -84,16 +84,3 @@ func randomValue(size int, seed uint64) []byte {
 	}
 	return b
 }
-
-// prefixEnd returns the first key after all keys with the prefix. If there is none it returns
-// "\x00", which etcd treats as the end of the key space.
-func prefixEnd(prefix string) string {
-	b := []byte(prefix)
-	for i := len(b) - 1; i >= 0; i-- {
-		if b[i] < 0xff {
-			b[i]++
-			return string(b[:i+1])
-		}
-	}
-	return "\x00"
-}

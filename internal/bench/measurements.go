@@ -68,10 +68,7 @@ func (f measurements) rows(other string) []row {
 			r.Ratio = r.Muster / r.Other
 		}
 		if m.target > 0 {
-			r.Verdict = "ok"
-			if r.Ratio > m.target {
-				r.Verdict = "MISSED"
-			}
+			r.Verdict = verdict(r.Ratio <= m.target)
 		}
 		rows = append(rows, r)
 	}
@@ -131,22 +128,27 @@ func (f measurements) write(w io.Writer, format string, environment []string) er
 		t.row(r.Load, r.Figure+", "+r.Unit, figure(r.Other), figure(r.Muster), fmt.Sprintf("%.3f", r.Ratio), target, r.Verdict)
 	}
 	t.end()
-	if len(shares(rows)) == 0 {
-		_, err := io.WriteString(w, b.String())
-		return err
-	}
-	fmt.Fprintln(&b)
-	t = newTable(&b, format, "load", "generator / etcd", "generator / muster", "")
-	for _, s := range shares(rows) {
-		verdict := "clearly cheaper than either server"
-		if !s.ClearlyCheaper {
-			verdict = "NOT clearly cheaper: these figures may be the generator's own"
+	if all := shares(rows); len(all) > 0 {
+		fmt.Fprintln(&b)
+		t = newTable(&b, format, "load", "generator / etcd", "generator / muster", "")
+		for _, s := range all {
+			note := "clearly cheaper than either server"
+			if !s.ClearlyCheaper {
+				note = "NOT clearly cheaper: these figures may be the generator's own"
+			}
+			t.row(s.Load, fmt.Sprintf("%.2f", s.Etcd), fmt.Sprintf("%.2f", s.Muster), note)
 		}
-		t.row(s.Load, fmt.Sprintf("%.2f", s.Etcd), fmt.Sprintf("%.2f", s.Muster), verdict)
+		t.end()
 	}
-	t.end()
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+func verdict(ok bool) string {
+	if ok {
+		return "ok"
+	}
+	return "MISSED"
 }
 
 // figure formats v with at least three significant digits.

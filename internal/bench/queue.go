@@ -60,11 +60,11 @@ func (q *queueLoad) run(cmd *cobra.Command) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	ours, err := q.measureQueue(ctx)
-	if err != nil || q.etcdProgram == "" {
-		if err == nil {
-			err = q.o.print(ctx, cmd, ours)
-		}
+	if err != nil {
 		return err
+	}
+	if q.etcdProgram == "" {
+		return q.o.print(ctx, cmd, ours)
 	}
 	theirs, err := q.measureProgram(ctx, "etcd's recipe", q.etcdProgram, "-endpoints", strings.Join(q.o.addrs, ","), "-conns", strconv.Itoa(q.o.conns),
 		"-producers", strconv.Itoa(q.producers), "-consumers", strconv.Itoa(q.consumers), "-total", strconv.Itoa(q.o.total),

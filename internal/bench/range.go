@@ -5,6 +5,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/sdk"
 )
 
 const (
@@ -42,7 +44,7 @@ func (r *ranges) resolve(args []string) error {
 	case !r.explicit:
 		return usagef("--prefix and --from-key require a KEY argument")
 	case r.prefix:
-		r.rangeEnd = prefixEnd(r.key)
+		r.rangeEnd = sdk.PrefixEnd(r.key)
 	default:
 		r.rangeEnd = "\x00"
 	}
@@ -82,7 +84,7 @@ func (r *ranges) requests(seed uint64) (func(conn int) func(client int, dst []by
 			dst = append(dst, message...)
 			n := choose()
 			if pages {
-				// consecutive pages, if the limit divides the key space
+				// The pages are consecutive if the limit divides the size of the key space.
 				n = n * int(r.limit) % r.keys
 			}
 			r.set(dst[at:at+r.size], n)

@@ -34,7 +34,7 @@ type result struct {
 	ServerPIDs      []int   `json:"server_pids,omitempty"`
 	ServerResident  int64   `json:"server_resident_bytes,omitempty"`
 	ServerPeak      int64   `json:"server_peak_resident_bytes,omitempty"`
-	// peak minus initial resident memory
+	// ServerAdded is the peak resident memory minus the resident memory at the start.
 	ServerAdded int64  `json:"server_added_bytes,omitempty"`
 	Note        string `json:"note,omitempty"`
 }

@@ -42,14 +42,14 @@ func (s *serverProcess) enableTLS() error {
 // enableAuth enables authentication and creates a user that can read and write all keys.
 func (s *serverProcess) enableAuth(ctx context.Context) error {
 	everything := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte{0}, RangeEnd: []byte{0}}
-	err := callAuth(ctx, s.addr, s.access,
-		authCall{"UserAdd", &pb.AuthUserAddRequest{Name: "root", Password: benchPassword}, nil},
-		authCall{"UserGrantRole", &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}, nil},
-		authCall{"RoleAdd", &pb.AuthRoleAddRequest{Name: benchUser}, nil},
-		authCall{"RoleGrantPermission", &pb.AuthRoleGrantPermissionRequest{Name: benchUser, Perm: everything}, nil},
-		authCall{"UserAdd", &pb.AuthUserAddRequest{Name: benchUser, Password: benchPassword}, nil},
-		authCall{"UserGrantRole", &pb.AuthUserGrantRoleRequest{User: benchUser, Role: benchUser}, nil},
-		authCall{"AuthEnable", &pb.AuthEnableRequest{}, nil})
+	err := callAll(ctx, s.addr, s.access,
+		call{authMethod + "UserAdd", &pb.AuthUserAddRequest{Name: "root", Password: benchPassword}, nil},
+		call{authMethod + "UserGrantRole", &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}, nil},
+		call{authMethod + "RoleAdd", &pb.AuthRoleAddRequest{Name: benchUser}, nil},
+		call{authMethod + "RoleGrantPermission", &pb.AuthRoleGrantPermissionRequest{Name: benchUser, Perm: everything}, nil},
+		call{authMethod + "UserAdd", &pb.AuthUserAddRequest{Name: benchUser, Password: benchPassword}, nil},
+		call{authMethod + "UserGrantRole", &pb.AuthUserGrantRoleRequest{User: benchUser, Role: benchUser}, nil},
+		call{authMethod + "AuthEnable", &pb.AuthEnableRequest{}, nil})
 	if err != nil {
 		return fmt.Errorf("enable authentication on %s: %w", s.kind, err)
 	}

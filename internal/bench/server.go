@@ -15,7 +15,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/bench/h2load"
 	"github.com/musterhq/muster/internal/bench/process"
@@ -126,12 +125,7 @@ func (s *serverProcess) start(ctx context.Context) (time.Duration, error) {
 	// Ctrl-C must reach only this program, which then stops the server.
 	cmd.SysProcAttr = ownGroup()
 	began := time.Now()
-	if s.core < 0 {
-		err = cmd.Start()
-	} else {
-		err = process.StartOn(cmd, s.core)
-	}
-	if err != nil {
+	if err := startOn(cmd, s.core); err != nil {
 		return 0, fmt.Errorf("start %s: %w", s.kind, err)
 	}
 	s.cmd, s.exited = cmd, make(chan struct{})
@@ -146,15 +140,13 @@ func (s *serverProcess) start(ctx context.Context) (time.Duration, error) {
 		if err == nil {
 			return time.Since(began), nil
 		}
-		pause := time.NewTimer(2 * time.Millisecond)
 		select {
-		case <-pause.C:
+		case <-time.After(2 * time.Millisecond):
 			continue
 		case <-s.exited:
 			err = fmt.Errorf("the process exited: %w", errors.Join(s.waitErr, errors.New(s.lastLog())))
 		case <-ctx.Done():
 		}
-		pause.Stop()
 		return 0, fmt.Errorf("%s did not become ready: %w", s.kind, err)
 	}
 }
@@ -166,17 +158,7 @@ func (s *serverProcess) probe(ctx context.Context) error {
 	if s.ready != nil {
 		return s.ready(ctx)
 	}
-	c, err := h2load.Dial(ctx, s.addr, s.access)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	request, err := proto.Marshal(&pb.RangeRequest{Key: []byte("0")})
-	if err != nil {
-		return err
-	}
-	_, err = c.Call(ctx, rangeMethod, request)
-	return err
+	return callAll(ctx, s.addr, s.access, call{rangeMethod, &pb.RangeRequest{Key: []byte("0")}, nil})
 }
 
 func (s *serverProcess) logFile() string { return filepath.Join(s.dir, s.kind+".log") }
@@ -188,10 +170,7 @@ func (s *serverProcess) lastLog() string {
 		return err.Error()
 	}
 	b = bytes.TrimSpace(b)
-	if i := bytes.LastIndexByte(b, '\n'); i >= 0 {
-		b = b[i+1:]
-	}
-	return string(b)
+	return string(b[bytes.LastIndexByte(b, '\n')+1:])
 }
 
 // stopTimeout is how long stop waits before it kills the server.
@@ -207,16 +186,22 @@ func (s *serverProcess) stop(sig syscall.Signal) error {
 	if err := s.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop %s: %w", s.kind, err)
 	}
-	t := time.NewTimer(stopTimeout)
-	defer t.Stop()
 	select {
 	case <-s.exited:
 		return nil
-	case <-t.C:
+	case <-time.After(stopTimeout):
 		_ = s.cmd.Process.Kill()
 		<-s.exited
 		return fmt.Errorf("stop %s: still running %v after %v; killed", s.kind, stopTimeout, sig)
 	}
+}
+
+// restart stops the server with sig and returns the time that it takes to start again.
+func (s *serverProcess) restart(ctx context.Context, sig syscall.Signal) (time.Duration, error) {
+	if err := s.stop(sig); err != nil {
+		return 0, err
+	}
+	return s.start(ctx)
 }
 
 // remove kills the server and deletes its directory.
@@ -237,4 +222,12 @@ func pin() pinning {
 		return pinning{-1, -1}
 	}
 	return pinning{cores[0], cores[1]}
+}
+
+// startOn starts cmd pinned to core, or unpinned if core is negative.
+func startOn(cmd *exec.Cmd, core int) error {
+	if core < 0 {
+		return cmd.Start()
+	}
+	return process.StartOn(cmd, core)
 }

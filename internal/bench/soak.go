@@ -13,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/bench/h2load"
 	"github.com/musterhq/muster/internal/bench/process"
@@ -136,26 +135,22 @@ func (s *soak) run(cmd *cobra.Command) (err error) {
 	cfg.Next, cfg.Begin, cfg.End = s.requests(), m.begin, m.end
 	loading, unload := context.WithCancel(ctx)
 	defer unload()
-	type ended struct {
-		report h2load.Report
-		err    error
-	}
-	end := make(chan ended, 1)
+	var report h2load.Report
+	var loadErr error
 	done := make(chan struct{})
 	go func() {
-		r, err := h2load.Run(loading, cfg)
-		end <- ended{r, err}
-		close(done)
+		defer close(done)
+		report, loadErr = h2load.Run(loading, cfg)
 	}()
 	p := newProgress(cmd.ErrOrStderr(), "soak-memory", &s.options)
 	seen, err := s.observe(ctx, server, done, p)
 	p.clear()
 	unload()
-	e := <-end
-	if err = errors.Join(err, e.err); err != nil && ctx.Err() == nil {
+	<-done
+	if err = errors.Join(err, loadErr); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("bench soak-memory: %w", err)
 	}
-	load := m.result("soak-memory", &e.report)
+	load := m.result("soak-memory", &report)
 	load.Connections, load.Clients, load.Interrupted = s.conns, s.clients, ctx.Err() != nil
 	r := seen.report(load)
 	if err := r.write(cmd.OutOrStdout(), s.output); err != nil {
@@ -224,25 +219,14 @@ func (s *soak) observe(ctx context.Context, server *serverProcess, done <-chan s
 
 // compact compacts all but the last s.keep revisions and returns the current revision.
 func (s *soak) compact(ctx context.Context, c *h2load.Client) (int64, error) {
-	request, err := proto.Marshal(&pb.RangeRequest{Key: []byte("0"), Serializable: true, CountOnly: true})
-	if err != nil {
-		return 0, err
-	}
-	reply, err := c.Call(ctx, rangeMethod, request)
-	if err != nil {
-		return 0, err
-	}
 	var now pb.RangeResponse
-	if err := proto.Unmarshal(reply, &now); err != nil {
+	current := call{rangeMethod, &pb.RangeRequest{Key: []byte("0"), Serializable: true, CountOnly: true}, &now}
+	if err := current.do(ctx, c); err != nil {
 		return 0, err
 	}
 	rev := now.GetHeader().GetRevision()
 	if rev <= s.keep {
 		return rev, nil
 	}
-	if request, err = proto.Marshal(&pb.CompactionRequest{Revision: rev - s.keep}); err != nil {
-		return 0, err
-	}
-	_, err = c.Call(ctx, compactMethod, request)
-	return rev, err
+	return rev, call{compactMethod, &pb.CompactionRequest{Revision: rev - s.keep}, nil}.do(ctx, c)
 }

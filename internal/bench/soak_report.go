@@ -102,12 +102,6 @@ func (r *soakReport) write(w io.Writer, format string) error {
 	if err := r.Load.write(w, format); err != nil {
 		return err
 	}
-	verdict := func(ok bool) string {
-		if ok {
-			return "ok"
-		}
-		return "MISSED"
-	}
 	_, err := fmt.Fprintf(w, `memory:            %.1f MiB resident, %.1f at most; %.1f live in %d keys
   closest to limit: %.1f MiB below %d × live (%.1f) + %d MiB, after %.0f s: %s
 log syncs:         beside %d checkpoints: %d, p50 %.2f ms, p99 %.2f, max ≤ %.0f; p99 at most %v: %s
@@ -115,12 +109,12 @@ log syncs:         beside %d checkpoints: %d, p50 %.2f ms, p99 %.2f, max ≤ %.0
 `,
 		mebi(r.Resident), mebi(r.Peak), mebi(r.Live), r.Keys,
 		-mebi(r.Worst), timesLive, mebi(r.WorstLive), headroom>>20, r.WorstAt, verdict(r.MemoryOK),
-		r.Checkpoints, r.Beside.Count, r.Beside.P50, r.Beside.P99, r.Beside.Most, syncP99Limit, r.syncVerdict(verdict),
+		r.Checkpoints, r.Beside.Count, r.Beside.P50, r.Beside.P99, r.Beside.Most, syncP99Limit, r.syncVerdict(),
 		r.Otherwise.Count, r.Otherwise.P50, r.Otherwise.P99, r.Otherwise.Most)
 	return err
 }
 
-func (r *soakReport) syncVerdict(verdict func(bool) string) string {
+func (r *soakReport) syncVerdict() string {
 	if r.Checkpoints == 0 {
 		return "unknown, there was no checkpoint: use a longer --duration"
 	}

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -115,10 +116,7 @@ func (f *fanout) wait(ctx context.Context, counter *atomic.Int64, n int64, broke
 		case <-ctx.Done():
 			return ctx.Err()
 		case err := <-broken:
-			if err == nil {
-				err = ctx.Err()
-			}
-			return err
+			return cmp.Or(err, ctx.Err())
 		case <-f.woken:
 		case <-t.C:
 			if counter.Load() == before {
@@ -139,15 +137,13 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 	}
 	watching, unwatch := context.WithCancel(ctx)
 	defer unwatch()
-	type ended struct {
-		report h2load.Report
-		err    error
-	}
-	end, broken := make(chan ended, 1), make(chan error, 1)
+	var report h2load.Report
+	var loadErr error
+	end, broken := make(chan struct{}), make(chan error, 1)
 	go func() {
-		r, err := h2load.Run(watching, w.watching(o, f))
-		broken <- err
-		end <- ended{r, err}
+		defer close(end)
+		report, loadErr = h2load.Run(watching, w.watching(o, f))
+		broken <- loadErr
 	}()
 	m, err := newMeter(o)
 	if err != nil {
@@ -156,12 +152,10 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 		return err
 	}
 	p := newProgress(cmd.ErrOrStderr(), "watch", o)
-	err = f.wait(ctx, &f.created, int64(w.watchers), broken)
-	if err != nil {
-		err = fmt.Errorf("open watchers: %w", err)
-	}
 	var elapsed time.Duration
-	if err == nil {
+	if err = f.wait(ctx, &f.created, int64(w.watchers), broken); err != nil {
+		err = fmt.Errorf("open watchers: %w", err)
+	} else {
 		m.begin()
 		began := time.Now()
 		err = w.put(ctx, o, f, broken, p)
@@ -170,14 +164,14 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 	}
 	p.clear()
 	unwatch()
-	e := <-end
-	if err = errors.Join(err, e.err); ctx.Err() != nil {
+	<-end
+	if err = errors.Join(err, loadErr); ctx.Err() != nil {
 		err = nil // Ctrl-C
 	}
 	if f.delivered.Load() == 0 && err != nil {
 		return err
 	}
-	r := &h2load.Report{Done: uint64(f.delivered.Load()), Errors: e.report.Errors, Bytes: e.report.Bytes, Elapsed: elapsed}
+	r := &h2load.Report{Done: uint64(f.delivered.Load()), Errors: report.Errors, Bytes: report.Bytes, Elapsed: elapsed}
 	for _, h := range f.latency {
 		r.Latency.Merge(h)
 	}
@@ -293,33 +287,29 @@ func (f *fanout) receive(msg []byte, latency *histogram.Histogram, now time.Dura
 // stamp returns the time at which an event's put was sent.
 func stamp(event []byte) (time.Duration, bool) {
 	const fieldKV, fieldValue = 2, 5
-	kv, ok := bytesField(event, fieldKV)
-	if !ok {
-		return 0, false
-	}
-	value, ok := bytesField(kv, fieldValue)
-	if !ok || len(value) < stampSize {
+	value := bytesField(bytesField(event, fieldKV), fieldValue)
+	if len(value) < stampSize {
 		return 0, false
 	}
 	return time.Duration(binary.BigEndian.Uint64(value)), true
 }
 
-// bytesField returns the first length-delimited field of msg with the given number.
-func bytesField(msg []byte, want protowire.Number) ([]byte, bool) {
+// bytesField returns the first length-delimited field of msg with the given number, or nil.
+func bytesField(msg []byte, want protowire.Number) []byte {
 	for len(msg) > 0 {
 		num, typ, n := protowire.ConsumeTag(msg)
 		if n < 0 {
-			return nil, false
+			return nil
 		}
 		msg = msg[n:]
 		if num == want && typ == protowire.BytesType {
-			b, n := protowire.ConsumeBytes(msg)
-			return b, n >= 0
+			b, _ := protowire.ConsumeBytes(msg)
+			return b
 		}
 		if n = protowire.ConsumeFieldValue(num, typ, msg); n < 0 {
-			return nil, false
+			return nil
 		}
 		msg = msg[n:]
 	}
-	return nil, false
+	return nil
 }

@@ -20,6 +20,7 @@ type Bug string
 // Bugs that the simulator finds. Numbers refer to etcd issues and pull requests.
 const (
 	// Durability.
+
 	SkipSync Bug = "skip-sync" // the log acknowledges writes without syncing
 	// a follower acknowledges entries before they are durable (14370, ZOOKEEPER-4646)
 	AckBeforeDurable Bug = "ack-before-durable"
@@ -44,6 +45,7 @@ const (
 	RotInLog        Bug = "rot-in-log" // a log batch's checksum is not verified
 
 	// Acknowledgement.
+
 	AckBeforeCommit Bug = "ack-before-commit" // the leader responds as soon as it has proposed
 	// a command that may be in a log is reported as rejected
 	TellRefused      Bug = "tell-refused"
@@ -54,6 +56,7 @@ const (
 	ReplacedAcked Bug = "replaced-acked"
 
 	// Reads.
+
 	NoReadBarrier Bug = "no-read-barrier" // a linearizable read skips the read barrier
 	// a sole voter confirms reads before its term's first entry
 	ReadBeforeTerm Bug = "read-before-term"
@@ -65,6 +68,7 @@ const (
 	RestoreEarly Bug = "restore-early" // a checkpoint counts as applied before it is loaded
 
 	// Membership.
+
 	LearnerVotes   Bug = "learner-votes"   // a learner is added to raft as a voter
 	LearnerReads   Bug = "learner-reads"   // a learner skips the read barrier
 	PromoteUnready Bug = "promote-unready" // a learner is promoted before it has caught up
@@ -115,6 +119,7 @@ const (
 	SoloEarly Bug = "solo-early"
 
 	// State.
+
 	// a checkpoint claims one entry more than it holds (13766)
 	IndexAhead Bug = "index-ahead"
 	// a checkpoint's index is one too low, so an entry is applied twice (14685)
@@ -143,6 +148,7 @@ const (
 	AccessForgotten Bug = "access-forgotten"
 
 	// Watches.
+
 	CatchUpGap Bug = "catch-up-gap" // catch-up begins one revision late
 	// events between the end of catch-up and live delivery are lost
 	JoinGap Bug = "join-gap"
@@ -160,6 +166,7 @@ const (
 	CancelEarly Bug = "cancel-early"
 
 	// Leases.
+
 	// a renewal succeeds although the expiry is in the log (20590)
 	RenewExpiring    Bug = "renew-expiring"
 	RenewUnconfirmed Bug = "renew-unconfirmed" // a deposed leader keeps renewing leases

@@ -1,6 +1,7 @@
 package dnsload
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -63,18 +64,12 @@ func (cfg *Config) setDefaults() error {
 	if cfg.Total <= 0 && cfg.Duration <= 0 {
 		return errors.New("dnsload: Total or Duration is required")
 	}
-	if cfg.Connections == 0 {
-		cfg.Connections = 4
-	}
-	if cfg.Window == 0 {
-		cfg.Window = 32
-	}
+	cfg.Connections = cmp.Or(cfg.Connections, 4)
+	cfg.Window = cmp.Or(cfg.Window, 32)
 	if cfg.Connections < 0 || cfg.Window < 0 || cfg.Window > maxWindow {
 		return fmt.Errorf("dnsload: %d connections with a window of %d: use at least 1, and a window up to %d", cfg.Connections, cfg.Window, maxWindow)
 	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = time.Second
-	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, time.Second)
 	if len(cfg.Types) == 0 {
 		cfg.Types = []uint16{dns.TypeA}
 	}

@@ -1,9 +1,11 @@
 package h2load
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -11,8 +13,6 @@ import (
 
 	"github.com/musterhq/muster/internal/bench/histogram"
 )
-
-var errUnsupported = errors.ErrUnsupported
 
 // maxMessage is the size limit of a parsed reply.
 const maxMessage = 1 << 30
@@ -71,9 +71,7 @@ func (cfg *Config) setDefaults() error {
 		return errors.New("h2load: no server: give at least one host:port")
 	}
 	cfg.Conns = max(cfg.Conns, 1)
-	if cfg.Clients == 0 {
-		cfg.Clients = cfg.Conns
-	}
+	cfg.Clients = cmp.Or(cfg.Clients, cfg.Conns)
 	if cfg.Clients < cfg.Conns {
 		return fmt.Errorf("h2load: %d clients can't use %d connections: use at least one client per connection", cfg.Clients, cfg.Conns)
 	}
@@ -86,9 +84,7 @@ func (cfg *Config) setDefaults() error {
 	if cfg.Rate < 0 || cfg.Timeout < 0 {
 		return errors.New("h2load: Rate and Timeout must not be negative")
 	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = 30 * time.Second
-	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, 30*time.Second)
 	return nil
 }
 
@@ -114,15 +110,10 @@ func (r *Report) Failed() (n uint64) {
 
 // FirstError returns the most frequent error message, or "" if there is none.
 func (r *Report) FirstError() string {
-	var names []string
-	for name := range r.Errors {
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int { return int(r.Errors[b]) - int(r.Errors[a]) })
-	if len(names) == 0 {
+	if len(r.Errors) == 0 {
 		return ""
 	}
-	return names[0]
+	return slices.MaxFunc(slices.Collect(maps.Keys(r.Errors)), func(a, b string) int { return cmp.Compare(r.Errors[a], r.Errors[b]) })
 }
 
 // PerSecond returns the rate of successful calls.

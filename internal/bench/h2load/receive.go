@@ -2,6 +2,7 @@ package h2load
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
@@ -196,7 +197,7 @@ func (s *session) messages(sl *slot, p []byte, now time.Duration) error {
 	for len(p) >= messagePrefix {
 		n := int(binary.BigEndian.Uint32(p[1:]))
 		if p[0] != 0 {
-			return fmt.Errorf("the server sent a compressed message: %w", errUnsupported)
+			return fmt.Errorf("the server sent a compressed message: %w", errors.ErrUnsupported)
 		}
 		if n > maxMessage {
 			return protocolError("a message of %d bytes", n)

@@ -1,6 +1,7 @@
 package h2load
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"time"
 )
@@ -41,8 +43,8 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 			}
 		}
 	}()
-	if err := errors.Join(errs...); err != nil {
-		return Report{}, firstOf(errs)
+	if err := firstOf(errs); err != nil {
+		return Report{}, err
 	}
 
 	if cfg.Begin != nil {
@@ -76,20 +78,11 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 // firstOf returns the first non-nil error, annotated with the number of failed connections if there
 // are several.
 func firstOf(errs []error) error {
-	var first error
-	n := 0
-	for _, err := range errs {
-		if err != nil && first == nil {
-			first = err
-		}
-		if err != nil {
-			n++
-		}
+	failed := slices.DeleteFunc(slices.Clone(errs), func(err error) bool { return err == nil })
+	if len(failed) > 1 {
+		return fmt.Errorf("%d of %d connections failed, the first: %w", len(failed), len(errs), failed[0])
 	}
-	if n > 1 {
-		return fmt.Errorf("%d of %d connections failed, the first: %w", n, len(errs), first)
-	}
-	return first
+	return cmp.Or(failed...)
 }
 
 func (cfg *Config) durationOrForever() time.Duration {
@@ -161,7 +154,7 @@ func secure(ctx context.Context, conn net.Conn, t *tls.Config) (net.Conn, error)
 	t = t.Clone()
 	t.NextProtos = []string{"h2"}
 	if t.ServerName == "" {
-		// a connected address always parses
+		// The address of a connected socket always parses.
 		t.ServerName, _, _ = net.SplitHostPort(conn.RemoteAddr().String())
 	}
 	c := tls.Client(conn, t)

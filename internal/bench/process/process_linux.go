@@ -49,7 +49,7 @@ func Ticks(pid int) (user, kernel uint64, err error) {
 func WakeUps(pid int) (total int64, err error) {
 	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	for _, thread := range threads {
-		// the thread may have exited
+		// The read fails if the thread has exited.
 		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/status", pid, thread.Name()))
 		_, count, _ := strings.Cut(string(status), "\nvoluntary_ctxt_switches:")
 		var n int64

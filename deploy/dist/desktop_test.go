@@ -19,7 +19,7 @@ func TestDesktopArchivesAreReproducible(t *testing.T) {
 		var made [2][]byte
 		for i := range made {
 			dir := t.TempDir()
-			if err := r.writeForLaptops(dir, binary); err != nil {
+			if err := r.writeDesktop(dir, binary); err != nil {
 				t.Fatal(err)
 			}
 			path := only(t, dir, file)

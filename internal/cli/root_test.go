@@ -110,10 +110,10 @@ func TestCtlSupportsV2AndV3Syntax(t *testing.T) {
 		{"etcdctl", "ETCDCTL_API=", "--help", "compaction"},
 		{"etcdctl", "ETCDCTL_API=2", "--api 3 --help", "compaction"},
 		{"etcdctl", "ETCDCTL_API=3", "--endpoints a:1 -o json --api=2 --help", "exec-watch"},
-		{"etcdctl", "ETCDCTL_API=3", "get k --api 2", "2 must stand before the command"},
+		{"etcdctl", "ETCDCTL_API=3", "get k --api 2", "2 must come before the command"},
 		{"muster", "MUSTERCTL_API=2", "ctl --version", "API version: 2"},
 		{"muster", "ETCDCTL_API=3", "ctl --api 2 --help", "muster ctl --api 2 set"},
-		{"muster", "ETCDCTL_API=4", "ctl get k", "there are 2 and 3"},
+		{"muster", "ETCDCTL_API=4", "ctl get k", "the versions are 2 and 3"},
 		{"muster", "ETCDCTL_API=2", "version", "muster Version"},
 	} {
 		if out, _ := command(t, c.name, []string{c.env}, strings.Fields(c.args)...).CombinedOutput(); !strings.Contains(string(out), c.says) {

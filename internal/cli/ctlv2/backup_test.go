@@ -54,7 +54,7 @@ func TestBackupContainsAllAcknowledgedWrites(t *testing.T) {
 	if out, code := run(t, "", "backup", "--data-dir", data, "--backup-dir", copied); code != exitError || !strings.Contains(out, "not empty") {
 		t.Errorf("into an existing directory: exit %d, %s", code, out)
 	}
-	if out, code := run(t, "", "backup", "--data-dir", dir, "--backup-dir", copied+"2"); code != exitError || !strings.Contains(out, "no member's data directory") {
+	if out, code := run(t, "", "backup", "--data-dir", dir, "--backup-dir", copied+"2"); code != exitError || !strings.Contains(out, "not a member's data directory") {
 		t.Errorf("of something else: exit %d, %s", code, out)
 	}
 }

@@ -62,7 +62,7 @@ func TestErrorsIncludeARemedy(t *testing.T) {
 		"choose another --dir":          {"init"},
 		"is not a valid directory name": {"issue", "client", "../anne"},
 		"give at least 1":               {"issue", "client", "anne", "--years", "0"},
-		"there is no PEM":               {"revoke", filepath.Join(dir, "empty")},
+		"no PEM certificate":            {"revoke", filepath.Join(dir, "empty")},
 		"without https:// or a port":    {"issue", "member", "m1", "m1.example.com", "https://10.0.0.1:2380"},
 		"requires at least 2 arg(s)":    {"issue", "member", "m1"},
 	} {

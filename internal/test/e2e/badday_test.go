@@ -69,7 +69,7 @@ func TestServerUsageErrorsSuggestRemedy(t *testing.T) {
 		{"no port", []string{"--listen-peer-urls=http://127.0.0.1"}, []string{"--listen-peer-urls", "no port", "http://host:port"}},
 		{"no URL", []string{"--advertise-client-urls=127.0.0.1:1"}, []string{"--advertise-client-urls", "http://host:port"}},
 		{"a name to listen on", []string{"--listen-client-urls=http://example.org:1"}, []string{"--listen-client-urls", "IP address"}},
-		{"clients and peers on one port", []string{"--listen-client-urls=http://127.0.0.1:1", "--listen-peer-urls=http://127.0.0.1:1", "--initial-advertise-peer-urls=http://127.0.0.1:1"}, []string{"--listen-peer-urls", "port each"}},
+		{"clients and peers on one port", []string{"--listen-client-urls=http://127.0.0.1:1", "--listen-peer-urls=http://127.0.0.1:1", "--initial-advertise-peer-urls=http://127.0.0.1:1"}, []string{"--listen-peer-urls", "separate ports"}},
 		{"election sooner than heartbeats", []string{"--election-timeout=100"}, []string{"--election-timeout", "--heartbeat-interval"}},
 		{"a file that isn't there", []string{"--config-file=/nonexistent.yaml"}, []string{"--config-file", "no such file"}},
 		{"a file that is no YAML", []string{"--config-file=" + writeFile(t, "c.yaml", "name: [\n")}, []string{"--config-file", "c.yaml"}},

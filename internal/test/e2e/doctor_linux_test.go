@@ -80,7 +80,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 			m2.Kill()
 			m3.Kill()
 			return func(t *testing.T) { m2.Launch(t); m3.Launch(t); m2.AwaitReady(t); m3.AwaitReady(t) }
-		}, []string{"There is no quorum", "m2 and m3 don't", "Start them"}},
+		}, []string{"There is no quorum", "m2 and m3 are not", "Start them"}},
 		{"a slow disk", func(t *testing.T) func(*testing.T) {
 			const syncs = "fsync,fdatasync"
 			strace := start(t, program.NewOutput(), "", nil, requireTool(t, "strace", "strace"),
@@ -98,7 +98,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-		}, []string{"The disk of m3 is full", "Make room"}},
+		}, []string{"The disk of m3 is full", "Free space"}},
 		{"the quota is near", func(t *testing.T) func(*testing.T) {
 			for i := range 17 {
 				put(t, cl, fmt.Sprint("large/", i), strings.Repeat("x", 100_000))
@@ -111,7 +111,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		{"a wrong client URL", func(t *testing.T) func(*testing.T) {
 			restart(t, m2, "--advertise-client-urls=http://"+m3.Client)
 			return func(t *testing.T) { restart(t, m2) }
-		}, []string{"m2 runs, but doesn't answer at the client URL that it tells everybody, http://" + m3.Client + ": m3 does", "--advertise-client-urls"}},
+		}, []string{"m2 is running, but does not answer at its advertised client URL, http://" + m3.Client + ": m3 answers there", "--advertise-client-urls"}},
 		{"a clock that is off", func(t *testing.T) func(*testing.T) {
 			restart(t, m2, "--advertise-client-urls=http://"+startSkewProxy(t, m2.Client))
 			return func(t *testing.T) { restart(t, m2) }
@@ -132,7 +132,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		heal := c.ail(t)
 		awaitDoctorOutput(t, args, c.wants...)
 		heal(t)
-		awaitDoctorOutput(t, args, "All is well: 3 members serve")
+		awaitDoctorOutput(t, args, "All is well: 3 members are serving")
 		if t.Failed() {
 			t.Fatalf("that was %s", c.name)
 		}

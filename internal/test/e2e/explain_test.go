@@ -201,7 +201,7 @@ func TestExplainReportsMemberDowntime(t *testing.T) {
 	incident{t, m2, m1}.ctl("put", "k", "v")
 	holder := i.hold("job", "4")
 	m3.Stop(t)
-	i.says("explain lock job", "lease expired…had used member m3, which was away…Timeline…Member m3 stopped answering…Limits…Member m3 did not answer")
+	i.says("explain lock job", "lease expired…had used member m3, which was unreachable…Timeline…Member m3 stopped answering…Limits…Member m3 did not answer")
 	i.answers("overview", "trouble.down…m3 is down…remedy.down")
 	i.answers("top", "missing.unreachable")
 	holder.Kill()

@@ -168,7 +168,7 @@ func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	second.Start(t)
-	requireStartFails(t, copied, 1, "runs already", "http://"+second.Peer, copied.Dir)
+	requireStartFails(t, copied, 1, "already running", "http://"+second.Peer, copied.Dir)
 	// Once the original is gone, a complete copy counts as a moved member. It logs how to update
 	// its address on the other members.
 	second.Kill()
@@ -198,7 +198,7 @@ func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 		{"--initial-cluster=m1=http://" + cluster.Peer + ",m2=http://" + own.Peer},
 	} {
 		own.Args = flags
-		requireStartFails(t, own, 1, "another one", own.Dir, "http://"+cluster.Peer, "delete the data directory")
+		requireStartFails(t, own, 1, "another cluster", own.Dir, "http://"+cluster.Peer, "delete the data directory")
 	}
 	own.Args = nil
 	own.Start(t)

@@ -58,7 +58,7 @@ func TestImportEtcdDataDirectory(t *testing.T) {
 			m := newMember(t, "m1")
 			flags := []string{"--data-dir=" + m.Dir, "--name=m1", "--initial-advertise-peer-urls=http://" + m.Peer}
 			r := runProgram(t, nil, "", muster, append([]string{"import", unpackEtcd(t, file)}, flags...)...)
-			if r.code != 0 || !strings.Contains(r.stdout, "goes on at revision 15\n") {
+			if r.code != 0 || !strings.Contains(r.stdout, "continues at revision 15\n") {
 				t.Fatalf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 			}
 			m.Start(t)
@@ -86,5 +86,5 @@ func TestImportEtcdDataDirectory(t *testing.T) {
 			}
 		})
 	}
-	requireRefusal(t, runProgram(t, nil, "", muster, "import", t.TempDir(), "--data-dir="+t.TempDir()), 1, "no data directory of etcd", "member")
+	requireRefusal(t, runProgram(t, nil, "", muster, "import", t.TempDir(), "--data-dir="+t.TempDir()), 1, "not an etcd data directory", "member")
 }

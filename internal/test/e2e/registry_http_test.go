@@ -275,7 +275,7 @@ func TestTrapTwoSourcesOfTruth(t *testing.T) {
 	a.want(t, 204, "DELETE", "/v1/services/web/instances/web-1/override", "")
 	status("PASSING")
 	a.want(t, 404, "PUT", "/v1/services/web/instances/web-9/drain", "", "not registered")
-	a.want(t, 400, "PUT", "/v1/services/web/instances/web-1/override", `{}`, "give drain, maintenance or a weight")
+	a.want(t, 400, "PUT", "/v1/services/web/instances/web-1/override", `{}`, "specify drain, maintenance or a weight")
 	if r, err := connect(t, m.Client).Leases(within(t, waitTimeout)); err != nil || len(r.Leases) != 2 {
 		t.Errorf("%d leases, want the agent's and the one that records who ended the last override: %v", len(r.Leases), err)
 	}
@@ -334,12 +334,12 @@ func TestDrainWaitReturnsAfterPropagation(t *testing.T) {
 
 	c.Members[1].Kill()
 	r := ctl("service", "drain", "web.shop/web-2", "--wait=1s")
-	if r.code == 0 || !strings.Contains(r.stderr, "heard of by member "+c.Members[1].Name) {
+	if r.code == 0 || !strings.Contains(r.stderr, "has not yet reached member "+c.Members[1].Name) {
 		t.Errorf("with a member gone: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 	// Imitate the liveness probe of the 0.1.0 DNS server, which does not support drains.
 	get(t, connect(t, c.Members[0].Client), "/muster/v1/")
-	if r := ctl("service", "drain", "web.shop/web-2", "--wait=1s"); r.code == 0 || !strings.Contains(r.stderr, "a program of commit 879c6ff") {
+	if r := ctl("service", "drain", "web.shop/web-2", "--wait=1s"); r.code == 0 || !strings.Contains(r.stderr, "a client of release 0.1.0") {
 		t.Errorf("with a program of the first release: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }

@@ -55,7 +55,7 @@ func TestUnreadyMemberReportsReason(t *testing.T) {
 	first.Args, second.Args = []string{list, "--listen-metrics-urls=http://" + metrics}, []string{list}
 	first.Launch(t)
 	eventually(t, "it looks for its cluster", func() bool { return strings.Contains(first.Log(), "looking for the cluster") })
-	requireAnswers(t, first.Client, "looks for its cluster")
+	requireAnswers(t, first.Client, "looking for the cluster")
 	if code, text := probe(t, metrics, "/health"); code != http.StatusServiceUnavailable || !strings.Contains(text, second.Peer) {
 		t.Errorf("on the port for metrics: %d %q", code, text)
 	}

@@ -111,11 +111,11 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 		who, told, logged string
 		flags             []string
 	}{
-		{"nobody", "lets nobody in without a certificate", "client certificate authentication failed", []string{"--cacert", d.path("ca.crt")}},
+		{"nobody", "requires a client certificate", "client certificate authentication failed", []string{"--cacert", d.path("ca.crt")}},
 		{"a revoked certificate", "it is revoked", "certificate is revoked: CN=bob", d.ctl("bob")},
 		{"an expired certificate", "expired: renew it", "certificate has expired", d.ctl("carl")},
-		{"a foreign certificate", "doesn't know the authority", "foreign authority", append(foreign.ctl("anne"), "--cacert", d.path("ca.crt"))},
-		{"a foreign member", "give that one with --cacert", "", foreign.ctl("anne")},
+		{"a foreign certificate", "does not trust the CA", "is from an untrusted CA", append(foreign.ctl("anne"), "--cacert", d.path("ca.crt"))},
+		{"a foreign member", "give the CA's certificate with --cacert", "", foreign.ctl("anne")},
 	} {
 		t.Run(w.who, func(t *testing.T) {
 			t.Parallel() // each case retries until its timeout
@@ -264,7 +264,7 @@ func TestExposedInsecureMemberDoesNotStart(t *testing.T) {
 	m.Stop(t)
 	m.process = start(t, m.out, "", nil, muster, flags(m)...)
 	m.AwaitReady(t)
-	if !strings.Contains(m.Log(), "a new cluster would be refused with these settings") {
+	if !strings.Contains(m.Log(), "these settings would be rejected for a new cluster") {
 		t.Error("the member restarted without a warning")
 	}
 }

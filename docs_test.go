@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Pages for contributors send newcomers to files: these exist.
+// Every path named in the contributor documentation must exist.
 func TestPagesForContributorsNamePathsThatExist(t *testing.T) {
 	path := regexp.MustCompile("`((?:core|sdk|recipes|discovery|dnsserver|registrar|cmd|internal|examples|docs)(?:/[a-z0-9_.-]+)+)`")
 	named := 0
@@ -25,8 +25,8 @@ func TestPagesForContributorsNamePathsThatExist(t *testing.T) {
 	}
 }
 
-// A figure that is measured anew changes in one place and would stay as it was in the other.
-func TestTheReadmesFiguresAreThoseOfTheMeasurements(t *testing.T) {
+// The README repeats figures from the measurements page, so both must be updated together.
+func TestReadmeFiguresMatchMeasurements(t *testing.T) {
 	_, figures, ok := strings.Cut(read(t, "README.md"), "\n## Figures\n")
 	figures, _, end := strings.Cut(figures, "\n[All measurements]")
 	if !ok || !end {

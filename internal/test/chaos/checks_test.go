@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// at makes an operation that took from one millisecond to another.
+// at returns o with the given start and end times, in milliseconds.
 func at(from, to int, o op) op {
 	o.client = "c"
 	o.called, o.returned = time.Duration(from)*time.Millisecond, time.Duration(to)*time.Millisecond
 	return o
 }
 
-// TestTheChecksSeeWhatIsWrong gives them answers that a store must not give.
-func TestTheChecksSeeWhatIsWrong(t *testing.T) {
+// The checkers must reject responses that a correct store cannot give.
+func TestChecksDetectInvalidResponses(t *testing.T) {
 	const k, l = registers + "0/0", registers + "1/0"
 	// a at 2, b at 3, deleted at 4, c at 5 with d under another key at 6.
 	events := []event{
@@ -37,8 +37,8 @@ func TestTheChecksSeeWhatIsWrong(t *testing.T) {
 	tests := []struct {
 		name      string
 		ops       []op
-		wrong     string // kind of check; empty for nothing
-		porcupine bool   // sees it by itself
+		wrong     string // the check that must fail, if any
+		porcupine bool   // porcupine alone detects it
 	}{
 		{"nothing", good, "", false},
 		{"a write of unknown outcome that was read before it ended", with(at(15, 16, op{kind: opGet, key: k, rev: 5, found: reading{"c", 5}})), "", false},
@@ -71,7 +71,7 @@ func TestTheChecksSeeWhatIsWrong(t *testing.T) {
 	}
 }
 
-func TestWatchersSeeWhatIsWrong(t *testing.T) {
+func TestWatchersDetectInvalidEvents(t *testing.T) {
 	one := event{rev: 2, key: "a", value: "1", create: 2, version: 1}
 	two := event{rev: 3, key: "a", value: "2", create: 2, version: 2}
 	other := event{rev: 3, key: "b", value: "2", create: 3, version: 1}

@@ -24,26 +24,26 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// patience is for what takes a second at most on a machine with nothing else to
-// do. Long runs have more: the machine may have worse hours.
-func patience() time.Duration {
+// waitTimeout returns the timeout for steps that take at most a second on an idle machine. It is
+// larger for long runs, which are more likely to meet heavy load.
+func waitTimeout() time.Duration {
 	if *stormTime > 0 || *killCount > 0 || *registryFlag > 0 {
 		return 5 * time.Minute
 	}
 	return time.Minute
 }
 
-// host is where a member lives.
+// A host is the environment in which a member runs.
 type host struct {
 	ip   string
-	wrap []string // what comes before its command line
-	dir  string   // its data directory; empty for one on disk
-	args []string // further ones of its command line
-	// offset is of its monotonic and boot-time clocks.
+	wrap []string // command line prefix
+	dir  string   // data directory; empty for the default on disk
+	args []string // extra arguments
+	// offset shifts the monotonic and boot-time clocks.
 	offset time.Duration
 }
 
-// loopback is n members on free ports of this machine.
+// loopback returns n hosts that use free loopback ports.
 func loopback(n int) []host {
 	h := make([]host, n)
 	for i := range h {
@@ -52,7 +52,7 @@ func loopback(n int) []host {
 	return h
 }
 
-// cluster is members that know each other. ctx ends with the first failure.
+// A cluster is a set of supervised members. Its ctx is canceled at the first failure.
 type cluster struct {
 	t       *testing.T
 	ctx     context.Context
@@ -68,7 +68,7 @@ type cluster struct {
 	}
 }
 
-// startCluster founds a cluster and returns once all members are ready.
+// startCluster bootstraps a cluster and waits until all members are ready.
 func startCluster(t *testing.T, hosts []host) *cluster {
 	t.Helper()
 	home, err := os.MkdirTemp("", "muster-chaos-") //nolint:usetesting // it is kept if the test fails
@@ -81,7 +81,7 @@ func startCluster(t *testing.T, hosts []host) *cluster {
 	}}}
 	c.ctx, c.cancel = context.WithCancelCause(t.Context())
 	t.Cleanup(c.close)
-	c.heedInterrupts()
+	c.handleInterrupts()
 	var initial []string
 	for i, h := range hosts {
 		m := &member{cluster: c, name: fmt.Sprintf("m%d", i+1), dir: h.dir, wrap: h.wrap, args: h.args, out: program.NewOutput()}
@@ -102,8 +102,8 @@ func startCluster(t *testing.T, hosts []host) *cluster {
 	return c
 }
 
-// addresses are ports of a host of its own, or free ones of the loopback
-// device, below the range from which outgoing connections take theirs.
+// addresses returns the client and peer addresses for h. On loopback it picks free ports below the
+// ephemeral range.
 func (c *cluster) addresses(h host) (client, peer string) {
 	if h.ip != "127.0.0.1" {
 		return h.ip + ":2379", h.ip + ":2380"
@@ -113,8 +113,8 @@ func (c *cluster) addresses(h host) (client, peer string) {
 
 var errInterrupted = errors.New("interrupted")
 
-// heedInterrupts ends the run in good order on Ctrl-C.
-func (c *cluster) heedInterrupts() {
+// handleInterrupts shuts the run down cleanly on Ctrl-C.
+func (c *cluster) handleInterrupts() {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	c.wg.Go(func() {
@@ -128,13 +128,13 @@ func (c *cluster) heedInterrupts() {
 	})
 }
 
-// fail notes a failure, from any goroutine, and ends the run.
+// fail records a failure and ends the run. It may be called from any goroutine.
 func (c *cluster) fail(format string, args ...any) {
 	c.t.Errorf(format, args...)
 	c.cancel(errors.New("the run has failed"))
 }
 
-// close ends all members. Logs and data are kept after a failure.
+// close stops all members. Logs and data are kept after a failure.
 func (c *cluster) close() {
 	c.cancel(errors.New("the run is over"))
 	c.closeClients()
@@ -149,7 +149,7 @@ func (c *cluster) close() {
 		return
 	}
 	for _, m := range c.members {
-		err := m.keep(c.home)
+		err := m.saveLog(c.home)
 		if !strings.HasPrefix(m.dir, c.home) {
 			err = errors.Join(err, os.CopyFS(filepath.Join(c.home, m.name), os.DirFS(m.dir)))
 		}
@@ -168,14 +168,13 @@ func (c *cluster) endpoints() []string {
 	return e
 }
 
-// await looks again and again until a thing is so: for another process's
-// state, which can't be waited for. It returns how long it took.
+// await polls a condition on another process's state until it holds, and returns the time taken.
 func (c *cluster) await(what string, is func() error) time.Duration {
 	c.t.Helper()
 	began := time.Now()
-	if err := testcluster.Poll(c.ctx, patience(), 10*time.Millisecond, is); err != nil {
+	if err := testcluster.Poll(c.ctx, waitTimeout(), 10*time.Millisecond, is); err != nil {
 		if c.ctx.Err() == nil {
-			c.fail("not within %v: %s: %v", patience(), what, err)
+			c.fail("not within %v: %s: %v", waitTimeout(), what, err)
 		}
 		c.t.FailNow()
 	}
@@ -189,7 +188,7 @@ func (c *cluster) awaitReady(members ...*member) {
 	}
 }
 
-// pause lets time pass, unless the run ends.
+// pause sleeps for d or until the run ends.
 func (c *cluster) pause(d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -200,7 +199,7 @@ func (c *cluster) pause(d time.Duration) {
 
 var errNoLeader = errors.New("none says that it leads")
 
-// leader asks the members until one says that it leads.
+// leader polls the members until one reports that it is the leader.
 func (c *cluster) leader() *member {
 	c.t.Helper()
 	var leader *member
@@ -214,7 +213,7 @@ func (c *cluster) leader() *member {
 	return leader
 }
 
-// lookForLeader asks each member once.
+// lookForLeader queries each member once and returns the leader, or nil.
 func (c *cluster) lookForLeader() *member {
 	for _, m := range c.members {
 		st, err := c.status(m)
@@ -231,7 +230,7 @@ func (c *cluster) status(m *member) (*clientv3.StatusResponse, error) {
 	return c.admin.Status(ctx, m.client)
 }
 
-// term asks a member until it answers.
+// term returns a member's raft term, retrying until the member responds.
 func (c *cluster) term(m *member) (term uint64) {
 	c.t.Helper()
 	c.await(m.name+" answers", func() error {
@@ -244,31 +243,31 @@ func (c *cluster) term(m *member) (term uint64) {
 	return term
 }
 
-// etcdClient opens etcd's official client, which ends with the test.
+// etcdClient opens an official etcd client that is closed when the test ends.
 func (c *cluster) etcdClient(endpoints ...string) *clientv3.Client {
 	cl, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, DialTimeout: 2 * time.Second, BackoffWaitBetween: 10 * time.Millisecond,
 		DialKeepAliveTime: 6 * time.Second, DialKeepAliveTimeout: time.Second,
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
-			// gRPC waits for a second and more before it tries a dead server again.
+			// By default, gRPC waits a second or more before it reconnects.
 			Backoff: backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond}, MinConnectTimeout: time.Second,
 		})},
 	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.opened(cl)
+	c.trackClient(cl)
 	return cl
 }
 
-// opened notes a client for closeClients.
-func (c *cluster) opened(cl io.Closer) {
+// trackClient registers a client for closeClients.
+func (c *cluster) trackClient(cl io.Closer) {
 	c.clients.Lock()
 	defer c.clients.Unlock()
 	c.clients.all = append(c.clients.all, cl)
 }
 
-// closeClients may be repeated.
+// closeClients closes all tracked clients. It is idempotent.
 func (c *cluster) closeClients() {
 	c.clients.Lock()
 	defer c.clients.Unlock()

@@ -1,76 +1,76 @@
-// Package chaos runs three members of the real program, maltreats them, and
-// holds everything that clients were told meanwhile against what a coordination
-// store promises.
+// Package chaos runs a three-member cluster of the real binary, injects faults, and checks every
+// response that clients received against the guarantees of a coordination store.
 //
-// There is nothing here but tests. Two are long when asked to be:
+// The package contains only tests. Three of them have long variants:
 //
-//   - TestKills (make kills KILLS=200 SEED=n) kills any or all members with
-//     SIGKILL, as often while they are only starting as when they serve. A
-//     supervisor starts them again at once and does nothing else.
-//   - TestStorm (make chaos TIME=10m SEED=n) deals every kind of fault in turn:
-//     kills, SIGSTOP, partitions of all shapes, loss, delay, reordering,
-//     duplication, slow links, other clocks, a full disk, rolling restarts, a new
-//     leader, a new member. The first two fifths of its time end no process, to
-//     see that memory, goroutines and descriptors stay flat.
+//   - TestKills (make kills KILLS=200 SEED=n) kills some or all members with SIGKILL, as often
+//     during startup as while they serve. A supervisor restarts them immediately and does no other
+//     repair.
+//   - TestStorm (make chaos TIME=10m SEED=n) injects every kind of fault in turn: kills, SIGSTOP,
+//     partitions of all shapes, packet loss, delay, reordering and duplication, slow links, clock
+//     offsets, a full disk, rolling restarts, leadership transfers and member replacement. No
+//     process is terminated in the first two fifths of the run, which checks that memory, goroutine
+//     and descriptor counts stay flat.
+//   - TestRegistryUnderFaults (make discovery-chaos TIME=10m) runs agents with 2,000 instances,
+//     injects faults into agents and members, and queries DNS continuously. At the end it kills
+//     half of the agents at once. Package platform extends this test to all readers, links, access
+//     control and restores.
 //
-// A third is about the registry: TestRegistryUnderFaults (make discovery-chaos TIME=10m) has agents with 2,000 instances, maltreats them and
-// the members, and asks DNS all the time; in the end half of the agents are killed at once.
-// The package platform below this one extends it to all readers, links, access control and restores.
-//
-// make test runs a short version of each. Flags: -faults=REGEXP chooses kinds
-// of fault (a soak is -faults='cut|hear|slow|loss|stopped|hand over', which end no
-// process), -keep keeps logs and data after a success, too.
+// make test runs a short version of each. The flag -faults=REGEXP selects kinds of fault; for a
+// soak test use -faults='cut|hear|slow|loss|stopped|hand over', which terminate no process. The
+// flag -keep keeps the logs and data of a successful run.
 //
 // # The clients
 //
-// A load is a dozen clients of etcd's official library and of our SDK that fight
-// over a few keys at a time, watchers of every member and of all, from the first
-// revision on, leases that are renewed and that aren't, and a lock that several
-// want (recipes/lock). A writer of larger values makes the log grow into
-// checkpoints, and a compactor follows the watchers. Afterwards:
+// The load consists of a dozen etcd and SDK clients that contend for a few keys at a time; watchers
+// that start at the first revision, on each member and on the whole cluster; leases with and
+// without renewal; and a contended lock (recipes/lock). A writer of larger values grows the log to
+// force checkpoints, and a compactor compacts behind the watchers. After the run, the test checks
+// that:
 //
-//   - every watcher was told of each revision once, in order, none missing, the same as the others;
-//   - every answer fits the state at its revision, acknowledged writes are there, refused ones are not, and none happened twice;
-//   - what began after another was answered has the later revision, over all keys;
-//   - porcupine, which is told of answers alone, finds each key linearizable, with writes of unknown outcome open for ever;
-//   - no lease ended before its last renewal allowed, all ended that were left alone, and their keys went in one revision;
-//   - holders of the lock never overlapped, its tokens grew, guarded writes are in their order;
-//   - all members are healthy, with the same HashKV, and the keys that the history says;
-//   - no process ended that was not told to, or printed a stack trace.
+//   - all watchers received the same events, with each revision exactly once and in order;
+//   - every response matches the state at its revision, acknowledged writes were applied, rejected
+//     writes were not, and no write was applied twice;
+//   - a request that started after another completed has the later revision, across all keys;
+//   - porcupine, which sees only the responses, finds each key linearizable, treating writes with
+//     an unknown outcome as never completing;
+//   - no lease expired earlier than its last renewal allowed, all abandoned leases expired, and
+//     each lease's keys were deleted in one revision;
+//   - lock holders never overlapped, fencing tokens increased, and guarded writes are in token
+//     order;
+//   - all members are healthy, have the same HashKV, and hold the keys that the history predicts;
+//   - no process exited unexpectedly or printed a stack trace.
 //
-// Longest times without an acknowledged write are by the clock of the clients,
-// whoever asked whichever member. After a storm's faults all members must be
-// ready within a few seconds, however long the fault was. What happened while
-// this process's own timers fired late by an election time-out doesn't count:
-// then the machine let nobody run. Promises hold all the same.
+// The longest intervals without an acknowledged write are measured on the clients' clock, across
+// all clients and members. After each fault of a storm, all members must be ready within a few
+// seconds, regardless of the fault's duration. Periods in which the test's own timers fired late by
+// an election timeout are excluded, because the whole machine was stalled. The correctness checks
+// still apply to those periods.
 //
-// A soak is flat if in the last third of the time without lethal faults no
-// member used more than a quarter above the most of the third before (plus 64
-// MiB, 50 goroutines, 25 descriptors), and if in the end, without clients, each
-// has as many goroutines and descriptors as before the first (plus 15).
+// A soak test passes if no member's usage in the last third of the non-lethal phase exceeds the
+// peak of the previous third by more than a quarter (plus 64 MiB, 50 goroutines or 25 descriptors).
+// In addition, after the clients have stopped, each member may have at most 15 more goroutines and
+// descriptors than before they started.
 //
 // # The sandbox
 //
-// A storm runs in a copy of the test that is process 1 of namespaces of its
-// own: whatever way it ends, the kernel ends what it has started and takes away
-// its devices, mounts and namespaces. Each member has a network namespace with a
-// TUN device, and the test carries the packets between them (wire): that can do
-// what tc's netem does, in each direction by itself, on kernels that don't have
-// it. Root is needed, or user namespaces and a /dev/net/tun that is open to
-// all; without, make chaos says what is missing, and make test leaves it out.
+// A storm runs in a copy of the test binary that is process 1 in new namespaces. However it exits,
+// the kernel kills its children and removes its devices, mounts and namespaces. Each member has a
+// network namespace with a TUN device, and the test forwards the packets between them (see wire).
+// This provides the features of tc's netem, separately for each direction, on kernels that lack
+// netem. The sandbox requires root, or user namespaces and a world-accessible /dev/net/tun.
+// Otherwise make chaos reports what is missing, and make test skips the storm.
 //
-// Clocks: a time namespace gives each process a monotonic and a boot-time clock
-// of its own. The wall clock can't be moved for one process: there is no
-// namespace for it, and a static program has no library call to intercept. The
-// simulator (core/simtest) moves all clocks.
+// A time namespace gives each process its own monotonic and boot-time clocks. The wall clock cannot
+// be changed for a single process: it has no namespace, and a static binary makes no library call
+// that could be intercepted. The simulator (core/simtest) varies all clocks.
 //
-// SIGKILL loses nothing that was handed to the kernel. Losing what wasn't
-// synced is the simulator's part too.
+// SIGKILL does not lose data that was already written to the kernel. The simulator also covers the
+// loss of unsynced data.
 //
 // # Seeds
 //
-// A seed decides which faults come, whom they hit and when. What the members
-// are doing at that moment it can't decide, so the same seed is the same
-// storm, not the same run. After a failure the members' logs and data are kept
-// in a directory that is named.
+// A seed determines the faults, their targets and their timing. It does not determine what the
+// members are doing at that moment, so runs with the same seed may differ. After a failure, the
+// test keeps the members' logs and data and prints their directory.
 package chaos

@@ -11,26 +11,26 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// fault is a kind of thing that goes wrong.
+// A fault is a kind of failure that a storm can inject.
 type fault struct {
 	name string
-	// lethal ends processes. Such faults are left out of the first part of a
-	// storm, in which the members must not grow.
+	// lethal faults terminate processes. They are excluded from the first phase of a storm, which
+	// checks for resource leaks.
 	lethal bool
-	// alone isn't combined with others: it needs a cluster that is well.
+	// alone means that the fault needs a healthy cluster and is not combined with others.
 	alone bool
-	// lasting goes on until it is ended; the others are over at once.
+	// lasting faults stay in effect until they are ended; the others are instantaneous.
 	lasting bool
-	hold    time.Duration // how long; 0: up to five seconds
+	hold    time.Duration // duration; 0 means up to five seconds
 	begin   func(s *storm) (what string, end func())
 }
 
 func nothing() {}
 
-// faults is every kind.
+// faults returns every kind of fault.
 func faults() []fault {
 	return []fault{
-		// The wire. Host 0 are the clients, host i is member i.
+		// Network faults. The clients are on host 0, and member i is on host i.
 		{name: "one cut off", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.victim()
 			return s.members[m-1].name, s.wire.both(rule{cut: true}, []int{m}, s.hosts())
@@ -81,7 +81,7 @@ func faults() []fault {
 			return s.members[m-1].name + ": " + r.String(), s.wire.both(r, []int{m}, s.hosts())
 		}},
 
-		// Processes that go on.
+		// Faults that leave processes alive.
 		{name: "one stopped and continued", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.members[s.victim()-1]
 			m.signal(syscall.SIGSTOP, false)
@@ -99,7 +99,7 @@ func faults() []fault {
 		}},
 		{name: "leader told to hand over", alone: true, begin: (*storm).transfer},
 
-		// Processes that end.
+		// Faults that terminate processes.
 		{name: "SIGKILL of one", lethal: true, begin: killing(anyOne)},
 		{name: "SIGKILL of the leader", lethal: true, begin: killing(theLeader)},
 		{name: "SIGKILL of two", lethal: true, begin: killing(anyTwo)},
@@ -124,7 +124,7 @@ func killing(v victims) func(s *storm) (string, func()) {
 	}
 }
 
-// victim is a member's number: as often the leader's as anybody's.
+// victim returns the number of a random member, with a bias towards the leader.
 func (s *storm) victim() int {
 	n := 1 + s.rng.IntN(len(s.members))
 	if s.rng.IntN(2) == 0 {
@@ -141,7 +141,7 @@ func (s *storm) victim() int {
 
 func (s *storm) upTo(d time.Duration) time.Duration { return time.Duration(s.rng.Int64N(int64(d))) }
 
-// peers are all members' hosts, hosts the clients' too.
+// peers returns the members' hosts. Unlike hosts, it excludes the clients' host.
 func (s *storm) peers() []int { return s.hosts()[1:] }
 
 func (s *storm) hosts() []int {
@@ -165,7 +165,7 @@ func (s *storm) took(_ time.Duration, err error) {
 	s.must(err)
 }
 
-// transfer asks the leader to make another member it.
+// transfer moves leadership to another member.
 func (s *storm) transfer() (string, func()) {
 	leader := s.leader()
 	to := s.members[s.rng.IntN(len(s.members))]
@@ -185,7 +185,7 @@ func (s *storm) transfer() (string, func()) {
 	return what, nothing
 }
 
-// roll ends one member after the other with SIGTERM.
+// roll restarts the members one at a time with SIGTERM.
 func (s *storm) roll(awaited bool) (string, func()) {
 	var longest time.Duration
 	for _, i := range s.rng.Perm(len(s.members)) {
@@ -201,7 +201,7 @@ func (s *storm) roll(awaited bool) (string, func()) {
 	return fmt.Sprintf("SIGTERM obeyed within %v", ms(longest)), nothing
 }
 
-// skew starts a member whose monotonic and boot-time clocks are elsewhere.
+// skew restarts a member with shifted monotonic and boot-time clocks.
 func (s *storm) skew() (string, func()) {
 	m := s.members[s.victim()-1]
 	s.took(m.down(syscall.SIGKILL))
@@ -213,12 +213,13 @@ func (s *storm) skew() (string, func()) {
 	return fmt.Sprintf("%s by %v", m.name, offset), nothing
 }
 
-// offset is up to twelve days ahead, or a little behind: no clock may be negative.
+// offset returns a random clock offset of up to twelve days. Negative offsets are small, because a
+// clock must not be negative.
 func (s *storm) offset() time.Duration {
 	return time.Duration(s.rng.IntN(1_000_000)-300) * time.Second
 }
 
-// replace removes a member, forgets its data and lets it join anew.
+// replace removes a member, deletes its data and adds it again.
 func (s *storm) replace() (string, func()) {
 	s.awaitReady(s.members...)
 	m := s.members[s.victim()-1]
@@ -230,17 +231,17 @@ func (s *storm) replace() (string, func()) {
 		s.took(m.down(syscall.SIGKILL))
 	}
 	m.mu.Lock()
-	m.mu.refusal = "removed" // it may say so before it is told to end
+	m.mu.refusal = "removed" // it may exit before it is signaled
 	m.mu.Unlock()
 	s.change("the member is removed", func(ctx context.Context) error {
 		_, err := s.admin.MemberRemove(ctx, st.Header.MemberId)
-		if err != nil && s.listed(ctx, m) == 0 {
-			return nil // the answer was lost
+		if err != nil && s.memberID(ctx, m) == 0 {
+			return nil // an earlier response was lost
 		}
 		return err
 	})
 	s.took(m.down(syscall.SIGKILL))
-	s.must(empty(m.dir))
+	s.must(emptyDir(m.dir))
 	learner := s.rng.IntN(2) == 0
 	s.change("the member is added", func(ctx context.Context) error {
 		peer := []string{"http://" + m.peer}
@@ -250,7 +251,7 @@ func (s *storm) replace() (string, func()) {
 		} else {
 			_, err = s.admin.MemberAdd(ctx, peer)
 		}
-		if err != nil && s.listed(ctx, m) > 0 {
+		if err != nil && s.memberID(ctx, m) > 0 {
 			return nil
 		}
 		return err
@@ -262,7 +263,7 @@ func (s *storm) replace() (string, func()) {
 	if learner {
 		what += ", a learner first"
 		s.change("the learner is promoted", func(ctx context.Context) error {
-			_, err := s.admin.MemberPromote(ctx, s.listed(ctx, m))
+			_, err := s.admin.MemberPromote(ctx, s.memberID(ctx, m))
 			return err
 		})
 	}
@@ -270,8 +271,8 @@ func (s *storm) replace() (string, func()) {
 	return what, nothing
 }
 
-// change asks for a change of the membership until it is granted: the cluster
-// refuses what could cost its quorum, and a learner that lags.
+// change retries a membership change until it succeeds. The cluster rejects changes that endanger
+// its quorum, and the promotion of a lagging learner.
 func (s *storm) change(what string, do func(context.Context) error) {
 	s.t.Helper()
 	s.await(what, func() error {
@@ -281,8 +282,8 @@ func (s *storm) change(what string, do func(context.Context) error) {
 	})
 }
 
-// listed is the id under which the cluster knows a member's peer URL.
-func (s *storm) listed(ctx context.Context, m *member) uint64 {
+// memberID returns the ID that the cluster lists for m's peer URL.
+func (s *storm) memberID(ctx context.Context, m *member) uint64 {
 	r, err := s.admin.MemberList(ctx)
 	if err != nil {
 		return 0
@@ -295,8 +296,8 @@ func (s *storm) listed(ctx context.Context, m *member) uint64 {
 	return 0
 }
 
-// empty removes what is in a directory, which may be a mount point.
-func empty(dir string) error {
+// emptyDir removes the contents of dir, which may be a mount point.
+func emptyDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		err = errors.Join(err, os.RemoveAll(dir+"/"+e.Name()))
@@ -304,8 +305,8 @@ func empty(dir string) error {
 	return err
 }
 
-// fillDisk leaves one member without room: it stops with one line. With room
-// again it is started, as a supervisor would, and comes back by itself.
+// fillDisk fills a member's disk, so that the member exits with a one-line error. Once space is
+// available, the member is restarted and must recover without repair.
 func (s *storm) fillDisk() (string, func()) {
 	m := s.small
 	s.awaitReady(m)
@@ -315,12 +316,12 @@ func (s *storm) fillDisk() (string, func()) {
 	m.mu.Unlock()
 	s.must(s.disk.fill())
 	began := time.Now()
-	for n := 0; !p.Ended(); n++ { // the log has room in its present segment
+	for n := 0; !p.Ended(); n++ { // the current log segment still has room
 		ctx, cancel := context.WithTimeout(s.cluster.ctx, callTime)
 		_, _ = s.admin.Do(ctx, clientv3.OpPut(fmt.Sprintf("ballast/%d", n%64), fmt.Sprintf("%d filling %s", n, s.filling)))
 		cancel()
-		if time.Since(began) > patience() {
-			s.fail("%s still runs %v after its disk was full", m.name, patience())
+		if time.Since(began) > waitTimeout() {
+			s.fail("%s still runs %v after its disk was full", m.name, waitTimeout())
 			s.t.FailNow()
 		}
 	}

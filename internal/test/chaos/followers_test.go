@@ -12,21 +12,21 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// follower is a watcher of everything from the first revision on.
+// A follower watches all keys from the first revision.
 type follower struct {
 	name  string
-	whole bool // keeps the events, not just their sum
+	whole bool // keep the events as well as their checksums
 	gone  func(key string)
 
 	mu         sync.Mutex // guards the rest while the load runs
 	last       int64      // revision
-	sums       []uint64   // sums[i] is of all events up to revision i+2
+	sums       []uint64   // sums[i] covers all events up to revision i+2
 	events     []event
 	ends       map[string]int // streams that ended, by reason
 	complaints []string
 }
 
-// follow starts a watcher of each member and of all of them, with both libraries.
+// follow starts watchers on each member and on the whole cluster, using both client libraries.
 func (l *load) follow(ctx context.Context) {
 	gone := func(key string) {
 		if strings.HasPrefix(key, leaseKeys) {
@@ -59,7 +59,7 @@ func (f *follower) at() int64 {
 
 func (f *follower) followEtcd(ctx context.Context, cl *clientv3.Client, opts ...clientv3.OpOption) {
 	for ctx.Err() == nil {
-		// From key 0 on: every revision is of some key, so none may be missing.
+		// Watch all keys, so that every revision must appear.
 		opts := append([]clientv3.OpOption{clientv3.WithFromKey(), clientv3.WithRev(f.at() + 1)}, opts...)
 		for r := range cl.Watch(ctx, "\x00", opts...) {
 			if r.CompactRevision != 0 {
@@ -83,7 +83,7 @@ func (f *follower) followEtcd(ctx context.Context, cl *clientv3.Client, opts ...
 	}
 }
 
-// checkPrev: a previous value is of the same key and older.
+// checkPrev checks that a previous value belongs to the same key and is older.
 func (f *follower) checkPrev(prev *mvccpb.KeyValue, e event) {
 	if prev == nil {
 		return
@@ -114,7 +114,7 @@ func (f *follower) followSDK(ctx context.Context, cl *sdk.Client) {
 	}
 }
 
-// end notes why a watch ended that its library could have resumed.
+// end records why a resumable watch ended.
 func (f *follower) end(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -130,7 +130,7 @@ func (f *follower) complain(format string, args ...any) {
 	f.complaints = append(f.complaints, fmt.Sprintf(format, args...))
 }
 
-// take checks that responses hold whole revisions, each once and in order.
+// take checks that responses contain complete revisions, each once and in order.
 func (f *follower) take(header int64, events []event) {
 	for _, e := range events {
 		if e.deleted {
@@ -164,7 +164,7 @@ func (f *follower) take(header int64, events []event) {
 	}
 }
 
-// checkFollowers compares what the watchers were told and returns it.
+// checkFollowers compares the events that the watchers received and returns them as a history.
 func checkFollowers(v *verdict, followers []*follower) *history {
 	first := followers[0]
 	h, wrong := newHistory(first.events)

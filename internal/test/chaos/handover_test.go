@@ -8,18 +8,17 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// exitTime is within what supervisors and harnesses expect a member to be gone
-// after SIGTERM.
+// exitTime is how soon supervisors and test harnesses expect a member to exit after SIGTERM.
 const exitTime = 1500 * time.Millisecond
 
-func TestALeaderThatIsToldToStopHandsOver(t *testing.T) {
+func TestLeaderTransfersLeadershipOnSIGTERM(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, loopback(3))
 	l := newLoad(c, seed())
-	l.startClients(clientsAtWork)
+	l.startClients(killLoad)
 	beat := &strain{begun: l.began}
 	l.wg.Go(func() { beat.watch(l.ctx) })
-	// A machine that is too busy slows everything down, and makes members elect.
+	// An overloaded machine delays everything and causes elections.
 	busy := func(from time.Duration) bool { return beat.since(from) > strained/4 }
 	for range 3 {
 		leader := c.leader()
@@ -32,7 +31,7 @@ func TestALeaderThatIsToldToStopHandsOver(t *testing.T) {
 		if took > exitTime && !busy(from) {
 			t.Errorf("%s needed %v to stop, want at most %v:\n%s", leader.name, took, exitTime, program.Tail(p.Log()))
 		}
-		// As etcd, it has died of the signal: 143 to a shell, success to systemd.
+		// Like etcd, the member dies from the signal. A shell reports 143, and systemd success.
 		if status, ok := p.Cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || status.Signal() != syscall.SIGTERM {
 			t.Errorf("%s ended with %v, want %v", leader.name, p.Cmd.ProcessState, syscall.SIGTERM)
 		}

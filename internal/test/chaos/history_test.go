@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// digest stands for a value: itself, or what it hashes to.
+// digest returns a short representation of a value: the value itself or its hash.
 func digest(value []byte) string {
 	if len(value) <= 64 {
 		return string(value)
@@ -19,7 +19,7 @@ func digest(value []byte) string {
 	return fmt.Sprintf("#%d:%s", len(value), hex.EncodeToString(sum[:8]))
 }
 
-// event is one change as a watcher was told of it.
+// An event is one change that a watcher received.
 type event struct {
 	rev             int64
 	key, value      string
@@ -34,21 +34,21 @@ func (e event) String() string {
 	return fmt.Sprintf("+%s=%s@%d (version %d, created %d)", e.key, e.value, e.rev, e.version, e.create)
 }
 
-// sum is what a revision's events are compared by.
+// sum adds e to a running checksum, which is used to compare watchers.
 func sum(before uint64, e event) uint64 {
 	h := fnv.New64a()
 	fmt.Fprintf(h, "%d %v", before, e)
 	return h.Sum64()
 }
 
-// version is a key from a revision on.
+// A version is the state of a key starting at some revision.
 type version struct {
 	reading
 	rev             int64
-	create, version int64 // 0: absent
+	create, version int64 // 0 if the key is absent
 }
 
-// history is every revision there was, as one watcher was told of it.
+// A history holds every revision, as one watcher received them.
 type history struct {
 	last   int64
 	events []event
@@ -56,7 +56,7 @@ type history struct {
 	keys   map[string][]version
 }
 
-// newHistory replays the events. What they say of themselves must be right.
+// newHistory replays the events and reports any inconsistencies in their metadata.
 func newHistory(events []event) (*history, []string) {
 	h := &history{last: 1, events: events, keys: map[string][]version{}}
 	var wrong []string
@@ -93,7 +93,7 @@ func (h *history) of(rev int64) []event {
 	return h.events[h.first[rev-2]:h.first[rev-1]]
 }
 
-// at is the state of a key at a revision.
+// at returns the state of a key at a revision.
 func (h *history) at(key string, rev int64) version {
 	versions := h.keys[key]
 	i := sort.Search(len(versions), func(i int) bool { return versions[i].rev > rev })
@@ -103,12 +103,12 @@ func (h *history) at(key string, rev int64) version {
 	return versions[i-1]
 }
 
-// holds tells whether a put of the value under the key happened at the revision.
+// holds reports whether value was written to key at revision rev.
 func (h *history) holds(rev int64, key, value string) bool {
 	return slices.ContainsFunc(h.of(rev), func(e event) bool { return !e.deleted && e.key == key && e.value == value })
 }
 
-// verdict collects what is wrong, the first few of each kind.
+// A verdict collects check failures, keeping the first few of each kind.
 type verdict struct {
 	wrong  []string
 	counts map[string]int
@@ -117,7 +117,7 @@ type verdict struct {
 
 func newVerdict() *verdict { return &verdict{counts: map[string]int{}, checks: map[string]int{}} }
 
-// checked counts a check of a kind and, unless it is ok, notes what is wrong.
+// checked counts a check of the given kind, and records a failure if ok is false.
 func (v *verdict) checked(kind string, ok bool, format string, args ...any) {
 	v.checks[kind]++
 	if ok {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// whom a kill hits.
+// victims selects the members to kill.
 type victims uint8
 
 const (
@@ -21,17 +21,18 @@ func (v victims) String() string {
 	return [...]string{"one member", "the leader", "two members", "all members"}[v]
 }
 
-// draw favours what leaves a quorum, or nothing else would be seen.
+// draw picks victims at random. It favours choices that keep a quorum, so that clients make
+// progress.
 func draw(rng *rand.Rand) victims {
 	return oneOf(rng, share[victims]{35, anyOne}, share[victims]{30, theLeader}, share[victims]{15, anyTwo}, share[victims]{20, all})
 }
 
-// hit kills them, all within the same instant, and counts what it hit.
+// hit kills the victims simultaneously and counts the states they were in.
 func (l *load) hit(rng *rand.Rand, v victims, count map[killed]int) (hit int) {
 	targets := slices.Clone(l.members)
 	rng.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
 	if v == theLeader {
-		if leader := l.lookForLeader(); leader != nil { // else any will do
+		if leader := l.lookForLeader(); leader != nil { // otherwise any member will do
 			targets[0] = leader
 		}
 	}
@@ -45,10 +46,10 @@ func (l *load) hit(rng *rand.Rand, v victims, count map[killed]int) (hit int) {
 	return hit
 }
 
-// clientsAtWork are what members are killed under.
-var clientsAtWork = rates{pace: 10 * time.Millisecond, ballast: 32 << 10, ballastPace: 50 * time.Millisecond}
+// killLoad is the client load while members are killed.
+var killLoad = rates{pace: 10 * time.Millisecond, ballast: 32 << 10, ballastPace: 50 * time.Millisecond}
 
-func TestKillsAtAnyMomentLoseNothingAndNeedNoHand(t *testing.T) {
+func TestKillsLoseNoDataAndNeedNoRepair(t *testing.T) {
 	kills := *killCount
 	if kills == 0 {
 		kills = 6
@@ -56,7 +57,7 @@ func TestKillsAtAnyMomentLoseNothingAndNeedNoHand(t *testing.T) {
 	killAtAnyMoment(t, 3, kills)
 }
 
-func TestASingleMemberKilledAtAnyMomentComesBackByItself(t *testing.T) { killAtAnyMoment(t, 1, 6) }
+func TestSingleMemberRecoversFromSIGKILL(t *testing.T) { killAtAnyMoment(t, 1, 6) }
 
 func killAtAnyMoment(t *testing.T, members, kills int) {
 	t.Parallel()
@@ -65,7 +66,7 @@ func killAtAnyMoment(t *testing.T, members, kills int) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	c := startCluster(t, loopback(members))
 	l := newLoad(c, seed)
-	l.startClients(clientsAtWork)
+	l.startClients(killLoad)
 	began := time.Now()
 	outages := map[string][]time.Duration{}
 	done, burst, from, count := 0, 0, l.now(), map[killed]int{}
@@ -78,9 +79,8 @@ func killAtAnyMoment(t *testing.T, members, kills int) {
 			done++
 			burst++
 		}
-		// Half of them come when writes flow again, the others at any moment of
-		// what the one before has started: a process that begins, reads its log,
-		// stands for election, catches up.
+		// Half of the kills happen after writes resume. The others interrupt recovery from the
+		// previous kill: startup, log replay, election or catch-up.
 		if burst == 0 || rng.IntN(2) == 0 && done < kills {
 			l.pause(time.Duration(rng.IntN([]int{300, 1500}[rng.IntN(2)])) * time.Millisecond)
 			continue

@@ -16,8 +16,8 @@ import (
 
 const leaseKeys = "lease/"
 
-// leases are granted, renewed for a while and then left alone. Each has two
-// keys, which must be there until its time is up, and go together soon after.
+// leases is a workload that grants leases, renews them for a while and then abandons them. Each
+// lease has two keys, which must exist until it expires and be deleted together soon afterwards.
 type leases struct {
 	load *load
 	mu   struct {
@@ -32,8 +32,8 @@ type leaseRecord struct {
 	keys     [2]string
 	attached bool
 	revoked  bool
-	deadline time.Duration // until then, at least, it lives
-	gone     time.Duration // when a watcher was first told of a key's end; 0: not yet
+	deadline time.Duration // earliest allowed expiry
+	gone     time.Duration // when a watcher first saw a key deleted, or 0
 }
 
 func newLeases(l *load) *leases {
@@ -42,15 +42,15 @@ func newLeases(l *load) *leases {
 	return s
 }
 
-// start makes clients for leases that are renewed for good and for a while.
+// start starts clients that renew their leases indefinitely or for a limited time.
 func (s *leases) start() {
 	for i, ttl := range []int64{5, 3, 2, 2} {
 		s.load.wg.Go(func() { s.keep(fmt.Sprintf("keeper-%d", i), ttl) })
 	}
 }
 
-// keep grants lease after lease. One of a long TTL is renewed as long as it
-// can be; one of a short TTL a few times.
+// keep grants leases in a loop. It renews long leases for as long as possible, and short ones a few
+// times.
 func (s *leases) keep(name string, ttl int64) {
 	cl, rng := s.load.etcdClient(s.load.endpoints()...), s.load.random(name)
 	for n := 0; s.load.ctx.Err() == nil; n++ {
@@ -58,7 +58,7 @@ func (s *leases) keep(name string, ttl int64) {
 		if ttl == 2 {
 			renewals = rng.IntN(4)
 		}
-		s.one(cl, rng, fmt.Sprintf("%s%s/%d", leaseKeys, name, n), ttl, renewals)
+		s.runLease(cl, rng, fmt.Sprintf("%s%s/%d", leaseKeys, name, n), ttl, renewals)
 		if ttl == 2 {
 			s.rest(time.Duration(rng.IntN(1000)) * time.Millisecond)
 		}
@@ -72,8 +72,8 @@ func (s *leases) rest(d time.Duration) {
 	}
 }
 
-// one is a lease from its grant until it is left alone or lost.
-func (s *leases) one(cl *clientv3.Client, rng *rand.Rand, key string, ttl int64, renewals int) {
+// runLease grants one lease and renews it until it is abandoned or lost.
+func (s *leases) runLease(cl *clientv3.Client, rng *rand.Rand, key string, ttl int64, renewals int) {
 	r := &leaseRecord{keys: [2]string{key + "/a", key + "/b"}}
 	live := time.Duration(ttl) * time.Second
 	sent := s.load.now()
@@ -81,17 +81,17 @@ func (s *leases) one(cl *clientv3.Client, rng *rand.Rand, key string, ttl int64,
 	defer cancel()
 	g, err := cl.Grant(ctx, ttl)
 	if err != nil {
-		return // if it was granted, it has no keys
+		return // the lease, if granted, has no keys
 	}
 	s.add(r, sent+live)
 	if _, err := cl.Txn(ctx).Then(clientv3.OpPut(r.keys[0], key, clientv3.WithLease(g.ID)), clientv3.OpPut(r.keys[1], key, clientv3.WithLease(g.ID))).Commit(); err != nil {
-		return // if it happens, the keys go with the lease
+		return // if the write is applied, the keys expire with the lease
 	}
 	s.mu.Lock()
 	r.attached = true
 	s.mu.Unlock()
 	for range renewals {
-		// A third of its time, sooner after a failure.
+		// Renew after a third of the TTL, or sooner after a failure.
 		s.rest(live/3 - time.Duration(rng.IntN(100))*time.Millisecond)
 		for {
 			if s.load.ctx.Err() != nil {
@@ -113,10 +113,10 @@ func (s *leases) one(cl *clientv3.Client, rng *rand.Rand, key string, ttl int64,
 	}
 	if rng.IntN(4) == 0 {
 		s.mu.Lock()
-		r.revoked = true // from now on it may be gone at any time
+		r.revoked = true // from now on it may disappear at any time
 		s.mu.Unlock()
 		ctx, cancel := context.WithTimeout(s.load.ctx, callTime)
-		_, _ = cl.Revoke(ctx, g.ID) // or it expires
+		_, _ = cl.Revoke(ctx, g.ID) // on failure the lease expires
 		cancel()
 	}
 }
@@ -138,7 +138,7 @@ func (s *leases) renewed(r *leaseRecord, deadline time.Duration) {
 	r.deadline = max(r.deadline, deadline)
 }
 
-// lost: a lease may be gone once its time is up.
+// lost records that a lease was not found, which is allowed only after its deadline.
 func (s *leases) lost(r *leaseRecord, asked time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,7 +147,7 @@ func (s *leases) lost(r *leaseRecord, asked time.Duration) {
 	}
 }
 
-// gone is told by watchers.
+// gone records that a watcher saw the deletion of key.
 func (s *leases) gone(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,8 +159,8 @@ func (s *leases) gone(key string) {
 	}
 }
 
-// awaitEnd returns once every lease is gone that nobody renews: soon after its
-// time, now that nothing is wrong any more; but an election starts it anew.
+// awaitEnd waits until all abandoned leases have expired. Without faults this happens soon after
+// the TTL, but an election restarts the TTL.
 func (s *leases) awaitEnd(v *verdict) {
 	left := func() (n int, latest time.Duration) {
 		s.mu.Lock()
@@ -174,15 +174,15 @@ func (s *leases) awaitEnd(v *verdict) {
 		return n, latest
 	}
 	_, latest := left()
-	limit := max(latest, s.load.now()) + patience()/2
+	limit := max(latest, s.load.now()) + waitTimeout()/2
 	var n int
 	for n, _ = left(); n > 0 && s.load.now() < limit; n, _ = left() {
 		s.load.pause(50 * time.Millisecond)
 	}
-	v.checked("ends of leases that nobody renews", n == 0, "%d leases are still there %v after their time", n, patience()/2)
+	v.checked("ends of leases that nobody renews", n == 0, "%d leases are still there %v after their time", n, waitTimeout()/2)
 }
 
-// check looks at when and how the keys went.
+// check verifies when and how the leases' keys were deleted.
 func (s *leases) check(v *verdict, h *history) {
 	for _, r := range s.mu.all {
 		var ends [2]int64
@@ -202,7 +202,6 @@ func (s *leases) check(v *verdict, h *history) {
 	}
 }
 
-// String is for the report.
 func (s *leases) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,34 +14,32 @@ import (
 
 const (
 	registers = "reg/"
-	// callTime is short, for a call may be in the hands of a stopped process.
+	// callTime is short, because a request may be sent to a stopped process.
 	callTime = time.Second
-	// slots are the keys that the clients fight over at a time. A key is left
-	// for a new one after so many operations or unknown outcomes, or porcupine
-	// would never end.
+	// slots is the number of keys that clients contend for at a time. A key is replaced after
+	// opsPerKey operations or unknownsPerKey unknown outcomes, to bound porcupine's run time.
 	slots, opsPerKey, unknownsPerKey = 4, 300, 6
-	// kept revisions are not compacted.
+	// kept is the number of recent revisions that are not compacted.
 	kept = 2000
 )
 
-// rates are how much the clients do.
+// rates sets the intensity of the load.
 type rates struct {
 	pace        time.Duration // between a client's operations
-	ballast     int           // bytes of a value that makes the log grow; 0 for none
+	ballast     int           // size of the values that grow the log; 0 for none
 	ballastPace time.Duration
 }
 
-// load is clients at work while their servers are maltreated. Everything they
-// are promised and told is noted, and compared at the end.
+// A load runs clients while faults are injected. It records every response for checking at the end.
 type load struct {
 	*cluster
 	rates
 	seed      uint64
 	began     time.Time
-	ctx       context.Context // ends first
+	ctx       context.Context // canceled first
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
-	watching  sync.WaitGroup // goes on until it was told of everything
+	watching  sync.WaitGroup // watchers run until they have received all events
 	endWatch  context.CancelFunc
 	followers []*follower
 	leases    *leases
@@ -51,20 +49,20 @@ type load struct {
 		sync.Mutex
 		ops      []op
 		slots    [slots]slot
-		last     time.Duration // when a write was acknowledged last
+		last     time.Duration // time of the last acknowledged write
 		gaps     []gap
-		ballast  int // values
+		ballast  int // number of ballast values
 		compacts int
 	}
 }
 
-// slot is the place of a key that is fought over.
+// A slot tracks one contended key.
 type slot struct{ generation, ops, unknowns int }
 
-// gap is a time without any acknowledged write.
+// A gap is an interval without an acknowledged write.
 type gap struct{ from, to time.Duration }
 
-// shortestGap is what is worth noting.
+// shortestGap is the minimum length of a recorded gap.
 const shortestGap = 50 * time.Millisecond
 
 func newLoad(c *cluster, seed uint64) *load {
@@ -74,7 +72,7 @@ func newLoad(c *cluster, seed uint64) *load {
 	return l
 }
 
-// startClients returns once writes are acknowledged.
+// startClients starts the clients and waits until writes are acknowledged.
 func (l *load) startClients(r rates) {
 	l.t.Helper()
 	l.rates = r
@@ -86,11 +84,11 @@ func (l *load) startClients(r rates) {
 	for i, m := range l.members {
 		l.client(fmt.Sprintf("etcd-%s", m.name), etcdStore{l.etcdClient(m.client)})
 		l.client(fmt.Sprintf("etcd-all-%d", i), etcdStore{l.etcdClient(all...)})
-		l.client(fmt.Sprintf("sdk-%d", i), ownStore{l.sdkClient(callTime, all...)})
+		l.client(fmt.Sprintf("sdk-%d", i), sdkStore{l.sdkClient(callTime, all...)})
 	}
-	l.wg.Go(l.stale)
+	l.wg.Go(l.readStale)
 	if r.ballast > 0 {
-		l.wg.Go(l.weigh)
+		l.wg.Go(l.writeBallast)
 	}
 	l.wg.Go(l.compact)
 	l.leases.start()
@@ -98,7 +96,7 @@ func (l *load) startClients(r rates) {
 	l.awaitWrites()
 }
 
-// end stops everything.
+// end stops the load.
 func (l *load) end() {
 	l.stop()
 	l.wg.Wait()
@@ -108,7 +106,7 @@ func (l *load) end() {
 
 func (l *load) now() time.Duration { return time.Since(l.began) }
 
-// random is a generator for one goroutine, the same one for the same seed.
+// random returns a deterministic generator for one goroutine, derived from the seed and a name.
 func (l *load) random(of string) *rand.Rand {
 	h := l.seed
 	for _, b := range []byte(of) {
@@ -119,12 +117,12 @@ func (l *load) random(of string) *rand.Rand {
 
 func (l *load) client(name string, s store) { l.wg.Go(func() { l.work(name, s) }) }
 
-// work is one client's life.
+// work runs one client until the load ends.
 func (l *load) work(name string, s store) {
 	rng := l.random(name)
 	pace := time.NewTicker(l.pace)
 	defer pace.Stop()
-	seen := map[string]int64{} // the mod revisions that this client has seen last
+	seen := map[string]int64{} // the last mod revision that this client saw for each key
 	for n := 0; ; n++ {
 		select {
 		case <-l.ctx.Done():
@@ -148,11 +146,11 @@ func (l *load) work(name string, s store) {
 		if o.outcome == known {
 			if o.found.mod != 0 || o.kind == opGet {
 				seen[o.key] = o.found.mod
-			} else if o.took() && o.kind != opDelete {
+			} else if o.createdRevision() && o.kind != opDelete {
 				seen[o.key] = o.rev
 			}
 		}
-		l.note(o)
+		l.record(o)
 	}
 }
 
@@ -160,13 +158,13 @@ func choose(rng *rand.Rand) opKind {
 	return oneOf(rng, share[opKind]{30, opGet}, share[opKind]{25, opPut}, share[opKind]{10, opPair}, share[opKind]{10, opDelete}, share[opKind]{25, opCAS})
 }
 
-// share is how many draws in a hundred give what.
+// A share is a value with its probability in percent.
 type share[T any] struct {
 	percent int
 	what    T
 }
 
-// oneOf draws by shares, which make a hundred.
+// oneOf picks a random value. The shares must add up to 100.
 func oneOf[T any](rng *rand.Rand, shares ...share[T]) T {
 	n := rng.IntN(100)
 	for _, s := range shares {
@@ -177,7 +175,7 @@ func oneOf[T any](rng *rand.Rand, shares ...share[T]) T {
 	panic("chaos: the shares make less than a hundred")
 }
 
-// do asks and fills in the answer.
+// do executes o and stores the response in it.
 func (l *load) do(s store, o *op) {
 	ctx, cancel := context.WithTimeout(l.ctx, callTime)
 	defer cancel()
@@ -211,11 +209,11 @@ func (l *load) key(i int) string {
 	return fmt.Sprintf("%s%d/%d", registers, i, l.mu.slots[i].generation)
 }
 
-func (l *load) note(o op) {
+func (l *load) record(o op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.ops = append(l.mu.ops, o)
-	if o.took() {
+	if o.createdRevision() {
 		if o.returned-l.mu.last > shortestGap {
 			l.mu.gaps = append(l.mu.gaps, gap{l.mu.last, o.returned})
 		}
@@ -237,8 +235,8 @@ func (l *load) note(o op) {
 	}
 }
 
-// stale reads what members have by themselves, whatever became of the others.
-func (l *load) stale() {
+// readStale issues serializable reads, which members serve even without a quorum.
+func (l *load) readStale() {
 	var stores []store
 	for _, m := range l.members {
 		stores = append(stores, etcdStore{l.etcdClient(m.client)})
@@ -255,13 +253,13 @@ func (l *load) stale() {
 		m := n % len(stores)
 		o := op{client: "stale-" + l.members[m].name, kind: opStale, key: l.key(rng.IntN(slots))}
 		l.do(stores[m], &o)
-		l.note(o)
+		l.record(o)
 	}
 }
 
-// weigh writes values that make the log grow, and followers that were away
-// need a checkpoint. Its values are as unique as its keys are few.
-func (l *load) weigh() {
+// writeBallast grows the log, so that lagging followers need a checkpoint. It writes unique values
+// to a few keys.
+func (l *load) writeBallast() {
 	cl := l.etcdClient(l.endpoints()...)
 	pace := time.NewTicker(l.ballastPace)
 	defer pace.Stop()
@@ -312,8 +310,7 @@ func (l *load) compact() {
 	}
 }
 
-// awaitWrites returns once a few writes are acknowledged that were asked for
-// from now on, with how long that took.
+// awaitWrites waits until a few new writes are acknowledged, and returns the time taken.
 func (l *load) awaitWrites() time.Duration {
 	l.t.Helper()
 	const enough = 6
@@ -326,7 +323,7 @@ func (l *load) awaitWrites() time.Duration {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for ; next < len(l.mu.ops); next++ {
-			if o := l.mu.ops[next]; o.took() && o.called >= from {
+			if o := l.mu.ops[next]; o.createdRevision() && o.called >= from {
 				n++
 			}
 		}
@@ -337,7 +334,7 @@ func (l *load) awaitWrites() time.Duration {
 	})
 }
 
-// outage is the longest time without an acknowledged write since from.
+// outage returns the longest interval without an acknowledged write since from.
 func (l *load) outage(from time.Duration) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -351,8 +348,7 @@ func (l *load) outage(from time.Duration) time.Duration {
 	return longest
 }
 
-// verify ends the load, lets all come to rest, and holds what was told against
-// what was promised.
+// verify stops the load, waits for the cluster to settle, and checks all recorded responses.
 func (l *load) verify() *verdict {
 	l.t.Helper()
 	l.awaitWrites()
@@ -381,7 +377,7 @@ func (l *load) verify() *verdict {
 	return v
 }
 
-// judge fails the test if anything is wrong.
+// judge fails the test if v contains a failure.
 func (l *load) judge(v *verdict) {
 	l.t.Helper()
 	for _, wrong := range v.wrong {
@@ -392,7 +388,7 @@ func (l *load) judge(v *verdict) {
 	}
 }
 
-// finalPut returns the last revision that there will be.
+// finalPut performs the last write of the run and returns its revision.
 func (l *load) finalPut() (rev int64) {
 	l.await("the last put", func() error {
 		ctx, cancel := context.WithTimeout(l.cluster.ctx, callTime)
@@ -406,7 +402,7 @@ func (l *load) finalPut() (rev int64) {
 	return rev
 }
 
-// checkReplicas looks at what each member has in the end.
+// checkReplicas checks the final state of each member.
 func (l *load) checkReplicas(v *verdict, h *history, last int64) {
 	ctx := l.cluster.ctx
 	hashes := map[uint32][]string{}
@@ -420,7 +416,7 @@ func (l *load) checkReplicas(v *verdict, h *history, last int64) {
 		hashes[hash.Hash] = append(hashes[hash.Hash], fmt.Sprintf("%s (compacted at %d)", m.name, hash.CompactRevision))
 		st, err := l.status(m)
 		v.checked("members without errors", err == nil && len(st.Errors) == 0, "%s: %v, %v", m.name, st, err)
-		_, err = m.ask(ctx, "/health")
+		_, err = m.get(ctx, "/health")
 		v.checked("members healthy", err == nil, "%v", err)
 
 		r, err := one.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithSerializable(), clientv3.WithRev(last))

@@ -17,8 +17,8 @@ const (
 	guardedKey = "lock/guarded"
 )
 
-// locks is a lock that several want. Its holders must not overlap, and what
-// they write under its guard must be in the order of their tokens.
+// locks is a workload of clients that contend for one lock. Holders must not overlap, and guarded
+// writes must be in the order of their fencing tokens.
 type locks struct {
 	load *load
 	mu   struct {
@@ -39,12 +39,12 @@ func newLocks(l *load) *locks { return &locks{load: l} }
 
 func (s *locks) start() {
 	for i := range lockers {
-		s.load.wg.Go(func() { s.want(fmt.Sprintf("locker-%d", i)) })
+		s.load.wg.Go(func() { s.contend(fmt.Sprintf("locker-%d", i)) })
 	}
 }
 
-// want takes the lock again and again, with a new session when one is lost.
-func (s *locks) want(name string) {
+// contend acquires the lock repeatedly, opening a new session whenever one is lost.
+func (s *locks) contend(name string) {
 	cl, ctx := s.load.sdkClient(callTime, s.load.endpoints()...), s.load.ctx
 	rng := s.load.random(name)
 	for ctx.Err() == nil {
@@ -59,7 +59,7 @@ func (s *locks) want(name string) {
 			s.load.leases.rest(10 * time.Millisecond)
 		}
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTime)
-		_ = session.Close(closing) // or its lease expires
+		_ = session.Close(closing) // on failure the lease expires
 		cancel()
 	}
 }
@@ -90,7 +90,7 @@ func (s *locks) turn(cl *sdk.Client, session *sdk.Session) {
 	s.leave(me)
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(s.load.ctx), 3*time.Second)
 	defer cancel()
-	_ = l.Unlock(leaving) // or its lease expires
+	_ = l.Unlock(leaving) // on failure the lease expires
 }
 
 func (s *locks) enter(me *holder) {
@@ -114,7 +114,7 @@ func (s *locks) leave(me *holder) {
 	}
 }
 
-// check looks at the guarded writes.
+// check verifies the order of the guarded writes.
 func (s *locks) check(v *verdict, h *history) {
 	last := int64(0)
 	for _, w := range h.keys[guardedKey] {

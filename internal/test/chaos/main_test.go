@@ -10,10 +10,10 @@ import (
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// muster is the program under test; TestMain sets it once.
+// muster is the path of the binary under test. TestMain sets it.
 var muster string
 
-// What a run is asked for; see doc.go.
+// The flags are described in doc.go.
 var (
 	stormTime    = flag.Duration("chaos", 0, "how long TestStorm goes on (default: a short while)")
 	killCount    = flag.Int("kills", 0, "how often TestKills kills (default: a few times)")
@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(testcluster.Suite{M: m, Binary: &muster})
 }
 
-// seed is the one that was asked for, or a new one.
+// seed returns the seed from the command line, or a random one.
 func seed() uint64 {
 	if *seedFlag != 0 {
 		return *seedFlag

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// member is a muster server and its supervisor: what ends because it was killed
-// is started again at once, what ends by itself is a failure.
+// A member is a muster server with its supervisor. The supervisor restarts a killed process
+// immediately, and fails the test if a process exits unexpectedly.
 type member struct {
 	cluster      *cluster
 	name         string
@@ -31,9 +31,9 @@ type member struct {
 	mu struct {
 		sync.Mutex
 		proc     *program.Process
-		pardoned *program.Process // was told to end
-		held     chan struct{}    // not to be started until closed; nil if it may run
-		refusal  string           // what the next end by itself must say, and hold the member for
+		pardoned *program.Process // the process that is expected to exit
+		held     chan struct{}    // blocks restarts until closed; may be nil
+		refusal  string           // message of an expected exit, which suspends restarts
 		state    string           // --initial-cluster-state
 		initial  string           // --initial-cluster
 		offset   time.Duration    // of the monotonic clock, in a time namespace
@@ -41,7 +41,7 @@ type member struct {
 	}
 }
 
-// command is the program and its arguments for the next life.
+// command returns the command line for the next start.
 func (m *member) command() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,7 +77,7 @@ func (m *member) supervise(ctx context.Context) {
 		m.mu.proc = p
 		m.mu.lives++
 		m.mu.Unlock()
-		if m.heldBack() != nil { // meanwhile
+		if m.heldBack() != nil { // the member was held in the meantime
 			m.kill()
 		}
 		select {
@@ -99,8 +99,8 @@ func (m *member) heldBack() chan struct{} {
 	return m.mu.held
 }
 
-// mayHaveEnded tells whether that was to be expected. An announced refusal
-// holds the member back, as a supervisor does with a service that fails.
+// mayHaveEnded reports whether the exit of p was expected. After an expected error the member stays
+// down, like a failed service under a supervisor.
 func (m *member) mayHaveEnded(p *program.Process) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -118,7 +118,7 @@ func lastLine(s string) string {
 	return s[strings.LastIndexByte(s, '\n')+1:]
 }
 
-// signal is for the present process, if there is one. With pardon it may end of it.
+// signal sends sig to the current process, if any. If pardon is true, the process may exit.
 func (m *member) signal(sig syscall.Signal, pardon bool) *program.Process {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -135,16 +135,16 @@ func (m *member) signal(sig syscall.Signal, pardon bool) *program.Process {
 	return p
 }
 
-// killed is what a SIGKILL hit.
+// killed is the state of a member when it received SIGKILL.
 type killed uint8
 
 const (
 	nobody   killed = iota // it was dead already
-	starting               // a process that had not been ready yet
+	starting               // the process was not ready yet
 	serving
 )
 
-// kill is SIGKILL. The supervisor starts the member again.
+// kill sends SIGKILL. The supervisor restarts the member.
 func (m *member) kill() killed {
 	was := m.process()
 	p := m.signal(syscall.SIGKILL, true)
@@ -158,8 +158,8 @@ func (m *member) kill() killed {
 	}
 }
 
-// down ends the member by a signal and keeps it down until up. It returns how
-// long that took.
+// down stops the member with sig and keeps it down until up is called. It returns the time that the
+// member took to exit.
 func (m *member) down(sig syscall.Signal) (time.Duration, error) {
 	began := time.Now()
 	m.mu.Lock()
@@ -171,8 +171,8 @@ func (m *member) down(sig syscall.Signal) (time.Duration, error) {
 	if p == nil {
 		return 0, nil
 	}
-	if !p.ExitsWithin(patience()) {
-		return 0, fmt.Errorf("%s still runs %v after %v", m.name, patience(), sig)
+	if !p.ExitsWithin(waitTimeout()) {
+		return 0, fmt.Errorf("%s still runs %v after %v", m.name, waitTimeout(), sig)
 	}
 	return time.Since(began), nil
 }
@@ -186,7 +186,7 @@ func (m *member) up() {
 	}
 }
 
-// process is the present one, if it runs.
+// process returns the running process, or nil.
 func (m *member) process() *program.Process {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -196,14 +196,14 @@ func (m *member) process() *program.Process {
 	return m.mu.proc
 }
 
-func (m *member) life() int {
+func (m *member) incarnation() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.lives
 }
 
-// ask is a GET on the client port.
-func (m *member) ask(ctx context.Context, path string) (string, error) {
+// get sends a GET request to the client port.
+func (m *member) get(ctx context.Context, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.client+path, nil)
@@ -223,11 +223,11 @@ func (m *member) ask(ctx context.Context, path string) (string, error) {
 }
 
 func (m *member) ready(ctx context.Context) error {
-	_, err := m.ask(ctx, "/readyz")
+	_, err := m.get(ctx, "/readyz")
 	return err
 }
 
-// keep writes the log of all lives beside the data.
-func (m *member) keep(home string) error {
+// saveLog writes the output of all of the member's processes next to its data.
+func (m *member) saveLog(home string) error {
 	return os.WriteFile(filepath.Join(home, m.name+".log"), []byte(m.out.String()), 0o600)
 }

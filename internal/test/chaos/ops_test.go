@@ -28,27 +28,27 @@ func (k opKind) String() string {
 
 func (k opKind) writes() bool { return k >= opPut }
 
-// outcome is what a client knows of what it asked for.
+// An outcome is the client's knowledge of whether its request was applied.
 type outcome uint8
 
 const (
 	known   outcome = iota
-	unknown         // it may have happened, or happen later
-	refused         // it has not happened and never will
+	unknown         // may have been applied, or may be applied later
+	refused         // was not applied and never will be
 )
 
-// op is one operation and its answer. Times are since the load began.
+// An op is one operation and its response. Times are relative to the start of the load.
 type op struct {
 	client           string
 	kind             opKind
 	key, other       string // other is the second key of a pair
 	value            string // unique
-	expect           int64  // mod revision that a cas wants to find
+	expect           int64  // mod revision that a cas expects
 	called, returned time.Duration
 	outcome          outcome
-	rev              int64   // of the answer's header
-	found            reading // by a get, or a cas that lost
-	changed          bool    // deleted something, won the cas
+	rev              int64   // revision in the response header
+	found            reading // result of a get or a failed cas
+	changed          bool    // a key was deleted, or the cas succeeded
 }
 
 func (o op) String() string {
@@ -56,12 +56,12 @@ func (o op) String() string {
 		o.client, o.kind, o.key, o.value, o.expect, o.called, o.returned, o.outcome, o.rev, o.found, o.changed)
 }
 
-// took tells whether a known operation used up its revision.
-func (o op) took() bool {
+// createdRevision reports whether an operation with a known outcome created a revision.
+func (o op) createdRevision() bool {
 	return o.outcome == known && (o.kind == opPut || o.kind == opPair || o.changed)
 }
 
-// checkOps holds every answer against the history that the watchers were told.
+// checkOps checks every response against the history that the watchers received.
 func checkOps(v *verdict, h *history, ops []op) {
 	asked := map[string]*op{} // by value
 	for i := range ops {
@@ -69,7 +69,7 @@ func checkOps(v *verdict, h *history, ops []op) {
 			asked[ops[i].value] = &ops[i]
 		}
 	}
-	where := map[string]int64{} // by value, where it was put
+	where := map[string]int64{} // revision at which each value was written
 	for _, e := range h.events {
 		if e.deleted || !strings.HasPrefix(e.key, registers) {
 			continue
@@ -82,7 +82,7 @@ func checkOps(v *verdict, h *history, ops []op) {
 	taken := map[int64]*op{}
 	for i := range ops {
 		o := &ops[i]
-		if o.took() {
+		if o.createdRevision() {
 			v.checked("revisions of one write only", taken[o.rev] == nil, "%v and %v", taken[o.rev], o)
 			taken[o.rev] = o
 		}
@@ -94,7 +94,7 @@ func checkOps(v *verdict, h *history, ops []op) {
 		case o.outcome == refused:
 			v.checked("refused writes never happen", happened == 0, "%v, but it happened at %d", o, happened)
 		case o.outcome == unknown:
-			o.rev = happened // 0 if it hasn't, or wrote nothing that could be found
+			o.rev = happened // 0 if it was not applied or left no trace
 		case o.rev > h.last || o.rev < 1:
 			v.checked("answers at a revision there is", false, "%v, the last is %d", o, h.last)
 		default:
@@ -113,7 +113,7 @@ func checkAnswer(v *verdict, h *history, o op, happened int64) {
 		ok := happened == o.rev && h.holds(o.rev, o.key, o.value) && (o.kind == opPut || h.holds(o.rev, o.other, o.value))
 		v.checked("acknowledged writes are there", ok, "%v, at that revision are %v", o, h.of(o.rev))
 	case opDelete:
-		// One that found nothing may answer with the revision at which another deleted it.
+		// A delete that found nothing may return the revision of another client's delete.
 		ok := now.version == 0 && (!o.changed || before.version != 0 && now.rev == o.rev)
 		v.checked("acknowledged writes are there", ok, "%v, but before it was %+v, then %+v", o, before, now)
 	case opCAS:
@@ -127,16 +127,16 @@ func checkAnswer(v *verdict, h *history, o op, happened int64) {
 	}
 }
 
-// checkOrder holds revisions against time: what begins after another has been
-// answered comes after it, and a write strictly so. With checkAnswer this is
-// strict serializability over all keys.
+// checkOrder checks that revisions respect real time. An operation that starts after another has
+// completed must not have a lower revision, and a write must have a higher one. Together with
+// checkAnswer, this verifies strict serializability across all keys.
 func checkOrder(v *verdict, ops []op) {
 	byCall := make([]*op, 0, len(ops))
 	var byReturn []*op
 	for i := range ops {
 		o := &ops[i]
 		if o.rev == 0 || o.kind == opStale {
-			continue // not known to have happened, or promised to be fresh
+			continue // not known to be applied, or allowed to be stale
 		}
 		byCall = append(byCall, o)
 		if o.outcome == known {
@@ -157,15 +157,14 @@ func checkOrder(v *verdict, ops []op) {
 			continue
 		}
 		floor := newest.rev
-		if o.took() || o.outcome == unknown {
+		if o.createdRevision() || o.outcome == unknown {
 			floor++
 		}
 		v.checked("operations in the order of time", o.rev >= floor, "%v\n  after\n  %v", o, newest)
 	}
 }
 
-// register is porcupine's model of one key: its value and, if an answer told
-// it, its mod revision.
+// register is porcupine's model of one key. The state is the value and, if known, the mod revision.
 var register = porcupine.Model{
 	Init: func() any { return reading{} },
 	Step: func(st, in, _ any) (bool, any) {
@@ -194,7 +193,7 @@ var register = porcupine.Model{
 	},
 }
 
-// modUnknown: the key was written by one whose client never heard of it.
+// modUnknown is the mod revision after a write whose client received no response.
 const modUnknown = -1
 
 func (o op) mod() int64 {
@@ -208,7 +207,7 @@ func matches(state, found reading) bool {
 	return state.value == found.value && (state.mod == found.mod || state.mod == modUnknown)
 }
 
-// checkRegisters asks porcupine, key by key, without telling it of the watch.
+// checkRegisters checks each key for linearizability with porcupine, without using watch events.
 func checkRegisters(v *verdict, ops []op) {
 	keys := map[string][]porcupine.Operation{}
 	for i, o := range ops {

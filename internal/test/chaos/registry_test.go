@@ -22,17 +22,18 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The registry's promises, while members and agents are maltreated: no instance of a healthy agent leaves DNS, none of a dead
-// one stays past its lease and two seconds unless it is suspect, and nobody who follows the registry is left behind.
+// This file tests the registry while faults are injected into members and agents. Instances of a
+// healthy agent must stay in DNS. Instances of a dead agent must leave within two seconds of lease
+// expiry, unless they are suspect. Every catalog must catch up.
 
 const (
 	agentTTL     = 5 * time.Second
 	suspectTime  = 5 * time.Second
 	mayStay      = agentTTL + 2*time.Second
-	registryTime = 8 * time.Second // of faults, unless asked for more
+	registryTime = 8 * time.Second // default duration of the faults
 )
 
-// agent is a registrar with its instances, one of each service.
+// An agent is a registrar with one instance of each service.
 type agent struct {
 	name, config string
 	out          *program.Output
@@ -40,14 +41,14 @@ type agent struct {
 	mu struct {
 		sync.Mutex
 		proc  *program.Process
-		well  bool      // its instances have been seen by everybody since it was started
+		well  bool      // all catalogs have seen its instances since it started
 		dead  time.Time // when it was killed; zero while it runs
-		turn  int       // counts changes of these
-		lease int64     // of its life before
+		turn  int       // counts changes to the fields above
+		lease int64     // lease of the previous incarnation
 	}
 }
 
-// state is what is expected of its instances.
+// state is the expected state of an agent's instances.
 type state struct {
 	well bool
 	dead time.Time
@@ -64,14 +65,13 @@ func (a *agent) instance(k int) discovery.Ref {
 	return discovery.Ref{NS: discovery.DefaultNamespace, Svc: fmt.Sprintf("svc-%d", k), ID: fmt.Sprintf("%s-%d", a.name, k)}
 }
 
-// registryRun is one run.
 type registryRun struct {
 	*cluster
 	agents   []*agent
 	services int
 	dns      []string
-	copies   []*catalog.Catalog // one that follows each member, and one that follows whoever is there
-	calm     atomic.Int64       // since when the members are left alone, unix nanoseconds; 0: they aren't
+	copies   []*catalog.Catalog // one for each member, and one for the whole cluster
+	calm     atomic.Int64       // Unix nanoseconds when member faults ended; 0 during faults
 	asked    atomic.Int64
 }
 
@@ -98,7 +98,7 @@ func TestRegistryUnderFaults(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.opened(client)
+		r.trackClient(client)
 		c, err := catalog.Open(r.ctx, catalog.Config{Client: client, PingInterval: time.Second, MaxBackoff: time.Second})
 		if err != nil {
 			t.Fatal(err)
@@ -115,7 +115,7 @@ func TestRegistryUnderFaults(t *testing.T) {
 	var askers sync.WaitGroup
 	stop := make(chan struct{})
 	for i := range 2 {
-		askers.Go(func() { r.ask(rand.New(rand.NewPCG(plan, uint64(i))), stop) })
+		askers.Go(func() { r.queryDNS(rand.New(rand.NewPCG(plan, uint64(i))), stop) })
 	}
 	defer func() {
 		close(stop)
@@ -131,7 +131,7 @@ func TestRegistryUnderFaults(t *testing.T) {
 	t.Logf("%d instances, %d faults, %d questions", agents*services, faults, r.asked.Load())
 }
 
-// dnsPort is free for UDP and TCP, below the range from which outgoing connections take theirs.
+// dnsPort picks a port below the ephemeral range that is free for UDP and TCP.
 func dnsPort(t *testing.T) string {
 	t.Helper()
 	for range 1000 {
@@ -196,7 +196,7 @@ func (r *registryRun) kill(a *agent) {
 	a.mu.dead, a.mu.lease = time.Now(), lease
 }
 
-// settle waits until every copy has all instances of the agents that run, as those have registered them.
+// settle waits until every catalog has the current instances of all running agents.
 func (r *registryRun) settle() {
 	r.t.Helper()
 	for _, a := range r.agents {
@@ -232,8 +232,8 @@ func (r *registryRun) known(a *agent) error {
 	return nil
 }
 
-// ask asks DNS for one instance after the other.
-func (r *registryRun) ask(rng *rand.Rand, stop chan struct{}) {
+// queryDNS looks up instances in DNS until stop is closed.
+func (r *registryRun) queryDNS(rng *rand.Rand, stop chan struct{}) {
 	client := dns.Client{Timeout: 500 * time.Millisecond}
 	for {
 		select {
@@ -248,7 +248,7 @@ func (r *registryRun) ask(rng *rand.Rand, stop chan struct{}) {
 		began := time.Now()
 		answer, _, err := client.Exchange(new(dns.Msg).SetQuestion(name, dns.TypeA), server)
 		if err != nil || answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError || a.state() != before {
-			continue // the member is away, or something has happened meanwhile
+			continue // the member is down, or the agent's state has changed
 		}
 		r.asked.Add(1)
 		there := len(answer.Answer) > 0
@@ -256,7 +256,7 @@ func (r *registryRun) ask(rng *rand.Rand, stop chan struct{}) {
 			r.fail("%s, whose agent is well, has left DNS at %s: %v", ref, server, answer)
 			return
 		}
-		// While members are maltreated leases begin anew with each leader.
+		// During member faults, each new leader restarts the lease TTLs.
 		if before.dead.IsZero() || !there || calm == 0 || r.calm.Load() != calm {
 			continue
 		}
@@ -277,7 +277,7 @@ func (r *registryRun) suspect(ref discovery.Ref) bool {
 	return false
 }
 
-// storm maltreats members and agents, and returns how often.
+// storm injects faults into members and agents, and returns their number.
 func (r *registryRun) storm(rng *rand.Rand, lasts time.Duration) (faults int) {
 	upTo := func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(d))) }
 	for began := time.Now(); time.Since(began) < lasts; faults++ {
@@ -293,15 +293,15 @@ func (r *registryRun) storm(rng *rand.Rand, lasts time.Duration) (faults int) {
 			m.signal(syscall.SIGSTOP, false)
 			r.pause(upTo(3 * time.Second))
 			m.signal(syscall.SIGCONT, false)
-		case 3: // shorter than it takes to miss its lease
+		case 3: // too short for the lease to expire
 			a.mu.proc.Cmd.Process.Signal(syscall.SIGSTOP)
 			r.pause(upTo(agentTTL / 4))
 			a.mu.proc.Cmd.Process.Signal(syscall.SIGCONT)
-		case 4: // it comes back before its lease has ended
+		case 4: // the agent returns before its lease expires
 			r.kill(a)
 			r.pause(upTo(agentTTL / 2))
 			r.start(a)
-		default: // and when all has been forgotten
+		default: // the agent returns after its instances have expired
 			r.awaitReady(r.members...)
 			r.leader()
 			r.calm.Store(time.Now().UnixNano())
@@ -319,7 +319,7 @@ func (r *registryRun) storm(rng *rand.Rand, lasts time.Duration) (faults int) {
 	return faults
 }
 
-// loseHalf kills half of the agents at once: their instances are kept for a while, and marked.
+// loseHalf kills half of the agents at once. Their instances must stay for a while, marked suspect.
 func (r *registryRun) loseHalf() {
 	half := r.agents[:len(r.agents)/2]
 	for _, a := range half {
@@ -356,7 +356,7 @@ func (r *registryRun) loseHalf() {
 	}
 }
 
-// compare waits until all copies are equal, and equal to the store.
+// compare waits until all catalogs match the store.
 func (r *registryRun) compare() {
 	r.t.Helper()
 	r.await("all copies are equal", func() error {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// report is what the clients did and what was checked.
+// report summarizes the clients' operations and the checks.
 func (l *load) report(v *verdict) string {
 	var by [3]int
 	kinds := map[string]int{}

@@ -14,22 +14,21 @@ import (
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// inside is set for the copy of the test that runs in the sandbox.
+// inside names the environment variable that is set inside the sandbox.
 const inside = "MUSTER_CHAOS_INSIDE"
 
-// sandbox runs a test in a copy of this program that has namespaces of its own
-// for processes, mounts and the network. It is process 1 there: whatever way it
-// ends, by SIGKILL even, the kernel ends all that it has started and takes its
-// devices, mounts and namespaces away. It returns true inside.
+// sandbox reruns the test in a child process with new PID, mount and network namespaces. The child
+// is process 1 there, so however it exits, the kernel kills its children and removes its devices,
+// mounts and namespaces. sandbox returns true in the child.
 func sandbox(t *testing.T, args ...string) bool {
 	t.Helper()
 	if os.Getenv(inside) != "" {
-		if err := furnish(); err != nil {
+		if err := setUpMounts(); err != nil {
 			t.Fatal(err)
 		}
 		return true
 	}
-	if err := possible(); err != nil {
+	if err := checkSandboxSupport(); err != nil {
 		if *stormTime == 0 {
 			t.Skip(err)
 		}
@@ -57,7 +56,7 @@ func sandbox(t *testing.T, args ...string) bool {
 	go func() { ended <- cmd.Wait() }()
 	for {
 		select {
-		case s := <-signals: // it cleans up and ends
+		case s := <-signals: // the child cleans up and exits
 			_ = cmd.Process.Signal(s)
 		case err := <-ended:
 			if err != nil {
@@ -68,8 +67,8 @@ func sandbox(t *testing.T, args ...string) bool {
 	}
 }
 
-// possible tells what is missing.
-func possible() error {
+// checkSandboxSupport returns an error that names a missing prerequisite, if any.
+func checkSandboxSupport() error {
 	for tool, pkg := range map[string]string{"ip": "iproute2", "nsenter": "util-linux", "unshare": "util-linux"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			return fmt.Errorf("chaos needs the command %s: apt-get install %s", tool, pkg)
@@ -82,8 +81,8 @@ func possible() error {
 	return f.Close()
 }
 
-// furnish makes the sandbox's mounts its own.
-func furnish() error {
+// setUpMounts gives the sandbox private mounts.
+func setUpMounts() error {
 	return errors.Join(
 		os.NewSyscallError("make mounts private", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")),
 		os.NewSyscallError("mount /proc", unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")),
@@ -92,11 +91,10 @@ func furnish() error {
 	)
 }
 
-// volume is a file system of its own, as small as one likes. It vanishes with
-// the sandbox.
+// A volume is a resizable file system that is removed with the sandbox.
 type volume struct{ dir string }
 
-// volumeSize is enough for a log between checkpoints, and what is kept of it.
+// volumeSize fits the log between checkpoints, plus the retained part of the log.
 const volumeSize = 2 << 30
 
 func newVolume(t *testing.T) volume {
@@ -109,7 +107,7 @@ func newVolume(t *testing.T) volume {
 	return v
 }
 
-// fill leaves no more room than is used.
+// fill shrinks the volume to the space in use.
 func (v volume) fill() error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(v.dir, &st); err != nil {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// sample is what one process used at a moment, by its own account.
+// A sample is the resource usage that a process reported at one time.
 type sample struct {
 	at     time.Duration
 	member int
@@ -28,15 +28,15 @@ func (u usage) max(v usage) usage {
 	return usage{max(u.resident, v.resident), max(u.goroutines, v.goroutines), max(u.descriptors, v.descriptors)}
 }
 
-// within tells whether u is no more than v allows: in a steady load it may
-// waver, by a share and by a constant, but not grow.
+// within reports whether u exceeds v by at most the given share plus a constant. The margin allows
+// for fluctuation under a steady load.
 func (u usage) within(v usage, share float64, constant usage) bool {
 	fits := func(u, v, constant int64) bool { return float64(u) <= float64(v)*(1+share)+float64(constant) }
 	return fits(u.resident, v.resident, constant.resident) && fits(u.goroutines, v.goroutines, constant.goroutines) &&
 		fits(u.descriptors, v.descriptors, constant.descriptors)
 }
 
-// soak looks at all members once a second.
+// soak samples the resource usage of all members once a second.
 type soak struct {
 	load    *load
 	mu      sync.Mutex
@@ -53,10 +53,10 @@ func (s *soak) watch(ctx context.Context) {
 			return
 		}
 		for i, m := range s.load.members {
-			life := m.life()
+			life := m.incarnation()
 			u, err := m.usage(ctx)
-			if err != nil || life != m.life() {
-				continue // out of reach at the moment
+			if err != nil || life != m.incarnation() {
+				continue // currently unreachable
 			}
 			s.mu.Lock()
 			s.samples = append(s.samples, sample{s.load.now(), i, life, u})
@@ -67,7 +67,7 @@ func (s *soak) watch(ctx context.Context) {
 
 // usage reads a member's metrics.
 func (m *member) usage(ctx context.Context) (usage, error) {
-	text, err := m.ask(ctx, "/metrics")
+	text, err := m.get(ctx, "/metrics")
 	if err != nil {
 		return usage{}, err
 	}
@@ -94,9 +94,8 @@ func (m *member) usage(ctx context.Context) (usage, error) {
 	return u, nil
 }
 
-// flat compares the last third of a time in which no process was ended with
-// its middle third, the most that any member used in each: the leader's part
-// passes from one to the other.
+// flat compares peak usage in the last third of the non-lethal phase with the middle third. It
+// takes the peak across all members, because leadership moves between them.
 func (s *soak) flat(v *verdict, from, to time.Duration) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,14 +118,14 @@ func (s *soak) flat(v *verdict, from, to time.Duration) string {
 	return fmt.Sprintf("the most of any member in the thirds of %v: %v; %v; %v", (to - from).Round(time.Second), thirds[0], thirds[1], thirds[2])
 }
 
-// atRest checks that a member gives back what clients and faults made it use:
-// goroutines and descriptors are what they were before the load.
+// atRest checks that the members' goroutine and descriptor counts return to their levels before the
+// load.
 func (s *soak) atRest(v *verdict, before []usage) string {
 	var parts []string
 	for i, m := range s.load.members {
 		var u usage
 		ok := false
-		for began := time.Now(); time.Since(began) < patience(); s.load.pause(100 * time.Millisecond) {
+		for began := time.Now(); time.Since(began) < waitTimeout(); s.load.pause(100 * time.Millisecond) {
 			var err error
 			if u, err = m.usage(s.load.cluster.ctx); err == nil {
 				if ok = u.goroutines <= before[i].goroutines+15 && u.descriptors <= before[i].descriptors+15; ok {

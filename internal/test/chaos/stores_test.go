@@ -11,26 +11,26 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// reading is a key as it was read; the zero value is an absent key.
+// A reading is the result of reading a key. The zero value means that the key is absent.
 type reading struct {
 	value string
 	mod   int64
 }
 
-// store is what the clients ask for, through either client library.
+// store is the common interface of the two client libraries.
 type store interface {
 	put(ctx context.Context, key, value string) (rev int64, err error)
-	// pair puts one value under two keys, at once.
+	// pair atomically writes one value to two keys.
 	pair(ctx context.Context, a, b, value string) (rev int64, err error)
 	get(ctx context.Context, key string, serializable bool) (rev int64, r reading, err error)
 	del(ctx context.Context, key string) (rev int64, deleted bool, err error)
-	// cas replaces what has the mod revision, or reads what is there instead.
+	// cas writes value if the key's mod revision is mod, and reads the key otherwise.
 	cas(ctx context.Context, key string, mod int64, value string) (rev int64, won bool, r reading, err error)
-	// refused tells that the error means that nothing has happened nor will.
+	// refused reports whether err guarantees that the request will never be applied.
 	refused(err error) bool
 }
 
-// etcdStore is etcd's official client.
+// etcdStore implements store with etcd's official client.
 type etcdStore struct{ *clientv3.Client }
 
 func (s etcdStore) put(ctx context.Context, key, value string) (int64, error) {
@@ -92,24 +92,24 @@ func revision(r *clientv3.TxnResponse) int64 {
 	return r.Header.Revision
 }
 
-// refused: etcd's client knows less than ours, but "no leader" is promised to
-// be said only before anything was proposed.
+// refused accepts only "no leader", which is guaranteed to precede any proposal. Unlike the SDK,
+// etcd's client does not classify other errors.
 func (s etcdStore) refused(err error) bool { return errors.Is(err, rpctypes.ErrNoLeader) }
 
-// ownStore is Muster's SDK.
-type ownStore struct{ *sdk.Client }
+// sdkStore implements store with Muster's SDK.
+type sdkStore struct{ *sdk.Client }
 
-func (s ownStore) put(ctx context.Context, key, value string) (int64, error) {
+func (s sdkStore) put(ctx context.Context, key, value string) (int64, error) {
 	r, err := s.Put(ctx, key, []byte(value))
 	return r.Header.Revision, err
 }
 
-func (s ownStore) pair(ctx context.Context, a, b, value string) (int64, error) {
+func (s sdkStore) pair(ctx context.Context, a, b, value string) (int64, error) {
 	r, err := s.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpPut(a, []byte(value)), sdk.OpPut(b, []byte(value))}})
 	return r.Header.Revision, err
 }
 
-func ownReading(r sdk.GetResult) reading {
+func sdkReading(r sdk.GetResult) reading {
 	kv, ok := r.First()
 	if !ok {
 		return reading{}
@@ -117,21 +117,21 @@ func ownReading(r sdk.GetResult) reading {
 	return reading{digest(kv.Value), kv.ModRevision}
 }
 
-func (s ownStore) get(ctx context.Context, key string, serializable bool) (int64, reading, error) {
+func (s sdkStore) get(ctx context.Context, key string, serializable bool) (int64, reading, error) {
 	var opts []sdk.Option
 	if serializable {
 		opts = append(opts, sdk.WithSerializable())
 	}
 	r, err := s.Get(ctx, key, opts...)
-	return r.Header.Revision, ownReading(r), err
+	return r.Header.Revision, sdkReading(r), err
 }
 
-func (s ownStore) del(ctx context.Context, key string) (int64, bool, error) {
+func (s sdkStore) del(ctx context.Context, key string) (int64, bool, error) {
 	r, err := s.Delete(ctx, key)
 	return r.Header.Revision, r.Deleted > 0, err
 }
 
-func (s ownStore) cas(ctx context.Context, key string, mod int64, value string) (int64, bool, reading, error) {
+func (s sdkStore) cas(ctx context.Context, key string, mod int64, value string) (int64, bool, reading, error) {
 	r, err := s.Txn(ctx, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(key, "=", mod)},
 		Then: []sdk.Op{sdk.OpPut(key, []byte(value))}, Else: []sdk.Op{sdk.OpGet(key)},
@@ -139,16 +139,16 @@ func (s ownStore) cas(ctx context.Context, key string, mod int64, value string) 
 	if err != nil || r.Succeeded {
 		return r.Header.Revision, err == nil, reading{}, err
 	}
-	return r.Header.Revision, false, ownReading(*r.Results[0].Get), nil
+	return r.Header.Revision, false, sdkReading(*r.Results[0].Get), nil
 }
 
-func (s ownStore) refused(err error) bool { return !errors.Is(err, sdk.ErrUnknownOutcome) }
+func (s sdkStore) refused(err error) bool { return !errors.Is(err, sdk.ErrUnknownOutcome) }
 
 func (c *cluster) sdkClient(timeout time.Duration, endpoints ...string) *sdk.Client {
 	cl, err := sdk.Open(c.ctx, sdk.Config{Endpoints: endpoints, Timeout: timeout})
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.opened(cl)
+	c.trackClient(cl)
 	return cl
 }

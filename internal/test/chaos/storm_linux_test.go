@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// storm is a cluster in namespaces, a load, and faults of every kind.
+// A storm injects every kind of fault into a loaded cluster that runs in namespaces.
 type storm struct {
 	*load
 	rng     *rand.Rand
 	wire    *wire
-	small   *member // its disk may get full
+	small   *member // the member whose disk can be filled
 	disk    volume
 	filling string
 	killed  map[killed]int
@@ -24,19 +24,19 @@ type storm struct {
 	strain  *strain
 }
 
-// effect is what a kind of fault did, each time.
+// An effect holds the measurements for one kind of fault.
 type effect struct {
 	outages []time.Duration // without an acknowledged write
-	back    []time.Duration // from its end until all members were ready, where that was waited for
-	busy    int             // times that don't count, for the machine was too busy
+	back    []time.Duration // time from the fault's end until all members were ready, if awaited
+	busy    int             // measurements discarded because the machine was overloaded
 }
 
-// recoveryTime is within what all members are ready again once a fault is
-// over, however long it has lasted, on a machine that lets them run.
+// recoveryTime is how soon all members must be ready after a fault of any duration, unless the
+// machine is overloaded.
 const recoveryTime = 15 * time.Second
 
-// say prints what happens as it happens.
-func (s *storm) say(format string, args ...any) {
+// logf prints a progress message immediately.
+func (s *storm) logf(format string, args ...any) {
 	fmt.Printf("%7.1fs  %s\n", s.now().Seconds(), fmt.Sprintf(format, args...))
 }
 
@@ -46,7 +46,7 @@ func TestStormOfFaultsInNamespaces(t *testing.T) {
 	if !sandbox(t, fmt.Sprintf("-chaos=%v", *stormTime), fmt.Sprintf("-seed=%d", seed), "-faults="+*onlyFlag, fmt.Sprintf("-keep=%v", *keepFlag)) {
 		return
 	}
-	kinds, err := chosen(*onlyFlag)
+	kinds, err := matchingFaults(*onlyFlag)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,20 +68,20 @@ func TestStormOfFaultsInNamespaces(t *testing.T) {
 	s.strain = &strain{begun: s.began}
 	s.wg.Go(func() { s.strain.watch(s.load.ctx) })
 
-	// First nothing is ended, to see whether the members grow.
+	// The first phase terminates no process, so that resource leaks show.
 	began := s.now()
 	half := began + length*2/5
 	gentle := slices.DeleteFunc(slices.Clone(kinds), func(f fault) bool { return f.lethal })
 	if len(gentle) == len(kinds) {
 		half = began + length
 	}
-	s.blow(half, gentle)
+	s.injectFaults(half, gentle)
 	flatUntil := s.now()
 	if len(gentle) < len(kinds) {
-		s.say("from now on processes are ended too")
-		s.blow(began+length, kinds)
+		s.logf("from now on processes are ended too")
+		s.injectFaults(began+length, kinds)
 	}
-	s.say("no more faults")
+	s.logf("no more faults")
 
 	v := s.verify()
 	flat := watch.flat(v, began, flatUntil)
@@ -93,8 +93,8 @@ func TestStormOfFaultsInNamespaces(t *testing.T) {
 	s.reportFaults()
 }
 
-// chosen are the kinds of fault whose names match.
-func chosen(only string) ([]fault, error) {
+// matchingFaults returns the kinds of fault whose names match the pattern.
+func matchingFaults(only string) ([]fault, error) {
 	match, err := regexp.Compile(only)
 	if err != nil {
 		return nil, fmt.Errorf("-faults: %w", err)
@@ -113,7 +113,7 @@ func result(t *testing.T) string {
 	return "all well"
 }
 
-// startStorm founds a cluster in namespaces. Each member has clocks of its own.
+// startStorm bootstraps a cluster in namespaces, with separate clocks for each member.
 func startStorm(t *testing.T, seed uint64) *storm {
 	t.Helper()
 	s := &storm{
@@ -121,7 +121,7 @@ func startStorm(t *testing.T, seed uint64) *storm {
 		killed: map[killed]int{}, effects: map[string]*effect{},
 	}
 	const members = 3
-	w, err := lay(seed, 1+members)
+	w, err := newWire(seed, 1+members)
 	t.Cleanup(w.close)
 	if err != nil {
 		t.Fatal(err)
@@ -142,8 +142,8 @@ func startStorm(t *testing.T, seed uint64) *storm {
 	return s
 }
 
-// hasOwnClock looks whether the kernel has put the process into a time
-// namespace of its own: before 6.3 it did so for children only.
+// hasOwnClock checks that the process is in its own time namespace. Before Linux 6.3, only children
+// entered the new namespace.
 func (m *member) hasOwnClock() error {
 	own, err := os.Readlink("/proc/self/ns/time")
 	if err != nil {
@@ -156,9 +156,9 @@ func (m *member) hasOwnClock() error {
 	return err
 }
 
-// blow lets faults happen until a time. Every kind has its turn before any
-// has a second one; some come two at a time.
-func (s *storm) blow(until time.Duration, kinds []fault) {
+// injectFaults injects faults until the given time, sometimes two at once. Every kind occurs once
+// before any kind repeats.
+func (s *storm) injectFaults(until time.Duration, kinds []fault) {
 	var deck []fault
 	for len(kinds) > 0 && s.now() < until {
 		if len(deck) == 0 {
@@ -171,20 +171,20 @@ func (s *storm) blow(until time.Duration, kinds []fault) {
 		if f.lasting && s.rng.IntN(3) == 0 {
 			if i := slices.IndexFunc(deck, func(f fault) bool { return !f.alone && !f.lasting }); i >= 0 {
 				besides = &deck[i]
-				s.strike(f, besides)
+				s.runFault(f, besides)
 				deck = slices.Delete(deck, i, i+1)
 				continue
 			}
 		}
-		s.strike(f, nil)
+		s.runFault(f, nil)
 	}
 }
 
-// strike is one fault, maybe with another in the midst of it, and the recovery.
-func (s *storm) strike(f fault, besides *fault) {
+// runFault injects f, optionally overlapped with a second fault, and handles the recovery.
+func (s *storm) runFault(f fault, besides *fault) {
 	from := s.now()
 	what, end := f.begin(s)
-	s.say("%s: %s", f.name, what)
+	s.logf("%s: %s", f.name, what)
 	switch {
 	case f.hold > 0:
 		s.pause(f.hold)
@@ -195,7 +195,7 @@ func (s *storm) strike(f fault, besides *fault) {
 	if besides != nil {
 		name = "two faults at once"
 		what, endOther := besides.begin(s)
-		s.say("  and %s: %s", besides.name, what)
+		s.logf("  and %s: %s", besides.name, what)
 		s.pause(s.upTo(3 * time.Second))
 		endOther()
 	}
@@ -208,7 +208,7 @@ func (s *storm) strike(f fault, besides *fault) {
 	s.awaitWrites()
 	outage := s.outage(from)
 	text, back := "", time.Duration(0)
-	// Mostly the next one waits until all are well.
+	// Usually, wait until all members are ready before the next fault.
 	if s.rng.IntN(4) > 0 {
 		s.awaitReady(s.members...)
 		back = s.now() - healed
@@ -223,11 +223,11 @@ func (s *storm) strike(f fault, besides *fault) {
 			e.back = append(e.back, back)
 		}
 	}
-	s.say("  over after %v; longest time without a write %v%s", ms(healed-from), ms(outage), text)
+	s.logf("  over after %v; longest time without a write %v%s", ms(healed-from), ms(outage), text)
 	s.pause(s.upTo(time.Second))
 }
 
-// checkRecoveries holds how long members needed against what they may.
+// checkRecoveries checks the recovery times against recoveryTime.
 func (s *storm) checkRecoveries(v *verdict) {
 	for _, name := range sortedKeys(s.effects) {
 		for _, d := range s.effects[name].back {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// strain notes when this process's timers fire late: then the machine has too
-// much else to do, and how long things took says nothing about the members.
+// strain records when this process's timers fire late. The machine is then overloaded, and timing
+// measurements of the members are meaningless.
 type strain struct {
 	mu    sync.Mutex
 	begun time.Time
@@ -18,8 +18,8 @@ type lateness struct{ at, by time.Duration }
 
 const (
 	strainBeat = 20 * time.Millisecond
-	// strained is what makes times worthless: members that are as late hold
-	// elections.
+	// strained is the timer delay that invalidates measurements. Members that are delayed this long
+	// start elections.
 	strained = 500 * time.Millisecond
 )
 
@@ -41,7 +41,7 @@ func (s *strain) watch(ctx context.Context) {
 	}
 }
 
-// since is the most that a timer was late from a time on.
+// since returns the largest timer delay since from.
 func (s *strain) since(from time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// wire is the network between hosts that live in a namespace each: every one
-// has a TUN device, and this process carries the packets, or doesn't. It can do
-// what tc's netem does, without a kernel that has it.
+// A wire is a simulated network between hosts in separate namespaces. Each host has a TUN device,
+// and this process forwards or drops the packets. It replaces tc's netem, which the kernel may
+// lack.
 type wire struct {
 	ports []*port
 	rules [][]atomic.Pointer[rule] // by sender and receiver
@@ -28,21 +28,22 @@ type wire struct {
 	carried, dropped, delayed, doubled atomic.Int64
 }
 
-// port is a host's end of the wire.
+// A port connects a host to the wire.
 type port struct {
-	ns  string // name of the namespace; empty for this process's own
+	ns  string // namespace name; empty for this process's namespace
 	ip  string
 	tun *os.File
-	// busy is until when its outgoing packets occupy a slow link; under wire.rng's lock.
+	// busy is when the queued outgoing packets will have left a slow link. It is guarded by the
+	// lock of wire.rng.
 	busy time.Time
 }
 
-// rule is what becomes of packets in one direction between two hosts. No rule: all is well.
+// A rule describes the faults in one direction between two hosts. A nil rule means no faults.
 type rule struct {
 	cut           bool
 	loss, double  float64       // probabilities
-	delay, jitter time.Duration // jitter is more than that, at random; so packets overtake each other
-	rate          int           // bytes a second, 0: any
+	delay, jitter time.Duration // jitter is a random extra delay, which reorders packets
+	rate          int           // bytes per second; 0 for no limit
 }
 
 func (r rule) String() string {
@@ -61,12 +62,12 @@ func (r rule) String() string {
 
 const (
 	mtu = 9000
-	// queueTime is how much a slow link takes on before it drops.
+	// queueTime is the backlog at which a slow link starts to drop packets.
 	queueTime = time.Second
 )
 
-// lay makes a namespace and a device for each host; the first one is this process.
-func lay(seed uint64, hosts int) (*wire, error) {
+// newWire creates a namespace and a device for each host. Host 0 is this process.
+func newWire(seed uint64, hosts int) (*wire, error) {
 	w := &wire{rules: make([][]atomic.Pointer[rule], hosts)}
 	w.rng.Rand = rand.New(rand.NewPCG(seed, 2))
 	for i := range hosts {
@@ -111,7 +112,7 @@ func command(name string, args ...string) error {
 	return nil
 }
 
-// openTUN makes tun0 in a namespace: a device belongs to where it was opened.
+// openTUN creates tun0 in a namespace. A device belongs to the namespace in which it was opened.
 func openTUN(ns string) (*os.File, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -131,7 +132,7 @@ func openTUN(ns string) (*os.File, error) {
 		}
 		defer func() {
 			if err := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); err != nil {
-				runtime.LockOSThread() // this thread is lost, and ends with its goroutine
+				runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 			}
 		}()
 	}
@@ -151,7 +152,7 @@ func openTUN(ns string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "tun0"), nil
 }
 
-// carry takes one host's packets to the others.
+// carry forwards one host's packets to the other hosts.
 func (w *wire) carry(from int) {
 	buf := make([]byte, 1<<16)
 	for {
@@ -159,7 +160,7 @@ func (w *wire) carry(from int) {
 		if err != nil {
 			return // closed
 		}
-		// IPv4, whose destination stands at 16; hosts are numbered in the last byte.
+		// The IPv4 destination is at offset 16, and its last byte identifies the host.
 		if n < 20 || buf[0]>>4 != 4 {
 			continue
 		}
@@ -175,10 +176,10 @@ func (w *wire) forward(from, to int, packet []byte) {
 	r := w.rules[from][to].Load()
 	if r == nil {
 		w.carried.Add(1)
-		_, _ = w.ports[to].tun.Write(packet) // a device that is down takes none
+		_, _ = w.ports[to].tun.Write(packet) // fails if the device is down
 		return
 	}
-	copies, delay := w.fate(r, w.ports[from], len(packet))
+	copies, delay := w.applyRule(r, w.ports[from], len(packet))
 	switch {
 	case copies == 0:
 		w.dropped.Add(1)
@@ -195,8 +196,8 @@ func (w *wire) forward(from, to int, packet []byte) {
 	}
 }
 
-// fate decides about one packet.
-func (w *wire) fate(r *rule, from *port, size int) (copies int, delay time.Duration) {
+// applyRule returns how many copies of a packet to deliver, and their delay.
+func (w *wire) applyRule(r *rule, from *port, size int) (copies int, delay time.Duration) {
 	w.rng.Lock()
 	defer w.rng.Unlock()
 	if r.cut || w.rng.Float64() < r.loss {
@@ -224,8 +225,7 @@ func (w *wire) fate(r *rule, from *port, size int) (copies int, delay time.Durat
 	return 1, delay
 }
 
-// set gives every direction from one of the senders to one of the receivers a
-// rule, and returns what takes it away again.
+// set applies r from each sender to each receiver, and returns a function that removes it.
 func (w *wire) set(r rule, from, to []int) (heal func()) {
 	each := func(r *rule) {
 		for _, a := range from {
@@ -240,7 +240,7 @@ func (w *wire) set(r rule, from, to []int) (heal func()) {
 	return func() { each(nil) }
 }
 
-// both is set in both directions.
+// both is like set but applies r in both directions.
 func (w *wire) both(r rule, a, b []int) (heal func()) {
 	there, back := w.set(r, a, b), w.set(r, b, a)
 	return func() { there(); back() }
@@ -250,7 +250,7 @@ func (w *wire) String() string {
 	return fmt.Sprintf("%d packets carried as they came, %d late, %d doubled, %d dropped", w.carried.Load(), w.delayed.Load(), w.doubled.Load(), w.dropped.Load())
 }
 
-// close takes everything away; the namespaces end with the sandbox.
+// close shuts the wire down. The namespaces are removed with the sandbox.
 func (w *wire) close() {
 	for _, p := range w.ports {
 		if p.tun != nil {

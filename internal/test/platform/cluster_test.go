@@ -116,7 +116,7 @@ func (c *cluster) destroy() {
 	}
 }
 
-// anyMember returns the members that are up in turn.
+// anyMember returns one of the running members, in round-robin order.
 func (c *cluster) anyMember() *member {
 	for range c.members {
 		c.next++
@@ -197,7 +197,7 @@ func (c *cluster) compact() {
 	})
 }
 
-// except returns err unless it is the harmless one.
+// except returns nil if err matches harmless, and err otherwise.
 func except(err, harmless error) error {
 	if errors.Is(err, harmless) {
 		return nil
@@ -244,7 +244,7 @@ func (c *cluster) addUsers() {
 	}
 }
 
-// provisionLocal does what an operator does with a new cluster.
+// provisionLocal performs an operator's initial setup of the local cluster.
 func (w *world) provisionLocal() {
 	w.local.addUsers()
 	w.local.put(localKey, w.keys[localKey])

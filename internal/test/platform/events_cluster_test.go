@@ -35,7 +35,7 @@ func rollingRestart(w *world) {
 	}
 }
 
-// frozenMember excuses nobody: the other two members are a quorum.
+// frozenMember allows no stale answers, because the other two members form a quorum.
 func frozenMember(w *world) {
 	m := pick(w, w.local.members)
 	m.freeze()
@@ -46,7 +46,7 @@ func frozenMember(w *world) {
 	m.thaw()
 }
 
-// quorumLoss kills two members. An instance changes its health, which nobody can store.
+// quorumLoss kills two members and then changes an instance's health, which cannot be stored.
 func quorumLoss(w *world, atLeast time.Duration) {
 	i := w.webOn(pick(w, w.hosts))
 	w.setDrained(i, false)
@@ -72,7 +72,7 @@ func compactionWhileAway(w *world) {
 	h := pick(w, w.hosts)
 	h.freeze()
 	w.link.cut()
-	w.local.kill() // or the changes would wait in the agent's sockets
+	w.local.kill() // otherwise the changes would be buffered in the agent's sockets
 	w.local.start()
 	w.change()
 	for _, c := range []*cluster{w.local, w.remote} {

@@ -31,7 +31,7 @@ func linkCut(w *world) {
 	w.link.connect()
 }
 
-// linkStale cuts the link until every reader of the outdated copy has to say so.
+// linkStale cuts the link until every reader of the outdated copy must mark its answers stale.
 func linkStale(w *world) {
 	w.link.cut()
 	w.during(remoteData, func() {
@@ -62,7 +62,7 @@ func linkKill(w *world) {
 	w.link.start()
 }
 
-// sourceRestored takes back a change of health, a drain and a key in the other data centre.
+// sourceRestored restores the remote data centre, reverting a health change, a drain and a key.
 func sourceRestored(w *world) {
 	remote := w.instancesIn(w.remote)
 	w.serve(remote...)

@@ -36,7 +36,8 @@ type host struct {
 	lockedOut bool
 	// badFiles means that the folder of services has files that cannot be loaded.
 	badFiles bool
-	// reloadIncomplete means that the last reload met those files. Status reports that until the next.
+	// reloadIncomplete means that the last reload found such files. The status reports that until
+	// the next reload.
 	reloadIncomplete bool
 }
 
@@ -160,7 +161,7 @@ func (h *host) status() (s agentStatus, err error) {
 // instanceState matches the status lines about failing, starting and drained instances.
 var instanceState = regexp.MustCompile(`/http fails|its first passing check|: drain until `)
 
-// problems leaves out the states of instances, which are no fault of the platform.
+// problems returns the status problems, except instance states, which are not platform faults.
 func (s agentStatus) problems() []string {
 	var all []string
 	for _, part := range s.Parts {

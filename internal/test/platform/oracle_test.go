@@ -45,7 +45,7 @@ func (w *world) check() {
 	began := time.Now()
 	var wrong []*probe
 	w.expect("all readers are correct", func() (err error) {
-		// Asking only those that were wrong saves CPU while the platform converges.
+		// Querying only the probes that were wrong saves CPU while the platform converges.
 		if wrong, err = w.ask(wrong); err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func (w *world) noProblems() error {
 	return err
 }
 
-// watchAnchor keeps asking all readers for the anchor, also between checks.
+// watchAnchor queries all readers for the anchor continuously, including between checks.
 func (w *world) watchAnchor() {
 	var watchers sync.WaitGroup
 	defer watchers.Wait()
@@ -136,8 +136,8 @@ func (w *world) watchAnchor() {
 	}
 }
 
-// checkAnchor fails the scenario if a reader denies the anchor. No delay and no stale mark excuses
-// that, because the anchor has never been absent.
+// checkAnchor fails the scenario if a reader reports the anchor as absent. Neither a delay nor a
+// stale mark excuses that, because the anchor has always been registered.
 func (w *world) checkAnchor(p *probe) {
 	if p.query != anchorQuery || !p.up() || !w.anchored.Load() {
 		return

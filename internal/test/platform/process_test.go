@@ -91,10 +91,11 @@ func (p *process) close() {
 	if p.proc != nil {
 		p.proc.Kill()
 	}
-	_ = os.WriteFile(p.w.path(p.name+".log"), []byte(p.out.String()), 0o600) // the report stands without it
+	// the report does not depend on the log
+	_ = os.WriteFile(p.w.path(p.name+".log"), []byte(p.out.String()), 0o600)
 }
 
-// command runs the binary to its end and returns the standard output.
+// command runs the binary to completion and returns its standard output.
 func (w *world) command(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(w.ctx, settleTime)
 	defer cancel()

@@ -41,7 +41,7 @@ func (a answer) String() string {
 	return strconv.Quote(a.value)
 }
 
-// A probe asks one reader one query.
+// A probe sends one query to one reader.
 type probe struct {
 	reader string
 	at     *process // nil for a reader in the test's process
@@ -80,7 +80,8 @@ func (w *world) addProbes() {
 			add(templateReader, h.process, q, func() answer { return h.readTemplate(q) }).ignoresFailover = h.previous
 			if q.key != "" {
 				add("Consul's API", h.process, q, func() answer { return h.readConsulKey(q) })
-				// The agent hashes the password at the first login, which is slow on a busy machine.
+				// The agent hashes the password at the first login, which is slow on a busy
+				// machine.
 				etcd := w.openSDK(sdk.Config{Endpoints: []string{h.etcd}, Username: "reader", Password: password, Timeout: 4 * requestTime})
 				add("the etcd endpoint", h.process, q, func() answer { return w.readSerializable(etcd, q) }).cannotMark = true
 				continue

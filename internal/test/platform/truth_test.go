@@ -17,7 +17,7 @@ const (
 	copiedKey = "/eu" + remoteKey
 )
 
-// A query is a question that every reader is asked.
+// A query is a lookup that is sent to every reader.
 type query struct {
 	name     string
 	service  string
@@ -219,8 +219,8 @@ func (w *world) change() {
 	w.changeIn(w.remote)
 }
 
-// saveTruth returns a function that sets back what only the cluster knows: keys, drains, and the
-// health of instances without an agent.
+// saveTruth returns a function that reverts the expected state that is stored only in the cluster:
+// keys, drains, and the health of instances without an agent.
 func (w *world) saveTruth(c *cluster) (revert func()) {
 	type state struct{ drained, healthy bool }
 	value, saved := w.keys[w.keyOf(c)], map[*instance]state{}

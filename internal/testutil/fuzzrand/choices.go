@@ -1,8 +1,8 @@
-// Package fuzzrand lets a fuzzer choose what a test does: [Source] is a rand.Source
-// over the fuzzer's bytes, for tests that have a generator, and [Script] gives the
-// bytes themselves, for those that go through them. Tests alone import it.
+// Package fuzzrand lets a fuzzer control the choices of a test. [Source] is a rand.Source backed by
+// the fuzz input, for tests that use a random generator. [Script] returns the input bytes directly.
+// Only tests import this package.
 //
-// A Source or Script belongs to one goroutine.
+// Neither type is safe for concurrent use.
 package fuzzrand
 
 import (
@@ -10,16 +10,16 @@ import (
 	"math/rand/v2"
 )
 
-// Source is a source of randomness that a fuzzer writes: a byte a draw, spread
-// over the whole number. What comes after its end is ordinary chance, the same each time.
+// A Source is a rand.Source backed by fuzz input. Each draw consumes one byte and repeats it in all
+// eight bytes of the result. When the input is exhausted, a generator with a fixed seed takes over.
 type Source struct {
 	left []byte
 	rest *rand.PCG
 }
 
-// Of begins with these bytes, or the first most of them.
-func Of(b []byte, most int) *Source {
-	return &Source{b[:min(len(b), most)], rand.NewPCG(1, 1)}
+// Of returns a Source that reads at most limit bytes of b.
+func Of(b []byte, limit int) *Source {
+	return &Source{b[:min(len(b), limit)], rand.NewPCG(1, 1)}
 }
 
 // Uint64 implements rand.Source.
@@ -32,19 +32,19 @@ func (s *Source) Uint64() uint64 {
 	return b * 0x0101010101010101
 }
 
-// Left reports whether there are bytes that were not drawn yet.
+// Left reports whether any input bytes remain.
 func (s *Source) Left() bool { return len(s.left) > 0 }
 
-// Script is a script that a fuzzer writes.
+// A Script reads values from fuzz input.
 type Script struct{ left []byte }
 
-// ScriptOf is a script of these bytes, or the first most of them.
-func ScriptOf(b []byte, most int) *Script { return &Script{b[:min(len(b), most)]} }
+// ScriptOf returns a Script that reads at most limit bytes of b.
+func ScriptOf(b []byte, limit int) *Script { return &Script{b[:min(len(b), limit)]} }
 
-// Left reports whether there are bytes that were not taken yet.
+// Left reports whether any input bytes remain.
 func (s *Script) Left() bool { return len(s.left) > 0 }
 
-// Next takes a byte. After the end it is 0.
+// Next returns the next byte, or 0 if the input is exhausted.
 func (s *Script) Next() byte {
 	if len(s.left) == 0 {
 		return 0
@@ -54,7 +54,7 @@ func (s *Script) Next() byte {
 	return b
 }
 
-// Bytes takes the next n bytes, or those that are left.
+// Bytes returns the next n bytes, or fewer at the end of the input.
 func (s *Script) Bytes(n int) []byte {
 	n = min(n, len(s.left))
 	b := s.left[:n]
@@ -62,8 +62,8 @@ func (s *Script) Bytes(n int) []byte {
 	return b
 }
 
-// Varint takes a number as binary.AppendVarint writes it. After the end it is 0; a
-// byte that begins none is taken for 0.
+// Varint reads a number in the format of binary.AppendVarint. It returns 0 if the input is
+// exhausted. If the encoding is invalid, it skips one byte and returns 0.
 func (s *Script) Varint() int64 {
 	v, n := binary.Varint(s.left)
 	if n <= 0 {

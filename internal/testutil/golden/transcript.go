@@ -1,7 +1,9 @@
-// Package golden plays files of steps against the readers of a registry. Below each step, indented by a tab, stands all that it
-// must print. A line that begins with # says which behaviour the next steps show.
+// Package golden runs transcript tests against the readers of a registry. A transcript is a file of
+// steps, each followed by its complete expected output, indented by a tab. A line that begins with
+// # describes the behaviour that the next steps test.
 //
-// To add a case, write its steps, run the test with -transcribe, and check what was added to the file. Tests alone import the package.
+// To add a case, write its steps, run the test with -transcribe, and review the output that was
+// added to the file. Only tests import this package.
 package golden
 
 import (
@@ -15,7 +17,8 @@ import (
 
 var transcribe = flag.Bool("transcribe", false, "write what each step prints into the transcripts")
 
-// Play plays each file that matches a pattern in a bubble of testing/synctest. begin returns the function that takes a step.
+// Play runs each transcript that matches pattern in a testing/synctest bubble. It calls begin once
+// per file to get the function that executes a step and returns its output.
 func Play(t *testing.T, pattern string, begin func(t *testing.T) func(step string) string) {
 	t.Helper()
 	paths, err := filepath.Glob(pattern)

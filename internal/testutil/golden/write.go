@@ -16,15 +16,17 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Write takes a step that all transcripts share, and returns the revision that it wrote, if any. The value - deletes. A name that
-// begins with eu: lies in the copy of that data centre.
+// Write executes one of the steps that all transcripts share, and returns the revision of the
+// write, if any. The value "-" deletes the key. A name with a prefix such as "eu:" refers to the
+// local replica of that data centre.
 //
-//	inst web.shop/a 10.0.0.1:53/dns/udp node=h1 zone=z tags=x,y lease=7 {"weight":5}    a worker if it has no endpoint
+//	inst web.shop/a 10.0.0.1:53/dns/udp node=h1 zone=z tags=x,y lease=7 {"weight":5}
+//	inst web/b        an instance without endpoints is a worker
 //	health web/a CRITICAL no disk
 //	ovr web/a {"admin":"drain"}
 //	svc web {"dns_ttl":7}
-//	key dc/name us    below /muster/v1/, unless it begins with a slash
-//	heard eu 50s      so long ago, or never; then the copier's error
+//	key dc/name us    relative to /muster/v1/, unless it begins with a slash
+//	heard eu 50s      time since the last contact, or "never"; then the replicator's error
 //	sleep 10s
 func Write(t *testing.T, c *sdk.Client, step string) int64 {
 	t.Helper()
@@ -47,7 +49,8 @@ func Write(t *testing.T, c *sdk.Client, step string) int64 {
 		data, lease, err := valueOf(verb, value)
 		must(err)
 		if lease != 0 {
-			_, _ = c.Grant(t.Context(), time.Hour, sdk.WithLeaseID(lease)) // it may exist
+			// the lease may already exist
+			_, _ = c.Grant(t.Context(), time.Hour, sdk.WithLeaseID(lease))
 		}
 		op = sdk.OpPut(keyOf(verb, name), data, sdk.WithLease(lease))
 	}

@@ -1,5 +1,5 @@
-// Package membertest has a member in memory, for tests that play histories in a bubble of testing/synctest: there only sleeping takes
-// time, and a minute of it is over at once. Tests alone import it.
+// Package membertest provides an in-memory member for tests that run in a testing/synctest bubble,
+// where time is simulated. Only tests import this package.
 package membertest
 
 import (
@@ -27,7 +27,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Member is the only one of its cluster.
+// A Member is an in-memory, single-member cluster.
 type Member struct {
 	*node.Node
 	listener atomic.Pointer[bufconn.Listener]
@@ -35,7 +35,8 @@ type Member struct {
 	services []func(grpc.ServiceRegistrar)
 }
 
-// Open starts a member, which ends with the test. It serves the services beside etcd's.
+// Open starts a member that stops when the test ends. The member serves the given gRPC services in
+// addition to etcd's.
 func Open(t *testing.T, services ...func(grpc.ServiceRegistrar)) *Member {
 	t.Helper()
 	m := &Member{services: services}
@@ -108,12 +109,12 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	}
 }
 
-// Dial connects to the member, whatever the address.
+// Dial connects to the member. It ignores the address.
 func (m *Member) Dial(ctx context.Context, _ string) (net.Conn, error) {
 	return m.listener.Load().DialContext(ctx)
 }
 
-// Client opens a client, which ends with the test.
+// Client opens a client that is closed when the test ends.
 func (m *Member) Client(t *testing.T) *sdk.Client {
 	t.Helper()
 	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: m.Dial})

@@ -9,7 +9,7 @@ import (
 )
 
 // Network lets a test change which member answers at an address. All members have the same cluster
-// ID and histories of their own, like clusters that were bootstrapped with the same flags. The zero
+// ID but separate histories, like clusters that were bootstrapped with the same flags. The zero
 // value has no members.
 type Network struct {
 	mu      sync.Mutex
@@ -32,7 +32,7 @@ func (n *Network) Set(addr string, m *Member) {
 	n.members[addr], n.conns[addr] = m, nil
 }
 
-// Dial connects to the member at addr. It fits sdk.Config.Dial.
+// Dial connects to the member at addr. It can be used as sdk.Config.Dial.
 func (n *Network) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 // Password is the password of the users that [Member.EnableAuth] creates.
 const Password = "secret"
 
-// EnableAuth creates root and the named users, each with an empty role of its own name, and enables
-// authentication. It returns a client of root.
+// EnableAuth creates root and the named users, each with an empty role of the same name, and
+// enables authentication. It returns a client that is logged in as root.
 func (m *Member) EnableAuth(t *testing.T, names ...string) *sdk.Client {
 	t.Helper()
 	check := func(_ any, err error) {
@@ -32,7 +32,8 @@ func (m *Member) EnableAuth(t *testing.T, names ...string) *sdk.Client {
 	return m.Login(t, "root")
 }
 
-// Login opens a client of a user that [Member.EnableAuth] created. It ends with the test.
+// Login opens a client for a user that [Member.EnableAuth] created. The client is closed when the
+// test ends.
 func (m *Member) Login(t *testing.T, name string) *sdk.Client {
 	t.Helper()
 	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: m.Dial, Username: name, Password: Password})

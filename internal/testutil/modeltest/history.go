@@ -1,9 +1,10 @@
-// Package modeltest plays random histories against a product and the model of it: a
-// test says what a step does to both, and returns an error where they differ.
-// [Check] plays seeded ones, quickly in `make test` and for as long as one likes with
-// `make models TIME=5m`, and prints the shortest history that it finds to fail. With
-// the build tag simbugs it switches known bugs on as well, and wants each found. Tests
-// alone import it.
+// Package modeltest runs random histories against an implementation and its model. The test applies
+// each step to both, and returns an error if they differ.
+//
+// [Check] runs seeded histories, briefly in `make test` or for a given time with `make models
+// TIME=5m`, and prints the shortest failing history that it finds. With the simbugs build tag it
+// enables each known bug in turn and requires the test to detect it. Only tests import this
+// package.
 package modeltest
 
 import (
@@ -17,85 +18,86 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-var longer = flag.Duration("models", 0, "play fresh histories for so long (make models TIME=5m)")
+var modelsFlag = flag.Duration("models", 0, "how long to run histories with random seeds (make models TIME=5m)")
 
-// Step is one step of a history. The test makes of the four bytes what it likes.
+// A Step is one step of a history. The test defines the meaning of its four bytes.
 type Step [4]byte
 
-// History is played once. Its user tells it what each step was.
+// A History is a sequence of steps that can be consumed once, with a log of their descriptions.
 type History struct {
-	left []Step
-	said []string
+	remaining []Step
+	lines     []string
 }
 
-// Of is the history that a fuzzer wrote, or its first most steps.
-func Of(b []byte, most int) *History {
+// Of returns the history encoded by the fuzz input b, truncated to maxSteps steps.
+func Of(b []byte, maxSteps int) *History {
 	h := &History{}
-	for ; len(b) > 0 && len(h.left) < most; b = b[min(len(b), len(Step{})):] {
+	for ; len(b) > 0 && len(h.remaining) < maxSteps; b = b[min(len(b), len(Step{})):] {
 		var s Step
 		copy(s[:], b)
-		h.left = append(h.left, s)
+		h.remaining = append(h.remaining, s)
 	}
 	return h
 }
 
-// Next takes a step; false after the last.
+// Next returns the next step. It returns false if no steps remain.
 func (h *History) Next() (s Step, ok bool) {
-	if len(h.left) == 0 {
+	if len(h.remaining) == 0 {
 		return s, false
 	}
-	s, h.left = h.left[0], h.left[1:]
+	s, h.remaining = h.remaining[0], h.remaining[1:]
 	return s, true
 }
 
-// Say notes what is done, in a few words. It is printed if the history fails.
+// Logf records a short description of a step. The log is printed if the history fails.
 func (h *History) Say(format string, args ...any) {
-	h.said = append(h.said, fmt.Sprintf(format, args...))
+	h.lines = append(h.lines, fmt.Sprintf(format, args...))
 }
 
-// Said is what was done, a line each.
-func (h *History) Said() string { return strings.Join(h.said, "\n") }
+// Log returns the recorded descriptions, one per line.
+func (h *History) Said() string { return strings.Join(h.lines, "\n") }
 
-// Play plays one history. It begins with a product and a model that are new.
+// A Play function runs one history against a new implementation and a new model.
 type Play func(t *testing.T, h *History) error
 
-// Size says how much is played.
+// Size sets the length and number of histories.
 type Size struct {
-	Steps int // of a history
-	Runs  int // in `make test`
-	// BugRuns are the histories in which each known bug has to be found; 0: as many as Runs.
+	Steps int // steps per history
+	Runs  int // histories in `make test`
+	// BugRuns is the number of histories within which each known bug must be detected. Runs is used
+	// instead if it is larger.
 	BugRuns int
 }
 
-// Check plays histories, and wants all of them to pass. In the simulator's build it wants
-// each of the bugs found instead.
+// Check runs random histories and fails the test if any of them fails. With the simbugs build tag
+// and without -models, it instead requires each of the bugs to be detected.
 func Check(t *testing.T, size Size, play Play, bugs ...simbug.Bug) {
 	t.Helper()
-	if simbug.Enabled && *longer == 0 {
+	if simbug.Enabled && *modelsFlag == 0 {
 		mustFind(t, size, play, bugs)
 		return
 	}
-	if testing.Short() { // as under the race detector, which takes ten times as long
+	if testing.Short() { // race builds use -short, because they are ten times slower
 		size.Runs = (size.Runs + 3) / 4
 	}
 	for seed, began := uint64(1), time.Now(); ; seed++ {
-		if *longer == 0 && seed > uint64(size.Runs) || *longer > 0 && time.Since(began) > *longer {
+		if *modelsFlag == 0 && seed > uint64(size.Runs) || *modelsFlag > 0 && time.Since(began) > *modelsFlag {
 			return
 		}
-		steps := random(fresh(seed), size.Steps)
+		steps := random(seedForRun(seed), size.Steps)
 		if err := try(t, play, steps); err != nil {
-			steps, said, err := shrink(t, play, steps, err)
-			t.Fatalf("seed %d, shrunk to %d steps: %v\n%s", seed, len(steps), err, said)
+			steps, log, err := shrink(t, play, steps, err)
+			t.Fatalf("seed %d, shrunk to %d steps: %v\n%s", seed, len(steps), err, log)
 		}
 	}
 }
 
-// fresh is the seed that is played in its turn: in `make test` it is the same each time.
-func fresh(turn uint64) uint64 {
-	if *longer > 0 {
+// seedForRun returns the seed of the given run. It is deterministic unless -models is set.
+func seedForRun(run uint64) uint64 {
+	if *modelsFlag > 0 {
 		return rand.Uint64()
 	}
-	return turn
+	return run
 }
 
 func mustFind(t *testing.T, size Size, play Play, bugs []simbug.Bug) {
@@ -110,7 +112,7 @@ func mustFind(t *testing.T, size Size, play Play, bugs []simbug.Bug) {
 					return
 				}
 			}
-			t.Errorf("not found in %d histories: the model is blind to it", max(size.Runs, size.BugRuns))
+			t.Errorf("not found in %d histories: the model does not detect this bug", max(size.Runs, size.BugRuns))
 		})
 	}
 }
@@ -127,30 +129,31 @@ func random(seed uint64, n int) []Step {
 }
 
 func try(t *testing.T, play Play, steps []Step) error {
-	_, err := tell(t, play, steps)
+	_, err := runWithLog(t, play, steps)
 	return err
 }
 
-func tell(t *testing.T, play Play, steps []Step) (said string, err error) {
+func runWithLog(t *testing.T, play Play, steps []Step) (log string, err error) {
 	t.Helper()
-	h := &History{left: steps}
+	h := &History{remaining: steps}
 	err = play(t, h)
 	return h.Said(), err
 }
 
-// patience is for how long a history is made shorter.
-const patience = 20 * time.Second
+// shrinkTimeout limits the time spent shrinking a failing history.
+const shrinkTimeout = 20 * time.Second
 
-// shrink leaves out steps as long as the rest fails: half of them, a quarter, and so on (Zeller's delta debugging).
-func shrink(t *testing.T, play Play, steps []Step, failure error) (_ []Step, said string, _ error) {
+// shrink removes steps for as long as the remaining history fails, in chunks of decreasing size
+// (Zeller's delta debugging).
+func shrink(t *testing.T, play Play, steps []Step, failure error) (_ []Step, log string, _ error) {
 	t.Helper()
 	began := time.Now()
-	if h := (&History{left: steps}); play(t, h) != nil {
-		steps = steps[:len(steps)-len(h.left)] // the rest was never played
+	if h := (&History{remaining: steps}); play(t, h) != nil {
+		steps = steps[:len(steps)-len(h.remaining)] // the remaining steps never ran
 	}
 	for chunk := len(steps); chunk > 0; {
 		smaller := false
-		for from := 0; from < len(steps) && time.Since(began) < patience; {
+		for from := 0; from < len(steps) && time.Since(began) < shrinkTimeout; {
 			fewer := append(append([]Step{}, steps[:from]...), steps[min(from+chunk, len(steps)):]...)
 			if err := try(t, play, fewer); err != nil {
 				steps, failure, smaller = fewer, err, true
@@ -162,9 +165,9 @@ func shrink(t *testing.T, play Play, steps []Step, failure error) (_ []Step, sai
 			chunk = min(chunk, len(steps)) / 2
 		}
 	}
-	said, err := tell(t, play, steps)
+	log, err := runWithLog(t, play, steps)
 	if err == nil {
-		return steps, said, fmt.Errorf("%w (but not when it was played once more)", failure)
+		return steps, log, fmt.Errorf("%w (but not when it was played once more)", failure)
 	}
-	return steps, said, err
+	return steps, log, err
 }

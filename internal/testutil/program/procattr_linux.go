@@ -2,5 +2,6 @@ package program
 
 import "syscall"
 
-// WithParent makes a process end when the test's does, even by SIGKILL.
+// WithParent returns attributes that kill a child process when the test process exits, even if the
+// test process is killed by SIGKILL.
 func WithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

@@ -4,5 +4,5 @@ package program
 
 import "syscall"
 
-// WithParent makes no difference where there is no such thing.
+// WithParent returns nil, because this platform has no parent-death signal.
 func WithParent() *syscall.SysProcAttr { return nil }

@@ -69,7 +69,7 @@ func (o *Output) changed() <-chan struct{} {
 // Process is a started program. Successive processes may share one Output.
 type Process struct {
 	Cmd  *exec.Cmd
-	Done chan struct{} // closed once it has ended and its output is complete
+	Done chan struct{} // closed when the process has exited and its output is complete
 	out  *Output       // stderr and stdout
 	from int           // offset in out at which this process started
 }
@@ -86,7 +86,7 @@ func Start(out *Output, dir string, env []string, program string, args ...string
 		return nil, err
 	}
 	go func() {
-		_ = p.Cmd.Wait() // how it ended is in ProcessState
+		_ = p.Cmd.Wait() // ProcessState records the exit status
 		close(p.Done)
 	}()
 	return p, nil
@@ -94,7 +94,7 @@ func Start(out *Output, dir string, env []string, program string, args ...string
 
 // Kill sends SIGKILL and waits for the process to exit. It may be called repeatedly.
 func (p *Process) Kill() {
-	_ = p.Cmd.Process.Kill() // it may have ended
+	_ = p.Cmd.Process.Kill() // the process may already have exited
 	<-p.Done
 }
 
@@ -124,7 +124,7 @@ func (p *Process) Log() string { return p.out.since(p.from) }
 // AwaitLine waits until the program has printed text.
 func (p *Process) AwaitLine(ctx context.Context, text string) error {
 	for {
-		changed := p.out.changed() // before looking, to miss nothing
+		changed := p.out.changed() // get the channel first, so that no write is missed
 		if strings.Contains(p.Log(), text) {
 			return nil
 		}

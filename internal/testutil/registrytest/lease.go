@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Expire has a lease run out.
+// Expire expires a lease and waits until the catalog reflects that.
 func (s *Store) Expire(id int64) {
 	s.mu.Lock()
 	s.state.Expire(id)
@@ -25,7 +25,7 @@ func (s *Store) LeaseGrant(_ context.Context, r *pb.LeaseGrantRequest) (*pb.Leas
 		}
 	}
 	out, err := s.state.LeaseGrant(r)
-	return out, onWire(err)
+	return out, toStatusError(err)
 }
 
 // LeaseRevoke implements pb.LeaseServer.
@@ -33,7 +33,7 @@ func (s *Store) LeaseRevoke(_ context.Context, r *pb.LeaseRevokeRequest) (*pb.Le
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out, err := s.state.LeaseRevoke(r)
-	return out, onWire(err)
+	return out, toStatusError(err)
 }
 
 // LeaseTimeToLive implements pb.LeaseServer.
@@ -47,7 +47,8 @@ func (s *Store) LeaseTimeToLive(_ context.Context, r *pb.LeaseTimeToLiveRequest)
 	return &pb.LeaseTimeToLiveResponse{ID: r.GetID(), TTL: ttl, GrantedTTL: ttl, Keys: s.state.LeaseKeys(r.GetID())}, nil
 }
 
-// LeaseKeepAlive implements pb.LeaseServer. Time stands still here, so it only tells whether there is such a lease.
+// LeaseKeepAlive implements pb.LeaseServer. The store has no clock, so the response only shows
+// whether the lease exists.
 func (s *Store) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	r, err := stream.Recv()
 	if err != nil {

@@ -1,7 +1,6 @@
-// Package registrytest has a registry for tests that play histories of it: a store that
-// is core/spec, a real catalog that follows it, and a client that uses it over gRPC. A
-// write returns once the catalog shows it, so a test goes on in one goroutine. Tests alone
-// import it.
+// Package registrytest provides a registry for model tests: a store backed by core/spec, a real
+// catalog that watches it, and a gRPC client. Writes block until the catalog reflects them, so a
+// test can run in a single goroutine. Only tests import this package.
 package registrytest
 
 import (
@@ -25,20 +24,20 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Store is one member's view of a registry. It is for one goroutine.
+// A Store is one member's view of a registry. A test must use it from a single goroutine.
 type Store struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer
-	Client *sdk.Client // Settle after what it writes
+	Client *sdk.Client // call Settle after writing through it
 
 	mu     sync.Mutex // guards state, which the catalog and the server read
 	state  *spec.State
-	leases int64 // the last that was granted without a name
+	leases int64 // the last automatically assigned lease ID
 	cat    *catalog.Catalog
 	wrote  chan struct{}
 }
 
-// Open starts a store. It lasts as long as the test; Begin makes it new.
+// Open starts a store that stops when the test ends. Call Begin before each history.
 func Open(t *testing.T) *Store {
 	t.Helper()
 	s := &Store{}
@@ -56,23 +55,23 @@ func Open(t *testing.T) *Store {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		s.end()
+		s.closeCatalog()
 		_ = s.Client.Close()
 		server.Stop()
 	})
 	return s
 }
 
-func (s *Store) end() {
+func (s *Store) closeCatalog() {
 	if s.cat != nil {
 		_ = s.cat.Close()
 	}
 }
 
-// Begin empties the store and has a new catalog follow it, which tells onChange of each snapshot.
+// Begin empties the store and opens a new catalog on it, which calls onChange for each snapshot.
 func (s *Store) Begin(t *testing.T, onChange func(catalog.Change)) *catalog.Catalog {
 	t.Helper()
-	s.end()
+	s.closeCatalog()
 	s.state, s.wrote = spec.New(), make(chan struct{}, 1)
 	var err error
 	if s.cat, err = catalog.Open(t.Context(), catalog.Config{Source: source{s}, OnChange: onChange}); err != nil {
@@ -82,7 +81,7 @@ func (s *Store) Begin(t *testing.T, onChange func(catalog.Change)) *catalog.Cata
 	return s.cat
 }
 
-// wait returns once the catalog shows the newest revision, and whoever is told of changes has been.
+// wait blocks until the catalog has reached the latest revision and has called onChange.
 func (s *Store) wait() {
 	select {
 	case s.wrote <- struct{}{}:
@@ -95,24 +94,25 @@ func (s *Store) wait() {
 	}
 }
 
-// Settle returns once the catalog shows all that was written.
+// Settle blocks until the catalog reflects all writes.
 func (s *Store) Settle() {
 	if s.cat.Snapshot().Rev() < s.Rev() {
 		s.wait()
 	}
 }
 
-// Rev is the newest revision.
+// Rev returns the latest revision.
 func (s *Store) Rev() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.state.Rev()
 }
 
-// Write puts keys, deletes those whose value is nil, and returns once the catalog shows it.
+// Write puts the keys, deleting those whose value is nil, and waits until the catalog reflects the
+// change.
 func (s *Store) Write(kvs map[string][]byte) { s.WriteLeased(0, kvs) }
 
-// WriteLeased does so with a lease, which need not have been granted.
+// WriteLeased is like Write but attaches the keys to a lease, which it grants if necessary.
 func (s *Store) WriteLeased(lease int64, kvs map[string][]byte) {
 	txn := &pb.TxnRequest{}
 	for k, v := range kvs {
@@ -131,7 +131,7 @@ func (s *Store) WriteLeased(lease int64, kvs map[string][]byte) {
 	changed := s.state.Rev() > before
 	s.mu.Unlock()
 	if err != nil {
-		panic(err) // the test wrote what no store takes
+		panic(err) // the test built an invalid transaction
 	}
 	if changed {
 		s.wait()
@@ -142,7 +142,8 @@ func (s *Store) WriteLeased(lease int64, kvs map[string][]byte) {
 func (s *Store) DropHistory() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, _ = s.state.Compact(&pb.CompactionRequest{Revision: s.state.Rev()}) // it may be compacted already
+	// it may be compacted already
+	_, _ = s.state.Compact(&pb.CompactionRequest{Revision: s.state.Rev()})
 }
 
 // Range implements pb.KVServer.
@@ -150,7 +151,7 @@ func (s *Store) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse,
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out, err := s.state.Range(r)
-	return out, onWire(err)
+	return out, toStatusError(err)
 }
 
 // Txn implements pb.KVServer.
@@ -158,10 +159,10 @@ func (s *Store) Txn(_ context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out, err := s.state.Txn(r)
-	return out, onWire(err)
+	return out, toStatusError(err)
 }
 
-func onWire(err error) error {
+func toStatusError(err error) error {
 	var e rpctypes.EtcdError
 	if errors.As(err, &e) {
 		return status.Error(e.Code(), e.Error())
@@ -169,14 +170,14 @@ func onWire(err error) error {
 	return err
 }
 
-// source is how the catalog reads the store.
+// source adapts a Store for use as the catalog's source.
 type source struct{ s *Store }
 
 func (f source) List(_ context.Context, fn func(sdk.KV)) (int64, error) {
 	f.s.mu.Lock()
 	defer f.s.mu.Unlock()
 	for _, kv := range f.s.state.Keys() {
-		fn(pair(kv))
+		fn(toKV(kv))
 	}
 	return f.s.state.Rev(), nil
 }
@@ -190,9 +191,10 @@ func (f source) Watch(ctx context.Context, rev int64, _ <-chan struct{}) iter.Se
 			events, err := f.s.state.Events(rev)
 			now := f.s.state.Rev()
 			f.s.mu.Unlock()
-			b := sdk.WatchBatch{Header: sdk.Header{Revision: now}, Progress: true} // revisions may be spent on other keys
+			// a revision may change only other keys
+			b := sdk.WatchBatch{Header: sdk.Header{Revision: now}, Progress: true}
 			for _, ev := range events {
-				e := sdk.Event{KV: pair(ev.GetKv())}
+				e := sdk.Event{KV: toKV(ev.GetKv())}
 				if ev.GetType() == mvccpb.Event_DELETE {
 					e.Type = sdk.Delete
 				}
@@ -211,14 +213,14 @@ func (f source) Watch(ctx context.Context, rev int64, _ <-chan struct{}) iter.Se
 	}
 }
 
-func pair(kv *mvccpb.KeyValue) sdk.KV {
+func toKV(kv *mvccpb.KeyValue) sdk.KV {
 	return sdk.KV{
 		Key: string(kv.GetKey()), Value: kv.GetValue(), CreateRevision: kv.GetCreateRevision(),
 		ModRevision: kv.GetModRevision(), Version: kv.GetVersion(), Lease: kv.GetLease(),
 	}
 }
 
-// Registered is the record of an instance.
+// Registered returns the key and value of an instance's registry record.
 func Registered(in discovery.Instance) (key string, value []byte) {
 	return in.Ref().InstanceKey(), in.Encode()
 }

@@ -7,10 +7,10 @@ import (
 
 // Errors defined by this package. Users may return others.
 var (
-	ErrNobody    = errors.New("user name is empty: log in or use a client certificate")
-	ErrForbidden = errors.New("permission denied")
+	ErrUnauthenticated = errors.New("user name is empty: log in or use a client certificate")
+	ErrForbidden       = errors.New("permission denied")
 	// ErrUnavailable wraps an error that prevented authentication. The credentials may be valid.
-	ErrUnsure = errors.New("cannot verify the credentials, try again")
+	ErrUnavailable = errors.New("cannot verify the credentials, try again")
 	// ErrThrottled refuses a login without checking its password.
 	ErrThrottled = errors.New("too many login attempts for this user: check the password, and try again later")
 )
@@ -27,54 +27,54 @@ type Credentials struct {
 // Users authenticates callers.
 type Users interface {
 	// Enabled reports whether authentication is enabled. It must cost only one atomic load.
-	On() bool
+	Enabled() bool
 	// Authenticate returns the caller that c identifies, which is anonymous if c is empty.
-	Who(ctx context.Context, c Credentials) (Caller, error)
+	Authenticate(ctx context.Context, c Credentials) (Caller, error)
 	// CheckAdmin returns an error unless the caller has the root role.
 	CheckAdmin(c Caller) error
 }
 
 // An Authorizer authenticates calls and checks their access level.
-type Door struct{ users Users }
+type Authorizer struct{ users Users }
 
 // New returns an Authorizer. If users is nil, it allows every call.
-func New(users Users) *Door { return &Door{users: users} }
+func New(users Users) *Authorizer { return &Authorizer{users: users} }
 
 // NeedsCaller reports whether a call with access a must be authenticated. If not, there is no need
 // to collect its credentials.
-func (d *Door) Asks(a Access) bool {
-	return d.users != nil && a != Public && a != Requests && d.users.On()
+func (d *Authorizer) NeedsCaller(a Access) bool {
+	return d.users != nil && a != Public && a != Requests && d.users.Enabled()
 }
 
 // Authorize authenticates a call and returns a context that carries its caller. It returns an error
 // if the caller lacks access a.
-func (d *Door) Enter(ctx context.Context, a Access, creds Credentials) (context.Context, error) {
-	if !d.Asks(a) {
+func (d *Authorizer) Authorize(ctx context.Context, a Access, creds Credentials) (context.Context, error) {
+	if !d.NeedsCaller(a) {
 		return ctx, nil
 	}
-	c, err := d.users.Who(ctx, creds)
+	c, err := d.users.Authenticate(ctx, creds)
 	if err != nil {
 		return ctx, err
 	}
-	return d.EnterAs(ctx, a, c)
+	return d.AuthorizeAs(ctx, a, c)
 }
 
 // AuthorizeAs is like Authorize, for a caller that has already been authenticated.
-func (d *Door) EnterAs(ctx context.Context, a Access, c Caller) (context.Context, error) {
-	if !d.Asks(a) {
+func (d *Authorizer) AuthorizeAs(ctx context.Context, a Access, c Caller) (context.Context, error) {
+	if !d.NeedsCaller(a) {
 		return ctx, nil
 	}
 	return With(ctx, c), d.checkAccess(a, c)
 }
 
-func (d *Door) checkAccess(a Access, c Caller) error {
+func (d *Authorizer) checkAccess(a Access, c Caller) error {
 	switch a {
 	case Public, Mounted:
 		return nil
 	case Keys, User, Lease, Admin:
 		switch {
-		case c.Nobody():
-			return ErrNobody
+		case c.IsAnonymous():
+			return ErrUnauthenticated
 		case c.User == "" && a != Keys:
 			return ErrForbidden // internal components may only read keys
 		case a == Admin:

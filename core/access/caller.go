@@ -14,7 +14,7 @@ type Caller struct {
 }
 
 // IsAnonymous reports whether the caller is unauthenticated.
-func (c Caller) Nobody() bool { return c.User == "" && c.Reads == "" }
+func (c Caller) IsAnonymous() bool { return c.User == "" && c.Reads == "" }
 
 type callerKey struct{}
 
@@ -30,7 +30,7 @@ func From(ctx context.Context) Caller {
 }
 
 // HasCaller reports whether ctx carries a caller, even an anonymous one.
-func Entered(ctx context.Context) bool { return ctx.Value(callerKey{}) != nil }
+func HasCaller(ctx context.Context) bool { return ctx.Value(callerKey{}) != nil }
 
 // A Part names an internal component. It is the remote address of its in-process connections.
 type Part struct {

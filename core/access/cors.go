@@ -8,7 +8,7 @@ import (
 // AllowOrigin reports whether the request comes from one of the allowed origins, and if so sets the
 // CORS response headers. Browsers send an OPTIONS preflight before a request that could change
 // state. See RouterConfig.Origins.
-func Welcome(w http.ResponseWriter, q *http.Request, origins []string) bool {
+func AllowOrigin(w http.ResponseWriter, q *http.Request, origins []string) bool {
 	origin := q.Header.Get("Origin")
 	if len(origins) == 0 || origin == "" {
 		return false

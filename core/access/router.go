@@ -23,7 +23,7 @@ const bodyTimeout = 30 * time.Second
 
 // RouterConfig configures a Router.
 type RouterConfig struct {
-	Door *Door
+	Authorizer *Authorizer
 	// Identify, if set, returns a request's context with its caller. An agent uses it, because
 	// there the cluster checks the credentials instead of Authorizer.
 	Identify func(*http.Request) context.Context
@@ -156,7 +156,7 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		Deny(w, q, fmt.Sprintf("this member is not known as %q: use its address, or add the name to --host-whitelist", q.Host), http.StatusMisdirectedRequest)
 		return
 	}
-	if Welcome(w, q, r.cfg.Origins) {
+	if AllowOrigin(w, q, r.cfg.Origins) {
 		if q.Method == http.MethodOptions {
 			w.WriteHeader(http.StatusNoContent)
 			return
@@ -221,7 +221,7 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 	if r.cfg.Identify != nil {
 		q = q.WithContext(r.cfg.Identify(q))
 	}
-	if r.cfg.Door.Asks(row.Access) {
+	if r.cfg.Authorizer.NeedsCaller(row.Access) {
 		ctx, err := r.authorize(q, row, c)
 		if err != nil {
 			writeAuthError(w, q, row.Handler, err)
@@ -247,7 +247,7 @@ func writeAuthError(w http.ResponseWriter, q *http.Request, h http.Handler, err 
 	case errors.Is(err, ErrThrottled):
 		code = http.StatusTooManyRequests
 		w.Header().Set("Retry-After", "1")
-	case errors.Is(err, ErrUnsure):
+	case errors.Is(err, ErrUnavailable):
 		code = http.StatusServiceUnavailable
 		w.Header().Set("Retry-After", "1")
 	}
@@ -260,14 +260,14 @@ func writeAuthError(w http.ResponseWriter, q *http.Request, h http.Handler, err 
 
 func (r *Router) bodyLimit(row *mount) int64 {
 	if row.Body == Message {
-		return r.Longest()
+		return r.MaxJSONBytes()
 	}
 	return row.Body
 }
 
 // MaxJSONBytes returns the maximum size of a gRPC message as JSON, allowing a third more for
 // base64, plus the field names.
-func (r *Router) Longest() int64 { return r.cfg.Message/3*4 + 64<<10 }
+func (r *Router) MaxJSONBytes() int64 { return r.cfg.Message/3*4 + 64<<10 }
 
 // authorize authenticates a request and checks its access to the route.
 func (r *Router) authorize(q *http.Request, row *mount, c *Conn) (context.Context, error) {
@@ -277,13 +277,13 @@ func (r *Router) authorize(q *http.Request, row *mount, c *Conn) (context.Contex
 		if err != nil {
 			return nil, err
 		}
-		return r.cfg.Door.EnterAs(q.Context(), row.Access, caller)
+		return r.cfg.Authorizer.AuthorizeAs(q.Context(), row.Access, caller)
 	}
 	creds := Credentials{Token: given.Token}
 	if c != nil {
 		creds.CommonName = c.CommonName
 	}
-	return r.cfg.Door.Enter(q.Context(), row.Access, creds)
+	return r.cfg.Authorizer.Authorize(q.Context(), row.Access, creds)
 }
 
 // timedBody gives the client bodyTimeout to send the whole body, and then clears the deadline.

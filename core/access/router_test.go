@@ -17,9 +17,9 @@ import (
 // users authenticates anne and root, whose tokens are their names.
 type users struct{ on bool }
 
-func (u users) On() bool { return u.on }
+func (u users) Enabled() bool { return u.on }
 
-func (users) Who(_ context.Context, c Credentials) (Caller, error) {
+func (users) Authenticate(_ context.Context, c Credentials) (Caller, error) {
 	switch c.Token + c.CommonName {
 	case "":
 		return Caller{}, nil
@@ -27,7 +27,7 @@ func (users) Who(_ context.Context, c Credentials) (Caller, error) {
 		return Caller{User: c.Token + c.CommonName}, nil
 	}
 	if c.Token == "new" {
-		return Caller{}, ErrUnsure
+		return Caller{}, ErrUnavailable
 	}
 	return Caller{}, errors.New("invalid auth token")
 }
@@ -72,7 +72,7 @@ func TestEveryRouteFollowsAccessTable(t *testing.T) {
 			t.Errorf("%s has access %s, which is none of a route's", row.Path, row.Access)
 		}
 		for _, on := range []bool{true, false} {
-			r := NewRouter(RouterConfig{Door: New(users{on})})
+			r := NewRouter(RouterConfig{Authorizer: New(users{on})})
 			r.Handle(row.Path, declare(row, func(_ http.ResponseWriter, q *http.Request) {
 				if who := From(q.Context()).User; on && row.Access != Public && q.Header.Get("Authorization") != "Bearer "+who && who != "" {
 					t.Errorf("%s: called by %q", row.Path, who)
@@ -107,8 +107,8 @@ func (inJSON) Refuse(w http.ResponseWriter, _ *http.Request, code int, err error
 }
 
 func TestUnavailableAuthenticationIsRetryable(t *testing.T) {
-	for body, h := range map[string]http.Handler{ErrUnsure.Error() + "\n": http.NotFoundHandler(), fmt.Sprintf("{%q}", ErrUnsure): inJSON{}} {
-		r := NewRouter(RouterConfig{Door: New(users{true})})
+	for body, h := range map[string]http.Handler{ErrUnavailable.Error() + "\n": http.NotFoundHandler(), fmt.Sprintf("{%q}", ErrUnavailable): inJSON{}} {
+		r := NewRouter(RouterConfig{Authorizer: New(users{true})})
 		r.Handle("/v2/keys", h)
 		q, w := httptest.NewRequest("GET", "/v2/keys", nil), httptest.NewRecorder()
 		q.Host = "127.0.0.1:2379"
@@ -122,7 +122,7 @@ func TestUnavailableAuthenticationIsRetryable(t *testing.T) {
 // Registry clients expect JSON, and etcd clients text. A browser's EventSource reconnects only
 // after a stream response.
 func TestErrorsUseTheRoutesFormat(t *testing.T) {
-	r := NewRouter(RouterConfig{Door: New(nil), Room: func() (int, int) { return 0, 1 }})
+	r := NewRouter(RouterConfig{Authorizer: New(nil), Room: func() (int, int) { return 0, 1 }})
 	r.Partial(true)
 	r.Handle("PUT /v1/services/{service}", httpx.Route{Handler: http.NotFoundHandler(), Access: httpx.Delegated, Writes: true})
 	for _, c := range []struct {
@@ -148,7 +148,7 @@ func TestErrorsUseTheRoutesFormat(t *testing.T) {
 }
 
 func TestMountRejectsUndeclaredRoute(t *testing.T) {
-	r := NewRouter(RouterConfig{Door: New(nil)})
+	r := NewRouter(RouterConfig{Authorizer: New(nil)})
 	r.Handle("GET /backdoor", http.NotFoundHandler())
 	if err := r.Err(); err == nil || !strings.Contains(err.Error(), "/backdoor is not in the access table") {
 		t.Error(err)
@@ -169,7 +169,7 @@ func TestMountRejectsUndeclaredRoute(t *testing.T) {
 // A web site must not reach the member through its visitors' browsers, either by cross-origin
 // requests or by DNS rebinding.
 func TestOtherWebSitesAndForeignNamesAreRefusedOnEveryRoute(t *testing.T) {
-	r := NewRouter(RouterConfig{Door: New(nil), Hosts: []string{"m1.example.com"}, Known: func(_ context.Context, host string) bool { return host == "db1" }})
+	r := NewRouter(RouterConfig{Authorizer: New(nil), Hosts: []string{"m1.example.com"}, Known: func(_ context.Context, host string) bool { return host == "db1" }})
 	for _, row := range testRoutes() {
 		foreign := 421
 		if slices.Contains([]string{"/metrics", "/health", "/livez", "/readyz", "/version"}, row.Path) {
@@ -208,7 +208,7 @@ func TestOtherWebSitesAndForeignNamesAreRefusedOnEveryRoute(t *testing.T) {
 }
 
 func TestAForeignNameDoesntGetPastTheProbesToOtherRoutes(t *testing.T) {
-	r := NewRouter(RouterConfig{Door: New(nil)})
+	r := NewRouter(RouterConfig{Authorizer: New(nil)})
 	r.Handle("/health/", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	r.Handle("/v3/", http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { t.Errorf("%s %s got through", q.Method, q.URL) }))
 	for _, path := range []string{"/v3/x", "/health/../v3/x", "/health/%2e%2e/v3/x", "//v3/x", "/health/..%2fv3/x"} {
@@ -222,7 +222,7 @@ func TestAForeignNameDoesntGetPastTheProbesToOtherRoutes(t *testing.T) {
 
 func TestABodyIsBoundedAndWritesNeedRoom(t *testing.T) {
 	free := 1
-	r := NewRouter(RouterConfig{Door: New(nil), Room: func() (int, int) { return free, 1 }})
+	r := NewRouter(RouterConfig{Authorizer: New(nil), Room: func() (int, int) { return free, 1 }})
 	r.Handle("/keys", Route{Access: Mounted, Body: 4, Writes: true, Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if _, err := io.ReadAll(q.Body); err != nil {
 			http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
@@ -251,7 +251,7 @@ func TestABodyIsBoundedAndWritesNeedRoom(t *testing.T) {
 }
 
 func TestPartialRouterReturns503ForMissingRoutes(t *testing.T) {
-	r := NewRouter(RouterConfig{Door: New(users{})})
+	r := NewRouter(RouterConfig{Authorizer: New(users{})})
 	ask := func(path string) int {
 		q := httptest.NewRequest("GET", path, nil)
 		q.Host = "127.0.0.1:2379"

@@ -35,7 +35,7 @@ func NewBasic(users *Users, guard *Guard) *Basic {
 }
 
 // Authenticate returns the caller for a user name and password.
-func (b *Basic) Who(ctx context.Context, name, password string) (access.Caller, error) {
+func (b *Basic) Authenticate(ctx context.Context, name, password string) (access.Caller, error) {
 	digest := b.digest(name, password)
 	state := b.users.cfg.State()
 	if user := state.User(name); user == nil || !b.isCached(digest, string(user.Password)) {

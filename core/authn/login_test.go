@@ -192,10 +192,10 @@ func TestFailedCatchUpIsNotReportedAsBadCredentials(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := authn.NewBasic(u, g).Who(t.Context(), "alice", "secret"); !errors.Is(err, access.ErrUnsure) || !errors.Is(err, gone) {
+	if _, err := authn.NewBasic(u, g).Authenticate(t.Context(), "alice", "secret"); !errors.Is(err, access.ErrUnavailable) || !errors.Is(err, gone) {
 		t.Errorf("by password: %v", err)
 	}
-	if _, err := u.Who(t.Context(), access.Credentials{Token: "x.5"}); !errors.Is(err, access.ErrUnsure) || !errors.Is(err, gone) {
+	if _, err := u.Authenticate(t.Context(), access.Credentials{Token: "x.5"}); !errors.Is(err, access.ErrUnavailable) || !errors.Is(err, gone) {
 		t.Errorf("by token: %v", err)
 	}
 }
@@ -227,21 +227,21 @@ func TestSimpleTokenIsValidWhileUsedAndPasswordUnchanged(t *testing.T) {
 		}
 		token := issue()
 		for name, u := range map[string]*authn.Users{"this member": here, "one that lags": there} {
-			if k, err := u.Who(t.Context(), access.Credentials{Token: token}); err != nil || k != (access.Caller{User: "alice", Revision: 7}) {
+			if k, err := u.Authenticate(t.Context(), access.Credentials{Token: token}); err != nil || k != (access.Caller{User: "alice", Revision: 7}) {
 				t.Errorf("%s: %+v, %v", name, k, err)
 			}
 		}
 		for range 5 {
 			<-time.After(50 * time.Second)
-			if _, err := here.Who(t.Context(), access.Credentials{Token: token}); err != nil {
+			if _, err := here.Authenticate(t.Context(), access.Credentials{Token: token}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := there.Who(t.Context(), access.Credentials{Token: token}); !errors.Is(err, authn.ErrInvalidToken) {
+		if _, err := there.Authenticate(t.Context(), access.Credentials{Token: token}); !errors.Is(err, authn.ErrInvalidToken) {
 			t.Errorf("not shown there for long: %v", err)
 		}
 		c.change(t, &pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}})
-		if k, err := here.Who(t.Context(), access.Credentials{Token: token}); err != nil || k.Revision != 8 {
+		if k, err := here.Authenticate(t.Context(), access.Credentials{Token: token}); err != nil || k.Revision != 8 {
 			t.Errorf("after another change: %+v, %v", k, err)
 		}
 		hash, _ := g.Hash(t.Context(), "other")
@@ -251,12 +251,12 @@ func TestSimpleTokenIsValidWhileUsedAndPasswordUnchanged(t *testing.T) {
 		for name, bad := range map[string]string{
 			"of an old password": token, "without index": strings.TrimSuffix(token, ".9"), "made up": "x.1",
 		} {
-			if _, err := here.Who(t.Context(), access.Credentials{Token: bad}); !errors.Is(err, authn.ErrInvalidToken) {
+			if _, err := here.Authenticate(t.Context(), access.Credentials{Token: bad}); !errors.Is(err, authn.ErrInvalidToken) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 		here.Learn(c.state, "alice", authn.Digest("old"), time.Now().Add(-time.Hour))
-		if _, err := here.Who(t.Context(), access.Credentials{Token: "old.1"}); !errors.Is(err, authn.ErrInvalidToken) {
+		if _, err := here.Authenticate(t.Context(), access.Credentials{Token: "old.1"}); !errors.Is(err, authn.ErrInvalidToken) {
 			t.Errorf("a login from a replayed log: %v", err)
 		}
 	})
@@ -295,7 +295,7 @@ func TestSignedTokenHoldsUntilTheNextChangeAndOnlyWithTheConfiguredAlgorithm(t *
 	if err != nil {
 		t.Fatal(err)
 	}
-	if k, err := reader.Who(t.Context(), access.Credentials{Token: token}); err != nil || k != (access.Caller{User: "alice", Revision: 7}) {
+	if k, err := reader.Authenticate(t.Context(), access.Credentials{Token: token}); err != nil || k != (access.Caller{User: "alice", Revision: 7}) {
 		t.Errorf("%+v, %v", k, err)
 	}
 	if _, err := reader.Issue("alice", c.state, nil); err == nil {
@@ -321,12 +321,12 @@ func TestSignedTokenHoldsUntilTheNextChangeAndOnlyWithTheConfiguredAlgorithm(t *
 		"expired":                    sign(jwt.SigningMethodRS256, key, -time.Hour),
 		"no token":                   "a.b.c",
 	} {
-		if k, err := u.Who(t.Context(), access.Credentials{Token: bad}); !errors.Is(err, authn.ErrInvalidToken) {
+		if k, err := u.Authenticate(t.Context(), access.Credentials{Token: bad}); !errors.Is(err, authn.ErrInvalidToken) {
 			t.Errorf("%s: %+v, %v", name, k, err)
 		}
 	}
 	c.change(t, &pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}})
-	if _, err := u.Who(t.Context(), access.Credentials{Token: token}); !errors.Is(err, auth.ErrOldRevision) {
+	if _, err := u.Authenticate(t.Context(), access.Credentials{Token: token}); !errors.Is(err, auth.ErrOldRevision) {
 		t.Errorf("after a change: %v", err)
 	}
 }

@@ -168,7 +168,7 @@ func TestBasicRemembersARightPasswordAndCatchesUpForAnyOther(t *testing.T) {
 		if c.ok {
 			want = access.Caller{User: c.name, Revision: newest.Revision}
 		}
-		if got, err := b.Who(t.Context(), c.name, c.password); got != want || (err == nil) != c.ok || caughtUp == c.remembered {
+		if got, err := b.Authenticate(t.Context(), c.name, c.password); got != want || (err == nil) != c.ok || caughtUp == c.remembered {
 			t.Errorf("%d, %s:%s: %+v, %v, caught up: %t", i, c.name, c.password, got, err, caughtUp)
 		}
 	}

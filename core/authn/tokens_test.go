@@ -58,7 +58,7 @@ func (m *member) after(d time.Duration, token string, refusal error) {
 	if refusal == nil {
 		want = access.Caller{User: "ann", Revision: m.state.Revision}
 	}
-	if got, err := m.Who(m.t.Context(), access.Credentials{Token: token, CommonName: "cert"}); got != want || !errors.Is(err, refusal) {
+	if got, err := m.Authenticate(m.t.Context(), access.Credentials{Token: token, CommonName: "cert"}); got != want || !errors.Is(err, refusal) {
 		m.t.Errorf("%s after %v: %+v, %v; want %+v, %v", token, d, got, err, want, refusal)
 	}
 }
@@ -98,7 +98,7 @@ func TestAMemberCatchesUpOnlyForAnUnknownTokenFromALaterEntry(t *testing.T) {
 	token, _ := m.Issue("ann", next, func(digest []byte) (uint64, error) { logged = digest; return 10, nil })
 	// a login is recorded before its view is published
 	m.catchUp = func() { m.Learn(next, "ann", logged, m.now); m.state = next }
-	if got, err := m.Who(t.Context(), access.Credentials{Token: token}); got != (access.Caller{User: "ann", Revision: 8}) {
+	if got, err := m.Authenticate(t.Context(), access.Credentials{Token: token}); got != (access.Caller{User: "ann", Revision: 8}) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	m.after(0, "unknown.10", ErrInvalidToken)
@@ -139,7 +139,7 @@ func TestCertificateAndAdminChecksUseCurrentState(t *testing.T) {
 	for want, admin := range map[access.Caller]error{
 		{}: auth.ErrUserEmpty, {User: "ann", Revision: 7}: nil, {User: "cert", Revision: 7}: access.ErrForbidden, {User: "gone", Revision: 7}: auth.ErrUserNotFound,
 	} {
-		if got, err := m.Who(t.Context(), access.Credentials{CommonName: want.User}); got != want || err != nil || !errors.Is(m.CheckAdmin(got), admin) {
+		if got, err := m.Authenticate(t.Context(), access.Credentials{CommonName: want.User}); got != want || err != nil || !errors.Is(m.CheckAdmin(got), admin) {
 			t.Errorf("%q: %+v, %v; as administrator: %v", want.User, got, err, m.CheckAdmin(got))
 		}
 	}
@@ -173,7 +173,7 @@ func TestASignedTokenNamesAUserAndTheRevisionOfTheLogin(t *testing.T) {
 		m.after(0, bad, ErrInvalidToken)
 	}
 	m.after(0, m.sign("ann", 6), auth.ErrOldRevision)
-	if got, err := m.Who(t.Context(), access.Credentials{Token: m.sign("ann", 8)}); got.Revision != 8 {
+	if got, err := m.Authenticate(t.Context(), access.Credentials{Token: m.sign("ann", 8)}); got.Revision != 8 {
 		t.Errorf("from a member that is ahead: %+v, %v", got, err)
 	}
 }

@@ -80,10 +80,10 @@ func parseToken(spec string) (kind string, options map[string]string, err error)
 }
 
 // Enabled reports whether authentication is enabled.
-func (u *Users) On() bool { return u.cfg.State().Enabled }
+func (u *Users) Enabled() bool { return u.cfg.State().Enabled }
 
 // Authenticate returns the caller that c identifies. As in etcd, a token overrides a certificate.
-func (u *Users) Who(ctx context.Context, c access.Credentials) (access.Caller, error) {
+func (u *Users) Authenticate(ctx context.Context, c access.Credentials) (access.Caller, error) {
 	if c.Token != "" {
 		return u.byToken(ctx, c.Token)
 	}
@@ -135,7 +135,7 @@ func (u *Users) byToken(ctx context.Context, token string) (access.Caller, error
 
 func (u *Users) catchUp(ctx context.Context) error {
 	if err := u.cfg.CatchUp(ctx); err != nil {
-		return fmt.Errorf("%w: %w", access.ErrUnsure, err)
+		return fmt.Errorf("%w: %w", access.ErrUnavailable, err)
 	}
 	return nil
 }

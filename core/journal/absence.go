@@ -15,7 +15,7 @@ type Absence struct {
 }
 
 // RecordAbsence records an absence, or extends the one that began at the same time.
-func (j *Journal) Away(a Absence) {
+func (j *Journal) RecordAbsence(a Absence) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.absences = slices.DeleteFunc(j.absences, func(b Absence) bool { return b.Member == a.Member && b.From.Equal(a.From) })

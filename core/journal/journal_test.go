@@ -42,7 +42,7 @@ func TestNoOpCommandIsNotAttributed(t *testing.T) {
 func TestAbsencesAreExtendedAndBounded(t *testing.T) {
 	var j Journal
 	for i := range int64(4 * maxAbsences) {
-		j.Away(Absence{Member: 1, From: time.Unix(i/2, 0), To: time.Unix(i, 0)})
+		j.RecordAbsence(Absence{Member: 1, From: time.Unix(i/2, 0), To: time.Unix(i, 0)})
 	}
 	if all := j.Absences(); len(all) != maxAbsences || all[0].From.Unix() != maxAbsences || all[0].To.Unix() != 2*maxAbsences+1 {
 		t.Errorf("%d absences, the first %+v", len(all), all[0])

@@ -14,30 +14,30 @@ import (
 // operator added. It is idempotent, and a joiner may call it on several members at once.
 func (p *peerHandler) Admit(ctx context.Context, urls []string, request []byte) []byte {
 	n := (*Node)(p)
-	var a join.Application
+	var a join.Request
 	err := json.Unmarshal(request, &a)
 	switch {
 	case err != nil:
 	case a.Claim != 0:
-		return n.Claimed(request)
+		return n.HandleClaim(request)
 	default:
 		err = n.admit(ctx, urls, a)
 	}
 	if err != nil {
 		n.cfg.Logger.Debug("join request not accepted", "peer-urls", urls, "error", err)
 	}
-	return join.Answer(err, join.ErrNameTaken, join.ErrOtherName, join.ErrNotAdmitted, join.ErrTakenBack)
+	return join.EncodeResponse(err, join.ErrNameTaken, join.ErrOtherName, join.ErrNotAdmitted, join.ErrRemovedEarly)
 }
 
 // HandleClaim handles the request of a host that claims the ID of an added member.
-func (m *Member) Claimed(request []byte) []byte {
-	return m.claims.Answer(request, m.View().Members, func(id uint64) bool { return m.Standing(id) == transport.Removed })
+func (m *Member) HandleClaim(request []byte) []byte {
+	return m.claims.Handle(request, m.View().Members, func(id uint64) bool { return m.MemberStatus(id) == transport.Removed })
 }
 
 // maxAdmissionSteps bounds the membership changes that one admission attempts.
 const maxAdmissionSteps = 8
 
-func (n *Node) admit(ctx context.Context, urls []string, a join.Application) error {
+func (n *Node) admit(ctx context.Context, urls []string, a join.Request) error {
 	if !n.cfg.Admits {
 		return join.ErrNotAdmitted
 	}
@@ -50,24 +50,24 @@ func (n *Node) admit(ctx context.Context, urls []string, a join.Application) err
 		if err := n.ReadBarrier(ctx); err != nil {
 			return err
 		}
-		c, done, err := join.Admission(n.View(), a.Name, urls, a.Visitor)
+		c, done, err := join.NextChange(n.View(), a.Name, urls, a.Visitor)
 		if done || err != nil {
 			return err
 		}
 		// This check must follow the decision; see join.NextChange.
-		if err := join.Visited(ctx, n.cfg.Ask, urls, a.Visitor); err != nil {
+		if err := join.VerifyURLs(ctx, n.cfg.Ask, urls, a.Visitor); err != nil {
 			return err
 		}
 		_, err = n.changeMembers(ctx, c)
 		n.cfg.Logger.Info("admitting member", "name", a.Name, "peer-urls", urls, "change", string(c.Op), "member-id", formatID(c.Member.ID), "error", err)
 		if c.Op == membership.AddLearner && errors.Is(err, membership.ErrIDRemoved) {
-			return join.ErrTakenBack
+			return join.ErrRemovedEarly
 		}
 		if err != nil && !isConcurrentChange(err) {
 			return err
 		}
 	}
-	return ErrChangeUnderWay
+	return ErrChangeInProgress
 }
 
 // isConcurrentChange reports whether err means that the membership changed in the meantime.

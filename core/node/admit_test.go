@@ -43,9 +43,9 @@ func TestAdmitReportsWhetherErrorIsFinal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newClusterOn(t, 1, func(c *Config) {
 			c.Admits = true
-			c.Ask = func(context.Context, string) ([]byte, error) { return join.VisitorInfo("there", "") }
+			c.Ask = func(context.Context, string) ([]byte, error) { return join.JoinerInfo("there", "") }
 		})[0]
-		apply := func(to *member, a join.Application, url, want string, final bool, members int) {
+		apply := func(to *member, a join.Request, url, want string, final bool, members int) {
 			t.Helper()
 			request, _ := json.Marshal(a)
 			var got struct {
@@ -58,32 +58,32 @@ func TestAdmitReportsWhetherErrorIsFinal(t *testing.T) {
 			}
 		}
 		const url = "http://j.test:1"
-		j := join.Application{Name: "j", Visitor: "there"}
+		j := join.Request{Name: "j", Visitor: "there"}
 		apply(newCluster(t, 1)[0], j, url, join.ErrNotAdmitted.Error(), true, 1)
 		apply(m, j, "", "must include a name", false, 1)
-		apply(m, join.Application{Visitor: "there"}, url, "must include a name", false, 1)
-		apply(m, join.Application{Name: "m0", Visitor: "there"}, url, join.ErrNameTaken.Error(), true, 1)
+		apply(m, join.Request{Visitor: "there"}, url, "must include a name", false, 1)
+		apply(m, join.Request{Name: "m0", Visitor: "there"}, url, join.ErrNameTaken.Error(), true, 1)
 		apply(m, j, m.url(), join.ErrOtherName.Error(), true, 1)
 		apply(m, j, url, "", false, 2)
 		apply(m, j, url, "", false, 2)
-		apply(m, join.Application{Name: "j", Visitor: "elsewhere"}, url, join.ErrNotThere.Error(), false, 2)
-		apply(m, join.Application{Name: "m0", Visitor: "there"}, m.url(), ErrNotEnoughStarted.Error(), false, 2)
+		apply(m, join.Request{Name: "j", Visitor: "elsewhere"}, url, join.ErrWrongURL.Error(), false, 2)
+		apply(m, join.Request{Name: "m0", Visitor: "there"}, m.url(), ErrNotEnoughStarted.Error(), false, 2)
 		id := m.View().ConfState.GetLearners()[0]
 		if _, err := m.RemoveMember(soon(t), id); err != nil {
 			t.Fatal(err)
 		}
-		apply(m, j, url, join.ErrTakenBack.Error(), true, 1)
-		apply(m, join.Application{Claim: id}, url, "was removed", true, 1)
-		apply(m, join.Application{Claim: m.ID()}, url, join.ErrLostData.Error(), true, 1)
+		apply(m, j, url, join.ErrRemovedEarly.Error(), true, 1)
+		apply(m, join.Request{Claim: id}, url, "was removed", true, 1)
+		apply(m, join.Request{Claim: m.ID()}, url, join.ErrLostData.Error(), true, 1)
 		// its addition may not be applied here yet
-		apply(m, join.Application{Claim: 42}, url, "", false, 1)
+		apply(m, join.Request{Claim: 42}, url, "", false, 1)
 	})
 }
 
 func TestConcurrentJoinRequestsAddOneMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		urls, a := []string{"http://j.test:1"}, join.Application{Name: "j"}
+		urls, a := []string{"http://j.test:1"}, join.Request{Name: "j"}
 		var meanwhile *member
 		ms := newClusterOn(t, 2, func(c *Config) {
 			c.Admits = true
@@ -94,7 +94,7 @@ func TestConcurrentJoinRequestsAddOneMember(t *testing.T) {
 						return nil, err
 					}
 				}
-				return join.VisitorInfo(a.Visitor, "")
+				return join.JoinerInfo(a.Visitor, "")
 			}
 		})
 		for _, a.Visitor = range []string{"first life", "second life"} {

@@ -42,10 +42,10 @@ func (n *Node) probeUnknownURLs() {
 	s := &n.mismatch
 	backoff := retry.Jittered(10*n.cfg.Tick, 600*n.cfg.Tick)
 	for len(s.unanswered) > 0 && backoff.Wait(n.ctx) {
-		ctx, cancel := context.WithTimeout(n.ctx, join.AskTime)
-		infos, _ := join.AskAll(ctx, n.cfg.joinConfig(), join.EachURL(s.unanswered))
+		ctx, cancel := context.WithTimeout(n.ctx, join.ProbeTimeout)
+		infos, _ := join.FetchAll(ctx, n.cfg.joinConfig(), join.EachURL(s.unanswered))
 		cancel()
-		for _, info := range join.Knowing(infos) {
+		for _, info := range join.WithMembers(infos) {
 			s.record(&n.cfg, n.Member.ClusterID, &info)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 
 // Errors that reject a membership change before it is proposed.
 var (
-	ErrChangeUnderWay   = errors.New("another membership change is under way; try again when it is done")
+	ErrChangeInProgress = errors.New("another membership change is under way; try again when it is done")
 	ErrNotEnoughStarted = errors.New("too few members would be started; start the added members, or first remove a member that is down")
 	ErrUnhealthy        = errors.New("too few members have been connected for long enough; wait, or restart the missing members")
 	ErrLearnerNotReady  = errors.New("the learner lags too far behind the leader to be promoted, or is unreachable; wait until it has caught up, or restart it")
@@ -147,7 +147,7 @@ func (ch *changes) tryPropose(r changeRequest) error {
 		busy = false
 	}
 	if busy {
-		return ErrChangeUnderWay
+		return ErrChangeInProgress
 	}
 	if r.after == 0 {
 		r.after = committed

@@ -181,20 +181,20 @@ func TestOneChangePendingAndOneDeferred(t *testing.T) {
 	for name, script := range map[string]func(c *trio){
 		"the first is not in the log yet": func(c *trio) {
 			first := c.move(1)
-			c.want(c.move(1), ErrChangeUnderWay)
+			c.want(c.move(1), ErrChangeInProgress)
 			c.want(first, nil)
 		},
 		"the first is not committed": func(c *trio) {
 			c.drop(raftpb.MessageType_MsgApp)
 			c.want(c.move(2), errNotYet)
-			c.want(c.move(3), ErrChangeUnderWay)
+			c.want(c.move(3), ErrChangeInProgress)
 		},
 		"the followers have committed the first without the leader's disk": func(c *trio) {
 			c.hung[1] = true
 			c.want(c.move(2), nil)
 			second := c.move(2)
 			c.want(second, errNotYet)
-			c.want(c.move(3), ErrChangeUnderWay)
+			c.want(c.move(3), ErrChangeInProgress)
 			c.wake()
 			c.want(second, nil)
 		},

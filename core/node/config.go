@@ -156,11 +156,11 @@ func (c *Config) setDefaults() error {
 	c.PaceBytes = cmp.Or(c.PaceBytes, 64<<20)
 	c.HealthInterval = cmp.Or(c.HealthInterval, 5*time.Second)
 	if c.Ask == nil {
-		c.Ask = func(ctx context.Context, url string) ([]byte, error) { return transport.Ask(ctx, url, c.Dial) }
+		c.Ask = func(ctx context.Context, url string) ([]byte, error) { return transport.FetchInfo(ctx, url, c.Dial) }
 	}
 	if c.Introduce == nil {
 		c.Introduce = func(ctx context.Context, url string, request []byte) ([]byte, error) {
-			return transport.Introduce(ctx, url, c.InitialCluster[c.Name], request, c.Dial)
+			return transport.RequestJoin(ctx, url, c.InitialCluster[c.Name], request, c.Dial)
 		}
 	}
 	c.MaxPending = cmp.Or(c.MaxPending, 20_000)

@@ -244,7 +244,7 @@ func FuzzClusterInfo(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		disk := vfs.NewMem()
 		cfg := joinerConfig(disk, b)
-		info, err := join.AskOne(t.Context(), cfg.joinConfig(), "http://old:1")
+		info, err := join.Fetch(t.Context(), cfg.joinConfig(), "http://old:1")
 		if err != nil {
 			return
 		}

@@ -43,7 +43,7 @@ func TestSilentInitialMemberDoesNotBlockNewCluster(t *testing.T) {
 	c.isolate(3)
 	c.steps[1].Campaign()
 	c.tick()
-	c.steps[1].Arriving(3) // member 3 is active once, but never reports its level
+	c.steps[1].ReportActive(3) // member 3 is active once, but never reports its level
 	put := c.put(2, putBody(t, "k"))
 	c.ticks(25)
 	c.want(put, nil)

@@ -26,7 +26,7 @@ import (
 
 // Errors for a data directory that must not be used by this member.
 var (
-	ErrTwin = errors.New("this member is already running elsewhere: the directory is a copy, and two processes must not vote under one id; " +
+	ErrDuplicateMember = errors.New("this member is already running elsewhere: the directory is a copy, and two processes must not vote under one id; " +
 		"to add a member, delete the directory and run `muster ctl member add`, or start with --join")
 	ErrOldData = errors.New("the log lacks entries that this member has acknowledged: the directory is an older copy, or its disk has lost writes; " +
 		"delete the directory and, unless the member is started with --join, run `muster ctl member replace`")
@@ -137,7 +137,7 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 		case len(info.Members) == 0:
 		case info.ClusterID == m.ClusterID && info.Self == m.ID && !m.alone:
 			// copies of a lone member share no quorum
-			return fmt.Errorf("%w (member %s answers at %s; %s is the copy)", ErrTwin, formatID(m.ID), info.At, cfg.Dir)
+			return fmt.Errorf("%w (member %s answers at %s; %s is the copy)", ErrDuplicateMember, formatID(m.ID), info.At, cfg.Dir)
 		case !slices.Contains(unknown, info.At):
 		case info.ClusterID != m.ClusterID && m.guard != nil && m.alone:
 			return fmt.Errorf("%w (%s holds cluster %s, of which this is the only member; cluster %s answers at %s)",
@@ -157,10 +157,10 @@ func fetchWhileStarting(ctx context.Context, cfg *Config, start string, peers []
 	if err != nil {
 		return nil, err
 	}
-	defer transport.Answer(ctx, cfg.PeerListeners, cfg.Tokens, own)()
-	ctx, cancel := context.WithTimeout(ctx, join.AskTime)
+	defer transport.ServeInfo(ctx, cfg.PeerListeners, cfg.Tokens, own)()
+	ctx, cancel := context.WithTimeout(ctx, join.ProbeTimeout)
 	defer cancel()
-	infos, _ := join.AskAll(ctx, cfg.joinConfig(), peers)
+	infos, _ := join.FetchAll(ctx, cfg.joinConfig(), peers)
 	return infos, nil
 }
 

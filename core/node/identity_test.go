@@ -53,7 +53,7 @@ func TestACopyOfAMemberThatRunsIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		ms[0].restart(t)
-		if _, err := Open(t.Context(), twin.cfg); !errors.Is(err, ErrTwin) {
+		if _, err := Open(t.Context(), twin.cfg); !errors.Is(err, ErrDuplicateMember) {
 			t.Fatalf("got %v, want ErrTwin", err)
 		}
 		ms[0].stop(t)

@@ -17,7 +17,7 @@ import (
 func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) error {
 	if len(cfg.JoinPeers) > 0 && r.joiner.Visitor == "" { // a crash preceded the log's creation
 		if bootstraps, err := join.Seek(ctx, r.joiner); err != nil || bootstraps {
-			return cmp.Or(err, fmt.Errorf("%s: %w", cfg.Dir, ErrHalfFounded))
+			return cmp.Or(err, fmt.Errorf("%s: %w", cfg.Dir, ErrPartialBootstrap))
 		}
 	}
 	self, info, err := join.LookUp(ctx, r.joiner)
@@ -37,7 +37,7 @@ func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) erro
 // rejoin checks with the peers that this member, which crashed before receiving any state, still
 // belongs to the cluster. If no peer responds, it waits for the leader.
 func (r *recovered) rejoin(ctx context.Context, cfg *Config) error {
-	infos, _, err := join.AskPeers(ctx, r.joiner)
+	infos, _, err := join.FetchPeers(ctx, r.joiner)
 	if errors.Is(err, join.ErrTooOld) {
 		return err
 	}

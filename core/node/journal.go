@@ -53,7 +53,7 @@ func (n *Node) noteAbsences(s *Stepper) {
 		if quiet.ticks++; quiet.ticks == 1 {
 			quiet.since = now
 		} else if quiet.ticks > n.cfg.ElectionTicks {
-			n.cfg.Journal.Away(journal.Absence{Member: m.ID, From: quiet.since, To: now})
+			n.cfg.Journal.RecordAbsence(journal.Absence{Member: m.ID, From: quiet.since, To: now})
 		}
 		n.silent[m.ID] = quiet
 	}

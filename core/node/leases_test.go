@@ -150,7 +150,7 @@ func TestLeaderWithHungDiskStaysWithoutHealthyMajority(t *testing.T) {
 	}
 	for range 20 {
 		c.tick()
-		if c.steps[1].Role() != raft.StateLeader || !c.steps[1].r.Leads() {
+		if c.steps[1].Role() != raft.StateLeader || !c.steps[1].r.AcceptsProposals() {
 			t.Fatalf("at %v: transfers leadership in term %d, where the next leader would have no quorum", c.now, term)
 		}
 	}

@@ -215,7 +215,7 @@ func (n *Node) connectedSince(id uint64) (time.Duration, bool) {
 }
 
 // ReportRemoved stops this member because a peer has applied its removal.
-func (p *peerHandler) Expelled(by uint64) {
+func (p *peerHandler) ReportRemoved(by uint64) {
 	p.cfg.Logger.Info("a peer reports that this member was removed", "peer", formatID(by))
 	p.removalReported.Store(true)
 	(*Node)(p).leave()

@@ -273,7 +273,7 @@ func TestSecondChangeIsRejectedWhileOneIsPending(t *testing.T) {
 			return nil
 		}, ErrNoLeader)
 		second := add(2)
-		if !errors.Is(second, ErrChangeUnderWay) {
+		if !errors.Is(second, ErrChangeInProgress) {
 			t.Errorf("second change: %v, want ErrChangeUnderWay", second)
 		}
 		cancel()
@@ -488,7 +488,7 @@ func TestARemovedMemberStaysWhileTheLastVoterMayNeedIt(t *testing.T) {
 			n := newCluster(t, tc.voters)[0].Node
 			began := time.Now()
 			if n.leave(); tc.expelled {
-				(*peerHandler)(n).Expelled(42)
+				(*peerHandler)(n).ReportRemoved(42)
 			}
 			<-n.Done()
 			if took := time.Since(began); took != tc.timeOuts*n.cfg.electionTimeout() || !errors.Is(n.Err(), ErrRemoved) {

@@ -69,7 +69,7 @@ func replyErrors() map[replyCode]error {
 		refusedNoLeader:     ErrNoLeader,
 		refusedBusy:         ErrTooManyRequests,
 		refusedMissing:      ErrLeaseNotFound,
-		refusedInProgress:   ErrChangeUnderWay,
+		refusedInProgress:   ErrChangeInProgress,
 		refusedNotStarted:   ErrNotEnoughStarted,
 		refusedUnhealthy:    ErrUnhealthy,
 		refusedNotReady:     ErrLearnerNotReady,

@@ -48,22 +48,22 @@ func (m *Member) Moved() bool { return m.tail.moved.Load() && m.tail.moved.Swap(
 
 // MemberStatus returns the status of a member ID in the current view. Members that were added while
 // this one was down are unknown.
-func (m *Member) Standing(id uint64) transport.Standing {
+func (m *Member) MemberStatus(id uint64) transport.MemberStatus {
 	v := m.View()
 	if isMember(v.Members, id) {
-		return transport.Belongs
+		return transport.Current
 	}
 	if simbug.On(simbug.RemovedStays) {
-		return transport.Stranger
+		return transport.Unknown
 	}
 	if _, removed := slices.BinarySearch(v.RemovedMembers, id); removed {
 		return transport.Removed
 	}
-	return transport.Stranger
+	return transport.Unknown
 }
 
 // Removed reports whether this member has applied its own removal.
-func (m *Member) Removed() bool { return m.Standing(m.ID) == transport.Removed }
+func (m *Member) Removed() bool { return m.MemberStatus(m.ID) == transport.Removed }
 
 // MayBeNeeded reports whether a single voter remains after this member's removal. Until that voter
 // learns that the removal is committed, it needs this member's vote to be elected.
@@ -197,7 +197,7 @@ func (t *logTail) namedAfter(index uint64) (ids []uint64) {
 func (m *Member) FreshID(peerURLs []string, now time.Time) uint64 {
 	for at := now.Unix(); ; at++ {
 		id := membership.MemberID(peerURLs, "", at)
-		if id != 0 && m.Standing(id) == transport.Stranger {
+		if id != 0 && m.MemberStatus(id) == transport.Unknown {
 			return id
 		}
 	}

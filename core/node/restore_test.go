@@ -128,7 +128,7 @@ func TestAMemberDoesNotStartOnAHalfRestoredDirectory(t *testing.T) {
 	if err := restore.Begin(&rc); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenMember(t.Context(), cfg, newNopHub, counting); !errors.Is(err, ErrHalfRestored) {
+	if _, err := OpenMember(t.Context(), cfg, newNopHub, counting); !errors.Is(err, ErrPartialRestore) {
 		t.Errorf("%v, want ErrHalfRestored", err)
 	}
 }

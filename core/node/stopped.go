@@ -43,7 +43,7 @@ type Stopped struct {
 func readStopped(ctx context.Context, fs vfs.FS, dir string, all bool) (s Stopped, err error) {
 	if names, err := fs.ReadDir(filepath.Join(dir, datadir.Checkpoints)); err != nil || len(names) == 0 {
 		if _, err := fs.Stat(filepath.Join(dir, datadir.Restoring)); err == nil {
-			return s, fmt.Errorf("%s: %w", dir, ErrHalfRestored)
+			return s, fmt.Errorf("%s: %w", dir, ErrPartialRestore)
 		}
 		return s, fmt.Errorf("%s: %w", dir, ErrNoMember)
 	}

@@ -45,7 +45,7 @@ func (h *leaderTransfer) transferIfDiskHangs(paused bool) {
 	if simbug.On(simbug.LeadsWithoutDisk) {
 		return
 	}
-	if hangs <= h.cfg.ElectionTimeout || !h.r.Leads() {
+	if hangs <= h.cfg.ElectionTimeout || !h.r.AcceptsProposals() {
 		return
 	}
 	to, others := h.votersAhead(h.r.Status().Progress[h.cfg.ID].Match)

@@ -344,9 +344,9 @@ func TestLargeMessageProgressCountsAsHeartbeat(t *testing.T) {
 		c.cut[[2]uint64{1, from}], c.cut[[2]uint64{from, 1}] = true, true
 	}
 	for range 40 {
-		c.steps[2].Arriving(1)
-		c.steps[3].Arriving(1)
-		c.steps[1].Arriving(2)
+		c.steps[2].ReportActive(1)
+		c.steps[3].ReportActive(1)
+		c.steps[1].ReportActive(2)
 		c.tick()
 	}
 	if c.steps[1].Role() != raft.StateLeader || c.steps[1].Term() != term {

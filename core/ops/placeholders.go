@@ -81,7 +81,7 @@ func placeholderCollectors() []prometheus.Collector {
 }
 
 // Placeholders maps each etcd metric that stays at zero to the reason.
-func Inert() map[string]string {
+func Placeholders() map[string]string {
 	all := map[string]string{
 		"etcd_server_apply_duration_seconds":   notCounted,
 		"etcd_server_request_duration_seconds": "use grpc_server_handling_seconds instead, with --metrics=extensive",

@@ -75,7 +75,7 @@ func handshake(t *testing.T, server, client *Identity) (served, connected error)
 				_, err = s.Write([]byte("hello"))
 			}
 		}
-		done <- Why(err)
+		done <- Explain(err)
 	}()
 	conn, err := net.Dial("tcp", lis.Addr().String())
 	if err != nil {
@@ -84,7 +84,7 @@ func handshake(t *testing.T, server, client *Identity) (served, connected error)
 	defer conn.Close()
 	c := tls.Client(conn, client.Client("127.0.0.1"))
 	_, err = io.ReadFull(c, make([]byte, 5)) // a rejected certificate fails this read
-	return <-done, Why(err)
+	return <-done, Explain(err)
 }
 
 func TestHandshakeErrorsAreExplainedOnBothSides(t *testing.T) {

@@ -96,7 +96,7 @@ func CommonName(s tls.ConnectionState) string {
 
 // Drain lets the remote side of a failed handshake read the alert before conn is closed. Closing a
 // connection with unread data would reset it, and the alert would be lost.
-func Refuse(conn net.Conn) {
+func Drain(conn net.Conn) {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
 	}
@@ -109,7 +109,7 @@ func Refuse(conn net.Conn) {
 
 // Explain adds a remedy to the error of a failed handshake, both on the side that rejected it and
 // on the side that only received an alert.
-func Why(err error) error {
+func Explain(err error) error {
 	if err == nil {
 		return nil
 	}

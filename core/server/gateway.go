@@ -30,7 +30,7 @@ func (s *Server) mountGateway() error {
 	if err != nil {
 		return err
 	}
-	g, err := v3json.New(v3json.Config{Conn: conn, Services: s.cfg.Gateway, Status: v3rpc.Status, Longest: s.router.Longest()})
+	g, err := v3json.New(v3json.Config{Conn: conn, Services: s.cfg.Gateway, Status: v3rpc.Status, MaxMessageBytes: s.router.MaxJSONBytes()})
 	if err != nil {
 		return err
 	}

@@ -42,20 +42,20 @@ func (p InProcess) MayRead(ctx context.Context, prefix string) error {
 
 // Stand returns a context for a long-running request. With it, MayRead keeps identifying the caller
 // after users or roles change.
-func (p InProcess) Stand(ctx context.Context) context.Context { return p.rpc.Stand(ctx) }
+func (p InProcess) Stand(ctx context.Context) context.Context { return p.rpc.StreamContext(ctx) }
 
 // Lasting returns a context for a request whose calls keep the caller's identity after users or
-// roles change. See [v3rpc.Server.Lasting].
-func (p InProcess) Lasting(ctx context.Context) context.Context { return p.rpc.Lasting(ctx) }
+// roles change. See [v3rpc.Server.LongLivedContext].
+func (p InProcess) Lasting(ctx context.Context) context.Context { return p.rpc.LongLivedContext(ctx) }
 
 // Owed returns the watchers of prefix on this member that have undelivered events.
-func (p InProcess) Owed(prefix string) []watch.Debt {
-	return p.hub.Owed(interval.Prefix([]byte(prefix)))
+func (p InProcess) Owed(prefix string) []watch.Backlog {
+	return p.hub.Backlogs(interval.Prefix([]byte(prefix)))
 }
 
 // Seekers returns the addresses of the clients that have read Config.SoughtKey from this member
 // since the given time.
-func (p InProcess) Seekers(since time.Time) []string { return p.rpc.Seekers(since) }
+func (p InProcess) Seekers(since time.Time) []string { return p.rpc.KeyProbers(since) }
 
 // WaitReady blocks until the member is serving or ctx is done.
 func (p InProcess) WaitReady(ctx context.Context) error { return p.ready(ctx) }

@@ -256,8 +256,8 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 		return nil, false, err
 	}
 	if err := t.Handshake(); err != nil {
-		pki.Refuse(c.Conn)
-		return nil, false, handshakeError{pki.Why(err)}
+		pki.Drain(c.Conn)
+		return nil, false, handshakeError{pki.Explain(err)}
 	}
 	if err := t.SetDeadline(time.Time{}); err != nil {
 		return nil, false, err
@@ -373,7 +373,7 @@ func (c *clientConn) Write(b []byte) (int, error) {
 // reject sends an HTTP 400 response and gives the client time to read it.
 func (c *clientConn) reject(reason string) {
 	_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\n"+reason+"\n")
-	pki.Refuse(c.Conn)
+	pki.Drain(c.Conn)
 }
 
 func (c *clientConn) Close() error {

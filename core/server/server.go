@@ -53,7 +53,7 @@ type Server struct {
 	listeners     *listeners
 	ids           identities
 	machine       *machineName
-	accessControl *access.Door
+	accessControl *access.Authorizer
 	budget        *budget.Budget // shared by all listeners
 	router        *access.Router
 	mux           *portMux
@@ -275,13 +275,13 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		traces = s.traces.Provider()
 	}
 	return v3rpc.Config{
-		Traces:    traces,
-		Node:      s.node,
-		Journal:   &s.insight.Journal,
-		Budget:    s.budget,
-		Door:      s.accessControl,
-		Users:     s.users,
-		ClusterID: s.node.ClusterID(), MemberID: s.node.ID(),
+		Traces:     traces,
+		Node:       s.node,
+		Journal:    &s.insight.Journal,
+		Budget:     s.budget,
+		Authorizer: s.accessControl,
+		Users:      s.users,
+		ClusterID:  s.node.ClusterID(), MemberID: s.node.ID(),
 		Watch: v3rpc.NewWatchServer(v3rpc.WatchConfig{
 			Hub: s.node.Hub(), ClusterID: s.node.ClusterID(), MemberID: s.node.ID(), Term: s.node.Term, View: s.node.View,
 			ProgressInterval: s.cfg.WatchProgressNotifyInterval,
@@ -289,7 +289,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 			Logger:           s.log,
 		}),
 		Services: s.cfg.Services,
-		Sought:   s.cfg.SoughtKey,
+		ProbeKey: s.cfg.SoughtKey,
 		Version:  EtcdVersion, StorageVersion: storageVersion,
 		MaxMessageBytes:      maxRequest + 512<<10,
 		MaxConcurrentStreams: s.cfg.MaxConcurrentStreams,

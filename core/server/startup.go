@@ -28,7 +28,7 @@ type startupHandler struct {
 // ServeHTTP implements http.Handler. It answers CORS preflight requests, because a browser does not
 // retry after a failed preflight.
 func (d *startupHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if access.Welcome(w, r, d.origins) && r.Method == http.MethodOptions {
+	if access.AllowOrigin(w, r, d.origins) && r.Method == http.MethodOptions {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}

@@ -27,7 +27,7 @@ func (m *member) updatePeers() {
 	if own := m.known.peers[m.id]; own != nil {
 		m.known.self = own
 	}
-	maps.DeleteFunc(m.known.announced, func(id uint64, _ []string) bool { return m.n.Standing(id) == transport.Removed })
+	maps.DeleteFunc(m.known.announced, func(id uint64, _ []string) bool { return m.n.MemberStatus(id) == transport.Removed })
 }
 
 // dial returns the running host of the member with ID to, or nil if no known URL leads to it.
@@ -71,7 +71,7 @@ func (m *member) probeForeignPeers() {
 		if !slices.ContainsFunc(m.known.peers[r.id], func(u string) bool { return m.w.net.at[u] == r }) {
 			continue
 		}
-		if err := r.n.Sought(context.Background(), m.known.self); err != nil {
+		if err := r.n.HandleForeignPeer(context.Background(), m.known.self); err != nil {
 			m.w.stats.Seen["second founding stopped"]++
 			r.crash(killed)
 			r.id = 0 // its supervisor keeps restarting it
@@ -93,10 +93,10 @@ func (m *member) connectedSince(id uint64) (time.Duration, bool) {
 // admits reports whether the transport would accept a connection from the sender. If so, it records
 // the sender's URLs.
 func (m *member) admits(from uint64, urls []string) bool {
-	switch m.n.Standing(from) {
+	switch m.n.MemberStatus(from) {
 	case transport.Removed:
 		return false
-	case transport.Stranger:
+	case transport.Unknown:
 		if len(urls) == 0 {
 			return false
 		}
@@ -121,7 +121,7 @@ func (m *member) greet() {
 			if r == nil || r == m || m.w.now < r.pausedUntil || m.incarnation != life || !m.w.net.reaches(m, r) {
 				continue
 			}
-			if !r.admits(m.id, m.known.self) && r.n.Standing(m.id) == transport.Removed {
+			if !r.admits(m.id, m.known.self) && r.n.MemberStatus(m.id) == transport.Removed {
 				m.handleRemovalNotice(r)
 			}
 		}

@@ -128,7 +128,7 @@ func TestEveryCrashPointOfARestore(t *testing.T) {
 				t.Logf("%d I/Os; after a cut %d were refused, %d begun again", n, refused, again)
 				return
 			case openErr != nil:
-				if !errors.Is(openErr, node.ErrHalfRestored) {
+				if !errors.Is(openErr, node.ErrPartialRestore) {
 					t.Fatalf("cut at I/O %d (%v): %v", cut, mode, openErr)
 				}
 				refused++

@@ -43,7 +43,7 @@ func (m *member) queryPeer(_ context.Context, url string) ([]byte, error) {
 	case r.up():
 		return r.n.Info()
 	case r.isSelfJoining():
-		return join.VisitorInfo(r.cfg.Visitor, r.cfg.JoinPeers[0])
+		return join.JoinerInfo(r.cfg.Visitor, r.cfg.JoinPeers[0])
 	}
 	return nil, errNoResponse
 }

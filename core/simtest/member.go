@@ -183,9 +183,9 @@ func (m *member) start() {
 	}
 	lead := func() { m.step(func(s *node.Stepper) { s.Campaign() }) }
 	switch {
-	case n.Founding():
+	case n.IsNewLoneCluster():
 		life := m.incarnation
-		m.w.after(bootstrap.Time, func() { m.do(life, lead) })
+		m.w.after(bootstrap.GracePeriod, func() { m.do(life, lead) })
 	case len(n.View().Members) == 1:
 		lead()
 	}
@@ -424,7 +424,7 @@ func (m *member) handleFrame(from *member, life int, urls []string, frame []byte
 	}
 	m.w.note('r', m.slot, frame)
 	if !m.admits(from.id, urls) {
-		if m.n.Standing(from.id) == transport.Removed && from.incarnation == life {
+		if m.n.MemberStatus(from.id) == transport.Removed && from.incarnation == life {
 			from.handleRemovalNotice(m)
 		}
 		return

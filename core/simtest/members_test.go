@@ -129,7 +129,7 @@ func TestChangesThatRaftWouldDropFailOrWait(t *testing.T) {
 			outcomes["unknown"]++
 		case q.accepted():
 			outcomes["accepted"]++
-		case errors.Is(q.err, node.ErrChangeUnderWay):
+		case errors.Is(q.err, node.ErrChangeInProgress):
 			outcomes["under way"]++
 		default:
 			outcomes[q.err.Error()]++

@@ -72,7 +72,7 @@ func (m *member) requestAdmission(_ context.Context, url string, request []byte)
 		return nil, errNoResponse
 	}
 	if m.id == 0 && len(m.cfg.JoinPeers) == 0 {
-		answer := r.n.Claimed(request)
+		answer := r.n.HandleClaim(request)
 		if life := r.incarnation; r.dead {
 			m.w.after(0, func() { r.do(life, func() { r.die(errPowerCut) }) })
 			return nil, errNoResponse
@@ -94,13 +94,13 @@ func (w *World) admit(via, host *member, life, steps int) {
 			if o.err != nil {
 				return
 			}
-			c, done, err := join.Admission(via.n.View(), host.cfg.Name, urls, host.cfg.Visitor)
+			c, done, err := join.NextChange(via.n.View(), host.cfg.Name, urls, host.cfg.Visitor)
 			if done || err != nil {
 				return
 			}
 			w.after(w.between(0, 20*time.Millisecond), func() {
 				via.do(life, func() {
-					if join.Visited(context.Background(), via.queryPeer, urls, host.cfg.Visitor) != nil {
+					if join.VerifyURLs(context.Background(), via.queryPeer, urls, host.cfg.Visitor) != nil {
 						w.stats.Seen["visitor gone"]++
 						return
 					}

@@ -63,7 +63,7 @@ func handshake(ctx context.Context, dial func(context.Context, string) (net.Conn
 		if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
 			err = fmt.Errorf("no answer to a hello: %w", cmp.Or(ctx.Err(), err))
 		}
-		return nil, pki.Why(err) // TLS 1.3 reports a rejected certificate only now
+		return nil, pki.Explain(err) // TLS 1.3 reports a rejected certificate only now
 	}
 	return conn, nil
 }
@@ -71,7 +71,7 @@ func handshake(ctx context.Context, dial func(context.Context, string) (net.Conn
 // FetchInfo returns the result of Handler.Info on the member at a peer URL. It requires no
 // membership, so a joiner can use it to learn its cluster and its ID. If dial is nil, DialURL is
 // used.
-func Ask(ctx context.Context, raw string, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
+func FetchInfo(ctx context.Context, raw string, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	if dial == nil {
@@ -90,7 +90,7 @@ func Ask(ctx context.Context, raw string, dial func(context.Context, string) (ne
 
 // RequestJoin sends a join request for the member at urls to the member at a peer URL, and returns
 // the result of its Handler.Admit. Older releases reject the connection.
-func Introduce(ctx context.Context, raw string, urls []string, request []byte, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
+func RequestJoin(ctx context.Context, raw string, urls []string, request []byte, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
 	if dial == nil {
 		dial = DialURL
 	}
@@ -111,13 +111,13 @@ func Introduce(ctx context.Context, raw string, urls []string, request []byte, d
 
 // RejectConns closes every connection to the listeners until stop is called, so that peers do not
 // wait for a member that is still starting.
-func TurnAway(listeners []net.Listener) (stop func()) {
+func RejectConns(listeners []net.Listener) (stop func()) {
 	return acceptUntilStopped(listeners, func(conn net.Conn) { _ = conn.Close() })
 }
 
 // ServeInfo answers FetchInfo on the listeners with info, and rejects other connections, until stop
 // is called. It is for a member that has no Transport yet.
-func Answer(ctx context.Context, listeners []net.Listener, tokens Tokens, info []byte) (stop func()) {
+func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, info []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	serve := func(conn net.Conn) error {
@@ -214,7 +214,7 @@ func dialURL(ctx context.Context, raw string, config func(host string) *tls.Conf
 	t := tls.Client(conn, config(u.Hostname()))
 	if err := t.HandshakeContext(ctx); err != nil {
 		conn.Close()
-		return nil, pki.Why(err)
+		return nil, pki.Explain(err)
 	}
 	return t, nil
 }

@@ -45,7 +45,7 @@ func FuzzAnswer(f *testing.F) {
 	f.Add([]byte{0})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		conn := &scriptedConn{answer: bytes.NewReader(b)}
-		got, err := Ask(t.Context(), "http://a:1", func(context.Context, string) (net.Conn, error) { return conn, nil })
+		got, err := FetchInfo(t.Context(), "http://a:1", func(context.Context, string) (net.Conn, error) { return conn, nil })
 		if !conn.closed {
 			t.Fatal("the connection is left open")
 		}

@@ -50,7 +50,7 @@ func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]by
 // checkQuery accepts queries only from known members. An unknown sender may send raft messages
 // because it may be the leader, but its queries are not essential.
 func (t *Transport) checkQuery(h hello) (status, string) {
-	if t.cfg.Handler.Standing(h.from) != Belongs {
+	if t.cfg.Handler.MemberStatus(h.from) != Current {
 		return statusRefused, fmt.Sprintf("member %s does not belong to this cluster", formatID(h.from))
 	}
 	return statusOK, ""

@@ -12,7 +12,7 @@ func TestAMemberAnswersQueriesAndAnOlderOneIsRecognised(t *testing.T) {
 	older := open(t, 1, 7, newInbox(), la)
 	knows := newInbox()
 	knows.strict = true
-	knows.members.Store(uint64(1), Belongs)
+	knows.members.Store(uint64(1), Current)
 	newer := Open(Config{Listeners: []net.Listener{lb}, Self: 2, ClusterID: 7, Handler: knows, Answer: bytes.ToUpper})
 	defer newer.Close()
 	peers := map[uint64][]string{1: {urlOf(la)}, 2: {urlOf(lb)}}

@@ -21,15 +21,15 @@ func TestConnectionsRequireASharedToken(t *testing.T) {
 		{"none asked for", nil, Tokens{old}, ErrToken},
 	} {
 		l := listen(t, "127.0.0.1:0")
-		stop := Answer(t.Context(), []net.Listener{l}, c.server, []byte("a visitor"))
-		got, err := Ask(t.Context(), urlOf(l), c.peer.Dial(nil))
+		stop := ServeInfo(t.Context(), []net.Listener{l}, c.server, []byte("a visitor"))
+		got, err := FetchInfo(t.Context(), urlOf(l), c.peer.Dial(nil))
 		if !errors.Is(err, c.want) || err == nil && string(got) != "a visitor" {
 			t.Errorf("%s: a joiner responded %q, %v", c.name, got, err)
 		}
 		stop() // the listener stays usable
 
 		tr := Open(Config{Listeners: []net.Listener{l}, Self: 1, ClusterID: 7, Handler: newInbox(), Tokens: c.server})
-		got, err = Introduce(t.Context(), urlOf(l), []string{"http://me:1"}, []byte("x"), c.peer.Dial(nil))
+		got, err = RequestJoin(t.Context(), urlOf(l), []string{"http://me:1"}, []byte("x"), c.peer.Dial(nil))
 		if !errors.Is(err, c.want) || err == nil && string(got) != "x at [http://me:1]" {
 			t.Errorf("%s: a member responded %q, %v", c.name, got, err)
 		}

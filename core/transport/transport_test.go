@@ -39,7 +39,7 @@ func newInbox() *inbox {
 }
 
 func (i *inbox) Receive(_ uint64, f []byte) { i.frames <- f }
-func (i *inbox) Arriving(uint64)            { i.arriving.Add(1) }
+func (i *inbox) ReportActive(uint64)        { i.arriving.Add(1) }
 func (i *inbox) Unreachable(id uint64) {
 	select {
 	case i.lost <- id:
@@ -47,18 +47,18 @@ func (i *inbox) Unreachable(id uint64) {
 	}
 }
 
-func (i *inbox) Standing(id uint64) Standing {
+func (i *inbox) MemberStatus(id uint64) MemberStatus {
 	if !i.strict {
-		return Belongs
+		return Current
 	}
 	if s, ok := i.members.Load(id); ok {
-		return s.(Standing)
+		return s.(MemberStatus)
 	}
-	return Stranger
+	return Unknown
 }
-func (i *inbox) Expelled(by uint64)                      { i.expelled <- by }
-func (i *inbox) Sought(_ context.Context, urls []string) { i.sought <- urls }
-func (i *inbox) Info() ([]byte, error)                   { return []byte("who is who"), nil }
+func (i *inbox) ReportRemoved(by uint64)                            { i.expelled <- by }
+func (i *inbox) HandleForeignPeer(_ context.Context, urls []string) { i.sought <- urls }
+func (i *inbox) Info() ([]byte, error)                              { return []byte("who is who"), nil }
 
 func (i *inbox) Admit(_ context.Context, urls []string, request []byte) []byte {
 	return fmt.Appendf(nil, "%s at %s", request, urls)
@@ -104,10 +104,10 @@ func TestTheLargestRequestFitsAFrame(t *testing.T) {
 func TestJoinRequestSizeIsLimited(t *testing.T) {
 	lis := listen(t, "127.0.0.1:0")
 	open(t, 2, 7, newInbox(), lis)
-	if _, err := Introduce(t.Context(), urlOf(lis), nil, make([]byte, maxJoinRequestSize), nil); err != nil {
+	if _, err := RequestJoin(t.Context(), urlOf(lis), nil, make([]byte, maxJoinRequestSize), nil); err != nil {
 		t.Errorf("%d bytes: %v", maxJoinRequestSize, err)
 	}
-	if _, err := Introduce(t.Context(), urlOf(lis), nil, make([]byte, maxJoinRequestSize+1), nil); err == nil {
+	if _, err := RequestJoin(t.Context(), urlOf(lis), nil, make([]byte, maxJoinRequestSize+1), nil); err == nil {
 		t.Errorf("%d bytes are taken", maxJoinRequestSize+1)
 	}
 }
@@ -248,7 +248,7 @@ func TestForeignClusterWrongReceiverAndNonMemberAreRefusedByName(t *testing.T) {
 	lb := listen(t, "127.0.0.1:0")
 	hb := newInbox()
 	hb.strict = true
-	hb.members.Store(uint64(1), Belongs)
+	hb.members.Store(uint64(1), Current)
 	open(t, 2, 7, hb, lb)
 	la := listen(t, "127.0.0.1:0")
 	a := open(t, 1, 7, newInbox(), la)
@@ -427,7 +427,7 @@ func TestRemovedPeerGetsQueuedFramesAndIsThenRejected(t *testing.T) {
 	la, lb := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
 	ha, hb := newInbox(), newInbox()
 	ha.strict = true
-	ha.members.Store(uint64(2), Belongs)
+	ha.members.Store(uint64(2), Current)
 	a, b := open(t, 1, 7, ha, la), open(t, 2, 7, hb, lb)
 	a.SetPeers(map[uint64][]string{1: {urlOf(la)}, 2: {urlOf(lb)}})
 	b.SetPeers(map[uint64][]string{1: {urlOf(la)}, 2: {urlOf(lb)}})
@@ -458,8 +458,8 @@ type remover struct {
 	remove func()
 }
 
-func (r *remover) Standing(id uint64) Standing {
-	before := r.inbox.Standing(id)
+func (r *remover) MemberStatus(id uint64) MemberStatus {
+	before := r.inbox.MemberStatus(id)
 	r.once.Do(r.remove)
 	return before
 }
@@ -468,7 +468,7 @@ func TestAPeerThatIsRemovedWhileItConnectsIsToldSo(t *testing.T) {
 	la, lb := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
 	ha, hb := newInbox(), &remover{inbox: newInbox()}
 	hb.strict = true
-	hb.members.Store(uint64(1), Belongs)
+	hb.members.Store(uint64(1), Current)
 	removed := make(chan *Transport, 1)
 	hb.remove = func() {
 		hb.members.Store(uint64(1), Removed)
@@ -483,7 +483,7 @@ func TestAPeerThatIsRemovedWhileItConnectsIsToldSo(t *testing.T) {
 func TestFetchInfoNeedsNoMembership(t *testing.T) {
 	l := listen(t, "127.0.0.1:0")
 	open(t, 2, 7, newInbox(), l)
-	got, err := Ask(t.Context(), urlOf(l), nil)
+	got, err := FetchInfo(t.Context(), urlOf(l), nil)
 	if err != nil || string(got) != "who is who" {
 		t.Fatalf("got %q, %v", got, err)
 	}
@@ -495,8 +495,8 @@ func TestStartingMemberRejectsConnectionsPromptly(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	stop := TurnAway([]net.Listener{l})
-	if b, err := Ask(t.Context(), "http://"+l.Addr().String(), nil); err == nil || errors.Is(err, context.DeadlineExceeded) {
+	stop := RejectConns([]net.Listener{l})
+	if b, err := FetchInfo(t.Context(), "http://"+l.Addr().String(), nil); err == nil || errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("got %q, %v, want a closed connection", b, err)
 	}
 	stop()

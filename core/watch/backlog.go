@@ -3,7 +3,7 @@ package watch
 import "github.com/musterhq/muster/internal/interval"
 
 // A Backlog is the set of responses that one stream had not sent when Backlogs was called.
-type Debt struct {
+type Backlog struct {
 	Client string // copied from Stream.Client
 	stream *Stream
 	last   uint64 // number of the last queued entry
@@ -11,13 +11,13 @@ type Debt struct {
 
 // Backlogs returns the backlog of each stream that watches any of keys and has unsent responses.
 // Clients do not acknowledge responses, so one counts as sent once the connection has accepted it.
-func (h *Hub) Owed(keys interval.Range) []Debt {
+func (h *Hub) Backlogs(keys interval.Range) []Backlog {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var backlogs []Debt
+	var backlogs []Backlog
 	for _, s := range h.mu.streams {
 		s.mu.Lock()
-		d := Debt{Client: s.Client, stream: s, last: s.mu.queue.head + uint64(s.mu.queue.n)}
+		d := Backlog{Client: s.Client, stream: s, last: s.mu.queue.head + uint64(s.mu.queue.n)}
 		if s.watchesLocked(keys) && !d.flushedLocked() {
 			backlogs = append(backlogs, d)
 		}
@@ -35,18 +35,21 @@ func (s *Stream) watchesLocked(keys interval.Range) bool {
 	return false
 }
 
-// Flushed reports whether the whole backlog has been sent or the stream is closed.
-func (d Debt) Paid() bool {
+// Paid reports whether the whole backlog has been sent or the stream is closed.
+func (d Backlog) Paid() bool {
 	d.stream.mu.Lock()
 	defer d.stream.mu.Unlock()
 	return d.flushedLocked()
 }
 
 // flushedLocked relies on the reader taking a response only after sending the previous one.
-func (d Debt) flushedLocked() bool {
+func (d Backlog) flushedLocked() bool {
 	m := &d.stream.mu
 	return m.closed || m.behind == 0 && (m.waiting || m.queue.head > d.last)
 }
 
 // String returns the client's name.
-func (d Debt) String() string { return d.Client }
+func (d Backlog) String() string { return d.Client }
+
+// Debt is the name by which programs that embed a member know [Backlog].
+type Debt = Backlog

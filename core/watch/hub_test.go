@@ -349,11 +349,11 @@ func TestBacklogLastsUntilAllResponsesAreSent(t *testing.T) {
 	}
 	next() // created
 	next()
-	if debts := s.hub.Owed(all); len(debts) != 0 {
+	if debts := s.hub.Backlogs(all); len(debts) != 0 {
 		t.Fatalf("backlog although the reader is idle: %v", debts)
 	}
 	s.put("a/1", "")
-	debts := s.hub.Owed(all)
+	debts := s.hub.Backlogs(all)
 	if len(debts) != 1 || debts[0].String() != "reader" {
 		t.Fatalf("backlogs: %v, want only the reader's", debts)
 	}
@@ -363,11 +363,11 @@ func TestBacklogLastsUntilAllResponsesAreSent(t *testing.T) {
 	}
 	s.put("a/2", "")
 	next() // reading the next response implies that the backlog was sent
-	if !debts[0].Paid() || len(s.hub.Owed(all)) != 1 {
-		t.Fatalf("flushed %v, remaining backlogs %v", debts[0].Paid(), s.hub.Owed(all))
+	if !debts[0].Paid() || len(s.hub.Backlogs(all)) != 1 {
+		t.Fatalf("flushed %v, remaining backlogs %v", debts[0].Paid(), s.hub.Backlogs(all))
 	}
 	reader.Close()
-	if debts := s.hub.Owed(all); len(debts) != 0 {
+	if debts := s.hub.Backlogs(all); len(debts) != 0 {
 		t.Fatalf("backlog after close: %v", debts)
 	}
 }

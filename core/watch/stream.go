@@ -91,7 +91,7 @@ func (h *Hub) NewStream() *Stream {
 
 // ExcludeFromStats marks the stream as internal, so that Stats counts neither it nor its watchers.
 // It must be called before the first Watch.
-func (s *Stream) LeaveOut() {
+func (s *Stream) ExcludeFromStats() {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	s.internal = true

@@ -329,7 +329,7 @@ func (c *callers) check(ctx context.Context, q authcache.Question) error {
 // the caller in the request's context.
 func (a *agent) newRouter() *access.Router {
 	return access.NewRouter(access.RouterConfig{
-		Door: access.New(nil), Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Message: 2 << 20, Budget: a.budget,
+		Authorizer: access.New(nil), Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Message: 2 << 20, Budget: a.budget,
 		Identify: func(q *http.Request) context.Context { return a.withAccount(a.callers.identify(q), q) },
 	})
 }

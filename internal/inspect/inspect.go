@@ -149,7 +149,7 @@ func (route) Refuse(w http.ResponseWriter, _ *http.Request, status int, err erro
 	case http.StatusForbidden:
 		kind = "root"
 	}
-	body, ok := errors.AsType[*Refusal](err)
+	body, ok := errors.AsType[*ErrorBody](err)
 	if !ok {
 		body = newErrorBody(kind, "error", err)
 	}
@@ -164,17 +164,17 @@ func send(w http.ResponseWriter, status int, body any) {
 }
 
 // ErrorBody is the body of every response whose status is not 200.
-type Refusal struct {
+type ErrorBody struct {
 	Text string            `json:"error"`
 	Kind string            `json:"kind"`
 	Args map[string]string `json:"args"`
 }
 
-func (r *Refusal) Error() string { return r.Text }
+func (r *ErrorBody) Error() string { return r.Text }
 
-func newErrorBody(kind string, args ...any) *Refusal {
+func newErrorBody(kind string, args ...any) *ErrorBody {
 	p := phrase.New("refused."+kind, args...)
-	return &Refusal{Text: p.Text, Kind: p.Kind, Args: p.Args}
+	return &ErrorBody{Text: p.Text, Kind: p.Kind, Args: p.Args}
 }
 
 // newError returns an HTTP error whose text is a phrase that the console can translate.

@@ -124,13 +124,13 @@ func TestKeyHistoryEndsAtCompactionOrLimit(t *testing.T) {
 	for route, want := range map[string]string{
 		"keys?rev=3": "compacted", "keys?at=1h": "compacted", "keys?rev=99": "future", "leases?id=1": "no_lease", "dns?service=web": "no_dns",
 	} {
-		expect(t, "refused."+want, get[Refusal](m, route).Kind)
+		expect(t, "refused."+want, get[ErrorBody](m, route).Kind)
 	}
 	for _, route := range []string{
 		"keys?rev=-1", "keys?limit=0", "keys?limit=1e99", "keys?flat=perhaps", "keys?prefx=a", "keys?rev=4&rev=5", "keys?rev=4&at=1s", "keys?prefix=%zz",
 		"history", "leases?id=xyz", "top?depth=6", "top?sort=name", "may?action=fly&key=k", "explain/key?name=k&at=noon", "explain/service?name=a_b/",
 	} {
-		expect(t, route+" refused.parameter", route, get[Refusal](m, route).Kind)
+		expect(t, route+" refused.parameter", route, get[ErrorBody](m, route).Kind)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestServiceTimelineMatchesCatalog(t *testing.T) {
 		}
 	}
 	must(root.UserRevokeRole(t.Context(), "ann", "ann"))
-	expect(t, "refused.permission", get[Refusal](ann, "explain/service?name=web").Kind)
+	expect(t, "refused.permission", get[ErrorBody](ann, "explain/service?name=web").Kind)
 }
 
 func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
@@ -237,7 +237,7 @@ func TestMayNamesTheRoleThatDecides(t *testing.T) {
 		v := get[verdict](root, "may?"+q)
 		expect(t, q+" "+want, q, v.Allowed, v.Why.Kind, v.Roles)
 	}
-	expect(t, "refused.no_user", get[Refusal](root, "may?user=eve&key=k").Kind)
+	expect(t, "refused.no_user", get[ErrorBody](root, "may?user=eve&key=k").Kind)
 }
 
 func TestParseTime(t *testing.T) {

@@ -61,7 +61,7 @@ func (r *reader) pageOfNames(q *query, names []string, limit int) (page []string
 func (r *reader) lockNames() []string {
 	names := map[string]bool{}
 	for lease, key := range r.view.Leases.Attached {
-		name, _, ok := explain.ParsePlace(key, lease)
+		name, _, ok := explain.ParseWaiterKey(key, lease)
 		if ok && !strings.HasPrefix(key, discovery.Prefix) && !partOfQueue(name) {
 			names[name] = true
 		}
@@ -79,7 +79,7 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 		if elections == "too" || ctx.Err() != nil {
 			return false
 		}
-		line, _ := explain.ReadLine(r.at, name, r.readable) // an oversized queue counts as a lock
+		line, _ := explain.ReadWaitQueue(r.at, name, r.readable) // an oversized queue counts as a lock
 		return (line.Kind() == "election") != (elections == "only")
 	})
 	names, count, next := r.pageOfNames(q, names, limit)
@@ -103,18 +103,18 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 
 func (r *reader) lock(name string) lockEntry {
 	// an oversized wait queue has no entries, so only its count is shown.
-	line, _ := explain.ReadLine(r.at, name, r.readable)
+	line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
 	show := func(records []mvcc.Record) []*participant {
 		places := []*participant{}
 		for _, p := range records[:min(len(records), maxParticipants)] {
-			etcd, _ := explain.PlaceInLine(p)
+			etcd, _ := explain.IsWaiterRecord(p)
 			places = append(places, &participant{Key: p.Key(), Lease: explain.LeaseID(p.Lease()), Token: p.CreateRevision(), Value: preview(p), Mode: line.Mode(p), Etcd: etcd})
 		}
 		return places
 	}
 	n := line.Holders()
 	l := lockEntry{
-		Name: []byte(name), Kind: line.Kind(), HolderCount: n, WaiterCount: int(r.count(explain.LineKeys(name))) - n,
+		Name: []byte(name), Kind: line.Kind(), HolderCount: n, WaiterCount: int(r.count(explain.WaitQueueKeys(name))) - n,
 		Holders: show(line.Places[:n]), Waiters: show(line.Places[n:]),
 	}
 	if l.Kind == "semaphore" {

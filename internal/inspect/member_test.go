@@ -72,7 +72,7 @@ func get[T any](m *member, route string) (answer T) {
 	}
 	r := must(http.DefaultClient.Do(q))
 	defer r.Body.Close()
-	_, refusal := any(answer).(Refusal)
+	_, refusal := any(answer).(ErrorBody)
 	if err := json.NewDecoder(r.Body).Decode(&answer); err != nil || refusal == (r.StatusCode == http.StatusOK) {
 		m.tb.Fatalf("%s: %s, %v", route, r.Status, err)
 	}

@@ -39,7 +39,7 @@ func (a *API) explainKey(ctx context.Context, q *query) (any, error) {
 
 func (a *API) explainLock(ctx context.Context, q *query) (any, error) {
 	name := strings.TrimSuffix(q.required("name"), "/")
-	return a.explain(ctx, q, explain.LineKeys(name), func(s explain.Source) (explain.Timeline, error) {
+	return a.explain(ctx, q, explain.WaitQueueKeys(name), func(s explain.Source) (explain.Timeline, error) {
 		t, err := explain.Lock(s, name)
 		q.check("name", err)
 		return t, q.err

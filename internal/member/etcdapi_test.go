@@ -243,7 +243,7 @@ func (w *testMember) metricNames(differ map[string]string) []string {
 	for d := range declared {
 		here[regexp.MustCompile(`fqName: "([^"]+)"`).FindStringSubmatch(d.String())[1]] = true
 	}
-	for name, why := range ops.Inert() {
+	for name, why := range ops.Placeholders() {
 		differ[name] = "always 0: " + why
 	}
 	names := strings.Fields(string(recorded))

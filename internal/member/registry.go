@@ -90,7 +90,7 @@ func readAuthorizer(local server.InProcess) func(context.Context, string) error 
 	return func(ctx context.Context, prefix string) error {
 		err := local.MayRead(ctx, prefix)
 		switch {
-		case errors.Is(err, access.ErrNobody):
+		case errors.Is(err, access.ErrUnauthenticated):
 			return sdk.ErrUnauthenticated
 		case err != nil:
 			return sdk.ErrPermissionDenied

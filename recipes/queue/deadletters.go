@@ -101,9 +101,10 @@ func (q *Queue) entry(ctx context.Context, place sdk.KV) (Entry, bool, error) {
 // attempts. It ignores unknown IDs and returns the number of items requeued, even with an error.
 func (q *Queue) Replay(ctx context.Context, ids ...string) (int, error) {
 	return q.removeDead(ctx, ids, func(id string, s state) sdk.Op {
-		if !simbug.On(simbug.ReplayedWorn) {
-			s.attempts = 0
+		if simbug.On(simbug.ReplayedWorn) {
+			return sdk.OpPut(q.key(ready, id), s.encode())
 		}
+		s.attempts = 0
 		return sdk.OpPut(q.key(ready, id), s.encode())
 	})
 }

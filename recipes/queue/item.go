@@ -215,7 +215,10 @@ func (i *Item) ack(ctx context.Context) error {
 		return err
 	}
 	i.forget()
-	if i.acked = i.acked || r.Succeeded; i.acked || simbug.On(simbug.LateAck) {
+	if i.acked = i.acked || r.Succeeded; i.acked {
+		return nil
+	}
+	if simbug.On(simbug.LateAck) {
 		return nil
 	}
 	if gone := r.Results[0].Get.Count == 0; gone && i.doubt {

@@ -35,7 +35,7 @@ type Config struct {
 	// Status converts an authorization error to a gRPC status. If nil, errors are used unchanged.
 	Status func(error) error
 	// MaxMessageBytes limits the JSON size of one message. Zero means no limit.
-	Longest int64
+	MaxMessageBytes int64
 }
 
 // A Gateway translates JSON requests to gRPC calls.
@@ -54,7 +54,7 @@ const textType = "application/x-muster-text"
 
 // New returns a Gateway with the routes of all configured services.
 func New(cfg Config) (*Gateway, error) {
-	g := &Gateway{status: cfg.Status, maxBytes: cmp.Or(cfg.Longest, math.MaxInt64), mux: runtime.NewServeMux(
+	g := &Gateway{status: cfg.Status, maxBytes: cmp.Or(cfg.MaxMessageBytes, math.MaxInt64), mux: runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, newCodec()),
 		runtime.WithMarshalerOption(textType, newTextCodec()),
 		runtime.WithIncomingHeaderMatcher(matchHeader),

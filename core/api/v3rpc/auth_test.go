@@ -401,7 +401,7 @@ func TestDeniedAdminCallLogIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := new(logBuffer)
 		conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) {
-			cfg.Door, cfg.Logger = access.New(&fakeUsers{}), slog.New(slog.NewTextHandler(log, nil))
+			cfg.Authorizer, cfg.Logger = access.New(&fakeUsers{}), slog.New(slog.NewTextHandler(log, nil))
 		})
 		for range logsPerSecond + 1 {
 			_, err := pb.NewMaintenanceClient(conn).Hash(t.Context(), &pb.HashRequest{})

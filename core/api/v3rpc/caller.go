@@ -32,7 +32,7 @@ func (g *guard) authorize(ctx context.Context, m *method) (context.Context, erro
 }
 
 func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Context, error) {
-	if !g.authorizer.Asks(a) {
+	if !g.authorizer.NeedsCaller(a) {
 		return ctx, nil
 	}
 	var remote net.Addr
@@ -47,12 +47,12 @@ func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Cont
 		if !named {
 			caller = access.Caller{Reads: from.Reads}
 		}
-		ctx, err = g.authorizer.EnterAs(ctx, a, caller)
+		ctx, err = g.authorizer.AuthorizeAs(ctx, a, caller)
 	case origin:
 		creds.CommonName = from.Conn.CommonName
-		ctx, err = g.authorizer.Enter(ctx, a, creds)
+		ctx, err = g.authorizer.Authorize(ctx, a, creds)
 	default:
-		ctx, err = g.authorizer.Enter(ctx, a, creds)
+		ctx, err = g.authorizer.Authorize(ctx, a, creds)
 	}
 	if err != nil {
 		return ctx, toStatus(err)
@@ -172,7 +172,7 @@ func (c carrier) pack(ctx context.Context) context.Context {
 	if from := access.Remote(ctx); from != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, c.from, from)
 	}
-	if !access.Entered(ctx) {
+	if !access.HasCaller(ctx) {
 		return ctx
 	}
 	caller := access.From(ctx)

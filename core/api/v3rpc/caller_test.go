@@ -24,9 +24,9 @@ import (
 // fakeUsers authenticates the ordinary user anne and root by their tokens.
 type fakeUsers struct{ off atomic.Bool }
 
-func (u *fakeUsers) On() bool { return !u.off.Load() }
+func (u *fakeUsers) Enabled() bool { return !u.off.Load() }
 
-func (u *fakeUsers) Who(_ context.Context, c access.Credentials) (access.Caller, error) {
+func (u *fakeUsers) Authenticate(_ context.Context, c access.Credentials) (access.Caller, error) {
 	switch c.Token {
 	case "":
 		return access.Caller{}, nil
@@ -50,7 +50,7 @@ func byToken(ctx context.Context, token string) context.Context {
 
 func TestEveryMethodFollowsAccessTable(t *testing.T) {
 	users := &fakeUsers{}
-	_, s := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) { cfg.Door = access.New(users) })
+	_, s := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) { cfg.Authorizer = access.New(users) })
 	enter := func(full string, from net.Addr, header ...string) codes.Code {
 		m, err := s.guard.method(full)
 		if err != nil {
@@ -162,7 +162,7 @@ func TestAMountedServiceActsForItsCaller(t *testing.T) {
 		}}}, s)
 	}
 	conn, s := serve(t, node.fakeNode, func(cfg *Config) {
-		cfg.Node, cfg.Door, cfg.Services = node, access.New(&fakeUsers{}), []func(grpc.ServiceRegistrar){lock}
+		cfg.Node, cfg.Authorizer, cfg.Services = node, access.New(&fakeUsers{}), []func(grpc.ServiceRegistrar){lock}
 	})
 	kv.Store(pb.NewKVClient(dialAs(t, s, access.Part{Name: "lock"})))
 

@@ -83,7 +83,7 @@ func TestMembershipErrorsMatchEtcd(t *testing.T) {
 		{"unhealthy", refusing(node.ErrUnhealthy, remove), "Unavailable etcdserver: unhealthy cluster"},
 		{"unstarted", refusing(node.ErrNotEnoughStarted, remove), "FailedPrecondition etcdserver: re-configuration failed due to not enough started members"},
 		{"the last voter", refusing(membership.ErrLastVoter, remove), "FailedPrecondition etcdserver: re-configuration failed due to not enough started members"},
-		{"two at once", refusing(node.ErrChangeUnderWay, remove), "Unavailable muster: another membership change is under way; try again when it is done"},
+		{"two at once", refusing(node.ErrChangeInProgress, remove), "Unavailable muster: another membership change is under way; try again when it is done"},
 		{"no leader", refusing(node.ErrNoLeader, remove), "Unavailable etcdserver: no leader"},
 	} {
 		if s := status.Convert(row.err); s.Code().String()+" "+s.Message() != row.want {

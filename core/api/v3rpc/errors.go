@@ -61,7 +61,7 @@ func errorTable() []translation {
 		{node.ErrBadTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
 		{node.ErrTransferTimeout, status.Error(codes.Unknown, "etcdserver: request timed out, leader transfer took too long")},
 		// etcd has no equivalent: it drops a second change, which then times out.
-		{node.ErrChangeUnderWay, status.Error(codes.Unavailable, "muster: "+node.ErrChangeUnderWay.Error())},
+		{node.ErrChangeInProgress, status.Error(codes.Unavailable, "muster: "+node.ErrChangeInProgress.Error())},
 
 		{machine.ErrMixedReleases, status.Error(codes.FailedPrecondition, "muster: "+machine.ErrMixedReleases.Error())},
 		{auth.ErrRootUserNotExist, rpctypes.ErrGRPCRootUserNotExist},
@@ -82,7 +82,7 @@ func errorTable() []translation {
 		{auth.ErrFailed, rpctypes.ErrGRPCAuthFailed},
 		{authn.ErrInvalidToken, rpctypes.ErrGRPCInvalidAuthToken},
 
-		{access.ErrNobody, rpctypes.ErrGRPCUserEmpty},
+		{access.ErrUnauthenticated, rpctypes.ErrGRPCUserEmpty},
 		{access.ErrThrottled, rpctypes.ErrGRPCRequestTooManyRequests},
 		{access.ErrForbidden, rpctypes.ErrGRPCPermissionDenied},
 

@@ -26,7 +26,7 @@ import (
 // and the KV fast paths through hot, which does not allocate.
 type guard struct {
 	node       Node
-	authorizer *access.Door
+	authorizer *access.Authorizer
 	carrier    carrier
 	methods    map[string]*method
 	metrics    *metrics

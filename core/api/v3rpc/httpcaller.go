@@ -13,7 +13,7 @@ import (
 
 // StreamContext returns a context for which MayRead always uses the latest users and roles, as a
 // watch does. The user in ctx must continue to exist with the same password.
-func (s *Server) Stand(ctx context.Context) context.Context {
+func (s *Server) StreamContext(ctx context.Context) context.Context {
 	return context.WithValue(ctx, streamAuthKey{}, &streamAuth{authenticate: func() (access.Caller, error) { return access.From(ctx), nil }})
 }
 
@@ -31,7 +31,7 @@ func (s *Server) MayRead(ctx context.Context, prefix string) error {
 	case errors.Is(err, rpctypes.ErrGRPCPermissionDenied):
 		return access.ErrForbidden
 	}
-	return access.ErrNobody
+	return access.ErrUnauthenticated
 }
 
 // Permit returns an HTTP caller's permissions in v, or an error if the caller must log in.

@@ -49,7 +49,7 @@ func (s *keyProbers) note(ctx context.Context, key []byte) {
 }
 
 // KeyProbers returns the sorted addresses of the clients that read Config.ProbeKey after since.
-func (s *Server) Seekers(since time.Time) []string {
+func (s *Server) KeyProbers(since time.Time) []string {
 	s.probers.mu.Lock()
 	defer s.probers.mu.Unlock()
 	var addrs []string

@@ -10,7 +10,7 @@ import (
 // LongLivedContext returns a context for a request that makes calls over a long time. Each call
 // uses the caller's current permissions instead of failing after the first change to users or
 // roles. The calls become anonymous once the user is deleted or changes password.
-func (s *Server) Lasting(ctx context.Context) context.Context {
+func (s *Server) LongLivedContext(ctx context.Context) context.Context {
 	caller := access.From(ctx)
 	if caller.User == "" {
 		return ctx

@@ -52,14 +52,14 @@ func TestAWatcherDoesNotEscapeARevocation(t *testing.T) {
 func TestRecreatedPasswordlessUserIsDifferentUser(t *testing.T) {
 	a := newAuthFixture(t)
 	a.apply(deleteAlice, usersOn, addAlice)
-	stands, lasts := a.server.Stand(a.request("alice")), a.server.Lasting(a.request("alice"))
+	stands, lasts := a.server.StreamContext(a.request("alice")), a.server.LongLivedContext(a.request("alice"))
 	a.expect("without a role", a.server.MayRead(stands, "a/"), access.ErrForbidden)
 	a.apply(grantApp)
 	a.expect("with a role", a.server.MayRead(stands, "a/"), nil)
 	a.expect("a lasting request", errorOf(permit(lasts, a.node.View())), nil)
 	a.apply(deleteAlice, addAlice)
 	for range 2 {
-		a.expect("added again", a.server.MayRead(stands, "a/"), access.ErrNobody)
+		a.expect("added again", a.server.MayRead(stands, "a/"), access.ErrUnauthenticated)
 		a.expect("a lasting request", errorOf(permit(lasts, a.node.View())), rpctypes.ErrGRPCUserEmpty)
 		a.apply(grantApp)
 	}

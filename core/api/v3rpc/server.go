@@ -42,13 +42,13 @@ type Config struct {
 	// Services register additional services, whose methods must be in the access table.
 	Services []func(grpc.ServiceRegistrar)
 	// ProbeKey is a missing key whose readers are recorded. See Server.KeyProbers.
-	Sought string
+	ProbeKey string
 	// Journal is the node's journal, to which the server adds client addresses. It may be nil.
 	Journal *journal.Journal
 	// Users authenticates callers. The node's state machine must notify it of logins.
 	Users *authn.Users
 	// Authorizer authorizes calls. The default is built from Users.
-	Door *access.Door
+	Authorizer *access.Authorizer
 	// Passwords hashes and verifies passwords. The default uses authn.DefaultCost.
 	Passwords *authn.Guard
 
@@ -119,8 +119,8 @@ func (c *Config) defaults() error {
 	if c.Passwords == nil {
 		c.Passwords = authn.NewGuard(0, c.Logger)
 	}
-	if c.Door == nil {
-		c.Door = access.New(c.Users)
+	if c.Authorizer == nil {
+		c.Authorizer = access.New(c.Users)
 	}
 	if c.Watch == nil {
 		c.Watch = noWatch{}
@@ -151,7 +151,7 @@ func NewServer(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("cannot register the gRPC metrics: %w", err)
 	}
 	g := &guard{
-		node: cfg.Node, authorizer: cfg.Door, carrier: newCarrier(),
+		node: cfg.Node, authorizer: cfg.Authorizer, carrier: newCarrier(),
 		metrics: m, log: cfg.Logger, warnAfter: cfg.WarnAfter, methods: map[string]*method{},
 		traces: newTraces(cfg.Traces),
 	}
@@ -164,7 +164,7 @@ func NewServer(cfg Config) (*Server, error) {
 	l := newLimits(cfg, g)
 	s := &Server{grpc: grpc.NewServer(options(cfg, g, l)...), health: health.NewServer(), guard: g, limits: l}
 	s.intake = max(4, intakeBytes/int64(cfg.MaxMessageBytes))
-	s.probers.key = cfg.Sought
+	s.probers.key = cfg.ProbeKey
 	if err := s.register(cfg, g); err != nil {
 		s.grpc.Stop()
 		return nil, err

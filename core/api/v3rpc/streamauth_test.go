@@ -125,7 +125,7 @@ func inBubble(t *testing.T, name string, test func(*authFixture)) {
 
 func TestOpenStreamsOutliveTheirTokenAndFollowEachChange(t *testing.T) {
 	denied := rpctypes.ErrGRPCPermissionDenied
-	overHTTP := map[error]error{denied: access.ErrForbidden, errReauthenticate: access.ErrNobody}
+	overHTTP := map[error]error{denied: access.ErrForbidden, errReauthenticate: access.ErrUnauthenticated}
 	for name, c := range map[string]struct {
 		changes     authChanges
 		read, write error
@@ -145,7 +145,7 @@ func TestOpenStreamsOutliveTheirTokenAndFollowEachChange(t *testing.T) {
 		inBubble(t, name, func(a *authFixture) {
 			a.enable()
 			alice := a.as("alice")
-			event, renew, stands := a.watch(alice), a.keepAlive(alice), a.server.Stand(a.request("alice"))
+			event, renew, stands := a.watch(alice), a.keepAlive(alice), a.server.StreamContext(a.request("alice"))
 			for range 2 { // the streams see another change before the one under test
 				a.expect("before", errors.Join(event(), renew(2), a.server.MayRead(stands, "a/")), nil)
 				a.apply(appMay(authpb.READ, "b", ""))
@@ -165,14 +165,14 @@ func TestOpenStreamsOutliveTheirTokenAndFollowEachChange(t *testing.T) {
 
 func TestEnablingAuthEndsAnonymousStreams(t *testing.T) {
 	a := newAuthFixture(t)
-	event, renew, stands := a.watch(t.Context()), a.keepAlive(t.Context()), a.server.Stand(t.Context())
+	event, renew, stands := a.watch(t.Context()), a.keepAlive(t.Context()), a.server.StreamContext(t.Context())
 	health := must(t, healthpb.NewHealthClient(a.conn).Watch, t.Context(), &healthpb.HealthCheckRequest{})
 	a.apply(deleteBob)
 	a.expect("before", errors.Join(event(), renew(2), a.server.MayRead(stands, "a/"), health.RecvMsg(new(healthpb.HealthCheckResponse))), nil)
 	a.enable() // does not change the auth revision
 	a.expect("watch", event(), errReauthenticate)
 	a.expect("keep-alive", renew(2), rpctypes.ErrGRPCUserEmpty)
-	a.expect("HTTP", a.server.MayRead(stands, "a/"), access.ErrNobody)
+	a.expect("HTTP", a.server.MayRead(stands, "a/"), access.ErrUnauthenticated)
 	a.server.health.Shutdown()
 	a.expect("health, which is public", health.RecvMsg(new(healthpb.HealthCheckResponse)), nil)
 }
@@ -215,7 +215,7 @@ func TestMayReadRequiresWholePrefix(t *testing.T) {
 	}
 	old := a.node.View()
 	a.apply(deleteBob)
-	a.expect("recognised before a change", a.server.MayRead(alice, "a/"), access.ErrNobody)
+	a.expect("recognised before a change", a.server.MayRead(alice, "a/"), access.ErrUnauthenticated)
 	_, err := a.server.Permit(alice, old)
 	a.expect("by the view before the change", err, nil)
 }
@@ -224,7 +224,7 @@ func TestLongLivedContextTracksPermissions(t *testing.T) {
 	for _, end := range []authChanges{{newPassword}, {deleteAlice}} {
 		a := newAuthFixture(t)
 		a.apply(deleteAlice, addAlice, grantApp, usersOn)
-		ctx := a.server.Lasting(a.server.ForCaller(a.request("alice")))
+		ctx := a.server.LongLivedContext(a.server.ForCaller(a.request("alice")))
 		kv := pb.NewKVClient(dialAs(t, a.server, access.Part{Name: "part", Reads: "a/"}))
 		after := func(want error, changes ...*pb.InternalRaftRequest) {
 			a.apply(changes...)
@@ -238,7 +238,7 @@ func TestLongLivedContextTracksPermissions(t *testing.T) {
 		after(nil, grantApp)
 		after(rpctypes.ErrGRPCUserEmpty, end...)
 		// an internal call
-		must(t, kv.Range, a.server.Lasting(t.Context()), &pb.RangeRequest{Key: []byte("a/1")})
+		must(t, kv.Range, a.server.LongLivedContext(t.Context()), &pb.RangeRequest{Key: []byte("a/1")})
 	}
 }
 
@@ -251,7 +251,7 @@ type slowWatch struct {
 }
 
 func (a *authFixture) slowWatch(view func() *machine.View) *slowWatch {
-	w := &slowWatch{ctx: a.server.Stand(a.request("alice")), requests: make(chan *pb.WatchRequest), responses: make(chan *pb.WatchResponse)}
+	w := &slowWatch{ctx: a.server.StreamContext(a.request("alice")), requests: make(chan *pb.WatchRequest), responses: make(chan *pb.WatchResponse)}
 	go NewWatchServer(WatchConfig{Hub: a.node.hub, Term: a.node.Term, View: view}).Watch(w)
 	return w
 }

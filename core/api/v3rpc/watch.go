@@ -85,7 +85,7 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 	internal, _ := ctx.Value(internalKey{}).(bool)
 	st := s.cfg.Hub.NewStream()
 	if internal {
-		st.LeaveOut()
+		st.ExcludeFromStats()
 	}
 	defer st.Close()
 	counted := !internal && s.guard != nil

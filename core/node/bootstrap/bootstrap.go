@@ -39,19 +39,19 @@ import (
 
 // GracePeriod is how long a member that has just bootstrapped alone waits before it campaigns.
 // Former peers dial it at shorter intervals.
-const Time = 500 * time.Millisecond
+const GracePeriod = 500 * time.Millisecond
 
 // A Guard detects that a member bootstrapped alone although it belongs to an existing cluster. It
 // is nil for members that did not bootstrap alone.
-type Founder struct {
+type Guard struct {
 	New bool // nothing has been proposed yet
 	cfg *join.Config
 }
 
 // Load returns the Guard of a data directory, or nil if it has none. It returns an error if the
 // directory is recorded as bootstrapped by mistake.
-func Load(cfg *join.Config) (*Founder, error) {
-	reason, err := datadir.ReadFile(cfg.FS, filepath.Join(cfg.Dir, datadir.Founder))
+func Load(cfg *join.Config) (*Guard, error) {
+	reason, err := datadir.ReadFile(cfg.FS, filepath.Join(cfg.Dir, datadir.Bootstrap))
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		return nil, nil //nolint:nilnil // most have none
@@ -60,39 +60,39 @@ func Load(cfg *join.Config) (*Founder, error) {
 	case len(reason) > 0:
 		return nil, fmt.Errorf("%w: %s", join.ErrLostData, reason)
 	}
-	return &Founder{cfg: cfg}, nil
+	return &Guard{cfg: cfg}, nil
 }
 
 // record writes the marker file. An empty reason means that no mistake was detected.
-func (f *Founder) record(reason string) error {
-	if err := datadir.ReplaceFile(f.cfg.FS, f.cfg.Dir, datadir.Founder, []byte(reason)); err != nil {
+func (f *Guard) record(reason string) error {
+	if err := datadir.ReplaceFile(f.cfg.FS, f.cfg.Dir, datadir.Bootstrap, []byte(reason)); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	return nil
 }
 
 // Alone records that this member bootstraps alone, and returns a random cluster ID.
-func Alone(cfg *join.Config) (f *Founder, clusterID uint64, _ error) {
+func Alone(cfg *join.Config) (f *Guard, clusterID uint64, _ error) {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails
-	f = &Founder{cfg: cfg}
+	f = &Guard{cfg: cfg}
 	return f, binary.BigEndian.Uint64(b[:]) | 1, f.record("")
 }
 
 // CheckForeignPeer queries the member of another cluster at urls, which tried to connect to member
 // self of cluster clusterID. It returns an error if self has already run in that cluster and must
 // stop.
-func (f *Founder) Sought(ctx context.Context, self, clusterID uint64, urls []string) error {
+func (f *Guard) CheckForeignPeer(ctx context.Context, self, clusterID uint64, urls []string) error {
 	if simbug.On(simbug.FoundAgain) {
 		return nil
 	}
 	if f == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, join.AskTime)
+	ctx, cancel := context.WithTimeout(ctx, join.ProbeTimeout)
 	defer cancel()
 	for _, url := range urls {
-		info, err := join.AskOne(ctx, f.cfg, url)
+		info, err := join.Fetch(ctx, f.cfg, url)
 		if err != nil && !errors.Is(err, join.ErrTooOld) || info.ClusterID == clusterID || !info.HasRun(self) {
 			continue
 		}
@@ -135,10 +135,10 @@ func checkNeverRan(ctx context.Context, cfg *join.Config, self uint64) error {
 	if len(cfg.InitialCluster) == 1 {
 		return nil // see Guard
 	}
-	defer transport.TurnAway(cfg.PeerListeners)() // do not make starting peers wait
-	ctx, cancel := context.WithTimeout(ctx, join.AskTime)
+	defer transport.RejectConns(cfg.PeerListeners)() // do not make starting peers wait
+	ctx, cancel := context.WithTimeout(ctx, join.ProbeTimeout)
 	defer cancel()
-	infos, _, err := join.AskPeers(ctx, cfg)
+	infos, _, err := join.FetchPeers(ctx, cfg)
 	if errors.Is(err, join.ErrTooOld) {
 		return err
 	}

@@ -93,14 +93,14 @@ func TestLoneBootstrapStopsPermanentlyIfOldClusterKnowsIt(t *testing.T) {
 		{"its own cluster", 1, 9, nil},
 		{"the cluster that it ran in", 1, own, join.ErrLostData},
 	} {
-		if err := f.Sought(t.Context(), c.self, c.cluster, at); !errors.Is(err, c.want) {
+		if err := f.CheckForeignPeer(t.Context(), c.self, c.cluster, at); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", c.what, err, c.want)
 		}
 		if _, err := bootstrap.Load(cfg); !errors.Is(err, c.want) {
 			t.Errorf("the next start after %s: %v, want %v", c.what, err, c.want)
 		}
 	}
-	if err := (*bootstrap.Founder)(nil).Sought(t.Context(), 1, own, at); err != nil {
+	if err := (*bootstrap.Guard)(nil).CheckForeignPeer(t.Context(), 1, own, at); err != nil {
 		t.Errorf("one that did not found its cluster alone: %v", err)
 	}
 }

@@ -34,9 +34,9 @@ const (
 
 	// Bootstrap marks a member that bootstrapped alone. If not empty, it explains which other
 	// cluster the member belongs to.
-	Founder = "founder"
-	Claims  = "claims" // the hosts that have claimed the IDs of added members
-	Joiner  = "joiner" // a joiner's random name, until its log exists
+	Bootstrap = "founder"
+	Claims    = "claims" // the hosts that have claimed the IDs of added members
+	Joiner    = "joiner" // a joiner's random name, until its log exists
 )
 
 // FirstPosition is the position of the initial state, which holds the initial membership and is

@@ -18,11 +18,11 @@ import (
 var ErrNameTaken = errors.New("a member of that name belongs to the cluster: if it is permanently gone, run `muster ctl member remove` with its id; otherwise give this member another --name")
 
 // ErrWrongURL means that a joiner cannot be reached at its advertised peer URLs.
-var ErrNotThere = errors.New("this member does not answer at its advertised peer URL: correct --initial-advertise-peer-urls, or check firewalls and proxies")
+var ErrWrongURL = errors.New("this member does not answer at its advertised peer URL: correct --initial-advertise-peer-urls, or check firewalls and proxies")
 
 // ErrRemovedEarly means that a joiner was removed before it had joined. Its next start uses a new
 // random name and therefore a new ID.
-var ErrTakenBack = errors.New("this member was removed before it had joined: start it again to rejoin the cluster")
+var ErrRemovedEarly = errors.New("this member was removed before it had joined: start it again to rejoin the cluster")
 
 // NextChange returns the next membership change needed to admit a joiner without data at urls:
 // first any previous member at those URLs is removed, then the joiner is added as a learner. done
@@ -34,7 +34,7 @@ var ErrTakenBack = errors.New("this member was removed before it had joined: sta
 //
 // Invariant: a member is removed only if it existed before its URL was found to reach a process
 // without data (see VerifyURLs). It is therefore gone, and is not the joiner itself.
-func Admission(v *machine.View, name string, urls []string, visitor string) (c membership.Change, done bool, err error) {
+func NextChange(v *machine.View, name string, urls []string, visitor string) (c membership.Change, done bool, err error) {
 	id := visitorID(urls, visitor)
 	urls = slices.Sorted(slices.Values(urls))
 	for _, p := range v.Members {
@@ -69,7 +69,7 @@ func visitorID(urls []string, visitor string) uint64 {
 }
 
 // VerifyURLs checks that one of urls reaches the joiner whose random name is visitor.
-func Visited(ctx context.Context, fetch func(context.Context, string) ([]byte, error), urls []string, visitor string) error {
+func VerifyURLs(ctx context.Context, fetch func(context.Context, string) ([]byte, error), urls []string, visitor string) error {
 	var errs []error
 	for _, u := range urls {
 		b, err := fetch(ctx, u)
@@ -85,12 +85,12 @@ func Visited(ctx context.Context, fetch func(context.Context, string) ([]byte, e
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", u, err))
 	}
-	return fmt.Errorf("%w: %w", ErrNotThere, errors.Join(errs...))
+	return fmt.Errorf("%w: %w", ErrWrongURL, errors.Join(errs...))
 }
 
 // EncodeResponse returns the response to a Request that resulted in err. It tells the joiner not to
 // retry if err matches one of final.
-func Answer(err error, final ...error) []byte {
+func EncodeResponse(err error, final ...error) []byte {
 	var answer response
 	if err != nil {
 		answer = response{Error: err.Error(), Final: slices.ContainsFunc(final, func(f error) bool { return errors.Is(err, f) })}

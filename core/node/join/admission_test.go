@@ -35,7 +35,7 @@ func TestPreviousMemberAtJoinerURLsIsRemovedFirst(t *testing.T) {
 		"its name elsewhere":            {other: at(2, "j", "b"), err: ErrNameTaken},
 	} {
 		v := &machine.View{Members: []membership.Member{at(1, "a", "a"), tc.other}, Settings: machine.Settings{MaxLearners: 2}}
-		if c, done, err := Admission(v, "j", urls, "visitor"); !reflect.DeepEqual(c, tc.want) || done != tc.done || !errors.Is(err, tc.err) {
+		if c, done, err := NextChange(v, "j", urls, "visitor"); !reflect.DeepEqual(c, tc.want) || done != tc.done || !errors.Is(err, tc.err) {
 			t.Errorf("%s: %+v, %t, %v; want %+v, %t, %v", name, c, done, err, tc.want, tc.done, tc.err)
 		}
 	}
@@ -46,10 +46,10 @@ func TestJoinerMustRespondAtOneOfItsURLs(t *testing.T) {
 		if url == "down" {
 			return nil, errors.New("no response")
 		}
-		return VisitorInfo(strings.TrimPrefix(url, "member"), "")
+		return JoinerInfo(strings.TrimPrefix(url, "member"), "")
 	}
-	for visitor, want := range map[string]error{"first": nil, "last": nil, "absent": ErrNotThere, "": ErrNotThere} {
-		if err := Visited(t.Context(), ask, []string{"first", "down", "member", "last"}, visitor); !errors.Is(err, want) {
+	for visitor, want := range map[string]error{"first": nil, "last": nil, "absent": ErrWrongURL, "": ErrWrongURL} {
+		if err := VerifyURLs(t.Context(), ask, []string{"first", "down", "member", "last"}, visitor); !errors.Is(err, want) {
 			t.Errorf("%q: %v, want %v", visitor, err, want)
 		}
 	}

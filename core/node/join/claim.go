@@ -49,13 +49,13 @@ var errRemoved = errors.New("the member with this id was removed from the cluste
 
 // Handle records a host's claim of the ID of an added member and returns the encoded response. A
 // claim of the same ID by a second host is rejected.
-func (c *Claims) Answer(request []byte, members []membership.Member, removed func(id uint64) bool) []byte {
-	var a Application
+func (c *Claims) Handle(request []byte, members []membership.Member, removed func(id uint64) bool) []byte {
+	var a Request
 	err := json.Unmarshal(request, &a)
 	if err == nil {
 		err = c.record(a.Claim, a.Visitor, members, removed)
 	}
-	return Answer(err, ErrLostData, errRemoved)
+	return EncodeResponse(err, ErrLostData, errRemoved)
 }
 
 func (c *Claims) record(id uint64, by string, members []membership.Member, removed func(id uint64) bool) error {
@@ -108,7 +108,7 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 	if err != nil {
 		return err
 	}
-	request, err := json.Marshal(Application{Claim: id, Visitor: by})
+	request, err := json.Marshal(Request{Claim: id, Visitor: by})
 	if err != nil {
 		return err
 	}

@@ -66,9 +66,9 @@ func TestOnlyObsoleteClaimsArePrunedAndOnlyWhenFull(t *testing.T) {
 		if knows {
 			members = append(members, at(1, "a"))
 		}
-		request, _ := json.Marshal(Application{Claim: id, Visitor: by})
+		request, _ := json.Marshal(Request{Claim: id, Visitor: by})
 		var a response
-		json.Unmarshal(NewClaims(disk, "data").Answer(request, members, func(id uint64) bool { return knows && id == 2 }), &a)
+		json.Unmarshal(NewClaims(disk, "data").Handle(request, members, func(id uint64) bool { return knows && id == 2 }), &a)
 		if (a.Error == "") != (want == noted) || a.Final != (want == refused) {
 			t.Fatalf("%s claims %d: %+v, want %s", by, id, a, want)
 		}

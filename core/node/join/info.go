@@ -58,12 +58,12 @@ func (i *Info) HasRun(id uint64) bool {
 }
 
 // ProbeTimeout is how long a starting member waits for its peers to return their Info.
-const AskTime = time.Second
+const ProbeTimeout = time.Second
 
 // FetchPeers queries the other members in the flags, and those named in their responses, once each.
 // It omits responses without members, which come from peers that have no state yet. complete
 // reports whether all members in the flags responded.
-func AskPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ error) {
+func FetchPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ error) {
 	var flags []Peer
 	for _, name := range slices.Sorted(maps.Keys(cfg.InitialCluster)) {
 		if name != cfg.Name {
@@ -71,9 +71,9 @@ func AskPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ 
 		}
 	}
 	flags = append(flags, EachURL(cfg.otherJoinPeers())...)
-	infos, errs := AskAll(ctx, cfg, flags)
+	infos, errs := FetchAll(ctx, cfg, flags)
 	complete = len(infos) == len(flags)
-	if infos = Knowing(infos); len(infos) > 0 {
+	if infos = WithMembers(infos); len(infos) > 0 {
 		var remaining []Peer
 		for _, m := range mostAdvanced(infos).Members {
 			queried := func(p Peer) bool {
@@ -83,8 +83,8 @@ func AskPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ 
 				remaining = append(remaining, Peer{membership.FormatID(m.ID), m.PeerURLs})
 			}
 		}
-		more, _ := AskAll(ctx, cfg, remaining)
-		infos = append(infos, Knowing(more)...)
+		more, _ := FetchAll(ctx, cfg, remaining)
+		infos = append(infos, WithMembers(more)...)
 	}
 	if len(infos) == 0 {
 		return nil, false, fmt.Errorf("%w: start them first, or correct the URLs: %w", ErrNoPeer, errors.Join(errs...))
@@ -99,7 +99,7 @@ type Peer struct {
 }
 
 // FetchAll queries peers concurrently and returns the responses in the order of peers.
-func AskAll(ctx context.Context, cfg *Config, peers []Peer) (infos []Info, errs []error) {
+func FetchAll(ctx context.Context, cfg *Config, peers []Peer) (infos []Info, errs []error) {
 	type answer struct {
 		info Info
 		errs []error
@@ -111,7 +111,7 @@ func AskAll(ctx context.Context, cfg *Config, peers []Peer) (infos []Info, errs 
 		wg.Go(func() {
 			a := &answers[i]
 			for _, url := range p.URLs {
-				info, err := AskOne(ctx, cfg, url)
+				info, err := Fetch(ctx, cfg, url)
 				if err == nil {
 					a.info, a.ok = info, true
 					a.info.At = url
@@ -132,7 +132,7 @@ func AskAll(ctx context.Context, cfg *Config, peers []Peer) (infos []Info, errs 
 }
 
 // WithMembers removes from infos the responses that list no members.
-func Knowing(infos []Info) []Info {
+func WithMembers(infos []Info) []Info {
 	return slices.DeleteFunc(infos, func(i Info) bool { return len(i.Members) == 0 })
 }
 
@@ -150,7 +150,7 @@ func EachURL(urls []string) (peers []Peer) {
 }
 
 // Fetch returns the validated Info of the member at url.
-func AskOne(ctx context.Context, cfg *Config, url string) (Info, error) {
+func Fetch(ctx context.Context, cfg *Config, url string) (Info, error) {
 	b, err := cfg.Ask(ctx, url)
 	if err != nil {
 		return Info{}, err

@@ -42,7 +42,7 @@ func TestFetchPeersQueriesEachPeerOnce(t *testing.T) {
 	newer.Index++
 	cfg := joinerAmong(t, answers{"a": listOf(1), "b": newer, "c": listOf(3), "c2": listOf(3), "j": listOf(5), "empty": {}, "new": {}})
 	cfg.InitialCluster, cfg.JoinPeers = map[string][]string{"j": {"j", "j2"}, "a": {"down2", "a"}}, []string{"j", "new", "b"}
-	infos, complete, err := AskPeers(t.Context(), cfg)
+	infos, complete, err := FetchPeers(t.Context(), cfg)
 	var got []string
 	for _, i := range infos {
 		got = append(got, i.At)
@@ -64,7 +64,7 @@ func TestFetchRejectsUnsupportedInfo(t *testing.T) {
 	cfg := joinerAmong(t, peers)
 	cfg.Speaks = machine.FirstLevel
 	for url := range peers {
-		_, err := AskOne(t.Context(), cfg, url)
+		_, err := Fetch(t.Context(), cfg, url)
 		if (err == nil) != (url == "first" || url == "own") || errors.Is(err, ErrTooOld) != (url == "later" || url == "higher") {
 			t.Errorf("%s: %v", url, err)
 		}

@@ -63,7 +63,7 @@ func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info
 	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
 	for attempt := 1; ; attempt++ {
-		infos, complete, err := AskPeers(ctx, cfg)
+		infos, complete, err := FetchPeers(ctx, cfg)
 		if err == nil {
 			self, info, err = FindSelf(cfg, infos)
 		}

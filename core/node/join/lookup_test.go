@@ -147,7 +147,9 @@ func TestLookUpRetriesOnlyTransientErrors(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cfg, waits := joinerAmong(t, tc.peers), 0
 			cfg.InitialCluster["a"], cfg.InitialCluster["b"], cfg.WaitsFor = []string{"a"}, []string{"b"}, func(string) { waits++ }
-			cfg.Introduce = func(context.Context, string, []byte) ([]byte, error) { return Answer(errors.New("disk full")), nil }
+			cfg.Introduce = func(context.Context, string, []byte) ([]byte, error) {
+				return EncodeResponse(errors.New("disk full")), nil
+			}
 			if tc.tune != nil {
 				tc.tune(cfg)
 			}

@@ -67,7 +67,7 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 			if !reached[at] {
 				return nil, errors.New("no answer")
 			}
-			return claims[at].Answer(request, members, func(uint64) bool { return false }), nil
+			return claims[at].Handle(request, members, func(uint64) bool { return false }), nil
 		}}
 		lagging := infos[0] // one member responds at two URLs, first with an older list
 		lagging.Index, lagging.Members = 5, members[:2]

@@ -29,11 +29,11 @@ func Seek(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	if cfg.Visitor == "" {
 		cfg.Visitor = rand.Text()
 	}
-	info, err := VisitorInfo(cfg.Visitor, cfg.JoinPeers[0])
+	info, err := JoinerInfo(cfg.Visitor, cfg.JoinPeers[0])
 	if err != nil {
 		return false, err
 	}
-	defer transport.Answer(ctx, cfg.PeerListeners, cfg.Tokens, info)()
+	defer transport.ServeInfo(ctx, cfg.PeerListeners, cfg.Tokens, info)()
 	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
 	for lastReason := ""; ; {
@@ -59,12 +59,12 @@ func Seek(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 }
 
 func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
-	infos, errs := AskAll(ctx, cfg, EachURL(cfg.otherJoinPeers()))
-	members := Knowing(slices.Clone(infos))
+	infos, errs := FetchAll(ctx, cfg, EachURL(cfg.otherJoinPeers()))
+	members := WithMembers(slices.Clone(infos))
 	if len(members) == 0 {
 		return cfg.mayBootstrap(infos, errs)
 	}
-	all, _, err := AskPeers(ctx, cfg)
+	all, _, err := FetchPeers(ctx, cfg)
 	if err == nil {
 		_, _, err = FindSelf(cfg, all)
 	}
@@ -110,7 +110,7 @@ func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 }
 
 // A Request asks a member to admit a joiner or to record a claim.
-type Application struct {
+type Request struct {
 	Name    string `json:"name"`
 	Visitor string `json:"visitor"` // the joiner's random name, as in its Info
 	// Claim, if not 0, makes this a claim of an added member's ID instead of a join; see claim.go.
@@ -125,7 +125,7 @@ type response struct {
 var errDenied = errors.New("the cluster rejected this member")
 
 func requestJoin(ctx context.Context, cfg *Config, url string) error {
-	request, err := json.Marshal(Application{Name: cfg.Name, Visitor: cfg.Visitor})
+	request, err := json.Marshal(Request{Name: cfg.Name, Visitor: cfg.Visitor})
 	if err != nil {
 		return err
 	}
@@ -155,6 +155,6 @@ func sendRequest(ctx context.Context, cfg *Config, url string, request []byte) (
 }
 
 // JoinerInfo returns the encoded Info of a member that has not joined yet.
-func VisitorInfo(visitor, founder string) ([]byte, error) {
+func JoinerInfo(visitor, founder string) ([]byte, error) {
 	return json.Marshal(Info{Version: FirstInfoVersion, Visitor: visitor, Founder: founder})
 }

@@ -34,7 +34,7 @@ func TestWaitingForLearnerSlotProposesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c, _, err := Admission(m.Publish(), "c", []string{"http://c:1"}, "visitor"); !errors.Is(err, membership.ErrTooManyLearners) {
+	if c, _, err := NextChange(m.Publish(), "c", []string{"http://c:1"}, "visitor"); !errors.Is(err, membership.ErrTooManyLearners) {
 		t.Errorf("%+v is proposed, %v; want ErrTooManyLearners", c, err)
 	}
 }
@@ -74,7 +74,7 @@ func TestSeekBootstrapsJoinsWaitsOrFails(t *testing.T) {
 		"it was added already":          {list: "a", peers: both(added)},
 		"too few vouch for that":        {list: "a", peers: answers{"a": listOf(1, added)}, waits: true, err: ErrTooFewPeers},
 		"it has just been added":        {list: "a", peers: both(), once: true, applies: "a", err: ErrNotAdded},
-		"the first can't now":           {list: "a b", peers: both(), aSays: ErrNotThere, applies: "ab"},
+		"the first can't now":           {list: "a b", peers: both(), aSays: ErrWrongURL, applies: "ab"},
 		"the first rejects it finally":  {list: "a b", peers: both(), aSays: ErrNameTaken, applies: "a", err: errDenied},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -82,12 +82,12 @@ func TestSeekBootstrapsJoinsWaitsOrFails(t *testing.T) {
 			cfg.JoinPeers, cfg.Join, cfg.SeekOnce, cfg.WaitsFor = strings.Fields(tc.list), tc.existing, tc.once, func(string) { reasons++ }
 			cfg.Introduce = func(_ context.Context, url string, request []byte) ([]byte, error) {
 				if applies += url; url == "a" && tc.aSays != nil {
-					return Answer(tc.aSays, ErrNameTaken), nil
+					return EncodeResponse(tc.aSays, ErrNameTaken), nil
 				}
 				if string(request) == `{"name":"j","visitor":"visitor"}` {
 					tc.peers["a"], tc.peers["b"] = listOf(1, added), listOf(2, added)
 				}
-				return Answer(nil), nil
+				return EncodeResponse(nil), nil
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()

@@ -85,7 +85,7 @@ func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (
 	}
 	// With the bootstrap marker, members of the old cluster would stop this one. The other two
 	// files concern joins of the old cluster.
-	for _, name := range []string{datadir.Founder, datadir.Claims, datadir.Joiner} {
+	for _, name := range []string{datadir.Bootstrap, datadir.Claims, datadir.Joiner} {
 		if err := fs.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return s, 0, fmt.Errorf("data directory: %w", err)
 		}

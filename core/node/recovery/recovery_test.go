@@ -44,7 +44,7 @@ func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 			t.Fatal(err)
 		}
 		// files about the old cluster
-		about := []string{datadir.Founder, datadir.Claims, datadir.Joiner}
+		about := []string{datadir.Bootstrap, datadir.Claims, datadir.Joiner}
 		for _, name := range about {
 			nodetest.WriteFile(t, disk, "/data/"+name, nil)
 		}
@@ -61,7 +61,7 @@ func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 			t.Fatalf("cut at I/O %d: %v", cut, err)
 		}
 		switch v, err := node.StoppedState(t.Context(), disk, "/data"); {
-		case errors.Is(err, node.ErrHalfRestored):
+		case errors.Is(err, node.ErrPartialRestore):
 			marked++
 		case err != nil:
 			t.Fatalf("cut at I/O %d: %v, want ErrHalfRestored", cut, err)

@@ -117,7 +117,7 @@ func TestADamagedSnapshotIsRefusedUnlessItsHashIsSkipped(t *testing.T) {
 		{"whole", whole, restore.Options{}, nil},
 		{"without a hash", whole[:len(whole)-32], restore.Options{}, snapshot.ErrNoDigest},
 		{"without a hash, skipped", whole[:len(whole)-32], restore.Options{SkipHashCheck: true}, nil},
-		{"cut short", whole[:len(whole)-1], restore.Options{}, snapshot.ErrCutShort},
+		{"cut short", whole[:len(whole)-1], restore.Options{}, snapshot.ErrTruncated},
 		{"cut short, skipped", whole[:len(whole)-1], restore.Options{SkipHashCheck: true}, nil},
 		{"with a wrong hash", wrong, restore.Options{}, checkpoint.ErrCorrupt},
 		{"with a wrong hash, skipped", wrong, restore.Options{SkipHashCheck: true}, nil},

@@ -21,8 +21,8 @@ import (
 
 // Errors of snapshot files.
 var (
-	ErrNoDigest = errors.New("snapshot has no hash at its end: it was copied from a data directory, or is truncated; 'snapshot restore --skip-hash-check' restores it anyway")
-	ErrCutShort = errors.New("snapshot is cut short inside its final hash, or has trailing data: copy it again; 'snapshot restore --skip-hash-check' restores it anyway")
+	ErrNoDigest  = errors.New("snapshot has no hash at its end: it was copied from a data directory, or is truncated; 'snapshot restore --skip-hash-check' restores it anyway")
+	ErrTruncated = errors.New("snapshot is cut short inside its final hash, or has trailing data: copy it again; 'snapshot restore --skip-hash-check' restores it anyway")
 )
 
 // Plan lays out v as a client snapshot, so that its size is known before it is written. It omits
@@ -96,7 +96,7 @@ func ReadStatus(fs vfs.FS, file string) (Status, error) {
 	}
 	defer r.Close()
 	if r.HasPartialTail() {
-		return Status{}, fmt.Errorf("%s: %w", file, ErrCutShort)
+		return Status{}, fmt.Errorf("%s: %w", file, ErrTruncated)
 	}
 	st := Status{TotalSize: r.Size(), Verified: r.HasDigest()}
 	if st.Verified {
@@ -217,7 +217,7 @@ func Open(fs vfs.FS, file string, skipHash bool) (File, error) {
 		}
 		switch {
 		case r.HasPartialTail():
-			err = ErrCutShort
+			err = ErrTruncated
 		case !r.HasDigest():
 			err = ErrNoDigest
 		}

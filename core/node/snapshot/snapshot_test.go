@@ -24,8 +24,8 @@ func TestSnapshotIsReadBackWholeOrRejected(t *testing.T) {
 	}{
 		{"whole", whole, nil, nil},
 		{"without its hash", whole[:plain], snapshot.ErrNoDigest, nil},
-		{"with half of its hash", whole[:plain+16], snapshot.ErrCutShort, snapshot.ErrCutShort},
-		{"with a byte behind it", append(bytes.Clone(whole), 0), snapshot.ErrCutShort, snapshot.ErrCutShort},
+		{"with half of its hash", whole[:plain+16], snapshot.ErrTruncated, snapshot.ErrTruncated},
+		{"with a byte behind it", append(bytes.Clone(whole), 0), snapshot.ErrTruncated, snapshot.ErrTruncated},
 		{"damaged", damaged, checkpoint.ErrCorrupt, checkpoint.ErrCorrupt},
 	} {
 		disk := vfs.NewMem()

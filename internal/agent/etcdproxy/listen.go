@@ -79,8 +79,8 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 		}
 	}
 	if err != nil {
-		p.cfg.Logger.Warn("the etcd endpoint refused a connection", "from", conn.RemoteAddr(), "error", pki.Why(err))
-		pki.Refuse(conn)
+		p.cfg.Logger.Warn("the etcd endpoint refused a connection", "from", conn.RemoteAddr(), "error", pki.Explain(err))
+		pki.Drain(conn)
 		return
 	}
 	to, client := requests, net.Conn(c)

@@ -49,11 +49,11 @@ func openWeb(p *Proxy) (*web, error) {
 		return nil, err
 	}
 	router := access.NewRouter(access.RouterConfig{
-		Door: access.New(nil), Hosts: p.cfg.Hosts, Origins: p.cfg.Origins, Message: int64(p.cfg.MaxRequestBytes), Identify: p.basicToToken,
+		Authorizer: access.New(nil), Hosts: p.cfg.Hosts, Origins: p.cfg.Origins, Message: int64(p.cfg.MaxRequestBytes), Identify: p.basicToToken,
 		Budget: p.cfg.Budget,
 	})
 	g, err := v3json.New(v3json.Config{
-		Conn: conn, Longest: router.Longest(), Services: []v3json.Service{lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler},
+		Conn: conn, MaxMessageBytes: router.MaxJSONBytes(), Services: []v3json.Service{lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler},
 	})
 	if err != nil {
 		conn.Close()

@@ -86,7 +86,7 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 	if r.StatusCode == http.StatusOK {
 		return json.NewDecoder(r.Body).Decode(answer)
 	}
-	refusal := &inspect.Refusal{Text: r.Status}
+	refusal := &inspect.ErrorBody{Text: r.Status}
 	// if the body is not ours, the status remains as the text
 	_ = json.NewDecoder(r.Body).Decode(refusal)
 	switch {

@@ -14,22 +14,22 @@ import (
 // A lockBuilder builds a timeline by replaying the changes of a wait queue.
 type lockBuilder struct {
 	*builder
-	queue *Line
+	queue *WaitQueue
 	loss  *Event // the most recent loss or release of the lock
 }
 
 // Lock returns the timeline of a lock, an election or a semaphore. The only error is [ErrLongLine].
 func Lock(src Source, name string) (Timeline, error) {
-	if src.At.Count(LineKeys(name)) > maxWaiters {
+	if src.At.Count(WaitQueueKeys(name)) > maxWaiters {
 		return Timeline{}, ErrLongLine
 	}
 	s := &lockBuilder{builder: newBuilder(src)}
-	s.collect(s.At, LineKeys(name), nil)
+	s.collect(s.At, WaitQueueKeys(name), nil)
 	if limit := interval.Point([]byte(name)); s.Readable(limit) && intValue(s.At.Get([]byte(name))) > 0 {
 		s.collect(s.At, limit, nil)
 	}
 	var err error
-	if s.queue, err = ReadLine(s.moment(s.floor), name, s.Readable); err != nil {
+	if s.queue, err = ReadWaitQueue(s.moment(s.floor), name, s.Readable); err != nil {
 		return Timeline{}, err
 	}
 	var arrivals []int64
@@ -47,7 +47,7 @@ func Lock(src Source, name string) (Timeline, error) {
 // holder returns the name of the client that owns an entry. If that would not distinguish it from
 // other clients on its host, holder returns the entry's key.
 func (s *lockBuilder) holder(place mvcc.Record) string {
-	if _, ok := PlaceInLine(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
+	if _, ok := IsWaiterRecord(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
 		return string(place.Key())
 	}
 	return cmp.Or(s.memory.Writer(place.CreateRevision()).Client(), string(place.Key()))
@@ -100,7 +100,7 @@ func (s *lockBuilder) replay(changes []change) {
 // releaseEvent returns the event for the deletion of a holder's key.
 func (s *lockBuilder) releaseEvent(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
-	etcd, recipe := PlaceInLine(c.old)
+	etcd, recipe := IsWaiterRecord(c.old)
 	same, other := compareClients(took, ended)
 	// The Go recipes release by a transaction, so a plain delete of one of their keys is not a
 	// release.

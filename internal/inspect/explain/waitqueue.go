@@ -20,7 +20,7 @@ var ErrLongLine = errors.New("it has more than " + strconv.Itoa(maxWaiters) + " 
 // ParseWaiterKey reports whether key is the key of a lock holder or waiter with the given lease,
 // and returns the lock's name. etcd's clients use NAME/LEASE. Muster's recipes use
 // NAME/LEASE-RANDOM, with read/ or write/ before the lease in a read-write lock.
-func ParsePlace(key string, lease int64) (name string, etcd, ok bool) {
+func ParseWaiterKey(key string, lease int64) (name string, etcd, ok bool) {
 	const random = 16
 	var buf [17]byte
 	id := strconv.AppendInt(buf[:0], lease, 16)
@@ -42,31 +42,31 @@ func ParsePlace(key string, lease int64) (name string, etcd, ok bool) {
 
 // IsWaiterRecord is like [ParseWaiterKey] for a record of a known wait queue. It also recognizes a
 // key that is attached to a different lease than the one in its name.
-func PlaceInLine(r mvcc.Record) (etcd, ok bool) {
+func IsWaiterRecord(r mvcc.Record) (etcd, ok bool) {
 	key := string(r.Key())
-	_, etcd, ok = ParsePlace(key, waitkey.Owner(key))
+	_, etcd, ok = ParseWaiterKey(key, waitkey.Owner(key))
 	return etcd && r.Lease() != 0, ok && r.Lease() != 0
 }
 
 // A WaitQueue lists the holders and waiters of a lock, an election or a semaphore. As in the
 // recipes, every key under the name counts, so a stray key blocks the lock.
-type Line struct {
+type WaitQueue struct {
 	Name   string
 	Places []mvcc.Record // in the order of arrival
 	Limit  int           // a semaphore's limit, stored in the key Name
 }
 
 // WaitQueueKeys returns the key range of the named wait queue.
-func LineKeys(name string) interval.Range { return interval.Prefix([]byte(name + "/")) }
+func WaitQueueKeys(name string) interval.Range { return interval.Prefix([]byte(name + "/")) }
 
 // ReadWaitQueue reads the named wait queue. It returns [ErrLongLine] and an empty queue if there
 // are too many keys.
-func ReadLine(at *mvcc.Moment, name string, readable func(interval.Range) bool) (*Line, error) {
-	l := &Line{Name: name}
-	if at.Count(LineKeys(name)) > maxWaiters {
+func ReadWaitQueue(at *mvcc.Moment, name string, readable func(interval.Range) bool) (*WaitQueue, error) {
+	l := &WaitQueue{Name: name}
+	if at.Count(WaitQueueKeys(name)) > maxWaiters {
 		return l, ErrLongLine
 	}
-	l.Places = slices.SortedStableFunc(at.Live(LineKeys(name)), func(a, b mvcc.Record) int { return cmp.Compare(a.CreateRevision(), b.CreateRevision()) })
+	l.Places = slices.SortedStableFunc(at.Live(WaitQueueKeys(name)), func(a, b mvcc.Record) int { return cmp.Compare(a.CreateRevision(), b.CreateRevision()) })
 	if readable(interval.Point([]byte(name))) {
 		l.Limit = intValue(at.Get([]byte(name)))
 	}
@@ -83,7 +83,7 @@ func intValue(r mvcc.Record) int {
 }
 
 // Mode returns "read" or "write" for an entry of a read-write lock, and otherwise "".
-func (l *Line) Mode(place mvcc.Record) string {
+func (l *WaitQueue) Mode(place mvcc.Record) string {
 	if lane, _, ok := strings.Cut(string(place.Key()[len(l.Name)+1:]), "/"); ok && (lane == "read" || lane == "write") {
 		return lane
 	}
@@ -91,7 +91,7 @@ func (l *Line) Mode(place mvcc.Record) string {
 }
 
 // Kind infers the recipe from the keys: "lock", "rwlock", "semaphore" or "election".
-func (l *Line) Kind() string {
+func (l *WaitQueue) Kind() string {
 	switch {
 	case len(l.Places) == 0:
 	case l.Mode(l.Places[0]) != "":
@@ -105,7 +105,7 @@ func (l *Line) Kind() string {
 }
 
 // Holders returns the number of leading entries that hold the lock. The rest are waiters.
-func (l *Line) Holders() int {
+func (l *WaitQueue) Holders() int {
 	semaphore, left := l.Kind() == "semaphore", l.Limit
 	for i, p := range l.Places {
 		if !semaphore && l.Mode(p) != "read" {

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// compare gives the first thing in which two transcripts differ without
-// excuse, "" if there is none, and counts the excuses.
+// compare returns the first unexpected difference between two transcripts, or "" if there is none.
+// It counts the known differences in excused.
 func compare(p Program, etcd, ours transcript, excused map[string]int) string {
 	for i, step := range p.Steps {
 		a, b := etcd.answers[i].text, ours.answers[i].text
@@ -46,17 +46,17 @@ func compare(p Program, etcd, ours transcript, excused map[string]int) string {
 	return fmt.Sprintf("watchers were told other things, from line %d on\netcd   %s\nmuster %s\n", i, show(etcd.watched), show(ours.watched))
 }
 
-// pair is etcd and Muster side by side.
+// A pair is an etcd server and a Muster server that receive the same requests.
 type pair struct {
 	etcd, ours *server
 	requests   int
-	answered   map[string]bool // methods that both have answered, and not only refused
+	answered   map[string]bool // methods that have succeeded on both servers
 }
 
-// programs says how to start each of the two.
+// programs holds the commands that start the two servers.
 type programs struct {
 	etcd, ours []string
-	members    int // of Muster's cluster
+	members    int // size of the Muster cluster
 }
 
 func (c programs) start(ctx context.Context, home string) (_ *pair, err error) {
@@ -73,10 +73,10 @@ func (c programs) start(ctx context.Context, home string) (_ *pair, err error) {
 
 func (p *pair) stop() error { return errors.Join(p.etcd.stop(), p.ours.stop()) }
 
-// refused is how the answer to a refused request begins.
+// refused matches the start of an error response.
 var refused = regexp.MustCompile(`^[A-Z][A-Za-z]+: `)
 
-// run takes a program through both at once.
+// run executes a program on both servers concurrently.
 func (p *pair) run(ctx context.Context, prog Program) (etcd, ours transcript, err error) {
 	done := make(chan error, 1)
 	go func() {
@@ -95,8 +95,8 @@ func (p *pair) run(ctx context.Context, prog Program) (etcd, ours transcript, er
 	return etcd, ours, err
 }
 
-// shrink gives the smallest program that still fails, as far as a number of
-// attempts brings it: first steps are left out, then parts of requests.
+// shrink returns the smallest failing program that it finds within the given number of attempts. It
+// removes whole steps first, then parts of requests.
 func shrink(prog Program, attempts int, fails func(Program) bool) Program {
 	try := func(steps []Step) bool {
 		if attempts--; attempts < 0 {
@@ -131,10 +131,10 @@ func shrink(prog Program, attempts int, fails func(Program) bool) Program {
 	return prog
 }
 
-// simplifications are the step with one thing less in it.
+// simplifications returns the variants of s that have one part removed.
 func simplifications(s Step) (all []Step) {
 	if s.Mangle != 0 || s.Request == nil {
-		return nil // what was mangled depends on all of it
+		return nil // mangling depends on the whole request
 	}
 	cut := func(edit func(m protoreflect.Message)) {
 		less := s

@@ -9,22 +9,21 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// difference is one way in which we answer otherwise than etcd on purpose.
-// doc.go lists them for readers.
+// A difference is an intentional deviation from etcd's responses. doc.go lists them.
 type difference struct {
 	name string
-	// excuses says whether it is this, and nothing else, that tells the answers apart.
+	// excuses reports whether this difference alone explains the mismatch between the responses.
 	excuses func(s Step, etcd, ours string) bool
 }
 
-// differences is the whole list. Anything that it doesn't excuse is a bug.
+// differences returns all intentional differences. Any other mismatch is a bug.
 func differences() []difference {
 	return []difference{
 		{"text of malformed messages", func(_ Step, etcd, ours string) bool {
 			return unreadable.MatchString(etcd) && unreadable.MatchString(ours)
 		}},
 		{"keys_only leaves out values alone", func(s Step, etcd, ours string) bool {
-			return asksKeys(s) && len(ours) > len(etcd) && withoutLeases(etcd) == withoutLeases(ours)
+			return hasKeysOnlyRange(s) && len(ours) > len(etcd) && withoutLeases(etcd) == withoutLeases(ours)
 		}},
 		{"the size limit is the request's own", func(s Step, etcd, ours string) bool {
 			const limit, around = 1536 << 10, 32
@@ -41,10 +40,11 @@ func differences() []difference {
 			return s.Method == hashMethod && field(etcd, "hash_revision") < 0 && field(ours, "hash_revision") == field(ours, "revision")
 		}},
 		{"hashes from before a compaction", func(s Step, etcd, ours string) bool {
-			// etcd's cache: it was hashed before the compaction forgot what went before.
+			// etcd returns a hash that it cached before the compaction.
 			cached := strings.HasPrefix(etcd, "{header:") && field(etcd, "compact_revision") < field(etcd, "hash_revision")
 			if s.Method == hashMethod && cached && field(etcd, "hash_revision") == 0 {
-				return field(ours, "compact_revision") >= 0 // the store was compacted at 0, which else asks for now
+				// the store was compacted at 0, which otherwise means the current revision
+				return field(ours, "compact_revision") >= 0
 			}
 			return s.Method == hashMethod && cached &&
 				(ours == "OutOfRange: etcdserver: mvcc: required revision has been compacted" ||
@@ -58,7 +58,7 @@ func differences() []difference {
 	}
 }
 
-// field is a number in an answer, 0 if it isn't there.
+// field returns the value of a numeric field in a response, or 0 if it is absent.
 func field(text, name string) (n int64) {
 	m := regexp.MustCompile(`[ {]` + name + `:(-?\d+)`).FindStringSubmatch(text)
 	if m != nil {
@@ -67,7 +67,7 @@ func field(text, name string) (n int64) {
 	return n
 }
 
-// declared are the codes that etcd has for what it sends as Unknown.
+// declared matches the codes that etcd declares for errors that it sends as Unknown.
 var declared = regexp.MustCompile(`^(FailedPrecondition|ResourceExhausted|InvalidArgument|NotFound): (etcdserver|election): `)
 
 var unreadable = regexp.MustCompile(`^Internal: grpc: (error unmarshalling request|failed to unmarshal the received message): `)
@@ -78,26 +78,26 @@ func withoutLeases(text string) string { return leaseField.ReplaceAllString(text
 
 var pairs = regexp.MustCompile(`kvs:\{[^}]*\}`)
 
-// asksKeys tells whether a range of the step is of keys alone.
-func asksKeys(s Step) bool {
+// hasKeysOnlyRange reports whether s contains a keys-only range.
+func hasKeysOnlyRange(s Step) bool {
 	return anyRange(s, func(r *pb.RangeRequest) bool { return r.KeysOnly })
 }
 
-// cutsUnsorted tells whether a range of the step has a limit and a target to sort by, but no order.
+// cutsUnsorted reports whether s contains a range with a limit and a sort target but no sort order.
 func cutsUnsorted(s Step) bool {
 	return anyRange(s, func(r *pb.RangeRequest) bool {
 		return r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY && r.Limit > 0
 	})
 }
 
-// sortsStream tells whether a stream has a target to sort by, but no order.
+// sortsStream reports whether s is a range stream with a sort target but no sort order.
 func sortsStream(s Step) bool {
 	return anyRange(s, func(r *pb.RangeRequest) bool {
 		return r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY
 	})
 }
 
-// anyRange looks for a range in a step; what was mangled may hold any.
+// anyRange reports whether s contains a matching range. A mangled request may contain any range.
 func anyRange(s Step, is func(*pb.RangeRequest) bool) bool {
 	switch r := s.Request.(type) {
 	case *pb.RangeRequest:

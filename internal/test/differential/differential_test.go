@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
-// options are what the command line says.
+// options holds the command-line flags.
 type options struct {
 	etcd, ours string
 	record     string
@@ -47,17 +47,17 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// maxFailures is how many trees may fail before a run ends.
+// maxFailures is the number of failing random programs that ends a run.
 const maxFailures = 5
 
-// treesPerPair is how many trees a pair of servers lives for. The first ones see a
-// store that was never compacted.
+// treesPerPair is the number of random programs that run on one pair of servers. The first programs
+// see a store that was never compacted.
 const treesPerPair = 1500
 
-// shortLease is within what time a program must be done that has leases which could run out.
+// shortLease is the time limit for a program whose leases could expire.
 const shortLease = 1200 * time.Millisecond
 
-// campaign is one run of many trees.
+// A campaign runs many random programs.
 type campaign struct {
 	t        *testing.T
 	programs programs
@@ -70,7 +70,7 @@ type campaign struct {
 		trees        int
 		requests     int
 		inconclusive int
-		crashes      int // of etcd
+		crashes      int // etcd crashes
 		failures     int
 		excused      map[string]int
 		answered     map[string]bool
@@ -100,7 +100,7 @@ func TestEtcdAndMusterAnswerAlike(t *testing.T) {
 	c.report()
 }
 
-// musterCommand starts the program under test, which is built if none was named.
+// musterCommand returns the command that starts Muster. It builds the binary if none was specified.
 func musterCommand(t *testing.T) []string {
 	t.Helper()
 	path := opts.ours
@@ -113,14 +113,14 @@ func musterCommand(t *testing.T) []string {
 	return []string{path, "server", "--dns-listen="}
 }
 
-// scripts runs the programs that were written by hand, each on servers of its own.
+// scripts runs each scripted program on new servers.
 func (c *campaign) scripts(ctx context.Context) {
 	for _, p := range scripts() {
 		servers, err := c.programs.start(ctx, c.home)
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		servers.etcd.model = nil // it knows nothing of alarms and of time
+		servers.etcd.model = nil // the model covers neither alarms nor time
 		if diff := c.try(ctx, servers, p, c.mu.excused); diff != "" {
 			c.t.Errorf("script %q:\n%s\n%v", p.Name, diff, p)
 		}
@@ -131,15 +131,15 @@ func (c *campaign) scripts(ctx context.Context) {
 	}
 }
 
-// work runs trees until the time is up.
+// work runs random programs until the deadline.
 func (c *campaign) work(ctx context.Context) {
-	for c.goesOn() {
+	for c.shouldContinue() {
 		servers, err := c.programs.start(ctx, c.home)
 		if err != nil {
 			c.t.Error(err)
 			return
 		}
-		for n := 0; n < treesPerPair && c.goesOn(); n++ {
+		for n := 0; n < treesPerPair && c.shouldContinue(); n++ {
 			if !c.next(ctx, servers) {
 				break
 			}
@@ -158,13 +158,13 @@ func (c *campaign) count(done *pair) {
 	maps.Copy(c.mu.answered, done.answered)
 }
 
-func (c *campaign) goesOn() bool {
+func (c *campaign) shouldContinue() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return time.Now().Before(c.until) && c.mu.failures < maxFailures
 }
 
-// next runs one tree; false means that the servers are of no more use.
+// next runs one random program and reports whether the servers can be reused.
 func (c *campaign) next(ctx context.Context, servers *pair) bool {
 	c.mu.Lock()
 	n := c.mu.next
@@ -202,7 +202,7 @@ func (c *campaign) next(ctx context.Context, servers *pair) bool {
 	return false
 }
 
-// try runs a program and says what differs, a server that gives up included.
+// try runs a program and describes any difference, including a server failure.
 func (c *campaign) try(ctx context.Context, servers *pair, p Program, excused map[string]int) string {
 	etcd, ours, err := servers.run(ctx, p)
 	if err != nil {
@@ -211,10 +211,10 @@ func (c *campaign) try(ctx context.Context, servers *pair, p Program, excused ma
 	return compare(p, etcd, ours, excused)
 }
 
-// one runs a program by itself and explains what differs.
+// one runs a single program and explains any difference.
 func (c *campaign) one(ctx context.Context, p Program) {
 	for _, warm := range []bool{false, true} {
-		if diff := c.afresh(ctx, p, warm); diff != "" {
+		if diff := c.runOnNewServers(ctx, p, warm); diff != "" {
 			c.t.Error(c.explain(ctx, p, diff))
 			return
 		}
@@ -222,8 +222,8 @@ func (c *campaign) one(ctx context.Context, p Program) {
 	c.t.Logf("%s: no difference\n%v", p.Name, p)
 }
 
-// afresh runs a program on new servers, warm: after something has happened there.
-func (c *campaign) afresh(ctx context.Context, p Program, warm bool) string {
+// runOnNewServers runs a program on new servers. If warm is true, it runs warmUp first.
+func (c *campaign) runOnNewServers(ctx context.Context, p Program, warm bool) string {
 	servers, err := c.programs.start(ctx, c.home)
 	if err != nil {
 		return err.Error()
@@ -241,23 +241,23 @@ func (c *campaign) afresh(ctx context.Context, p Program, warm bool) string {
 	return c.try(ctx, servers, p, map[string]int{})
 }
 
-// explain is a failure as a reader needs it: shrunk, if it can be had on servers
-// of its own, and with the command that shows it again.
+// explain describes a failure, with the command that reproduces it. It shrinks the program if the
+// failure also occurs on new servers.
 func (c *campaign) explain(ctx context.Context, p Program, diff string) string {
 	const attempts = 150
 	text := fmt.Sprintf("%s:\n%s\n", p.Name, diff)
 	for _, warm := range []bool{false, true} {
-		if kind(c.afresh(ctx, p, warm)) != kind(diff) {
+		if kind(c.runOnNewServers(ctx, p, warm)) != kind(diff) {
 			continue
 		}
-		small := shrink(p, attempts, func(p Program) bool { return kind(c.afresh(ctx, p, warm)) == kind(diff) })
+		small := shrink(p, attempts, func(p Program) bool { return kind(c.runOnNewServers(ctx, p, warm)) == kind(diff) })
 		return text + fmt.Sprintf("shrunk (on fresh servers, warmed up: %v) to\n%v\n%s\nagain: make differential SEED=%d ARGS=-tree=%s",
-			warm, small, c.afresh(ctx, small, warm), opts.seed, treeOf(p))
+			warm, small, c.runOnNewServers(ctx, small, warm), opts.seed, treeOf(p))
 	}
 	return text + fmt.Sprintf("%v\nnot seen on fresh servers: it takes trees before it; again: make differential SEED=%d", p, opts.seed)
 }
 
-// kind tells failures apart: by the method that they show in.
+// kind classifies a failure by the method in which it occurred.
 func kind(diff string) string {
 	before, _, _ := strings.Cut(diff, ",")
 	return before
@@ -274,7 +274,8 @@ func (c *campaign) report() {
 	for _, name := range slices.Sorted(maps.Keys(c.mu.excused)) {
 		c.t.Logf("%8d × %s", c.mu.excused[name], name)
 	}
-	c.mu.answered[clusterService+"MemberPromote"] = true // it takes a second member: internal/test/e2e has one
+	// needs a second member; see internal/test/e2e
+	c.mu.answered[clusterService+"MemberPromote"] = true
 	for _, f := range []protoreflect.FileDescriptor{pb.File_rpc_proto, v3lockpb.File_v3lock_proto, v3electionpb.File_v3election_proto} {
 		for i := range f.Services().Len() {
 			for s, j := f.Services().Get(i), 0; j < s.Methods().Len(); j++ {

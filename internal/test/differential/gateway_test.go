@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// gatewayFile has a request to every route of the JSON gateway, and what an etcd 3.7.3 answered. With -etcd and
-// -rewrite (make differential-record) it is written anew.
+// gatewayFile holds a request for every route of the JSON gateway, with the response of etcd 3.7.3.
+// The flags -etcd and -rewrite (make differential-record) regenerate it.
 const gatewayFile = "testdata/gateway-etcd-3.7.3.txt"
 
 func TestTheGatewayAnswersAsEtcdDid(t *testing.T) {
@@ -49,7 +49,7 @@ func TestTheGatewayAnswersAsEtcdDid(t *testing.T) {
 		if who != "" {
 			q.Header.Set("Authorization", who)
 		}
-		return ask(t, q, lines)
+		return fetch(t, q, lines)
 	})
 	if opts.etcd == "" {
 		requireEveryMethod(t, s.members[0].Client)
@@ -65,7 +65,7 @@ func request(t *testing.T, method, url, body string) *http.Request {
 	return q
 }
 
-// token logs somebody in.
+// token authenticates a user and returns the token.
 func token(t *testing.T, server, name, password string) string {
 	t.Helper()
 	r, err := http.DefaultClient.Do(request(t, http.MethodPost, server+"/v3/auth/authenticate", fmt.Sprintf(`{"name":%q,"password":%q}`, name, password)))
@@ -80,10 +80,10 @@ func token(t *testing.T, server, name, password string) string {
 	return got.Token
 }
 
-// ask returns status and body of an answer, or a stream's first lines.
-func ask(t *testing.T, q *http.Request, lines int) string {
+// fetch returns the status and body of a response, or the first lines of a stream.
+func fetch(t *testing.T, q *http.Request, lines int) string {
 	t.Helper()
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: requestTimeout}
 	r, err := client.Do(q)
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func ask(t *testing.T, q *http.Request, lines int) string {
 	out := fmt.Sprintf("%d %s\n", r.StatusCode, r.Header.Get("Content-Type"))
 	for body := bufio.NewReader(r.Body); lines != 0; lines-- {
 		line, err := body.ReadString('\n')
-		out += ownMarks.Replace(tight(line))
+		out += ownMarks.Replace(compactJSON(line))
 		if err == io.EOF {
 			break
 		}
@@ -103,11 +103,12 @@ func ask(t *testing.T, q *http.Request, lines int) string {
 	return strings.TrimRight(out, "\n") + "\n"
 }
 
-// converse says each line on a WebSocket once the one before it is answered, as a browser's script would, and returns
-// the answers: so many, or all until the server ends it.
+// converse sends each input line over a WebSocket, waiting for a response before the next, like a
+// browser script. It returns the given number of responses, or all until the server closes the
+// connection.
 func converse(t *testing.T, url, input, token string, lines int) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 	defer cancel()
 	var offer []string
 	if token != "" {
@@ -133,17 +134,17 @@ func converse(t *testing.T, url, input, token string, lines int) string {
 		if err != nil {
 			t.Fatalf("%s: %v after %s", url, err, out)
 		}
-		out += ownMarks.Replace(tight(string(message))) + "\n"
+		out += ownMarks.Replace(compactJSON(string(message))) + "\n"
 	}
 	return out
 }
 
-// tight leaves out the spaces that protojson puts in at random, by the program.
-func tight(line string) string {
+// compactJSON removes the spaces that protojson inserts at random, depending on the binary.
+func compactJSON(line string) string {
 	var b bytes.Buffer
 	line = strings.ReplaceAll(line, "\u00a0", " ") // in errors
 	if err := json.Compact(&b, []byte(line)); err != nil {
-		return line // it is no JSON
+		return line // not JSON
 	}
 	if strings.HasSuffix(line, "\n") {
 		b.WriteByte('\n')
@@ -151,7 +152,7 @@ func tight(line string) string {
 	return b.String()
 }
 
-// marks takes out what two servers can't have in common.
+// marks lists the replacements that mask server-specific values.
 type marks []struct {
 	found *regexp.Regexp
 	put   string
@@ -162,12 +163,12 @@ var ownMarks = marks{
 	{regexp.MustCompile(`"(raft_term|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse|hash)":"?\d+"?`), `"$1":…`},
 	{regexp.MustCompile(`"TTL":"(599|600)"`), `"TTL":"600"`},
 	{regexp.MustCompile(`127\.0\.0\.1:\d{5}`), `host:port`},
-	{regexp.MustCompile(`("member":.*"members":)\[.*\]`), `$1…`}, // sorted by ids
+	{regexp.MustCompile(`("member":.*"members":)\[.*\]`), `$1…`}, // sorted by ID
 	{regexp.MustCompile(`"blob":"[^"]+"`), `"blob":…`},
 	{regexp.MustCompile(`"token":"[^"]+"`), `"token":…`},
 }
 
-// Replace implements what its name says for all of them.
+// Replace applies all replacements to s.
 func (m marks) Replace(s string) string {
 	for _, mark := range m {
 		s = mark.found.ReplaceAllString(s, mark.put)
@@ -175,10 +176,11 @@ func (m marks) Replace(s string) string {
 	return s
 }
 
-// requireEveryMethod wants each method of the access table to have been called: a new one needs a request in the file.
+// requireEveryMethod checks that every method in the access table was called. A new method needs a
+// request in gatewayFile.
 func requireEveryMethod(t *testing.T, client string) {
 	t.Helper()
-	metrics := ask(t, request(t, http.MethodGet, "http://"+client+"/metrics", ""), -1)
+	metrics := fetch(t, request(t, http.MethodGet, "http://"+client+"/metrics", ""), -1)
 	for _, m := range access.Methods() {
 		if m.Service == "grpc.health.v1.Health" || strings.HasPrefix(m.Service, "musterpb.") || m.Name == "RangeStream" {
 			continue // these have no route in etcd either

@@ -10,13 +10,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// generator makes random programs over few keys and leases, so that they meet.
+// A generator creates random programs. It uses few keys and leases, so that requests interact.
 type generator struct {
 	*rand.Rand
-	choose bool // the server chooses some of the leases' ids
+	choose bool // the server assigns some of the lease IDs
 }
 
-// generate is tree n of a seed: nothing else goes into it.
+// generate returns random program n for a seed. The result depends on nothing else.
 func generate(seed, n uint64) Program {
 	g := generator{Rand: rand.New(rand.NewPCG(seed, n))}
 	g.choose = g.one(3)
@@ -47,11 +47,11 @@ func generate(seed, n uint64) Program {
 
 func (g generator) one(n int) bool { return g.IntN(n) == 0 }
 
-// pick chooses one of several.
+// pick returns a random element of all.
 func pick[T any](g generator, all ...T) T { return all[g.IntN(len(all))] }
 
-// keys are at most twelve, the writes that settle needs included: from thirteen
-// on etcd's sort puts equals in any order.
+// key returns a random key. There are at most twelve keys, including those that settle writes,
+// because etcd's sort is unstable for thirteen or more.
 func (g generator) key() []byte {
 	if g.one(8) {
 		return []byte(pick(g, "\x00", "a\x00", "ab", "\xff", "b/1"))
@@ -59,7 +59,7 @@ func (g generator) key() []byte {
 	return []byte{"abcdef"[g.IntN(6)]}
 }
 
-// keyOrNone gives an empty key now and then.
+// keyOrNone is like key but occasionally returns an empty key.
 func (g generator) keyOrNone() []byte {
 	if g.one(60) {
 		return nil
@@ -72,7 +72,7 @@ func (g generator) end(key []byte) []byte {
 	case 0:
 		return []byte{0}
 	case 1, 2, 3:
-		return g.key() // perhaps before key: an empty range
+		return g.key() // may sort before key, giving an empty range
 	case 4:
 		if len(key) > 0 {
 			return append(append([]byte(nil), key[:len(key)-1]...), key[len(key)-1]+1)
@@ -91,7 +91,7 @@ func (g generator) value() []byte {
 	return fmt.Appendf(nil, "v%d", g.IntN(4))
 }
 
-// revision is 0 mostly, else somewhere about what matters.
+// revision usually returns 0, and otherwise a revision near a boundary.
 func (g generator) revision() int64 {
 	switch g.IntN(8) {
 	case 0:
@@ -195,9 +195,9 @@ func (g generator) compare() *pb.Compare {
 	case g.one(40):
 		c.Result = pick(g, pb.Compare_CompareResult(-1), 4, 100)
 	case g.one(30):
-		operand = pb.Compare_CompareTarget(g.IntN(5)) // another than the target's
+		operand = pb.Compare_CompareTarget(g.IntN(5)) // may not match the target
 	case g.one(30):
-		return c // none
+		return c // no operand
 	}
 	switch operand {
 	case pb.Compare_VERSION:
@@ -214,8 +214,8 @@ func (g generator) compare() *pb.Compare {
 	return c
 }
 
-// txn is a tree. What etcd doesn't survive is left out: a put that keeps a value
-// or lease which a delete "from key on" before it in the txn has taken away.
+// txn returns a nested transaction. It avoids a case that crashes etcd: a put that keeps the value
+// or lease of a key that an earlier from-key delete in the transaction has removed.
 func (g generator) txn(depth int) *pb.TxnRequest {
 	r := g.branches(depth)
 	if deletesFromKey(r) {
@@ -240,7 +240,7 @@ func (g generator) branches(depth int) *pb.TxnRequest {
 	return r
 }
 
-// crowd fills a list up to about the limit of 128 operations.
+// crowd fills an operation list to about the limit of 128.
 func (g generator) crowd(r *pb.TxnRequest) {
 	n := pick(g, 60, 100, 126, 127, 128, 129)
 	switch g.IntN(3) {
@@ -304,7 +304,7 @@ func eachOp(r *pb.TxnRequest, f func(*pb.RequestOp)) {
 	}
 }
 
-// unary is any request that gets one answer.
+// unary returns a random unary request.
 func (g generator) unary() Step {
 	var s Step
 	switch n := g.IntN(100); {
@@ -335,13 +335,13 @@ func (g generator) unary() Step {
 	return s
 }
 
-// The users and roles of random programs. None is root, so that nobody can turn authentication on.
+// Random programs use these users and roles. Without root, they cannot enable authentication.
 var (
 	someUsers = []string{"ann", "bob"}
 	someRoles = []string{"reads", "writes"}
 )
 
-// authStep changes or shows users and roles.
+// authStep returns a request that changes or reads users and roles.
 func (g generator) authStep() Step {
 	ask := func(method string, r proto.Message) Step { return call(authService+method, r) }
 	user, role := pick(g, append(someUsers, "")...), pick(g, append(someRoles, "")...)
@@ -434,7 +434,7 @@ func (g generator) other() Step {
 	}
 }
 
-// watchStep opens and cancels watchers, of all kinds.
+// watchStep returns a request that creates or cancels a watcher.
 func (g generator) watchStep(stream int) Step {
 	switch g.IntN(10) {
 	case 0, 1:
@@ -484,7 +484,7 @@ func (g generator) startRevision() int64 {
 	return 0
 }
 
-// large are requests about the limits of size, and events that must be sent in pieces.
+// large returns requests near the size limits, and writes whose events must be fragmented.
 func (g generator) large() []Step {
 	const limit = 1536 << 10
 	sized := func(key string, n int) *pb.PutRequest {

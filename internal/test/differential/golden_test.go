@@ -16,27 +16,27 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// goldenFile is what an etcd 3.7.3 answered once. Its lines are
+// goldenFile holds recorded responses of etcd 3.7.3. Its lines are:
 //
 //	program <name>
 //	step <method> <stream> <mangle> <metadata> <request in base64>
-//	= <answer to the step>
-//	~ <what a watcher was told>
+//	= <response to the step>
+//	~ <response that a watcher received>
 //	ruins, or users
 //
-// and it holds the requests themselves, so that it outlives the generator it came from.
+// The file includes the requests, so it stays valid when the generator changes.
 const goldenFile = "testdata/etcd-3.7.3.txt"
 
-// recorded is a program and what etcd made of it.
+// recorded is a program with etcd's responses.
 type recorded struct {
 	Program
 	etcd transcript
 }
 
-// goldenTrees is how many random programs are looked at beside those written by hand.
+// goldenTrees is the number of random programs considered in addition to the scripted ones.
 const goldenTrees = 100
 
-// goldenPrograms are quick and small.
+// goldenPrograms returns the programs that are fast and small enough to record.
 func goldenPrograms() (all []Program) {
 	var last []Program
 	for _, p := range append(scripts(), trees()...) {
@@ -89,7 +89,7 @@ func TestRecordWhatEtcdAnswers(t *testing.T) {
 	}
 }
 
-func TestMusterAnswersAsEtcdDidWhenItWasRecorded(t *testing.T) {
+func TestMusterMatchesRecordedEtcdResponses(t *testing.T) {
 	all := readGolden(t)
 	ours, err := startServer(t.Context(), "muster", musterCommand(t), scratch(t), 1)
 	if err != nil {
@@ -208,7 +208,7 @@ func parseStep(f []string) (s Step, err error) {
 	return s, proto.Unmarshal(request, s.Request)
 }
 
-// requestOf is an empty request of a method.
+// requestOf returns an empty request message for a method.
 func requestOf(full string) proto.Message {
 	if md := descriptorOf(full); md != nil {
 		if t, err := protoregistry.GlobalTypes.FindMessageByName(md.Input().FullName()); err == nil {
@@ -218,7 +218,7 @@ func requestOf(full string) proto.Message {
 	return &emptypb.Empty{}
 }
 
-// descriptorOf looks a method up, nil if nobody declared it.
+// descriptorOf returns the descriptor of a method, or nil if the method is unknown.
 func descriptorOf(full string) protoreflect.MethodDescriptor {
 	service, name, _ := strings.Cut(strings.TrimPrefix(full, "/"), "/")
 	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service))

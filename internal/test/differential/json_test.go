@@ -15,7 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// routes are those of the JSON gateway for what random programs call. All others are in gatewayFile.
+// routes maps the methods that random programs call to JSON gateway routes. gatewayFile covers the
+// other routes.
 var routes = map[string]string{
 	kvService + "Range":              "/v3/kv/range",
 	kvService + "Put":                "/v3/kv/put",
@@ -29,7 +30,8 @@ var routes = map[string]string{
 	hashMethod:                       "/v3/maintenance/hashkv",
 }
 
-// callJSON makes a call over the gateway. What comes of it is what a client of gRPC is told: the two must be the same.
+// callJSON sends a request through the gateway and converts the result to its gRPC equivalent, so
+// that the two can be compared.
 func (s *server) callJSON(ctx context.Context, full string, request, response proto.Message) error {
 	body, err := protojson.Marshal(request)
 	if err != nil {

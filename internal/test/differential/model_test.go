@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/core/spec"
 )
 
-// model holds etcd's answers against core/spec, by which the simulator and the
-// machine's tests judge: a specification that is wrong would hide what is wrong alike.
+// A model checks core/spec against etcd's responses. The simulator and the state machine tests rely
+// on core/spec, so an error in it could hide the same error in Muster.
 type model struct {
 	state *spec.State
 	diff  string // the first difference
@@ -22,24 +22,25 @@ type model struct {
 
 func newModel() *model { return &model{state: spec.New()} }
 
-// check has the specification answer a request that the server has answered, too.
+// check applies a request to the specification and compares the result with the server's response.
 func (m *model) check(s *server, step Step, request, response proto.Message, refusal string) {
 	switch r := request.(type) {
 	case *pb.PutRequest, *pb.RangeRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.CompactionRequest, *pb.LeaseRevokeRequest:
 	case *pb.LeaseGrantRequest:
 		request = proto.Clone(r)
 		if got, ok := response.(*pb.LeaseGrantResponse); ok && r.ID == 0 {
-			request.(*pb.LeaseGrantRequest).ID = cmp.Or(got.ID, -1) // refused: any that is free
+			// the grant was rejected; use any free ID
+			request.(*pb.LeaseGrantRequest).ID = cmp.Or(got.ID, -1)
 		}
 	default:
 		return
 	}
 	if refusal == "InvalidArgument: etcdserver: request is too large" || strings.HasPrefix(refusal, "ResourceExhausted: grpc: ") {
-		return // it knows no sizes
+		return // the specification has no size limits
 	}
 	for _, unknown := range []string{"permission denied", "user name is empty", "invalid auth token"} {
 		if strings.HasSuffix(refusal, unknown) {
-			return // nor users
+			return // the specification has no users
 		}
 	}
 	want, err := m.state.Apply(request)
@@ -72,7 +73,7 @@ func (m *model) check(s *server, step Step, request, response proto.Message, ref
 	m.diff = fmt.Sprintf("core/spec, %v\netcd %s\nspec %s\n", step, got, text)
 }
 
-// asSent is the request as whoever reads its bytes understands it; ok tells whether that can be done.
+// asSent returns the request decoded from its wire bytes, and whether decoding succeeded.
 func asSent(request proto.Message, wire any) (_ proto.Message, ok bool) {
 	raw, mangled := wire.(rawRequest)
 	if !mangled {

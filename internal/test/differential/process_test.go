@@ -21,29 +21,30 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// patience bounds every single thing a server is asked for.
-const patience = 30 * time.Second
+// requestTimeout limits each request to a server.
+const requestTimeout = 30 * time.Second
 
-// server is what answers requests, and what a client knows of it: one member, or a
-// cluster of which each request goes to the next one.
+// A server is a single member or a cluster, with the client's view of its state. Requests go to the
+// members in round-robin order.
 type server struct {
 	name    string
 	members []*member
-	next    int              // of members
-	conn    *grpc.ClientConn // to the one whose turn it is
+	next    int              // index into members
+	conn    *grpc.ClientConn // connection to the current member
 
-	rev, compactRev int64 // as of the last answer
-	compacting      bool  // since the last compaction nothing has waited for it
+	rev, compactRev int64 // as of the last response
+	compacting      bool  // the last compaction has not been awaited
 	ids             map[uint64]uint64
-	leases          map[int64]int     // ids that the server chose, numbered
-	chosen          []int64           // those of the program under way
-	model           *model            // judges its answers, if there is one
-	tokens          map[string]string // of who has logged in
+	leases          map[int64]int     // index of each server-assigned lease ID
+	chosen          []int64           // server-assigned lease IDs of the current program
+	model           *model            // checks the responses; may be nil
+	tokens          map[string]string // tokens of authenticated users
 	unlike          int64             // up to this revision, hashes may differ
-	fromKey         []int64           // revisions of txns that deleted "from key on" since the last compaction
+	// revisions of from-key deletes in transactions since the last compaction
+	fromKey []int64
 }
 
-// member is one process.
+// A member is one server process.
 type member struct {
 	cluster.Member
 	process *program.Process
@@ -51,7 +52,7 @@ type member struct {
 	release []func() // releases the ports
 }
 
-// startServer starts members of a program that takes etcd's flags and waits until they serve.
+// startServer starts a cluster with a command that accepts etcd's flags, and waits until it serves.
 func startServer(ctx context.Context, name string, command []string, home string, members int) (_ *server, err error) {
 	s := &server{name: name, rev: 1, compactRev: -1, unlike: -2, ids: map[uint64]uint64{}, leases: map[int64]int{}, tokens: map[string]string{}}
 	defer func() {
@@ -99,12 +100,12 @@ func startServer(ctx context.Context, name string, command []string, home string
 	return s, nil
 }
 
-// settle waits until a cluster that was just founded takes every command: its members first find out that all
-// of them know it.
+// settle waits until a new cluster accepts every command. The members must first establish that all
+// of them support it.
 func (s *server) settle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return cluster.Poll(ctx, patience, 5*time.Millisecond, func() error {
+	return cluster.Poll(ctx, requestTimeout, 5*time.Millisecond, func() error {
 		_, err := pb.NewAuthClient(s.conn).RoleDelete(ctx, &pb.AuthRoleDeleteRequest{Role: "nobody"})
 		if status.Code(err) == codes.FailedPrecondition && strings.HasSuffix(err.Error(), rpctypes.ErrorDesc(rpctypes.ErrGRPCRoleNotFound)) {
 			return nil
@@ -125,9 +126,9 @@ func (m *member) start(command []string, initial ...cluster.Member) (err error) 
 
 // await returns once the member answers linearizable reads.
 func (m *member) await(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	err := cluster.Poll(ctx, patience, 5*time.Millisecond, func() error {
+	err := cluster.Poll(ctx, requestTimeout, 5*time.Millisecond, func() error {
 		if m.process.Ended() {
 			cancel()
 			return fmt.Errorf("exited: %v", m.process.Cmd.ProcessState)
@@ -141,14 +142,14 @@ func (m *member) await(ctx context.Context) error {
 	return nil
 }
 
-// barrier returns once the member has applied what was acknowledged by any.
+// barrier waits until the member has applied all acknowledged writes.
 func (m *member) barrier(ctx context.Context) error {
 	_, err := pb.NewKVClient(m.conn).Range(ctx, &pb.RangeRequest{Key: []byte("a")})
 	return err
 }
 
-// turn has the next member answer.
-func (s *server) turn(ctx context.Context) error {
+// nextMember directs requests to the next member.
+func (s *server) nextMember(ctx context.Context) error {
 	if len(s.members) == 1 {
 		return nil
 	}
@@ -157,10 +158,10 @@ func (s *server) turn(ctx context.Context) error {
 	return s.member().barrier(ctx)
 }
 
-// member is the one whose turn it is.
+// member returns the member that currently receives requests.
 func (s *server) member() *member { return s.members[s.next] }
 
-// catchUp sees to it that a member whose turn it is not has applied what others have acknowledged.
+// catchUp waits until m, if it is not the current member, has applied all acknowledged writes.
 func (s *server) catchUp(ctx context.Context, m *member) error {
 	if m == s.member() {
 		return nil
@@ -168,14 +169,14 @@ func (s *server) catchUp(ctx context.Context, m *member) error {
 	return m.barrier(ctx)
 }
 
-// firstMember is what the server's own member id is taken for; those of others count on from there.
+// firstMember is the normalized ID of the first member. The other members have consecutive IDs.
 const firstMember = 1000
 
-// running tells whether all processes still live.
+// running reports whether all processes are alive.
 func (s *server) running() bool { return !s.endsWithin(0) }
 
-// gone tells whether a process has ended, once it doesn't answer any more: it
-// may take a moment over that.
+// gone reports whether a process has exited. It waits briefly, because a process stops responding
+// before it exits.
 func (s *server) gone() bool { return s.endsWithin(3 * time.Second) }
 
 func (s *server) endsWithin(d time.Duration) bool {
@@ -187,7 +188,7 @@ func (s *server) endsWithin(d time.Duration) bool {
 func (s *server) stop() (err error) {
 	for _, m := range s.members {
 		if m.conn != nil {
-			_ = m.conn.Close() // there is nobody to tell
+			_ = m.conn.Close() // the error is irrelevant during shutdown
 		}
 		if m.process != nil {
 			m.process.Kill()
@@ -202,7 +203,7 @@ func (s *server) stop() (err error) {
 
 func (m *member) logTail() string { return program.Tail(m.process.Log()) }
 
-// logTail is what the members said last.
+// logTail returns the end of each member's log.
 func (s *server) logTail() string {
 	var tails []string
 	for _, m := range s.members {
@@ -211,7 +212,7 @@ func (s *server) logTail() string {
 	return strings.Join(tails, "\n")
 }
 
-// scratch is a folder for the servers' data, in memory where there is such a place.
+// scratch returns a directory for the servers' data, on a memory file system if there is one.
 func scratch(t *testing.T) string {
 	t.Helper()
 	if dir, err := os.MkdirTemp("/dev/shm", "muster-differential-"); err == nil { //nolint:usetesting // TempDir can't say where

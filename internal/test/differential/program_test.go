@@ -10,23 +10,23 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Program is what one run sends to a server, in this order.
+// A Program is a sequence of requests.
 type Program struct {
 	Name  string
 	Steps []Step
-	Ruins bool // the servers answer no writes afterwards
-	Users bool // it makes users and roles, while anybody may
+	Ruins bool // the servers cannot be reused afterwards
+	Users bool // creates users and roles while authentication is disabled
 }
 
-// Step is one request. Watch requests with one Stream go over one stream;
-// keep-alives have one of their own for a whole program.
+// A Step is one request. Watch requests with the same Stream value share a stream. All keep-alives
+// of a program share another stream.
 type Step struct {
 	Method  string // as on the wire: /etcdserverpb.KV/Put
 	Stream  int
 	Request proto.Message // revisions and leases may be symbols
-	Mangle  uint64        // not 0: the seed of what is done to its bytes
-	Meta    [2]string     // a line of metadata
-	JSON    bool          // it goes over the gateway
+	Mangle  uint64        // if not 0, the seed for mutating the encoded request
+	Meta    [2]string     // one metadata key and value
+	JSON    bool          // send through the JSON gateway
 }
 
 const (
@@ -46,20 +46,18 @@ const (
 	electionService = "/v3electionpb.Election/"
 	observeMethod   = electionService + "Observe"
 
-	// pauseMethod is no request: it waits until every lease that may expire
-	// within the program has.
+	// pauseMethod is a pseudo-method that waits until the program's short leases have expired.
 	pauseMethod = "await-expiry"
 )
 
-// Symbols are numbers that stand for what is known only when a request is
-// sent, so that a program means the same wherever it starts, and still means
-// something when steps of it are left out.
+// A symbol is a placeholder for a number that is known only when the request is sent. Symbols make
+// a program independent of the store's initial state, and keep it valid when steps are removed.
 type symbol int64
 
 const (
 	symNow       symbol = iota + 1 // the store's revision
-	symCompacted                   // the revision compacted last
-	symLease                       // the lease that the server chose an id for, by number
+	symCompacted                   // the last compacted revision
+	symLease                       // a server-assigned lease ID, by index
 
 	symBase   = 1 << 50
 	symKind   = 1 << 20
@@ -68,12 +66,12 @@ const (
 
 func sym(s symbol, offset int) int64 { return symBase + int64(s)*symKind + int64(offset) + symMiddle }
 
-// now and compacted are revisions, picked is a lease.
+// now and compacted return symbolic revisions, and picked returns a symbolic lease ID.
 func now(offset int) int64       { return sym(symNow, offset) }
 func compacted(offset int) int64 { return sym(symCompacted, offset) }
 func picked(n int) int64         { return sym(symLease, n) }
 
-// unsym takes a symbol apart; ok tells whether it is one.
+// unsym decodes a symbol, and reports whether v is one.
 func unsym(v int64) (s symbol, offset int, ok bool) {
 	v -= symBase
 	s = symbol(v / symKind)
@@ -97,7 +95,7 @@ func symbolText(v int64) (string, bool) {
 	}
 }
 
-// resolve gives the request with its symbols replaced.
+// resolve returns the request with its symbols replaced by their values.
 func resolve(m proto.Message, value func(s symbol, offset int) int64) proto.Message {
 	m = proto.Clone(m)
 	eachScalar(m.ProtoReflect(), func(fd protoreflect.FieldDescriptor, v protoreflect.Value) protoreflect.Value {
@@ -111,7 +109,7 @@ func resolve(m proto.Message, value func(s symbol, offset int) int64) proto.Mess
 	return m
 }
 
-// eachScalar replaces what a message tree holds, but for messages.
+// eachScalar replaces each scalar value in m and its nested messages with the result of f.
 func eachScalar(m protoreflect.Message, f func(protoreflect.FieldDescriptor, protoreflect.Value) protoreflect.Value) {
 	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		message := fd.Kind() == protoreflect.MessageKind
@@ -134,7 +132,7 @@ func eachScalar(m protoreflect.Message, f func(protoreflect.FieldDescriptor, pro
 	})
 }
 
-// mayExpire tells whether a lease of the program can run out before its end.
+// mayExpire reports whether a lease can expire before the program ends.
 func (p Program) mayExpire() bool {
 	for _, s := range p.Steps {
 		if g, ok := s.Request.(*pb.LeaseGrantRequest); ok && (g.TTL < 30 || s.Mangle != 0) {
@@ -144,7 +142,6 @@ func (p Program) mayExpire() bool {
 	return false
 }
 
-// String is the step for people.
 func (s Step) String() string {
 	var b strings.Builder
 	b.WriteString(s.Method)
@@ -175,10 +172,10 @@ func (p Program) String() string {
 	return b.String()
 }
 
-// tokenOf and a name stand in metadata for the token that this user was given last.
+// tokenOf, followed by a user name, is a metadata placeholder for that user's latest token.
 const tokenOf = "token of "
 
-// as makes a step one of a user who has logged in.
+// as returns the steps with the token of an authenticated user.
 func as(user string, steps ...Step) []Step {
 	for i := range steps {
 		steps[i].Meta = [2]string{"token", tokenOf + user}
@@ -186,7 +183,7 @@ func as(user string, steps ...Step) []Step {
 	return steps
 }
 
-// call is a step of a unary method.
+// call returns a step for a unary method.
 func call(method string, r proto.Message) Step { return Step{Method: method, Request: r} }
 
 func put(r *pb.PutRequest) Step            { return call(kvService+"Put", r) }

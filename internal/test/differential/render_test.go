@@ -8,12 +8,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// originTag begins the field in which a pair says what changed it, for clients of v2. etcd's skip it.
+// originTag is the tag of the key-value field that records the v2 action behind a change. etcd
+// clients ignore the field.
 const originTag = 15 << 3
 
-// renderMessage writes a message on one line: every field that is set, in order of
-// number, and what it doesn't know. Two messages have the same text only if they
-// are the same, but for long values, which are cut to length and checksum.
+// renderMessage writes a message on one line: all set fields in numeric order, and any unknown
+// fields. Different messages give different text, except that long values are reduced to their
+// length and checksum.
 func renderMessage(b *strings.Builder, m protoreflect.Message, leases map[int64]int) {
 	b.WriteByte('{')
 	first := true

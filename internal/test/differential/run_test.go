@@ -21,32 +21,32 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// answer is what a server made of one step, as text.
+// An answer is a server's response to one step, as text.
 type answer struct {
 	text string
 	sent string // the request's bytes in hex, if they were mangled
 }
 
-// transcript is what came of a program: an answer for each step, then what
-// each watcher was told.
+// A transcript is the result of a program: the response to each step, then the responses that each
+// watcher received.
 type transcript struct {
 	answers []answer
 	watched []string
-	model   string // what the specification would have answered otherwise
+	model   string // mismatch with the specification, if any
 	took    time.Duration
 }
 
-// run executes one program.
+// A run is the state of one program's execution.
 type run struct {
 	*server
-	life    context.Context // of the program's streams
+	life    context.Context // context of the program's streams
 	streams map[int]*watchStream
-	renew   grpc.ClientStream // of keep-alives
-	renewer *member           // where that was opened
+	renew   grpc.ClientStream // keep-alive stream
+	renewer *member           // the member that serves renew
 }
 
-// run takes a program through the server and leaves it without keys and leases.
-// An error means that the server is not to be used any more.
+// run executes a program and then removes all keys and leases. After an error the server must not
+// be reused.
 func (s *server) run(ctx context.Context, p Program) (t transcript, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -101,7 +101,7 @@ func (r *run) close(cancel context.CancelFunc) {
 
 // step sends one request and waits for its answer.
 func (r *run) step(ctx context.Context, step Step) (answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if step.Meta[0] != "" {
 		value := step.Meta[1]
@@ -113,7 +113,7 @@ func (r *run) step(ctx context.Context, step Step) (answer, error) {
 	if step.Method == pauseMethod {
 		return r.awaitExpiry(ctx)
 	}
-	if err := r.turn(ctx); err != nil {
+	if err := r.nextMember(ctx); err != nil {
 		return answer{}, err
 	}
 	request := resolve(step.Request, r.value)
@@ -122,7 +122,7 @@ func (r *run) step(ctx context.Context, step Step) (answer, error) {
 		return r.watchStep(ctx, step.Stream, watch)
 	}
 	if step.Method == compactMethod {
-		// What a watcher is told of history must not depend on who is faster.
+		// Settle the watchers first, so that the events they receive do not depend on timing.
 		for _, n := range r.streamNumbers() {
 			if err := r.streams[n].settle(ctx); err != nil {
 				return answer{}, err
@@ -130,8 +130,8 @@ func (r *run) step(ctx context.Context, step Step) (answer, error) {
 		}
 	}
 	if step.Method == hashMethod && r.compacting {
-		// etcd hashes what it has not got round to removing, too. A compaction that is
-		// refused still waits for those before it.
+		// etcd's hash includes compacted revisions that it has not removed yet. A repeated
+		// compaction is rejected, but still waits for earlier ones to finish.
 		again := &pb.CompactionRequest{Revision: r.compactRev, Physical: true}
 		if _, err := pb.NewKVClient(r.conn).Compact(ctx, again); status.Code(err) != codes.OutOfRange {
 			return answer{}, fmt.Errorf("compaction a second time: %w", err)
@@ -151,7 +151,7 @@ func (r *run) step(ctx context.Context, step Step) (answer, error) {
 	return answer{text: text, sent: hexOf(wire)}, err
 }
 
-// value is what a symbol stands for now.
+// value returns the current value of a symbol.
 func (s *server) value(k symbol, n int) int64 {
 	switch {
 	case k == symNow:
@@ -165,7 +165,7 @@ func (s *server) value(k symbol, n int) int64 {
 	}
 }
 
-// call makes a call of any shape but those of watches and keep-alives.
+// call sends any request other than a watch or a keep-alive.
 func (s *server) call(ctx context.Context, step Step, request proto.Message, wire any) (string, error) {
 	full := step.Method
 	m := methodOf(full)
@@ -197,7 +197,7 @@ func (s *server) call(ctx context.Context, step Step, request proto.Message, wir
 	return text, nil
 }
 
-// refusal is an error as the client sees it. One that isn't the server's word is an error here.
+// refusal formats an error that the server returned. Any other error is returned as an error.
 func (s *server) refusal(err error) (string, error) {
 	st, ok := status.FromError(err)
 	if !ok || !s.running() || strings.Contains(st.Message(), "error reading from server") || errors.Is(err, context.DeadlineExceeded) {
@@ -206,7 +206,7 @@ func (s *server) refusal(err error) (string, error) {
 	return fmt.Sprintf("%v: %s", st.Code(), st.Message()), nil
 }
 
-// note keeps what later requests refer to.
+// note records the state that later requests refer to.
 func (s *server) note(request, response proto.Message) {
 	if h := headerOf(response); h != nil && h.Revision > s.rev {
 		s.rev = h.Revision
@@ -222,7 +222,8 @@ func (s *server) note(request, response proto.Message) {
 		s.compactRev = max(s.compactRev, r.Revision)
 		s.compacting = !r.Physical
 		if slices.Contains(s.fromKey, r.Revision) {
-			s.unlike = math.MaxInt64 // etcd may have lost what the txn wrote, as long as that is there
+			// etcd may have lost the txn's writes, so hashes may differ from now on
+			s.unlike = math.MaxInt64
 		}
 		s.fromKey = slices.DeleteFunc(s.fromKey, func(rev int64) bool { return rev <= r.Revision })
 	case *pb.LeaseGrantResponse:
@@ -248,7 +249,7 @@ func headerOf(m proto.Message) *pb.ResponseHeader {
 	return h.GetHeader()
 }
 
-// serverStream collects all that a server sends.
+// serverStream collects all responses of a server stream.
 func (s *server) serverStream(ctx context.Context, full string, m method, wire any) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -280,12 +281,12 @@ func (s *server) serverStream(ctx context.Context, full string, m method, wire a
 			if parts == nil {
 				parts = new(pb.RangeResponse)
 			}
-			proto.Merge(parts, part.RangeResponse) // how many there are is the server's business
+			proto.Merge(parts, part.RangeResponse) // the number of parts is unspecified
 			continue
 		}
 		texts = append(texts, s.render(response))
 		if full == observeMethod {
-			break // it would never end
+			break // the stream never ends
 		}
 	}
 	if parts != nil {
@@ -298,7 +299,7 @@ func (s *server) serverStream(ctx context.Context, full string, m method, wire a
 	return strings.Join(texts, " "), nil
 }
 
-// keepAlive renews over the program's one stream for that.
+// keepAlive renews a lease over the program's keep-alive stream.
 func (r *run) keepAlive(ctx context.Context, wire any) (string, error) {
 	if r.renew == nil {
 		stream, err := r.conn.NewStream(r.life, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, keepAliveMethod)
@@ -315,7 +316,7 @@ func (r *run) keepAlive(ctx context.Context, wire any) (string, error) {
 	}
 	var response pb.LeaseKeepAliveResponse
 	if err := r.renew.RecvMsg(&response); err != nil {
-		r.renew = nil // the next one opens another
+		r.renew = nil // the next keep-alive opens a new stream
 		return r.refusal(err)
 	}
 	return r.render(&response), nil
@@ -344,11 +345,12 @@ func (s *server) awaitExpiry(ctx context.Context) (answer, error) {
 
 // clean removes all leases and keys, and the users and roles that random programs make.
 func (s *server) clean(ctx context.Context, p Program) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if p.Users {
 		for _, name := range someUsers {
-			_, _ = pb.NewAuthClient(s.conn).UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: name}) // it may not be there
+			// the user may not exist
+			_, _ = pb.NewAuthClient(s.conn).UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: name})
 		}
 		for _, name := range someRoles {
 			_, _ = pb.NewAuthClient(s.conn).RoleDelete(ctx, &pb.AuthRoleDeleteRequest{Role: name})
@@ -380,7 +382,7 @@ func (s *server) clean(ctx context.Context, p Program) error {
 			return err
 		}
 		if headerOf(want).GetRevision() != gone.Header.Revision || len(s.model.state.Leases()) > 0 {
-			s.model = nil // on a busy machine a lease ran out: there is no telling when
+			s.model = nil // a lease expired at an unknown time on a busy machine
 		}
 	}
 	s.rev = gone.Header.Revision
@@ -388,20 +390,20 @@ func (s *server) clean(ctx context.Context, p Program) error {
 	return nil
 }
 
-// follow keeps the model where the server is after a request that is no step.
+// follow applies a request that is not a program step to the model.
 func (s *server) follow(r proto.Message, refused error) error {
 	if s.model == nil {
 		return nil
 	}
 	if refused != nil {
-		s.model = nil // a lease ran out: there is no telling when
+		s.model = nil // a lease expired at an unknown time
 		return nil
 	}
 	_, err := s.model.state.Apply(r)
 	return err
 }
 
-// render normalises what must differ between two servers and gives the rest as text.
+// render normalises a response and formats it as text.
 func (s *server) render(m proto.Message) string {
 	s.normalise(m)
 	var b strings.Builder
@@ -409,10 +411,10 @@ func (s *server) render(m proto.Message) string {
 	return b.String()
 }
 
-// missing stands where a server should have said who it is.
+// missing replaces an ID that the server failed to set.
 const missing = 404
 
-// normalise takes out of a response what differs between any two servers.
+// normalise removes the parts of a response that differ between any two servers.
 func (s *server) normalise(m proto.Message) {
 	if h := headerOf(m); h != nil {
 		for _, id := range []*uint64{&h.ClusterId, &h.MemberId, &h.RaftTerm} {
@@ -431,11 +433,11 @@ func (s *server) normalise(m proto.Message) {
 		}
 	case *pb.LeaseTimeToLiveResponse:
 		if r.TTL > r.GrantedTTL-25 && r.TTL <= r.GrantedTTL && r.TTL >= 0 {
-			r.TTL = r.GrantedTTL // time passes
+			r.TTL = r.GrantedTTL // the remaining TTL depends on timing
 		}
-		slices.SortFunc(r.Keys, bytes.Compare) // etcd: as its map has them
+		slices.SortFunc(r.Keys, bytes.Compare) // etcd returns them in map order
 	case *pb.LeaseLeasesResponse:
-		// etcd: by the time they expire
+		// etcd sorts leases by expiry time.
 		slices.SortFunc(r.Leases, func(a, b *pb.LeaseStatus) int { return s.leaseOrder(a.ID, b.ID) })
 	case *pb.MemberListResponse:
 		sortMembers(r.Members)
@@ -453,21 +455,22 @@ func (s *server) normalise(m proto.Message) {
 			*n = min(*n, 1)
 		}
 		for i, text := range r.Errors {
-			r.Errors[i] = strings.Join(strings.Fields(text), " ") // protobuf's text has one space or two, by chance
+			// protobuf's text format varies its spacing
+			r.Errors[i] = strings.Join(strings.Fields(text), " ")
 		}
 		if r.StorageVersion == "" || r.StorageVersion == "3.5.0" {
-			r.StorageVersion = "3.7.0" // etcd's is that a few seconds after its start
+			r.StorageVersion = "3.7.0" // etcd reports this only a few seconds after startup
 		}
 	case *pb.HashKVResponse:
 		if s.unlike >= r.CompactRevision {
 			r.Hash = min(r.Hash, 1)
 		}
 	case *pb.HashResponse:
-		r.Hash = min(r.Hash, 1) // over bbolt's pages of other buckets too
+		r.Hash = min(r.Hash, 1) // etcd's hash also covers other bbolt buckets
 	}
 }
 
-// leaseOrder puts the leases that the server chose last, in the order in which it did.
+// leaseOrder sorts server-assigned lease IDs last, in the order of their assignment.
 func (s *server) leaseOrder(a, b int64) int {
 	rank := func(id int64) (int, int64) {
 		if n, ok := s.leases[id]; ok {
@@ -493,7 +496,7 @@ func sortMembers(all []*pb.Member) {
 	slices.SortFunc(all, func(a, b *pb.Member) int { return int(a.ID) - int(b.ID) })
 }
 
-// replaceNames puts numbers for member ids and words for the server's addresses.
+// replaceNames replaces member IDs and server addresses with fixed placeholders.
 func (s *server) replaceNames(m protoreflect.Message) {
 	names := []string{s.members[0].Client, "client", s.members[0].Peer, "peer"}
 	for id, n := range s.ids {
@@ -513,7 +516,7 @@ func (s *server) replaceNames(m protoreflect.Message) {
 	})
 }
 
-// resolveMembers puts the members' ids into a request.
+// resolveMembers replaces the placeholder member IDs in a request with the real ones.
 func resolveMembers(m proto.Message, ids map[uint64]uint64) {
 	eachScalar(m.ProtoReflect(), func(fd protoreflect.FieldDescriptor, v protoreflect.Value) protoreflect.Value {
 		if fd.Kind() == protoreflect.Uint64Kind {

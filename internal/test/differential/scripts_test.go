@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
-// warmUp leaves a store behind in which something has happened.
+// warmUp returns a program that gives a new store some history.
 func warmUp() Program {
 	p := Program{Name: "warm-up"}
 	for range 12 {
@@ -22,19 +22,20 @@ func warmUp() Program {
 	return p
 }
 
-// set puts, get reads a key.
+// set and get return steps that write and read one key.
 func set(key, value string) Step { return put(&pb.PutRequest{Key: []byte(key), Value: []byte(value)}) }
 func get(key string) Step        { return rng(&pb.RangeRequest{Key: []byte(key)}) }
 
-// scripts are the programs written by hand: what a tree won't come upon, or may
-// not do because those after it would suffer. Each has servers of its own.
+// scripts returns the scripted programs. They cover cases that random programs are unlikely to
+// reach, or that would affect later programs. Each runs on new servers.
 func scripts() []Program {
 	return []Program{
 		warmUp(),
 		expiry(),
 		ordering(),
 		sizes(),
-		{Name: "a lease that is there", Steps: []Step{grant(7, 60), grant(7, 90), timeToLive(7, false)}}, // a tree seldom meets one
+		// rare in random programs
+		{Name: "a lease that is there", Steps: []Step{grant(7, 60), grant(7, 90), timeToLive(7, false)}},
 		{Name: "what etcd forgets in a compaction", Steps: []Step{
 			set("a", "1"),
 			txn(&pb.TxnRequest{Success: []*pb.RequestOp{
@@ -59,7 +60,7 @@ func scripts() []Program {
 	}
 }
 
-// expiry is what becomes of leases when their time is up.
+// expiry returns a program that tests lease expiry.
 func expiry() Program {
 	return Program{Name: "expiry", Steps: []Step{
 		watch(0, &pb.WatchCreateRequest{Key: everything[0], RangeEnd: everything[1], PrevKv: true}),
@@ -77,7 +78,8 @@ func expiry() Program {
 	}}
 }
 
-// ordering is where etcd cuts before it sorts, and shows leases of keys_only.
+// ordering returns a program for the cases in which etcd applies the limit before sorting, or
+// returns leases despite keys_only.
 func ordering() Program {
 	return Program{Name: "ordering", Steps: []Step{
 		set("c", "1"), set("b", "2"), grant(1, 60), put(&pb.PutRequest{Key: []byte("a"), Value: []byte("3"), Lease: 1}),
@@ -100,20 +102,20 @@ func ordering() Program {
 	}}
 }
 
-// sizes are requests and values about the limits.
+// sizes returns a program with requests and values near the size limits.
 func sizes() Program {
 	const limit = 1536 << 10
 	value := func(n int) Step { return put(&pb.PutRequest{Key: []byte("a"), Value: make([]byte, n)}) }
 	long := func(n int) []byte { return make([]byte, n) }
 	return Program{Name: "sizes", Steps: []Step{
 		value(limit / 2), get("a"), value(limit - 100), get("a"), value(limit), value(limit + 1), value(2 << 20), value(2<<20 - 20), value(3 << 20),
-		put(&pb.PutRequest{Value: make([]byte, limit+1)}), // which is said first: too large, or no key?
+		put(&pb.PutRequest{Value: make([]byte, limit+1)}), // tests which error takes precedence
 		rng(&pb.RangeRequest{Key: long(limit + 1)}),
 		txn(&pb.TxnRequest{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{Key: long(limit + 1)})}}),
 		txn(&pb.TxnRequest{Success: []*pb.RequestOp{opDelete(&pb.DeleteRangeRequest{Key: long(limit + 1)})}}),
 		del(&pb.DeleteRangeRequest{Key: long(limit + 1)}),
 		value(limit - 8),
-	}, Ruins: true} // one has the last value, the other hasn't
+	}, Ruins: true} // only one of the servers stores the last value
 }
 
 func memberSteps() []Step {
@@ -128,7 +130,7 @@ func memberSteps() []Step {
 		add(true, "http://127.0.0.1:1"),
 		list,
 		add(true, "http://127.0.0.1:2"), // one learner is allowed
-		add(true, "http://127.0.0.1:1"), // and the place is taken
+		add(true, "http://127.0.0.1:1"), // a second learner exceeds the limit
 	}
 	for _, id := range []uint64{0, 7, firstMember, firstMember + 1} {
 		steps = append(steps, call(clusterService+"MemberPromote", &pb.MemberPromoteRequest{ID: id}))
@@ -173,7 +175,7 @@ func alarm(action pb.AlarmRequest_AlarmAction, member uint64, kind pb.AlarmType)
 	return call(maintenanceService+"Alarm", &pb.AlarmRequest{Action: action, MemberID: member, Alarm: kind})
 }
 
-// writes are all kinds of requests, to see which are refused.
+// writes returns requests of every kind, to test which are rejected.
 func writes() []Step {
 	return []Step{
 		set("a", "2"), get("a"),
@@ -195,7 +197,7 @@ func writes() []Step {
 	}
 }
 
-// spaceSteps raise the alarm of a full database by hand.
+// spaceSteps returns steps that raise the NOSPACE alarm manually.
 func spaceSteps() []Step {
 	steps := []Step{set("a", "1"), grant(1, 60), alarm(pb.AlarmRequest_ACTIVATE, firstMember, pb.AlarmType_NOSPACE)}
 	steps = append(steps, writes()...)
@@ -204,7 +206,8 @@ func spaceSteps() []Step {
 		alarm(pb.AlarmRequest_DEACTIVATE, firstMember, pb.AlarmType_NOSPACE), set("a", "4"))
 }
 
-// authSteps change users and roles in every way, on and off, and have three users try what is theirs and what isn't.
+// authSteps returns steps that change users and roles with authentication enabled and disabled, and
+// that send permitted and forbidden requests as three users.
 func authSteps() []Step {
 	ask := func(method string, r proto.Message) Step { return call(authService+method, r) }
 	login := func(user, password string) Step {
@@ -239,9 +242,9 @@ func authSteps() []Step {
 		put(&pb.PutRequest{Key: []byte("z/leased"), Lease: 5}), ask("AuthEnable", &pb.AuthEnableRequest{}), ask("AuthEnable", &pb.AuthEnableRequest{}), status,
 		login("alice", "wrong"), login("none", "x"), login("cert", ""), login("alice", "a"), login("bob", "b"), login("root", "r"),
 	}
-	steps = append(steps, tries()...)
+	steps = append(steps, accessProbes()...)
 	for _, user := range []string{"bob", "alice", "root"} {
-		steps = append(steps, as(user, tries()...)...)
+		steps = append(steps, as(user, accessProbes()...)...)
 	}
 	steps = append(steps, as("root",
 		ask("UserDelete", &pb.AuthUserDeleteRequest{Name: "root"}), ask("RoleDelete", &pb.AuthRoleDeleteRequest{Role: "root"}),
@@ -263,8 +266,8 @@ func authSteps() []Step {
 	return append(steps, status, get("z"), login("root", "r"))
 }
 
-// tries is what each user tries.
-func tries() []Step {
+// accessProbes returns the requests that each user attempts.
+func accessProbes() []Step {
 	compare := &pb.Compare{Key: []byte("z"), Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{Version: 1}}
 	nested := &pb.TxnRequest{Failure: []*pb.RequestOp{opTxn(&pb.TxnRequest{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{Key: []byte("z")})}})}}
 	return []Step{
@@ -291,7 +294,8 @@ func lockSteps() []Step {
 	return []Step{
 		grant(5, 600), grant(6, 600),
 		call(lockService+"Lock", &v3lockpb.LockRequest{Name: []byte("l"), Lease: 5}),
-		call(lockService+"Lock", &v3lockpb.LockRequest{Name: []byte("l"), Lease: 5}), // again, by the same
+		// again, with the same lease
+		call(lockService+"Lock", &v3lockpb.LockRequest{Name: []byte("l"), Lease: 5}),
 		call(lockService+"Lock", &v3lockpb.LockRequest{Name: []byte("l"), Lease: 99}),
 		call(lockService+"Unlock", &v3lockpb.UnlockRequest{Key: []byte("l/5")}),
 		call(lockService+"Unlock", &v3lockpb.UnlockRequest{Key: []byte("l/5")}),
@@ -318,11 +322,12 @@ func unknownSteps() []Step {
 	return []Step{
 		call(kvService+"Nothing", none), call("/etcdserverpb.Nobody/Nothing", none), call("/nonsense", none), call("nonsense", none), call("/a/b/c", none),
 		call("/v3lockpb.Lock/Unlock", none), call("/v3electionpb.Election/Leader", none),
-		{Method: kvService + "Put", Request: &pb.PutRequest{Key: []byte("abc"), Value: []byte("abcd")}, Mangle: 103}, // it makes no sense,
+		// mangled into an invalid request
+		{Method: kvService + "Put", Request: &pb.PutRequest{Key: []byte("abc"), Value: []byte("abcd")}, Mangle: 103},
 	}
 }
 
-// metadataSteps are what clients say beside their requests.
+// metadataSteps returns requests that carry gRPC metadata.
 func metadataSteps() []Step {
 	with := func(s Step, key, value string) Step {
 		s.Meta = [2]string{key, value}

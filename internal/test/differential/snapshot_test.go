@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// A snapshot holds all that a cluster is about, whichever of the two programs saved it: the other goes on from there.
+// Muster and etcd must each restore the complete cluster state from the other's snapshot.
 func TestASnapshotWithUsersAndLeasesGoesBothWays(t *testing.T) {
 	if opts.etcd == "" {
 		t.Skip("no etcd to change places with: make differential builds it")
@@ -39,24 +39,24 @@ func TestASnapshotWithUsersAndLeasesGoesBothWays(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer stop(t, s)
-			settleIn(t, s.members[0])
+			populate(t, s.members[0])
 			root := logIn(t, s.members[0], "root")
 			want := inventory(t, root)
 			file := filepath.Join(t.TempDir(), "backup.db")
 			save(t, root, file)
 			if opts.saved != "" && way.from[0] == opts.etcd {
-				keep(t, file, want)
+				saveFixture(t, file, want)
 			}
-			requireWhole(t, restored(t, file, way.restore, way.to), want)
+			checkRestoredState(t, restored(t, file, way.restore, way.to), want)
 		})
 	}
 }
 
-// savedByEtcd has a snapshot of each minor version, packed, and beside it what was in the cluster. make differential-snapshots
-// writes them.
+// savedByEtcd matches a compressed snapshot from each minor version of etcd. Each has an inventory
+// of its contents beside it. make differential-snapshots writes them.
 const savedByEtcd = "testdata/saved-by-etcd-*.db.gz"
 
-func TestWhatEarlierEtcdsSavedComesOverWhole(t *testing.T) {
+func TestSnapshotsOfEarlierEtcdVersionsRestore(t *testing.T) {
 	files, err := filepath.Glob(savedByEtcd)
 	if err != nil || len(files) < 3 {
 		t.Fatalf("snapshots of etcd 3.5, 3.6 and 3.7: %v, %v", files, err)
@@ -68,7 +68,7 @@ func TestWhatEarlierEtcdsSavedComesOverWhole(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			requireWhole(t, restored(t, unpack(t, packed), intoMuster(ours), ours), string(want))
+			checkRestoredState(t, restored(t, unpack(t, packed), intoMuster(ours), ours), string(want))
 		})
 	}
 }
@@ -77,8 +77,8 @@ func intoMuster(muster []string) []string {
 	return []string{muster[0], "ctl", "snapshot", "restore", "--bump-revision=0"}
 }
 
-// requireWhole wants all to be there, and users to be held to it.
-func requireWhole(t *testing.T, m *member, want string) {
+// checkRestoredState checks that the inventory is complete and that permissions are enforced.
+func checkRestoredState(t *testing.T, m *member, want string) {
 	t.Helper()
 	if got := inventory(t, logIn(t, m, "root")); got != want {
 		t.Errorf("restored:\n%s\nwant:\n%s", got, want)
@@ -92,8 +92,8 @@ func requireWhole(t *testing.T, m *member, want string) {
 	}
 }
 
-// keep writes down a snapshot and what is in it.
-func keep(t *testing.T, file, inventory string) {
+// saveFixture stores a snapshot and its inventory.
+func saveFixture(t *testing.T, file, inventory string) {
 	t.Helper()
 	db, err := os.ReadFile(file)
 	if err != nil {
@@ -127,8 +127,8 @@ func unpack(t *testing.T, packed string) string {
 	return file
 }
 
-// settleIn makes users, roles, leases and some history, and turns users on.
-func settleIn(t *testing.T, m *member) {
+// populate creates users, roles, leases and some history, and enables authentication.
+func populate(t *testing.T, m *member) {
 	t.Helper()
 	c, ctx := connect(t, m, clientv3.Config{}), t.Context()
 	var errs []error
@@ -164,7 +164,7 @@ func connect(t *testing.T, m *member, cfg clientv3.Config) *clientv3.Client {
 	t.Helper()
 	cfg.Endpoints = []string{m.Client}
 	var c *clientv3.Client
-	err := cluster.Poll(t.Context(), patience, 20*time.Millisecond, func() (err error) {
+	err := cluster.Poll(t.Context(), requestTimeout, 20*time.Millisecond, func() (err error) {
 		c, err = clientv3.New(cfg) // fails while the member is starting
 		return err
 	})
@@ -180,10 +180,10 @@ func logIn(t *testing.T, m *member, user string) *clientv3.Client {
 	return connect(t, m, clientv3.Config{Username: user, Password: user + "'s", DialTimeout: time.Second})
 }
 
-// inventory is all that root can find out.
+// inventory describes all state that root can read.
 func inventory(t *testing.T, c *clientv3.Client) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 	defer cancel()
 	var b strings.Builder
 	note := func(err error, format string, args ...any) {
@@ -247,7 +247,7 @@ func save(t *testing.T, c *clientv3.Client, path string) {
 	}
 }
 
-// restored is a member that one command makes from a file and another starts.
+// restored restores a snapshot with one command and starts a member on it with another.
 func restored(t *testing.T, file string, restore, command []string) *member {
 	t.Helper()
 	m := &member{Member: cluster.NewMember(t, "m0")}

@@ -13,28 +13,28 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// watchStream is one Watch stream and what its watchers were told. How events
-// are spread over responses, and when progress is told, is the server's own
-// business; what each watcher hears, and in which order, is not.
+// A watchStream is one Watch stream and the responses that its watchers received. The batching of
+// events and the timing of progress notifications are unspecified. Only each watcher's events and
+// their order are compared.
 type watchStream struct {
 	*server
-	home      *member // where it was opened
+	home      *member // the member that serves the stream
 	number    int
 	stream    grpc.ClientStream
 	responses chan *pb.WatchResponse
-	ended     chan struct{} // closed once nothing more is received
-	failed    error         // then: why
+	ended     chan struct{} // closed when receiving stops
+	failed    error         // valid once ended is closed
 
 	live     map[int64]int64 // watchers with their start revisions
-	lost     []int64         // those that compaction has canceled
+	lost     []int64         // watchers canceled by compaction
 	told     map[int64][]string
 	last     map[int64]int64 // revision of a watcher's last event
-	partial  map[int64]bool  // a watcher's last response had more to come
-	progress int64           // the revision up to which all of them have heard everything
-	fresh    bool            // there is a watcher that no word about progress has covered
+	partial  map[int64]bool  // the watcher's last response was a fragment
+	progress int64           // all watchers have received all events up to this revision
+	fresh    bool            // some watcher is not yet covered by a progress notification
 }
 
-// watchStream gives the stream of that number, opened when it is first used.
+// watchStream returns stream n, opening it on first use.
 func (r *run) watchStream(n int) (*watchStream, error) {
 	if w := r.streams[n]; w != nil {
 		return w, nil
@@ -66,7 +66,7 @@ func (r *run) watchStream(n int) (*watchStream, error) {
 	return w, nil
 }
 
-// watchStep sends a request on a watch stream and waits for what it must be answered with.
+// watchStep sends a request on a watch stream and waits for the response.
 func (r *run) watchStep(ctx context.Context, n int, m *pb.WatchRequest) (answer, error) {
 	w, err := r.watchStream(n)
 	if err != nil {
@@ -80,7 +80,7 @@ func (r *run) watchStep(ctx context.Context, n int, m *pb.WatchRequest) (answer,
 	case *pb.WatchRequest_CreateRequest:
 		expect = true
 	case *pb.WatchRequest_CancelRequest:
-		// Whether a watcher hears what happened just before must not depend on who is faster.
+		// Settle first, so that the delivery of recent events does not depend on timing.
 		if err := w.settle(ctx); err != nil {
 			return answer{}, err
 		}
@@ -115,7 +115,7 @@ func (w *watchStream) send(m proto.Message) error {
 	return nil
 }
 
-// control waits for the answer to a request. Responses about events that come before it are noted.
+// control waits for the response to a request, recording any events that precede it.
 func (w *watchStream) control(ctx context.Context) (*pb.WatchResponse, error) {
 	for {
 		select {
@@ -131,7 +131,7 @@ func (w *watchStream) control(ctx context.Context) (*pb.WatchResponse, error) {
 	}
 }
 
-// note takes in what the server says of its own accord; true means that it is an answer.
+// note records an unsolicited response. It returns true if m is instead the response to a request.
 func (w *watchStream) note(m *pb.WatchResponse) (control bool) {
 	id := m.WatchId
 	switch {
@@ -173,18 +173,18 @@ func (w *watchStream) noteEvents(m *pb.WatchResponse) {
 	w.partial[id] = m.Fragment
 }
 
-// farAhead is how far ahead of the store a watcher may start to be waited for.
+// farAhead is the maximum distance to a future start revision that settle waits for.
 const farAhead = 8
 
-// settle returns once every watcher has heard all there is. As a client does, it
-// confirms what compaction has canceled; writes are made until watchers that start
-// in the future have begun, and those that start too far off are canceled.
+// settle waits until every watcher has received all events. Like a client, it confirms
+// cancellations caused by compaction. It writes until watchers with a future start revision have
+// started, and cancels those that start too far ahead.
 func (w *watchStream) settle(ctx context.Context) error {
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
 	if w.fresh {
-		// An answer about progress that is still under way spoke of the watchers there
-		// were, and of an earlier revision than this.
+		// A progress response that is still in flight covers only the earlier watchers. Raise the
+		// revision to distinguish it from a new response.
 		if err := w.mark(ctx); err != nil {
 			return err
 		}
@@ -228,7 +228,7 @@ func (w *watchStream) settle(ctx context.Context) error {
 	}
 }
 
-// end cancels a watcher and notes what is answered.
+// end cancels a watcher and records the response.
 func (w *watchStream) end(ctx context.Context, id int64) error {
 	if err := w.send(cancelWatch(0, id).Request); err != nil {
 		return err
@@ -237,13 +237,13 @@ func (w *watchStream) end(ctx context.Context, id int64) error {
 	if err != nil {
 		return err
 	}
-	m.Header.Revision = 0 // as of when the server found out
+	m.Header.Revision = 0 // depends on timing
 	w.told[id] = append(w.told[id], w.render(m))
 	delete(w.live, id)
 	return nil
 }
 
-// begin makes sure that all watchers' first revisions are there.
+// begin ensures that the store has reached every watcher's start revision.
 func (w *watchStream) begin(ctx context.Context) error {
 	var ids []int64
 	for id, start := range w.live {
@@ -279,7 +279,7 @@ func (w *watchStream) mark(ctx context.Context) error {
 	return w.follow(put, nil)
 }
 
-// log is what each watcher was told, in the order of their ids.
+// log returns the responses that each watcher received, in order of watcher ID.
 func (w *watchStream) log() (lines []string) {
 	var ids []int64
 	for id := range w.told {

@@ -15,10 +15,10 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// rawRequest is a request that goes out as it is.
+// A rawRequest is an encoded request that is sent unchanged.
 type rawRequest []byte
 
-// codec is grpc's own but for requests that are bytes already.
+// codec wraps gRPC's protobuf codec to pass a rawRequest through.
 type codec struct{ proto encoding.CodecV2 }
 
 func newCodec() codec { return codec{encoding.GetCodecV2("proto")} }
@@ -33,13 +33,13 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 func (c codec) Unmarshal(data mem.BufferSlice, v any) error { return c.proto.Unmarshal(data, v) }
 func (c codec) Name() string                                { return "proto" }
 
-// method is what is known of a method by its name.
+// A method describes a gRPC method.
 type method struct {
 	response  protoreflect.MessageType
-	streaming bool // the server answers with any number of messages
+	streaming bool // the response is a stream
 }
 
-// methodOf looks a method up. One that nobody declares answers with nothing, if at all.
+// methodOf looks up a method by name. An unknown method has an empty response type.
 func methodOf(full string) method {
 	empty := method{response: (&emptypb.Empty{}).ProtoReflect().Type()}
 	md := descriptorOf(full)
@@ -53,7 +53,7 @@ func methodOf(full string) method {
 	return method{response: t, streaming: md.IsStreamingServer()}
 }
 
-// wireOf is what goes over the wire for a request.
+// wireOf returns the value to send for a request, mangled if seed is not 0.
 func wireOf(r proto.Message, seed uint64) (any, error) {
 	if seed == 0 {
 		return r, nil
@@ -65,8 +65,8 @@ func wireOf(r proto.Message, seed uint64) (any, error) {
 	return rawRequest(mangle(b, rand.New(rand.NewPCG(seed, 3)))), nil
 }
 
-// mangle encodes a message as no client would: most of what comes out means
-// the same or something else, some means nothing.
+// mangle mutates an encoded message in ways that no client would. Most results are still valid,
+// with the same or a different meaning.
 func mangle(b []byte, rng *rand.Rand) []byte {
 	fields := split(b)
 	for range 1 + rng.IntN(3) {
@@ -75,45 +75,45 @@ func mangle(b []byte, rng *rand.Rand) []byte {
 			fields = append(fields[:at], append([][]byte{f}, fields[at:]...)...)
 		}
 		switch rng.IntN(11) {
-		case 0: // a field that nobody knows
+		case 0: // add an unknown field
 			insert(unknownField(rng))
-		case 1: // a field again
+		case 1: // duplicate a field
 			if len(fields) > 0 {
 				insert(fields[rng.IntN(len(fields))])
 			}
-		case 2: // two change places
+		case 2: // swap two fields
 			if len(fields) > 1 {
 				i, j := rng.IntN(len(fields)), rng.IntN(len(fields))
 				fields[i], fields[j] = fields[j], fields[i]
 			}
-		case 3: // one is gone
+		case 3: // remove a field
 			if at < len(fields) {
 				fields = append(fields[:at], fields[at+1:]...)
 			}
-		case 4: // a number of any size in any field
+		case 4: // add an arbitrary number to any field
 			f := protowire.AppendTag(nil, protowire.Number(1+rng.IntN(14)), protowire.VarintType)
 			insert(protowire.AppendVarint(f, rng.Uint64()>>rng.IntN(64)))
-		case 5: // a default value, spelt out
+		case 5: // encode a default value explicitly
 			f := protowire.AppendTag(nil, protowire.Number(1+rng.IntN(14)), protowire.VarintType)
 			insert(append(f, 0))
-		case 6: // bytes in any field
+		case 6: // add bytes to any field
 			f := protowire.AppendTag(nil, protowire.Number(1+rng.IntN(14)), protowire.BytesType)
 			insert(protowire.AppendBytes(f, []byte("abc")[:rng.IntN(4)]))
-		case 7: // a number longer than it need be
+		case 7: // use an overlong varint
 			if at < len(fields) {
 				fields[at] = pad(fields[at])
 			}
-		case 8: // the same one floor down
+		case 8: // mangle a nested message
 			if at < len(fields) {
-				fields[at] = within(fields[at], rng)
+				fields[at] = mangleNested(fields[at], rng)
 			}
-		case 9: // another byte
+		case 9: // change a byte
 			if at < len(fields) && len(fields[at]) > 0 {
 				f := append([]byte(nil), fields[at]...)
 				f[rng.IntN(len(f))] ^= 1 << rng.IntN(8)
 				fields[at] = f
 			}
-		case 10: // cut off
+		case 10: // truncate
 			if rng.IntN(4) == 0 && at < len(fields) && len(fields[at]) > 1 {
 				fields[at] = fields[at][:len(fields[at])-1]
 			}
@@ -155,7 +155,7 @@ func unknownField(rng *rand.Rand) []byte {
 	}
 }
 
-// pad adds an empty seventh bit group to a field's number or length.
+// pad adds a redundant 7-bit group to a varint in a field.
 func pad(f []byte) []byte {
 	_, typ, n := protowire.ConsumeTag(f)
 	if n < 0 || typ != protowire.VarintType && typ != protowire.BytesType {
@@ -172,8 +172,8 @@ func pad(f []byte) []byte {
 	return append(out, f[n+m:]...)
 }
 
-// within mangles what a field holds.
-func within(f []byte, rng *rand.Rand) []byte {
+// mangleNested mangles the contents of a field.
+func mangleNested(f []byte, rng *rand.Rand) []byte {
 	num, typ, n := protowire.ConsumeTag(f)
 	if n < 0 || typ != protowire.BytesType {
 		return f
@@ -185,7 +185,7 @@ func within(f []byte, rng *rand.Rand) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, num, typ), mangle(v, rng))
 }
 
-// hexOf shows what a mangled step sends, for whom it may concern.
+// hexOf returns the bytes of a mangled request in hex, for failure reports.
 func hexOf(v any) string {
 	if raw, ok := v.(rawRequest); ok {
 		return fmt.Sprintf("%x", []byte(raw))

@@ -58,7 +58,8 @@ func openStream(ctx context.Context, client *http.Client, url, lastID string) (*
 	query.Set("history_ids", "true")
 	withHistory.URL.RawQuery = query.Encode()
 	resp, err := client.Do(withHistory)
-	if err == nil && resp.StatusCode == http.StatusBadRequest { // the last release lacks the parameter
+	// the last release lacks the parameter
+	if err == nil && resp.StatusCode == http.StatusBadRequest {
 		_ = resp.Body.Close()
 		resp, err = client.Do(req)
 	}

@@ -65,7 +65,7 @@ func TestChecksDetectInvalidResponses(t *testing.T) {
 			v = newVerdict()
 			checkRegisters(v, test.ops)
 			if found := len(v.wrong) > 0; found != test.porcupine {
-				t.Errorf("porcupine finds %q, want something: %v", v.wrong, test.porcupine)
+				t.Errorf("porcupine reported %q, want a violation: %v", v.wrong, test.porcupine)
 			}
 		})
 	}

@@ -197,7 +197,7 @@ func (c *cluster) pause(d time.Duration) {
 	}
 }
 
-var errNoLeader = errors.New("none says that it leads")
+var errNoLeader = errors.New("no member reports being the leader")
 
 // leader polls the members until one reports that it is the leader.
 func (c *cluster) leader() *member {

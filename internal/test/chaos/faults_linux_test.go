@@ -327,7 +327,7 @@ func (s *storm) fillDisk() (string, func()) {
 	}
 	took := time.Since(began)
 	if line := lastLine(p.Log()); line[:min(8, len(line))] != "muster: " {
-		s.fail("%s ended with %q, want one line for its operator", m.name, line)
+		s.fail("%s exited with %q, want a one-line error message", m.name, line)
 	}
 	return fmt.Sprintf("%s stopped after %v", m.name, ms(took)), func() {
 		s.must(s.disk.resize(volumeSize))

@@ -143,7 +143,7 @@ func (s *leases) lost(r *leaseRecord, asked time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now := s.load.now(); now < r.deadline && !r.revoked {
-		s.load.fail("the lease of %v is not found at %v (asked at %v), it was to live until %v", r.keys, now, asked, r.deadline)
+		s.load.fail("the lease of %v was not found at %v (requested at %v), before its deadline %v", r.keys, now, asked, r.deadline)
 	}
 }
 
@@ -154,7 +154,7 @@ func (s *leases) gone(key string) {
 	if r := s.mu.byKey[key]; r != nil && r.gone == 0 {
 		r.gone = s.load.now()
 		if r.gone < r.deadline && !r.revoked {
-			s.load.fail("the lease of %v has ended at %v at the latest, it was to live until %v", r.keys, r.gone, r.deadline)
+			s.load.fail("the lease of %v had expired by %v, before its deadline %v", r.keys, r.gone, r.deadline)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (s *leases) awaitEnd(v *verdict) {
 	for n, _ = left(); n > 0 && s.load.now() < limit; n, _ = left() {
 		s.load.pause(50 * time.Millisecond)
 	}
-	v.checked("ends of leases that nobody renews", n == 0, "%d leases are still there %v after their time", n, waitTimeout()/2)
+	v.checked("ends of leases that nobody renews", n == 0, "%d leases still exist %v after their deadline", n, waitTimeout()/2)
 }
 
 // check verifies when and how the leases' keys were deleted.

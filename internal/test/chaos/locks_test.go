@@ -97,7 +97,7 @@ func (s *locks) enter(me *holder) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h := s.mu.holder; h != nil && h.lock.Context().Err() == nil && h.session.Err() == nil {
-		s.load.fail("two hold the lock: %s and %s", h.lock.Key(), me.lock.Key())
+		s.load.fail("the lock has two holders: %s and %s", h.lock.Key(), me.lock.Key())
 	}
 	if token := me.lock.Token(); token.Revision <= s.mu.last.Revision {
 		s.load.fail("the lock's token %v came after %v", token, s.mu.last)

@@ -15,12 +15,12 @@ var muster string
 
 // The flags are described in doc.go.
 var (
-	stormTime    = flag.Duration("chaos", 0, "how long TestStorm goes on (default: a short while)")
-	killCount    = flag.Int("kills", 0, "how often TestKills kills (default: a few times)")
-	registryFlag = flag.Duration("registry", 0, "how long TestRegistry goes on, with 20 agents and 2,000 instances (default: a short while with fewer)")
-	onlyFlag     = flag.String("faults", "", "which kinds of fault TestStorm deals: a regular expression (default: all)")
+	stormTime    = flag.Duration("chaos", 0, "duration of TestStorm (default: a short run)")
+	killCount    = flag.Int("kills", 0, "number of kills in TestKills (default: a few)")
+	registryFlag = flag.Duration("registry", 0, "duration of TestRegistry with 20 agents and 2,000 instances (default: a short run with fewer)")
+	onlyFlag     = flag.String("faults", "", "regular expression that selects the faults of TestStorm (default: all)")
 	keepFlag     = flag.Bool("keep", false, "keep the members' logs and data after a success, too")
-	seedFlag     = flag.Uint64("seed", 0, "seed of the plan (default: of the moment)")
+	seedFlag     = flag.Uint64("seed", 0, "seed of the fault plan (default: a new seed)")
 )
 
 func TestMain(m *testing.M) {

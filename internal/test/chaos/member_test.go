@@ -70,7 +70,7 @@ func (m *member) supervise(ctx context.Context) {
 		c := m.command()
 		p, err := program.Start(m.out, "", nil, c[0], c[1:]...)
 		if err != nil {
-			m.cluster.fail("%s doesn't start: %v", m.name, err)
+			m.cluster.fail("cannot start %s: %v", m.name, err)
 			return
 		}
 		m.mu.Lock()
@@ -87,7 +87,7 @@ func (m *member) supervise(ctx context.Context) {
 			return
 		}
 		if !m.mayHaveEnded(p) {
-			m.cluster.fail("%s ended by itself (%v); it said:\n%s", m.name, p.Cmd.ProcessState, program.Tail(p.Log()))
+			m.cluster.fail("%s exited unexpectedly (%v); output:\n%s", m.name, p.Cmd.ProcessState, program.Tail(p.Log()))
 			return
 		}
 	}

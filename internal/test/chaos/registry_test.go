@@ -253,7 +253,7 @@ func (r *registryRun) queryDNS(rng *rand.Rand, stop chan struct{}) {
 		r.asked.Add(1)
 		there := len(answer.Answer) > 0
 		if before.well && !there {
-			r.fail("%s, whose agent is well, has left DNS at %s: %v", ref, server, answer)
+			r.fail("%s, whose agent is healthy, is missing from DNS at %s: %v", ref, server, answer)
 			return
 		}
 		// During member faults, each new leader restarts the lease TTLs.
@@ -343,7 +343,7 @@ func (r *registryRun) loseHalf() {
 	}
 	r.await("half of the instances are suspect", each(func(i *catalog.InstanceView) bool {
 		if i == nil {
-			r.fail("instances vanish although half of them would go at once")
+			r.fail("instances were removed instead of marked suspect when half of the agents died")
 		}
 		return i != nil && i.Status == discovery.StatusSuspect && i.Serving
 	}))

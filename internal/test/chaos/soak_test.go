@@ -89,7 +89,7 @@ func (m *member) usage(ctx context.Context) (usage, error) {
 		found++
 	}
 	if found != 3 {
-		return u, fmt.Errorf("%s tells %d of its memory, goroutines and descriptors", m.name, found)
+		return u, fmt.Errorf("%s reports only %d of the memory, goroutine and descriptor metrics", m.name, found)
 	}
 	return u, nil
 }

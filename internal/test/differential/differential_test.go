@@ -35,13 +35,13 @@ type options struct {
 var opts options
 
 func TestMain(m *testing.M) {
-	flag.StringVar(&opts.etcd, "etcd", "", "etcd's server, see make differential")
-	flag.StringVar(&opts.ours, "muster", "", "the program to compare; empty: build it")
-	flag.StringVar(&opts.record, "record", "", "where to write down what etcd answers")
-	flag.StringVar(&opts.saved, "saved", "", "where to keep the snapshot that etcd saves, and what is in it")
-	flag.Uint64Var(&opts.seed, "seed", 1, "what the trees are made from")
-	flag.Int64Var(&opts.tree, "tree", -1, "the one tree to run")
-	flag.DurationVar(&opts.time, "time", time.Minute, "how long to go on")
+	flag.StringVar(&opts.etcd, "etcd", "", "path of the etcd binary (see make differential)")
+	flag.StringVar(&opts.ours, "muster", "", "path of the muster binary (default: build it)")
+	flag.StringVar(&opts.record, "record", "", "file in which to record etcd's responses")
+	flag.StringVar(&opts.saved, "saved", "", "where to save etcd's snapshot and its inventory")
+	flag.Uint64Var(&opts.seed, "seed", 1, "seed of the random programs")
+	flag.Int64Var(&opts.tree, "tree", -1, "number of a single random program to run")
+	flag.DurationVar(&opts.time, "time", time.Minute, "duration of the run")
 	flag.IntVar(&opts.workers, "workers", 2, "how many pairs of servers run side by side")
 	flag.IntVar(&opts.members, "members", 1, "how many members Muster has; each request goes to the next one")
 	goleak.VerifyTestMain(m)
@@ -281,14 +281,14 @@ func (c *campaign) report() {
 			for s, j := f.Services().Get(i), 0; j < s.Methods().Len(); j++ {
 				full := fmt.Sprintf("/%s/%s", s.FullName(), s.Methods().Get(j).Name())
 				if !c.mu.answered[full] && opts.members == 1 {
-					c.t.Errorf("%s was never answered with anything but a refusal: give it a step", full)
+					c.t.Errorf("%s never succeeded: add a step that calls it successfully", full)
 				}
 			}
 		}
 	}
 	for _, d := range differences() {
 		if c.mu.excused[d.name] == 0 && opts.members == 1 {
-			c.t.Errorf("no answer differed by %q: take it off the list, or make a script that shows it", d.name)
+			c.t.Errorf("the difference %q never occurred: remove it from the list, or add a script that shows it", d.name)
 		}
 	}
 }

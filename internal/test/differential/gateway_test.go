@@ -75,7 +75,7 @@ func token(t *testing.T, server, name, password string) string {
 	defer r.Body.Close()
 	var got struct{ Token string }
 	if err := json.NewDecoder(r.Body).Decode(&got); err != nil || got.Token == "" {
-		t.Fatalf("%s doesn't get in: %d, %v", name, r.StatusCode, err)
+		t.Fatalf("%s cannot authenticate: %d, %v", name, r.StatusCode, err)
 	}
 	return got.Token
 }

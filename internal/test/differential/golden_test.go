@@ -67,7 +67,7 @@ func trees() (all []Program) {
 
 func TestRecordWhatEtcdAnswers(t *testing.T) {
 	if opts.record == "" {
-		t.Skip("recorded by make differential-record alone")
+		t.Skip("runs only under make differential-record")
 	}
 	etcd, err := startServer(t.Context(), "etcd", []string{opts.etcd}, scratch(t), 1)
 	if err != nil {
@@ -103,11 +103,11 @@ func TestMusterMatchesRecordedEtcdResponses(t *testing.T) {
 			t.Fatalf("%s: %v\n%s", r.Name, err, ours.logTail())
 		}
 		if diff := compare(r.Program, r.etcd, tr, excused); diff != "" {
-			t.Fatalf("%s (once etcd's answers are doubted, make differential compares with a living one):\n%s\n%v", r.Name, diff, r.Program)
+			t.Fatalf("%s (make differential compares with a running etcd instead of the recording):\n%s\n%v", r.Name, diff, r.Program)
 		}
 	}
 	if len(all) < goldenTrees/2 || len(excused) < 5 {
-		t.Errorf("only %d programs with differences %v: the record is not whole", len(all), excused)
+		t.Errorf("only %d programs with differences %v: the recording is incomplete", len(all), excused)
 	}
 }
 
@@ -190,7 +190,7 @@ func readLine(all *[]recorded, line string) error {
 
 func parseStep(f []string) (s Step, err error) {
 	if len(f) != 6 || f[0] != "step" {
-		return s, fmt.Errorf("%q is no step", f)
+		return s, fmt.Errorf("invalid step %q", f)
 	}
 	s.Method = f[1]
 	if s.Stream, err = strconv.Atoi(f[2]); err != nil {

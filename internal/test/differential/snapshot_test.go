@@ -23,7 +23,7 @@ import (
 // Muster and etcd must each restore the complete cluster state from the other's snapshot.
 func TestASnapshotWithUsersAndLeasesGoesBothWays(t *testing.T) {
 	if opts.etcd == "" {
-		t.Skip("no etcd to change places with: make differential builds it")
+		t.Skip("no etcd to exchange snapshots with: make differential builds it")
 	}
 	etcd, ours, home := []string{opts.etcd}, musterCommand(t), scratch(t)
 	for _, way := range []struct {
@@ -85,10 +85,10 @@ func checkRestoredState(t *testing.T, m *member, want string) {
 	}
 	alice := logIn(t, m, "alice")
 	if _, err := alice.Put(t.Context(), "/app/k", "3"); err != nil {
-		t.Errorf("alice writes her key: %v", err)
+		t.Errorf("alice cannot write her key: %v", err)
 	}
 	if _, err := alice.Get(t.Context(), "theirs"); err == nil {
-		t.Error("alice reads another's key")
+		t.Error("alice can read another user's key")
 	}
 }
 

@@ -223,7 +223,7 @@ func (w *watchStream) settle(ctx context.Context) error {
 		case <-w.ended:
 			return fmt.Errorf("the stream has ended: %w", w.failed)
 		case <-ctx.Done():
-			return fmt.Errorf("watchers %v don't come to revision %d, only %d: %w", w.live, w.rev, w.progress, ctx.Err())
+			return fmt.Errorf("watchers %v did not reach revision %d, only %d: %w", w.live, w.rev, w.progress, ctx.Err())
 		}
 	}
 }

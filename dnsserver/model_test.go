@@ -110,14 +110,14 @@ func playNames(store *registrytest.Store) modeltest.Play {
 			switch s[0] % 14 {
 			case 0, 1:
 				l := listener{addr: fmt.Sprint("10.0.0.", s[2]>>1&7), host: fmt.Sprint("h", s[2]&1), tag: []string{"", "blue", "green", ""}[s[3]&3]}
-				h.Say("register %v: %v", ref, l)
+				h.Logf("register %v: %v", ref, l)
 				m.instances[ref] = l
 				key, value := registrytest.Registered(discovery.Instance{
 					ID: ref.ID, NS: ref.NS, Svc: ref.Svc, Node: l.host, Tags: strings.Fields(l.tag), Endpoints: []discovery.Endpoint{{Addr: l.addr, Port: 80}},
 				})
 				store.Write(map[string][]byte{key: value})
 			case 2, 3:
-				h.Say("deregister %v", ref)
+				h.Logf("deregister %v", ref)
 				delete(m.instances, ref)
 				delete(m.sick, ref)
 				store.Write(map[string][]byte{ref.InstanceKey(): nil, ref.HealthKey(): nil})
@@ -125,7 +125,7 @@ func playNames(store *registrytest.Store) modeltest.Play {
 				if _, exists := m.instances[ref]; !exists {
 					continue
 				}
-				h.Say("%v is sick: %v", ref, !m.sick[ref])
+				h.Logf("%v is sick: %v", ref, !m.sick[ref])
 				var value []byte
 				if m.sick[ref] = !m.sick[ref]; m.sick[ref] {
 					value = (&discovery.Health{Status: discovery.StatusCritical}).Encode()
@@ -138,7 +138,7 @@ func playNames(store *registrytest.Store) modeltest.Play {
 						alias = "" // conflicting aliases are covered by another test
 					}
 				}
-				h.Say("%v has the other name %q", service, alias)
+				h.Logf("%v has the other name %q", service, alias)
 				var value []byte
 				if delete(m.aliases, service); alias != "" {
 					m.aliases[service] = alias
@@ -147,13 +147,13 @@ func playNames(store *registrytest.Store) modeltest.Play {
 				store.Write(map[string][]byte{discovery.ServiceKey(ref.NS, ref.Svc): value})
 			case 6, 7:
 				addr := byte(s[1] & 7)
-				h.Say("ask who is at 10.0.0.%d", addr)
+				h.Logf("ask who is at 10.0.0.%d", addr)
 				if err := m.reverse(addr, r.ask(t, packed(t, fmt.Sprintf("%d.0.0.10.in-addr.arpa.", addr), dns.TypePTR))); err != nil {
 					return err
 				}
 			default:
 				name := queriedNames[int(s[1])%len(queriedNames)] + zone
-				h.Say("ask for %s", name)
+				h.Logf("ask for %s", name)
 				if err := m.check(name, r.ask(t, packed(t, name, dns.TypeA))); err != nil {
 					return err
 				}

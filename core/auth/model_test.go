@@ -267,7 +267,7 @@ func play(_ *testing.T, h *modeltest.History) error {
 	for s, more := h.Next(); more; s, more = h.Next() {
 		before, r := m.String(), new(pb.InternalRaftRequest)
 		want := m.step(s, r)
-		h.Say("%v: %v", r, want)
+		h.Logf("%v: %v", r, want)
 		next, err := state.Apply(r)
 		if !errors.Is(err, want) {
 			return fmt.Errorf("Apply returned %w", err)
@@ -288,7 +288,7 @@ func play(_ *testing.T, h *modeltest.History) error {
 			return fmt.Errorf("%v is restored as %v", next, again)
 		}
 		if state = next; s[0] >= 216 {
-			h.Say("restart")
+			h.Logf("restart")
 			state = again
 			for name, u := range m.users {
 				if u.added = 0; len(state.User(name).Password) == 0 {

@@ -251,7 +251,7 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 		how = "password " + password + " to log in"
 		var said string
 		said, err = m.post(ctx, http.MethodPost, "/v3/auth/authenticate", "", fmt.Sprintf(`{"name":%q,"password":%q}`, name, password))
-		h.Say("%s shows %s: %.80v", name, how, err)
+		h.Logf("%s shows %s: %.80v", name, how, err)
 		if (err == nil) != (known && m.on) {
 			return fmt.Errorf("authenticated: %v", err == nil)
 		}
@@ -261,7 +261,7 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 		}
 		return nil
 	}
-	h.Say("%s reads %s with %s: %.80v", name, key, how, err)
+	h.Logf("%s reads %s with %s: %.80v", name, key, how, err)
 	if want := !m.on || known && m.may(name, key); (err == nil) != want {
 		return fmt.Errorf("permitted: %v", want)
 	}
@@ -286,7 +286,7 @@ func (m *loginModel) watch(ctx context.Context, h *modeltest.History, p pass, ke
 	if err == nil {
 		r, err = w.Recv()
 	}
-	h.Say("%s watches %s: %s %v", p.name, key, r.GetCancelReason(), err)
+	h.Logf("%s watches %s: %s %v", p.name, key, r.GetCancelReason(), err)
 	if err != nil || r.Canceled == m.may(p.name, key) {
 		p.end()
 		return fmt.Errorf("permitted: %v", m.may(p.name, key))
@@ -301,7 +301,7 @@ func (m *loginModel) watch(ctx context.Context, h *modeltest.History, p pass, ke
 
 // write changes a key. Each of its watchers must receive the event or a permission error.
 func (m *loginModel) write(h *modeltest.History, key string) error {
-	h.Say("root writes %s", key)
+	h.Logf("root writes %s", key)
 	if _, err := pb.NewKVClient(m.plain).Put(m.root, &pb.PutRequest{Key: []byte(key)}); err != nil {
 		return err
 	}
@@ -385,10 +385,10 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 			next = ""
 		}
 		if there {
-			h.Say("%s has the new password %s", name, next)
+			h.Logf("%s has the new password %s", name, next)
 			_, err = c.UserChangePassword(m.root, &pb.AuthUserChangePasswordRequest{Name: name, Password: next})
 		} else {
-			h.Say("%s is added, password %q", name, next)
+			h.Logf("%s is added, password %q", name, next)
 			_, err = c.UserAdd(m.root, &pb.AuthUserAddRequest{Name: name, Password: next, Options: &authpb.UserAddOptions{NoPassword: next == ""}})
 		}
 		m.password[name] = next
@@ -398,7 +398,7 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 		if !there {
 			return nil
 		}
-		h.Say("%s is deleted", name)
+		h.Logf("%s is deleted", name)
 		_, err = c.UserDelete(m.root, &pb.AuthUserDeleteRequest{Name: name})
 		delete(m.password, name)
 		clear(m.has[name])
@@ -407,30 +407,30 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 			return nil
 		}
 		if m.has[name][role] && s[3]&1 == 0 {
-			h.Say("%s is no longer of %s", name, role)
+			h.Logf("%s is no longer of %s", name, role)
 			_, err = c.UserRevokeRole(m.root, &pb.AuthUserRevokeRoleRequest{Name: name, Role: role})
 			delete(m.has[name], role)
 		} else {
-			h.Say("%s is of %s", name, role)
+			h.Logf("%s is of %s", name, role)
 			_, err = c.UserGrantRole(m.root, &pb.AuthUserGrantRoleRequest{User: name, Role: role})
 			m.has[name][role] = true
 		}
 	case 5, 6:
 		if m.opens[role][key] && s[3]&1 == 0 {
-			h.Say("%s is closed to %s", key, role)
+			h.Logf("%s is closed to %s", key, role)
 			_, err = c.RoleRevokePermission(m.root, &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(key)})
 			delete(m.opens[role], key)
 		} else if s[3]&7 == 7 {
-			h.Say("%s may only write %s", role, key)
+			h.Logf("%s may only write %s", role, key)
 			_, err = c.RoleGrantPermission(m.root, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{Key: []byte(key), PermType: authpb.WRITE}})
 			delete(m.opens[role], key)
 		} else {
-			h.Say("%s is open to %s", key, role)
+			h.Logf("%s is open to %s", key, role)
 			_, err = c.RoleGrantPermission(m.root, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{Key: []byte(key), PermType: authpb.READ}})
 			m.opens[role][key] = true
 		}
 	case 7:
-		h.Say("users are off, and on again")
+		h.Logf("users are off, and on again")
 		if _, err = c.AuthDisable(m.root, &pb.AuthDisableRequest{}); err == nil {
 			m.on = false
 			if s[2]&1 != 0 {
@@ -487,7 +487,7 @@ func (m *loginModel) checkAllReads(ctx context.Context) error {
 
 // recreateRole deletes a role and adds one with the same name and permissions, which no user has.
 func (m *loginModel) recreateRole(h *modeltest.History, role string) error {
-	h.Say("role %s is deleted, and added again", role)
+	h.Logf("role %s is deleted, and added again", role)
 	c := pb.NewAuthClient(m.plain)
 	if _, err := c.RoleDelete(m.root, &pb.AuthRoleDeleteRequest{Role: role}); err != nil {
 		return err

@@ -160,7 +160,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 				continue
 			}
 			if s[3]%16 == 4 {
-				h.Say("at %v: another member leads", now)
+				h.Logf("at %v: another member leads", now)
 				l.Demote()
 				m.leading, m.leases = false, nil
 				if _, some := l.NextDeadline(); some || l.Term() != 0 {
@@ -168,7 +168,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 				}
 				break
 			}
-			h.Say("at %v: promote with an extension of %v", now, secs(id))
+			h.Logf("at %v: promote with an extension of %v", now, secs(id))
 			term++
 			l.Promote(now, term, tableOf(maps.Values(table)), secs(id))
 			m.leading, m.leases = true, map[int64]*modelLease{}
@@ -186,19 +186,19 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			if exists {
 				continue
 			}
-			h.Say("at %v: grant %d, %d s", now, id, arg)
+			h.Logf("at %v: grant %d, %d s", now, id, arg)
 			table[id] = lease.Lease{ID: id, TTL: arg}
 			l.Granted(id, arg, now)
 			if m.leading {
 				m.add(id, arg, now, secs(arg))
 			}
 		case revoke:
-			h.Say("at %v: revoke %d", now, id)
+			h.Logf("at %v: revoke %d", now, id)
 			delete(table, id)
 			delete(m.leases, id)
 			l.Revoked(id)
 			if s[3]%16 == 1 {
-				h.Say("at %v: grant and revoke enough leases to sweep the heaps", now)
+				h.Logf("at %v: grant and revoke enough leases to sweep the heaps", now)
 				for passing := range int64(80) {
 					l.Granted(100+passing, 21+passing%40, now)
 					l.Revoked(100 + passing)
@@ -206,26 +206,26 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			}
 		case renew:
 			ttl, err := l.Renew(id, now)
-			h.Say("at %v: renew %d: %d, %v", now, id, ttl, err)
+			h.Logf("at %v: renew %d: %d, %v", now, id, ttl, err)
 			if want := m.renew(id, now); !errors.Is(err, want) || err == nil && ttl != old.TTL {
 				return fmt.Errorf("want %d s, %w", old.TTL, want)
 			}
 		case expire:
 			limit := 1 + int(arg)%4
 			got := l.Expired(now, limit)
-			h.Say("at %v: up to %d that have expired: %d", now, limit, got)
+			h.Logf("at %v: up to %d that have expired: %d", now, limit, got)
 			if err := m.expired(got, now, limit); err != nil {
 				return err
 			}
 		case undo:
 			if s[3]%2 == 1 {
-				h.Say("at %v: the checkpoint of %d failed", now, id)
+				h.Logf("at %v: the checkpoint of %d failed", now, id)
 				if l.CheckpointDone(id); ours != nil {
 					ours.recording = false
 				}
 				break
 			}
-			h.Say("at %v: the expiry of %d failed", now, id)
+			h.Logf("at %v: the expiry of %d failed", now, id)
 			l.ExpiryDone(id)
 			if ours != nil {
 				ours.expiring = false
@@ -233,7 +233,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 		case note:
 			limit := 1 + int(arg)%4
 			got := l.Checkpoints(now, limit)
-			h.Say("at %v: up to %d checkpoints: %+v", now, limit, got)
+			h.Logf("at %v: up to %d checkpoints: %+v", now, limit, got)
 			if want := m.checkpoints(now, limit); !slices.Equal(got, want) {
 				return fmt.Errorf("want %+v", want)
 			}
@@ -244,7 +244,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			if s[3]%2 == 1 {
 				arg = 0
 			}
-			h.Say("at %v: checkpoint %d s for %d", now, arg, id)
+			h.Logf("at %v: checkpoint %d s for %d", now, arg, id)
 			old.Remaining = arg
 			table[id] = old
 			l.Checkpointed(id, arg)
@@ -258,7 +258,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			if old.Suspect = 0; s[0]%operations == suspect {
 				old.Suspect = 1 + int64(now/time.Second) + arg
 			}
-			h.Say("at %v: %d is suspect until %d s", now, id, old.Suspect)
+			h.Logf("at %v: %d is suspect until %d s", now, id, old.Suspect)
 			table[id] = old
 			l.Suspected(id, old.Suspect, now)
 			if ours == nil {
@@ -270,7 +270,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 				ours.deadline, ours.latest = now+secs(old.TTL), now+secs(old.TTL)
 			}
 		case abandon:
-			h.Say("at %v: abandon %d", now, id)
+			h.Logf("at %v: abandon %d", now, id)
 			l.Abandon(id, now)
 			if ours != nil && ours.suspect {
 				ours.deadline, ours.latest = min(ours.deadline, now), min(ours.latest, now)
@@ -309,7 +309,7 @@ func playBreaker(_ *testing.T, h *modeltest.History) error {
 		}
 		total := sum + int(s[3]%64) // excludes registrations that have already expired
 		trips := b.Trips(now, risk, total)
-		h.Say("at %v: %d of %d are at risk, on %d leases: trips %v", now, sum, total, len(risk), trips)
+		h.Logf("at %v: %d of %d are at risk, on %d leases: trips %v", now, sum, total, len(risk), trips)
 		if want := len(risk)+of >= 3 && sum+gone >= 5 && float64(sum+gone) > 0.3*float64(total+gone); trips != want {
 			return fmt.Errorf("want %v: %d registrations expired with %d leases in the last minute", want, gone, of)
 		}
@@ -371,7 +371,7 @@ func FuzzLessor(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h := modeltest.Of(b, 700)
 		if err := playLessor(t, h); err != nil {
-			t.Fatalf("%v\n%s", err, h.Said())
+			t.Fatalf("%v\n%s", err, h.Log())
 		}
 	})
 }

@@ -163,7 +163,7 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 		switch op := s[0] % 16; {
 		case op < 3 && l == nil:
 			l = &countdown{Lease: lease.Lease{ID: id, TTL: 2 + int64(s[3]%5)}, look: noteEvery, registered: op > 0}
-			h.Say("%v: granted %+v", m.now, *l)
+			h.Logf("%v: granted %+v", m.now, *l)
 			l.set(l.ttl())
 			m.leases[id] = l
 			if m.grant(id, l.TTL); l.registered {
@@ -172,22 +172,22 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 		case op < 6:
 			// The lease may expire at any moment.
 			peek := op < 3 || s[3] < 32 || l != nil && l.Suspect != 0 && (l.left <= oneTick || !l.registered)
-			h.Say("%v: member %d asks for %d, renewing it: %t", m.now, at, id, !peek)
+			h.Logf("%v: member %d asks for %d, renewing it: %t", m.now, at, id, !peek)
 			err = m.ask(at, id, peek)
 		case op == 6 && s[3] < 64:
-			h.Say("%v: %d is revoked", m.now, id)
+			h.Logf("%v: %d is revoked", m.now, id)
 			m.do(machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: id})
 			delete(m.leases, id)
 		case op == 6 && l != nil:
-			h.Say("%v: %d loses its registration", m.now, id)
+			h.Logf("%v: %d loses its registration", m.now, id)
 			m.do(machine.DeleteRange, &pb.DeleteRangeRequest{Key: key})
 			l.registered = false
 		case op == 7 && m.steps[at].Leader() != at:
-			h.Say("%v: member %d leads", m.now, at)
+			h.Logf("%v: member %d leads", m.now, at)
 			m.newLeader(at)
 		case op == 8:
 			gap := time.Duration(10+s[3]%4) * oneTick
-			h.Say("%v: all pause for %v", m.now, gap)
+			h.Logf("%v: all pause for %v", m.now, gap)
 			if m.now += gap - oneTick; gap > time.Second {
 				// the pause does not count, and renewals get an extra election timeout
 				gap = -time.Second

@@ -45,7 +45,7 @@ func (o *outages) toggle(h *modeltest.History, id uint64) {
 		return
 	}
 	o.away[id] = !o.away[id]
-	h.Say("%v: %d is away: %v", o.now, id, o.away[id])
+	h.Logf("%v: %d is away: %v", o.now, id, o.away[id])
 	for from := range o.size {
 		for to := range o.size {
 			o.cut[[2]uint64{from + 1, to + 1}] = o.away[from+1] || o.away[to+1]
@@ -57,7 +57,7 @@ func (o *outages) toggle(h *modeltest.History, id uint64) {
 func (o *outages) hang(h *modeltest.History, id uint64) {
 	switch {
 	case o.hung[id]:
-		h.Say("%v: the disk of %d goes on", o.now, id)
+		h.Logf("%v: the disk of %d goes on", o.now, id)
 		delete(o.hung, id)
 		tasks := o.queue[id]
 		delete(o.queue, id)
@@ -65,7 +65,7 @@ func (o *outages) hang(h *modeltest.History, id uint64) {
 			o.steps[id].Appended(t)
 		}
 	case o.mayFail(id):
-		h.Say("%v: the disk of %d hangs", o.now, id)
+		h.Logf("%v: the disk of %d hangs", o.now, id)
 		o.hung[id] = true
 	}
 	o.settle()
@@ -78,7 +78,7 @@ func (o *outages) pass(ticks byte) {
 }
 
 func (o *outages) write(h *modeltest.History, at uint64) {
-	h.Say("%v: a write on %d", o.now, at)
+	h.Logf("%v: a write on %d", o.now, at)
 	o.put(at, nil)
 	o.settle()
 }
@@ -124,7 +124,7 @@ func (o *outages) completed(id uint64) (over, good bool) {
 func (o *outages) serve(h *modeltest.History, s modeltest.Step) error {
 	well := o.healthy()
 	at, ask := well[int(s[2])%len(well)], asks[int(s[3])%len(asks)]
-	h.Say("%v: %s is asked of %d", o.now, ask.what, at)
+	h.Logf("%v: %s is asked of %d", o.now, ask.what, at)
 	id := ask.ask(o, at)
 	for range responseTicks {
 		o.settle()
@@ -164,7 +164,7 @@ func playOutages(t *testing.T, h *modeltest.History) error {
 				o.write(h, who)
 				continue
 			}
-			h.Say("%v: %d is to hand over to %d", o.now, o.leader(), who)
+			h.Logf("%v: %d is to hand over to %d", o.now, o.leader(), who)
 			o.steps[o.leader()].TransferLeader(who)
 		case 5:
 			o.pass(s[2] % 32)

@@ -52,7 +52,7 @@ func (o *host) key(prefix string, i int) []byte {
 
 func (f *fleet) register(rng *rand.Rand) {
 	o := &host{lease: int64(f.nextID()), registrations: 1 + rng.IntN(3), locks: rng.IntN(6) == 0, hasHealth: rng.IntN(2) == 0, state: hostAlive}
-	f.h.Say("%v: a host registers: %+v", f.now, *o)
+	f.h.Logf("%v: a host registers: %+v", f.now, *o)
 	f.grant(o.lease, int64(hostTTL/time.Second))
 	for i := range o.registrations {
 		f.do(machine.Put, &pb.PutRequest{Key: o.key("instance", i), Lease: o.lease})
@@ -149,11 +149,11 @@ func (f *fleet) recover(rng *rand.Rand) {
 	for _, o := range f.in(hostSuspect) {
 		switch rng.IntN(3) {
 		case 0:
-			f.h.Say("%v: %d is renewed again", f.now, o.lease)
+			f.h.Logf("%v: %d is renewed again", f.now, o.lease)
 			o.silent, o.state = false, hostAlive
 		case 1:
 			left := rng.IntN(o.registrations)
-			f.h.Say("%v: %d keeps %d registrations", f.now, o.lease, left)
+			f.h.Logf("%v: %d keeps %d registrations", f.now, o.lease, left)
 			f.do(machine.DeleteRange, &pb.DeleteRangeRequest{Key: o.key("health", 0)})
 			f.do(machine.DeleteRange, &pb.DeleteRangeRequest{Key: o.key("instance", left), RangeEnd: o.key("instance", o.registrations)})
 			if left == 0 {
@@ -167,7 +167,7 @@ func (f *fleet) recover(rng *rand.Rand) {
 // depose partitions member 1, so that its next proposals are lost, and later makes it the leader
 // again.
 func (f *fleet) depose() {
-	f.h.Say("%v: the leader is cut off", f.now)
+	f.h.Logf("%v: the leader is cut off", f.now)
 	f.lose = func(from uint64, e Envelope) bool { return from == 1 || e.To == 1 }
 	for f.steps[2].Leader() <= 1 {
 		f.pass(time.Second)
@@ -185,7 +185,7 @@ func (f *fleet) outage(rng *rand.Rand) error {
 	share := 1 + rng.IntN(3)
 	for _, o := range f.in(hostAlive) {
 		if o.silent = rng.IntN(5) < share; o.silent {
-			f.h.Say("%v: %d falls silent", f.now, o.lease)
+			f.h.Logf("%v: %d falls silent", f.now, o.lease)
 		}
 	}
 	if err := f.agreeAfter(hostTTL - time.Second); err != nil {

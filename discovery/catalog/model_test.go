@@ -62,18 +62,18 @@ func playCatalog(h *modeltest.History, odd []byte) error {
 		case op == 22 && s[2]&1 == 0:
 			m.wipe(h, []string{"/n1/", "/n1/b", "/health/", "/inst/"}[s[1]%4])
 		case op < 27 || s[3]&1 == 0: // keep listings rare, because they hide earlier errors
-			h.Say("the changes arrive")
+			h.Logf("the changes arrive")
 			err = m.publish(false, m.mirror.Commit)
 		case op < 30:
-			h.Say("the store is listed resync")
+			h.Logf("the store is listed resync")
 			err = m.publish(true, m.mirror.Commit)
 		case op == 30 && len(m.past) > 2:
-			h.Say("the changes arrive, and the store is restored")
+			h.Logf("the changes arrive, and the store is restored")
 			if err = m.publish(false, m.mirror.Commit); err == nil {
 				err = m.fork(h, 2)
 			}
 		case len(m.past) > 0:
-			h.Say("the catalog restarts from its file, and finds a store with another last change")
+			h.Logf("the catalog restarts from its file, and finds a store with another last change")
 			m.restart()
 			if err = m.publish(true, func(rev int64) { m.mirror.Remember(rev, time.Unix(7, 0)) }); err == nil {
 				err = m.fork(h, 1)
@@ -155,7 +155,7 @@ func (m *catalogModel) wipe(h *modeltest.History, part string) {
 }
 
 func (m *catalogModel) apply(h *modeltest.History, ev sdk.Event) {
-	h.Say("%d: %s = %s, lease %d", ev.KV.ModRevision, ev.KV.Key, ev.KV.Value, ev.KV.Lease)
+	h.Logf("%d: %s = %s, lease %d", ev.KV.ModRevision, ev.KV.Key, ev.KV.Value, ev.KV.Lease)
 	m.past, m.modelStore, m.unsent = append(m.past, m.modelStore), m.with(ev), append(m.unsent, ev)
 }
 
@@ -257,7 +257,7 @@ func FuzzChanges(f *testing.F) {
 	f.Fuzz(func(t *testing.T, script, value []byte) {
 		h := modeltest.Of(script, 300)
 		if err := playCatalog(h, value); err != nil {
-			t.Fatalf("%v\n%s", err, h.Said())
+			t.Fatalf("%v\n%s", err, h.Log())
 		}
 	})
 }

@@ -429,12 +429,12 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 		if s[3]>>3&7 == 0 {
 			r.state, in.State = "DRAINING", discovery.StateDraining
 		}
-		h.Say("register %s/%s %v in %s on %s %s with lease %d", service, id, r.tags, r.zone, r.node, r.state, r.lease+1)
+		h.Logf("register %s/%s %v in %s on %s %s with lease %d", service, id, r.tags, r.zone, r.node, r.state, r.lease+1)
 		m.all[service][id] = r
 		key, value := registrytest.Registered(in)
 		m.store.WriteLeased(r.lease+1, map[string][]byte{key: value})
 	case 3, 4:
-		h.Say("deregister %s/%s", service, id)
+		h.Logf("deregister %s/%s", service, id)
 		delete(m.all[service], id)
 		m.store.Write(map[string][]byte{ref.InstanceKey(): nil, ref.HealthKey(): nil, ref.OverrideKey(): nil})
 	case 5:
@@ -446,7 +446,7 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 		if r.health = ""; is != 0 {
 			r.health, value = is.String(), (&discovery.Health{Status: is}).Encode()
 		}
-		h.Say("%s/%s is %s", service, id, r.health)
+		h.Logf("%s/%s is %s", service, id, r.health)
 		m.all[service][id] = r
 		m.store.Write(map[string][]byte{ref.HealthKey(): value})
 	case 6:
@@ -454,12 +454,12 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 			return nil
 		}
 		r.decided = []string{"", "drain", "maintenance", ""}[s[2]&3]
-		h.Say("%s/%s: operator says %q", service, id, r.decided)
+		h.Logf("%s/%s: operator says %q", service, id, r.decided)
 		m.all[service][id] = r
 		m.store.Write(map[string][]byte{ref.OverrideKey(): override(r.decided)})
 	case 7:
 		host, decided := fmt.Sprint("h", s[1]&1), []string{"", "drain", "maintenance", ""}[s[2]&3]
-		h.Say("host %s: operator says %q", host, decided)
+		h.Logf("host %s: operator says %q", host, decided)
 		m.hosts[host] = decided
 		for _, all := range m.all {
 			for id, r := range all {
@@ -475,40 +475,40 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 			m.toggle(h, int64(s[1]&1))
 			return nil
 		}
-		h.Say("another key changes")
+		h.Logf("another key changes")
 		m.store.Write(map[string][]byte{"other": {s[1]}})
 	case 9:
 		if s[1]&3 == 0 {
-			h.Say("history is compacted")
+			h.Logf("history is compacted")
 			m.store.DropHistory()
 		}
 	case 10, 11:
 		etag := strconv.Quote(strconv.FormatInt(m.store.Rev()-int64(s[2]>>5), 10))
-		h.Say("ask for %v, known as of %s", w, etag)
+		h.Logf("ask for %v, known as of %s", w, etag)
 		if s[1]&2 != 0 {
-			h.Say("at a member that is behind")
+			h.Logf("at a member that is behind")
 			return m.query(t, m.other, w, etag, m.store.Rev())
 		}
 		return m.query(t, m.mux, w, etag, 0)
 	case 12:
 		tag := []string{"blue", "fast", "new"}[s[1]%3]
-		h.Say("list services, hosts and targets with tag %s", tag)
+		h.Logf("list services, hosts and targets with tag %s", tag)
 		return cmp.Or(m.summary(t, tag), m.restricted(t, ref))
 	default:
 		i := int(s[1]>>3) % len(m.readers)
 		f := m.readers[i]
 		switch {
 		case f == nil:
-			h.Say("%d follows %v", i, w)
+			h.Logf("%d follows %v", i, w)
 			f = &reader{wanted: w, has: map[string]string{}}
 			m.readers[i] = f
 		case f.end == nil:
-			h.Say("%d comes back with id %s", i, f.id)
+			h.Logf("%d comes back with id %s", i, f.id)
 		default:
-			h.Say("%d loses its connection", i)
+			h.Logf("%d loses its connection", i)
 			f.disconnect()
 			if s[3]&7 > 5 {
-				h.Say("and resumes at a member that is %d steps behind", s[2]%32)
+				h.Logf("and resumes at a member that is %d steps behind", s[2]%32)
 				return m.connectBehind(t, f, int(s[2]%32))
 			}
 			if s[3]&7 == 0 {
@@ -533,7 +533,7 @@ func (m *registryModel) toggle(h *modeltest.History, lease int64) {
 			}
 		}
 	}
-	h.Say("lease %d is suspect: %t", lease+1, is)
+	h.Logf("lease %d is suspect: %t", lease+1, is)
 	mark := map[bool][]byte{true: []byte("x")}[is]
 	m.store.Write(map[string][]byte{discovery.SuspectMark + strconv.FormatInt(lease+1, 16): mark})
 }

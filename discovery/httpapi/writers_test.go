@@ -86,7 +86,7 @@ func (m *writersModel) register(t *testing.T, h *modeltest.History, p *program, 
 		p = &program{has: map[string]bool{}, deleted: map[string]bool{}}
 		m.programs = append(m.programs, p)
 	}
-	h.Say("%d registers %s, %s", slices.Index(m.programs, p), id, health)
+	h.Logf("%d registers %s, %s", slices.Index(m.programs, p), id, health)
 	r.Lease = p.lease
 	body, err := json.Marshal(r)
 	if err != nil {
@@ -109,7 +109,7 @@ func (m *writersModel) register(t *testing.T, h *modeltest.History, p *program, 
 }
 
 func (m *writersModel) report(t *testing.T, h *modeltest.History, p *program, id, health string) error {
-	h.Say("%d reports %s, %s", slices.Index(m.programs, p), id, health)
+	h.Logf("%d reports %s, %s", slices.Index(m.programs, p), id, health)
 	body, err := json.Marshal(Report{Condition: Condition{Status: health}, Lease: p.lease})
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (m *writersModel) report(t *testing.T, h *modeltest.History, p *program, id
 
 // renew checks that a renewal reports the registrations that other programs removed or took over.
 func (m *writersModel) renew(t *testing.T, h *modeltest.History, p *program) error {
-	h.Say("%d renews", slices.Index(m.programs, p))
+	h.Logf("%d renews", slices.Index(m.programs, p))
 	var gone, taken []string
 	for _, id := range slices.Sorted(maps.Keys(p.has)) {
 		if s, there := m.all[id]; !there {
@@ -180,14 +180,14 @@ func (m *writersModel) step(t *testing.T, h *modeltest.History, s modeltest.Step
 		}
 		return m.report(t, h, p, id, health)
 	case 6:
-		h.Say("%d takes %s back", n, id)
+		h.Logf("%d takes %s back", n, id)
 		delete(p.has, id)
 		if m.all[id].of == p {
 			delete(m.all, id)
 		}
 		return m.send(t, http.StatusNoContent, http.MethodDelete, "/v1/services/web/instances/"+id+"?lease="+p.lease, "", nil)
 	case 7:
-		h.Say("an operator removes %s", id)
+		h.Logf("an operator removes %s", id)
 		if holder := m.all[id].of; holder != nil {
 			holder.deleted[id] = true
 		}
@@ -196,10 +196,10 @@ func (m *writersModel) step(t *testing.T, h *modeltest.History, s modeltest.Step
 	case 8:
 		m.endLease(p)
 		if s[1]&1 != 0 {
-			h.Say("%d leaves", n)
+			h.Logf("%d leaves", n)
 			return m.send(t, http.StatusNoContent, http.MethodDelete, "/v1/leases/"+p.lease, "", nil)
 		}
-		h.Say("lease %d is overdue", n)
+		h.Logf("lease %d is overdue", n)
 		lease, err := strconv.ParseInt(p.lease, 16, 64)
 		m.store.Expire(lease)
 		return err

@@ -45,7 +45,7 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 		limitMemory(a.budget, 0)
 	}
 	log.Info("agent is ready")
-	systemd.Tell(log, systemd.Ready)
+	systemd.Notify(log, systemd.Ready)
 	settled := time.After(settleTime)
 	for {
 		select {
@@ -58,7 +58,7 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 		case <-ctx.Done():
 			log.Info("stopping", "cause", context.Cause(ctx))
 			stop() // a second signal ends the process at once
-			systemd.Tell(log, systemd.Stopping)
+			systemd.Notify(log, systemd.Stopping)
 			return a.close()
 		}
 	}

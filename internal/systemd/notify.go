@@ -1,4 +1,4 @@
-// Package systemd implements the systemd service protocols: readiness notification ([Tell]), the
+// Package systemd implements the systemd service protocols: readiness notification ([Notify]), the
 // watchdog ([Watch]), and keeping listening sockets open across restarts ([Store]). Outside a unit
 // with Type=notify, notifications do nothing.
 package systemd
@@ -17,8 +17,8 @@ const (
 	Stopping = daemon.SdNotifyStopping
 )
 
-// Tell sends a state notification to systemd and logs any failure.
-func Tell(log *slog.Logger, state string) {
+// Notify sends a state notification to systemd and logs any failure.
+func Notify(log *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		log.Warn("cannot notify systemd; it may treat this process as hung", "state", state, "error", err)
 	}
@@ -39,7 +39,7 @@ func Watch(ctx context.Context, log *slog.Logger, alive func(context.Context) er
 	defer beat.Stop()
 	for {
 		if alive(ctx) == nil {
-			Tell(log, daemon.SdNotifyWatchdog)
+			Notify(log, daemon.SdNotifyWatchdog)
 		}
 		select {
 		case <-ctx.Done():

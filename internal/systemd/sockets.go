@@ -99,7 +99,7 @@ func (s *Store) release(name string) {
 	s.inherited[name].Close()
 	delete(s.inherited, name)
 	s.released = time.Now()
-	Tell(s.log, "FDSTOREREMOVE=1\nFDNAME="+name)
+	Notify(s.log, "FDSTOREREMOVE=1\nFDNAME="+name)
 }
 
 // listenUnix listens on a Unix socket, replacing a stale socket file.

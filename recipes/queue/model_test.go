@@ -115,7 +115,7 @@ func (m *model) put(s modeltest.Step) error {
 	if age >= 5*time.Minute && age < 5*time.Minute+35*time.Second {
 		return nil // the ID may or may not be remembered
 	}
-	m.h.Say("put %.3s: priority %d, delay %v, dedup ID %q", j.value, j.priority, msg.Delay, msg.DedupID)
+	m.h.Logf("put %.3s: priority %d, delay %v, dedup ID %q", j.value, j.priority, msg.Delay, msg.DedupID)
 	ids, err := m.queue.Put(m.t.Context(), msg)
 	switch {
 	case age < 5*time.Minute:
@@ -174,18 +174,18 @@ func (m *model) settle(s modeltest.Step) error {
 		m.wire.ClearFaults() // after a lost response it could not tell its ack from another's
 	}
 	if s[2]%5 == 0 {
-		m.h.Say("attempt %d at %.3s is extended", c.Attempt, c.Value)
+		m.h.Logf("attempt %d at %.3s is extended", c.Attempt, c.Value)
 		j.until = time.Now().Add(workTime)
 		return is("the extension", c.Extend(ctx, workTime), want)
 	}
 	m.claims = slices.Delete(m.claims, i, i+1)
 	if s[2]%5 < 3 {
-		m.h.Say("attempt %d at %.3s is acked", c.Attempt, c.Value)
+		m.h.Logf("attempt %d at %.3s is acked", c.Attempt, c.Value)
 		j.place = "gone"
 		return is("the ack", c.Ack(ctx), want)
 	}
 	delay := time.Duration(s[3]%2) * delayTime
-	m.h.Say("attempt %d at %.3s is nacked for %v", c.Attempt, c.Value, delay)
+	m.h.Logf("attempt %d at %.3s is nacked for %v", c.Attempt, c.Value, delay)
 	j.reason = "later"
 	j.schedule(delay)
 	return c.Nack(ctx, delay, "later")
@@ -194,7 +194,7 @@ func (m *model) settle(s modeltest.Step) error {
 // replace ends a worker and starts another in its place.
 func (m *model) replace(i int, dies bool) (err error) {
 	w := m.workers[i]
-	m.h.Say("worker %d is replaced; it died: %t", i, dies)
+	m.h.Logf("worker %d is replaced; it died: %t", i, dies)
 	if dies {
 		err = m.client.Revoke(m.t.Context(), w.session.Lease())
 		w.session.Orphan()
@@ -225,7 +225,7 @@ func (m *model) removeDead(replay, all bool) error {
 	if replay {
 		do, place = m.queue.Replay, "ready"
 	}
-	m.h.Say("the first %d dead letters become %s", len(dead), place)
+	m.h.Logf("the first %d dead letters become %s", len(dead), place)
 	for _, j := range dead {
 		j.place, j.attempts = place, 0
 	}
@@ -235,7 +235,7 @@ func (m *model) removeDead(replay, all bool) error {
 
 func (m *model) step(s modeltest.Step) error {
 	if fault := s[0] / 16; fault < 6 {
-		m.h.Say("the next write loses its %s", []string{"request", "answer"}[fault%2])
+		m.h.Logf("the next write loses its %s", []string{"request", "answer"}[fault%2])
 		m.wire.At(" (put|del) ", []recipetest.Fault{recipetest.LoseRequest, recipetest.LoseResponse}[fault%2])
 	}
 	i := int(s[1]) % len(m.workers)
@@ -249,14 +249,14 @@ func (m *model) step(s modeltest.Step) error {
 	case op < 11 && len(m.claims) > 0:
 		return m.settle(s)
 	case op < 14:
-		m.h.Say("worker %d tries to claim %d", i, s[2]%2+1)
+		m.h.Logf("worker %d tries to claim %d", i, s[2]%2+1)
 		return m.tryClaim(w, int(s[2]%2)+1)
 	case w.waiting != nil:
-		m.h.Say("worker %d stops waiting", i)
+		m.h.Logf("worker %d stops waiting", i)
 		w.giveUp()
 		w.waiting = nil
 	default:
-		m.h.Say("worker %d waits", i)
+		m.h.Logf("worker %d waits", i)
 		ctx, cancel := context.WithCancel(m.t.Context())
 		got := make(chan *queue.Item, 1)
 		w.waiting, w.giveUp = got, cancel
@@ -369,7 +369,7 @@ func playQueue(t *testing.T, h *modeltest.History) (err error) {
 		m := &model{t: t, h: h, client: member.Client(t), wire: wire, strict: first[0]%2 == 0, dedup: map[string]firstPut{}}
 		opts := []queue.Option{queue.WithMaxAttempts(maxAttempts), queue.WithMaxDepth(maxDepth), queue.WithWorkTime(workTime)}
 		if m.strict {
-			h.Say("the order is strict")
+			h.Logf("the order is strict")
 			opts = append(opts, queue.WithStrictOrder())
 		}
 		m.queue, m.seen = queue.New(wired, "jobs", opts...), queue.New(m.client, "jobs")

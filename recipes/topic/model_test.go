@@ -117,7 +117,7 @@ func (f *feed) publish(t *testing.T, h *modeltest.History, n int) error {
 	for range n {
 		values = append(values, fmt.Append(nil, int(f.last())+len(values)+1))
 	}
-	h.Say("publish %d to %s", f.last()+1, values[n-1])
+	h.Logf("publish %d to %s", f.last()+1, values[n-1])
 	seq, err := f.topic.Publish(t.Context(), values...)
 	if err != nil || seq != f.last()+int64(n) {
 		return fmt.Errorf("publish: %d, %w", seq, errors.Join(err, errors.New("it has another number")))
@@ -154,7 +154,7 @@ func (f *feed) join(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 			from, start = fmt.Sprintf("revision of %d", after+1), topic.FromRevision(f.revs[after])
 		}
 	}
-	h.Say("subscriber %d begins from %s", s[1]%4, from)
+	h.Logf("subscriber %d begins from %s", s[1]%4, from)
 	if old := f.all[s[1]%4]; old != nil {
 		old.end()
 	}
@@ -168,7 +168,7 @@ func (f *feed) step(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 	case op < 3:
 		return f.publish(t, h, int(s[1]%3)+1+int(s[2]/208)*kept)
 	case op == 3:
-		h.Say("the history is compacted")
+		h.Logf("the history is compacted")
 		rev, err := f.rev(t)
 		if err == nil {
 			err = f.client.Compact(t.Context(), rev)
@@ -185,14 +185,14 @@ func (f *feed) step(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 		if before := who.last - 1; before > 0 && f.revs[before-1] == f.saved.Revision {
 			f.saved.Seq = before
 		}
-		h.Say("%d is saved", f.saved.Seq)
+		h.Logf("%d is saved", f.saved.Seq)
 		return f.topic.Save(t.Context(), "c", f.saved)
 	case who.slow:
-		h.Say("subscriber %d goes on", s[1]%4)
+		h.Logf("subscriber %d goes on", s[1]%4)
 		who.slow = false
 		who.turn <- struct{}{}
 	default:
-		h.Say("subscriber %d is busy with the next message", s[1]%4)
+		h.Logf("subscriber %d is busy with the next message", s[1]%4)
 		who.slow = true
 		<-who.turn
 	}

@@ -172,11 +172,11 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 		if m.leases[on] == nil {
 			on = 0
 		}
-		h.Say("v3 puts %s=%s with lease %d", key, value, on)
+		h.Logf("v3 puts %s=%s with lease %d", key, value, on)
 		m.events = append(m.events, m.put("set", key, record{value: value, lease: on}, false))
 		_, err = v.kv.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: on})
 	case 2:
-		h.Say("v3 deletes what begins with %s", p)
+		h.Logf("v3 deletes what begins with %s", p)
 		m.remove("delete", slices.DeleteFunc(m.below("/"), func(k string) bool { return !strings.HasPrefix(k, p) })...)
 		_, err = v.kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte(p), RangeEnd: []byte(p[:len(p)-1] + string(p[len(p)-1]+1))})
 	case 3, 16:
@@ -184,14 +184,14 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 		if m.leases[id] != nil || !m.expiresAlone(ttl*time.Second) {
 			return nil
 		}
-		h.Say("v3 grants %d for %d s", id, ttl)
+		h.Logf("v3 grants %d for %d s", id, ttl)
 		m.grant(id, ttl*time.Second)
 		_, err = v.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: int64(ttl)})
 	case 17:
 		if m.leases[id] == nil {
 			return nil
 		}
-		h.Say("v3 revokes %d", id)
+		h.Logf("v3 revokes %d", id)
 		m.end(id)
 		_, err = v.lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
 	case 18, 19:
@@ -200,7 +200,7 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 		if id == 0 || !m.expiresAlone(m.leases[id].ttl) {
 			return nil
 		}
-		h.Say("v3 renews the lease of %s", key)
+		h.Logf("v3 renews the lease of %s", key)
 		m.leases[id].end = m.now.Add(m.leases[id].ttl)
 		got, err := v.kv.Range(ctx, &pb.RangeRequest{Key: []byte(key)})
 		if err == nil && len(got.Kvs) == 1 {
@@ -213,7 +213,7 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 		return v.lookBack(ctx, h, p, s[2]%2 == 0, max(1, m.rev-int64(s[3]%20)))
 	default:
 		d := time.Duration(s[3]%120) * 100 * time.Millisecond
-		h.Say("%v pass", d)
+		h.Logf("%v pass", d)
 		time.Sleep(d)
 		m.advance(time.Now())
 	}
@@ -257,7 +257,7 @@ func (v *versions) doV2(ctx context.Context, h *modeltest.History, s modeltest.S
 	before := m.rev
 	m.do(w)
 	e, refused, err := v.ask(ctx, w.method, asked+"?"+form.Encode())
-	h.Say("v2 %s %s?%s: %s%s", w.method, asked, form.Encode(), e.Action, refused.Message)
+	h.Logf("v2 %s %s?%s: %s%s", w.method, asked, form.Encode(), e.Action, refused.Message)
 	switch {
 	case err != nil:
 		return err
@@ -289,7 +289,7 @@ func (v *versions) lookBack(ctx context.Context, h *modeltest.History, p string,
 		return nil
 	}
 	e, refused, err := v.ask(ctx, http.MethodGet, fmt.Sprintf("%s?wait=true&recursive=%v&waitIndex=%d", p, recursive, from))
-	h.Say("v2 asks what happened to %s since %d: %+v", p, from, toModelEvent(e))
+	h.Logf("v2 asks what happened to %s since %d: %+v", p, from, toModelEvent(e))
 	if want := v.model.events[i]; err == nil && toModelEvent(e) != want {
 		return fmt.Errorf("%+v, want %+v", refused, want)
 	}
@@ -419,7 +419,7 @@ func FuzzRequestsOfBothVersions(f *testing.F) {
 	f.Fuzz(func(t *testing.T, script []byte) {
 		h := modeltest.Of(script, 200)
 		if err := playInBubble(t, h); err != nil {
-			t.Fatalf("%v\n%s", err, h.Said())
+			t.Fatalf("%v\n%s", err, h.Log())
 		}
 	})
 }

@@ -29,7 +29,7 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 	const added = 77
 	first, _ := h.Next()
 	voters := 1 + int(first[0])%5
-	h.Say("%d voters and a learner", voters)
+	h.Logf("%d voters and a learner", voters)
 	members := []membership.Member{{ID: added, IsLearner: first[1]%2 == 0}}
 	claims, remembers := map[string]*Claims{}, map[string]vfs.FS{}
 	for i := range voters + 1 {
@@ -72,7 +72,7 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 		lagging := infos[0] // one member responds at two URLs, first with an older list
 		lagging.Index, lagging.Members = 5, members[:2]
 		err := claim(t.Context(), cfg, append([]Info{lagging}, infos...), added)
-		h.Say("host %d reaches %v: %v", s[0]%2, reached, err)
+		h.Logf("host %d reaches %v: %v", s[0]%2, reached, err)
 		if !errors.Is(err, want) {
 			return fmt.Errorf("want %s", fmt.Sprint(want))
 		}

@@ -108,8 +108,8 @@ func (o *options) run(ctx context.Context) error {
 	}
 	defer client.Close()
 	log := o.shared.Logger
-	systemd.Tell(log, systemd.Ready)
-	defer systemd.Tell(log, systemd.Stopping)
+	systemd.Notify(log, systemd.Ready)
+	defer systemd.Notify(log, systemd.Stopping)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

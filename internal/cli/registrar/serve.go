@@ -50,7 +50,7 @@ func serve(ctx context.Context, s service) error {
 	}
 	defer func() { _ = closeAgent() }() // only the command determines the exit code
 	if cmd == nil {                     // a wrapped command reports its own readiness
-		systemd.Tell(s.logger, systemd.Ready)
+		systemd.Notify(s.logger, systemd.Ready)
 	}
 
 	l := shutdown{reg: reg, cmd: cmd, signals: signals, logger: s.logger, timeout: s.cfg.Drain.Timeout}
@@ -115,7 +115,7 @@ type shutdown struct {
 func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
 	l.logger.Info("draining", "signal", sig.String())
 	if l.cmd == nil {
-		systemd.Tell(l.logger, systemd.Stopping)
+		systemd.Notify(l.logger, systemd.Stopping)
 	}
 	dctx, hurry := context.WithCancel(ctx)
 	defer hurry()

@@ -210,7 +210,7 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 	for serving := true; serving; {
 		select {
 		case <-ready:
-			systemd.Tell(cfg.Logger, systemd.Ready)
+			systemd.Notify(cfg.Logger, systemd.Ready)
 			p.Announce(cfg.Logger, r.s.HTTPURLs())
 			ready = nil
 			load.Start()
@@ -225,7 +225,7 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 				failure = nil
 			}
 		}
-		systemd.Tell(cfg.Logger, systemd.Stopping)
+		systemd.Notify(cfg.Logger, systemd.Stopping)
 		serving = false
 	}
 	go func() {

@@ -50,12 +50,12 @@ func (h *History) Next() (s Step, ok bool) {
 }
 
 // Logf records a short description of a step. The log is printed if the history fails.
-func (h *History) Say(format string, args ...any) {
+func (h *History) Logf(format string, args ...any) {
 	h.lines = append(h.lines, fmt.Sprintf(format, args...))
 }
 
 // Log returns the recorded descriptions, one per line.
-func (h *History) Said() string { return strings.Join(h.lines, "\n") }
+func (h *History) Log() string { return strings.Join(h.lines, "\n") }
 
 // A Play function runs one history against a new implementation and a new model.
 type Play func(t *testing.T, h *History) error
@@ -137,7 +137,7 @@ func runWithLog(t *testing.T, play Play, steps []Step) (log string, err error) {
 	t.Helper()
 	h := &History{remaining: steps}
 	err = play(t, h)
-	return h.Said(), err
+	return h.Log(), err
 }
 
 // shrinkTimeout limits the time spent shrinking a failing history.

@@ -10,7 +10,7 @@ func TestAFailingHistoryIsShrunkToWhatItTakes(t *testing.T) {
 	play := func(_ *testing.T, h *History) error {
 		odd := 0
 		for s, ok := h.Next(); ok; s, ok = h.Next() {
-			h.Say("%d", s[0]%2)
+			h.Logf("%d", s[0]%2)
 			if odd += int(s[0] % 2); odd == 2 {
 				return errors.New("two")
 			}

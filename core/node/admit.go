@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// Admit adds a self-joining member to the cluster, or records the claim of a member that an
-// operator added. It is idempotent, and a joiner may call it on several members at once.
+// Admit adds a self-joining member to the cluster. If an operator has already added the member,
+// Admit records which host claims its ID. It is idempotent, and a joiner may call it on several
+// members at once.
 func (p *peerHandler) Admit(ctx context.Context, urls []string, request []byte) []byte {
 	n := (*Node)(p)
 	var a join.Request
@@ -54,7 +55,8 @@ func (n *Node) admit(ctx context.Context, urls []string, a join.Request) error {
 		if done || err != nil {
 			return err
 		}
-		// This check must follow the decision; see join.NextChange.
+		// The URLs must be verified after the change is chosen, or a live member could be removed;
+		// see join.NextChange.
 		if err := join.VerifyURLs(ctx, n.cfg.Ask, urls, a.Visitor); err != nil {
 			return err
 		}

@@ -26,8 +26,8 @@ type Hub interface {
 type Applier struct {
 	Machine *machine.Machine
 	Hub     Hub
-	// Self and FirstID identify the commands proposed by this process. Only those have waiters, so
-	// only their responses are built.
+	// Self and FirstID identify the commands proposed by this process. Only those commands have
+	// waiting callers, so results are built only for them.
 	Self, FirstID uint64
 	// Publish makes a view visible to readers, before the hub and the waiters are notified.
 	Publish func(*machine.View)
@@ -37,7 +37,7 @@ type Applier struct {
 	Journal *journal.Journal
 
 	rev     int64             // last revision recorded in the journal
-	conf    *raftpb.ConfState // as of the last entry applied
+	conf    *raftpb.ConfState // configuration as of the last applied entry
 	results []machine.Result
 }
 
@@ -101,7 +101,7 @@ func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error)
 // applyCommands applies the commands of one entry and returns the number of transactions.
 func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _ error) {
 	if len(data) == 0 {
-		return 0, nil // a new leader's first entry
+		return 0, nil // a new leader's first entry is empty
 	}
 	for c, err := range machine.Commands(data) {
 		if err != nil {
@@ -128,8 +128,9 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 	return txns, nil
 }
 
-// divergenceError adds the member's name and the commands that replace it to err. A diverged member
-// cannot repair itself: it must not rejoin under the same ID after losing acknowledged entries.
+// divergenceError extends err with the member's name and instructions for replacing the member. A
+// diverged member cannot repair itself: it must not rejoin under the same ID after losing
+// acknowledged entries.
 func (a *Applier) divergenceError(err error) error {
 	members := a.Machine.Members()
 	name := ""

@@ -16,9 +16,9 @@ type applyGate struct {
 	waiting []*replica.ApplyTask // the first task contains a membership change
 }
 
-// apply schedules t, delaying a membership change until its commit index is durable. Otherwise the
-// remaining member of two could forget the other's removal in a crash, and wait for its vote
-// forever.
+// apply schedules t. If t contains a membership change, it is delayed until its commit index is
+// durable. Without the delay, the remaining member of a two-member cluster could forget a removal
+// in a crash, and then wait forever for the removed member's vote.
 func (g *applyGate) apply(t *replica.ApplyTask) {
 	change := hasChange(t)
 	if simbug.On(simbug.ForgetCommit) {
@@ -45,10 +45,10 @@ func (g *applyGate) applyDurable() {
 	g.waiting = slices.Delete(waited, 0, n)
 }
 
-// hideRemoval lowers the commit index in m so that a member does not learn of its removal, and
-// stop, until the commit is durable here. Removals are also hidden from learners: a learner would
-// reject the removed member but, unlike a voter, cannot help to elect a member that lost the
-// commit.
+// hideRemoval lowers the commit index in m so that the recipient does not learn of its own removal,
+// and stop, before the commit is durable on this member. Removals are also hidden from learners. A
+// learner that knew of the removal would reject the removed member, but it has no vote to give to a
+// member that lost the commit in a crash.
 func (g *applyGate) hideRemoval(m *raftpb.Message) {
 	if len(g.waiting) == 0 || m.Commit == nil {
 		return

@@ -26,7 +26,8 @@ type base struct {
 	role   raft.StateType
 	// established is true if this member is the leader and has applied the first entry of its term.
 	established bool
-	// heldBack is true if this leader has stopped waiting for the feature level; see awaitsHistory.
+	// heldBack is true if this leader has stopped waiting for other members to support history IDs;
+	// see awaitsHistory.
 	heldBack bool
 }
 
@@ -70,7 +71,7 @@ type Effects struct {
 	Append    []*replica.AppendTask
 	Apply     []*replica.ApplyTask
 	Send      []Envelope
-	Snapshots []*raftpb.Message // announce and stream a checkpoint to m.To
+	Snapshots []*raftpb.Message // MsgSnap messages whose checkpoint must be sent
 	Done      []Completion
 }
 

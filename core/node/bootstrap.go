@@ -7,23 +7,25 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// IsNewLoneCluster reports whether this member has bootstrapped a single-member cluster that it has
-// not yet led. It may campaign after bootstrap.GracePeriod, unless HandleForeignPeer returned an
-// error.
+// IsNewLoneCluster reports whether this member has bootstrapped a single-member cluster and has not
+// yet been its leader. Such a member may campaign after bootstrap.GracePeriod, unless
+// HandleForeignPeer returned an error.
 func (m *Member) IsNewLoneCluster() bool { return m.guard != nil && m.guard.New }
 
-// Bootstrapping reports whether this member was opened as an initial member that had never received
-// a log entry, however often it had been started. It is false for a member that joins, and for one
-// with restored or converted data.
+// Bootstrapping reports whether this member is an initial member of its cluster and had received no
+// log entry when it was opened. Restarts do not affect the result. It is false for a joining member
+// and for a member with restored or imported data.
 func (m *Member) Bootstrapping() bool { return m.bootstrapping }
 
-// HandleForeignPeer handles a connection attempt by a member of another cluster, located at urls,
-// that expects this member's ID here. If it returns an error, this member must stop.
+// HandleForeignPeer handles a connection attempt by a member of another cluster that dialed this
+// member's ID. urls are the dialer's peer URLs. If HandleForeignPeer returns an error, this member
+// must stop.
 func (m *Member) HandleForeignPeer(ctx context.Context, urls []string) error {
 	return m.guard.CheckForeignPeer(ctx, m.ID, m.ClusterID, urls)
 }
 
-// awaitPeers waits until a lone member may campaign. It returns false if the node stops first.
+// awaitPeers delays the first election of a new single-member cluster, so that any former peers can
+// connect first. It returns false if the node stops during the wait.
 func (n *Node) awaitPeers() bool {
 	if !n.IsNewLoneCluster() {
 		return true

@@ -20,7 +20,7 @@ const minCheckpointLog = 256 << 20
 // smallData is the state size below which checkpoints are cheap enough to take at any frequency.
 const smallData = 16 << 20
 
-// A failed checkpoint is retried with exponential backoff, because planning one walks the whole
+// A failed checkpoint is retried with exponential backoff, because each attempt scans the whole
 // state and a full disk tends to stay full.
 const (
 	minCheckpointBackoff = time.Second

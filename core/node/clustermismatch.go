@@ -10,11 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// A member's flags may refer to a different cluster than its data; see identity.go. That cluster
-// may start later, so the member keeps probing. It reports a mismatch for as long as it runs,
-// because each cluster looks healthy on its own.
+// A member's flags may refer to a different cluster than its data; see identity.go. The other
+// cluster may start later, so the member keeps probing the URLs in its flags. The member reports a
+// mismatch until it exits, because each of the two clusters looks healthy in isolation.
 
-// TwoClusters is the prefix of the status error of a member whose flags refer to another cluster.
+// TwoClusters is the prefix of the status error that a member reports when its flags refer to
+// another cluster.
 const TwoClusters = "two clusters: "
 
 // clusterMismatch tracks the URLs in a member's flags that belong to no member of its cluster.
@@ -23,7 +24,8 @@ type clusterMismatch struct {
 	message    atomic.Pointer[string]
 }
 
-// record handles the response of the member at one of the URLs.
+// record handles a response from one of the unanswered URLs, and reports a mismatch if the
+// responder belongs to another cluster.
 func (s *clusterMismatch) record(cfg *Config, clusterID uint64, info *join.Info) {
 	s.unanswered = slices.DeleteFunc(s.unanswered, func(u string) bool { return u == info.At })
 	if info.ClusterID == clusterID {

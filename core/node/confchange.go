@@ -31,8 +31,9 @@ var (
 // learnerReadyPercent is how much of the leader's log a learner must have to be promoted.
 const learnerReadyPercent = 90
 
-// changes handles membership changes on the leader. raft allows one at a time and silently turns a
-// second into an empty entry, so a second is rejected here.
+// changes handles membership changes on the leader. raft allows one change at a time and silently
+// turns a second one into an empty entry, so concurrent changes are rejected before they reach
+// raft.
 type changes struct {
 	*base
 	contacts  *contacts
@@ -40,7 +41,7 @@ type changes struct {
 	transfer  *leaderTransfer
 
 	pending    bool   // a change was proposed here and is not yet applied
-	member, id uint64 // identify the pending change's command
+	member, id uint64 // proposer and command ID of the pending change
 	index      uint64 // log index of the pending change, or 0 until appended
 	// waiting is a request deferred until the leader has applied the entries that were committed
 	// when it arrived, including those of earlier terms. The safety checks must not use a stale
@@ -53,7 +54,8 @@ type changes struct {
 	restored    uint64 // index of the last snapshot that raft accepted
 }
 
-// A changeRequest is a membership change from another member, or a local one if from is 0.
+// A changeRequest is a request to change the membership. from is the requesting member, or 0 for a
+// local caller.
 type changeRequest struct {
 	from    uint64
 	seq     uint64 // identifies the request in a rejection
@@ -65,8 +67,9 @@ type changeRequest struct {
 }
 
 // ChangeMembers requests a membership change. context is encoded by machine.ConfChangeContext, and
-// id is its command ID. The outcome is the machine's result for id, or a Completion if the change
-// is rejected before the deadline. Like any proposal, it is sent to the leader at most once.
+// id is its command ID. The outcome is delivered as the machine's result for id, or as a Completion
+// if the change is rejected before the deadline. Like any proposal, the change is sent to the
+// leader at most once.
 func (s *Stepper) ChangeMembers(id uint64, deadline time.Duration, context []byte) {
 	s.changes.request(id, deadline, context)
 }
@@ -139,8 +142,8 @@ func (ch *changes) tryPropose(r changeRequest) error {
 	if r.from != 0 && c.Member != r.from {
 		return fmt.Errorf("%w: the change was created by another member", errBadMessage)
 	}
-	// A committed change no longer blocks the next one. Followers can commit and apply it, and
-	// request the next change, while this member's disk is slow.
+	// Only an uncommitted change blocks the next one. If this member's disk is slow, followers can
+	// apply a committed change and request another before this member has applied the first.
 	committed := ch.r.Committed()
 	busy := ch.pending && (ch.index == 0 || ch.index > committed) || ch.waiting != nil
 	if simbug.On(simbug.SecondChange) {
@@ -186,8 +189,9 @@ func (ch *changes) tryPropose(r changeRequest) error {
 	return nil
 }
 
-// canChange reports whether the leader has applied index after, the previous change and all entries
-// of earlier terms. Until then raft would turn a change into an empty entry.
+// canChange reports whether a change may be proposed. The leader must have applied the previous
+// change, all entries of earlier terms, and all entries up to the given index. Until then raft
+// would turn a change into an empty entry.
 func (ch *changes) canChange(after uint64) bool {
 	if simbug.On(simbug.SecondChange) {
 		return true
@@ -206,8 +210,8 @@ func (ch *changes) resume() {
 	}
 }
 
-// demote forgets the pending change and rejects the deferred one. A change in the log may still be
-// applied; the requesting member learns that from its own log.
+// demote forgets the pending change and rejects the deferred request. A change that is already in
+// the log may still be applied, which the requesting member will see in its own log.
 func (ch *changes) demote() {
 	if ch.waiting != nil {
 		ch.reject(*ch.waiting, ErrNoLeader)
@@ -289,7 +293,7 @@ func (ch *changes) checkChange(c membership.Change, lax bool) error {
 		if c.Op == membership.AddVoter && !set.ReadyToAdd() {
 			return ErrNotEnoughStarted
 		}
-		// The new member counts as down.
+		// The voters must keep a quorum even if the new member never starts.
 		if voters > 1 && connected < (voters+1)/2+1 {
 			return ErrUnhealthy
 		}

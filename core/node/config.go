@@ -33,21 +33,22 @@ type Config struct {
 	// on the first start only. Token distinguishes clusters with the same URLs.
 	InitialCluster map[string][]string
 	Token          string
-	// Join makes the first start join the running cluster in InitialCluster, to which this member
-	// must have been added, instead of bootstrapping a new one.
+	// Join makes a member without data join the running cluster in InitialCluster instead of
+	// bootstrapping a new one. The member must already have been added to that cluster.
 	Join bool
-	// JoinPeers lists peer URLs, possibly including this member's. On its first start the member
-	// finds the cluster there and asks to be added, or bootstraps it unless Join is set.
-	// InitialCluster then lists only this member. See core/node/join.
+	// JoinPeers lists peer URLs, which may include this member's own. On its first start the member
+	// looks for a cluster at these URLs and requests to be added. If there is no cluster and Join
+	// is false, the member may bootstrap one. With JoinPeers, InitialCluster lists only this
+	// member. See core/node/join.
 	JoinPeers []string
-	// Admits lets other members add themselves through JoinPeers. The peer port must then require
-	// authentication, by certificate or by one of Tokens.
+	// Admits makes this member accept join requests from members that use JoinPeers. The peer port
+	// must then require authentication, by certificate or by one of Tokens.
 	Admits bool
 	Tokens transport.Tokens
 	// Introduce sends a join request. The default is transport.RequestJoin with this member's URLs.
 	Introduce func(ctx context.Context, peerURL string, request []byte) ([]byte, error)
-	// Visitor identifies this member until it has joined; the default is random. SeekOnce limits
-	// the search for the cluster to one attempt.
+	// Visitor is a temporary name that identifies this member until it has joined; the default is
+	// random. SeekOnce limits the search for the cluster to one attempt.
 	Visitor  string
 	SeekOnce bool
 	// WaitsFor is called with the reason that startup is blocked, whenever the reason changes.
@@ -57,14 +58,15 @@ type Config struct {
 	ClientURLs []string // advertised; published to the cluster
 
 	PeerListeners []net.Listener
-	// Dial connects to a peer URL, and Vouch rejects a peer whose certificate is not valid for its
-	// URLs; see transport.Config. By default TLS is not used.
+	// Dial connects to a peer URL. Vouch rejects a peer whose certificate is not valid for its
+	// URLs. See transport.Config for both. By default TLS is not used.
 	Dial  func(ctx context.Context, peerURL string) (net.Conn, error)
 	Vouch func(conn net.Conn, urls []string) error
 
 	Tick          time.Duration // heartbeat interval, default 100 ms
 	ElectionTicks int           // default 10
-	// Ticker generates raft ticks; client activity wakes it from idling. A nil one never idles.
+	// Ticker generates raft ticks. Client activity wakes it when it is idle. A nil Ticker never
+	// idles.
 	Ticker *idleticker.Ticker
 
 	Machine machine.Config
@@ -84,7 +86,8 @@ type Config struct {
 	// CheckpointBytes is the log growth that triggers a checkpoint. The default is the larger of
 	// 256 MiB and a quarter of the data size.
 	CheckpointBytes int64
-	// CheckpointEntries, if not 0, also triggers a checkpoint by entry count while data is small.
+	// CheckpointEntries, if not 0, is the number of log entries that triggers a checkpoint. It
+	// applies only while the data is smaller than 16 MiB.
 	CheckpointEntries uint64
 	// PaceBytes limits the write rate of a checkpoint, in bytes per second (default 64 MiB/s).
 	PaceBytes int64
@@ -107,9 +110,11 @@ type Config struct {
 	// ConnectedSince is passed to StepperConfig.ConnectedSince. Open sets it.
 	ConnectedSince func(id uint64) (time.Duration, bool)
 
-	// Journal, if not nil, records the origin of each revision and the absences of members.
+	// Journal, if not nil, records the origin of each revision and the periods in which members
+	// were unresponsive.
 	Journal *journal.Journal
-	// Answer replies to other members' Node.Query. Nil: queries are refused.
+	// Answer handles requests that other members send with Node.Query. If it is nil, such requests
+	// are rejected.
 	Answer func(question []byte) []byte
 }
 

@@ -42,9 +42,10 @@ func (c *contacts) recordMessage(from uint64) {
 }
 
 // inContact reports whether a message from the member arrived within an election timeout. An open
-// connection is not enough, because it outlives a stalled process. A new leader relies on
-// connections at first, since followers do not exchange messages. After a local pause no peer
-// counts, because queued messages may come from members that have since died.
+// connection is not enough, because a stalled process keeps its connections. A new leader does rely
+// on connections at first, since followers do not exchange messages with each other. Right after
+// this process was paused, inContact is false for all peers, because queued messages may come from
+// members that have since died.
 func (c *contacts) inContact(id uint64) bool {
 	if id == c.cfg.ID {
 		return true
@@ -98,8 +99,8 @@ func (c *contacts) votersInContact(set *membership.Set) (n int) {
 	return n
 }
 
-// neverHeard reports whether a member has sent nothing since this member became leader, despite
-// having had an election timeout to do so.
+// neverHeard reports whether this member has been the leader for an election timeout without
+// receiving any message from member id.
 func (c *contacts) neverHeard(id uint64) bool {
 	at, ok := c.lastHeard[id]
 	return (!ok || at < c.leaderSince) && !c.justResumed && c.now-max(c.leaderSince, c.resumedAt) > c.cfg.ElectionTimeout

@@ -7,7 +7,7 @@ type Counters struct {
 	Puts, Deletes, Txns uint64 // keys put, keys deleted, transactions applied
 
 	LeasesGranted, LeasesRevoked uint64 // applied locally; revocations include expiries
-	LeasesRenewed, LeasesExpired uint64 // by this member as leader
+	LeasesRenewed, LeasesExpired uint64 // counted only while this member leads
 
 	FailedReads    uint64 // read batches that no leader confirmed
 	LateHeartbeats uint64 // heartbeats sent at least one interval late

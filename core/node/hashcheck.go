@@ -12,11 +12,11 @@ import (
 
 // hashChecker determines which members have diverged when their state hashes differ.
 //
-// Once a second the leader proposes its hash, and each member compares it with its own
+// Once a second the leader proposes its hash, and each member compares that hash with its own
 // (machine.HashCheck). A member with a different hash reports it to the leader, which collects the
-// hashes of all members and proposes a verdict. The hash held by a majority of the voters is
-// correct, and members with any other hash stop, even the leader. A verdict therefore never costs
-// the quorum.
+// hashes of all members and proposes a verdict. The hash of a majority of the voters is considered
+// correct. Members with any other hash stop, even the leader. A verdict therefore never causes a
+// loss of quorum.
 //
 // If no hash has a majority, the correct state is unknown, and an undecided verdict raises the
 // CORRUPT alarm. The alarm lasts until a check finds a majority, because another voter came up or
@@ -28,19 +28,20 @@ type hashChecker struct {
 
 	checked []machine.Checked // this member's hashes at recent checks
 	differs bool              // the last check differed from the leader's hash
-	// when to repeat the report, in case it was lost and no write triggers another check
+	// nextReport is when to report a mismatch again, in case the report was lost and no write
+	// triggers another check.
 	nextReport time.Duration
 
 	// The remaining fields are used on the leader.
 	checkedAt  uint64 // applied index of the last hash check
 	index      uint64 // index whose hashes are being collected, or 0
 	began      time.Duration
-	hashes     map[uint64]uint64 // by member
+	hashes     map[uint64]uint64 // reported hashes, by member ID
 	hasVerdict bool              // a verdict has been proposed for index
 	diverged   []uint64          // members named by the verdicts for index
 
 	verdictIndex   uint64   // index of the last verdict
-	verdictMembers []uint64 // members named in it, which may report again before applying it
+	verdictMembers []uint64 // members named in the last verdict; their late reports are ignored
 }
 
 // disputeTimeout is how long the leader waits for the members' hashes.
@@ -57,7 +58,7 @@ func (d *hashChecker) ownHash(index uint64) (uint64, bool) {
 	return 0, false
 }
 
-// forgetChecks drops the hashes of a state that a checkpoint has replaced.
+// forgetChecks drops the recorded hashes. It is called when a checkpoint replaces the state.
 func (d *hashChecker) forgetChecks() { d.checked, d.differs = nil, false }
 
 // proposeHashCheck proposes a hash check if entries were applied since the last one.
@@ -81,15 +82,17 @@ func (d *hashChecker) noteChecked(found []machine.Checked) {
 			d.nextReport = d.now + d.cfg.CheckEvery
 		}
 		d.differs = c.Differs
-		// During a dispute, the leader's own hash may lead to a verdict that clears the alarm.
+		// While the CORRUPT alarm is raised, the leader also reports a matching hash, because that
+		// may lead to a verdict that clears the alarm.
 		if c.Differs || d.established && d.cfg.View().Disputed {
 			d.reportHash(c.Index)
 		}
 	}
 }
 
-// repeatReports resends this member's mismatches until a verdict or a matching check. It reports
-// every mismatched index, because the leader may not have applied the latest ones.
+// repeatReports resends this member's mismatched hashes until a verdict is applied or a check
+// matches. It reports every mismatched index, because the leader may not have applied the latest
+// ones.
 func (d *hashChecker) repeatReports() {
 	if !d.differs || d.now < d.nextReport || d.cfg.View().Disputed {
 		return
@@ -102,8 +105,8 @@ func (d *hashChecker) repeatReports() {
 	}
 }
 
-// reportHash reports this member's hash at index to the leader. That may be this member, if an
-// earlier leader proposed the check.
+// reportHash reports this member's hash at index to the leader. The leader may be this member
+// itself, if an earlier leader proposed the check.
 func (d *hashChecker) reportHash(index uint64) {
 	if h, ok := d.ownHash(index); ok && d.established {
 		d.recordHash(d.cfg.ID, index, h)
@@ -124,7 +127,8 @@ func (d *hashChecker) receiveHash(from uint64, m *Message) {
 	}
 }
 
-// recordHash records a member's hash. The first one for an index starts collecting the others.
+// recordHash records a member's hash. The first report for an index makes the leader request the
+// hashes of all other members.
 func (d *hashChecker) recordHash(from, index, hash uint64) {
 	if index == d.verdictIndex && slices.Contains(d.verdictMembers, from) {
 		return
@@ -188,8 +192,8 @@ func majority(voters []uint64, hashes map[uint64]uint64) (uint64, bool) {
 	return 0, false
 }
 
-// advanceDispute advances the dispute in progress, if any, and reports whether it must block a new
-// check. It is called at each check interval.
+// advanceDispute continues collecting hashes after a mismatch, and reports whether a new check must
+// wait for that to finish. It is called at each check interval.
 func (d *hashChecker) advanceDispute(v *machine.View) bool {
 	if d.index == 0 {
 		return false
@@ -215,7 +219,7 @@ func (d *hashChecker) advanceDispute(v *machine.View) bool {
 	return true
 }
 
-// recheckDue reports whether an undecided dispute is due for another check.
+// recheckDue reports whether the last verdict was undecided and it is time for another check.
 func (d *hashChecker) recheckDue(v *machine.View) bool {
 	return v.Disputed && d.now >= d.began+disputeTimeout
 }

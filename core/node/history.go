@@ -13,12 +13,14 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// A cluster gets its history ID in the log entry that raises it to machine.HistorySince. A restored
-// cluster may be at that level already; its leader then proposes the ID alone.
+// A cluster gets its history ID in the log entry that raises its feature level to
+// machine.HistorySince. A restored cluster may be at that level already; its leader then proposes
+// the ID in a separate entry.
 //
 // The leader of a new or restored cluster accepts no proposal and confirms no read until the ID is
-// applied. Followers need no rule of their own, because they serve nothing before a confirmed read.
-// If other members hold the level back, the cluster serves without an ID.
+// applied. Followers need no such rule, because they serve nothing before the leader has confirmed
+// a read. If older or unreachable members prevent raising the level, the cluster serves without an
+// ID.
 
 // awaitsHistory reports whether this member is the leader of a cluster that must not serve clients
 // until it has a history ID.
@@ -30,7 +32,8 @@ func (b *base) awaitsHistory() bool {
 	if v.History.Known() {
 		return false
 	}
-	// A member publishes its name before it reports ready, so a cluster without names is new.
+	// A member publishes its name before it reports readiness, so a cluster is new if no member has
+	// a name.
 	named := func(m membership.Member) bool { return m.Name != "" }
 	return v.Level >= machine.HistorySince || !b.heldBack && !slices.ContainsFunc(v.Members, named)
 }
@@ -50,11 +53,11 @@ func randomHistory() historyid.ID {
 // historyGate is the leader's state while awaitsHistory is true.
 type historyGate struct {
 	closed   bool          // requests may be waiting for the ID
-	proposed time.Duration // when BeginHistory was last proposed alone in this term
+	proposed time.Duration // time of the last separate BeginHistory proposal in this term
 }
 
-// advanceHistory proposes the commands that give a waiting cluster its history ID. It resumes the
-// held requests once the ID is applied or the cluster must serve without one.
+// advanceHistory proposes the commands that give a new or restored cluster its history ID. It
+// resumes the waiting requests once the ID is applied or the cluster must serve without an ID.
 func (s *Stepper) advanceHistory() {
 	if s.established && s.awaitsHistory() {
 		g := &s.history

@@ -34,9 +34,9 @@ var (
 )
 
 // checkIdentity returns an error if the flags show that the directory belongs to another member.
-// Flags may be stale, so they are trusted only if they describe another member and neither the
-// cluster ID, the name nor the URLs match. A member that moved before publishing its name is
-// recognized by the other members in its flags.
+// Flags may be stale, so the directory is rejected only if its cluster ID, member name and URLs all
+// differ from the flags. A member whose URLs changed before it published its name is accepted if
+// its flags list another member of its cluster.
 func (r *recovered) checkIdentity(cfg *Config) error {
 	_, self, clusterID, err := initialMembers(cfg)
 	if err != nil || clusterID == r.clusterID || self == r.id {
@@ -76,7 +76,8 @@ func (r *recovered) checkIdentity(cfg *Config) error {
 // defaultName is the default of --name.
 const defaultName = "default"
 
-// alone reports whether this is the cluster's only member according to its state and log.
+// alone reports whether this member is the only one in its cluster, according to both the state and
+// the log.
 func (r *recovered) alone() bool {
 	v := r.machine.Publish()
 	return len(v.Members) == 1 && !slices.ContainsFunc(r.entries, func(e *raftpb.Entry) bool { return e.GetIndex() > v.Index && addsMember(e) })
@@ -107,7 +108,7 @@ func (r *recovered) sharesPeerWith(cfg *Config) bool {
 func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 	peers := m.Peers()
 	stored, flagURLs := peers[m.ID], cfg.InitialCluster[cfg.Name]
-	// no state received yet
+	// A joiner that has not received its state has nothing to compare.
 	if len(m.View().Members) == 0 || len(stored) == 0 || len(flagURLs) == 0 {
 		return nil
 	}
@@ -136,7 +137,8 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 			m.movedTo = nil
 		case len(info.Members) == 0:
 		case info.ClusterID == m.ClusterID && info.Self == m.ID && !m.alone:
-			// copies of a lone member share no quorum
+			// A duplicate is rejected only if the cluster has other members. Duplicates of a
+			// single-member cluster do not vote in the same quorum.
 			return fmt.Errorf("%w (member %s answers at %s; %s is the copy)", ErrDuplicateMember, formatID(m.ID), info.At, cfg.Dir)
 		case !slices.Contains(unknown, info.At):
 		case info.ClusterID != m.ClusterID && m.guard != nil && m.alone:
@@ -150,8 +152,8 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 	return nil
 }
 
-// fetchWhileStarting queries peers that may be down. Meanwhile it answers queries with the random
-// ID start, so that this process can recognize itself.
+// fetchWhileStarting queries peers that may be down. Meanwhile it answers incoming queries with
+// start, a random ID, so that this process can detect a URL that leads back to itself.
 func fetchWhileStarting(ctx context.Context, cfg *Config, start string, peers []join.Peer) ([]join.Info, error) {
 	own, err := json.Marshal(join.Info{Version: join.FirstInfoVersion, Start: start})
 	if err != nil {
@@ -187,8 +189,8 @@ func (m *Member) logFlagMismatches(cfg *Config, stored, unknown []string) {
 // defaultToken is the default of --initial-cluster-token.
 const defaultToken = "etcd-cluster"
 
-// Peers returns Member.Peers plus this member's new URLs if it has moved, so that peers unaware of
-// the move can still connect.
+// Peers returns the result of Member.Peers. If this member's flags have new peer URLs, Peers adds
+// them, so that other members can connect before the membership is updated.
 func (n *Node) Peers() map[uint64][]string {
 	peers := n.Member.Peers()
 	if at, ok := peers[n.Member.ID]; ok && len(n.movedTo) > 0 {
@@ -197,8 +199,8 @@ func (n *Node) Peers() map[uint64][]string {
 	return peers
 }
 
-// adoptURLs updates the peer URLs of a single-member cluster that has moved. A container may get a
-// new address at each start, and no other member could make the change.
+// adoptURLs updates the registered peer URLs of a single-member cluster to match the flags. A
+// container may get a new address at each start, and no other member could make the change.
 func (n *Node) adoptURLs() {
 	if len(n.movedTo) == 0 || len(n.Members()) != 1 {
 		return

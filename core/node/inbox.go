@@ -25,7 +25,7 @@ type inbox struct {
 
 	read *barrier // read barrier that callers may still join
 
-	scratch []byte // holds the open batch, so that a batch is allocated once and at its final size
+	scratch []byte // reusable buffer for the open batch; see seal
 	nextID  uint64
 }
 
@@ -68,7 +68,7 @@ func (b *inbox) signal() {
 	}
 }
 
-// enqueue adds a command that shares has admitted to the open batch, and registers its waiter.
+// enqueue adds an admitted command to the open batch and registers its waiter.
 func (b *inbox) enqueue(c *machine.Command, w *waiter) (uint64, error) {
 	b.mu.Lock()
 	if b.closed != nil {
@@ -90,7 +90,8 @@ func (b *inbox) enqueue(c *machine.Command, w *waiter) (uint64, error) {
 	return id, nil
 }
 
-// seal closes the open batch, if there is one, and takes the scratch buffer back from it.
+// seal closes the open batch, if there is one. It copies the batch's data out of the scratch
+// buffer, so that each batch is allocated once, at its final size.
 func (b *inbox) seal() {
 	if b.open == nil {
 		return
@@ -111,8 +112,8 @@ func (b *inbox) id() uint64 {
 	return id
 }
 
-// register adds a waiter for something that is not a command. Commands take at most twice
-// maxPending, so they cannot shut out lease renewals.
+// register adds a waiter for a request other than a command, such as a lease renewal. Commands use
+// at most 2*maxPending waiters, so the higher limit here leaves capacity for these requests.
 func (b *inbox) register(w *waiter) (uint64, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -148,8 +149,8 @@ func (b *inbox) post(e event) {
 	b.signal()
 }
 
-// take returns the pending batches and events. While the disk is busy it leaves the batches, so
-// that more commands accumulate in them.
+// take returns the pending batches and events. If the disk is busy, it returns only the events, so
+// that more commands accumulate in the batches.
 func (b *inbox) take(busy bool, events []event) ([]*Batch, []event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -15,7 +15,8 @@ import (
 
 // join looks up this member's ID and creates its empty log. The leader sends the state later.
 func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) error {
-	if len(cfg.JoinPeers) > 0 && r.joiner.Visitor == "" { // a crash preceded the log's creation
+	// Seek has not run if the last start crashed while creating the log
+	if len(cfg.JoinPeers) > 0 && r.joiner.Visitor == "" {
 		if bootstraps, err := join.Seek(ctx, r.joiner); err != nil || bootstraps {
 			return cmp.Or(err, fmt.Errorf("%s: %w", cfg.Dir, ErrPartialBootstrap))
 		}
@@ -34,8 +35,9 @@ func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) erro
 	return join.Joined(r.joiner)
 }
 
-// rejoin checks with the peers that this member, which crashed before receiving any state, still
-// belongs to the cluster. If no peer responds, it waits for the leader.
+// rejoin is called for a member that joined but crashed before receiving any state. It queries the
+// peers to check that the member still belongs to the cluster. If no peer responds, the member
+// starts anyway and waits for the leader.
 func (r *recovered) rejoin(ctx context.Context, cfg *Config) error {
 	infos, _, err := join.FetchPeers(ctx, r.joiner)
 	if errors.Is(err, join.ErrTooOld) {
@@ -60,9 +62,9 @@ func (r *recovered) rejoin(ctx context.Context, cfg *Config) error {
 	return nil
 }
 
-// promoteSelf retries promotion until this self-joined learner becomes a voter. The member is not
-// ready before that, or a rolling replacement would move on while it does not count toward the
-// quorum.
+// promoteSelf retries promotion until this self-joined learner becomes a voter. The member does not
+// report readiness until then. If it did, a rolling replacement could stop the next member before
+// this one counts toward the quorum.
 func (n *Node) promoteSelf() {
 	retry := time.NewTicker(n.cfg.Tick * 5)
 	defer retry.Stop()

@@ -59,7 +59,8 @@ func (n *Node) noteAbsences(s *Stepper) {
 	}
 }
 
-// Query sends a request to another member's Config.Answer and returns the response.
+// Query sends a request to another member and returns the response from that member's Config.Answer
+// function.
 func (n *Node) Query(ctx context.Context, member uint64, question []byte) ([]byte, error) {
 	return n.peers.Query(ctx, member, question)
 }

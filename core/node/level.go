@@ -18,11 +18,11 @@ import (
 // learners, support a higher level, the leader proposes it. Until then no command is proposed that
 // some member could not apply.
 //
-// An unreachable member holds the level back, because it may return with its old release. A member
-// that has never served does not, or a new cluster could not enable authentication until its last
-// host started. If such a member starts with an older release, it is rejected and must be upgraded.
-// It is recognized by having no name in the established leader's state and never having sent the
-// leader a message.
+// An unreachable member prevents raising the level, because it may return with its old release. A
+// member that has never served is ignored; otherwise a new cluster could not enable authentication
+// until its last host started. If such a member later starts with an older release, it is rejected
+// and must be upgraded. The leader assumes that a member has never served if the member has
+// published no name and has sent the leader no message.
 
 type levels struct {
 	*base
@@ -30,14 +30,15 @@ type levels struct {
 
 	reported map[uint64]machine.Level // level in each member's last response
 	raised   time.Duration            // when RaiseLevel was last proposed
-	behind   []uint64                 // members that hold the level back
+	behind   []uint64                 // members that prevent raising the level
 }
 
 // reset forgets the levels reported in an earlier term.
 func (l *levels) reset() { l.reported, l.raised, l.behind = map[uint64]machine.Level{}, 0, nil }
 
-// reportsIn reports whether an outgoing message carries this member's level. A new cluster waits
-// for its level, so until then replies to appends carry it too: they precede the first heartbeat.
+// reportsIn reports whether the outgoing message m should carry this member's feature level.
+// Heartbeat responses do. While the cluster is at the first level, append responses do too: they
+// precede the first heartbeat, so a new cluster can raise its level and start serving sooner.
 func (l *levels) reportsIn(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MessageType_MsgHeartbeatResp:
@@ -93,8 +94,8 @@ func (l *levels) raise() {
 	}
 }
 
-// stuck reports whether the last call of raise found a member that is likely to hold the level back
-// for a long time: its release has no history IDs, or its response is overdue.
+// stuck reports whether the last call of raise found a member that is likely to block the upgrade
+// for a long time. Such a member runs a release without history IDs, or is overdue in responding.
 func (l *levels) stuck() bool {
 	c := l.contacts
 	overdue := !c.justResumed && !c.isStalled() && l.now-max(c.leaderSince, c.resumedAt) > 2*l.cfg.ElectionTimeout
@@ -104,16 +105,16 @@ func (l *levels) stuck() bool {
 	})
 }
 
-// Behind returns the members that hold the feature level back because they run an older release or
-// are unreachable. It is valid only on the leader.
+// Behind returns the members that prevent raising the feature level because they run an older
+// release or are unreachable. It is valid only on the leader.
 func (s *Stepper) Behind() []uint64 { return s.levels.behind }
 
-// Allow waits until the cluster's feature level is at least since, which may take a moment after an
-// election. It returns ErrNoLeader if there is no leader, and machine.ErrMixedReleases if the level
-// is not raised in time. what names the feature in the error.
+// Allow waits until the cluster has reached the given feature level, which may take a moment after
+// an election. It returns ErrNoLeader if there is no leader, and machine.ErrMixedReleases if the
+// level is not raised in time. The argument "what" names the feature in the error.
 //
 // Propose calls Allow for every command. Callers that set a new field in an existing command must
-// call it themselves.
+// call Allow themselves.
 func (n *Node) Allow(ctx context.Context, what string, since machine.Level) error {
 	allowed := func() bool { return n.View().Level >= since }
 	if allowed() {
@@ -134,11 +135,11 @@ func (n *Node) Allow(ctx context.Context, what string, since machine.Level) erro
 	return fmt.Errorf("%s is not possible yet: %w", what, machine.ErrMixedReleases)
 }
 
-// behindLogInterval is how often the leader logs the members that hold the level back.
+// behindLogInterval is how often the leader logs the members that prevent raising the level.
 const behindLogInterval = time.Minute
 
-// logBehind logs the members that hold the level back. It waits one interval first, because that is
-// normal during a rolling upgrade.
+// logBehind logs the members that prevent raising the feature level. It waits one interval first,
+// because mixed releases are normal during a rolling upgrade.
 func (n *Node) logBehind(s *Stepper) {
 	behind := s.Behind()
 	if len(behind) == 0 {

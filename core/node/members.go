@@ -23,8 +23,8 @@ var (
 // AddMember adds a member with the given peer URLs, and returns it and the new member list. The
 // member must then be started with Config.Join.
 //
-// Any member accepts membership changes and forwards them to the leader at most once. They fail
-// with the errors of this package and of core/membership.
+// Any member accepts membership changes and forwards them to the leader at most once. A rejected
+// change returns an error defined in this package or in core/membership.
 func (n *Node) AddMember(ctx context.Context, peerURLs []string, learner bool) (membership.Member, []membership.Member, error) {
 	c := membership.Change{Op: membership.AddVoter}
 	if learner {
@@ -109,7 +109,7 @@ func (n *Node) changeOnce(ctx context.Context, c membership.Change) error {
 }
 
 // confirm waits until the commit of an applied change is durable on a majority; see
-// NeedsConfirmation. A removed member cannot propose, so it returns at once.
+// NeedsConfirmation. On a removed member, which cannot propose, confirm returns immediately.
 func (n *Node) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, n.cfg.RequestTimeout, ErrTimeout)
 	defer cancel()
@@ -128,7 +128,8 @@ func (n *Node) confirm(ctx context.Context) error {
 	return nil
 }
 
-// awaitLeaderOtherThan waits until another member leads or raft must have aborted the transfer.
+// awaitLeaderOtherThan waits until a member other than id is the leader, or until raft's timeout
+// for the leadership transfer has passed.
 func (n *Node) awaitLeaderOtherThan(ctx context.Context, id uint64) error {
 	return n.poll(ctx, 2*n.cfg.electionTimeout(), func() bool { l := n.Leader(); return l != 0 && l != id })
 }
@@ -182,7 +183,8 @@ func (n *Node) findMember(id uint64) (membership.Member, bool) {
 	return membership.Member{}, false
 }
 
-// maxLeaveTimeouts is how many election timeouts a removed member may stay up for its vote.
+// maxLeaveTimeouts is how many election timeouts a removed member keeps running while the remaining
+// member may need its vote.
 const maxLeaveTimeouts = 30
 
 // leave stops a removed member after a delay, so that its peers can learn the commit index and its

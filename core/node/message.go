@@ -35,8 +35,8 @@ type Message struct {
 	*content // nil in raft messages, the most common kind
 }
 
-// content is the payload of messages other than raft's. seq matches a reply to its request and is
-// never reused by a process; in hash messages it is the log index.
+// content is the payload of a non-raft message. seq matches a reply to its request and is never
+// reused by a process. In hash messages, seq is the log index instead.
 type content struct {
 	seq   uint64
 	batch []byte // the encoded entry of msgForward, or the command of msgChange
@@ -107,8 +107,8 @@ type leaseReply struct {
 
 var errBadMessage = errors.New("malformed peer message")
 
-// AppendTo appends the message's encoding: a kind byte, then fields as
-// varints; a raft message or a batch runs to the end.
+// AppendTo appends the encoding of the message to b: a kind byte, followed by the fields as
+// varints. An embedded raft message or batch has no length prefix and extends to the end.
 func (m *Message) AppendTo(b []byte) ([]byte, error) {
 	b = slices.Grow(b, m.sizeHint())
 	b = append(b, byte(m.kind))

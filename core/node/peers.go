@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Peers returns the peer URLs of all members, including this one. It adds the URLs from unapplied
-// updates in the log: such an update may be committed although only a lost member knew that, and
-// the old URLs may be dead.
+// Peers returns the peer URLs of all members, including this one. It includes the URLs from updates
+// that are in the log but not yet applied. Such an update may have been committed by a leader that
+// has since failed, and the old URLs may no longer work.
 func (m *Member) Peers() map[uint64][]string {
 	v := m.View()
 	members := v.Members
@@ -74,7 +74,8 @@ func (m *Member) Info() ([]byte, error) {
 	if m.Step.restoring.Load() > 0 {
 		return nil, errors.New("this member is still loading a checkpoint from the leader")
 	}
-	// Load this before the view, so that a concurrent change makes the result unsettled.
+	// Load changed before the view, so that Settled is false if the membership changes
+	// concurrently.
 	changed := m.tail.changed.Load()
 	v := m.View()
 	info := join.Info{
@@ -99,7 +100,7 @@ func (m *Member) Info() ([]byte, error) {
 type logTail struct {
 	changed atomic.Uint64 // the log has no membership change after this index
 
-	moved atomic.Bool // moves changed since the last call of Member.Moved
+	moved atomic.Bool // the moves field changed since Member.Moved was last called
 
 	last uint64 // highest index in named and moves; disk goroutine only
 
@@ -172,7 +173,7 @@ func (t *logTail) recordMove(e *raftpb.Entry) {
 	t.moved.Store(true)
 }
 
-// movesAfter returns the unapplied moves and discards the others.
+// movesAfter returns the URL updates that are not yet applied, and discards the applied ones.
 func (t *logTail) movesAfter(applied uint64) []move {
 	t.mu.Lock()
 	defer t.mu.Unlock()

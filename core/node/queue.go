@@ -2,8 +2,9 @@ package node
 
 import "sync"
 
-// A queue passes work from the loop to a goroutine that consumes it in bulk. push never blocks; the
-// loop bounds the queue by allowing at most two log writes and raft's limit of unapplied bytes.
+// A queue passes work from the loop to a goroutine that consumes it in bulk. push never blocks. The
+// queue stays bounded because the loop allows at most two pending log writes, and raft limits the
+// unapplied bytes.
 type queue[T any] struct {
 	mu     sync.Mutex
 	ready  sync.Cond

@@ -38,7 +38,7 @@ const (
 	fieldEntryData  = 4
 )
 
-// Higher type values come from a newer release.
+// These are the highest known type values. Higher values come from a newer release.
 const (
 	lastMessageType = raftpb.MessageType_MsgForgetLeader
 	lastEntryType   = raftpb.EntryType_EntryConfChangeV2
@@ -221,7 +221,8 @@ func (r *received) decode(b []byte) bool {
 	return true
 }
 
-// shortTag decodes a one-byte tag, as all known fields have. Longer tags yield an unknown field.
+// shortTag decodes a one-byte protobuf tag. All known fields have such tags; the first byte of a
+// longer tag decodes as an unknown field.
 func shortTag(b byte) (protowire.Number, protowire.Type) {
 	return protowire.Number(b >> 3), protowire.Type(b & 7)
 }

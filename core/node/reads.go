@@ -16,17 +16,17 @@ import (
 
 // reads implements the read barrier with batched ReadIndex requests (Ongaro's thesis, section 6.4).
 // One request is in flight at a time, and reads that arrive meanwhile join the next batch. An
-// unanswered request is resent with a new ID. So is one sent before a leader change, because raft
-// may have dropped it or may answer it with a stale index (etcd #20418).
+// unanswered request is resent with a new ID. A request is also resent after a leader change,
+// because raft may have dropped it or may answer it with a stale index (etcd #20418).
 type reads struct {
 	next        []ticket    // reads waiting for the next batch
 	unconfirmed []ticket    // reads of the batch in flight
 	ctx         uint64      // ID of the request in flight, or 0
-	age         int         // ticks since it was sent
-	ready       []readBatch // confirmed and waiting to be applied, in index order
+	age         int         // ticks since the request was sent
+	ready       []readBatch // confirmed reads whose index is not yet applied, in index order
 
-	// deferred holds the MsgReadIndex of followers while this leader may not confirm reads; see
-	// sendNext. Each follower has one request in flight, so only the latest is kept.
+	// deferred holds the followers' MsgReadIndex requests until this leader may confirm reads; see
+	// sendNext. Each follower has one request in flight, so only its latest is kept.
 	deferred map[uint64]*raftpb.Message
 
 	readsConfig
@@ -36,7 +36,7 @@ type reads struct {
 type readsConfig struct {
 	self   uint64
 	nextID func() uint64
-	// canRequest reports whether there is a leader and, if it is this member, it may confirm reads.
+	// canRequest reports whether there is a leader that can confirm reads.
 	canRequest func() bool
 	// readIndex starts a ReadIndex request, and end reports the outcome of a ticket.
 	readIndex func(name []byte)
@@ -139,7 +139,7 @@ func (r *reads) dropOverdue(now time.Duration) {
 	}
 }
 
-// leaderChanged abandons the batch in flight and moves its tickets to the front of the next.
+// leaderChanged abandons the request in flight and moves its reads to the front of the next batch.
 func (r *reads) leaderChanged(leads bool) {
 	if !leads {
 		r.deferred = nil // the followers will resend to the new leader
@@ -211,9 +211,9 @@ func (s *Stepper) releaseReads() {
 	}
 }
 
-// CaughtUp reports whether a read barrier has succeeded since this member started. Until then its
-// state may lack everything acknowledged while it was down, and must not be served. Afterwards it
-// may lag like any follower.
+// CaughtUp reports whether a read barrier has succeeded since this member started. Until then the
+// member's state may lack the writes acknowledged while it was down, and must not be served.
+// Afterwards the state may still lag, as on any follower.
 func (s *Stepper) CaughtUp() bool {
 	if simbug.On(simbug.ServeEarly) {
 		return true

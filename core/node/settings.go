@@ -3,7 +3,7 @@ package node
 import "github.com/musterhq/muster/core/machine"
 
 // proposeSettings proposes the leader's flags as the cluster's settings, once per term. Limits that
-// affect results are replicated so that all members reject the same requests; a higher
+// affect results are replicated so that all members reject the same requests. For example, a higher
 // --quota-backend-bytes takes effect when a member with that flag becomes leader. An unset (zero)
 // flag leaves its setting unchanged.
 func (s *Stepper) proposeSettings(have machine.Settings) {

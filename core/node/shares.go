@@ -11,35 +11,36 @@ import (
 const (
 	// maxPendingBytes bounds the total size of the pending commands.
 	maxPendingBytes = 64 << 20
-	// slotBytes is the size of a slot in the window. A command takes at least one.
+	// slotBytes is the size of a slot in the replication window. A command takes at least one slot.
 	slotBytes = 8 << 10
 	// urgentSlots is how many slots each account may use for urgent commands, beyond its share.
 	urgentSlots = 128
 )
 
-// shares divides a member's capacity for pending commands equally among accounts: users, or
-// addresses without authentication. It enforces two limits.
+// shares divides a member's capacity for pending commands equally among accounts. An account is a
+// user, or a client address if authentication is disabled. There are two limits.
 //
 // The capacity bounds all pending commands. Once it is used up, only accounts below an equal share
 // are admitted, so the total can briefly reach twice the capacity while the larger accounts drain.
 //
-// The window bounds the commands that are being replicated. All others wait in their account's
-// queue, so that no command waits behind another account's backlog. A command's slots are freed by
-// its own goroutine, which makes the window bound the scheduler's run queue too.
+// The window bounds the commands that are being replicated. All other commands wait in their
+// account's queue, so that no command waits behind another account's backlog. A command's slots are
+// freed by its own goroutine, so the window also bounds the scheduler's run queue.
 type shares struct {
 	unit, capacity int64        // minimum weight of a command, and total capacity, in bytes
-	weight         atomic.Int64 // of all pending commands; written under mu
+	weight         atomic.Int64 // total weight of the pending commands; written under mu
 
 	mu       sync.Mutex // guards the fields below and the accounts
 	accounts map[string]*account
-	spare    *account // saves an allocation per command while one client writes
+	spare    *account // reused to avoid an allocation per command
 	window   window
-	slots    int // in use
+	slots    int // window slots in use
 	wanted   int // slots in use plus slots of queued commands
-	queued   int // commands
+	queued   int // number of queued commands
 }
 
-// account holds the pending commands of one user or address. It exists only while it has some.
+// account tracks the pending commands of one user or address. It exists only while commands are
+// pending.
 type account struct {
 	name          string
 	weight        int64
@@ -114,16 +115,17 @@ func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent fu
 	return t, nil
 }
 
-// hasRoom reports whether account a may have another pending command. Above the capacity, an
-// account gets at most half of the remaining headroom, so that some is always left for the next.
+// hasRoom reports whether the account may have another pending command. Once the capacity is
+// exceeded, an account gets at most half of the remaining headroom, so that some is always left for
+// other accounts.
 func (s *shares) hasRoom(a *account) bool {
 	total := s.weight.Load()
 	return total < s.capacity || a.weight < min(s.capacity/int64(len(s.accounts)), 2*s.capacity-total)
 }
 
-// fits reports whether account a may take more slots. An account that holds none always may, so
-// each queue has a command in flight whose release advances it. Nothing queues until the member is
-// overloaded.
+// fits reports whether the account may take more window slots. An account without slots always may,
+// so every queue has a command in flight and advances when that command finishes. No command is
+// queued until the member is overloaded.
 func (s *shares) fits(a *account, slots int) bool {
 	return s.wanted <= openWindow || a.slots == 0 ||
 		s.slots+slots <= s.window.size || a.slots+slots <= s.window.size/len(s.accounts)
@@ -210,7 +212,8 @@ func (s *shares) waiting() int {
 
 type workKey struct{}
 
-// slotWork is how many bytes can be copied in the time that a small command takes to apply.
+// slotWork is the work that one slot represents, in bytes copied. Copying that many bytes takes
+// about as long as applying a small command.
 const slotWork = 32 << 10
 
 // WithWork returns a context whose commands take extra window slots, because applying them costs as
@@ -229,8 +232,8 @@ func workSlots(ctx context.Context) int {
 
 type addressKey struct{}
 
-// WithAddress returns a context whose commands count against the share of a client address, unless
-// they name a user.
+// WithAddress returns a context whose commands count against the share of a client address.
+// Commands of an authenticated user still count against that user's share.
 func WithAddress(ctx context.Context, address string) context.Context {
 	return &addressContext{ctx, address}
 }

@@ -17,7 +17,8 @@ type leaderTransfer struct {
 	removalTerm uint64        // the term in which leadership was transferred for a removal
 }
 
-// votersAhead counts the other active voters beyond index, and returns the most up-to-date one.
+// votersAhead returns the most up-to-date of the other active voters whose logs extend beyond
+// index, and the number of such voters.
 func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
 	var match uint64
 	for id, p := range h.r.Status().Progress {
@@ -35,8 +36,8 @@ func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
 }
 
 // transferIfDiskHangs transfers leadership if no log write has finished for an election timeout
-// while a majority has advanced without this member. The leader cannot apply what they commit, so
-// it would serve no writes, reads or renewals until its disk recovered.
+// while a majority has advanced without this member. The leader cannot apply the entries that the
+// majority commits, so it would serve no writes, reads or renewals until its disk recovered.
 func (h *leaderTransfer) transferIfDiskHangs(paused bool) {
 	if h.role != raft.StateLeader || h.r.InFlight() == 0 || paused {
 		h.lastWrite = h.now
@@ -57,8 +58,9 @@ func (h *leaderTransfer) transferIfDiskHangs(paused bool) {
 }
 
 // transferBeforeRemoval starts a leadership transfer if c removes this leader, and reports whether
-// c must wait for it. It tries once per term and then lets the removal proceed, except with two
-// voters: the remaining voter might never learn that the removal was committed.
+// c must wait for the transfer. It tries once per term and then lets the removal proceed. With two
+// voters the transfer is mandatory, because the remaining voter might never learn that the removal
+// was committed.
 func (h *leaderTransfer) transferBeforeRemoval(c membership.Change) bool {
 	two := len(h.cfg.View().ConfState.GetVoters()) == 2
 	if c.Op != membership.Remove || c.Member.ID != h.cfg.ID || h.removalTerm == h.term && !two {
@@ -76,7 +78,7 @@ func (h *leaderTransfer) transferBeforeRemoval(c membership.Change) bool {
 // TransferLeader starts a leadership transfer to another voter.
 func (s *Stepper) TransferLeader(to uint64) { s.r.TransferLeader(to) }
 
-// BestFollower returns the leader's most up-to-date active voter, or 0 if there is none.
+// BestFollower returns the most up-to-date follower that is an active voter, or 0 if there is none.
 func (s *Stepper) BestFollower() uint64 {
 	best, _ := s.transfer.votersAhead(0)
 	return best

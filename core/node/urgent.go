@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/internal/reserve"
 )
 
-// isUrgent reports whether a command may overtake the queued commands of its account. Health
-// changes and drains may, as may every command that is not an ordinary write: logins, lease
-// revocations, compactions and administration.
+// isUrgent reports whether a command may overtake the queued commands of its account. Writes of an
+// instance's health or drain status are urgent. So is every command that is not an ordinary write:
+// logins, lease revocations, compactions and administration.
 func isUrgent(kind machine.Kind, body []byte) bool {
 	switch kind {
 	case machine.Put, machine.DeleteRange:
@@ -46,7 +46,8 @@ func writesStatus(txn []byte) bool {
 	})
 }
 
-// anyField reports whether match is true of a length-delimited field of an encoded message.
+// anyField reports whether match returns true for any length-delimited field of an encoded protobuf
+// message.
 func anyField(message []byte, match func(protowire.Number, []byte) bool) bool {
 	for len(message) > 0 {
 		number, kind, size := protowire.ConsumeField(message)

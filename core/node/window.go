@@ -4,7 +4,8 @@ import "time"
 
 // Sizes of the window, in slots.
 const (
-	// openWindow is the minimum size with a single account. Smaller batches cost throughput.
+	// openWindow is the minimum size while only one account is active. A smaller window would
+	// reduce throughput.
 	openWindow = 1024
 	// minWindow is the minimum size while accounts compete.
 	minWindow = 64
@@ -14,7 +15,8 @@ const (
 const (
 	// windowSlack is how much latency a larger window may add to a command.
 	windowSlack = 4 * time.Millisecond
-	// contentionMemory is how long accounts count as competing after two had commands pending.
+	// contentionMemory is how long the window stays in contended mode after two accounts last had
+	// commands pending at the same time.
 	contentionMemory = 30 * time.Second
 )
 
@@ -26,7 +28,8 @@ type window struct {
 	base        time.Duration // command latency at the minimum size
 	contended   time.Time     // when accounts last competed
 
-	// The current round, which ends when size slots have been observed.
+	// slots and total accumulate the observations of the current round. A round ends when it has
+	// covered the whole window.
 	slots int
 	total time.Duration
 }

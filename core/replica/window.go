@@ -10,21 +10,21 @@ import (
 // A Window implements raft.Storage with a contiguous run of durable entries in memory. raft reads
 // entries while it steps, so reading from disk would block the loop. It is owned by the Replica.
 type Window struct {
-	// first is the position just before ents[0]: its term is still known.
+	// first is the position just before ents[0]. raft needs the term of that entry.
 	first Position
 	ents  []*raftpb.Entry
 	bytes int // payload bytes in ents
 
 	hard *raftpb.HardState
 	conf *raftpb.ConfState
-	// snapshot pins the state machine at its applied index and describes it.
+	// snapshot returns the metadata of the current state; see Config.Snapshot.
 	snapshot func() (*raftpb.Snapshot, error)
 
 	// pins maps each follower that is receiving a checkpoint to the checkpoint's index. Later
 	// entries are retained, or the follower would need another checkpoint right after this one.
 	pins     map[uint64]uint64
 	keep     int // bytes of applied entries kept for slow followers
-	maxBytes int // bytes past which pins are ignored
+	maxBytes int // size above which entries are dropped despite pins
 }
 
 // A Position identifies a log entry.
@@ -156,6 +156,6 @@ func (w *Window) trim(applied uint64) {
 
 const (
 	entryOverhead  = 16        // approximate encoding overhead per entry
-	keepAlone      = 256 << 10 // tail of a lone member; a joiner gets a checkpoint anyway
-	maxPinnedBytes = 256 << 20 // entries held for followers that receive a checkpoint
+	keepAlone      = 256 << 10 // bytes of applied entries kept in a single-member cluster
+	maxPinnedBytes = 256 << 20 // limit on the entries retained because of pins
 )

@@ -22,8 +22,8 @@ import (
 // authentication before any member serves a client. Connections wait until then.
 
 // bootstrapAuthRevision is the auth revision after root has been added and granted its role.
-// Enabling authentication does not change the revision, but disabling it does, so a member
-// restarted with the flag does not enable authentication again.
+// Enabling authentication does not change the revision, but disabling it does. A member restarted
+// with --initial-root-password-file therefore does not undo "auth disable".
 const bootstrapAuthRevision = 3
 
 // maxPasswordBytes is bcrypt's limit.
@@ -45,8 +45,8 @@ func (c *Config) rootPassword() (string, error) {
 }
 
 // bootstrapPassword returns the root password if this member is bootstrapping a cluster with
-// authentication, and "" otherwise, so the file may be deleted afterwards. A cluster that holds
-// keys has served clients and is therefore not new.
+// authentication. Otherwise it returns "" without reading the password file, so the file may be
+// deleted after the bootstrap. A cluster that has keys has served clients and is not new.
 func (s *Server) bootstrapPassword() (string, error) {
 	v := s.node.View()
 	if s.cfg.InitialRootPasswordFile == "" || s.cfg.InitialClusterState != "new" || v.KV.Rev() > 1 || authBootstrapped(v.Auth) {
@@ -101,8 +101,8 @@ func (s *Server) bootstrapAuth(password string) error {
 			if err == nil {
 				continue
 			}
-			// An anonymous call also fails with this code once another member has enabled
-			// authentication.
+			// InvalidArgument usually means a bad password, but an anonymous call also fails with
+			// it once another member has enabled authentication.
 			if status.Code(err) == codes.InvalidArgument && !authBootstrapped(s.node.View().Auth) {
 				return fmt.Errorf("--initial-root-password-file: %w", err) // retrying cannot help
 			}

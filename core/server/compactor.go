@@ -18,8 +18,8 @@ import (
 // the time and the revision.
 //
 // In periodic mode it samples the revision and compacts to the sample taken one period ago. A
-// restart or a leader change discards the samples, so history is kept too long rather than too
-// briefly. In revision mode it keeps a fixed number of revisions.
+// restart or a leader change discards the samples, which only delays compaction. In revision mode
+// it keeps a fixed number of revisions.
 type compactor struct {
 	keep      Retention
 	samples   []revisionSample

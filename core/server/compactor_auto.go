@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// retentionAuto is the retention that compacts only when the store comes under pressure.
+// retentionAuto is the retention setting that compacts only when the store approaches its quota.
 const retentionAuto = "auto"
 
 func isAuto(retention string) bool {
@@ -39,8 +39,8 @@ func usageOf(v *machine.View) storeUsage {
 // excess returns how many bytes of the oldest history to discard, or 0.
 //
 // Compaction starts at three quarters of the quota, or earlier if the largest request would not fit
-// above that. History may always fill half of the room that live data leave, so that watchers can
-// still catch up in a nearly full store.
+// in the last quarter. History may always use half of the space that live data does not use, so
+// that watchers can still catch up in a nearly full store.
 func (f storeUsage) excess() int64 {
 	if f.quota < 0 {
 		return 0
@@ -51,7 +51,7 @@ func (f storeUsage) excess() int64 {
 		return f.history - min(f.history, clears-live)/2
 	}
 	if f.noSpace || live >= f.quota {
-		// Compaction cannot end the alarm, but it refills the reserve that health reports use.
+		// Compaction cannot clear the alarm, but it frees the space reserved for health reports.
 		if f.used > f.quota && f.history >= reserve.Size(f.quota)/4 {
 			return half
 		}
@@ -86,8 +86,8 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 	return nil
 }
 
-// retentionInForce returns the retention that this member applies while it leads: "auto", "0",
-// a duration or a number of revisions.
+// retentionInForce returns the retention that this member applies while it is the leader: "auto",
+// "0", a duration or a number of revisions.
 func (s *Server) retentionInForce() string {
 	keep, _ := s.cfg.retention() // Open has validated it
 	switch {
@@ -104,9 +104,9 @@ func (s *Server) retentionInForce() string {
 // Retention returns the member's effective --auto-compaction-retention.
 func (in *Insight) Retention() string { return in.server.retentionInForce() }
 
-// recordAutoCompaction makes auto the default retention of a cluster that this member helps to
-// bootstrap. An initial member may start long after the others, so it treats the cluster as new
-// only if it is the first leader or the store has no writes. Followers also propose the setting, in
+// recordAutoCompaction makes "auto" the default retention of a cluster that this member helps to
+// bootstrap. An initial member may start long after the others, so the cluster counts as new only
+// if this member is its leader or the store has no writes. Followers also propose the setting, in
 // case the first leader stops before it has done so.
 func (s *Server) recordAutoCompaction(ctx context.Context) {
 	leads := func() bool { return s.node.Leader() == s.node.ID() }
@@ -133,10 +133,10 @@ func (s *Server) recordAutoCompaction(ctx context.Context) {
 	s.log.Warn("--initial-auto-compaction-retention may not have been recorded", "error", err, "remedy", "set --auto-compaction-retention auto on all members")
 }
 
-// compactUnderPressure applies the retention auto while this member leads. It sleeps while the
-// store is less than half full.
+// compactUnderPressure implements the "auto" retention while this member is the leader. It sleeps
+// while the store is less than half full.
 func (s *Server) compactUnderPressure(ctx context.Context) {
-	const settle = 2 * time.Millisecond // lets the write that woke the loop be published
+	const settle = 2 * time.Millisecond // time to publish the write that woke the loop
 	for woken := false; ; {
 		v := s.node.View()
 		if n := usageOf(v).excess(); n > 0 && s.node.Leader() == s.node.ID() && s.retentionInForce() == retentionAuto {
@@ -166,7 +166,7 @@ var (
 		"Always 1. The label is the retention that this member applies while it leads; 0 keeps all history.", []string{"retention"}, nil)
 )
 
-// historyCollector reports how much history the store holds, and how much it keeps.
+// historyCollector exports the size of the store's history and the retention setting as metrics.
 type historyCollector struct{ s *Server }
 
 func (historyCollector) Describe(ch chan<- *prometheus.Desc) {

@@ -27,7 +27,7 @@ import (
 type Config struct {
 	Name    string
 	DataDir string // default <name>.muster
-	WALDir  string // default in DataDir
+	WALDir  string // default: inside DataDir
 	// SnapshotCount is the number of log entries that triggers a checkpoint while checkpoints are
 	// small. If it is 0, only the size of the log triggers checkpoints.
 	SnapshotCount uint64
@@ -52,7 +52,7 @@ type Config struct {
 	InitialRootPasswordFile string
 	// AllowInsecure permits listeners without TLS on addresses other than loopback.
 	AllowInsecure                            bool
-	InitialCluster                           string // name=url,name=url…; default this member alone
+	InitialCluster                           string // name=url,name=url…; default: only this member
 	InitialClusterState, InitialClusterToken string
 	// Join lists peer URLs of the cluster's members. This member uses them to add itself.
 	Join []string
@@ -61,12 +61,12 @@ type Config struct {
 	ForceNewCluster bool
 	// JoinTokenFile names a file with a shared secret that members use to authenticate each other.
 	JoinTokenFile string
-	// discovery settings, an alternative to InitialCluster
+	// Founders configures discovery of the initial members, an alternative to InitialCluster.
 	Founders                           Founders
 	HeartbeatInterval, ElectionTimeout time.Duration
 	// QuotaBackendBytes, MaxTxnOps, MaxRequestBytes and MaxLearners are cluster-wide: the leader's
-	// values apply to all members. 0 keeps the cluster's current value, which is initially the one
-	// in machine.DefaultSettings.
+	// values apply to all members. 0 keeps the cluster's current value. A new cluster starts with
+	// machine.DefaultSettings.
 	QuotaBackendBytes                       int64
 	MaxTxnOps, MaxRequestBytes, MaxLearners uint
 
@@ -82,11 +82,11 @@ type Config struct {
 	AutoCompactionMode, AutoCompactionRetention string
 	WatchProgressNotifyInterval                 time.Duration
 	WarningUnaryRequestDuration                 time.Duration
-	Metrics                                     string // basic or extensive
+	Metrics                                     string // "basic" or "extensive"
 	// InitialAutoCompactionRetention, if "auto", becomes the default retention of a cluster that
 	// this member bootstraps. An existing cluster ignores it.
 	InitialAutoCompactionRetention string
-	// AuthToken is the type of token issued at login: simple, or jwt with options.
+	// AuthToken is the type of token issued at login: "simple", or "jwt" followed by options.
 	AuthToken  string
 	BcryptCost int
 	// AuthTokenTTL is the number of seconds after which an unused simple token expires.
@@ -103,7 +103,7 @@ type Config struct {
 	MemoryLock        bool
 	UnsafeNoFsync     bool
 	EnablePprof       bool
-	// EnableDistributedTracing has calls traced as Traces says.
+	// EnableDistributedTracing enables the tracing of client calls. Traces configures it.
 	EnableDistributedTracing bool
 	Traces                   ops.TracesConfig
 
@@ -120,8 +120,8 @@ type Config struct {
 	// none.
 	Suspects node.SuspectConfig
 
-	// SoughtKey is a nonexistent key. The member records the clients that read it; see
-	// [InProcess.Seekers].
+	// SoughtKey is a nonexistent key that clients read to make their presence known. The member
+	// records those clients; see [InProcess.Seekers].
 	SoughtKey string
 
 	// Services registers additional gRPC services. Their methods must be listed in the method table
@@ -129,9 +129,9 @@ type Config struct {
 	Services []func(grpc.ServiceRegistrar)
 	// Gateway holds the JSON routes of Services.
 	Gateway []v3json.Service
-	// Background functions run from the time the client port is served until Close, and may mount
+	// Background functions start when the client port opens and run until Close. They may mount
 	// HTTP routes. An error returned before Close stops the server. Each function calls
-	// [InProcess.Serving] once it is serving; the member waits for that before it reports
+	// [InProcess.Serving] once it is serving; the member waits for that call before it reports
 	// readiness.
 	Background []func(ctx context.Context, local InProcess) error
 	// BeforeClose runs at the start of Close, while the member still serves. Each function must
@@ -140,7 +140,8 @@ type Config struct {
 
 	// OnTick, if set, is called on each raft tick. It must return quickly.
 	OnTick func()
-	// OnMemoryPressure, if set, is called with OnTick while clients hold much of the memory budget.
+	// OnMemoryPressure, if set, is called after OnTick on each tick while client requests use much
+	// of the memory budget.
 	OnMemoryPressure func()
 	ticker           *idleticker.Ticker // set by Open
 

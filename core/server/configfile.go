@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
-// readFile applies the settings in the configuration file that no flag or variable has set.
+// readFile applies the settings in the configuration file, except those already set by a flag or an
+// environment variable.
 func (f *Flags) readFile(given map[string]bool) error {
 	b, err := os.ReadFile(f.file)
 	if err != nil {
@@ -52,8 +53,9 @@ func (f *Flags) readFile(given map[string]bool) error {
 	return errors.Join(errs...)
 }
 
-// useLegacyDataDir selects the data directory that releases up to 0.2.0 used, if only that one
-// exists. Those releases parsed numbers in the file, so "name: 0123" gave the directory 83.muster.
+// useLegacyDataDir selects the data directory that releases up to 0.2.0 used, if it exists and the
+// configured directory does not. Those releases normalized numeric values in the configuration
+// file, so "name: 0123" was read as octal and gave the directory 83.muster.
 func (f *Flags) useLegacyDataDir(given map[string]bool) (warnings []string) {
 	written, read := f.cfg.DataDir, normalizeNumber(f.cfg.DataDir)
 	if written == "" {
@@ -113,10 +115,10 @@ func isEmptyValue(v yamlfile.Value) bool {
 	return len(v.Items) == 0 && (v.Text == "" || v.Text == "false")
 }
 
-// nanos matches a number too large to be meant as seconds.
+// nanos matches a number that is too large to be a plausible count of seconds.
 var nanos = regexp.MustCompile(`^\d{7,}$`)
 
-// flagText converts a value from the file to the text that its flag accepts.
+// flagText converts a value from the configuration file to the text that its flag accepts.
 func flagText(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 	switch v.Kind {
 	case yamlfile.Section:
@@ -137,7 +139,7 @@ func flagText(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 	if digits, err := parse.Count(v.Text); err == nil {
 		switch {
 		case fl.Value.Type() == "duration" && nanos.MatchString(digits):
-			return digits + "ns", nil // as in etcd's file
+			return digits + "ns", nil // etcd's configuration file uses nanoseconds
 		case strings.Contains(fl.Value.Type(), "int"), fl.Name == "auto-compaction-retention":
 			return digits, nil
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/config"
 )
 
-// Flags binds a Config to command-line flags. The same flag set reads the environment and the
-// configuration file, so each setting has one name: --data-dir, MUSTER_DATA_DIR and data-dir.
+// Flags binds a Config to command-line flags. Environment variables and configuration file keys are
+// derived from the flag names: for example --data-dir, MUSTER_DATA_DIR and data-dir.
 type Flags struct {
 	set  *pflag.FlagSet
 	cfg  *Config
@@ -95,7 +95,7 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		given[fl.Name] = fl.Changed || value != ""
 		err := config.BindFlag(f.set, fl, lookup)
 		if _, ok := fl.Value.(*ignoredFlag); ok && err != nil {
-			// fatal only when bootstrapping
+			// An invalid value of an ignored flag is fatal only when bootstrapping a cluster.
 			f.cfg.ignoredFlagErrs = append(f.cfg.ignoredFlagErrs, err)
 		} else {
 			errs = append(errs, err)
@@ -113,8 +113,8 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 	return append(warnings, f.ignoredFlagWarnings()...), errors.Join(errs...)
 }
 
-// Given reports whether a flag, the environment or the file set the named setting. Call it after
-// Resolve.
+// Given reports whether the named setting was set by a flag, an environment variable or the
+// configuration file. Call it after Resolve.
 func (f *Flags) Given(name string) bool { return f.set.Changed(name) }
 
 // SingleDash rewrites etcd's -flag form to --flag for every flag of fs.

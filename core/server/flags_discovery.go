@@ -14,7 +14,8 @@ type Founders struct {
 	// SRV is a domain whose _etcd-server._tcp and _etcd-server-ssl._tcp records list the members.
 	// SRVName is a suffix for those two service names.
 	SRV, SRVName string
-	// Token identifies the new cluster under /_etcd/registry in the cluster at Endpoints.
+	// Token identifies the new cluster in the discovery cluster at Endpoints. The members register
+	// under /_etcd/registry there.
 	Token                       string
 	Endpoints                   []string
 	DialTimeout, RequestTimeout time.Duration

@@ -25,7 +25,7 @@ type machineName struct {
 
 	lock    chan struct{} // cancellable mutex for the fields below
 	full    string        // with a trailing dot
-	expires time.Time     // expiry of full; a booting machine may have no resolver yet
+	expires time.Time     // when to resolve full again; DNS may be unavailable at boot
 }
 
 func newMachineName() *machineName {

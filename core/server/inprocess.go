@@ -24,8 +24,8 @@ import (
 type InProcess struct {
 	queue  *connQueue
 	router *access.Router
-	// forCaller returns a context whose calls run as the caller of the request in the given
-	// context.
+	// forCaller takes a request's context and returns a context whose calls use the identity of
+	// that request's caller.
 	forCaller func(context.Context) context.Context
 	ready     func(context.Context) error
 	serving   func()
@@ -40,15 +40,16 @@ func (p InProcess) MayRead(ctx context.Context, prefix string) error {
 	return p.rpc.MayRead(ctx, prefix)
 }
 
-// Stand returns a context for a long-running request. With it, MayRead keeps identifying the caller
-// after users or roles change.
+// Stand returns a context for a long-running request. With that context, MayRead still recognizes
+// the caller after users or roles change.
 func (p InProcess) Stand(ctx context.Context) context.Context { return p.rpc.StreamContext(ctx) }
 
-// Lasting returns a context for a request whose calls keep the caller's identity after users or
-// roles change. See [v3rpc.Server.LongLivedContext].
+// Lasting returns a context for a long-running request. Calls made with that context keep the
+// caller's identity after users or roles change. See [v3rpc.Server.LongLivedContext].
 func (p InProcess) Lasting(ctx context.Context) context.Context { return p.rpc.LongLivedContext(ctx) }
 
-// Owed returns the watchers of prefix on this member that have undelivered events.
+// Owed returns the backlog of each watch stream on this member that watches prefix and has
+// undelivered events.
 func (p InProcess) Owed(prefix string) []watch.Backlog {
 	return p.hub.Backlogs(interval.Prefix([]byte(prefix)))
 }
@@ -65,12 +66,14 @@ func (p InProcess) WaitReady(ctx context.Context) error { return p.ready(ctx) }
 func (p InProcess) Serving() { p.serving() }
 
 // Handle serves HTTP requests at a pattern of [http.ServeMux] on the client port. The handler must
-// declare its access, as in access.Route{Handler: h, Access: access.User}; otherwise Handle returns
-// an error. The request's context carries its caller, and so does each call made with it.
+// declare its access level, as in access.Route{Handler: h, Access: access.User}; otherwise Handle
+// returns an error. The request's context carries the caller's identity, which applies to each call
+// made with that context.
 func (p InProcess) Handle(pattern string, h http.Handler) error { return p.router.Mount(pattern, h) }
 
-// Conn returns a gRPC connection that acts as part. A call made with a request's context runs as
-// the caller of that request, regardless of the call's metadata.
+// Conn returns a gRPC connection with the identity of the given component. A call made with a
+// request's context uses the identity of that request's caller instead, regardless of the call's
+// metadata.
 func (p InProcess) Conn(part access.Part) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///in-process", append(grpcbudget.ReplyMeter{Converts: true}.DialOptions(),
 		// replies have no size limit
@@ -84,9 +87,10 @@ func (p InProcess) Conn(part access.Part) (*grpc.ClientConn, error) {
 		}))...)
 }
 
-// Dial returns a dialer whose connections act as part. With authentication enabled, part may read
-// only the prefix that it declares. A call made with a request's context runs as the caller of that
-// request instead. The dialer ignores its address argument.
+// Dial returns a dialer whose connections have the identity of the given component. With
+// authentication enabled, the component may read only the prefix that it declares. A call made with
+// a request's context uses the identity of that request's caller instead. The dialer ignores its
+// address argument.
 func (p InProcess) Dial(part access.Part) func(ctx context.Context, addr string) (net.Conn, error) {
 	return func(ctx context.Context, _ string) (net.Conn, error) {
 		ours, theirs := net.Pipe()

@@ -51,7 +51,8 @@ func (in *Insight) AnswerWith(answer func(question []byte) []byte) { in.answers.
 // Node returns the member's node.
 func (in *Insight) Node() Node { return in.server.node }
 
-// Permit returns the permissions of the caller in ctx as of view v, as a range request would.
+// Permit returns the permissions that the caller in ctx has in view v. A range request is checked
+// against the same permissions.
 func (in *Insight) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	return in.server.rpc.Permit(ctx, v)
 }
@@ -74,8 +75,8 @@ func (in *Insight) Syncs() (count uint64, seconds float64) {
 // Disk returns the free and the total bytes of the data directory's file system, or zeros.
 func (in *Insight) Disk() (free, size int64) { return ops.Disk(in.server.cfg.DataDir) }
 
-// Certificates returns the certificates that the member presents to clients and to peers, each
-// under one of its URLs.
+// Certificates returns the certificates that the member presents to clients and to peers. Each is
+// keyed by an advertised URL at which it is served.
 func (in *Insight) Certificates() map[string]*x509.Certificate {
 	s, found := in.server, map[string]*x509.Certificate{}
 	add := func(id *pki.Identity, urls []string) {

@@ -68,8 +68,9 @@ func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
 	if len(tokens) == 0 {
 		return nil, fmt.Errorf("--join-token-file %s is empty: add a secret, for example from `openssl rand -hex 32`", c.JoinTokenFile)
 	}
-	// Members' files may differ by a byte order mark. Earlier releases treat the mark as part of
-	// the first secret, so send that secret unchanged and accept both forms.
+	// One member's token file may start with a byte order mark while another's does not. Earlier
+	// releases treat the mark as part of the first secret, so send that secret unchanged and accept
+	// both forms.
 	const mark = "\ufeff"
 	if bare, marked := bytes.CutPrefix(tokens[0], []byte(mark)); marked {
 		return append(tokens, bare), nil
@@ -79,8 +80,8 @@ func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
 
 const minTokenLength = 16
 
-// configureJoin sets how the node finds its cluster and whether it accepts join requests. It
-// accepts them over a network only if peers authenticate with a token or a certificate.
+// configureJoin sets how the node finds its cluster and whether it accepts join requests. Requests
+// from other machines are accepted only if peers authenticate with a token or a certificate.
 func (c *Config) configureJoin(nc *node.Config) (err error) {
 	if nc.Tokens, err = c.joinTokens(); err != nil {
 		return err
@@ -94,7 +95,7 @@ func (c *Config) configureJoin(nc *node.Config) (err error) {
 }
 
 // mayBootstrap reports whether the settings allow this member to bootstrap a cluster. With --join,
-// only the first member in the list may.
+// only the first member in the list may do so.
 func (c *Config) mayBootstrap() bool {
 	if len(c.Join) == 0 {
 		return c.InitialClusterState == "new"

@@ -27,7 +27,7 @@ type Node interface {
 	Hub() *watch.Hub
 	// Room returns the number of additional writes that the member accepts, and its limit.
 	Room() (free, of int)
-	// Allow returns nil once the cluster has reached the feature level since. The argument what
+	// Allow returns nil once the cluster has reached the given feature level. The argument "what"
 	// names the feature in errors.
 	Allow(ctx context.Context, what string, since machine.Level) error
 	// WaitReady blocks until the member knows a leader and has caught up.
@@ -127,8 +127,8 @@ type opsMember struct{ Node }
 func (m opsMember) Alarms() []string {
 	var names []string
 	for _, a := range m.View().Alarms {
-		// The suspect alarm concerns other hosts. It must not make a supervisor restart this
-		// member.
+		// Omit the suspect alarm: it reports failures of other hosts, so it must not make a
+		// supervisor restart this member.
 		if a.Type != machine.AlarmSuspect {
 			names = append(names, a.Type.String())
 		}
@@ -180,7 +180,8 @@ func (m opsMember) Stats() ops.Stats {
 	return s
 }
 
-// byPeer caches the series of each peer, because every message between members looks one up.
+// byPeer returns a function that looks up a peer's metric series. The series are cached, because
+// every message between members needs one.
 func byPeer[T any](labelled func(...string) T) func(peer uint64) T {
 	var mu sync.Mutex
 	known := map[uint64]T{}

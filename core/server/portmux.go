@@ -46,7 +46,7 @@ type portMux struct {
 	ticker        *idleticker.Ticker
 	slots         chan struct{} // semaphore with one slot per connection
 	grpc, http    *connQueue
-	serving       chan struct{} // closed once gRPC clients are served; nil means always
+	serving       chan struct{} // closed once gRPC is served; if nil, connections never wait
 	received      prometheus.Counter
 	sent          prometheus.Counter
 	timeout       time.Duration
@@ -174,7 +174,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	}
 	m.untrack(c)
 	if err != nil {
-		logf := m.log.Debug // probes, silent clients and port scanners
+		logf := m.log.Debug // usually a health probe, a silent client or a port scanner
 		if errors.As(err, new(handshakeError)) {
 			logf = m.log.Warn
 		}
@@ -198,7 +198,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 }
 
 // holdTime is how long a gRPC connection waits for a starting member. It exceeds the connect
-// timeout of most clients, and bounds the number of abandoned connections that are held.
+// timeout of most clients, and keeps abandoned connections from accumulating.
 const holdTime = 30 * time.Second
 
 // waitUntilServing blocks until the member serves gRPC clients. It returns false after holdTime or

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// forceNewCluster implements --force-new-cluster. It acts only once; otherwise a restart with the
-// flag still set would drop the members that have joined since.
+// forceNewCluster implements --force-new-cluster. It takes effect only once, so that a restart with
+// the flag still set does not drop the members that have joined in the meantime.
 func (c *Config) forceNewCluster(ctx context.Context) error {
 	if !c.ForceNewCluster {
 		return nil

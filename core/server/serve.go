@@ -82,7 +82,7 @@ func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
 		Handler:           h,
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
-		// for answers outside the budget, which sets its own deadlines
+		// This applies to responses outside the memory budget; the budget sets its own deadlines.
 		WriteTimeout:   budget.StallTime,
 		MaxHeaderBytes: access.MaxHeaderBytes,
 		ConnState:      access.TrackHeaders,

@@ -38,8 +38,9 @@ const (
 	storageVersion = "3.7.0"
 )
 
-// budgetBytes is the memory for large answers and requests. With the garbage collector's headroom
-// and the cost of connections, it fits into the 256 MiB that docs/operate/sizing.md plans.
+// budgetBytes is the memory budget for large requests and responses. Together with garbage
+// collector headroom and connection overhead, it fits into the 256 MiB that docs/operate/sizing.md
+// recommends.
 const budgetBytes = 60 << 20
 
 // A Server is a running member and its listeners.
@@ -65,7 +66,7 @@ type Server struct {
 	gateway       *v3json.Gateway // nil if disabled
 	traces        *ops.Traces     // nil if disabled
 	http          []*http.Server
-	mounted       []<-chan struct{} // one per background task, closed once it serves
+	mounted       []<-chan struct{} // one channel per background task, closed once it is serving
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -153,7 +154,8 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 
 	s.serveDuringStartup(registry, instruments)
 
-	// The state machine reports logins to s.users, which is not queried until the node is open.
+	// Create s.users before the node, because the state machine reports logins to it. It is not
+	// queried until the node is open.
 	if s.users, err = s.newUsers(); err != nil {
 		return nil, err
 	}
@@ -307,7 +309,8 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 }
 
 func (s *Server) startBackground() {
-	ctx := dialopt.With(s.ctx, grpcbudget.ReplyMeter{}.DialOptions()...) // for their SDK clients
+	// used by the SDK clients of the tasks
+	ctx := dialopt.With(s.ctx, grpcbudget.ReplyMeter{}.DialOptions()...)
 	for _, run := range s.cfg.Background {
 		serving := make(chan struct{})
 		s.mounted = append(s.mounted, serving)

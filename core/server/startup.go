@@ -13,8 +13,8 @@ import (
 
 // A member may take a long time to read its data, find its cluster or create the root user. During
 // that time HTTP requests fail immediately with the reason. gRPC connections wait instead (see
-// portMux.waitUntilServing), because most clients do not retry a rejected write, whereas a write
-// that waits for its connection has not been sent yet.
+// portMux.waitUntilServing), because most clients do not retry a rejected write. A write that is
+// waiting for its connection has not been sent, so it proceeds once the member is ready.
 
 // startupHandler serves HTTP while the member starts.
 type startupHandler struct {
@@ -63,7 +63,7 @@ func (s *Server) admitClients() {
 	}
 }
 
-// A switchHandler serves requests with first until switchTo replaces it.
+// A switchHandler delegates requests to an initial handler until switchTo replaces it.
 type switchHandler struct {
 	first http.Handler
 	then  atomic.Pointer[http.Handler]

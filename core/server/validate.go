@@ -136,7 +136,7 @@ func (c *Config) validateLimits() []error {
 	if c.QuotaBackendBytes < 0 {
 		bad("quota-backend-bytes", "must not be negative: use 0 to keep the cluster's current quota, initially 2 GiB")
 	}
-	// Every member would fail to decode cluster settings beyond these limits.
+	// Members cannot decode cluster settings that exceed the following limits.
 	if c.MaxTxnOps > math.MaxInt32 {
 		bad("max-txn-ops", "%d is above %d", c.MaxTxnOps, math.MaxInt32)
 	}
@@ -195,7 +195,7 @@ func (c *Config) retention() (r Retention, err error) {
 		return r, fmt.Errorf("--initial-auto-compaction-retention: %q is neither auto nor 0: give other values to --auto-compaction-retention", initial)
 	}
 	if isAuto(text) {
-		r.Auto, text, n, numErr = true, "0", 0, nil // in either mode
+		r.Auto, text, n, numErr = true, "0", 0, nil // "auto" is valid in both compaction modes
 	}
 	switch c.AutoCompactionMode {
 	case "revision":
@@ -253,8 +253,8 @@ func checkURL(s string, listen bool) error {
 	if u.Path != "" && u.Path != "/" || u.RawQuery != "" || u.User != nil {
 		return fmt.Errorf("%q has more than a host and a port: write http://host:port", s)
 	}
-	// A name could resolve to a different address after a restart. etcd also rejects all names
-	// except localhost.
+	// A host name could resolve to a different address after a restart. etcd also rejects all host
+	// names except localhost.
 	if listen && host != "" && host != "localhost" && net.ParseIP(strings.SplitN(host, "%", 2)[0]) == nil {
 		return fmt.Errorf("%q: listen on an IP address, not on a name", s)
 	}

@@ -36,8 +36,8 @@ func (c *Config) validateTLS() (errs []error) {
 	return errs
 }
 
-// A tlsSide holds the TLS settings for either clients or peers, and the listeners that they apply
-// to, each formatted as "flag URL".
+// A tlsSide holds the TLS settings for either clients or peers. It also lists the listeners that
+// the settings apply to, each formatted as "flag URL".
 type tlsSide struct {
 	prefix        string // flag name prefix
 	cfg           *pki.Config
@@ -90,8 +90,8 @@ func (s *tlsSide) setFlags() (flags []string) {
 }
 
 // plaintextWarnings returns a warning for each TLS setting that a plaintext URL makes ineffective.
-// As in etcd these are not errors, because a member that migrates from http to https has both for a
-// while.
+// As in etcd these are not errors, because a member that migrates from http to https temporarily
+// has URLs of both kinds.
 func (c *Config) plaintextWarnings() (warnings []string) {
 	for _, s := range c.tlsSides() {
 		switch given := s.setFlags(); {

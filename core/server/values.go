@@ -15,10 +15,10 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// This file defines flag value types. They accept the forms of internal/parse and of etcd. Their
-// errors are printed after the flag's name and value.
+// This file defines flag value types. They accept the formats that internal/parse and etcd accept.
+// Their errors are printed after the flag's name and value.
 
-// List returns the value of a flag that takes a comma-separated list. The argument of names the
+// List returns the value of a flag that takes a comma-separated list. The second argument names the
 // items in help text. The configuration file may use a YAML list instead.
 func List(to *[]string, of string) pflag.Value {
 	l := config.List{To: to, Of: of}
@@ -31,8 +31,8 @@ func List(to *[]string, of string) pflag.Value {
 // zone matches an IPv6 address with a zone, whose % must be escaped as %25 in a URL.
 var zone = regexp.MustCompile(`(\[[0-9A-Fa-f:.]+)%([^\]]+\])`)
 
-// normalizeURL returns the canonical form in which URLs are compared. It returns other strings
-// unchanged, for Validate to reject.
+// normalizeURL returns the canonical form in which URLs are compared. A string that is not a URL is
+// returned unchanged, so that Validate can reject it.
 func normalizeURL(s string) string {
 	scheme, rest, ok := strings.Cut(s, "://")
 	if !ok {

@@ -45,7 +45,7 @@ func handshake(ctx context.Context, dial func(context.Context, string) (net.Conn
 	if err != nil {
 		return nil, err
 	}
-	// Without this, Close would have to wait for the deadline.
+	// Abort the handshake on cancellation, so that Transport.Close does not wait for the deadline.
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	deadline, _ := ctx.Deadline()
 	err = conn.SetDeadline(deadline)
@@ -88,8 +88,9 @@ func FetchInfo(ctx context.Context, raw string, dial func(context.Context, strin
 	return readFrame(bufio.NewReader(conn), nil)
 }
 
-// RequestJoin sends a join request for the member at urls to the member at a peer URL, and returns
-// the result of its Handler.Admit. Older releases reject the connection.
+// RequestJoin sends a join request to the member at the peer URL raw, and returns the result of
+// that member's Handler.Admit. urls are the joiner's peer URLs. Older releases reject the
+// connection.
 func RequestJoin(ctx context.Context, raw string, urls []string, request []byte, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
 	if dial == nil {
 		dial = DialURL
@@ -136,7 +137,7 @@ func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, inf
 		return errors.Join(writeStatus(conn, statusOK, ""), sendFrame(conn, info))
 	}
 	ended := acceptUntilStopped(listeners, func(conn net.Conn) {
-		wg.Go(func() { _ = serve(conn) }) // the caller sees the failure and retries
+		wg.Go(func() { _ = serve(conn) }) // the dialing peer sees any failure and retries
 	})
 	return func() {
 		ended()

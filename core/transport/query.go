@@ -11,8 +11,8 @@ import (
 
 const (
 	maxQuerySize = 1 << 20
-	// unknownKind is the prefix with which every release rejects an unknown kind of connection.
-	// Peers match it, so it must not change.
+	// unknownKind starts the error text that every release sends for an unknown kind of connection.
+	// Peers match the text, so it must not change.
 	unknownKind = "unknown connection kind"
 )
 
@@ -27,7 +27,8 @@ func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]by
 	if p == nil || since.IsZero() {
 		return nil, errors.New("not connected")
 	}
-	// An older peer logs each refusal, so it is asked again only after it has reconnected.
+	// An older release logs every query that it rejects, so do not query that peer again until it
+	// has reconnected.
 	if at, _ := t.noQueries.Load(to); at == since.UnixNano() {
 		return nil, ErrNoQueries
 	}
@@ -47,8 +48,8 @@ func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]by
 	return readFrame(bufio.NewReader(conn), nil)
 }
 
-// checkQuery accepts queries only from known members. An unknown sender may send raft messages
-// because it may be the leader, but its queries are not essential.
+// checkQuery accepts queries only from known members. Raft messages are accepted from an unknown
+// sender because it may be the leader, but queries need no such exception.
 func (t *Transport) checkQuery(h hello) (status, string) {
 	if t.cfg.Handler.MemberStatus(h.from) != Current {
 		return statusRefused, fmt.Sprintf("member %s does not belong to this cluster", formatID(h.from))

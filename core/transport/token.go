@@ -25,8 +25,8 @@ type Tokens [][]byte
 
 const (
 	tokenMagic = "MUSTERTK"
-	// With the magic, this is longer than the fixed part of a hello, so a peer that expects a hello
-	// does not block.
+	// The magic string and the nonce together are longer than the fixed part of a hello, so a peer
+	// that expects a hello does not block waiting for more bytes.
 	nonceSize = 32
 )
 

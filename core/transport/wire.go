@@ -16,7 +16,7 @@ const (
 	magic              = "MUSTERPR"
 	protocolVersion    = 1
 	maxFrame           = 65 << 20 // the largest --max-request-bytes plus overhead
-	maxJoinRequestSize = 64 << 10 // the sender is not a member yet
+	maxJoinRequestSize = 64 << 10 // small, because the sender is not a member yet
 	frameHeader        = 8
 	// large frames are read and written in steps of this size
 	frameStep    = 1 << 20
@@ -54,7 +54,8 @@ var (
 	ErrRemoved = errors.New("peer reports that this member was removed from the cluster")
 )
 
-// A hello opens a connection. Its IDs are 0 for infoConn and joinConn, whose sender has none yet.
+// A hello is the first message on a connection. Its IDs are 0 for infoConn and joinConn, because
+// the sender has no IDs yet.
 type hello struct {
 	kind              connKind
 	cluster, from, to uint64
@@ -176,8 +177,9 @@ func writeFrame(w *bufio.Writer, p []byte) error {
 	return err
 }
 
-// readFrame returns the next frame in a new buffer. The buffer grows as data arrives, so a false
-// length allocates little. onProgress, if not nil, is called after each step of a large frame.
+// readFrame returns the next frame in a new buffer. The buffer grows as data arrives, so a bogus
+// length cannot cause a large allocation. onProgress, if not nil, is called after each step of a
+// large frame.
 func readFrame(r *bufio.Reader, onProgress func()) ([]byte, error) {
 	return readFrameUpTo(r, maxFrame, onProgress)
 }

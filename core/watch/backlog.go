@@ -10,7 +10,8 @@ type Backlog struct {
 }
 
 // Backlogs returns the backlog of each stream that watches any of keys and has unsent responses.
-// Clients do not acknowledge responses, so one counts as sent once the connection has accepted it.
+// Clients do not acknowledge responses, so a response counts as sent once it is written to the
+// connection.
 func (h *Hub) Backlogs(keys interval.Range) []Backlog {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -42,7 +43,8 @@ func (d Backlog) Paid() bool {
 	return d.flushedLocked()
 }
 
-// flushedLocked relies on the reader taking a response only after sending the previous one.
+// flushedLocked reports whether the backlog has been sent. It assumes that the reader dequeues a
+// response only after it has sent the previous one.
 func (d Backlog) flushedLocked() bool {
 	m := &d.stream.mu
 	return m.closed || m.behind == 0 && (m.waiting || m.queue.head > d.last)
@@ -51,5 +53,5 @@ func (d Backlog) flushedLocked() bool {
 // String returns the client's name.
 func (d Backlog) String() string { return d.Client }
 
-// Debt is the name by which programs that embed a member know [Backlog].
+// Debt is an alias of [Backlog], kept for programs that embed a member.
 type Debt = Backlog

@@ -11,14 +11,15 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// maxScan is how many history events one batch scans, matching or not. It bounds how long a view is
-// held and how long a cancellation goes unnoticed.
+// maxScan is how many past events one batch scans, whether or not they match a watcher. It bounds
+// how long a view is held and how long a cancellation goes unnoticed.
 const maxScan = 4096
 
-// takeOverLocked moves watchers that fell behind to the reader goroutine, and drops canceled ones.
+// takeOverLocked adds the watchers that have fallen behind to s.lagging, and removes canceled
+// watchers from it. Only the reader goroutine calls it.
 func (s *Stream) takeOverLocked() {
 	for _, w := range s.mu.fallen {
-		if !w.gone {
+		if !w.canceled {
 			s.laggingByKey.add(w)
 			s.lagging = append(s.lagging, w)
 		}
@@ -29,24 +30,24 @@ func (s *Stream) takeOverLocked() {
 		return
 	}
 	for _, w := range s.mu.dropped {
-		if w.home != nil {
+		if w.bucket != nil {
 			s.laggingByKey.remove(w)
 		}
 	}
-	s.lagging = slices.DeleteFunc(s.lagging, func(w *watcher) bool { return w.gone })
+	s.lagging = slices.DeleteFunc(s.lagging, func(w *watcher) bool { return w.canceled })
 	s.mu.dropped = nil
 }
 
-// catchUp reads one batch of history, of room bytes or one revision, for the watchers that are
-// behind. If that brings them up to the hub's revision, it adds them to the index. One scan serves
-// all of them, starting at the oldest. The package documentation explains why no event is lost or
-// repeated.
-func (s *Stream) catchUp(ctx context.Context, room int) error {
+// catchUp reads one batch of past events for the watchers that are behind. The batch has about
+// limit bytes, but at least one whole revision. Watchers that reach the hub's revision are added to
+// the hub's index. One scan serves all watchers, starting at the oldest revision that any needs.
+// The package documentation explains why no event is lost or repeated.
+func (s *Stream) catchUp(ctx context.Context, limit int) error {
 	if len(s.lagging) == 0 {
 		return nil
 	}
 	target := s.hub.Rev() // must be loaded before the view; see the package documentation
-	if err := s.reserve(ctx, target, room); err != nil {
+	if err := s.reserve(ctx, target, limit); err != nil {
 		return err
 	}
 	view := s.hub.view()
@@ -63,12 +64,12 @@ func (s *Stream) catchUp(ctx context.Context, room int) error {
 		from = min(from, w.next)
 	}
 	to := target
-	if from <= target { // otherwise all were canceled or have only just fallen behind
+	if from <= target { // false if no remaining watcher needs an event up to target
 		if simbug.On(simbug.CatchUpGap) {
 			from++
 		}
 		var err error
-		if to, err = s.readHistory(view, from, target, room); err != nil {
+		if to, err = s.readHistory(view, from, target, limit); err != nil {
 			return fmt.Errorf("watch: history of revisions %d to %d: %w", from, target, err)
 		}
 		to = s.queueHistory(to)
@@ -92,7 +93,7 @@ func (s *Stream) cancelCompacted(compactRev int64) {
 	s.mu.Lock()
 	slices.SortFunc(s.lagging, func(a, b *watcher) int { return cmp.Compare(a.id, b.id) })
 	for _, w := range s.lagging {
-		if w.next >= compactRev || w.gone || s.mu.closed {
+		if w.next >= compactRev || w.canceled || s.mu.closed {
 			continue
 		}
 		canceled++
@@ -111,12 +112,12 @@ func (s *Stream) cancelCompacted(compactRev int64) {
 
 // readHistory collects events starting at revision from and returns the last revision covered, at
 // most target. It never stops within a revision.
-func (s *Stream) readHistory(view *mvcc.View, from, target int64, room int) (to int64, err error) {
+func (s *Stream) readHistory(view *mvcc.View, from, target int64, limit int) (to int64, err error) {
 	scanned, cost, gathered, rev := 0, 0, 0, from
 	to = target
 	err = view.Events(from, target, func(ev mvcc.Event) bool {
 		if ev.Rev != rev {
-			if scanned >= maxScan || cost >= room {
+			if scanned >= maxScan || cost >= limit {
 				to = ev.Rev - 1
 				return false
 			}
@@ -142,12 +143,12 @@ func (s *Stream) readHistory(view *mvcc.View, from, target int64, room int) (to 
 		}
 		return true
 	})
-	s.event, s.encoder = mvcc.Event{}, encoder{} // they refer to the view's memory
+	s.event, s.encoder = mvcc.Event{}, encoder{} // do not keep the view's memory alive
 	return to, err
 }
 
-// postponeHalf leaves revision rev and later ones to another batch for half of the watchers that
-// are collecting. A revision cannot be split, but its watchers can.
+// postponeHalf limits memory use by deferring revision rev and later ones to another batch for half
+// of the watchers. A revision cannot be split across batches, but the set of watchers can.
 func (s *Stream) postponeHalf(rev int64) {
 	keep := false
 	for _, w := range s.touched {
@@ -157,7 +158,7 @@ func (s *Stream) postponeHalf(rev int64) {
 		if keep = !keep; !keep {
 			w.overflow = rev
 			earlier, _ := w.take()
-			w.gather, w.overflow = append([]*Encoded(nil), earlier...), rev
+			w.collected, w.overflow = append([]*Encoded(nil), earlier...), rev
 		}
 	}
 }
@@ -179,7 +180,7 @@ func (s *Stream) queueHistory(upTo int64) (all int64) {
 			w.next, to = postponed, postponed-1
 			all = min(all, to)
 		}
-		if w.gone || s.mu.closed {
+		if w.canceled || s.mu.closed {
 			continue
 		}
 		queued += len(evs)
@@ -207,8 +208,8 @@ func (s *Stream) queueHistory(upTo int64) (all int64) {
 	return all
 }
 
-// markSynced moves the lagging watchers, which have all been served up to target, into the index
-// for as long as the hub is still at target.
+// markSynced moves the lagging watchers into the hub's index. They must all have been served up to
+// target. It stops early if the hub advances past target.
 func (s *Stream) markSynced(target int64) {
 	h := s.hub
 	for len(s.lagging) > 0 {
@@ -224,7 +225,7 @@ func (s *Stream) markSynced(target int64) {
 		s.mu.Lock()
 		for _, w := range part {
 			s.laggingByKey.remove(w)
-			if w.gone || s.mu.closed {
+			if w.canceled || s.mu.closed {
 				continue
 			}
 			w.synced = true

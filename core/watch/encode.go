@@ -9,14 +9,14 @@ import (
 // Encoded is one event in the wire format of a WatchResponse. It is shared by all responses that
 // hold it, so Wire must not be modified.
 //
-// The bytes are copied from the store. An alias would pin a whole chunk of history while its reader
-// is idle, and the stream's budget would not bound memory.
+// The bytes are copied from the store. If they aliased the store's memory, an idle reader would
+// keep a whole chunk of history alive, and the stream's budget would not bound memory use.
 type Encoded struct {
 	Rev  int64
 	Wire []byte // field 11 (events) of etcdserverpb.WatchResponse: tag, length, mvccpb.Event
 
 	self     [1]*Encoded
-	watchers int // watchers that share it; final before it is queued
+	watchers int // number of watchers that share the event; fixed once queued
 }
 
 // Tags of WatchResponse.events and of mvccpb.Event's fields.
@@ -32,11 +32,12 @@ const (
 // asSlice returns a slice holding e without allocating. Its capacity is one, so appending copies.
 func (e *Encoded) asSlice() []*Encoded { return e.self[:] }
 
-// Shared returns how many bytes of Wire are charged to the event's other watchers.
+// Shared returns how many bytes of Wire are accounted to other watchers. The size is divided
+// equally among all watchers that share the event.
 func (e *Encoded) Shared() int { return len(e.Wire) - len(e.Wire)/max(1, e.watchers) }
 
-// eventOverhead is charged per queued event on top of its bytes: the Encoded
-// itself, the pointer to it and its share of a queue entry.
+// eventOverhead is the memory charged for each queued event in addition to its encoded bytes. It
+// covers the Encoded struct, the pointer to it and part of a queue entry.
 const eventOverhead = 128
 
 // cost returns the event's charge against a stream's budget. It is an upper bound, because other

@@ -11,8 +11,8 @@ type group struct {
 	size   int
 }
 
-// A bucket holds the watchers of one range. Each watcher stores its slot, so removal is O(1). The
-// order depends only on the sequence of additions and removals.
+// A bucket holds the watchers of one range. Each watcher stores its index in the bucket, so removal
+// is O(1). The order of the watchers is deterministic.
 type bucket struct {
 	members []*watcher
 	node    *interval.Handle[*bucket] // nil for a single key
@@ -20,7 +20,7 @@ type bucket struct {
 
 func (g *group) add(w *watcher) {
 	b := g.bucket(w.keys)
-	w.home, w.slot = b, len(b.members)
+	w.bucket, w.slot = b, len(b.members)
 	b.members = append(b.members, w)
 	g.size++
 }
@@ -51,12 +51,12 @@ func (g *group) bucket(r interval.Range) *bucket {
 }
 
 func (g *group) remove(w *watcher) {
-	b, last := w.home, len(w.home.members)-1
+	b, last := w.bucket, len(w.bucket.members)-1
 	moved := b.members[last]
 	b.members[w.slot], moved.slot = moved, w.slot
 	b.members[last] = nil
 	b.members = b.members[:last]
-	w.home, w.slot = nil, 0
+	w.bucket, w.slot = nil, 0
 	g.size--
 	switch {
 	case last > 0:
@@ -68,8 +68,7 @@ func (g *group) remove(w *watcher) {
 	}
 }
 
-// visit calls f for each watcher of key, each once: a watcher is in one bucket.
-// f must not change the group.
+// visit calls f once for each watcher of key. f must not change the group.
 func (g *group) visit(key []byte, f func(*watcher)) {
 	if b := g.points[string(key)]; b != nil {
 		for _, w := range b.members {

@@ -39,8 +39,8 @@ type Config struct {
 	// batch of history. The default is 4 MiB and the minimum 4 KiB.
 	StreamBudget int
 
-	// MaxWatchers bounds the watchers of the whole hub. 0: 1,048,576. Owners with few watchers may
-	// exceed it by an eighth, so that one owner cannot lock out the others.
+	// MaxWatchers limits the number of watchers in the hub. The default is 1,048,576. Owners with
+	// few watchers may exceed the limit by an eighth, so that one owner cannot lock out the others.
 	MaxWatchers int
 }
 
@@ -69,8 +69,8 @@ type Hub struct {
 		sync.Mutex
 		synced   group
 		streams  []*Stream
-		watchers int                             // synced and behind
-		keyBytes int                             // of their keys and range ends
+		watchers int                             // number of watchers, whether synced or behind
+		keyBytes int                             // total size of the watchers' keys and range ends
 		internal struct{ streams, watchers int } // excluded from Stats
 		owners   map[string]*owner
 		closed   bool
@@ -82,7 +82,7 @@ type Hub struct {
 	events    atomic.Uint64
 	demotions atomic.Uint64
 	behind    atomic.Int64
-	paused    atomic.Int64 // cost of the live entries of paused streams
+	paused    atomic.Int64 // cost of the live events queued on paused streams
 }
 
 // NewHub returns a hub for a store at revision rev. view must return the latest published view,
@@ -108,8 +108,9 @@ func NewHub(rev int64, view func() *mvcc.View, cfg Config) *Hub {
 func (h *Hub) Rev() int64 { return h.rev.Load() }
 
 // Notify queues events for their watchers and advances the hub's revision to rev. The applier calls
-// it after publishing the view that holds the events. They must be in revision order, after the
-// hub's revision and not after rev. Notify never waits for a stream and does not retain events.
+// it after publishing the view that holds the events. The events must be in revision order, and
+// their revisions must be above the hub's revision and at most rev. Notify never waits for a stream
+// and does not retain events.
 func (h *Hub) Notify(rev int64, events []mvcc.Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -141,7 +142,7 @@ func (h *Hub) fanOutLocked(events []mvcc.Event) {
 			}
 		})
 	}
-	h.mu.encoder = encoder{} // it refers to the store's memory
+	h.mu.encoder = encoder{} // do not keep the store's memory alive
 	queued := 0
 	for _, w := range touched {
 		queued += h.deliverLocked(w)
@@ -190,8 +191,8 @@ func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	return queued
 }
 
-// demoteLocked removes w from the index, so that its stream reads history from revision next.
-// Hub.mu and Stream.mu must be held.
+// demoteLocked removes w from the index, so that its stream reads past events starting at the given
+// revision. Hub.mu and Stream.mu must be held.
 func (h *Hub) demoteLocked(w *watcher, next int64) {
 	h.mu.synced.remove(w)
 	w.next = next
@@ -199,9 +200,9 @@ func (h *Hub) demoteLocked(w *watcher, next int64) {
 	w.stream.fallBehindLocked(w)
 }
 
-// Reset reports that the store was replaced by a checkpoint at revision rev, skipping the events in
-// between. Watchers read those from history, or are canceled if it is compacted. Watchers that
-// start after rev are unaffected.
+// Reset reports that the store was replaced by a checkpoint at revision rev, so the hub was not
+// notified of the events up to rev. Watchers read those events from history, or are canceled if the
+// events are compacted. Watchers that start after rev are unaffected.
 func (h *Hub) Reset(rev int64) {
 	last, demoted := h.reset(rev)
 	h.log.Info("watchers continue from history after a checkpoint", "from_revision", last, "to_revision", rev, "watchers", demoted)

@@ -8,14 +8,14 @@ import (
 )
 
 const (
-	// pausedBudget is the cost of the live events that all paused streams together may queue.
+	// pausedBudget limits the total bytes of live events queued on all paused streams.
 	pausedBudget = 16 << 20
-	// pausedAllowance is the cost that each paused stream may queue regardless of pausedBudget.
+	// pausedAllowance is how many bytes each paused stream may queue regardless of pausedBudget.
 	pausedAllowance = 16 << 10
-	// freeHistory is the size up to which a batch of history needs no reservation.
+	// freeHistory is the size up to which a batch of past events needs no memory reservation.
 	freeHistory = 32 << 10
-	// maxGathered bounds the events that the watchers of one stream collect at a time, counted
-	// once for each watcher.
+	// maxGathered limits how many events the watchers of one stream collect at a time. An event
+	// counts once for each watcher that collects it.
 	maxGathered = 128 << 10
 	// referenceSize is the memory that an event takes in the slice of one watcher.
 	referenceSize = 16
@@ -24,13 +24,13 @@ const (
 // Memory accounts for the batches of history that a stream reads. Its methods are called by the
 // goroutine that calls Next, without locks held.
 type Memory interface {
-	// Reserve waits until n bytes are available. Next returns its error.
+	// Reserve waits until n bytes are available. If it fails, Stream.Next returns the error.
 	Reserve(ctx context.Context, n int) error
 	// Release ends the reservation.
 	Release()
 }
 
-// Room accounts for the memory of watchers. Its methods run with locks held and must not block.
+// Room is a memory budget for watchers. Its methods run with locks held and must not block.
 type Room interface {
 	// Take reserves n bytes and reports whether they were available.
 	Take(n int) bool
@@ -51,12 +51,12 @@ func (s *Stream) wantsHistoryLocked() bool {
 }
 
 // reserve waits, without holding a view, until memory is available for a batch of history.
-func (s *Stream) reserve(ctx context.Context, target int64, room int) error {
+func (s *Stream) reserve(ctx context.Context, target int64, limit int) error {
 	if s.Memory == nil {
 		return nil
 	}
 	s.Sent()
-	size := s.measure(s.hub.view(), target, room)
+	size := s.measure(s.hub.view(), target, limit)
 	if size <= freeHistory {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (s *Stream) reserve(ctx context.Context, target int64, room int) error {
 }
 
 // measure returns about how many bytes readHistory would allocate.
-func (s *Stream) measure(view *mvcc.View, target int64, room int) (size int) {
+func (s *Stream) measure(view *mvcc.View, target int64, limit int) (size int) {
 	from := int64(math.MaxInt64)
 	for _, w := range s.lagging {
 		if w.next >= view.CompactRev() {
@@ -78,7 +78,7 @@ func (s *Stream) measure(view *mvcc.View, target int64, room int) (size int) {
 	}
 	scanned, cost, gathered, rev := 0, 0, 0, from
 	_ = view.Events(from, target, func(ev mvcc.Event) bool { // readHistory reports the error
-		if ev.Rev != rev && (scanned >= maxScan || cost >= room) {
+		if ev.Rev != rev && (scanned >= maxScan || cost >= limit) {
 			return false
 		}
 		scanned, rev = scanned+1, ev.Rev
@@ -99,8 +99,8 @@ func (s *Stream) measure(view *mvcc.View, target int64, room int) (size int) {
 	return size + referenceSize*min(gathered, maxGathered)
 }
 
-// Sent reports that the last response has been sent, and releases the reservation if no history is
-// queued. Only the goroutine that calls Next may call it.
+// Sent reports that the last response has been sent. It releases the memory reservation if no past
+// events remain queued. Only the goroutine that calls Next may call Sent.
 func (s *Stream) Sent() {
 	if !s.reserved {
 		return
@@ -113,9 +113,9 @@ func (s *Stream) Sent() {
 	}
 }
 
-// Pause reports that the stream will not be read until Resume. Once paused streams together hold
-// too many events, their watchers fall behind and read them from history later. Only the goroutine
-// that calls Next may call Pause and Resume.
+// Pause reports that the stream will not be read until Resume. If the paused streams together queue
+// too many events, their watchers fall behind and later read the events from history. Only the
+// goroutine that calls Next may call Pause and Resume.
 func (s *Stream) Pause() {
 	h := s.hub
 	h.mu.Lock()
@@ -137,14 +137,15 @@ func (s *Stream) Resume() {
 	s.hub.paused.Add(-int64(s.mu.live))
 }
 
-// overPaused reports whether a paused stream would exceed its limits by adding more to held.
-func (h *Hub) overPaused(held, more int) bool {
-	return held+more > pausedAllowance && h.paused.Load()+int64(more) > pausedBudget
+// overPaused reports whether a paused stream that has queued bytes would exceed its limits by
+// queuing extra bytes.
+func (h *Hub) overPaused(queued, extra int) bool {
+	return queued+extra > pausedAllowance && h.paused.Load()+int64(extra) > pausedBudget
 }
 
-// shedLocked drops the live entries at the end of the queue and rewinds their watchers. Earlier
-// entries stay, because the control response after them implies their delivery. Hub.mu and
-// Stream.mu must be held.
+// shedLocked drops the live entries at the end of the queue and rewinds their watchers. Entries
+// before a control response are kept, because that response implies that they were delivered.
+// Hub.mu and Stream.mu must be held.
 func (s *Stream) shedLocked() {
 	q := &s.mu.queue
 	for e := q.last(); e != nil && e.kind == kindLive; e = q.last() {

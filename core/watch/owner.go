@@ -6,10 +6,11 @@ type owner struct {
 	watchers, keyBytes int
 }
 
-// extraKeyBytes is how far the keys of one owner's watchers may exceed keyBytesPerWatcher in total.
+// extraKeyBytes is the total size of watched keys that each owner is allowed in addition to
+// keyBytesPerWatcher for each watcher.
 const extraKeyBytes = 16 << 20
 
-// admitsLocked reports whether there is room for another watcher of the named owner.
+// admitsLocked reports whether the limits allow another watcher for the named owner.
 func (h *Hub) admitsLocked(name string, keyBytes int) bool {
 	limit := h.maxWatchers
 	if name != "" {

@@ -25,9 +25,9 @@ const entryOverhead = 96
 // up by number while they are queued.
 type queue struct {
 	ring []entry // length zero or a power of two
-	head uint64  // number of the first entry, less one
+	head uint64  // number of the first entry, minus one
 	n    int
-	peak int // maximum length since it was last empty
+	peak int // maximum length since the queue was last empty
 }
 
 const minRing = 4
@@ -70,7 +70,7 @@ func (q *queue) dropLast() {
 	q.n--
 }
 
-// at returns the entry of that number, nil if it has left the queue.
+// at returns the entry with the given number, or nil if it has been dequeued.
 func (q *queue) at(number uint64) *entry {
 	if number <= q.head {
 		return nil

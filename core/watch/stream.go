@@ -22,17 +22,18 @@ type Stream struct {
 	// Memory, if not nil, accounts for the history that the stream reads. It is set before the
 	// first Next.
 	Memory Memory
-	// Room, if not nil, accounts for the stream's watchers. It is set before the first Watch.
+	// Room, if not nil, is the memory budget for the stream's watchers. It must be set before the
+	// first Watch.
 	Room Room
 
 	hub      *Hub
 	slot     int  // index in Hub.mu.streams, guarded by Hub.mu
 	internal bool // see ExcludeFromStats; guarded by Hub.mu
 
-	gathered int // events that Notify has collected for all watchers, guarded by Hub.mu
+	gathered int // events collected by the current Notify; guarded by Hub.mu
 
-	wake chan struct{} // capacity 1: a response may be available
-	room chan struct{} // capacity 1: controls fell below maxControls
+	wake          chan struct{} // signaled when a response may be available
+	controlsFreed chan struct{} // signaled when controls drops below maxControls
 
 	mu struct {
 		sync.Mutex
@@ -41,24 +42,24 @@ type Stream struct {
 		closed   bool
 
 		queue    queue
-		barrier  uint64 // entries up to this number take no more events
+		barrier  uint64 // entries up to this number accept no more events
 		live     int    // cost of queued live entries
 		history  int    // cost of queued history entries
 		controls int    // queued control entries
 
 		behind  int        // watchers that aren't synced
-		fallen  []*watcher // behind, not yet taken over by the reader
-		dropped []*watcher // canceled while behind
+		fallen  []*watcher // watchers that fell behind and are not yet in lagging
+		dropped []*watcher // watchers that were canceled while behind
 
-		compacted []int64 // the last ids canceled by compaction, at most maxCompacted
+		compacted []int64 // IDs of the last watchers canceled by compaction
 
 		waiting bool // the reader is waiting on wake
 		paused  bool // see Pause
 	}
 
-	// Owned by the goroutine that calls Next.
-	lagging      []*watcher // watchers behind
-	laggingByKey group      // lagging, indexed by key
+	// The remaining fields are owned by the goroutine that calls Next.
+	lagging      []*watcher // watchers that are catching up
+	laggingByKey group      // the same watchers, indexed by key
 	touched      []*watcher // scratch space for a history batch
 	event        mvcc.Event // scratch space
 	encoder      encoder    // scratch space
@@ -77,7 +78,7 @@ const lockBatch = 512
 
 // NewStream opens a stream. On a closed hub it is closed from the start.
 func (h *Hub) NewStream() *Stream {
-	s := &Stream{hub: h, wake: make(chan struct{}, 1), room: make(chan struct{}, 1)}
+	s := &Stream{hub: h, wake: make(chan struct{}, 1), controlsFreed: make(chan struct{}, 1)}
 	s.mu.watchers = make(map[int64]*watcher)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -164,7 +165,7 @@ func (s *Stream) freeIDLocked() int64 {
 }
 
 // takenLocked reports whether id is in use. An ID canceled by compaction stays in use until the
-// client cancels it too, so that a cancel in flight cannot hit another watcher.
+// client cancels it too, so that a cancel request in flight cannot affect a new watcher.
 func (s *Stream) takenLocked(id int64) bool {
 	return s.mu.watchers[id] != nil || slices.Contains(s.mu.compacted, id)
 }
@@ -183,9 +184,9 @@ func (s *Stream) refuseLocked(err error) {
 }
 
 // Cancel removes a watcher and queues a Canceled response after its pending events. Dropping those
-// events would leave a gap before queued progress responses. An unknown ID is ignored. One canceled
-// by compaction is confirmed again, because etcd's client cancels it and tracks it until it gets a
-// response.
+// events would leave a gap before queued progress responses. An unknown ID is ignored. If
+// compaction has already canceled the watcher, Cancel sends another response, because etcd's client
+// tracks the watcher until its own cancel request is answered.
 func (s *Stream) Cancel(id int64) {
 	h := s.hub
 	h.mu.Lock()
@@ -205,9 +206,9 @@ func (s *Stream) Cancel(id int64) {
 	s.controlLocked(nil, Response{WatchID: id, Rev: h.Rev(), Canceled: true})
 }
 
-// Revoke cancels the watchers for whose keys allowed returns an error, and returns their IDs. Each
-// gets a Canceled response with that error. Their queued events are dropped, because they may be
-// newer than the permission change.
+// Revoke calls allowed with each watcher's key range, cancels the watchers for which it fails, and
+// returns their IDs. Each gets a Canceled response with the error. Their queued events are dropped,
+// because they may be newer than the permission change.
 func (s *Stream) Revoke(allowed func(interval.Range) error) (ended []int64) {
 	h := s.hub
 	h.mu.Lock()
@@ -238,7 +239,7 @@ func (s *Stream) removeLocked(w *watcher) {
 	if s.Room != nil {
 		s.Room.Release(watcherCost(w.keyBytes))
 	}
-	w.gone = true
+	w.canceled = true
 	if simbug.On(simbug.AfterCancel) && w.synced {
 		return
 	}
@@ -276,7 +277,7 @@ func (s *Stream) RequestProgress() {
 	s.controlLocked(nil, Response{WatchID: InvalidID, Rev: rev})
 }
 
-// Tick queues a progress response for each watcher that asked for them, is
+// Tick queues a progress response for each watcher that requested progress notifications, is
 // synced, and was sent no events since the last Tick.
 func (s *Stream) Tick() {
 	h := s.hub
@@ -319,8 +320,8 @@ func (s *Stream) controlLocked(w *watcher, r Response) {
 	s.wakeLocked()
 }
 
-// queueLiveLocked appends one revision's events to w's open entry, or to a new
-// one if there is none or it would make too large a response.
+// queueLiveLocked appends one revision's events to w's last queue entry. It starts a new entry if
+// the last one accepts no more events or would become too large.
 func (s *Stream) queueLiveLocked(w *watcher, evs []*Encoded, cost int) {
 	rev := evs[len(evs)-1].Rev
 	if w.open > s.mu.barrier {
@@ -337,11 +338,12 @@ func (s *Stream) queueLiveLocked(w *watcher, evs []*Encoded, cost int) {
 	s.mu.live += cost
 }
 
-// maxResponse is the cost at which a response takes no more revisions. By default, gRPC clients
-// reject messages over 4 MiB.
+// maxResponse is the size in bytes above which no further revision is added to a response. By
+// default, gRPC clients reject messages over 4 MiB.
 const maxResponse = 1 << 20
 
-// fallBehindLocked passes w, which must be in no group, to the reader goroutine.
+// fallBehindLocked marks w as behind, so that the reader goroutine reads past events for it. w must
+// not be in any group.
 func (s *Stream) fallBehindLocked(w *watcher) {
 	w.synced = false
 	s.mu.fallen = append(s.mu.fallen, w)
@@ -365,7 +367,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Admit waits until the stream has room for the response to one more request.
+// Admit waits until the stream's queue can accept the response to one more request.
 func (s *Stream) Admit(ctx context.Context) error {
 	for {
 		s.mu.Lock()
@@ -378,7 +380,7 @@ func (s *Stream) Admit(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-s.room:
+		case <-s.controlsFreed:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -418,10 +420,10 @@ func (s *Stream) poll(ctx context.Context, wait bool) (Response, bool, error) {
 		}
 		// Alternate between history batches and live events, so that neither starves the other.
 		if (s.mu.behind > 0 || len(s.mu.dropped) > 0) && s.wantsHistoryLocked() {
-			room := s.hub.historyBudget - s.mu.history
+			limit := s.hub.historyBudget - s.mu.history
 			s.takeOverLocked()
 			s.mu.Unlock()
-			if err := s.catchUp(ctx, room); err != nil {
+			if err := s.catchUp(ctx, limit); err != nil {
 				return Response{}, false, err
 			}
 			s.mu.Lock()
@@ -447,7 +449,7 @@ func (s *Stream) popLocked() (Response, bool) {
 				e.w.ticked = false
 			}
 			if s.mu.controls--; s.mu.controls == maxControls-1 {
-				signal(s.room)
+				signal(s.controlsFreed)
 			}
 			return *e.ctl, true
 		}
@@ -484,7 +486,7 @@ func (s *Stream) Close() {
 	}
 	watchers := s.sortedLocked()
 	s.wakeLocked()
-	signal(s.room)
+	signal(s.controlsFreed)
 	s.mu.Unlock()
 
 	for part := range slices.Chunk(watchers, lockBatch) {

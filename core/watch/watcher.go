@@ -7,15 +7,15 @@ import (
 
 // A Request describes a watcher to create.
 type Request struct {
-	ID       int64  // 0: the stream picks one
-	Key      []byte // empty: the smallest key, "\x00"
-	End      []byte // empty: Key alone; "\x00": everything from Key on; else [Key, End)
-	StartRev int64  // 0: from the revision after the hub's present one
+	ID       int64  // if 0, the stream assigns an ID
+	Key      []byte // if empty, the smallest key, "\x00"
+	End      []byte // exclusive; empty means only Key, and "\x00" means no upper bound
+	StartRev int64  // if 0, the watch starts after the hub's current revision
 
-	// Owner is the account that the watcher counts for; see Config.MaxWatchers. It may be empty.
+	// Owner is the account that the watcher is charged to; see Config.MaxWatchers. It may be empty.
 	Owner string
 
-	PrevKV   bool // events carry the pair they replaced, where it isn't compacted
+	PrevKV   bool // include the previous key-value pair, unless it is compacted
 	Progress bool // periodic progress notifications (Stream.Tick)
 	Fragment bool // the client can reassemble split responses
 	NoPut    bool // leave out puts
@@ -31,7 +31,7 @@ type Response struct {
 	Created    bool
 	Canceled   bool
 	CompactRev int64      // if positive, the watcher was canceled by this compaction
-	Err        error      // why a request was refused (Created and Canceled) or a watcher revoked
+	Err        error      // why the request was rejected or the watcher was revoked
 	Fragment   bool       // the watcher accepts fragments
 	Events     []*Encoded // in order; shared, must not be modified
 }
@@ -39,9 +39,9 @@ type Response struct {
 // InvalidID is the WatchID of a response that concerns no single watcher.
 const InvalidID = -1
 
-// A watcher is one watch registration. Its last group of fields belongs to the hub (under Hub.mu)
-// while it is synced, and to the stream's reader goroutine while it is behind. Ownership is
-// transferred under Stream.mu.
+// A watcher is one watch registration. The fields from next onward belong to the hub (under Hub.mu)
+// while the watcher is synced, and to the stream's reader goroutine while it is behind. Ownership
+// is transferred under Stream.mu.
 type watcher struct {
 	stream   *Stream
 	owner    *owner // may be nil
@@ -56,21 +56,21 @@ type watcher struct {
 	noDelete bool
 
 	// Guarded by Stream.mu.
-	gone    bool   // canceled: nothing more may be queued
-	revoked bool   // canceled by Revoke: queued events are dropped too
-	sent    bool   // events went out since the last Tick
-	ticked  bool   // a progress response of Tick waits in the queue
-	open    uint64 // number of the queue entry that may take more live events
+	canceled bool   // nothing more may be queued
+	revoked  bool   // canceled by Revoke: queued events are dropped too
+	sent     bool   // events were sent since the last Tick
+	ticked   bool   // a progress response from Tick is still queued
+	open     uint64 // number of the queue entry that may take more live events
 	// Written with both mutexes held, read with either.
 	synced bool
 
-	// Owned by the hub or the reader; see above.
-	next     int64   // first revision not yet queued; see the package documentation
-	home     *bucket // bucket in the group that holds it
-	slot     int
-	gather   []*Encoded // events collected from one batch, not yet queued
-	cost     int        // of gather
-	overflow int64      // first revision of the batch that is not to be queued, 0 if none
+	// These fields are owned by the hub while synced, and otherwise by the reader goroutine.
+	next      int64   // first revision not yet queued; see the package documentation
+	bucket    *bucket // the bucket that holds this watcher, or nil
+	slot      int
+	collected []*Encoded // events collected from one batch, not yet queued
+	cost      int        // memory cost of the collected events
+	overflow  int64      // first revision left for a later batch, or 0
 }
 
 // wants reports whether an event with a matching key passes the filters and start revision.
@@ -81,13 +81,14 @@ func (w *watcher) wants(ev *mvcc.Event) bool {
 	return !w.noPut && ev.Rev >= w.next
 }
 
-// collect adds an event to gather and reports whether it is the watcher's first in this batch. The
-// revision that exceeds limit, and all later ones, are left to be read from history.
+// collect adds an event to w.collected and reports whether it is the watcher's first in this batch.
+// If the cost exceeds limit, the event's revision and all later ones are left to be read from
+// history.
 func (w *watcher) collect(c *encoder, limit int) (first bool) {
 	if w.overflow != 0 {
 		return false
 	}
-	first = len(w.gather) == 0
+	first = len(w.collected) == 0
 	e := c.form(w.prevKV)
 	w.cost += e.cost()
 	if w.cost > limit {
@@ -96,17 +97,17 @@ func (w *watcher) collect(c *encoder, limit int) (first bool) {
 	}
 	e.watchers++
 	if first {
-		w.gather = e.asSlice()
+		w.collected = e.asSlice()
 	} else {
-		w.gather = append(w.gather, e)
+		w.collected = append(w.collected, e)
 	}
 	return first
 }
 
-// take empties gather. It returns only whole revisions below overflow.
+// take returns and clears the collected events. It omits revision w.overflow and later ones.
 func (w *watcher) take() (evs []*Encoded, overflow int64) {
-	evs, overflow = w.gather, w.overflow
-	w.gather, w.cost, w.overflow = nil, 0, 0
+	evs, overflow = w.collected, w.overflow
+	w.collected, w.cost, w.overflow = nil, 0, 0
 	if overflow != 0 {
 		for len(evs) > 0 && evs[len(evs)-1].Rev >= overflow {
 			evs = evs[:len(evs)-1]

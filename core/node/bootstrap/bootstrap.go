@@ -1,16 +1,16 @@
 // Package bootstrap bootstraps a new cluster, and detects a member that did so by mistake.
 //
 // A member may bootstrap a cluster alone, be joined by others, lose its disk and restart with its
-// original flags. It then bootstraps again, and knows no peer to check with. Two rules prevent a
-// split brain:
+// original flags. It then bootstraps again, because its flags list no peer that it could query. Two
+// rules prevent a split brain:
 //
 //   - A member that bootstraps alone generates a random cluster ID and writes it to the log before
-//     it sends anything, so the new cluster cannot be mistaken for the old one. Several initial
-//     members, which must agree on an ID, compute it as etcd does.
+//     it sends anything, so the new cluster cannot be mistaken for the old one. If there are
+//     several initial members, they must agree on the ID, so they compute it as etcd does.
 //   - The old cluster's members dial their missing peer several times a second, and the lone member
-//     serves no client during GracePeriod. When they connect, it asks whether its ID has already
-//     run in their cluster. If so, it stops and records the reason in its directory, so later
-//     starts fail too.
+//     serves no client during GracePeriod. When one of them connects, the lone member queries
+//     whether its own ID has already run in the old cluster. If so, it stops and records the reason
+//     in its directory, so later starts fail too.
 //
 // A restored cluster is exempt, because it is created deliberately while old members may still be
 // up. Its directory has no datadir.Bootstrap file.
@@ -37,8 +37,8 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// GracePeriod is how long a member that has just bootstrapped alone waits before it campaigns.
-// Former peers dial it at shorter intervals.
+// GracePeriod is how long a member that has just bootstrapped alone waits before it campaigns. Any
+// former peers redial more often than this, so they connect within the period.
 const GracePeriod = 500 * time.Millisecond
 
 // A Guard detects that a member bootstrapped alone although it belongs to an existing cluster. It
@@ -79,9 +79,9 @@ func Alone(cfg *join.Config) (f *Guard, clusterID uint64, _ error) {
 	return f, binary.BigEndian.Uint64(b[:]) | 1, f.record("")
 }
 
-// CheckForeignPeer queries the member of another cluster at urls, which tried to connect to member
-// self of cluster clusterID. It returns an error if self has already run in that cluster and must
-// stop.
+// CheckForeignPeer is called when a member of another cluster tries to connect to this member. It
+// queries that member at urls, and returns an error if the ID self has already run in the other
+// cluster. This member must then stop. clusterID is this member's cluster.
 func (f *Guard) CheckForeignPeer(ctx context.Context, self, clusterID uint64, urls []string) error {
 	if simbug.On(simbug.FoundAgain) {
 		return nil
@@ -127,13 +127,13 @@ func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Co
 	return m, nil
 }
 
-// checkNeverRan returns an error if the other initial members know that this member has already
-// run: with an empty directory it could vote twice. During a real bootstrap none of them knows
-// that, and most do not respond yet. An older cluster with another token has different member IDs
-// for the same URLs.
+// checkNeverRan returns an error if another initial member reports that this member has already
+// run. With an empty directory, this member could then vote twice. During a real bootstrap no peer
+// reports that, and most peers do not respond yet. An older cluster with another token does not
+// interfere, because it has different member IDs for the same URLs.
 func checkNeverRan(ctx context.Context, cfg *join.Config, self uint64) error {
 	if len(cfg.InitialCluster) == 1 {
-		return nil // see Guard
+		return nil // a Guard protects a single-member cluster instead
 	}
 	defer transport.RejectConns(cfg.PeerListeners)() // do not make starting peers wait
 	ctx, cancel := context.WithTimeout(ctx, join.ProbeTimeout)

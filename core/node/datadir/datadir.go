@@ -20,11 +20,11 @@ import (
 const (
 	Lock        = "lock"        // held by the running process
 	Starts      = "starts"      // start counter, which keeps IDs unique across restarts
-	Log         = "log"         // core/wal
-	Checkpoints = "checkpoints" // core/checkpoint
+	Log         = "log"         // written by core/wal
+	Checkpoints = "checkpoints" // written by core/checkpoint
 
-	// Restoring exists from before the first write of a restore until after the last. Without it, a
-	// member started in between would bootstrap an empty cluster.
+	// Restoring is a marker file that exists while a restore is in progress. Without it, a member
+	// started during the restore would bootstrap an empty cluster.
 	Restoring = "restoring"
 	// BeforeRecovery is a snapshot of the directory's state before a recovery.
 	BeforeRecovery = "before-recovery.db"
@@ -32,11 +32,11 @@ const (
 	// Importing is the temporary snapshot that an import makes of etcd's data.
 	Importing = "import.tmp"
 
-	// Bootstrap marks a member that bootstrapped alone. If not empty, it explains which other
-	// cluster the member belongs to.
+	// Bootstrap is a marker file of a member that bootstrapped a single-member cluster. If the file
+	// is not empty, it explains which other cluster the member belongs to.
 	Bootstrap = "founder"
 	Claims    = "claims" // the hosts that have claimed the IDs of added members
-	Joiner    = "joiner" // a joiner's random name, until its log exists
+	Joiner    = "joiner" // a joiner's random name; deleted once its log exists
 )
 
 // FirstPosition is the position of the initial state, which holds the initial membership and is
@@ -72,7 +72,7 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	count := binary.BigEndian.AppendUint64(nil, n)
 	err = ReplaceFile(fs, dir, Starts, count)
 	if n > 1 && vfs.IsFull(err) {
-		err = overwrite(fs, name, count) // one sector: a crash leaves the old or the new count
+		err = overwrite(fs, name, count) // writing one sector is atomic
 	}
 	if err != nil {
 		return 0, fmt.Errorf("start counter: %w", err)

@@ -25,9 +25,9 @@ import (
 // ErrNotEtcd means that the directory is not an etcd data directory.
 var ErrNotEtcd = errors.New("not an etcd data directory: specify etcd's --data-dir, which contains a directory named member")
 
-// Import initializes cfg.Dir for an initial member of a new cluster from dir, the data directory of
-// a stopped etcd. It preserves and returns the revision. cfg is as for restore.Snapshot. Import
-// does not write to dir.
+// Import initializes cfg.Dir for an initial member of a new cluster. The data comes from dir, the
+// data directory of a stopped etcd, which is not modified. Import preserves and returns the
+// revision. cfg is as for restore.Snapshot.
 func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64, err error) {
 	if cfg.FS == nil {
 		cfg.FS = vfs.OS()
@@ -36,7 +36,7 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64
 	if _, err := cfg.FS.Stat(file); errors.Is(err, os.ErrNotExist) {
 		return 0, fmt.Errorf("%s: %w", dir, ErrNotEtcd)
 	}
-	lock, err := cfg.FS.Lock(file) // as etcd does
+	lock, err := cfg.FS.Lock(file) // a running etcd holds this lock
 	if errors.Is(err, vfs.ErrLocked) {
 		return 0, fmt.Errorf("%s is in use: stop etcd first", dir)
 	}
@@ -51,7 +51,8 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64
 	if _, _, _, err := membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name); err != nil {
 		return 0, err
 	}
-	// Keep the temporary file inside the directory: its parent may be on a full volume.
+	// Create the data directory first and put the temporary file inside it, because the parent
+	// directory may be on a full volume.
 	if err := restore.Begin(&cfg); err != nil {
 		return 0, err
 	}

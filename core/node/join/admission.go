@@ -24,16 +24,17 @@ var ErrWrongURL = errors.New("this member does not answer at its advertised peer
 // random name and therefore a new ID.
 var ErrRemovedEarly = errors.New("this member was removed before it had joined: start it again to rejoin the cluster")
 
-// NextChange returns the next membership change needed to admit a joiner without data at urls:
-// first any previous member at those URLs is removed, then the joiner is added as a learner. done
-// is true if no change is needed.
+// NextChange returns the next membership change needed to admit a joiner that has no data and the
+// given peer URLs. First any previous member at those URLs is removed, then the joiner is added as
+// a learner. done is true if no change is needed.
 //
 // The joiner's ID is derived from visitor, its random name, so repeated requests to any member
-// yield the same ID. It must not reuse another ID, even that of an unnamed member: that member may
-// have acknowledged entries and lost its disk before publishing its name.
+// yield the same ID. The joiner must not reuse an existing ID, even that of an unnamed member: that
+// member may have acknowledged entries and lost its disk before publishing its name.
 //
-// Invariant: a member is removed only if it existed before its URL was found to reach a process
-// without data (see VerifyURLs). It is therefore gone, and is not the joiner itself.
+// The caller must call VerifyURLs after NextChange and before proposing the change. That order
+// proves that a member to be removed is gone: it existed before its URL was found to reach a
+// process without data, so it cannot be the joiner itself.
 func NextChange(v *machine.View, name string, urls []string, visitor string) (c membership.Change, done bool, err error) {
 	id := visitorID(urls, visitor)
 	urls = slices.Sorted(slices.Values(urls))
@@ -57,7 +58,8 @@ func NextChange(v *machine.View, name string, urls []string, visitor string) (c 
 		return c, false, err
 	}
 	set.SetMaxLearners(int(v.Settings.MaxLearners))
-	// Reject this early: proposing each retry would block other membership changes.
+	// Check the learner limit before proposing: a proposal for each retry would block other
+	// membership changes.
 	if err := set.Check(c); errors.Is(err, membership.ErrTooManyLearners) {
 		return c, false, err
 	}
@@ -88,8 +90,8 @@ func VerifyURLs(ctx context.Context, fetch func(context.Context, string) ([]byte
 	return fmt.Errorf("%w: %w", ErrWrongURL, errors.Join(errs...))
 }
 
-// EncodeResponse returns the response to a Request that resulted in err. It tells the joiner not to
-// retry if err matches one of final.
+// EncodeResponse returns the response to a Request that resulted in err. If err matches one of the
+// errors in final, the response instructs the joiner not to retry.
 func EncodeResponse(err error, final ...error) []byte {
 	var answer response
 	if err != nil {

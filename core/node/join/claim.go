@@ -23,15 +23,16 @@ import (
 // it would vote again with an empty log.
 //
 // A joiner therefore claims its ID under a random name before it takes part in raft. Every other
-// reachable voter, and at least a majority of them, records the first claim on disk. Any two
-// majorities intersect, so a second claim is rejected, unless the voter they share was replaced in
-// between. Claims cannot go through the log, because a single-member cluster that adds a voter
-// commits nothing until that voter joins.
+// reachable voter records the first claim on disk, and at least a majority of the other voters must
+// do so. Any two majorities share a voter, so a second claim is rejected unless that voter was
+// replaced in between. Claims cannot go through the log, because a single-member cluster that adds
+// a voter commits nothing until that voter joins.
 //
-// Initial members cannot claim their IDs, because the first has no peer to ask. Instead, each
-// member lists the peers it has heard from in Info.Ran.
+// Initial members cannot claim their IDs, because the first one to start has no running peer.
+// Instead, each member lists the peers it has heard from in Info.Ran.
 
-// maxClaims bounds the claims file. It is far more than the members that join at one time.
+// maxClaims limits the entries in the claims file. It far exceeds the number of members that join
+// at one time.
 const maxClaims = 64
 
 // Claims stores the claims that a member has recorded in its data directory.
@@ -44,11 +45,11 @@ type Claims struct {
 // NewClaims returns the Claims stored in dir.
 func NewClaims(fs vfs.FS, dir string) *Claims { return &Claims{fs: fs, dir: dir} }
 
-// errRemoved rejects a claim of a removed member's ID.
+// errRemoved is returned when a host claims the ID of a removed member.
 var errRemoved = errors.New("the member with this id was removed from the cluster")
 
-// Handle records a host's claim of the ID of an added member and returns the encoded response. A
-// claim of the same ID by a second host is rejected.
+// Handle records that a host claims the ID of an added member, and returns the encoded response. If
+// another host has already claimed the ID, the claim is rejected.
 func (c *Claims) Handle(request []byte, members []membership.Member, removed func(id uint64) bool) []byte {
 	var a Request
 	err := json.Unmarshal(request, &a)
@@ -88,7 +89,8 @@ func (c *Claims) record(id uint64, by string, members []membership.Member, remov
 		}
 		return c.fs.SyncDir(c.dir) // an earlier attempt may have ended before this sync
 	}
-	// Prune only when full: the membership in the view may regress after a power failure.
+	// Prune old claims only when the file is full, because the applied membership may revert to an
+	// earlier state after a power failure.
 	if len(held) >= maxClaims {
 		maps.DeleteFunc(held, func(id uint64, _ string) bool { return named[id] || removed(id) })
 	}
@@ -112,7 +114,7 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 	if err != nil {
 		return err
 	}
-	voters := map[uint64]bool{} // true once the voter has been asked
+	voters := map[uint64]bool{} // true once the claim has been sent to the voter
 	for _, m := range mostAdvanced(infos).Members {
 		if !m.IsLearner && m.ID != id {
 			voters[m.ID] = false
@@ -124,7 +126,7 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 			continue
 		}
 		voters[info.Self] = true
-		if !info.Claims { // an older release without claims
+		if !info.Claims { // an older release cannot record claims; count it as accepting
 			recorded++
 			continue
 		}
@@ -165,7 +167,8 @@ func joinerName(cfg *Config) (string, error) {
 	return string(b), nil
 }
 
-// Joined deletes the joiner's random name, so that it counts as a new host if it loses its log.
+// Joined deletes the joiner's random name, so that the joiner counts as a new host if it later
+// loses its log.
 func Joined(cfg *Config) error {
 	err := cfg.FS.Remove(filepath.Join(cfg.Dir, datadir.Joiner))
 	if errors.Is(err, os.ErrNotExist) {

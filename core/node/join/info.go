@@ -18,28 +18,29 @@ import (
 // Info is a member's description of its cluster for a prospective member.
 type Info struct {
 	Version int `json:"version"`
-	// Level is the cluster's feature level, which a joiner must support. Release 0.1.0 ignores it,
-	// and is kept out by a Version that it does not know.
+	// Level is the cluster's feature level, which a joiner must support. Release 0.1.0 ignores this
+	// field; an unknown Version prevents that release from joining.
 	Level     machine.Level `json:"level"`
 	ClusterID uint64        `json:"cluster"`
 	Self      uint64        `json:"self"`  // the responding member
-	Index     uint64        `json:"index"` // its applied index
+	Index     uint64        `json:"index"` // the responder's applied index
 	// Settled is true if the responder's log has no unapplied membership change.
 	Settled bool                `json:"settled"`
 	Members []membership.Member `json:"members"`
 	Removed []uint64            `json:"removed"`
-	// Ran lists members that have run although Members may not show it: their name is in the
-	// responder's unapplied log, or they have sent it a message.
+	// Ran lists members that have run, although Members may not show that yet. Either their name is
+	// in the responder's unapplied log, or they have sent the responder a message.
 	Ran []uint64 `json:"ran,omitempty"`
 	// Admits is true if the responder accepts self-joining members; see node.Config.Admits.
 	Admits bool `json:"admits,omitempty"`
 	// Claims is true if the responder records claims of member IDs; see claim.go.
 	Claims bool `json:"claims,omitempty"`
-	// Visitor and Founder are set by a responder that has not joined yet. They are its random name
-	// and the first of its JoinPeers.
+	// Visitor and Founder are set by a responder that has not joined yet. Visitor is the
+	// responder's random name, and Founder is the first URL in its JoinPeers.
 	Visitor string `json:"visitor,omitempty"`
 	Founder string `json:"founder,omitempty"`
-	// Start is the random ID of a starting responder that has data. Only Version is set with it.
+	// Start is a random ID set by a responder that has data but is still starting. Such a response
+	// has no other field except Version.
 	Start string `json:"start,omitempty"`
 
 	At string `json:"-"` // the URL that was queried
@@ -60,9 +61,9 @@ func (i *Info) HasRun(id uint64) bool {
 // ProbeTimeout is how long a starting member waits for its peers to return their Info.
 const ProbeTimeout = time.Second
 
-// FetchPeers queries the other members in the flags, and those named in their responses, once each.
-// It omits responses without members, which come from peers that have no state yet. complete
-// reports whether all members in the flags responded.
+// FetchPeers queries each of the other members in the flags, and then any further members that the
+// responses list. It omits responses without members, which come from peers that have no state yet.
+// complete reports whether all members in the flags responded.
 func FetchPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ error) {
 	var flags []Peer
 	for _, name := range slices.Sorted(maps.Keys(cfg.InitialCluster)) {

@@ -1,24 +1,24 @@
 // Package join adds a member without data to its cluster. The member looks up its ID, verifies that
-// no other host has used that ID, and asks to be added if no operator has added it.
+// no other host has used that ID, and requests to be added if no operator has added it.
 //
-// A joiner begins at index 0 with an empty log and no state; the leader sends it a checkpoint. It
-// needs only its identity, which it writes to the log's header before it takes part in raft. After
-// a crash it therefore either restarts as the same member or has never been one.
+// A joiner begins at index 0 with an empty log and no state; the leader sends it a checkpoint. The
+// joiner needs only its identity, which it writes to the log's header before it takes part in raft.
+// After a crash it therefore either restarts as the same member or has never been a member.
 //
 // The ID must be unused. A host that reused another host's ID would vote a second time with an
-// empty log, and committed entries could be lost. One member list proves little, because a lagging
-// peer lists members that were removed long ago. A joiner therefore queries its peers until no
-// change can have been committed without the ones that responded; see countConfirmations.
+// empty log, and committed entries could be lost. A single member list is not enough, because a
+// lagging peer may list members that were removed long ago. A joiner therefore queries its peers
+// until the responders include at least one voter of every possible quorum; see countConfirmations.
 //
 // A member with Config.JoinPeers adds itself. With an empty directory it looks for the cluster,
-// asks to be added (Seek), joins as a learner (LookUp), and requests promotion once it has caught
-// up. With data it starts as usual. The same command line serves the first start, a restart and a
-// start with a new disk.
+// requests to be added (Seek), joins as a learner (LookUp), and requests promotion once it has
+// caught up. With data it starts as usual. The same command line works for the first start, a
+// restart and a start with a new disk.
 //
-// All members may have the same list. The first member on it then bootstraps the cluster alone,
-// once all the others respond that they have no data either. Silence is not enough: the others may
-// be down and hold the cluster's data. So two members never both bootstrap, and a member that lost
-// its disk never creates a second cluster.
+// All members may have the same JoinPeers. The first member in the list then bootstraps the cluster
+// alone, once all the others respond that they have no data either. Every member must respond,
+// because one that is down may have the cluster's data. Two members therefore never both bootstrap,
+// and a member that lost its disk never creates a second cluster.
 package join
 
 import (

@@ -17,12 +17,13 @@ func isSelf(cfg *Config, m membership.Member) bool {
 }
 
 // countConfirmations returns how many voters confirm the newest member list, and how many are
-// needed. The number needed intersects every majority that includes self. So if a later membership
-// change was committed, one of them returns a newer list or is not settled. Likewise, if self has
-// ever published its name, one of them has that entry; see hasRun.
+// needed. The required number is large enough to overlap every majority that includes self. So if a
+// later membership change was committed, at least one of these voters returns a newer list or is
+// not settled. Likewise, if self has ever published its name, at least one of them has that entry;
+// see hasRun.
 //
-// With two voters the other one counts even if it is not settled: nothing was committed without it,
-// and the pending change may be waiting for this member to start.
+// With two voters, the other voter counts even if it is not settled: nothing was committed without
+// it, and the pending change may be waiting for this member to start.
 func countConfirmations(infos []Info, self uint64) (have, need int) {
 	voters := map[uint64]bool{} // true once the voter has confirmed
 	for _, m := range mostAdvanced(infos).Members {
@@ -40,8 +41,8 @@ func countConfirmations(infos []Info, self uint64) (have, need int) {
 	return have, (len(voters) + 1) / 2
 }
 
-// hasRun reports whether any response lists id in Ran. The member list may not show that yet,
-// because it comes from a checkpoint until the log is replayed.
+// hasRun reports whether any response lists id in Info.Ran. The member list may not yet show that
+// the member has run, because the list comes from a checkpoint until the log is replayed.
 func hasRun(infos []Info, id uint64) bool {
 	return slices.ContainsFunc(infos, func(i Info) bool { return slices.Contains(i.Ran, id) })
 }
@@ -67,7 +68,8 @@ func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info
 		if err == nil {
 			self, info, err = FindSelf(cfg, infos)
 		}
-		if err == nil && len(cfg.JoinPeers) == 0 { // a self-joiner's ID is unique to its process
+		// a self-joining member has a unique ID and needs no claim
+		if err == nil && len(cfg.JoinPeers) == 0 {
 			err = claim(ctx, cfg, infos, self.ID)
 		}
 		final := errors.Is(err, ErrLostData) || errors.Is(err, ErrOtherName) || errors.Is(err, ErrTooOld) || errors.Is(err, ErrTwoClusters) || errors.Is(err, errDataDir) ||

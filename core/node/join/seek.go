@@ -21,7 +21,8 @@ var (
 	ErrTwoLists  = errors.New("the members disagree on the first URL in --join, which selects the member that bootstraps the cluster: give all members the same list")
 )
 
-// Seek waits until the cluster has added this member, or returns true if it must bootstrap.
+// Seek waits until the cluster has added this member. It returns true instead if this member must
+// bootstrap the cluster.
 func Seek(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	if len(cfg.InitialCluster[cfg.Name]) == 0 {
 		return false, fmt.Errorf("member name %q is not in --initial-cluster: add it, or correct --name", cfg.Name)
@@ -77,7 +78,7 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 			continue
 		}
 		if err = requestJoin(ctx, cfg, m.At); err == nil {
-			// the retry looks up its ID
+			// Return an error so that Seek retries and looks up the new ID.
 			return false, fmt.Errorf("%w: it has just been added", ErrNotAdded)
 		}
 		if errors.Is(err, errDenied) {
@@ -87,7 +88,8 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	return false, err
 }
 
-// mayBootstrap reports whether this member bootstraps the cluster, given that no peer knows of one.
+// mayBootstrap reports whether this member should bootstrap the cluster. It is called when no peer
+// knows of an existing cluster.
 func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 	first := c.JoinPeers[0]
 	for _, i := range infos {
@@ -113,7 +115,8 @@ func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 type Request struct {
 	Name    string `json:"name"`
 	Visitor string `json:"visitor"` // the joiner's random name, as in its Info
-	// Claim, if not 0, makes this a claim of an added member's ID instead of a join; see claim.go.
+	// Claim, if not 0, is the ID of an added member that the sender claims. The request is then not
+	// a join request; see claim.go.
 	Claim uint64 `json:"claim,omitempty"`
 }
 

@@ -33,7 +33,7 @@ type Survivor struct {
 	ID          uint64
 	Name        string
 	PeerURLs    []string
-	Term, Index uint64 // of the last entry in its log
+	Term, Index uint64 // position of the last entry in the member's log
 	Revision    int64
 	LastHeard   time.Time // the leader's timestamp of the latest command
 	Others      []membership.Member
@@ -72,7 +72,7 @@ func survey(ctx context.Context, fs vfs.FS, dir string) (s Survivor, st node.Sto
 // can be rerun, and no member starts in the directory until it finishes.
 func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (s Survivor, revision int64, err error) {
 	kept := filepath.Join(dir, datadir.BeforeRecovery)
-	// The marker of a recovery holds the Survivor; that of a plain restore is empty.
+	// During a recovery the marker file contains the Survivor. During a plain restore it is empty.
 	mark, err := datadir.ReadFile(fs, filepath.Join(dir, datadir.Restoring))
 	switch {
 	case err == nil && len(mark) > 0:
@@ -83,8 +83,8 @@ func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (
 	if err != nil {
 		return s, 0, err
 	}
-	// With the bootstrap marker, members of the old cluster would stop this one. The other two
-	// files concern joins of the old cluster.
+	// Remove the bootstrap marker, or a connection from the old cluster would stop this member. The
+	// other two files describe joins to the old cluster.
 	for _, name := range []string{datadir.Bootstrap, datadir.Claims, datadir.Joiner} {
 		if err := fs.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return s, 0, fmt.Errorf("data directory: %w", err)

@@ -42,7 +42,7 @@ type Config struct {
 	InitialCluster map[string][]string
 	Token          string
 	Machine        machine.Config
-	SegmentBytes   int64        // of the log, default 64 MiB
+	SegmentBytes   int64        // log segment size, default 64 MiB
 	Logger         *slog.Logger // default: none
 }
 
@@ -64,7 +64,8 @@ type Options struct {
 	// BumpRevision is added to the revision, so that clients do not confuse new revisions with
 	// those that the old cluster made after the snapshot.
 	BumpRevision int64
-	// MarkCompacted makes existing watches restart. It must be set exactly when BumpRevision is.
+	// MarkCompacted makes existing watches restart. It must be set if and only if BumpRevision is
+	// set.
 	MarkCompacted bool
 	// AdvanceRevision makes the cluster's first leader raise the revision according to its clock,
 	// so that no restore repeats the revisions of an earlier one. It replaces the two options
@@ -76,8 +77,8 @@ type Options struct {
 
 // Snapshot initializes cfg.Dir for an initial member of a new cluster with the data in a snapshot
 // file. All members must be restored from the same data with the same options: the cluster ID is
-// derived from the result, so members that differ reject each other. It returns the starting
-// revision, which is a lower bound with AdvanceRevision.
+// derived from the result, so members that differ reject each other. Snapshot returns the starting
+// revision. With AdvanceRevision, the cluster starts at a higher revision.
 func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revision int64, err error) {
 	if err := cfg.setDefaults(); err != nil {
 		return 0, err
@@ -120,8 +121,8 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 	return v.KV.Rev(), writeDataDir(ctx, &cfg, v, wal.Metadata{NodeID: self, ClusterID: clusterIDOf(clusterID, written.Digest)})
 }
 
-// clusterIDOf derives a cluster ID that differs from the original cluster's and from that of
-// clusters restored from other data.
+// clusterIDOf derives the ID of a restored cluster. The ID differs from that of the original
+// cluster, and from that of any cluster restored from other data.
 func clusterIDOf(clusterID uint64, digest [sha256.Size]byte) uint64 {
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, clusterID), digest[:]...))
 	return binary.BigEndian.Uint64(sum[:8])
@@ -137,7 +138,7 @@ func writeDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Meta
 		return fmt.Errorf("lock data directory %s: %w", cfg.Dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	// left by an interrupted restore
+	// Remove any files left by an interrupted restore.
 	for _, dir := range []string{datadir.Log, datadir.Checkpoints} {
 		if err := removeFiles(cfg.FS, filepath.Join(cfg.Dir, dir)); err != nil {
 			return fmt.Errorf("data directory: %w", err)
@@ -164,7 +165,8 @@ func writeDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Meta
 }
 
 // Begin writes the restore marker to a directory that is missing, empty, or left by an interrupted
-// restore. A missing directory is created atomically with the marker, so it never exists empty.
+// restore. A missing directory is created atomically with the marker, so a crash cannot leave it
+// empty.
 func Begin(cfg *Config) error {
 	if err := cfg.setDefaults(); err != nil {
 		return err

@@ -25,9 +25,9 @@ var (
 	ErrTruncated = errors.New("snapshot is cut short inside its final hash, or has trailing data: copy it again; 'snapshot restore --skip-hash-check' restores it anyway")
 )
 
-// Plan lays out v as a client snapshot, so that its size is known before it is written. It omits
-// the cluster version, because an older etcd rejects a newer one's; the restored cluster negotiates
-// it again.
+// Plan computes the layout of v as a client snapshot, so that its size is known before it is
+// written. The snapshot omits the cluster version, because etcd rejects a snapshot from a newer
+// version. The restored cluster negotiates the version again.
 func Plan(v *machine.View) (*checkpoint.Plan, error) {
 	unversioned := *v
 	unversioned.ClusterVersion = ""
@@ -80,7 +80,7 @@ func HashState(v *machine.View) (uint32, error) {
 
 // Status describes a snapshot file as etcdutl does.
 type Status struct {
-	Hash      uint32 `json:"hash"` // over all buckets
+	Hash      uint32 `json:"hash"` // checksum of all buckets
 	Revision  int64  `json:"revision"`
 	TotalKey  int    `json:"totalKey"`
 	TotalSize int64  `json:"totalSize"`

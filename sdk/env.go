@@ -51,7 +51,7 @@ func lookupEnv(flag string) (v variable) {
 
 func agentEnv(flag string) variable {
 	name := "MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
-	if value := os.Getenv(name); value != "" {
+	if value := strings.TrimRight(os.Getenv(name), "\r"); value != "" {
 		return variable{name, value}
 	}
 	return variable{}

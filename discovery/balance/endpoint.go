@@ -4,6 +4,8 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const (
@@ -105,7 +107,7 @@ func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectabl
 func (e *endpoint) eject(now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.ejectedUntil = now.Add(min(minEjection<<min(e.ejections, 10), maxEjection))
+	e.ejectedUntil = now.Add(retry.Backoff{First: minEjection, Max: maxEjection}.Delay(e.ejections))
 	e.ejections++
 	e.failures = maxFailures - 1 // one more failure ejects it again
 }

@@ -148,6 +148,7 @@ func TestAnOutageIsReportedAndLeavesTheAgentReady(t *testing.T) {
 	f.start(withHTTP + withService)
 	f.awaitCode(webPath, "", http.StatusOK)
 	f.awaitNoProblem("permissions")
+	f.awaitCode("/readyz", "", http.StatusOK) // until its cache is loaded, the agent forwards lookups
 	f.stopMember()
 	f.await("a lookup has noticed the outage", func() bool {
 		f.wantCode(webPath, "", http.StatusOK)

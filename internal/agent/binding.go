@@ -2,15 +2,16 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -68,11 +69,13 @@ type acceptRequest struct {
 
 func acceptCluster(ctx context.Context, conn binding.Conn, q acceptRequest) (string, error) {
 	endpoints, err := sdk.ParseEndpoints(q.Endpoint)
-	if err != nil {
-		return "", err
-	}
-	if len(endpoints) != 1 {
-		return "", errors.New("name exactly one of the agent's endpoints: 'muster agent status' lists them")
+	switch {
+	case err != nil:
+		return "", &httpx.Error{Status: http.StatusBadRequest, Err: err}
+	case len(endpoints) != 1:
+		return "", httpx.Errorf(http.StatusBadRequest, "name exactly one of the agent's endpoints: 'muster agent status' lists them")
+	case !slices.Contains(conn.Endpoints(), endpoints[0]):
+		return "", httpx.Errorf(http.StatusBadRequest, "%.200q is not one of the endpoints: name one of %s", q.Endpoint, strings.Join(conn.Endpoints(), ", "))
 	}
 	before, after, err := conn.Binding().Accept(ctx, conn, endpoints[0])
 	switch {

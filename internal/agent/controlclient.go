@@ -18,6 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/systemd"
 	"github.com/musterhq/muster/internal/termescape"
 )
@@ -37,8 +38,8 @@ func (r *controlClient) addFlags(cmd *cobra.Command, timeout time.Duration) {
 
 // socket returns the path of the control socket, locating the data directory as the agent does.
 func (r *controlClient) socket() (string, error) {
-	dir := cmp.Or(r.dataDir, os.Getenv(variableOf("data-dir")))
-	r.file = cmp.Or(r.file, os.Getenv(variableOf("config")))
+	dir := cmp.Or(r.dataDir, config.Getenv(variableOf("data-dir")))
+	r.file = cmp.Or(r.file, config.Getenv(variableOf("config")))
 	if dir == "" && r.file != "" {
 		// Errors elsewhere in the file must not prevent a drain.
 		inFile, err := newConfig(allParts()...).readFile(r.file)
@@ -48,7 +49,7 @@ func (r *controlClient) socket() (string, error) {
 		dir = strings.Join(inFile["data-dir"].values, "")
 	}
 	if dir == "" {
-		dir = defaultDataDir(os.Getenv)
+		dir = defaultDataDir(config.Getenv)
 		if !pathExists(filepath.Join(dir, controlSocket)) && pathExists(systemDataDir) {
 			dir = systemDataDir
 		}

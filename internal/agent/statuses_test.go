@@ -42,6 +42,11 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 	)
 	long, huge := strings.Repeat("x", 4000), strings.Repeat("x", 1<<20+1)
 	guarded := []string{"GET /v1/services/web", register, "POST /v1/locks/a", put + "x", "GET /v1/inspect/history?key=a", "GET /v1/agent/services", local + "{}"}
+	writeUnrelatedKeys := func() {
+		for _, key := range []string{"l/x", "s", "u/tail", "q/ready/x"} {
+			f.done(f.root.Put(f.ctx, key, []byte("junk")))
+		}
+	}
 	fillStore := func() {
 		f.done(pb.NewMaintenanceClient(f.root.Conn()).Alarm(f.ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1}))
 	}
@@ -63,15 +68,21 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 		{"invalid value", nil, root, 400, []string{
 			instance + `{"ttl": 9999999999}`, "POST /v1/locks/a?ttl=9999999999", "GET /v1/services/a%20b", "GET /v1/inspect/service?name=a%20b",
 			local + `{"ports": {"http": 99999}}`, `POST /maintenance {"action": "x"}`, `POST /maintenance {"action": "on", "for": 9000000000000000000}`,
+			`POST /accept-cluster {}`, `POST /accept-cluster {"endpoint": "127.0.0.1:1"}`,
 		}},
 		{"body too large", nil, root, 413, []string{instance + huge, put + huge, local + huge[:1<<16], "POST /drain " + huge[:1<<16+1]}},
 		{"value too large for the cluster", nil, root, 413, []string{
 			instance + "{" + endpoints + `, "meta": {` + largeMeta(long[:500]) + `}}`, put + long + long, "POST /v1/topics/t " + huge[:1<<20],
 		}},
 		{"unknown lease", nil, root, 404, []string{"POST /v1/leases/1/renew", instance + "{" + endpoints + `, "lease": "1"}`, "POST /v1/locks/a/renew?lease=1", "GET /v1/inspect/leases?id=1"}},
-		{"future revision", nil, root, 409, []string{"GET /v1/topics/t?from=99999", "GET /v1/inspect/keys?rev=99999"}},
+		// Both statuses were documented in 0.3.0, and ctl derives an exit code from the second.
+		{"subscriber ahead of the store", nil, root, 409, []string{"GET /v1/topics/t?from=99999"}},
+		{"future revision", nil, root, 400, []string{"GET /v1/inspect/keys?rev=99999"}},
 		{"wrong method", nil, root, 405, []string{"POST /v1/services", "PUT /v1/locks/a", "POST /v1/inspect/keys", "GET /v1/agent/services/web", "GET /drain"}},
 		{"unknown route", nil, root, 404, []string{"GET /v1/x", "GET /v1/locks/a/b/c", "GET /v1/inspect/x", "GET /v1/agent/x", "POST /x"}},
+		{"blocked by an unrelated key", writeUnrelatedKeys, root, 409, []string{
+			"POST /v1/locks/l", "POST /v1/semaphores/s?permits=1", "POST /v1/topics/u x", "GET /v1/queues/q",
+		}},
 		{"store full", fillStore, root, 507, []string{register, put + "x", "POST /v1/topics/t x"}},
 		{"cluster unreachable", f.stopMember, root, 503, []string{register, put + "x", "POST /v1/topics/t x", maintenance}},
 	} {

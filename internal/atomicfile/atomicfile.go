@@ -10,7 +10,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"path/filepath"
 
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/internal/vfs"
@@ -81,7 +80,7 @@ func Write(path string, o Options, write func(io.Writer) error) error {
 		_ = o.FS.Remove(temp) // the first error is the one to report
 		return err
 	}
-	return o.FS.SyncDir(filepath.Dir(path))
+	return vfs.SyncParent(o.FS, path)
 }
 
 // fill writes the content and attributes of f and syncs it.

@@ -82,7 +82,7 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	if r.at, err = v.KV.At(rev); errors.Is(err, mvcc.ErrCompacted) {
 		return nil, newError(http.StatusGone, "compacted", "rev", rev, "oldest", r.OldestRev)
 	} else if err != nil {
-		return nil, newError(http.StatusConflict, "future", "rev", rev, "newest", r.NewestRev)
+		return nil, newError(http.StatusBadRequest, "future", "rev", rev, "newest", r.NewestRev)
 	}
 	r.Rev = r.at.Rev()
 	return r, nil

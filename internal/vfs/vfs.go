@@ -73,10 +73,7 @@ func EnsureDir(fsys FS, dir string) error {
 	switch info, err := fsys.Stat(dir); {
 	case err == nil && info.IsDir:
 		// The process that created dir may have died before syncing its parent.
-		if err := fsys.SyncDir(filepath.Dir(dir)); err != nil && !errors.Is(err, os.ErrPermission) {
-			return err
-		}
-		return nil
+		return SyncParent(fsys, dir)
 	case err == nil:
 		return fmt.Errorf("%s is a file where a directory is needed: move it away", dir)
 	case !errors.Is(err, os.ErrNotExist):
@@ -91,5 +88,14 @@ func EnsureDir(fsys FS, dir string) error {
 	if err := fsys.MkdirAll(dir, DirPerm); err != nil {
 		return err
 	}
-	return fsys.SyncDir(parent)
+	return SyncParent(fsys, dir)
+}
+
+// SyncParent makes the name of path durable. It does nothing if the directory cannot be synced,
+// because the process may not read it or the file system does not support that.
+func SyncParent(fsys FS, path string) error {
+	if err := fsys.SyncDir(filepath.Dir(path)); !errors.Is(err, os.ErrPermission) && !errors.Is(err, syscall.EINVAL) {
+		return err
+	}
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -117,7 +118,7 @@ func (s state) encode() []byte {
 func decode(kv sdk.KV) (s state, err error) {
 	f := strings.SplitN(string(kv.Value), " ", 4)
 	if len(f) != 4 || f[0] != "1" {
-		return s, fmt.Errorf("queue: key %q holds %q, which this version can't read", kv.Key, kv.Value)
+		return s, fmt.Errorf("queue: %w: %q holds %q, which this version can't read", waitqueue.ErrUnrelated, kv.Key, kv.Value)
 	}
 	ms, err := strconv.ParseInt(f[2], 10, 64)
 	if err == nil {
@@ -131,7 +132,7 @@ func decode(kv sdk.KV) (s state, err error) {
 		s.reason, err = strconv.Unquote(quoted)
 	}
 	if err != nil {
-		return s, fmt.Errorf("queue: key %q: %w", kv.Key, err)
+		return s, fmt.Errorf("queue: %w: %q: %w", waitqueue.ErrUnrelated, kv.Key, err)
 	}
 	s.put = time.UnixMilli(ms)
 	if s.external = len(quoted) == len(f[3]); !s.external {

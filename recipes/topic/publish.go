@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -35,7 +36,7 @@ type mark struct {
 
 func parseTail(kv sdk.KV) (l tail, err error) {
 	if err := json.Unmarshal(kv.Value, &l); err != nil {
-		return l, fmt.Errorf("key %q holds %q: %w", kv.Key, kv.Value, err)
+		return l, fmt.Errorf("%w: %q holds %q: %w", waitqueue.ErrUnrelated, kv.Key, kv.Value, err)
 	}
 	return l, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/recipes/internal/expiry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -121,7 +122,7 @@ func (t *Topic) logPrefix() string { return t.prefix + "log/" }
 func (t *Topic) parseMessage(kv sdk.KV) (Message, error) {
 	m := Message{Revision: kv.CreateRevision, Value: kv.Value}
 	if _, err := fmt.Sscanf(strings.TrimPrefix(kv.Key, t.logPrefix()), "%16x-", &m.Seq); err != nil {
-		return m, fmt.Errorf("key %q is not a message: %w", kv.Key, err)
+		return m, fmt.Errorf("%w: %q is not a message: %w", waitqueue.ErrUnrelated, kv.Key, err)
 	}
 	return m, nil
 }

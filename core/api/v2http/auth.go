@@ -3,12 +3,13 @@ package v2http
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 const (
@@ -19,16 +20,9 @@ const (
 	guest = "guest"
 )
 
-// An authAPIError is an error response to a request about users or roles, with etcd's message.
-type authAPIError struct {
-	status  int
-	message string
-}
-
-func (r *authAPIError) Error() string { return r.message }
-
+// authError returns the response to a failed request about users or roles, with etcd's message.
 func authError(status int, format string, args ...any) error {
-	return &authAPIError{status, "auth: " + fmt.Sprintf(format, args...)}
+	return httpx.Errorf(status, "auth: "+format, args...)
 }
 
 // An authCall handles a request for the named user or role. A nil body is an empty response.
@@ -71,10 +65,10 @@ func (h *Handler) serveAuth(w http.ResponseWriter, q *http.Request) {
 	}
 	h.setClusterID(w)
 	code, body, err := call(q, name)
-	apiErr := (*authAPIError)(nil)
+	apiErr := (*httpx.Error)(nil)
 	switch {
 	case errors.As(err, &apiErr):
-		writeError(w, apiErr.status, "%s", apiErr.message)
+		writeError(w, apiErr.Status, "%s", apiErr.Error())
 	case err != nil:
 		writeRPCError(w, err)
 	case body == nil:
@@ -87,7 +81,7 @@ func (h *Handler) serveAuth(w http.ResponseWriter, q *http.Request) {
 
 func readJSON(q *http.Request, into any) error {
 	if err := json.NewDecoder(q.Body).Decode(into); err != nil {
-		return &authAPIError{http.StatusBadRequest, "Invalid JSON in request body."}
+		return httpx.Errorf(http.StatusBadRequest, "Invalid JSON in request body.")
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/interval"
 )
 
@@ -207,11 +208,11 @@ func (h *Handler) putRole(q *http.Request, name string) (int, any, error) {
 	changes := !c.Grant.empty() || !c.Revoke.empty()
 	switch {
 	case c.Role != name:
-		return 0, nil, &authAPIError{http.StatusBadRequest, "Role JSON name does not match the name in the URL"}
+		return 0, nil, httpx.Errorf(http.StatusBadRequest, "Role JSON name does not match the name in the URL")
 	case c.Grants.len()+c.Grant.len()+c.Revoke.len() > maxChanges:
 		return 0, nil, errTooManyChanges
 	case changes && !c.Grants.empty():
-		return 0, nil, &authAPIError{http.StatusBadRequest, "Role JSON contains both permissions and grant/revoke"}
+		return 0, nil, httpx.Errorf(http.StatusBadRequest, "Role JSON contains both permissions and grant/revoke")
 	case name == root:
 		return 0, nil, errRootRole
 	case name == guest && (!changes || !c.Grant.empty()):

@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // userRoles is the JSON form of a user with its roles and their permissions.
@@ -75,7 +77,7 @@ func (h *Handler) putUser(q *http.Request, name string) (int, any, error) {
 		return 0, nil, err
 	}
 	if c.User != name {
-		return 0, nil, &authAPIError{http.StatusBadRequest, "User JSON name does not match the name in the URL"}
+		return 0, nil, httpx.Errorf(http.StatusBadRequest, "User JSON name does not match the name in the URL")
 	}
 	if len(c.Roles)+len(c.Grant)+len(c.Revoke) > maxChanges {
 		return 0, nil, errTooManyChanges
@@ -83,7 +85,7 @@ func (h *Handler) putUser(q *http.Request, name string) (int, any, error) {
 	c.Roles, c.Grant, c.Revoke = distinct(c.Roles), distinct(c.Grant), distinct(c.Revoke)
 	changes := len(c.Grant)+len(c.Revoke) > 0
 	if changes && len(c.Roles) > 0 {
-		return 0, nil, &authAPIError{http.StatusBadRequest, "User JSON contains both roles and grant/revoke"}
+		return 0, nil, httpx.Errorf(http.StatusBadRequest, "User JSON contains both roles and grant/revoke")
 	}
 	has, err := h.rolesOf(q, name)
 	switch missing := isRPCError(err, rpctypes.ErrGRPCUserNotFound); {

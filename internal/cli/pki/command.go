@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -121,9 +122,12 @@ func (o *options) issue(authority, key, folder, file string, r pki.Request) erro
 	if err != nil {
 		return err
 	}
-	temp := o.path(folder, ".new-"+rand.Text())
-	if err := atomicfile.WriteFile(o.path(folder, authority), atomicfile.Options{Temp: temp}, trusted); err != nil {
-		return err
+	// An identical copy is left in place, so that it keeps its owner and mode.
+	if old, err := os.ReadFile(o.path(folder, authority)); err != nil || !bytes.Equal(old, trusted) {
+		temp := o.path(folder, ".new-"+rand.Text())
+		if err := atomicfile.WriteFile(o.path(folder, authority), atomicfile.Options{Temp: temp}, trusted); err != nil {
+			return err
+		}
 	}
 	return i.Save(o.path(folder, file+".crt"), o.path(folder, file+".key"))
 }

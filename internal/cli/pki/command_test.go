@@ -2,6 +2,7 @@ package pki
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -72,5 +73,25 @@ func TestErrorsIncludeARemedy(t *testing.T) {
 		if _, err := run(t, append(args, "--dir", dir)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: %v, want %q", args, err, want)
 		}
+	}
+}
+
+func TestIssuingKeepsTheModeOfAnUnchangedCACertificate(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "pki")
+	issue := []string{"issue", "client", "anne", "--dir", dir}
+	for _, args := range [][]string{{"init", "--dir", dir}, issue} {
+		if _, err := run(t, args...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	file := func(name string) string { return filepath.Join(dir, "anne", name) }
+	if err := errors.Join(os.Chmod(file("ca.crt"), 0o664), os.Remove(file("client.crt")), os.Remove(file("client.key"))); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := run(t, issue...); err != nil {
+		t.Fatal(err)
+	}
+	if info, err := os.Stat(file("ca.crt")); err != nil || info.Mode().Perm() != 0o664 {
+		t.Errorf("ca.crt: %v, %v; want mode 0664", info, err)
 	}
 }

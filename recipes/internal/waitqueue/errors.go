@@ -13,7 +13,7 @@ var (
 	ErrGone = errors.New("the key was deleted")
 	// ErrTaken means that another key is ahead.
 	ErrTaken = errors.New("the wait queue is not empty")
-	// ErrUnrelated means that a key under the prefix belongs to no holder or waiter.
+	// ErrUnrelated means that a key under the prefix was not written by the recipe.
 	ErrUnrelated = errors.New("blocked by an unrelated key")
 )
 

@@ -53,8 +53,8 @@ func (s *State) accessOf(u *authpb.User) *Access {
 }
 
 // CheckAdmin returns an error unless the user has the root role. As in etcd, it uses the current
-// roles and ignores the revision at which the user was authenticated; otherwise one of two
-// concurrent changes would be rejected.
+// roles and ignores the revision at which the user was authenticated. Checking the revision would
+// reject one of two concurrent auth changes.
 func (s *State) CheckAdmin(user string) error {
 	if !s.Enabled {
 		return nil
@@ -72,7 +72,8 @@ func (s *State) CheckAdmin(user string) error {
 	return nil
 }
 
-// Granted returns the union of the permissions. Several of them together may cover a range.
+// Granted returns an Access with the union of the permissions. A range is allowed even if only
+// several permissions together cover it.
 func Granted(permissions ...*authpb.Permission) *Access {
 	var read, write []interval.Range
 	for _, p := range permissions {

@@ -41,8 +41,8 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 	return nil, fmt.Errorf("%w: it contains no change of users or roles", ErrMalformed)
 }
 
-// enable turns authentication on. As in etcd, it keeps the revision: requests without a user are
-// rejected from now on anyway.
+// enable turns authentication on. As in etcd, it does not raise the auth revision. That is safe
+// because requests accepted earlier have no user, and are rejected from now on.
 func (s *State) enable() (*State, error) {
 	if s.Enabled {
 		return s, nil
@@ -224,8 +224,8 @@ func (s *State) grantPermission(role string, p *authpb.Permission) (*State, erro
 	return s.withRole(r, false), nil
 }
 
-// validRange reports whether a range can match any key. An empty range is a mistake that would look
-// like a successful grant.
+// validRange reports whether a range can match any key. Granting an empty range is almost certainly
+// a mistake, and must not appear to succeed.
 func validRange(key, end []byte) bool {
 	return len(key) > 0 && (len(end) == 0 || bytes.Compare(key, end) < 0 || isOpenEnd(end))
 }

@@ -29,7 +29,7 @@ var (
 	names   = []string{"ann", "root", "zoe", ""}
 	spans   = []span{{"a", ""}, {"a", "b"}, {"b", "c"}, {"a", "c"}, {"b", "\x00"}, {"c", ""}}
 	invalid = []span{{"", "b"}, {"b", "b"}, {"b", "a"}, {"b", "\x00\x00"}}
-	// each bound of a span, and a key in each gap
+	// probes holds each range bound, and one key between each pair of bounds.
 	probes = []string{"0", "a", "a1", "b", "b1", "c", "c1"}
 )
 
@@ -279,7 +279,7 @@ func play(_ *testing.T, h *modeltest.History) error {
 		case describe(next) != after:
 			return fmt.Errorf("the state is\n%swant\n%s", describe(next), after)
 		case (next == state) != (after == before), (next.Sum() == state.Sum()) != (after == before):
-			return fmt.Errorf("from %v to %v, want the same state: %t", state, next, after == before)
+			return fmt.Errorf("state changed from %v to %v; want unchanged = %t", state, next, after == before)
 		case next == state:
 			continue
 		}
@@ -321,7 +321,7 @@ func TestACheckpointWithoutUsersGivesTheStateOfANewCluster(t *testing.T) {
 	}
 	for _, s := range []*auth.State{auth.Restore(true, 1, nil, nil), auth.Restore(false, 2, nil, nil)} {
 		if s.Sum() == 0 {
-			t.Errorf("%v has the sum of a new cluster", s)
+			t.Errorf("%v has the same checksum as a new cluster's state", s)
 		}
 	}
 }

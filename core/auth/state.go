@@ -37,7 +37,7 @@ var (
 	ErrOldRevision          = errors.New("revision of auth store is old")
 	// ErrFailed is returned for both a wrong password and an unknown user.
 	ErrFailed = errors.New("authentication failed, invalid user ID or password")
-	// ErrMalformed means that a request is invalid in a way that no correct member proposes.
+	// ErrMalformed means that a request is invalid. A correct member never proposes such a request.
 	ErrMalformed = errors.New("malformed auth request")
 )
 
@@ -49,7 +49,8 @@ type State struct {
 	Revision uint64
 
 	users []*authpb.User // sorted by name
-	added []uint64       // parallel to users, see Added; neither stored nor part of sum
+	// added[i] is the result of Added for users[i]. It is neither stored nor included in sum.
+	added []uint64
 	roles []*authpb.Role // sorted by name
 	sum   uint64         // sum of the digests of all records
 
@@ -146,10 +147,10 @@ func (s *State) User(name string) *authpb.User {
 // earlier one of the same name. It returns 0 for an unknown user. The result can differ between
 // members, so no replicated decision may use it.
 //
-// Checkpoints do not record this revision. A restored user with a password gets 0, because the
-// salted hash already distinguishes users of the same name. A restored user without a password gets
-// the last revision at which an earlier user of that name could have been deleted: adding the user
-// and granting each role took one revision each.
+// Checkpoints do not record this revision, so Restore estimates it. A user with a password gets 0,
+// because the salted hash already distinguishes users of the same name. A user without a password
+// gets the latest revision at which an earlier user of that name could have been deleted. That is
+// the checkpoint's auth revision, minus one for adding the user and one for each role granted.
 func (s *State) Added(name string) uint64 {
 	if i, ok := find(s.users, name); ok {
 		return s.added[i]

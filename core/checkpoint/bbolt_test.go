@@ -237,7 +237,7 @@ func TestBboltCanModifyWrittenFiles(t *testing.T) {
 	r, err := checkpoint.Open(vfs.OS(), path)
 	must(t, err)
 	if r.HasDigest() {
-		t.Error("a plain database was taken for a snapshot")
+		t.Error("a database without a digest was mistaken for a snapshot")
 	}
 	got, err := readContent(r)
 	must(t, err, r.Close())
@@ -301,11 +301,11 @@ func TestWriterRejectsInvalidPairs(t *testing.T) {
 		content map[string][]pair
 		want    error
 	}{
-		"falling keys":    {pairs(pair{[]byte("b"), nil}, pair{[]byte("a"), nil}), checkpoint.ErrOrder},
-		"a key twice":     {pairs(pair{[]byte("a"), nil}, pair{[]byte("a"), nil}), checkpoint.ErrOrder},
-		"an empty key":    {pairs(pair{nil, nil}), checkpoint.ErrSize},
-		"a key too large": {pairs(pair{make([]byte, 32769), nil}), checkpoint.ErrSize},
-		"a nameless one":  {map[string][]pair{"": nil}, checkpoint.ErrSize},
+		"falling keys":            {pairs(pair{[]byte("b"), nil}, pair{[]byte("a"), nil}), checkpoint.ErrOrder},
+		"a key twice":             {pairs(pair{[]byte("a"), nil}, pair{[]byte("a"), nil}), checkpoint.ErrOrder},
+		"an empty key":            {pairs(pair{nil, nil}), checkpoint.ErrSize},
+		"a key too large":         {pairs(pair{make([]byte, 32769), nil}), checkpoint.ErrSize},
+		"a bucket without a name": {map[string][]pair{"": nil}, checkpoint.ErrSize},
 	} {
 		if _, err := checkpoint.Write(&bytes.Buffer{}, buckets(tt.content)); !errors.Is(err, tt.want) {
 			t.Errorf("%s: got %v, want %v", name, err, tt.want)
@@ -337,7 +337,7 @@ func TestGetFindsOneValue(t *testing.T) {
 		}
 	}
 	if _, ok, err := r.Get("absent", "a"); ok || err != nil || r.Has("absent") || !r.Has("meta") {
-		t.Errorf("a bucket that isn't there: got %v, %v", ok, err)
+		t.Errorf("missing bucket: got %v, %v", ok, err)
 	}
 }
 

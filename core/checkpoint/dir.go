@@ -22,7 +22,7 @@ var (
 	// ErrNone means that there is no checkpoint, or none at the requested index.
 	ErrNone = errors.New("no checkpoint")
 	// ErrNoSpace means that the disk has no space for another checkpoint.
-	ErrNoSpace = errors.New("no room for a checkpoint")
+	ErrNoSpace = errors.New("not enough disk space for a checkpoint")
 	// ErrBusy means that a checkpoint at the same index and term is being written.
 	ErrBusy = errors.New("checkpoint is being written")
 )
@@ -58,8 +58,9 @@ func parseName(name string) (Info, bool) {
 	return i, i.name() == name
 }
 
-// A Pace is called after each piece of n bytes has been written and synced. It may block, to leave
-// the disk free for the syncs of the WAL. An error aborts the write. A nil Pace never blocks.
+// A Pace function throttles the writing of a checkpoint. It is called each time n more bytes have
+// been written and synced, and may block to leave the disk free for WAL syncs. An error aborts the
+// write. A nil Pace never blocks.
 type Pace func(ctx context.Context, n int) error
 
 // A Dir stores the checkpoints of one member in a dedicated directory.
@@ -128,8 +129,8 @@ func (d *Dir) load() error {
 		d.mu.held = append(d.mu.held, &storedFile{Info: info})
 	}
 	slices.SortFunc(d.mu.held, newestFirst)
-	// A killed process may not have synced the name of its last checkpoint. Sync it now, because
-	// the WAL is about to be truncated up to that checkpoint.
+	// A killed process may have renamed its last checkpoint without syncing the directory. Sync the
+	// directory now, because the WAL is about to be truncated up to that checkpoint.
 	return d.cfg.FS.SyncDir(d.cfg.Dir)
 }
 
@@ -191,11 +192,12 @@ func (d *Dir) anyDamaged() bool {
 	return slices.ContainsFunc(d.mu.held, func(h *storedFile) bool { return h.damaged })
 }
 
-// NeedsSpare reports whether damage has left too few intact checkpoints. A new one is then due even
-// if little has changed, because further damage would leave no fallback.
+// NeedsSpare reports whether damage has left too few intact checkpoints. A new checkpoint is then
+// due even if little has changed, because further damage would leave no fallback.
 func (d *Dir) NeedsSpare() bool { return d.anyDamaged() && len(d.List()) < keep }
 
-// update calls change on a checkpoint's state and reports whether the checkpoint still exists.
+// update calls the given function on a checkpoint's entry while holding the lock, and reports
+// whether the checkpoint still exists.
 func (d *Dir) update(info Info, change func(*storedFile)) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -268,7 +270,8 @@ func (d *Dir) Save(ctx context.Context, index, term uint64, buckets []Bucket, pa
 			return 0, err
 		}
 		switch free, err := d.cfg.FS.Free(d.cfg.Dir); {
-		case errors.Is(err, errors.ErrUnsupported): // a full disk will fail the write instead
+		case errors.Is(err, errors.ErrUnsupported):
+			// free space is unknown; a full disk will fail the write
 		case err != nil:
 			return 0, err
 		case free < uint64(plan.Size()):
@@ -341,7 +344,8 @@ func (d *Dir) add(info Info, write func(temp string) (size int64, err error)) (I
 	return info, nil
 }
 
-// reserve marks a checkpoint as being written, or returns done if it already exists.
+// reserve marks a checkpoint as being written. If the checkpoint already exists, it returns true
+// instead.
 func (d *Dir) reserve(info *Info) (done bool, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

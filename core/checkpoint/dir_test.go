@@ -87,7 +87,7 @@ func TestDirKeepsTheLastTwo(t *testing.T) {
 		t.Errorf("files: got %q, want %q", names, want)
 	}
 	if _, err := d.Open(10); !errors.Is(err, checkpoint.ErrNone) {
-		t.Errorf("Open of a removed one: got %v, want ErrNone", err)
+		t.Errorf("Open of a removed checkpoint: got %v, want ErrNone", err)
 	}
 }
 
@@ -132,7 +132,9 @@ func TestDamagedNewestIsLoggedKeptAndSkipped(t *testing.T) {
 	damage(1)
 	damage(2)
 	d = openDir(t, mem)
-	for range 2 { // Never ErrNone, even on a second call: the member would bootstrap a new cluster.
+	// The error must never be ErrNone, even on a second call, or the member would bootstrap a new
+	// cluster.
+	for range 2 {
 		if _, err := d.Newest(); !errors.Is(err, checkpoint.ErrCorrupt) || !strings.Contains(err.Error(), "restore this member") {
 			t.Errorf("all damaged: got %v, want ErrCorrupt with a remedy", err)
 		}
@@ -163,8 +165,8 @@ func TestFailedSaveLeavesNoFile(t *testing.T) {
 		pace   checkpoint.Pace
 		want   error
 	}{
-		"too little room": {cap: 100000, want: checkpoint.ErrNoSpace},
-		"room that vanishes": {inject: func(op vfs.Op) error {
+		"too little free space": {cap: 100000, want: checkpoint.ErrNoSpace},
+		"disk fills during the write": {inject: func(op vfs.Op) error {
 			if op.Kind == vfs.OpWrite {
 				return &vfs.ShortWrite{N: 10, Err: syscall.ENOSPC}
 			}
@@ -182,8 +184,8 @@ func TestFailedSaveLeavesNoFile(t *testing.T) {
 			}
 			return nil
 		}, want: syscall.EIO},
-		"a context that ended": {ctx: cancelled, want: stop},
-		"a pace that gives up": {pace: func(context.Context, int) error { return stop }, want: stop},
+		"a canceled context":    {ctx: cancelled, want: stop},
+		"Pace returns an error": {pace: func(context.Context, int) error { return stop }, want: stop},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -235,7 +237,7 @@ func TestSaveWritesAndSyncsInSmallPieces(t *testing.T) {
 	_, err := d.Save(context.Background(), 1, 1, buckets(map[string][]pair{"key": records(5000, 1000)}), func(_ context.Context, n int) error {
 		pieces++
 		if unsynced != 0 {
-			t.Errorf("paced with %d bytes unsynced", unsynced)
+			t.Errorf("Pace was called with %d bytes unsynced", unsynced)
 		}
 		return nil
 	})
@@ -254,13 +256,13 @@ func TestInstallVerifiesBeforeItRenames(t *testing.T) {
 		body io.Reader
 		want error
 	}{
-		"whole":               {iotest.OneByteReader(bytes.NewReader(file)), nil},
-		"a flipped bit":       {bytes.NewReader(flipped), checkpoint.ErrCorrupt},
-		"cut short":           {bytes.NewReader(file[:len(file)/2]), checkpoint.ErrCorrupt},
-		"cut at the digest":   {bytes.NewReader(file[:len(file)-32]), checkpoint.ErrCorrupt},
-		"empty":               {bytes.NewReader(nil), checkpoint.ErrCorrupt},
-		"a failing stream":    {io.MultiReader(bytes.NewReader(file[:5000]), iotest.ErrReader(broken)), broken},
-		"no bbolt underneath": {bytes.NewReader(withDigest(make([]byte, 8192))), checkpoint.ErrCorrupt},
+		"whole":                        {iotest.OneByteReader(bytes.NewReader(file)), nil},
+		"a flipped bit":                {bytes.NewReader(flipped), checkpoint.ErrCorrupt},
+		"cut short":                    {bytes.NewReader(file[:len(file)/2]), checkpoint.ErrCorrupt},
+		"truncated before the digest":  {bytes.NewReader(file[:len(file)-32]), checkpoint.ErrCorrupt},
+		"empty":                        {bytes.NewReader(nil), checkpoint.ErrCorrupt},
+		"a failing stream":             {io.MultiReader(bytes.NewReader(file[:5000]), iotest.ErrReader(broken)), broken},
+		"valid digest of invalid data": {bytes.NewReader(withDigest(make([]byte, 8192))), checkpoint.ErrCorrupt},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -323,7 +325,7 @@ func TestOneIndexIsWrittenOnceAtATime(t *testing.T) {
 
 func TestCrashAtEveryOperationLeavesTheNewestCheckpointWhole(t *testing.T) {
 	mem := vfs.NewMem()
-	acked, next := uint64(0), uint64(0) // the index that must survive, and the one that may
+	acked, next := uint64(0), uint64(0) // acked must survive a crash; next may survive
 	crashes := 0
 	inject := func(op vfs.Op) error {
 		if !op.Kind.Changes() {
@@ -343,7 +345,7 @@ func TestCrashAtEveryOperationLeavesTheNewestCheckpointWhole(t *testing.T) {
 			must(t, err)
 			for _, n := range names {
 				if strings.HasSuffix(n, ".tmp") {
-					t.Fatalf("a temporary file stayed: %s", n)
+					t.Fatalf("a temporary file was left behind: %s", n)
 				}
 			}
 		}
@@ -392,14 +394,14 @@ func TestOpenDirMakesCheckpointsDurable(t *testing.T) {
 	save(t, d, 1)
 	armed = true
 	if _, err := d.Save(t.Context(), 2, 1, buckets(state(2)), nil); err == nil {
-		t.Fatal("saved, though its name is not durable")
+		t.Fatal("Save succeeded although the directory sync failed")
 	}
 	mem.Kill()
 	if got := newest(t, openDir(t, mem)); got != 2 {
-		t.Fatalf("the next process finds %d, want 2: then this test shows nothing", got)
+		t.Fatalf("test setup: the next process finds checkpoint %d, want 2", got)
 	}
 	after := mem.Crash(rand.New(rand.NewPCG(1, 1)), vfs.CrashDrop)
 	if got := newest(t, openDir(t, after)); got != 2 {
-		t.Fatalf("after the power cut the newest is %d, want 2", got)
+		t.Fatalf("after the power cut the newest checkpoint is %d, want 2", got)
 	}
 }

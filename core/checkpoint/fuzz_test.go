@@ -92,7 +92,7 @@ func FuzzDamagedFile(f *testing.F) {
 		info, err := d.Newest()
 		must(t, err)
 		if (info.Index == 2) != same {
-			t.Fatalf("of %d bytes, %d before, the checkpoint at %d is taken for the newest whole one", len(bad), len(whole), info.Index)
+			t.Fatalf("damaged file of %d bytes (originally %d): the checkpoint at %d was chosen as the newest intact one", len(bad), len(whole), info.Index)
 		}
 		_, err = d.Install(t.Context(), bytes.NewReader(bad), 3, 1)
 		if (err == nil) != same || err != nil && !errors.Is(err, checkpoint.ErrCorrupt) {

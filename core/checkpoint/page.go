@@ -97,8 +97,8 @@ func (n *node) reset() {
 	n.elems, n.data, n.size = n.elems[:0], n.data[:0], pageHeaderSize
 }
 
-// add appends an element. In the counting pass it drops the values, and keeps only the keys that a
-// parent branch page may need.
+// add appends an element. In the first pass, which only counts pages, it drops the values and keeps
+// only the keys that a parent branch page may need.
 func (n *node) add(key, value []byte, e elem, counting bool) {
 	e.ksize, e.vsize = len(key), len(value)
 	if !counting || len(n.elems) == 0 || !n.leaf {

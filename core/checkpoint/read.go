@@ -30,7 +30,7 @@ type Reader struct {
 // A subBucket is a bucket's entry in the root bucket.
 type subBucket struct {
 	root   uint64
-	inline []byte // its only page, if root is 0
+	inline []byte // the bucket's only page, if root is 0
 }
 
 // Open opens a file and, if it carries a digest, verifies it.
@@ -94,8 +94,8 @@ func NewReader(src io.ReaderAt, size int64) (*Reader, error) {
 	return r, nil
 }
 
-// sector divides every page size. As in etcd, the file size modulo sector shows whether a digest
-// follows the pages.
+// sector is a divisor of every page size. As in etcd, the file size modulo sector shows whether a
+// digest follows the pages.
 const sector = 512
 
 func hasDigest(size int64) bool { return size%sector == digestSize }
@@ -169,7 +169,7 @@ func (r *Reader) readMeta() error {
 	case !found:
 		return fmt.Errorf("%w: no valid meta page", ErrCorrupt)
 	case r.meta.highest < 3 || r.meta.highest > uint64(data)/uint64(r.meta.pageSize):
-		return fmt.Errorf("%w: %d bytes can't hold %d pages of %d", ErrCorrupt, data, r.meta.highest, r.meta.pageSize)
+		return fmt.Errorf("%w: a file of %d bytes cannot hold %d pages of %d bytes", ErrCorrupt, data, r.meta.highest, r.meta.pageSize)
 	}
 	return nil
 }

@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// Buckets that are used outside core/machine, which has the whole schema (etcd:
-// server/storage/schema).
+// Names of the buckets that are used outside core/machine. That package defines the whole schema,
+// which follows etcd's server/storage/schema.
 const (
 	BucketKey    = "key"
 	BucketMeta   = "meta"

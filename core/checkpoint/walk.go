@@ -17,11 +17,11 @@ const (
 type walk struct {
 	r         *Reader
 	visit     func(key, value []byte, flags uint32) error
-	pagesLeft uint64 // page budget, which detects cycles
+	pagesLeft uint64 // pages that may still be read; running out means a cycle
 	prev      []byte
 	hasPrev   bool
 
-	window []byte // pages read ahead, at winOff
+	window []byte // read-ahead buffer, starting at file offset winOff
 	winOff int64
 	side   []byte // buffer for pages outside the window
 }
@@ -87,7 +87,7 @@ func (w *walk) visitLeaf(page []byte) error {
 		}
 		key, value := page[start:start+ksize:start+ksize], page[start+ksize:start+ksize+vsize:start+ksize+vsize]
 		if w.hasPrev && bytes.Compare(key, w.prev) <= 0 {
-			return fmt.Errorf("%w: key %x after %x", ErrCorrupt, key, w.prev)
+			return fmt.Errorf("%w: key %x is out of order after key %x", ErrCorrupt, key, w.prev)
 		}
 		w.prev, w.hasPrev = append(w.prev[:0], key...), true
 		if err := w.visit(key, value, le.Uint32(page[at:])); err != nil {
@@ -101,7 +101,7 @@ func (w *walk) visitLeaf(page []byte) error {
 func (w *walk) readPage(id uint64) ([]byte, error) {
 	size := int64(w.r.meta.pageSize)
 	if id < 2 || id >= w.r.meta.highest {
-		return nil, fmt.Errorf("%w: page %d of %d", ErrCorrupt, id, w.r.meta.highest)
+		return nil, fmt.Errorf("%w: reference to page %d, but the file has %d pages", ErrCorrupt, id, w.r.meta.highest)
 	}
 	off := int64(id) * size
 	page, err := w.fetch(off, size)
@@ -127,9 +127,9 @@ func (w *walk) readPage(id uint64) ([]byte, error) {
 	return w.fetch(off, int64(overflow+1)*size)
 }
 
-// fetch returns n bytes at off. A read near the end of the window advances the window and reads
-// ahead. Any other read, usually of a branch page, uses a separate buffer; if it finds a leaf, the
-// window restarts there.
+// fetch returns n bytes at offset off. A read near the end of the read-ahead window advances the
+// window. Any other read, usually of a branch page, uses a separate buffer. If that read turns out
+// to be a leaf page, the window moves to that page.
 func (w *walk) fetch(off, n int64) ([]byte, error) {
 	end := w.winOff + int64(len(w.window))
 	switch {

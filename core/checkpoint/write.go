@@ -17,7 +17,7 @@ var (
 	// ErrOrder means that a bucket's keys are not strictly ascending, or two buckets share a name.
 	ErrOrder = errors.New("keys out of order")
 	// ErrSize means that a key is empty, or a key or value is too large for bbolt.
-	ErrSize = errors.New("key or value of a size bbolt can't hold")
+	ErrSize = errors.New("key or value size is outside bbolt's limits")
 	// ErrChanged means that the source changed between the two passes.
 	ErrChanged = errors.New("source changed while it was written")
 )
@@ -67,7 +67,8 @@ func NewPlan(buckets []Bucket) (*Plan, error) {
 // Size returns the size of the file, digest included.
 func (p *Plan) Size() int64 { return int64(p.pages)*pageSize + digestSize }
 
-// Write makes the second pass. It never seeks and doesn't close w.
+// Write writes the planned file to w, iterating over the buckets a second time. It never seeks and
+// does not close w.
 func (p *Plan) Write(w io.Writer) (Written, error) {
 	hash := sha256.New()
 	b := &builder{next: firstDataPage, out: make([]byte, 0, min(p.Size(), writeBuffer+pageSize))}
@@ -118,7 +119,7 @@ type builder struct {
 	spare    []*node // nodes of finished trees, for reuse
 }
 
-// build writes all buckets and then the root bucket, whose page it returns.
+// build writes all buckets and then the root bucket. It returns the root bucket's page number.
 func (b *builder) build(buckets []Bucket) (root uint64, err error) {
 	top := &tree{b: b}
 	for _, bucket := range buckets {

@@ -22,8 +22,8 @@ func TestBreakerTripsOnMassExpiry(t *testing.T) {
 		total  int
 		want   bool
 	}{
-		{"half of all", nil, of(10, 10), 200, true},
-		{"one host goes with all it runs", nil, of(1, 100), 200, false},
+		{"half of all registrations", nil, of(10, 10), 200, true},
+		{"one host loses all its registrations", nil, of(1, 100), 200, false},
 		{"a small registry", nil, of(3, 5), 30, false},
 		{"a tenth", nil, of(2, 10), 200, false},
 		{"a tenth, and another went just now", of(2, 10), of(2, 10), 180, true},
@@ -36,7 +36,7 @@ func TestBreakerTripsOnMassExpiry(t *testing.T) {
 			t.Errorf("%s: trips %v, want %v", c.why, got, c.want)
 		}
 		if b.Trips(2*time.Minute, of(2, 10), 180) {
-			t.Errorf("%s: old losses still count", c.why)
+			t.Errorf("%s: losses outside the window still trip the breaker", c.why)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestSuspectExpiriesAreSpreadOverLastQuarter(t *testing.T) {
 		for i, want := range []int{0, 100, 100, 100, 100} {
 			at := keep / 16 * time.Duration(12+i)
 			if got := len(l.Expired(at, 400)); got < want*9/10 || got > want*11/10 {
-				t.Errorf("kept for %v: %d more have gone after %v, want about %d", keep, got, at, want)
+				t.Errorf("suspects kept for %v: %d more expired after %v, want about %d", keep, got, at, want)
 			}
 		}
 	}

@@ -6,8 +6,8 @@ import (
 )
 
 // A leader change restarts the TTL of every lease. That would greatly extend a long lease, so the
-// leader periodically records its remaining time in a checkpoint. A checkpoint must never outlive a
-// renewal; see ErrCheckpointed.
+// leader periodically records the lease's remaining time in a checkpoint. The checkpoint must be
+// cleared before the lease is renewed; see ErrCheckpointed.
 
 // Checkpoints returns up to max leases that are due for a checkpoint, with Remaining set. Each
 // checkpoint is pending until Checkpointed or CheckpointDone is called.

@@ -94,7 +94,7 @@ func FuzzTable(f *testing.F) {
 		}
 		for i, p := range kept {
 			if now := tableText(p.view); now != p.text {
-				t.Fatalf("view %d was %s and is %s", i, p.text, now)
+				t.Fatalf("view %d changed from %s to %s", i, p.text, now)
 			}
 		}
 	})

@@ -34,8 +34,8 @@ type Config struct {
 	// CheckpointInterval is how often the remaining time of a lease is recorded, if its TTL is
 	// longer than the interval. 0 means 5 minutes; negative means never.
 	CheckpointInterval time.Duration
-	// Kept returns how much longer a suspect lease may be kept, given its Lease.Suspect. If Kept is
-	// nil, suspect leases expire immediately.
+	// Kept returns how much longer a suspect lease may be kept. until is the Unix time in
+	// Lease.Suspect. If Kept is nil, suspect leases expire immediately.
 	Kept func(until int64) time.Duration
 }
 
@@ -47,11 +47,12 @@ const (
 // A Lessor tracks the deadlines of all leases on the leader. Times are durations since an arbitrary
 // origin, on a monotonic clock that the caller may pause.
 //
-// Postponing a deadline does not update the heap; an item that surfaces too early is moved then. A
-// renewal, by far the most frequent operation, is therefore one map access.
+// Postponing a deadline does not update the heap. Instead, an outdated item is rescheduled when it
+// reaches the top of the heap. A renewal, by far the most frequent operation, is therefore one map
+// access.
 //
 // A new leader may find millions of leases. It loads them in batches, and loads a single lease
-// early if a request needs it. A lease's TTL does not start until it is loaded.
+// early if a request needs it. A lease's TTL does not start until the lease is loaded.
 type Lessor struct {
 	cfg    Config
 	term   uint64 // 0 if not leading
@@ -95,9 +96,12 @@ func (l *Lessor) Term() uint64 { return l.term }
 // Len returns the number of leases being tracked.
 func (l *Lessor) Len() int { return len(l.leases) }
 
-// Promote starts leading in term. table must reflect at least all entries up to the term's first.
-// Renewals that the previous leader acknowledged are unknown here, so every lease gets its full
-// TTL, or its checkpointed remaining time, plus extend, which should be the election timeout.
+// Promote activates the lessor for a new leader's term. The table function must reflect at least
+// all entries up to the first entry of that term.
+//
+// The new leader does not know which renewals its predecessor acknowledged. Every lease therefore
+// restarts with its full TTL, or its checkpointed remaining time if it has one. The duration
+// extend, which should be the election timeout, is added to both.
 func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView, extend time.Duration) {
 	l.Demote()
 	l.term, l.table, l.extend = term, table, extend
@@ -149,7 +153,7 @@ func (l *Lessor) load(le Lease, now time.Duration) leaseState {
 	if simbug.On(simbug.NoExtension) {
 		deadline = now + le.initialTTL()/2
 	}
-	if le.Suspect != 0 { // a suspect lease has no renewal to honor
+	if le.Suspect != 0 { // a suspect lease has already expired, so its TTL does not restart
 		deadline = now + l.gracePeriod(le.ID, le.Suspect)
 	}
 	c := leaseState{ttl: le.TTL, deadline: l.spread.place(deadline), checkpointed: le.Remaining > 0, suspect: le.Suspect != 0}
@@ -191,8 +195,8 @@ func (l *Lessor) Granted(id, ttl int64, now time.Duration) {
 	l.add(id, c, now)
 }
 
-// Revoked records that a lease's revocation or expiry was applied. Its heap items are dropped when
-// they surface, or when stale items are in the majority.
+// Revoked records that a lease's revocation or expiry was applied. The lease's heap items are
+// dropped later: when they reach the top of the heap, or when most items are stale.
 func (l *Lessor) Revoked(id int64) {
 	delete(l.leases, id)
 	l.due.sweep(l.leases)
@@ -309,7 +313,7 @@ func (l *Lessor) NextDeadline() (time.Duration, bool) {
 type spread struct {
 	rate      int
 	perSecond map[int64]int   // number of deadlines in each second
-	full      map[int64]int64 // for a full second, the next one to try
+	full      map[int64]int64 // maps a full second to the next second to try
 }
 
 func newSpread(rate int) spread {
@@ -325,8 +329,8 @@ func (s *spread) place(deadline time.Duration) time.Duration {
 	return deadline + time.Duration(free-second)*time.Second
 }
 
-// firstFree returns the first second, starting with at, that is not full. It compresses the path
-// for later calls.
+// firstFree returns the earliest second that is not full and not before the given one. It updates
+// s.full so that later calls skip the full seconds in one step.
 func (s *spread) firstFree(at int64) int64 {
 	free := at
 	for next, ok := s.full[free]; ok; next, ok = s.full[free] {

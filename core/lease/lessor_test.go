@@ -245,7 +245,7 @@ func TestPromoteLoadsLeasesInBatchesAndOnDemand(t *testing.T) {
 	}
 	l.Revoked(revoked)
 	if _, err := l.Renew(revoked, 0); !errors.Is(err, lease.ErrNotFound) {
-		t.Errorf("renewing a lease that was revoked before its turn: %v, want ErrNotFound", err)
+		t.Errorf("renewing a lease that was revoked before it was loaded: %v, want ErrNotFound", err)
 	}
 	if err := table.Grant(granted, 60); err != nil {
 		t.Fatal(err)
@@ -259,10 +259,10 @@ func TestPromoteLoadsLeasesInBatchesAndOnDemand(t *testing.T) {
 	}
 	expired := l.Expired(62*time.Second, 2*n)
 	if len(expired) != n-2 || slices.Contains(expired, renewed) || slices.Contains(expired, granted) {
-		t.Errorf("%d leases have expired, want all %d but the renewed and the new one", len(expired), n-2)
+		t.Errorf("%d leases have expired, want all %d except the renewed lease and the new lease", len(expired), n-2)
 	}
 	if got := l.Expired(101*time.Second, 9); !slices.Equal(got, []int64{renewed, granted}) {
-		t.Errorf("in the end %d have expired", got)
+		t.Errorf("%d leases have expired at the end", got)
 	}
 }
 
@@ -305,7 +305,7 @@ func TestPromoteSpreadsDeadlines(t *testing.T) {
 				}
 				ending[second]++
 				if left, _ := l.Remaining(le.ID, 0); left != secs(second)+time.Second/2 {
-					t.Fatalf("%d a second: %+v has %v left, want %d.5 s", rate, le, left, second)
+					t.Fatalf("at %d expiries per second: %+v has %v left, want %d.5 s", rate, le, left, second)
 				}
 			}
 		}

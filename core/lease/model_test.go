@@ -17,7 +17,7 @@ import (
 // modelLease is the state of one lease in the model.
 type modelLease struct {
 	ttl int64
-	// bounds of the expiry time; they differ only for a suspect
+	// The earliest and latest allowed expiry times. They differ only for a suspect lease.
 	deadline, latest time.Duration
 	// time of the next checkpoint, or 0 for never
 	checkpointAt                           time.Duration
@@ -42,7 +42,8 @@ func (m *modelLessor) add(id, ttl int64, now, left time.Duration) *modelLease {
 	return l
 }
 
-// suspected marks the lease as suspect. It may expire at any time in the last quarter of left.
+// suspected marks the lease as suspect for the given duration. The lease may expire at any time in
+// the last quarter of that duration.
 func (l *modelLease) suspected(now, left time.Duration) {
 	l.suspect, l.deadline, l.latest = true, now+left*3/4, now+left
 }
@@ -73,11 +74,11 @@ func (m *modelLessor) expired(got []int64, now time.Duration, limit int) error {
 	}
 	first := ordinary(due)
 	if first = first[:min(len(first), len(ordinary(got)))]; !slices.Equal(ordinary(got), first) {
-		return fmt.Errorf("%d have expired, the first ones are %d", got, first)
+		return fmt.Errorf("%d leases have expired; the first ones are %d", got, first)
 	}
 	for _, id := range due {
 		if len(got) < limit && !slices.Contains(got, id) {
-			return fmt.Errorf("%d have expired, %d should have: %+v", got, id, m.leases[id])
+			return fmt.Errorf("%d leases have expired, want %d: %+v", got, id, m.leases[id])
 		}
 	}
 	for _, id := range got {
@@ -164,7 +165,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 				l.Demote()
 				m.leading, m.leases = false, nil
 				if _, some := l.NextDeadline(); some || l.Term() != 0 {
-					return fmt.Errorf("it leads in term %d, and has a deadline: %v", l.Term(), some)
+					return fmt.Errorf("unexpected lessor state: term %d, has a deadline = %v", l.Term(), some)
 				}
 				break
 			}
@@ -342,7 +343,7 @@ func compareLessor(l *lease.Lessor, m *modelLessor, now time.Duration) error {
 			return fmt.Errorf("lease %d is suspect: %v, want %v", id, l.Suspect(id), le.suspect)
 		}
 		if !le.expiring && (!some || next > le.latest) {
-			return fmt.Errorf("the next deadline is %v (%v), that of lease %d %v", next, some, id, le.latest)
+			return fmt.Errorf("the next deadline is %v (%v), but lease %d is due at %v", next, some, id, le.latest)
 		}
 	}
 	if _, ok := l.Remaining(99, now); ok {
@@ -352,7 +353,7 @@ func compareLessor(l *lease.Lessor, m *modelLessor, now time.Duration) error {
 	l.Overdue(now, func(id int64) { late[id] = true })
 	for id, le := range m.leases {
 		if want := le.suspect || le.deadline-now < secs(le.ttl)/2; late[id] != want {
-			return fmt.Errorf("the owner of lease %d has missed a renewal: %v, want %v", id, late[id], want)
+			return fmt.Errorf("lease %d: overdue = %v, want %v", id, late[id], want)
 		}
 	}
 	if l.Len() != len(m.leases) {

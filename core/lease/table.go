@@ -155,8 +155,8 @@ func (v *TableView) Each(yield func(Lease) bool) { v.leases.Scan(yield) }
 // Keys returns the keys attached to a lease, sorted.
 func (v *TableView) Keys(id int64) [][]byte { return attachedTo(v.keys, id) }
 
-// KeysExceed reports whether the keys attached to a lease take more than limit bytes, with a slice
-// header for each.
+// KeysExceed reports whether the keys attached to a lease take more than limit bytes, counting a
+// slice header for each key.
 func (v *TableView) KeysExceed(id int64, limit int) bool {
 	const sliceHeader = 24
 	v.keys.Ascend(attachment{id: id}, func(a attachment) bool {

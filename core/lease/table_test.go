@@ -72,7 +72,7 @@ func TestRevokeReturnsItsOwnKeysSortedAndForgetsThem(t *testing.T) {
 	}
 	v := tb.Publish()
 	if got := keysOf(v, 2); got != nil {
-		t.Fatalf("a lease granted again inherits %q", got)
+		t.Fatalf("a lease granted with a revoked lease's ID inherited the keys %q", got)
 	}
 	if !slices.Equal(keysOf(v, 1), []string{"a"}) || !slices.Equal(keysOf(v, 3), []string{"z"}) {
 		t.Fatal("other leases lost their keys")
@@ -99,7 +99,7 @@ func TestPublishedTableNeverChanges(t *testing.T) {
 	next := int64(1)
 	v.Each(func(l lease.Lease) bool {
 		if l.ID != next || l.TTL != next || !slices.Equal(keysOf(v, l.ID), []string{fmt.Sprintf("k%d", next)}) {
-			t.Fatalf("lease %d in place of %d, keys %q", l.ID, next, keysOf(v, l.ID))
+			t.Fatalf("got lease %d, want %d; keys %q", l.ID, next, keysOf(v, l.ID))
 		}
 		next++
 		return true

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// witnesses returns enough keys to distinguish any two generated ranges: the generator's letters, a
+// probeKeys returns enough keys to distinguish any two generated ranges: the generator's letters, a
 // near and a far successor of each, and both ends of the key space.
-func witnesses() []string {
+func probeKeys() []string {
 	keys := []string{"\x00", "i", "\xff\xff"}
 	for c := 'a'; c <= 'h'; c++ {
 		keys = append(keys, string(c), string(c)+"\x00", string(c)+"m")
@@ -49,7 +49,7 @@ type accessModel struct {
 }
 
 func (m *accessModel) add(write bool, key, end []byte) {
-	for _, w := range witnesses() {
+	for _, w := range probeKeys() {
 		if inRange(w, key, end) {
 			m.touched[touch{w, write}] = true
 		}

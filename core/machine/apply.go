@@ -23,9 +23,10 @@ type Result struct {
 	Err  error
 }
 
-// Apply executes one command of the entry at index and term. The outcome depends only on the state
-// and the arguments; want controls only whether a reply is built. Apply rejects invalid input and
-// never panics on it. If IsFatal reports true for the error, the member must stop.
+// Apply executes one command from the log entry with the given index and term. The outcome depends
+// only on the state and the arguments. The want argument controls only whether a reply is built.
+// Apply rejects invalid input and never panics on it. If IsFatal reports true for the error, the
+// member must stop.
 func (m *Machine) Apply(index, term uint64, cmd []byte, want bool) Result {
 	c, err := ParseCommand(cmd)
 	if err != nil {
@@ -206,7 +207,7 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 	}
 	reply, err := t.execute(reply, r, w, want)
 	if err != nil {
-		// check rules this out. Panic rather than commit half a txn.
+		// t.check has ruled out all errors. Panic rather than commit half a txn.
 		panic(fmt.Sprintf("machine: txn failed after it was checked: %v", err))
 	}
 	w.commit()
@@ -266,8 +267,8 @@ func (m *Machine) applyRevoke(body []byte, want bool) ([]byte, error) {
 }
 
 // applyExpire revokes expired leases in a single revision, skipping those that no longer exist. It
-// rejects an expiry decided in another term than the entry's, because a later leader may have
-// renewed the leases.
+// rejects the command if the leader decided on the expiry in a different term from the log entry's
+// term, because a later leader may have renewed the leases.
 func (m *Machine) applyExpire(body []byte, term uint64, want bool) ([]byte, error) {
 	leaderTerm, ids, err := parseLeaseExpire(body)
 	if err != nil {

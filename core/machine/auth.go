@@ -40,9 +40,10 @@ func (m *Machine) applyAuth(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// applyAuthenticate records a login. It rejects a password check made before the last auth change,
-// which may have changed the password. The reply holds the entry's index, so that a member that
-// does not know the token can tell whether it merely lags behind.
+// applyAuthenticate records a login. It rejects the login if the password was checked before the
+// last auth change, because that change may have replaced the password. The reply holds the log
+// entry's index. A member that does not recognize the token can use the index to detect that it has
+// not applied the login yet.
 func (m *Machine) applyAuthenticate(c *Encoded, index uint64, want bool) ([]byte, error) {
 	login := c.Decode()
 	switch {

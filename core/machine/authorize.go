@@ -20,7 +20,8 @@ type Permit struct {
 	checkedLeases map[int64]bool // leases already checked for this txn; each may have many keys
 }
 
-// keyReader reads the keys of one state. Unlike method values, it costs a Permit no allocation.
+// keyReader reads the keys of one state. Storing an interface in a Permit needs no allocation,
+// whereas storing method values would.
 type keyReader interface {
 	Get(key []byte) (mvcc.Record, bool)
 	RangeEach(mvcc.RangeOptions, func(mvcc.Record) bool) error
@@ -70,8 +71,9 @@ func (p Permit) Txn(r *pb.TxnRequest) error {
 // ReadLease returns an error unless the user may read all keys attached to the lease.
 func (p Permit) ReadLease(id int64) error { return p.checkLease(id, p.access.Read) }
 
-// WriteLease returns an error unless the user may write all keys attached to the lease. Renewing or
-// revoking a lease, or attaching a key to it, requires this because it affects their lifetime.
+// WriteLease returns an error unless the user may write all keys attached to the lease. Renewing a
+// lease, revoking it or attaching a key to it requires this permission, because those operations
+// affect how long the attached keys live.
 func (p Permit) WriteLease(id int64) error { return p.checkLease(id, p.checkWrite) }
 
 func (p Permit) checkLease(id int64, allowed func(key, end []byte) error) error {
@@ -171,7 +173,7 @@ func (m *Machine) authorize(c *Encoded) error {
 	return nil
 }
 
-// get reads a key between two commands.
+// get reads a key while no transaction is open.
 func (m *Machine) get(key []byte) (mvcc.Record, bool) {
 	tx := m.kv.Begin()
 	defer tx.Commit() // nothing was written

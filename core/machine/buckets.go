@@ -49,11 +49,12 @@ const (
 	musterFull     = "full"
 	musterDisputed = "disputed"
 	musterHash     = "hash"    // version, then value
-	musterHistory  = "history" // lineage, then history
-	musterAdvance  = "advance" // time of the backup; present until the revision has advanced
+	musterHistory  = "history" // history ID: Lineage, then History
+	// backup time; present until a restored cluster has advanced its revision
+	musterAdvance  = "advance"
 	musterLevel    = "level"
 	musterMaxTime  = "maxTime"
-	musterQuotas   = "quotas" // EncodeQuotas
+	musterQuotas   = "quotas" // output of EncodeQuotas
 	musterReserve  = "reserve"
 	musterRevision = "revision"
 	musterSettings = "settings"

@@ -67,8 +67,9 @@ func (t *txnRequest) check(maxOps int) error {
 	return nil
 }
 
-// checkOps validates each operation. A txn counts against maxOps with the length of its longest
-// list. The remainder is the limit for each nested txn, which also bounds the nesting depth.
+// checkOps validates each operation. A txn's weight is the length of its longest list (compare,
+// success or failure), and must not exceed maxOps. Each nested txn is limited to maxOps minus that
+// weight, which also bounds the nesting depth.
 func (t *txnRequest) checkOps(maxOps int) error {
 	weight := max(len(t.compare), len(t.success), len(t.failure))
 	if weight > maxOps {
@@ -148,8 +149,9 @@ func (w *writeSet) addAll(o *writeSet) {
 // key that could be put twice, or put and deleted. Deletes may overlap, and both branches of a
 // nested txn may put the same key.
 //
-// As in etcd, the puts of a nested txn are checked against the deletes of this list and of earlier
-// nested txns, but not of later ones. The list's own puts are checked against everything.
+// As in etcd, the puts of a nested txn are checked against the deletes in ops and in earlier nested
+// txns, but not against the deletes in later nested txns. Puts directly in ops are checked against
+// all other writes.
 func collectWrites(ops []operation) (*writeSet, error) {
 	w := &writeSet{puts: make(map[string]struct{})}
 	for i := range ops {

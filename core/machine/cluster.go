@@ -188,9 +188,10 @@ func (m *Machine) applySettings(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// applyHashCheck compares the leader's hash at an earlier index with this member's, and queues the
-// result for TakeChecks. If they differ, the majority later decides which is wrong. An index from
-// before the last restart cannot be compared.
+// applyHashCheck compares the leader's hash at an earlier index with this member's hash at that
+// index, and queues the result for TakeChecks. If the hashes differ, a later HashVerdict decides by
+// majority which member is wrong. Hashes from before the last restart are not kept, so such a check
+// is skipped.
 func (m *Machine) applyHashCheck(body []byte, want bool) ([]byte, error) {
 	index, hash, comparable, err := parseHashCheck(body)
 	if err != nil {
@@ -203,9 +204,9 @@ func (m *Machine) applyHashCheck(body []byte, want bool) ([]byte, error) {
 }
 
 // applyVerdict returns ErrDiverged if this member's hash at the verdict's index differs from the
-// majority's. Otherwise it clears a CORRUPT alarm that an undecided verdict raised. A manually
-// raised alarm stays until it is disarmed, because the operator may have compared more than these
-// hashes cover.
+// majority's hash. An undecided verdict raises the CORRUPT alarm, and a decided one clears that
+// alarm again. An alarm that an operator raised stays until it is disarmed, because the operator
+// may have found a difference that these hashes do not cover.
 func (m *Machine) applyVerdict(body []byte, want bool) ([]byte, error) {
 	v, comparable, err := parseVerdict(body)
 	if err != nil {
@@ -279,8 +280,8 @@ func (c ChangeCommand) ConfChange() (*raftpb.ConfChangeV2, error) {
 	return c.Change.ConfChange(c.Bytes)
 }
 
-// parseConfChange decodes a change made by ConfChangeContext. A change without a context only
-// leaves a joint configuration, and yields an empty Op.
+// parseConfChange decodes a change made by ConfChangeContext. Raft uses a change without a context
+// to leave a joint configuration; for such a change, the returned Op is empty.
 func parseConfChange(cc *raftpb.ConfChangeV2) (Encoded, membership.Change, error) {
 	if len(cc.GetContext()) == 0 && len(cc.GetChanges()) == 0 {
 		return Encoded{}, membership.Change{}, nil

@@ -11,8 +11,8 @@ import (
 // Kind identifies the type of a command. Its values are part of the log format.
 type Kind uint8
 
-// The command kinds. The table kinds lists the feature level of each. A member stops when it
-// encounters an unknown kind.
+// The command kinds. The variable kinds in level.go lists the feature level of each. A member stops
+// when it encounters an unknown kind.
 const (
 	Put              Kind = 1  // body: etcdserverpb.PutRequest
 	DeleteRange      Kind = 2  // body: etcdserverpb.DeleteRangeRequest

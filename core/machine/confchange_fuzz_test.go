@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// rawChange is the operation that takes its entry verbatim from the script.
+// rawChange is the opcode that takes the log entry verbatim from the fuzzer's input.
 const rawChange = 5
 
 // scriptedChange builds a membership change from fuzzer input: either an operation with an ID and
@@ -126,7 +126,7 @@ func FuzzMembershipChanges(f *testing.F) {
 			}
 			restarted = restored
 			if w := restored.Publish(); w.Hash != v.Hash || !reflect.DeepEqual(w.Members, v.Members) {
-				t.Fatalf("after %v and a restart: %x %v, without one %x %v", cc, w.Hash, w.Members, v.Hash, v.Members)
+				t.Fatalf("after %v: got %x %v with a restart, but %x %v without a restart", cc, w.Hash, w.Members, v.Hash, v.Members)
 			}
 		}
 	})

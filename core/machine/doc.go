@@ -13,7 +13,7 @@
 //   - View is the state at a log entry boundary. Buckets exports it as a checkpoint in etcd's
 //     layout; Restore and RestoreAsNewCluster read a checkpoint, including one from etcd.
 //   - Level is the feature level: the set of commands that all members support.
-//   - View.History identifies the sequence of revisions. BeginHistory sets it and, after a restore,
+//   - View.History is the history ID, which a restore changes. BeginHistory sets it and, after a restore,
 //     advances the revision based on the leader's clock (history.go).
 //   - Settings are the limits that affect results, such as the quota (quota.go). They are
 //     replicated, so a flag cannot make one member reject a command that the others accept. The
@@ -32,7 +32,7 @@
 // support its Level. Everything added between two releases shares one level, Latest. If the commit
 // in .ci/last-release already has that level, increase Latest first.
 //
-//  1. Add the Kind (command.go) and its line in the table kinds (level.go), with Latest.
+//  1. Add the Kind (command.go) and its line in the kinds table (level.go), with Latest.
 //  2. Add a case to execute (apply.go). Add new state to View, Buckets and Restore under its own
 //     keys, written only when present. Add a new effect to the running hash, and give new errors
 //     new codes in errorCode.

@@ -172,7 +172,7 @@ func FuzzApplyTakesAnyBytes(f *testing.F) {
 			hashes[i] = m.Publish().Hash
 		}
 		if hashes[0] != hashes[1] {
-			t.Fatalf("%x: whether a reply is wanted changes the state", cmd)
+			t.Fatalf("%x: the resulting state depends on whether a reply is requested", cmd)
 		}
 	})
 }

@@ -64,8 +64,8 @@ const (
 	effectQuota
 )
 
-// fold mixes one effect into the hash. Each round is a bijection of the hash for a given input, and
-// of the input for a given hash, so no effect can erase an earlier difference.
+// fold mixes one effect into the hash. Each round is invertible in both the previous hash and the
+// input, so folding the same effect into two different hashes never makes them equal.
 func (h *runningHash) fold(tag, first, second uint64) {
 	x := uint64(*h)
 	x = round(x, tag)
@@ -85,8 +85,8 @@ func digest(b []byte) uint64 { return xxhash.Sum64(b) }
 //
 // The running hash shows that members performed the same changes, but after a restart it is simply
 // read from the checkpoint. The content hash is recomputed from the checkpoint's data, so it also
-// detects data that does not match the member's history, such as a file copied from another member.
-// Neither hash covers superseded versions of keys; HashKV does.
+// detects data that does not match the commands that the member applied, such as a file copied from
+// another member. Neither hash covers superseded versions of keys; HashKV does.
 type contentHash uint64
 
 func (c *contentHash) add(d uint64)    { *c += contentHash(d) }
@@ -130,7 +130,7 @@ func (m *Machine) TakeChecks() []Checked {
 	return f
 }
 
-// indexedHash returns this member's hash at the index of a recent check.
+// hashAt returns this member's hash at the index of a recent check.
 func (m *Machine) hashAt(index uint64) (uint64, bool) {
 	for _, c := range m.checks {
 		if c.Index == index {
@@ -140,8 +140,8 @@ func (m *Machine) hashAt(index uint64) (uint64, bool) {
 	return 0, false
 }
 
-// hashLog records the hash at the end of each recent entry, so that a check can refer to an index
-// before the applied one.
+// hashLog records the hash at the end of each recent log entry, so that a hash check can refer to
+// an index below the applied index.
 type hashLog struct {
 	ring [1024]indexedHash // indexed by entry index modulo the length
 }

@@ -19,8 +19,8 @@ const (
 	clockEpoch = 1_767_225_600 * int64(time.Second)
 	// revisionPeriod allots 100,000 revisions to each second since clockEpoch.
 	revisionPeriod = int64(10 * time.Microsecond)
-	// maxClockRevision is reached in 2054. It leaves room below 10^14, the first number that Lua
-	// prints inexactly.
+	// maxClockRevision is the revision allotted to a time in 2054. It stays well below 10^14, the
+	// first integer that Lua clients print inexactly.
 	maxClockRevision = 90_000_000_000_000
 	// FallbackBump is added to the revision of a restored cluster if the clock is unusable.
 	FallbackBump = 1_000_000_000
@@ -37,16 +37,17 @@ func EncodeBeginHistory(id historyid.ID) []byte {
 	return pbwire.AppendInt(pbwire.AppendInt(nil, 1, int64(id.Lineage)), 2, int64(id.History))
 }
 
-// AdvanceAtBegin makes the first BeginHistory advance the revision beyond those of all earlier
-// histories of the same data. Call it on the result of RestoreAsNewCluster. The state then requires
-// HistorySince, because an earlier release would serve it without advancing.
+// AdvanceAtBegin makes the first BeginHistory advance the revision beyond any revision used by the
+// original cluster or by an earlier restore of the same data. Call it on the result of
+// RestoreAsNewCluster. It raises the feature level to HistorySince, because an earlier release
+// would serve the data without advancing the revision.
 func (m *Machine) AdvanceAtBegin() {
 	m.level = max(m.level, HistorySince)
 	m.advance = pendingAdvance{due: true, backupTime: m.maxTime}
 }
 
-// applyBeginHistory gives the cluster its history ID, and its lineage if it has none. Only the
-// first such command has an effect.
+// applyBeginHistory sets the cluster's history ID. A restored cluster keeps the Lineage part of its
+// previous ID. Only the first such command has an effect.
 func (m *Machine) applyBeginHistory(body []byte, now int64, want bool) ([]byte, error) {
 	var lineage, history int64
 	if err := parseInts(body, &lineage, &history); err != nil {
@@ -66,7 +67,7 @@ func (m *Machine) applyBeginHistory(body []byte, now int64, want bool) ([]byte, 
 	if m.advance.due {
 		m.advanceRevision(now)
 	}
-	m.log.Info("the cluster has its history ID", "history", m.history.String(), "revision", m.kv.Rev())
+	m.log.Info("the cluster's history ID was set", "history", m.history.String(), "revision", m.kv.Rev())
 	return emptyReply(want), nil
 }
 
@@ -86,12 +87,14 @@ func (m *Machine) advanceRevision(now int64) {
 	m.hash.fold(effectCompact, uint64(start), 0)
 }
 
-// firstRevision returns the revision at which data that was at rev at backupTime resumes at now.
-// It grows with now faster than a cluster writes, so each restore starts above all earlier ones.
-// A result of rev or less means that the clock is unusable.
+// firstRevision returns the revision at which a cluster restored at time now starts. The backup was
+// taken at backupTime, at revision rev. The result grows with the clock faster than a cluster can
+// write, so each restore starts above the revisions of all earlier ones. A result of rev or less
+// means that the clock is unusable.
 func firstRevision(rev, backupTime, now int64) int64 {
 	start := clockRevision(now)
-	// Data can be ahead of the clock, for example after a large --bump-revision. It keeps its lead.
+	// The backup's revision can be higher than the one allotted to its time, for example after a
+	// large --bump-revision. Add that excess to the new revision.
 	if then := clockRevision(backupTime); then > 0 && start > then {
 		start += max(rev-then, 0)
 	}
@@ -107,7 +110,8 @@ func clockRevision(t int64) int64 {
 	return (t - clockEpoch) / revisionPeriod
 }
 
-// historyPairs returns the checkpoint entries for the history. There are none below HistorySince.
+// historyPairs returns the checkpoint entries for the history ID and for a pending revision
+// advance. There are none below the feature level HistorySince.
 func (v *View) historyPairs() (p pairs) {
 	if v.History != (historyid.ID{}) {
 		p = append(p, pair{musterHistory, append(be64(v.History.Lineage), be64(v.History.History)...)})

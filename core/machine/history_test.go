@@ -82,17 +82,17 @@ func TestADefaultRestoreTakesItsRevisionFromTheClock(t *testing.T) {
 	id := historyid.ID{Lineage: 1, History: 2}
 	const fallback = machine.FallbackBump + 1
 	for name, c := range map[string]struct{ rev, backupTime, now, want int64 }{
-		"ordinary":                    {2, day(1), day(3), 3 * perDay},
-		"backup without a time":       {2, 0, day(3), 3 * perDay},
-		"backup with an absurd time":  {2, math.MaxInt64, day(3), 3 * perDay},
-		"backup of a restored store":  {2*perDay - 5, day(2), day(2) + int64(time.Second), 2*perDay + 100_000},
-		"revision ahead of the clock": {10 * perDay, day(1), day(3), 12*perDay + 1},
-		"lead beyond the limit":       {9e13 - 5, day(1), day(3), 9e13},
-		"clock behind the backup":     {2 * perDay, day(2), day(1), 2*perDay + fallback},
-		"clock in 1970":               {2, day(1), 0, 2 + fallback},
-		"clock at its minimum":        {2, day(1), math.MinInt64, 2 + fallback},
-		"clock in 2060":               {2, day(1), day(34 * 365), 2 + fallback},
-		"clock at its maximum":        {2, day(1), math.MaxInt64, 2 + fallback},
+		"ordinary":                            {2, day(1), day(3), 3 * perDay},
+		"backup without a time":               {2, 0, day(3), 3 * perDay},
+		"backup with an absurd time":          {2, math.MaxInt64, day(3), 3 * perDay},
+		"backup of a restored store":          {2*perDay - 5, day(2), day(2) + int64(time.Second), 2*perDay + 100_000},
+		"revision ahead of the clock":         {10 * perDay, day(1), day(3), 12*perDay + 1},
+		"revision too far ahead of the clock": {9e13 - 5, day(1), day(3), 9e13},
+		"clock behind the backup":             {2 * perDay, day(2), day(1), 2*perDay + fallback},
+		"clock in 1970":                       {2, day(1), 0, 2 + fallback},
+		"clock at its minimum":                {2, day(1), math.MinInt64, 2 + fallback},
+		"clock in 2060":                       {2, day(1), day(34 * 365), 2 + fallback},
+		"clock at its maximum":                {2, day(1), math.MaxInt64, 2 + fallback},
 	} {
 		backup := restored(t, rigWithKey(t).m.Publish(), c.rev-2, false).beginHistory(id, c.backupTime)
 		r := restored(t, backup, 1, true)

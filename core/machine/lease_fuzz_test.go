@@ -86,10 +86,10 @@ func FuzzLeaseRequests(f *testing.F) {
 				before := p.m.Publish().Hash
 				m, err := machine.Restore(machine.Config{}, dump(t, p.m.Publish()))
 				if err != nil {
-					t.Fatalf("its own checkpoint is refused: %v", err)
+					t.Fatalf("the restored machine's own checkpoint was rejected: %v", err)
 				}
 				if after := m.Publish().Hash; after != before {
-					t.Fatalf("its hash was %x and is %x after a restart", before, after)
+					t.Fatalf("the hash was %x and is %x after a restart", before, after)
 				}
 				p.m = m
 			}

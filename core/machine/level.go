@@ -9,9 +9,9 @@ import (
 )
 
 // A Level is a feature level: a set of supported commands. Release 0.1.0 has level 1, and
-// everything added to the replicated state after a release gets the next level. A member supports
-// Latest. View.Level is the cluster's replicated level, which rises once all members support a
-// higher one. See "Adding a command" in the package documentation.
+// everything added to the replicated state after a release gets the next level. This release
+// supports all levels up to Latest. View.Level is the cluster's replicated level, which rises once
+// all members support a higher one. See "Adding a command" in the package documentation.
 type Level uint8
 
 const (
@@ -46,7 +46,8 @@ var kinds = [...]struct {
 	ConfChange:       {"ConfChange", 1, false},
 	HashVerdict:      {"HashVerdict", 1, false},
 	Noop:             {"Noop", 1, true},
-	// Proposed at the previous level, once all members support the new one.
+	// RaiseLevel is proposed while the cluster is still at the previous level, once all members
+	// support the new one.
 	RaiseLevel:   {"RaiseLevel", 2, false},
 	AuthChange:   {"AuthChange", 2, true},
 	Authenticate: {"Authenticate", 2, true},

@@ -10,7 +10,7 @@ import (
 func TestFeatureLevelOnlyRisesAndStopsOlderMembers(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	if got := r.m.Publish().Level; got != machine.FirstLevel {
-		t.Fatalf("a new cluster is at level %d: its initial members may be of different releases", got)
+		t.Fatalf("a new cluster is at level %d, want the first level, because its members may run different releases", got)
 	}
 	for _, tt := range []struct {
 		to   machine.Level
@@ -30,7 +30,7 @@ func TestFeatureLevelOnlyRisesAndStopsOlderMembers(t *testing.T) {
 	}
 	old := newRig(t, machine.Config{Speaks: machine.FirstLevel})
 	if res := old.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(machine.Latest)); !machine.IsFatal(res.Err) {
-		t.Errorf("a member of the first release did not stop: %v", res.Err)
+		t.Errorf("a member that supports only the first feature level did not stop: %v", res.Err)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestCheckpointOmitsFirstLevel(t *testing.T) {
 	}
 	for _, p := range dump(t, r.m.Publish())["muster"] {
 		if string(p[0]) == "level" {
-			t.Error("the first release refuses a key that it doesn't know")
+			t.Error("the checkpoint has a level key, which release 0.1.0 would reject")
 		}
 	}
 	r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(machine.Latest))

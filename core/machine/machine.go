@@ -29,7 +29,7 @@ type Config struct {
 	// quickly.
 	LoggedIn func(Login)
 	// Filling is called after each command that leaves more than half of the quota in use. It must
-	// be quick.
+	// return quickly.
 	Filling func()
 }
 
@@ -62,8 +62,8 @@ type Machine struct {
 	shortage shortage
 	reserve  reserveAccount
 	quotas   quotaTable
-	// disputed means that the CORRUPT alarm was raised because no hash had a majority. The alarm is
-	// then cleared automatically once one has.
+	// disputed means that the CORRUPT alarm was raised because no majority of members agreed on a
+	// hash. The alarm is then cleared automatically once a majority agrees.
 	disputed        bool
 	clusterVersion  string
 	maxLevel, level Level // levels of this release and of the cluster
@@ -72,7 +72,7 @@ type Machine struct {
 	history         historyid.ID
 	advance         pendingAdvance
 
-	index, term uint64 // of the last fully applied entry
+	index, term uint64 // index and term of the last fully applied entry
 	inEntry     bool   // a command was applied since EndEntry
 	hash        runningHash
 	content     contentHash
@@ -87,16 +87,16 @@ type Machine struct {
 	// Output that the caller has not taken yet.
 	events       []mvcc.Event
 	leaseEffects []LeaseEffect
-	suspects     int // leases with Suspect set
+	suspects     int // number of suspect leases
 	newChecks    []Checked
 
-	diverged  []uint64 // members found diverged since the start
+	diverged  []uint64 // members found to have diverged since this process started
 	replayEnd uint64   // see SetReplayEnd
 }
 
-// SetReplayEnd sets the index up to which entries are being replayed after a restart. Replayed
-// verdicts about other members are neither logged nor counted: they were reported when they
-// happened, and the diverged member may have been replaced since.
+// SetReplayEnd sets the index up to which entries are being replayed after a restart. Replayed hash
+// verdicts about other members are neither logged nor counted, because they were reported when
+// first applied and the diverged member may have been replaced since.
 func (m *Machine) SetReplayEnd(upTo uint64) { m.replayEnd = upTo }
 
 // A LeaseEffect reports a change of a lease to the leader's lessor. If none of Granted,

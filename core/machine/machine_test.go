@@ -180,11 +180,11 @@ func TestDivergenceIsNotReportedAgainOnReplay(t *testing.T) {
 	logged.Reset()
 	verdict(false)
 	if v := r.m.Publish(); logged.Len() > 0 || len(v.Diverged) != 0 || v.HasAlarm(pb.AlarmType_CORRUPT) {
-		t.Errorf("replayed: %d diverged, alarms %v, and the log says %q", v.Diverged, v.Alarms, &logged)
+		t.Errorf("during the replay: %d diverged members, alarms %v, log output %q", v.Diverged, v.Alarms, &logged)
 	}
 	verdict(false)
 	if v := r.m.Publish(); len(v.Diverged) != 1 || !strings.Contains(logged.String(), "diverged") {
-		t.Errorf("after the replay: %d diverged, and the log says %q", len(v.Diverged), &logged)
+		t.Errorf("after the replay: %d diverged members, log output %q", len(v.Diverged), &logged)
 	}
 }
 
@@ -218,7 +218,7 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 	}
 	// The check refers to an earlier entry, where the members were still equal.
 	if got := check(at.Index, at.Hash); len(got) != 1 || got[0].Differs {
-		t.Fatalf("equal at that index: %+v", got)
+		t.Fatalf("want equal hashes at the earlier index, got %+v", got)
 	}
 	b2 := b.m.Publish()
 	theirs := b2.Hash + 1
@@ -234,11 +234,11 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 	verdict := func(index, hash uint64) error {
 		return b.apply(machine.HashVerdict, machine.Verdict{Index: index, Hash: hash, Diverged: []uint64{7}}.Encode()).Err
 	}
-	// An undecided verdict is followed by one that agrees with this member.
+	// Apply an undecided verdict, then a verdict that agrees with this member's hash.
 	b.apply(machine.HashVerdict, machine.Verdict{Index: b2.Index, Diverged: []uint64{7}, Undecided: true}.Encode())
 	for _, want := range []string{"level=ERROR", "no majority", "members=[7]", fmt.Sprintf("own=%016x", b2.Hash)} {
 		if !strings.Contains(logged.String(), want) {
-			t.Errorf("the log says %q, want %q in it", &logged, want)
+			t.Errorf("log output %q does not contain %q", &logged, want)
 		}
 	}
 	if err := b.put("k", "v", 0); !errors.Is(err, machine.ErrCorrupt) {
@@ -493,7 +493,7 @@ func TestViewsEndWithAnEntry(t *testing.T) {
 		func() {
 			defer func() {
 				if recover() == nil {
-					t.Errorf("%s went unnoticed", c.name)
+					t.Errorf("%s was not detected", c.name)
 				}
 			}()
 			c.f()

@@ -104,11 +104,11 @@ func TestMarksAreLimitedByQuotaMargin(t *testing.T) {
 		err = r.put(fmt.Sprintf("%s2/a/%02000d/m", waitkey.MarksPrefix, marks), "", 1)
 	}
 	if v := r.m.Publish(); !errors.Is(err, machine.ErrQuotaExceeded) || marks < 2 || v.Quotas[0].Used.Bytes > reserve.MinMarginBytes {
-		t.Errorf("mark %d: %v, with the quotas %v", marks, err, v.Quotas)
+		t.Errorf("marker key %d: got %v, with the quotas %v", marks, err, v.Quotas)
 	}
 	mustAll(t, r.do(machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}, &pb.LeaseRevokeResponse{}))
 	if used := r.m.Publish().Quotas[0].Used; used != (machine.Amount{}) {
-		t.Errorf("%v are used after the marks have gone", used)
+		t.Errorf("usage is %v after the marker keys were deleted", used)
 	}
 }
 

@@ -12,12 +12,12 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// An Origin records the v2 action that made a change, because v2 distinguishes more actions than
-// v3. It is an extra field of a txn's puts and deletes, and is stored in the key's record, so
-// events carry it too. It is ignored below OriginsSince.
+// An Origin records which action of etcd's v2 API made a change, because v2 distinguishes more
+// actions than v3. It is an extra field of a txn's puts and deletes, and is stored in the key's
+// record, so events carry it too. It is ignored below the feature level OriginsSince.
 //
 // The low four bits hold one of the constants below. If a whole directory was deleted, the higher
-// bits hold the length of its path, which is a prefix of all its keys.
+// bits hold the length of the directory's path, which is a prefix of every deleted key.
 type Origin int64
 
 // The v2 actions. Changes by v3 clients have no origin, except for OriginExpire.

@@ -118,10 +118,10 @@ func TestDirectoryExpiryRequiresPermissionForContents(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := p.Txn(put); (err == nil) != may {
-			t.Errorf("%s writes the directory: %v", user, err)
+			t.Errorf("unexpected result when %s writes the directory: %v", user, err)
 		}
 		if err := p.WriteLease(1); (err == nil) != may {
-			t.Errorf("%s ends the directory's lease: %v", user, err)
+			t.Errorf("unexpected result when %s revokes the directory's lease: %v", user, err)
 		}
 	}
 }

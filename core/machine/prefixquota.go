@@ -24,7 +24,7 @@ const (
 
 // Special values of a limit.
 const (
-	// Unlimited is no limit.
+	// Unlimited means that there is no limit.
 	Unlimited = -1
 	// Unchanged, in a SetQuota command, keeps the current limit. A new quota gets Unlimited.
 	Unchanged = -2
@@ -48,8 +48,10 @@ func recordSize(r mvcc.Record) int64 { return int64(len(r.Key()) + len(r.Value()
 type PrefixQuota struct {
 	Prefix      string
 	Limit, Used Amount
-	// base is where the margin for exempt writes starts: the limit, or the lowest usage since the
-	// quota was set if that is higher. Setting a limit below the usage thus leaves the full margin.
+	// base is the usage from which the margin is measured. The margin is extra space for privileged
+	// writes, such as health reports (see package reserve). base is the larger of the limit and the
+	// lowest usage since the quota was set, so a limit set below the current usage leaves the full
+	// margin available.
 	base Amount
 }
 
@@ -72,15 +74,17 @@ func (q *PrefixQuota) digest() uint64 {
 	return d
 }
 
-// quotaTable holds the prefix quotas. No prefix begins with another, so a key has at most one.
+// quotaTable holds the prefix quotas. No prefix begins with another, so at most one quota covers a
+// key.
 type quotaTable struct {
 	list      []PrefixQuota // sorted by prefix
 	published bool          // a view shares list
 	touched   []int         // quotas whose usage the open transaction has changed
 }
 
-// find returns the index of the quota that covers key, or -1. A waiter's marker key counts against
-// the quota of the key that it names, because that key's writers may write it.
+// find returns the index of the quota that covers key, or -1. A marker key, which announces that a
+// client is waiting on another key (see package waitkey), counts against the quota of that other
+// key, because any user who may write the other key may also write the marker.
 func (t *quotaTable) find(key []byte) int {
 	if mark, ok := parseMark(key); ok {
 		key = []byte(mark.Key)
@@ -136,7 +140,8 @@ func (m *Machine) charge(key []byte, delta Amount) {
 		return
 	}
 	t.unshare()
-	// A range delete charges one quota many times in a row.
+	// Check the last element first, because a range delete charges the same quota many times in a
+	// row.
 	if n := len(t.touched); n == 0 || t.touched[n-1] != i && !slices.Contains(t.touched, i) {
 		t.touched = append(t.touched, i)
 		m.content.remove(t.list[i].digest())
@@ -153,7 +158,7 @@ func (m *Machine) chargePut(key, value []byte, prev mvcc.Record) {
 	m.charge(key, delta)
 }
 
-// settleCharges updates the bases and digests of the quotas that a transaction has charged.
+// settleCharges updates the base and the digest of each quota whose usage the transaction changed.
 func (m *Machine) settleCharges() {
 	t := &m.quotas
 	for _, i := range t.touched {

@@ -11,11 +11,13 @@ import (
 )
 
 // A write cannot be undone, so its effect on prefix quotas is computed before it is executed. Most
-// writes would fit even if they replaced nothing, and are admitted without reading the store.
+// writes fit even when counted as entirely new keys, and are admitted without reading the store.
 //
-// These checks precede those of the cluster's quota, so a write that they reject raises no alarm.
+// Prefix quotas are checked before the cluster's quota, so a write that exceeds a prefix quota
+// raises no NOSPACE alarm.
 
-// fits reports whether the quota that covers key, if any, has room for growth.
+// fits reports whether the usage of the quota that covers key can grow by the given amount. It
+// returns true if no quota covers key.
 func (t *quotaTable) fits(key []byte, growth Amount) bool {
 	i := t.find(key)
 	if i < 0 {
@@ -149,7 +151,8 @@ func (w *writePlan) deleted(prefix string) (sum Amount) {
 	return sum
 }
 
-// deletedAround reports whether the key of a put is deleted before the put, and after it.
+// deletedAround reports whether the txn deletes p's key before the put, and whether it does so
+// after the put.
 func (w *writePlan) deletedAround(p plannedPut) (before, after bool) {
 	for _, d := range w.deletes {
 		if d.Contains(p.key) {
@@ -159,8 +162,8 @@ func (w *writePlan) deletedAround(p plannedPut) (before, after bool) {
 	return before, after
 }
 
-// effect returns the net growth under a prefix, given the puts there, and the lowest class among
-// the puts that add or enlarge a key.
+// effect returns the txn's net growth under prefix. puts are the txn's puts under that prefix. It
+// also returns the lowest reserve class among the puts that add or enlarge a key.
 func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, class reserve.Class) {
 	exists := func(key []byte) bool { _, ok := w.state.Get(key); return ok }
 	gone := w.deleted(prefix)
@@ -203,7 +206,8 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 	return Amount{Bytes: growth.Bytes - gone.Bytes, Keys: growth.Keys - gone.Keys}, class
 }
 
-// admit rejects growth beyond the limit, or beyond the margin if the class has one.
+// admit returns an error if the growth would exceed the quota's limit. A write with a reserve class
+// may exceed the limit by that class's margin.
 func (q *PrefixQuota) admit(growth Amount, class reserve.Class) error {
 	for _, d := range [...]struct {
 		unit                                 string

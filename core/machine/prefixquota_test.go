@@ -171,18 +171,18 @@ func TestFullPrefixAdmitsHealthAndDrainsWithinMargin(t *testing.T) {
 	}
 	for size := 0; r.put(healthKey, strings.Repeat("x", size), 0) == nil; size += 32 << 10 {
 		if size > reserve.MinMarginBytes {
-			t.Fatal("a health report grows without bound")
+			t.Fatal("health reports are never rejected although the reserve is limited")
 		}
 	}
-	// part of the margin is reserved for operators
+	// Part of the margin is reserved for operators' overrides.
 	mustAll(t, r.put(overrideKey, strings.Repeat("x", 60<<10), 0))
 	for i := 0; r.put(fmt.Sprint("/muster/v1/ovr-node/", i), "", 0) == nil; i++ {
 		if i > reserve.MinMarginKeys {
-			t.Fatal("overrides grow without bound")
+			t.Fatal("overrides are never rejected although the reserve is limited")
 		}
 	}
 	if used := r.m.Publish().Quotas[0].Used; used.Keys != start.Keys+reserve.MinMarginKeys || used.Bytes > start.Bytes+reserve.MinMarginBytes {
-		t.Errorf("use grew from %v to %v", start, used)
+		t.Errorf("usage grew from %v to %v", start, used)
 	}
 }
 

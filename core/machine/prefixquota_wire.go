@@ -25,7 +25,7 @@ func (q PrefixQuota) Encode() []byte {
 	return b
 }
 
-// numbers returns the fields from number 2 on.
+// numbers returns pointers to the integer fields, in the order of their protobuf field numbers 2 to 7.
 func (q *PrefixQuota) numbers() []*int64 {
 	return []*int64{&q.Limit.Bytes, &q.Limit.Keys, &q.Used.Bytes, &q.Used.Keys, &q.base.Bytes, &q.base.Keys}
 }

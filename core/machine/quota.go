@@ -9,9 +9,9 @@ import (
 
 // The quota counts logical bytes: all uncompacted versions, and leases. The count is equal on all
 // members, regardless of the memory that each has freed. Commands that take space (put, txn with a
-// put, grant) are rejected before they are applied; commands that free space are always admitted.
-// Some writes may use the reserve (reserve.go). A txn that only ends a client's wait is also
-// admitted (waiting.go).
+// put, grant) are rejected before they are applied if they would exceed the quota. Commands that
+// free space are always admitted. Some writes may use the reserve (reserve.go). A txn that only
+// ends a client's wait is also admitted (waiting.go).
 
 const (
 	leaseCost = 64 // charged for a lease
@@ -57,7 +57,8 @@ func (m *Machine) admit(cost int64, member uint64) error {
 	return ErrNoSpace
 }
 
-// settleQuota runs after each command, with the bytes in use before it.
+// settleQuota updates the reserve and the NOSPACE alarm after each command. The argument is the
+// number of bytes that were in use before the command.
 func (m *Machine) settleQuota(before int64) {
 	m.settleReserve(before)
 	if m.full {

@@ -27,7 +27,7 @@ type comparison struct {
 	operandVal []byte
 }
 
-// The fields of Compare's operands.
+// Protobuf field numbers of the operands in Compare.
 const (
 	unionVersion = 4
 	unionCreate  = 5
@@ -38,7 +38,7 @@ const (
 
 type opKind uint8
 
-// The fields of RequestOp.
+// Protobuf field numbers in RequestOp.
 const (
 	opRange  opKind = 1
 	opPut    opKind = 2

@@ -5,9 +5,10 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// The reserve is space above the quota for the writes that package reserve lists. It is accounted
-// separately, because the store can also exceed the quota for other reasons: deletes are always
-// admitted and leave tombstones, and the quota can be lowered. Neither may use up the reserve.
+// The reserve is extra space above the quota for the essential writes listed in package reserve.
+// Its use is tracked separately, because the store can also exceed the quota for two other reasons:
+// deletes are always admitted and leave tombstones, and the quota can be lowered. Neither of those
+// may use up the reserve.
 
 // reserveLevel is the feature level that introduced the reserve.
 const reserveLevel Level = 3
@@ -18,7 +19,7 @@ type reserveAccount struct {
 	drawing bool  // the current command was admitted from the reserve
 }
 
-// reserveClass returns the class of a put in the current state.
+// reserveClass returns the put's class, which determines how much of the reserve the put may use.
 func (p *putRequest) reserveClass(m *Machine) reserve.Class {
 	class, overwriteOnly := reserve.OfKey(p.key)
 	if class == reserve.None || len(p.key)+len(p.value) > reserve.MaxPut {
@@ -93,8 +94,9 @@ func (m *Machine) drawReserve(cost int64, class reserve.Class) bool {
 	return m.reserve.drawing
 }
 
-// settleReserve runs after each command, given the usage before it. It charges the bytes that a
-// write from the reserve added, and refunds the bytes that any command freed.
+// settleReserve updates the use of the reserve after each command. The argument is the number of
+// bytes that were in use before the command. A write admitted from the reserve is charged for the
+// bytes that it added. Bytes freed by any command are refunded.
 func (m *Machine) settleReserve(before int64) {
 	r := &m.reserve
 	if !r.drawing && r.spent == 0 {

@@ -97,7 +97,7 @@ func TestTheReserveAdmitsOnlyHealthDrainsAndOverrides(t *testing.T) {
 			}
 		}
 		if !r.m.Publish().HasAlarm(pb.AlarmType_NOSPACE) {
-			t.Errorf("level %d: the alarm has ended", level)
+			t.Errorf("level %d: the alarm was cleared", level)
 		}
 	}
 }
@@ -107,7 +107,7 @@ func TestTombstonesAndFlappingLeaveOperatorsTheirShareOfTheReserve(t *testing.T)
 	r.apply(machine.DeleteRange, marshal(t, &pb.DeleteRangeRequest{Key: []byte("k/"), RangeEnd: []byte("k0")}))
 	size := reserve.Size(smallQuota)
 	if used := r.m.Publish().Used; used < smallQuota+size {
-		t.Fatalf("the tombstones take the store to only %d bytes", used)
+		t.Fatalf("test setup: the store has only %d bytes with the tombstones", used)
 	}
 	near := func(got, want int64) bool { return got > want-10<<10 && got < want+10<<10 }
 	if got := r.fillWith(healthKey); !near(got, size/4*3) {
@@ -123,7 +123,7 @@ func TestCompactionRefillsTheReserveOfAStoreFullOfLiveData(t *testing.T) {
 	first := r.fillWith(healthKey)
 	r.apply(machine.Compact, marshal(t, &pb.CompactionRequest{Revision: r.m.Publish().KV.Rev()}))
 	if again := r.fillWith(healthKey); again < first-20<<10 {
-		t.Errorf("health took %d bytes at first, and %d after a compaction", first, again)
+		t.Errorf("health reports could use %d bytes at first, and %d after a compaction", first, again)
 	}
 	if err := r.put("k", "v", 0); !errors.Is(err, machine.ErrNoSpace) {
 		t.Errorf("an ordinary put: %v", err)
@@ -166,7 +166,7 @@ func TestAMemberRestartedFromCheckpointsUsesTheReserveLikeTheOthers(t *testing.T
 		}
 	}
 	if admitted < 50 || refused < 50 {
-		t.Errorf("%d writes were admitted and %d refused: the history exercises too little", admitted, refused)
+		t.Errorf("%d writes were admitted and %d rejected; the test needs more of each", admitted, refused)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestRevisionReleasingFindsTheLeastCompactionThatFreesEnough(t *testing.T) {
 		v := r.m.Publish()
 		rev := v.KV.RevisionReleasing(n)
 		if short, enough := v.Used-compact(rev-1), v.Used-compact(rev); short >= n || enough < n {
-			t.Errorf("%d bytes: revision %d frees %d, the one before it %d", n, rev, enough, short)
+			t.Errorf("target of %d bytes: compacting at revision %d frees %d, and at the previous revision %d", n, rev, enough, short)
 		}
 	}
 	v := r.m.Publish()

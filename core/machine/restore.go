@@ -38,9 +38,9 @@ func Restore(cfg Config, src Source) (*Machine, error) {
 	return restore(cfg, src, func(rev, compactRev int64) (int64, int64) { return rev, compactRev })
 }
 
-// RestoreAsNewCluster returns the initial state of a new cluster with the given members and the
-// keys, leases and prefix quotas of src, at index 0. Settings come from cfg or, where cfg has none,
-// from src. The lineage is kept and the history ID is cleared.
+// RestoreAsNewCluster returns the initial state of a new cluster at index 0. The state has the
+// given members, and the keys, leases and prefix quotas of src. Settings come from cfg or, where
+// cfg has none, from src. The history ID keeps its Lineage part, and its History part is cleared.
 //
 // The revision is raised by bump. If markCompacted is set, all earlier revisions are marked
 // compacted, so that clients of the old cluster cannot mistake a new revision for an old one.
@@ -138,7 +138,8 @@ const maxRevision = 1 << 62
 
 func (r *restorer) finish(cfg Config, adjust func(rev, compactRev int64) (int64, int64)) (_ *Machine, err error) {
 	m := r.m
-	// Check the revision before adjusting it too, because the addition could overflow.
+	// Check the revision both before and after adjust, because the addition in adjust could
+	// overflow.
 	rev, compactRev := max(r.rev, r.compactRev), r.compactRev
 	if rev <= maxRevision {
 		rev, compactRev = adjust(rev, compactRev)

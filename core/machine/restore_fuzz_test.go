@@ -61,9 +61,9 @@ func TestRestoreRejectsOverflowingCounters(t *testing.T) {
 	}
 }
 
-// FuzzRestore changes one pair of a checkpoint, as an edited file or another release's might.
-// Restore must either reject it, or return a working machine whose own checkpoint restores to the
-// same state.
+// FuzzRestore changes one pair of a checkpoint, to imitate an edited file or a file from another
+// release. Restore must either reject the checkpoint, or return a working machine whose own
+// checkpoint restores to the same state.
 func FuzzRestore(f *testing.F) {
 	p := newPair(f)
 	p.apply(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: 7, TTL: 60})
@@ -80,7 +80,7 @@ func FuzzRestore(f *testing.F) {
 			f.Add(uint8(i), pair[0], append(bytes.Repeat([]byte{0xff}, 8), pair[1][min(8, len(pair[1])):]...), false, int64(0))
 		}
 	}
-	// the maximum revision
+	// This is the revision key of the largest possible revision.
 	top := append(append([]byte{0x7f}, bytes.Repeat([]byte{0xff}, 7)...), "_\x00\x00\x00\x00\x00\x00\x00\x00"...)
 	kv := marshal(f, &pb.PutRequest{Key: []byte("z")})
 	f.Add(uint8(3), top, kv, false, int64(0))
@@ -100,7 +100,7 @@ func FuzzRestore(f *testing.F) {
 		once := dump(t, m.Publish())
 		again, err := machine.Restore(machine.Config{}, once)
 		if err != nil {
-			t.Fatalf("its own checkpoint is refused: %v", err)
+			t.Fatalf("the restored machine's own checkpoint was rejected: %v", err)
 		}
 		twice := dump(t, again.Publish())
 		for name, pairs := range once {

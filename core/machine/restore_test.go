@@ -117,7 +117,7 @@ func TestRestoreAsNewClusterKeepsOnlyData(t *testing.T) {
 	if len(v.ConfState.GetVoters()) != 1 || v.ConfState.GetVoters()[0] != 99 || v.Leases.Len() != 2 {
 		t.Errorf("conf state %v, %d leases", v.ConfState, v.Leases.Len())
 	}
-	// The new cluster continues from that state.
+	// The new cluster must accept writes on top of the restored state.
 	r := &rig{t: t, m: m, term: 1}
 	if err := r.put("k", "v", 0); err != nil || m.Publish().KV.Rev() != 1_000_013 {
 		t.Fatal(err)
@@ -192,18 +192,18 @@ func TestRestoreRejectsUnsupportedCheckpoints(t *testing.T) {
 		in   buckets
 		want error
 	}{
-		"as it was":             {base(), nil},
-		"nothing at all":        {buckets{}, nil},
-		"newer format":          {set(base(), "muster", "format", []byte{0, 0, 0, 0, 0, 0, 0, 2}), machine.ErrNewerCheckpoint},
-		"unknown state":         {set(base(), "muster", "zebra", nil), machine.ErrNewerCheckpoint},
-		"newer cluster version": {set(base(), "cluster", "clusterVersion", []byte("3.8.0")), machine.ErrNewerCheckpoint},
-		"bad user":              {set(base(), "authUsers", "u", []byte{9}), machine.ErrBadCheckpoint},
-		"user of another name":  {set(base(), "authUsers", "u", auth.Encode(&authpb.User{Name: []byte("v")})), machine.ErrBadCheckpoint},
-		"bad revision key":      {set(base(), "key", "short", nil), machine.ErrBadCheckpoint},
-		"bad record":            {set(base(), "key", "\x00\x00\x00\x00\x00\x00\x00\x02_\x00\x00\x00\x00\x00\x00\x00\x00", []byte{9}), mvcc.ErrCorrupt},
-		"bad member":            {set(base(), "members", "xyz", []byte("{}")), machine.ErrBadCheckpoint},
-		"bad index":             {set(base(), "meta", "consistent_index", []byte{1}), machine.ErrBadCheckpoint},
-		"bad conf state":        {set(base(), "meta", "confState", []byte("[")), machine.ErrBadCheckpoint},
+		"unmodified":                     {base(), nil},
+		"nothing at all":                 {buckets{}, nil},
+		"newer format":                   {set(base(), "muster", "format", []byte{0, 0, 0, 0, 0, 0, 0, 2}), machine.ErrNewerCheckpoint},
+		"unknown state":                  {set(base(), "muster", "zebra", nil), machine.ErrNewerCheckpoint},
+		"newer cluster version":          {set(base(), "cluster", "clusterVersion", []byte("3.8.0")), machine.ErrNewerCheckpoint},
+		"bad user":                       {set(base(), "authUsers", "u", []byte{9}), machine.ErrBadCheckpoint},
+		"user stored under another name": {set(base(), "authUsers", "u", auth.Encode(&authpb.User{Name: []byte("v")})), machine.ErrBadCheckpoint},
+		"bad revision key":               {set(base(), "key", "short", nil), machine.ErrBadCheckpoint},
+		"bad record":                     {set(base(), "key", "\x00\x00\x00\x00\x00\x00\x00\x02_\x00\x00\x00\x00\x00\x00\x00\x00", []byte{9}), mvcc.ErrCorrupt},
+		"bad member":                     {set(base(), "members", "xyz", []byte("{}")), machine.ErrBadCheckpoint},
+		"bad index":                      {set(base(), "meta", "consistent_index", []byte{1}), machine.ErrBadCheckpoint},
+		"bad conf state":                 {set(base(), "meta", "confState", []byte("[")), machine.ErrBadCheckpoint},
 	}
 	for name, tt := range tests {
 		if _, err := machine.Restore(machine.Config{}, tt.in); !errors.Is(err, tt.want) {

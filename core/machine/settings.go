@@ -18,8 +18,9 @@ type Settings struct {
 	MaxRequestBytes int64
 	MinLeaseTTL     int64 // seconds
 	MaxLearners     int64
-	// AutoCompaction is 1 if members without a configured retention compact when space runs low. It
-	// is set only by command, from AutoCompactionLevel on.
+	// AutoCompaction is 1 if members without a configured retention compact when space runs low.
+	// Only a SetSettings command sets it, and only at the feature level AutoCompactionLevel or
+	// higher.
 	AutoCompaction int64
 }
 

@@ -42,6 +42,6 @@ func TestClearedNoSpaceAlarmIsStillReported(t *testing.T) {
 	}
 	r.apply(machine.Alarm, marshal(t, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 7, Alarm: pb.AlarmType_NOSPACE}))
 	if reported := r.m.Publish().ReportedAlarms(began); len(reported) != 0 {
-		t.Errorf("once it is disarmed: %v", reported)
+		t.Errorf("after the alarm is disarmed: %v", reported)
 	}
 }

@@ -23,20 +23,20 @@ func AlarmName(t pb.AlarmType) string {
 	return t.String()
 }
 
-// A Suspicion is the body of a LeaseSuspect command, which keeps expired leases as suspects. Their
-// keys stay until the leader expires them, or until their owners renew them and the leader lifts
-// the suspicion.
+// A Suspicion is the body of a LeaseSuspect command, which marks expired leases as suspect instead
+// of revoking them. The keys of a suspect lease stay until the leader expires the lease. If the
+// owner renews the lease first, the leader lifts the suspicion.
 //
 // A lease is kept only if it has keys and all of them have one of the prefixes in Below, so that
-// other users of leases, such as locks and elections, expire on time. For the same reason, a put
-// treats a suspect lease as not found.
+// leases used for other purposes, such as locks and elections, expire on time. For the same reason,
+// a put treats a suspect lease as not found.
 type Suspicion struct {
 	Term  uint64 // the command takes effect only in this term
 	Until int64  // latest expiry, in Unix seconds; 0 lifts the suspicion
 	Below []string
-	// Mark is the prefix of the marker keys that announce suspect leases to watchers. The lease ID
-	// follows in 16 hexadecimal digits. The key is attached to the lease and holds
-	// {"until_unix":N}.
+	// Mark is the prefix of the marker keys that announce suspect leases to watchers. The prefix is
+	// followed by the lease ID in 16 hexadecimal digits. Each marker key is attached to its lease
+	// and has the value {"until_unix":N}.
 	Mark string
 	IDs  []int64
 }

@@ -75,8 +75,8 @@ func (t *txnRun) nextBranch(r *txnRequest) (bool, []operation) {
 	return ok, r.branch(ok)
 }
 
-// holds evaluates one comparison. All keys of a range must match. A missing key compares as zeros,
-// except that comparing its value always fails.
+// holds evaluates one comparison. All keys of a range must match. A missing key has version,
+// revisions and lease 0, and any comparison of its value fails.
 func (t *txnRun) holds(c *comparison) bool {
 	if len(c.end) == 0 {
 		r, ok := t.state.Get(c.key)
@@ -237,8 +237,9 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 	return b, nil
 }
 
-// growForReads makes room for the remaining ranges of a reply that is already large, assuming that
-// they are like the last one. Growing by append would leave four times the reply as garbage.
+// growForReads grows a reply that is already large to fit the remaining range operations, assuming
+// that each returns as many bytes as the last one. Letting append grow the buffer would produce
+// garbage of four times the reply's size.
 func growForReads(b []byte, last int, rest []operation) []byte {
 	const large, slack = 8 << 20, 64
 	if len(b) < large || cap(b)-len(b) > last {

@@ -8,16 +8,18 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// These limits keep the cost of a txn proportional to its encoded size. All members, including
-// those of earlier releases, must agree on which commands Apply rejects, so only the member that
-// receives the request enforces them.
+// These limits keep the cost of a txn proportional to its encoded size. Only the member that
+// receives the request enforces them. Apply cannot, because it must reject exactly the same
+// commands as in earlier releases.
 
 const (
 	// elementsPerOp, multiplied by the cluster's limit on operations, bounds the comparisons and
 	// operations of a txn, including nested ones. An empty element takes two bytes on the wire but
 	// hundreds in memory.
 	elementsPerOp = 100
-	// scansPerOp likewise bounds the elements that have a range end. A flat txn has three lists.
+	// scansPerOp, multiplied by the same limit, bounds the comparisons and operations that have a
+	// range end. It is 3 because a txn without nesting has three lists: compare, success and
+	// failure.
 	scansPerOp = 3
 )
 
@@ -32,7 +34,7 @@ func CheckTxnCost(b []byte, maxOps int) error {
 	return nil
 }
 
-// txnBudget is the unused part of both limits.
+// txnBudget holds how many more elements and scans a txn may contain.
 type txnBudget struct{ elements, scans int }
 
 func (w *txnBudget) countTxn(b []byte, depth int) {
@@ -60,7 +62,8 @@ func (w *txnBudget) countTxn(b []byte, depth int) {
 	})
 }
 
-// countScan counts a request as a scan if its field end is not empty.
+// countScan counts the encoded request b as a scan if it has a range end. end is the protobuf field
+// number of range_end.
 func (w *txnBudget) countScan(b []byte, end protowire.Number) {
 	eachMessage(b, func(num protowire.Number, v []byte) bool {
 		if num == end && len(v) > 0 {
@@ -82,8 +85,8 @@ func eachMessage(b []byte, yield func(protowire.Number, []byte) bool) {
 	}
 }
 
-// readBudget bounds the cost in bytes of a txn's reads. The size of the store is the bound if it is
-// larger, so that reads that do not overlap never reach it.
+// readBudget bounds the cost of a txn's reads, in bytes. If the store is larger than this, the
+// store's size is the bound instead, so that reads that do not overlap never exceed the budget.
 const readBudget = 64 << 20
 
 // visitCost is the cost in bytes of examining one key.

@@ -29,8 +29,8 @@ func nested(ops ...*pb.RequestOp) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: ops}}}
 }
 
-// An empty comparison takes two bytes on the wire and a hundred times that once decoded. A read of
-// all keys takes ten bytes.
+// An empty comparison takes two bytes encoded, but a hundred times as much memory once decoded. A
+// request to read all keys takes only ten bytes.
 func TestCostlyTxnIsRejectedBeforeDecoding(t *testing.T) {
 	const ops = 128
 	flat := &pb.TxnRequest{}
@@ -43,11 +43,11 @@ func TestCostlyTxnIsRejectedBeforeDecoding(t *testing.T) {
 	}
 	flat.Success[0] = nested(readAll(), readAll())
 	for name, b := range map[string][]byte{
-		"empty comparisons":     bytes.Repeat([]byte{1<<3 | 2, 0}, 1<<20),
-		"empty operations":      bytes.Repeat([]byte{2<<3 | 2, 0}, 1<<20),
-		"empty ones in a txn":   txnBytes(t, &pb.TxnRequest{Failure: []*pb.RequestOp{nested(make([]*pb.RequestOp, 100*ops)...)}}),
-		"reads in nested txns":  txnBytes(t, flat),
-		"more than can be read": append(txnBytes(t, flat), 0xff),
+		"empty comparisons":       bytes.Repeat([]byte{1<<3 | 2, 0}, 1<<20),
+		"empty operations":        bytes.Repeat([]byte{2<<3 | 2, 0}, 1<<20),
+		"empty elements in a txn": txnBytes(t, &pb.TxnRequest{Failure: []*pb.RequestOp{nested(make([]*pb.RequestOp, 100*ops)...)}}),
+		"reads in nested txns":    txnBytes(t, flat),
+		"more than can be read":   append(txnBytes(t, flat), 0xff),
 	} {
 		if err := machine.CheckTxnCost(b, ops); !errors.Is(err, machine.ErrTooManyOps) {
 			t.Errorf("%s: %v", name, err)
@@ -72,16 +72,16 @@ func TestTxnReadsAreBounded(t *testing.T) {
 	}
 	for reads, want := range map[int]error{60: nil, 100: machine.ErrResponseTooLarge} {
 		if _, err := machine.ReadTxn(r.m.Publish(), request(reads)); !errors.Is(err, want) {
-			t.Errorf("%d reads of all: %v, want %v", reads, err, want)
+			t.Errorf("txn with %d reads of all keys: got %v, want %v", reads, err, want)
 		}
 		txn := request(reads)
 		txn.Success = append(txn.Success, write("v"))
 		was, _ := r.m.Publish().KV.Get([]byte("after"))
 		if err := r.do(machine.Txn, txn, &pb.TxnResponse{}); !errors.Is(err, want) {
-			t.Errorf("%d reads of all and a write: %v, want %v", reads, err, want)
+			t.Errorf("txn with %d reads of all keys and a write: got %v, want %v", reads, err, want)
 		}
 		if now, _ := r.m.Publish().KV.Get([]byte("after")); now.Version() != was.Version()+1 {
-			t.Errorf("%d reads of all and a write: the write was not executed", reads)
+			t.Errorf("txn with %d reads of all keys and a write: the write was not executed", reads)
 		}
 	}
 }

@@ -19,7 +19,8 @@ type View struct {
 	Auth   *auth.State
 	Quotas []PrefixQuota // sorted by prefix
 
-	// History is unknown below HistorySince. A restored cluster has only its lineage at first.
+	// History is the history ID. It is zero below the feature level HistorySince. In a restored
+	// cluster, only its Lineage is set until BeginHistory is applied.
 	History historyid.ID
 
 	Index, Term    uint64
@@ -32,7 +33,7 @@ type View struct {
 	Level          Level    // the cluster's feature level
 	MaxTime        int64    // latest wall clock of any leader, in Unix nanoseconds
 	Used           int64    // bytes that count against Settings.Quota
-	Disputed       bool     // the next decided verdict clears the CORRUPT alarm
+	Disputed       bool     // CORRUPT is raised until a majority agrees on a hash
 	Suspects       int      // number of suspect leases
 	Diverged       []uint64 // members found diverged since startup; not replicated
 	Hash           uint64   // combined running and content hash; see stateVersion

@@ -11,13 +11,13 @@ import (
 	"github.com/musterhq/muster/internal/waitkey"
 )
 
-// waitingLevel is the feature level that introduced the rules of package waitkey. Clients infer it
-// from a known history.
+// waitingLevel is the feature level that introduced the rules of package waitkey. A client knows
+// that the cluster has reached this level if the cluster has a history ID.
 const waitingLevel = HistorySince
 
-// endsWait reports whether a put only moves a waiter's key to the lease named in the key. Like a
-// delete, such a put is admitted in a full store. It cannot be repeated there, because moving the
-// key away again is rejected.
+// endsWait reports whether a put only moves a waiting client's key to the lease that is named in
+// the key. Like a delete, such a put is admitted when the store is full. It cannot be repeated to
+// fill the store further, because a full store rejects the put that would move the key back.
 func (m *Machine) endsWait(p *putRequest) bool {
 	if m.level < waitingLevel || p.lease == 0 || len(p.key) > waitkey.MaxParked || waitkey.Owner(string(p.key)) != p.lease {
 		return false
@@ -59,8 +59,8 @@ func (p Permit) markTarget(key []byte) ([]byte, bool) {
 	return []byte(mark.Key), true
 }
 
-// checkMarkPut rejects a marker that stores data, never expires, or is signed for another user,
-// with whose permissions members would then act.
+// checkMarkPut rejects a put of a waiter's marker key that has a value, has no lease, or is signed
+// with another user's name. Members act with the permissions of the user named in the signature.
 func (p Permit) checkMarkPut(r *putRequest) error {
 	mark, ok := parseMark(r.key)
 	if !ok || p.level < waitingLevel {
@@ -102,7 +102,7 @@ func (p Permit) checkWrite(key, end []byte) error {
 }
 
 // checkCompare rejects a comparison of keys that the user may not read. A user who may read a key
-// may also compare the range of its markers.
+// may also compare the marker keys of the clients waiting on that key.
 func (p Permit) checkCompare(c *comparison) error {
 	if target, ok := p.markTarget(c.key); ok && bytes.HasSuffix(c.key, []byte("/")) {
 		if end, _ := interval.Prefix(c.key).End(); end == string(c.end) {

@@ -91,8 +91,8 @@ func parseInts(b []byte, to ...*int64) error {
 	return nil
 }
 
-// beginMessage starts a message field whose length is not known yet. Pass at to endMessage, which
-// fills in the length.
+// beginMessage starts a message field whose length is not known yet. Pass the returned offset to
+// endMessage, which fills in the length.
 func beginMessage(b []byte, num protowire.Number) (_ []byte, at int) {
 	b = protowire.AppendTag(b, num, protowire.BytesType)
 	return append(b, 0), len(b)

@@ -36,11 +36,11 @@ func InitialMembers(cluster map[string][]string, token, name string) (_ []Member
 	return members, self, ClusterID(ids), nil
 }
 
-// ReplacementHint returns instructions for replacing a member, with commands that can be run as
-// they are.
+// ReplacementHint returns instructions for replacing a member. The commands in them can be run
+// without editing.
 func ReplacementHint(members []Member, id uint64, name string) string {
 	var self Member
-	var others []string // client URLs of the other voters; this member is unusable
+	var others []string // client URLs of the other voters, since this member cannot serve
 	for _, m := range members {
 		switch {
 		case m.ID == id:

@@ -217,9 +217,8 @@ func (s *Set) replace(m Member) {
 	s.members = next
 }
 
-// ReadyToAdd reports whether a voter may be added without the started members
-// falling below the quorum of the larger cluster. Growing a cluster of one is
-// always allowed: that is how a restored cluster regains its size.
+// ReadyToAdd reports whether the started members would still form a quorum after a voter is added.
+// Adding to a single-member cluster is always allowed, so that a restored cluster can grow again.
 func (s *Set) ReadyToAdd() bool {
 	started, voters := s.startedVoters(0)
 	if started == 1 && voters == 1 {

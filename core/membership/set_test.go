@@ -41,8 +41,8 @@ func TestChangesAreRefusedByTheSameRulesAsEtcd(t *testing.T) {
 		{"add a second learner", membership.Change{Op: membership.AddLearner, Member: member(4, "http://d")}, membership.ErrTooManyLearners},
 		{"promote the learner", membership.Change{Op: membership.Promote, Member: member(3)}, nil},
 		{"promote a voter", membership.Change{Op: membership.Promote, Member: member(2)}, membership.ErrNotLearner},
-		{"promote a stranger", membership.Change{Op: membership.Promote, Member: member(7)}, membership.ErrIDNotFound},
-		{"remove a stranger", membership.Change{Op: membership.Remove, Member: member(7)}, membership.ErrIDNotFound},
+		{"promote an unknown member", membership.Change{Op: membership.Promote, Member: member(7)}, membership.ErrIDNotFound},
+		{"remove an unknown member", membership.Change{Op: membership.Remove, Member: member(7)}, membership.ErrIDNotFound},
 		{"update own url to itself", membership.Change{Op: membership.UpdatePeer, Member: member(2, "http://b")}, nil},
 		{"update to another's url", membership.Change{Op: membership.UpdatePeer, Member: member(2, "http://a")}, membership.ErrPeerURLExists},
 		{"unknown operation", membership.Change{Op: "explode", Member: member(1)}, membership.ErrBadChange},
@@ -83,7 +83,7 @@ func TestReturnedMembersAreImmutable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if before[0].Name != "" || len(before) != 2 {
-		t.Fatalf("an earlier list changed: %+v", before)
+		t.Fatalf("a previously returned member list was modified: %+v", before)
 	}
 	if m, _ := s.Lookup(1); m.Name != "one" {
 		t.Fatalf("attributes not recorded: %+v", m)
@@ -127,10 +127,10 @@ func TestIDsMatchEtcd(t *testing.T) {
 	}
 	a := membership.MemberID([]string{"http://b", "http://a"}, "t", 7)
 	if a != membership.MemberID([]string{"http://a", "http://b"}, "t", 7) {
-		t.Error("the order of URLs matters")
+		t.Error("the member ID depends on the order of the URLs")
 	}
 	if a == membership.MemberID([]string{"http://a", "http://b"}, "t", 8) {
-		t.Error("the time does not matter")
+		t.Error("the member ID does not depend on the time")
 	}
 	if back, err := membership.ParseID("8e9e05c52164694d"); err != nil || back != id {
 		t.Errorf("ParseID: %x, %v", back, err)
@@ -190,7 +190,7 @@ func TestQuorumOfStartedMembersGuardsReconfiguration(t *testing.T) {
 		add, remove, promote bool
 	}{
 		{"one", []membership.Member{started(1)}, true, false, true},
-		{"one and one not started", []membership.Member{member(1, "a"), started(2)}, false, true, true},
+		{"one started and one unstarted voter", []membership.Member{member(1, "a"), started(2)}, false, true, true},
 		{"three", []membership.Member{started(1), started(2), started(3)}, true, true, true},
 		{"three, one down", []membership.Member{member(1, "a"), started(2), started(3)}, false, true, true},
 	} {

@@ -17,7 +17,8 @@ type Moment struct {
 	cut uint64 // sequence number of the first entry after rev
 
 	lookups uint64
-	// states holds the key state for each entry from cut on, four per byte. It is built lazily.
+	// states holds one keyState for each entry from cut on, packed four per byte. It is built
+	// lazily.
 	states []keyState
 }
 
@@ -83,8 +84,8 @@ func (m *Moment) state(ref uint64) keyState {
 		return keyLive + keyState(ref/tombItem)
 	}
 	if m.states == nil {
-		// Following a key's links misses the CPU cache at each step, and costs as much as reading
-		// dozens of entries sequentially.
+		// Each step along a key's version links misses the CPU cache and costs as much as reading
+		// dozens of entries sequentially. After enough lookups, one sequential pass is cheaper.
 		if m.lookups++; m.lookups < (m.v.h.next-m.cut)/64 {
 			_, e, ok := m.v.h.versionAt(ref, m.rev)
 			return stateOf(e, ok)
@@ -112,7 +113,7 @@ func (m *Moment) buildStates() {
 // Count returns the number of keys in r.
 func (m *Moment) Count(r interval.Range) (n int64) {
 	for ref := range m.items(r) {
-		if m.rev == m.v.rev { // the range is not empty, so use the index's counts
+		if m.rev == m.v.rev { // current revision: the index already holds the count
 			from, to := m.v.ranks(bounds(r))
 			return to - from
 		}
@@ -164,9 +165,9 @@ func (m *Moment) locate(ref uint64) position {
 // readAhead is the maximum batch size for yieldBatch.
 const readAhead = 64
 
-// yieldBatch yields the records at the given positions and reports whether to continue. Adjacent
-// keys are far apart in the history, so each costs two cache misses. A separate short loop for each
-// step lets the processor overlap the misses.
+// yieldBatch yields the records at the given positions and reports whether to continue. The records
+// of adjacent keys are far apart in memory, so each record costs two cache misses. Splitting the
+// work into short loops lets the processor overlap those misses.
 func (m *Moment) yieldBatch(batch []position, yield func(Record) bool) bool {
 	var entries [readAhead]entry
 	var records [readAhead]Record

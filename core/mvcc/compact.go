@@ -9,7 +9,7 @@ import (
 // compaction tracks the background work that frees compacted versions.
 type compaction struct {
 	done   int64 // versions obsolete at this revision are marked dead
-	target int64 // goal of the current marking pass; equals done between passes
+	target int64 // revision that the current marking pass works up to; equals done between passes
 	seq    uint64
 	sweep  int // next chunk to examine
 	state  phase
@@ -33,13 +33,13 @@ type merge struct {
 }
 
 // CompactStep processes up to n records to free the memory of compacted versions, and reports
-// whether work remains. It has no effect that a reader can observe. The applier calls it between
-// batches.
+// whether work remains. It has no effect that a reader can observe. The goroutine that applies
+// commands calls it between batches.
 //
-// It first scans the records of the newly compacted revisions and marks the version that each one
-// replaced as dead. It then rewrites chunks that are more than half dead, and merges adjacent
-// chunks that together fit into half a chunk. Memory therefore stays below twice the live data plus
-// a constant, and at least one byte is freed for each byte copied.
+// It first scans the records of the newly compacted revisions. For each record, it marks the
+// version that the record replaced as dead. It then rewrites chunks that are more than half dead,
+// and merges adjacent chunks that together fit into half a chunk. Memory therefore stays below
+// twice the live data plus a constant, and at least one byte is freed for each byte copied.
 func (s *Store) CompactStep(n int) (more bool) {
 	s.mustBeIdle("CompactStep")
 	c := &s.physical
@@ -186,7 +186,7 @@ func (s *Store) copyLive(n int) (read int) {
 		h.replace(m.i, m.j, nil)
 	default:
 		if out.seqs[last] == uint32(last) {
-			out.seqs = nil // no holes
+			out.seqs = nil // the sequence numbers are consecutive
 		}
 		done := *out
 		h.replace(m.i, m.j, &done)

@@ -10,8 +10,8 @@ import (
 const (
 	// chunkSize is the maximum size of a chunk, unless it holds a single larger record.
 	chunkSize = 1 << 20
-	// minChunk is the initial capacity of the tail. It doubles up to chunkSize, so that a small
-	// store uses little memory.
+	// minChunk is the initial capacity of the tail, the chunk being appended to. The capacity
+	// doubles up to chunkSize, so that a small store uses little memory.
 	minChunk = 4 << 10
 
 	// headerSize is the size of the header that precedes each Record in a chunk:
@@ -25,7 +25,8 @@ const (
 	tombFlag   = 1 << 31 // a tombstone
 	jumpFlag   = 1 << 30
 
-	// jumpLevel is the lowest skip-list level that has a jump link. One version in eight does.
+	// jumpLevel is the lowest skip-list level whose versions have a jump link. One version in eight
+	// has such a link.
 	jumpLevel = 3
 
 	// recordOverhead is the quota charge for a version in addition to its encoded size. It
@@ -65,13 +66,13 @@ func (e entry) jump() uint64 {
 
 func (e entry) setJump(s uint64) { binary.LittleEndian.PutUint64(e[headerSize:], s) }
 
-// renewedAt reports whether the version after e, which created the key at rev, was written by
-// Renew, that is, while the key still existed.
+// renewedAt reports whether the key still existed when the version after e reset its create
+// revision to rev. That happens only if Tx.Renew wrote that version.
 func (e entry) renewedAt(rev int64) bool { return e != nil && !e.tombstone() && e.main() < rev }
 
 // A chunk is a run of entries ordered by sequence number, and therefore by revision. A sealed chunk
-// never changes, except for dead, which readers do not use. The tail's slices only grow, so a
-// reader's copy remains a valid prefix.
+// never changes, except for the dead field, which readers do not use. The slices of the last (tail)
+// chunk only grow, so a reader's copy of them remains a valid prefix.
 type chunk struct {
 	first uint64   // sequence number of entry 0
 	buf   []byte   // the entries, concatenated
@@ -193,7 +194,7 @@ func (h *history) locate(seq uint64) (position, bool) {
 func (h *history) newest(it uint64) entry {
 	e, ok := h.find(it &^ tombItem)
 	if !ok {
-		panic("mvcc: index points at a version that is gone")
+		panic("mvcc: the index refers to a version that has been freed")
 	}
 	return e
 }
@@ -216,9 +217,9 @@ func (h *history) versionAt(it uint64, rev int64) (seq uint64, e entry, ok bool)
 	return 0, nil, false
 }
 
-// stepBack returns the next version to visit from e, which is newer than rev. It takes the jump
-// link if its target is also newer than rev. A missing target was compacted, and so is older than
-// any readable revision.
+// stepBack returns the next version to visit after e, when searching backwards for rev. It follows
+// e's jump link if the link's target is still newer than rev. A target that cannot be found was
+// compacted, and so is older than any readable revision.
 func (h *history) stepBack(e entry, rev int64) uint64 {
 	if target := e.jump(); target != 0 {
 		if e, ok := h.find(target); ok && e.main() > rev {
@@ -311,8 +312,8 @@ func (h *history) append(kv *KV, sub int64, tombstone bool, prev uint64, release
 	return seq, e
 }
 
-// isLarge reports whether a record that does not fit into the tail gets its own chunk. This wastes
-// at most an eighth of a chunk.
+// isLarge reports whether a record of this size gets a chunk to itself if it does not fit into the
+// tail. Smaller records leave at most an eighth of a chunk unused.
 func (h *history) isLarge(size int) bool { return size >= h.size/8 }
 
 // makeRoom ensures that the tail has size bytes of free capacity.
@@ -330,8 +331,8 @@ func (h *history) makeRoom(size int) {
 		t.buf = make([]byte, 0, size)
 		return
 	}
-	// The tail after a full one starts at full size; others grow. Existing views keep the old
-	// buffer.
+	// If the previous tail was full, the new one starts at full size. Otherwise the buffer doubles
+	// as needed. Existing views keep the old buffer.
 	grown := min(max(h.tailCap, 2*cap(t.buf), need, minChunk), h.size)
 	t.buf = append(make([]byte, 0, grown), t.buf...)
 }
@@ -342,7 +343,8 @@ func (h *history) seal() {
 	h.tailCap = min(cap(c.buf), h.size)
 	if cap(c.buf)-len(c.buf) > len(c.buf)/8 {
 		c.buf = append(make([]byte, 0, len(c.buf)), c.buf...)
-		h.tailCap = min(len(c.buf), h.size) // a large record sealed it early, which may recur
+		// a large record forced an early seal and may do so again
+		h.tailCap = min(len(c.buf), h.size)
 	}
 	if len(c.offs) == 1 {
 		h.tailCap = 0 // a single large record does not predict the next size

@@ -30,9 +30,9 @@ func NewLoader() *Loader { return &Loader{s: New()} }
 // SetChunkSize calls SetChunkSize on the store being loaded.
 func (l *Loader) SetChunkSize(n int) { l.s.SetChunkSize(n) }
 
-// Add appends one record, given its revision, whether it is a tombstone, and the encoded KeyValue
-// r, which is copied. Revisions must increase. An empty r, which etcdutl writes to bump the
-// revision of a restored snapshot, only raises the revision.
+// Add appends one record at revision main.sub. r is the encoded KeyValue, and is copied. Revisions
+// must increase from call to call. An empty r only raises the revision; etcdutl writes such a
+// record to bump the revision of a restored snapshot.
 func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 	if main < l.main || main == l.main && (sub <= l.sub && l.started) || main <= 0 || sub < 0 || sub >= jumpFlag {
 		return fmt.Errorf("%w: revision %d.%d after %d.%d", ErrCorrupt, main, sub, l.main, l.sub)
@@ -123,7 +123,7 @@ func (s *Store) linkVersions(items []sortItem) []sortItem {
 		if it.sameKey || it.ref&tombItem != 0 {
 			p, ok := h.locate(it.ref &^ tombItem)
 			if !ok {
-				panic("mvcc: a loaded record is gone")
+				panic("mvcc: cannot find a loaded record")
 			}
 			e := h.chunkAt(p.chunk).entry(p.i)
 			main := e.main()
@@ -180,10 +180,10 @@ func keyPart8(key []byte, skip int) uint64 {
 }
 
 // sortByPart sorts items by key, then by sequence number, and sets sameKey. All keys share their
-// first depth bytes, and part holds the next eight.
+// first depth bytes, and each item's part field holds the next eight bytes.
 //
 // Records are stored in revision order, so reading them in key order misses the CPU cache. Sorting
-// by parts reads no records; further key bytes are fetched only to break ties.
+// by the part field reads no records; further key bytes are fetched only to break ties.
 func sortByPart(h *history, items []sortItem, depth int) {
 	slices.SortFunc(items, func(a, b sortItem) int {
 		if a.part != b.part {

@@ -103,6 +103,6 @@ func TestCurrentRevisionReadAllocations(t *testing.T) {
 		t.Errorf("counting allocates %v times", n)
 	}
 	if n := testing.AllocsPerRun(100, func() { v.Range(RangeOptions{Key: []byte{0}, End: []byte{0}, Limit: 100}) }); n != 1 {
-		t.Errorf("a page allocates %v times, want only its slice", n)
+		t.Errorf("a range with a limit allocates %v times, want only the result slice", n)
 	}
 }

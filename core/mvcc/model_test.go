@@ -295,7 +295,7 @@ func (s *Store) verify(tb testing.TB) {
 			}
 		}
 		if n != c.dead.count || size != c.dead.bytes {
-			tb.Fatalf("chunk %d: %d dead of %d bytes, says %d of %d", i, n, size, c.dead.count, c.dead.bytes)
+			tb.Fatalf("chunk %d has %d dead entries of %d bytes, but records %d entries of %d bytes", i, n, size, c.dead.count, c.dead.bytes)
 		}
 	}
 	var lastKey []byte
@@ -318,7 +318,7 @@ func (s *Store) verify(tb testing.TB) {
 				}
 				tomb := ref&tombItem != 0
 				if tomb != s.h.newest(ref).tombstone() {
-					tb.Fatalf("key %q: item says tombstone %v", key, tomb)
+					tb.Fatalf("key %q: the index item has the wrong tombstone flag %v", key, tomb)
 				}
 				if !tomb {
 					live++
@@ -343,13 +343,13 @@ func (s *Store) verify(tb testing.TB) {
 			}
 			live := walk(nd.children[i], l, h)
 			if live != nd.refs[i] {
-				tb.Fatalf("%d live keys below a child, says %d", live, nd.refs[i])
+				tb.Fatalf("a child has %d live keys, but its parent records %d", live, nd.refs[i])
 			}
 			sum += live
 		}
 		return sum
 	}
 	if live := walk(s.index.root, "", nil); int64(live) != s.live {
-		tb.Fatalf("%d live keys, store says %d", live, s.live)
+		tb.Fatalf("found %d live keys, but the store reports %d", live, s.live)
 	}
 }

@@ -64,7 +64,7 @@ func TestViewsAreConsistentDuringWrites(t *testing.T) {
 					a, _, _, err := v.HashKV(rev)
 					b, _, _, err2 := v.HashKV(rev)
 					if a != b || err != nil || err2 != nil {
-						t.Errorf("hashes %x and %x of one view, %v %v", a, b, err, err2)
+						t.Errorf("the same view gave the hashes %x and %x (errors: %v, %v)", a, b, err, err2)
 					}
 				case 2:
 					n := 0

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// A chooser makes the random choices of a history, from a seed or from fuzzer input.
+// A chooser makes a test's random choices, from a seed or from fuzzer input.
 type chooser struct {
 	rng  *rand.Rand
 	data []byte
@@ -252,8 +252,8 @@ type held struct {
 	m model
 }
 
-// play runs a random history on the model and on two stores. The second store compacts on a
-// different schedule and is occasionally reloaded.
+// play runs a random sequence of operations on the model and on two stores. The second store
+// compacts on a different schedule and is occasionally reloaded.
 func play(tb testing.TB, d *chooser, steps int) {
 	m := newModel()
 	stores := [2]*Store{New(), New()}
@@ -344,7 +344,8 @@ func checkMemory(tb testing.TB, s *Store) {
 
 func TestRandomHistoriesAgreeWithTheModel(t *testing.T) {
 	seeds := int64(40)
-	if testing.Short() { // as under the race detector, which adds little for a single goroutine
+	// the race detector runs in short mode, and adds little for a single goroutine
+	if testing.Short() {
 		seeds = 6
 	}
 	for seed := range seeds {

@@ -308,7 +308,7 @@ func (s *snapshot) collect(o *RangeOptions, rev int64, res *RangeResult) {
 		}
 		if inOrder && o.Limit > 0 && int64(len(res.KVs)) == o.Limit {
 			res.More = true
-			return past // at a past revision, continue in order to count
+			return past // at a past revision, the scan must go on to count all keys
 		}
 		res.KVs = append(res.KVs, r)
 		return true

@@ -200,7 +200,7 @@ func scanOptions(t *testing.T, d *datadriven.TestData) RangeOptions {
 func TestErrorsWrapSentinels(t *testing.T) {
 	s := New()
 	if err := s.Compact(2); !errors.Is(err, ErrFutureRev) {
-		t.Errorf("compacting the future: %v", err)
+		t.Errorf("compacting a future revision: %v", err)
 	}
 	if err := s.Compact(0); err != nil {
 		t.Errorf("the first Compact(0) of a new store must work: %v", err)
@@ -210,7 +210,7 @@ func TestErrorsWrapSentinels(t *testing.T) {
 	}
 	v := s.Publish()
 	if _, err := v.Range(RangeOptions{Key: []byte("k"), Rev: 2}); !errors.Is(err, ErrFutureRev) {
-		t.Errorf("reading the future: %v", err)
+		t.Errorf("reading a future revision: %v", err)
 	}
 	if _, err := v.Range(RangeOptions{Key: []byte("k"), SortBy: 7}); !errors.Is(err, ErrUnsupported) {
 		t.Errorf("unknown sort target: %v", err)

@@ -14,8 +14,8 @@ var (
 	ErrUnsupported = errors.New("mvcc: unsupported range option")
 )
 
-// A Store holds the keys and their history. Only the applier may use it, but any goroutine may use
-// the Views that it publishes.
+// A Store holds the keys and their past versions. Only one goroutine may use it, but any goroutine
+// may use the Views that it publishes.
 type Store struct {
 	h     history
 	index tree
@@ -24,10 +24,11 @@ type Store struct {
 	rev        int64
 	compactRev int64 // -1 until the first compaction, so that Compact(0) works once
 
-	// Quota accounting: written is the total charge of all versions ever appended, released is the
-	// part that compaction has refunded, and releasable is the value that released would have after
-	// a compaction at the newest revision. Each entry records releasable as of its write. A version
-	// is released at the revision that replaced it, and a tombstone at its own.
+	// Quota accounting, in bytes. written is the total charged for all versions ever appended.
+	// released is how much of that compaction has refunded. releasable is what released would be
+	// after a compaction at the newest revision; each entry stores the value that releasable had
+	// when the entry was written. A version is refunded by a compaction at the revision that
+	// replaced it, and a tombstone by a compaction at the tombstone's revision.
 	written, released, releasable int64
 
 	tx       Tx
@@ -81,8 +82,9 @@ func (s *Store) Compact(rev int64) error {
 		return fmt.Errorf("%w: compaction of %d, now at %d", ErrFutureRev, rev, s.rev)
 	}
 	s.compactRev = rev
-	// The last entry at or below rev records the total. If a restore left a gap below rev, that
-	// entry may predate the last compaction, hence max.
+	// The last entry at or below rev stores the total number of bytes released. If a restore
+	// skipped revisions, that entry may be older than the last compaction, so never lower the
+	// total.
 	if e, ok := s.h.entryBefore(s.h.seekRev(rev + 1)); ok {
 		s.released = max(s.released, e.released())
 	}
@@ -96,11 +98,11 @@ func (s *Store) SkipTo(rev int64) {
 		panic(fmt.Sprintf("mvcc: SkipTo(%d) at revision %d", rev, s.rev))
 	}
 	s.rev = rev
-	_ = s.Compact(rev) // neither compacted nor in the future
+	_ = s.Compact(rev) // cannot fail: rev is the current revision
 }
 
-// Publish returns a View of the current state in O(1) time. Later writes copy the nodes that they
-// share with it.
+// Publish returns a View of the current state in O(1) time. Later writes copy any index node that
+// they share with the View before changing it.
 func (s *Store) Publish() *View {
 	s.mustBeIdle("Publish")
 	v := &View{frozen: s.h, keys: s.live, released: s.released, releasable: s.releasable}

@@ -8,8 +8,8 @@ import (
 const (
 	// fanout is the maximum number of items in a node, chosen to fill the 384-byte size class.
 	fanout = 28
-	// maxHeight bounds the tree's height. A split takes at least half a node of inserts, so 2^60
-	// inserts build at most 16 levels. The rest is a margin for the effect of deletions.
+	// maxHeight bounds the tree's height. A node splits only after at least fanout/2 inserts, so
+	// 2^60 inserts build at most 16 levels. The remaining levels allow for the effect of deletions.
 	maxHeight = 20
 	// tombItem is set in a reference if the key's newest version is a tombstone.
 	tombItem = 1 << 63
@@ -17,15 +17,15 @@ const (
 
 // A node is a node of the copy-on-write B+ tree that maps each key to its newest version.
 //
-// Keys are stored only in the history. For each key, a leaf stores a "part": the four bytes after
-// the prefix of length skip that all its keys share. Parts decide nearly every comparison without
-// reading a record, even if all keys start with "/registry/". Inner nodes hold the shortest
-// possible separators.
+// Full keys are stored only in the records. All keys of a leaf share a prefix of skip bytes. For
+// each key, the leaf stores the four bytes after that prefix, called the key's "part". Parts decide
+// nearly every comparison without reading a record, even if all keys start with "/registry/". Inner
+// nodes hold the shortest possible separators.
 //
 // An item takes 12 bytes and has no pointers. Parts and references are in separate arrays, so that
 // a search touches few cache lines.
 //
-// A node whose epoch differs from its tree's is shared with a View and is never modified.
+// A node whose epoch differs from the tree's epoch is shared with a View and is never modified.
 type node struct {
 	children *[fanout]*node // nil in a leaf
 	// In an inner node, the keys of children[i] are in [seps[i], seps[i+1]); seps[0] is unused. The
@@ -40,8 +40,8 @@ type node struct {
 	refs [fanout]uint64
 }
 
-// keyPart returns the four bytes of key at offset skip, padded with zeros. Unequal parts order like
-// their keys.
+// keyPart returns the four bytes of key at offset skip, padded with zeros. If the results for two
+// keys differ, they compare in the same order as the keys.
 func keyPart[K string | []byte](key K, skip int) uint32 {
 	if len(key) <= skip {
 		return 0
@@ -77,7 +77,8 @@ func (nd *node) search(h *history, key []byte) (pos int, found, fits bool) {
 	if skip == 0 || nd.n == 0 {
 		return lo, false, true
 	}
-	// The comparison of parts is valid only if key has the common prefix. Read it from any record.
+	// The search above is valid only if key starts with the leaf's common prefix. Any record of the
+	// leaf contains that prefix.
 	prefix := h.newest(nd.refs[min(lo, int(nd.n)-1)]).key()[:skip]
 	switch bytes.Compare(key[:min(skip, len(key))], prefix) {
 	case 0:
@@ -108,7 +109,7 @@ func (nd *node) childIndex(key []byte) int {
 	}
 	x := keyPart(key, skip)
 	lo, hi := 1, n
-	for lo < hi { // the number of separators <= key
+	for lo < hi { // binary search for the first separator above key
 		m := int(uint(lo+hi) >> 1)
 		if p := nd.parts[m]; p < x || p == x && nd.seps[m] <= string(key) {
 			lo = m + 1

@@ -68,8 +68,8 @@ func (t *tree) insert(h *history, leaf *node, pos int, fits bool, key []byte, re
 	}
 	right := &node{epoch: t.epoch}
 	if pos == fanout {
-		// When keys are inserted in ascending order, leave the leaf full and start a new one. The
-		// last two keys predict its common prefix.
+		// Keys are probably being inserted in ascending order, so leave this leaf full and start a
+		// new one. Guess the new leaf's common prefix from the last two keys.
 		last := h.newest(leaf.refs[fanout-1]).key()
 		right.skip = uint32(commonPrefix(last, key))
 		right.parts[0], right.refs[0], right.n = keyPart(key, int(right.skip)), ref, 1
@@ -90,8 +90,8 @@ func (t *tree) insert(h *history, leaf *node, pos int, fits bool, key []byte, re
 	t.insertSibling(leaf, right, sep)
 }
 
-// insertSibling adds right after left, the leaf that seek returned, and updates the live key counts
-// of the ancestors.
+// insertSibling inserts the node right as the next sibling of left, which is the leaf that seek
+// returned. It updates the live key counts of the ancestors.
 func (t *tree) insertSibling(left, right *node, sep string) {
 	for d := t.depth - 1; d >= 0; d-- {
 		nd, i := t.path[d].nd, t.path[d].i
@@ -215,7 +215,7 @@ func (nd *node) setSkip(h *history, skip int) {
 	}
 }
 
-// absorb appends right's items to nd's; sep is the separator between the two.
+// absorb appends the items of the node right to nd. sep is the separator between the two nodes.
 func (nd *node) absorb(h *history, right *node, sep string) {
 	n := int(nd.n)
 	copy(nd.refs[n:], right.refs[:right.n])
@@ -254,7 +254,7 @@ func (nd *node) rebuildSepParts() {
 	if nd.n < 2 {
 		return
 	}
-	if nd.n > 2 { // a single separator would be skipped entirely
+	if nd.n > 2 { // with one separator, the common prefix would be all of it
 		nd.skip = uint32(commonPrefix(nd.seps[1], nd.seps[nd.n-1]))
 	}
 	for i := 1; i < int(nd.n); i++ {

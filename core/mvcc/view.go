@@ -71,7 +71,8 @@ func (v *View) Events(from, to int64, yield func(Event) bool) error {
 }
 
 // survives reports whether an entry at or below the compacted revision is still part of the state.
-// It must be its key's newest version at that revision, and not an older tombstone.
+// The entry survives if it is its key's newest version at that revision, unless it is a tombstone
+// from an earlier revision.
 func (v *View) survives(seq uint64, e entry) bool {
 	ref, ok := lookup(v.h, v.root, e.key())
 	if !ok {
@@ -90,7 +91,7 @@ type entrySet struct {
 func (m *entrySet) add(seq uint64) {
 	p, ok := m.h.locate(seq)
 	if !ok {
-		panic("mvcc: marking a version that is gone")
+		panic("mvcc: marking a version that has been freed")
 	}
 	if m.bits[p.chunk] == nil {
 		m.bits[p.chunk] = make([]uint64, (m.h.chunkAt(p.chunk).len()+63)/64)
@@ -104,9 +105,9 @@ func (m *entrySet) has(p position) bool {
 }
 
 // newestAt returns the set of each key's newest version at rev, restricted to versions at or below
-// the compacted revision. It includes a tombstone only if tombstones is set and the tombstone is at
-// the compacted revision. exist is the number of keys that existed at rev. The result does not
-// depend on the progress of CompactStep.
+// the compacted revision. The set includes a tombstone only if the tombstones argument is true and
+// the tombstone is at the compacted revision. exist is the number of keys that existed at rev. The
+// result does not depend on the progress of CompactStep.
 func (v *View) newestAt(rev int64, tombstones bool) (m entrySet, exist int64) {
 	m = entrySet{h: v.h, bits: make([][]uint64, len(v.h.sealed)+1)}
 	var it iterator

@@ -2,9 +2,10 @@ package mvcc
 
 import "bytes"
 
-// Visits estimates, in logarithmic time, how many index entries Range visits. Range looks up a
-// version for each examined entry. Skipped entries are deleted keys at the current revision, which
-// are much cheaper. Any positive o.Rev counts as an old revision.
+// Visits estimates, in logarithmic time, how many index entries Range would visit. examined counts
+// the entries whose version Range must look up. skipped counts the entries of deleted keys, which a
+// read of the current revision passes over cheaply. Any positive o.Rev is treated as an old
+// revision.
 func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
 	if len(o.End) == 0 {
 		return 1, 0
@@ -39,8 +40,9 @@ func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
 	return n, max(0, first.distance(&last)+1-n)
 }
 
-// Entries returns the number of keys in a range, and an estimate of the deleted keys that the index
-// still holds there. A comparison or deletion visits both. It takes logarithmic time.
+// Entries returns the number of live keys in a range, and an estimate of the number of deleted keys
+// in that range that are still in the index. A txn comparison or a delete over the range visits
+// both kinds. Entries takes logarithmic time.
 func (v *View) Entries(key, end []byte) (live, deleted int64) {
 	if len(end) == 0 {
 		return 1, 0
@@ -81,8 +83,9 @@ func (it *iterator) distance(stop *iterator) (n int64) {
 	return n + int64(b.i-a.i)
 }
 
-// itemsBelow estimates the items below the children from <= i < to of a node that is height levels
-// above the leaves. The tree counts only live keys, so deeper nodes are taken to be 3/4 full.
+// itemsBelow estimates the number of items under nd.children[from:to]. height is the number of
+// levels between nd and the leaves. The tree does not count deleted keys, so the estimate assumes
+// that deeper nodes are 3/4 full.
 func (nd *node) itemsBelow(from, to, height int) (n int64) {
 	each := int64(1)
 	for range height - 1 {

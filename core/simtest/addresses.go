@@ -12,10 +12,11 @@ import (
 // addresses holds the peer addresses that a member knows. It follows the rules of core/transport
 // without modeling connections.
 type addresses struct {
-	peers     map[uint64][]string // from the member list
-	announced map[uint64][]string // URLs announced by unlisted or moved senders
-	self      []string            // URLs that this member announces
-	ids       []uint64            // scratch space for greet
+	peers map[uint64][]string // from the member list
+	// URLs announced by peers that are not in the member list or have moved
+	announced map[uint64][]string
+	self      []string // URLs that this member announces
+	ids       []uint64 // scratch space for greet
 
 	dialed  []*member // cached results of dial
 	version int       // value of network.changes when the cache was filled
@@ -30,7 +31,8 @@ func (m *member) updatePeers() {
 	maps.DeleteFunc(m.known.announced, func(id uint64, _ []string) bool { return m.n.MemberStatus(id) == transport.Removed })
 }
 
-// dial returns the running host of the member with ID to, or nil if no known URL leads to it.
+// dial returns the running host with the given member ID, or nil if no known URL leads to that
+// host.
 func (m *member) dial(to uint64) *member {
 	k, n := &m.known, &m.w.net
 	if k.version != n.changes {
@@ -74,14 +76,15 @@ func (m *member) probeForeignPeers() {
 		if err := r.n.HandleForeignPeer(context.Background(), m.known.self); err != nil {
 			m.w.stats.Seen["second founding stopped"]++
 			r.crash(killed)
-			r.id = 0 // its supervisor keeps restarting it
+			r.id = 0 // the supervisor keeps restarting the stopped process
 			r.startIn(m.w.between(10*time.Millisecond, time.Second))
 		}
 	}
 }
 
-// connectedSince returns the time, on this member's clock, since which both ends have been running.
-// It ignores cut links, which a member notices only through missing messages.
+// connectedSince returns the time, on this member's clock, since which both this member and the
+// given peer have been running. It ignores cut links, which a member notices only through missing
+// messages.
 func (m *member) connectedSince(id uint64) (time.Duration, bool) {
 	r := m.dial(id)
 	if r == nil {
@@ -105,8 +108,8 @@ func (m *member) admits(from uint64, urls []string) bool {
 	return true
 }
 
-// greet sends a hello to every known peer, as a disconnected transport does, so that a removed
-// member learns of its removal even if it has no messages to send.
+// greet sends a hello message to every known peer, as the transport does when it reconnects. A
+// removed member thereby learns of its removal even if it has no raft messages to send.
 func (m *member) greet() {
 	life := m.incarnation
 	for _, known := range [...]map[uint64][]string{m.known.peers, m.known.announced} {
@@ -128,13 +131,13 @@ func (m *member) greet() {
 	}
 }
 
-// handleRemovalNotice stops m after the member by has reported that m was removed.
+// handleRemovalNotice stops m after another member has reported that m was removed.
 func (m *member) handleRemovalNotice(by *member) {
 	if !m.up() {
 		return
 	}
 	if !m.w.oracle.roster.isRemoved(m.id) {
-		m.w.fail("%s says that %s was removed, which it was not", by.name, m.name)
+		m.w.fail("%s wrongly reports that %s was removed", by.name, m.name)
 	}
 	m.removalNotified = m.incarnation
 	m.leave()

@@ -117,10 +117,11 @@ func (c *client) next() {
 	}
 }
 
-// numbered returns what followed by "a-b". It avoids fmt because every operation calls it.
-func numbered(what string, a, b int) string {
+// numbered returns a string of the form "<prefix><a>-<b>". It avoids fmt for speed, because every
+// operation calls it.
+func numbered(prefix string, a, b int) string {
 	var buf [48]byte
-	return string(strconv.AppendInt(append(strconv.AppendInt(append(buf[:0], what...), int64(a), 10), '-'), int64(b), 10))
+	return string(strconv.AppendInt(append(strconv.AppendInt(append(buf[:0], prefix...), int64(a), 10), '-'), int64(b), 10))
 }
 
 // guess returns the expected value for a compare-and-swap: the member's current value, which may be
@@ -201,7 +202,7 @@ func (c *client) read(m *member, key string) {
 	h := c.w.begin(key, opRecord{kind: opGet})
 	c.call(m, "get", key, m.read, func(o outcome, known bool) {
 		if !known || o.err != nil {
-			c.w.drop(h) // a failed read does not constrain the history
+			c.w.drop(h) // a failed read is irrelevant to linearizability
 			return
 		}
 		c.w.oracle.read(c.w, m, o.view, c.minRev, []string{key})
@@ -365,7 +366,7 @@ func (c *client) leaseOp(m *member, value string) {
 			m.propose(id, machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: lid})
 		}, func(outcome, bool) {})
 	default:
-		c.lease = 0 // abandon it
+		c.lease = 0 // stop renewing the lease, so that it expires
 		w.after(time.Millisecond, c.next)
 	}
 }
@@ -388,8 +389,8 @@ func (c *client) register(m *member, lid int64, value string) {
 	}, func(outcome, bool) {})
 }
 
-// toggleLock imitates a lock: it joins the wait queue under the lease and reads the first waiter.
-// If the client is already queued, it leaves the queue instead.
+// toggleLock imitates a lock client: it joins the wait queue with a key attached to the lease, and
+// reads the first waiter. If the client is already queued, it leaves the queue instead.
 func (c *client) toggleLock(m *member, lid int64, value string) {
 	key := fmt.Appendf(nil, "lock/%x", lid)
 	first := rangeOp(&pb.RangeRequest{Key: []byte("lock/"), RangeEnd: []byte("lock0"), Limit: 1, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND})

@@ -127,7 +127,7 @@ func TestEveryCrashPointOfMembershipChanges(t *testing.T) {
 		{"leader of a joiner", 1, 0, joining, "members changed"},
 		{"follower that is removed", 3, 2, removal(2), "removed member stopped"},
 		{"leader that is removed", 3, 0, removal(0), "removed member stopped"},
-		{"follower beside a removal", 3, 1, removal(2), "removed member stopped"},
+		{"follower while another is removed", 3, 1, removal(2), "removed member stopped"},
 		{"replacement", 3, 3, replacement, "checkpoint installed"},
 		{"leader of a replacement", 3, 0, replacement, "checkpoint installed"},
 		{"member that moves", 3, 1, moving, "members changed"},

@@ -12,8 +12,8 @@ import (
 )
 
 // lostExpiry is a script that isolates the leader after it has proposed a lease expiry. Renewals of
-// the lease then wait either for an unreachable quorum or, if the followers' disks stalled earlier,
-// for the result of the expiry, which the next leader inherits.
+// the lease then wait for a quorum that is unreachable. If the followers' disks stalled earlier,
+// the renewals instead wait for the outcome of the expiry, which the next leader inherits.
 type lostExpiry struct {
 	stall    bool
 	granted  bool
@@ -88,7 +88,7 @@ func (s *lostExpiry) check(t *testing.T, w *World) {
 	}
 }
 
-// fullDisk is a script in which a member has no room for a checkpoint, and later none
+// fullDisk is a script in which a member runs out of disk space, first for a checkpoint and later
 // for its log.
 type fullDisk struct {
 	saved   bool // the checkpoint succeeded despite the full disk
@@ -108,7 +108,7 @@ func (s *fullDisk) play(w *World) {
 			s.saved, s.lived = w.stats.Seen["checkpoint failed"] == failed, m.incarnation == life
 		}
 		if m.up() {
-			m.freeDisk() // before the log needs room
+			m.freeDisk() // before the log needs more space
 		}
 	})
 	w.after(600*time.Millisecond, m.freeDisk)

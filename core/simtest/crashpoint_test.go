@@ -19,8 +19,8 @@ func small() *shape {
 	return &shape{think: 200 * time.Millisecond, segmentBytes: 4 << 10, keepBytes: 1, checkpoints: 0.001, drift: 0, streamBudget: 4 << 10, leaseTTL: 2, learners: 1}
 }
 
-// workload returns a script that cuts segments, writes checkpoints, releases the log, makes a
-// follower lag until it needs a checkpoint, and restarts a member.
+// workload returns a script that fills several log segments, writes checkpoints, releases the log,
+// makes a follower lag until it needs a checkpoint, and restarts a member.
 func workload(restart int) func(*World) {
 	return func(w *World) {
 		at := func(t time.Duration, f func()) { w.after(t, f) }
@@ -70,8 +70,8 @@ func TestEveryCrashPoint(t *testing.T) {
 }
 
 // crashEverywhere runs a script without a power cut and passes the result to check. It then reruns
-// it in every crash mode with a cut before each disk change, and with a second cut during recovery.
-// It tests every stride-th point, or all of them under make sim-crash.
+// the script in every crash mode, with a power cut before each disk change and a second cut during
+// recovery. It tests every stride-th crash point, or all of them under make sim-crash.
 func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*World)) {
 	t.Helper()
 	plain, err := crashAt(t, opts, slot, powerCut{})
@@ -90,10 +90,10 @@ func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*W
 		runs++
 		w, err := crashAt(t, opts, slot, c)
 		if err != nil {
-			t.Fatalf("a crash (%v) at I/O %d of %d, and again after %d (0: never): %v", c.mode, c.at, total, c.again, err)
+			t.Fatalf("crash (%v) at I/O %d of %d, second crash after %d more (0 means none): %v", c.mode, c.at, total, c.again, err)
 		}
 		if w.members[slot].disk.cutAt == c.at {
-			t.Fatalf("no crash came at I/O %d of %d", c.at, total)
+			t.Fatalf("no crash occurred at I/O %d of %d", c.at, total)
 		}
 	}
 	for k := 1; k <= total; k++ {
@@ -163,8 +163,8 @@ func TestACrashBetweenInstallingACheckpointAndResettingTheLogIsSurvived(t *testi
 	}
 }
 
-// The log window advances faster than a checkpoint can be sent. The leader retains the log after
-// the checkpoint, so one checkpoint is enough.
+// The leader discards old log entries faster than it can send a checkpoint. It must retain the
+// entries that follow the checkpoint being sent, so that one checkpoint is enough.
 func TestOneCheckpointIsEnoughForAFollowerBeyondTheWindow(t *testing.T) {
 	shape := small()
 	shape.keepBytes = 1 << 10 // a few round trips of entries

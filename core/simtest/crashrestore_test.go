@@ -125,7 +125,7 @@ func TestEveryCrashPointOfARestore(t *testing.T) {
 			case err == nil && (openErr != nil || cluster != restored || at != rev):
 				t.Fatalf("restored, then a power cut (%v): cluster %x at revision %d, %v", mode, cluster, at, openErr)
 			case err == nil:
-				t.Logf("%d I/Os; after a cut %d were refused, %d begun again", n, refused, again)
+				t.Logf("%d I/Os; after a power cut, %d starts were rejected and %d restores were repeated", n, refused, again)
 				return
 			case openErr != nil:
 				if !errors.Is(openErr, node.ErrPartialRestore) {

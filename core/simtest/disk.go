@@ -40,18 +40,21 @@ var (
 // disk holds the current and scheduled faults of a member's disk.
 type disk struct {
 	changes int // number of mutating operations, over all incarnations
-	// cutAt is the number of the mutating operation before which the power fails, or 0.
+	// If cutAt is not 0, the power fails just before the mutating operation with this number.
 	cutAt int
-	// cutAgain is the number of further operations after which the power fails again, or 0. The
-	// second cut happens even after the faults have ended, because recovery may run then.
+	// If cutAgain is not 0, the power fails a second time, this many operations after the first
+	// cut. The second cut happens even after the fault phase has ended, because the member may be
+	// recovering then.
 	cutAgain  int
 	secondCut bool // cutAt refers to the second cut
 	// fail, if set, is called for each operation until it returns an error, which is injected.
 	fail func(vfs.Op) error
-	// faulted is set if a fault was injected in this incarnation, which allows the member to exit.
+	// faulted is set if a disk fault was injected since the member last started. The member is then
+	// allowed to exit with an error.
 	faulted bool
 	full    bool
-	// damaged is set if a file was corrupted. mirror is a copy of the disk from before that.
+	// damaged is set if a file was corrupted. mirror is a copy of the disk from before the
+	// corruption.
 	damaged bool
 	mirror  *vfs.Mem
 	flipped bitFlip
@@ -106,17 +109,17 @@ func (m *member) crashDisk(mode crashMode) {
 	m.mem = m.mem.Crash(m.w.rng, vfs.CrashMode(mode))
 }
 
-// failNext makes the next operation of the given kind fail if its path contains in.
-func (m *member) failNext(kind vfs.Kind, in string, err error) {
+// failNext injects err into the next operation of the given kind whose path contains substr.
+func (m *member) failNext(kind vfs.Kind, substr string, err error) {
 	m.disk.fail = func(op vfs.Op) error {
-		if op.Kind == kind && strings.Contains(op.Name, in) {
+		if op.Kind == kind && strings.Contains(op.Name, substr) {
 			return err
 		}
 		return nil
 	}
 }
 
-// fillDisk limits the free space to room bytes until freeDisk is called.
+// fillDisk limits the free space to the given number of bytes until freeDisk is called.
 func (m *member) fillDisk(room int64) {
 	const huge = 1 << 50
 	m.mem.SetCapacity(huge)
@@ -134,7 +137,8 @@ func (m *member) freeDisk() {
 }
 
 // corruptFile flips a bit where corruption can be distinguished from a crash: in a checkpoint, or
-// in a log segment other than the last. It reports whether it did. The member must be down.
+// in a log segment other than the last. It reports whether a bit was flipped. The member must be
+// down.
 func (m *member) corruptFile() bool {
 	w := m.w
 	var names []string
@@ -172,8 +176,8 @@ func (m *member) corruptFile() bool {
 	return done
 }
 
-// repairFile undoes a corruption that the member survived at startup, so that at most one exists at
-// a time.
+// repairFile undoes a corruption after the member has started despite it, so that at most one file
+// is corrupt at a time.
 func (m *member) repairFile() {
 	m.disk.damaged, m.disk.mirror = false, nil
 	r := m.disk.flipped

@@ -53,7 +53,7 @@ func visible(v *machine.View) string {
 		switch f := fields.Type().Field(i); {
 		case !f.IsExported(), f.Name == "KV", f.Name == "Leases":
 		case f.Name == "Diverged": // local to the process, not replicated
-		case f.Name == "ConfState": // checked by roster; its encoding varies
+		case f.Name == "ConfState": // compared by checkMembers; its text form varies
 		default:
 			fmt.Fprintf(&b, "%s: %+v\n", f.Name, fields.Field(i).Interface())
 		}
@@ -97,7 +97,7 @@ func (t *oracle) checkOldRevision(w *World, m *member) {
 		live--
 		got := changeOf(r)
 		if want := t.at(string(got.key), rev); want == nil || !want.equal(got) {
-			w.fail("%s shows %v at revision %d, it was %v", m.name, got, rev, want)
+			w.fail("%s shows %v at revision %d, want %v", m.name, got, rev, want)
 			return false
 		}
 		return true
@@ -146,8 +146,9 @@ func (w *World) leaseCheckpointInterval() time.Duration {
 	return time.Duration(w.opts.Seed%2) * 2 * time.Second
 }
 
-// settings returns a member's settings. Each member has a different quota, which no run reaches, so
-// the cluster's quota (the last leader's) differs from a member's initial one.
+// settings returns a member's settings. Each member gets a slightly different quota, which is too
+// large for any run to reach. The cluster uses the leader's quota, so a member that falls back to
+// its own configured quota is detected.
 func (w *World) settings(slot int) machine.Settings {
 	return machine.Settings{Quota: 1<<30 + int64(slot), MinLeaseTTL: 2, MaxLearners: w.shape.learners}
 }

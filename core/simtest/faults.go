@@ -20,7 +20,8 @@ type faultKind struct {
 	do     func(w *World, m *member) bool
 }
 
-// faultKinds is a function rather than a variable because its entries refer to it.
+// faultKinds returns all kinds of fault. It is a function because a variable would form an
+// initialization cycle.
 func faultKinds() []faultKind {
 	return append(operations(), []faultKind{
 		{"crash", 16, func(w *World, m *member) bool {
@@ -77,7 +78,8 @@ func faultKinds() []faultKind {
 			w.after(w.between(500*time.Millisecond, 8*time.Second), w.net.repair)
 			return true
 		}},
-		{"partial partition", 5, func(w *World, m *member) bool { // both can still reach the others
+		// cuts the link between two members only
+		{"partial partition", 5, func(w *World, m *member) bool {
 			o := w.randomHost()
 			if o == m {
 				return false
@@ -120,7 +122,7 @@ func faultKinds() []faultKind {
 			if l == nil || w.now < l.pausedUntil {
 				return false
 			}
-			// After resuming, it acts as leader until it learns of the new term.
+			// After resuming, the old leader acts as leader until it learns of the new term.
 			d := w.between(2*time.Second, 6*time.Second)
 			l.pausedUntil = w.now + d
 			w.cutOff(l.slot)

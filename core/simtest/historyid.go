@@ -6,7 +6,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// committedHistory records the first BeginHistory command in the log. Later ones have no effect.
+// committedHistory records the first BeginHistory command in the log, which sets the cluster's
+// history ID. Later ones have no effect.
 type committedHistory struct {
 	index uint64 // 0 until one is committed
 	body  []byte
@@ -24,8 +25,8 @@ func (h *committedHistory) check(w *World, m *member) {
 	begun := h.index != 0 && v.Index >= h.index
 	switch {
 	case begun != v.History.Known() || begun && !bytes.Equal(machine.EncodeBeginHistory(v.History), h.body):
-		w.fail("%s has history %q at index %d; the log has %x at index %d", m.name, v.History, v.Index, h.body, h.index)
+		w.fail("%s has the history ID %q at index %d, but the log has %x at index %d", m.name, v.History, v.Index, h.body, h.index)
 	case begun != (v.Level >= machine.HistorySince):
-		w.fail("%s has history %q at feature level %d", m.name, v.History, v.Level)
+		w.fail("%s has the history ID %q, which is inconsistent with feature level %d", m.name, v.History, v.Level)
 	}
 }

@@ -48,7 +48,8 @@ func (m *member) queryPeer(_ context.Context, url string) ([]byte, error) {
 	return nil, errNoResponse
 }
 
-// olderClusterInfo returns the response of a member of an older cluster that uses this host's URLs.
+// olderClusterInfo returns the response that a joining member would get if a member of a previous
+// cluster were still running at this host's URLs.
 func (m *member) olderClusterInfo() ([]byte, error) {
 	const token = "older"
 	info := join.Info{Version: 3, ClusterID: 1, Self: membership.MemberID(m.urls, token, 0), Index: 1000, Settled: true}
@@ -71,7 +72,7 @@ func (m *member) handleJoinError(err error) bool {
 		}
 		w.stats.Seen["start after removal refused"]++
 		m.retire()
-	case m.isSelfJoining(): // restarts stand in for the discovery loop
+	case m.isSelfJoining(): // the simulator retries discovery by restarting the host
 		w.stats.Seen["looked for the cluster"]++
 		// The known peers may have moved.
 		if via := w.operator.via(); via != nil && (w.calm || w.chance(0.1)) {

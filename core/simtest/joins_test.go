@@ -18,15 +18,15 @@ func (m *member) loseDisk(after time.Duration) {
 	m.startIn(after)
 	m.w.after(after+3*time.Second, func() {
 		if m.id == id {
-			m.w.fail("%s took its id again after it lost its disk", m.name)
+			m.w.fail("%s reused its member ID after it lost its disk", m.name)
 		}
 		m.retire()
 		m.id = id // so that the operator can remove it
 	})
 }
 
-// restartAll repairs the network, restarts a and b, and makes b campaign. It also restarts loser
-// with an empty disk.
+// restartAll repairs the network, restarts a and b, and makes b campaign. It also restarts the
+// third member with an empty disk.
 func restartAll(w *World, a, b, loser *member) {
 	a.crash(killed)
 	b.crash(killed)
@@ -38,8 +38,8 @@ func restartAll(w *World, a, b, loser *member) {
 }
 
 // yetToReplay kills all members, and one of them loses its disk. That member queries the others
-// after they have loaded checkpoints that predate its name, but before they have replayed their
-// logs.
+// before they have replayed their logs, while they have only loaded checkpoints from before it
+// published its name.
 func yetToReplay(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 2, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax, o.shape.checkpoints = true, 0
@@ -87,8 +87,9 @@ func TestWipedInitialMemberDoesNotBootstrapAgain(t *testing.T) {
 	mustRun(t, initialYetToReplay)
 }
 
-// The member list has four voters. Two of them do not know that a change to three voters is
-// committed, and two of those three have made progress without them.
+// Two lagging voters still list four voters, because they do not know that a change to three voters
+// is committed. Meanwhile, two of the three current voters have committed more entries. The lagging
+// voters must not be able to confirm a join.
 func TestLaggingVotersCannotConfirmJoin(t *testing.T) {
 	mustRun(t, func(o *Options) {
 		o.Seed = 2
@@ -249,7 +250,8 @@ func bootstrappedAndLost(o *Options) {
 	}
 }
 
-// The restarted member has an empty log, but the leader relies on the entries that it acknowledged.
+// The restarted member has an empty log, but the leader relies on the entries that the member
+// acknowledged before it lost its disk.
 func TestWipedUnnamedMemberCannotReuseItsID(t *testing.T) {
 	for name, kind := range map[string]func(*Options){"added": addedAndLost, "added to three": func(o *Options) { o.Seed = 2; addedAndLost(o) }, "founder": bootstrappedAndLost} {
 		if w := mustRun(t, kind); w.stats.Seen["nameless disk lost"] != 1 {

@@ -17,7 +17,7 @@ type leaseRecord struct {
 	// acknowledged grant or renewal plus the TTL.
 	validUntil time.Duration
 	lastTry    time.Duration // time of the last grant or renewal attempt
-	endedAt    time.Duration // time at which a member first deleted it, or 0
+	endedAt    time.Duration // time at which a member first deleted the lease, or 0
 	revoked    bool          // a client requested its revocation
 	// mustLive is set while the lease is renewed continuously through healthy members.
 	mustLive bool
@@ -39,7 +39,8 @@ func (b *leaseChecker) of(id int64) *leaseRecord {
 	return f
 }
 
-// promised records an acknowledged grant or renewal that started at called.
+// promised records an acknowledged grant or renewal. The last argument is the time at which the
+// client sent the request.
 func (b *leaseChecker) promised(w *World, id int64, ttl time.Duration, called time.Duration) {
 	f := b.of(id)
 	f.ttl = ttl
@@ -49,11 +50,11 @@ func (b *leaseChecker) promised(w *World, id int64, ttl time.Duration, called ti
 
 func (b *leaseChecker) checkNotEarly(w *World, id int64, f *leaseRecord) {
 	if f.endedAt != 0 && !f.revoked && f.endedAt < f.validUntil {
-		w.fail("lease %x was gone at %v but promised until %v", id, f.endedAt, f.validUntil)
+		w.fail("lease %x ended at %v, but was guaranteed until %v", id, f.endedAt, f.validUntil)
 	}
 }
 
-// applied records the leases that an apply deleted.
+// applied records the leases that a member deleted while applying entries.
 func (b *leaseChecker) applied(w *World, d node.ApplyDone) {
 	for _, e := range d.Leases {
 		if e.Granted || e.Checkpointed || e.Suspicion {
@@ -70,17 +71,17 @@ func (b *leaseChecker) applied(w *World, d node.ApplyDone) {
 	}
 }
 
-// check fails the run if a lease still exists long after its last renewal. led is the time since
-// which the cluster has had a leader. The limit is twice the TTL, which allows for one leader
+// check fails the run if a lease still exists long after its last renewal. leaderSince is the time
+// since which the cluster has had a leader. The limit is twice the TTL, which allows for one leader
 // change, plus time for elections. (The longest delay in 600 seeds was the TTL plus 4 s.)
-func (b *leaseChecker) check(w *World, led time.Duration) {
+func (b *leaseChecker) check(w *World, leaderSince time.Duration) {
 	for _, id := range slices.Sorted(maps.Keys(b.leases)) {
 		f := b.leases[id]
 		limit := 2*f.ttl + 10*time.Second
 		if w.oracle.spec.Suspects()[id] != 0 {
 			limit += w.shape.keep
 		}
-		if _, lives := w.oracle.spec.Lease(id); lives && w.now > max(led, f.lastTry)+limit {
+		if _, lives := w.oracle.spec.Lease(id); lives && w.now > max(leaderSince, f.lastTry)+limit {
 			w.fail("lease %x with TTL %v, last renewed at %v, has not expired", id, f.ttl, f.lastTry)
 		}
 	}

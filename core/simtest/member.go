@@ -51,18 +51,19 @@ type member struct {
 	dead bool // the power has failed
 
 	installed  uint64 // index of the last checkpoint received from a leader
-	savesSince int    // local checkpoints written since then
+	savesSince int    // checkpoints written locally since that one
 	needsSpare bool   // a corrupt checkpoint has not been replaced yet
 
-	rate        float64       // speed of its monotonic clock
-	boot        time.Duration // world time at which its monotonic clock started
-	skew        int64         // offset of its wall clock
-	answered    uint64        // last term in which the leader received a response from it
-	late        bool          // may still run the last release after the feature level is raised
+	rate     float64       // speed of its monotonic clock
+	boot     time.Duration // world time at which its monotonic clock started
+	skew     int64         // offset of its wall clock
+	answered uint64        // last term in which this member responded to a leader
+	// may start on the previous release after the feature level was raised
+	late        bool
 	slow        time.Duration // extra disk latency
 	lag         time.Duration // extra time to apply entries
 	pausedUntil time.Duration // paused until this time
-	faulty      bool          // see mild.go
+	faulty      bool          // clients avoid this member in mild runs; see mild.go
 
 	incarnation int // incremented by each start and stop, which invalidates pending events
 	n           *node.Member
@@ -75,18 +76,18 @@ type member struct {
 	applies     []*replica.ApplyTask
 	applying    bool
 	waiting     map[uint64]func(outcome)
-	held        []func() // events that arrived while it was paused
+	held        []func() // events that arrived while the member was paused
 	jobs        jobs
 
 	known           addresses
-	solo            bool // see Stepper.Solo
+	solo            bool // sole member, so reads need no quorum; see Stepper.Solo
 	named           bool // its name has been published
 	ticks           int
 	leaving         int             // incarnation that is stopping because of a removal
 	removalNotified int             // incarnation in which a peer reported the removal
 	written         uint64          // highest log index on its disk, checkpoints included
 	seen            listing         // member list at the last check
-	startRev        int64           // highest revision known to any client when it started
+	startRev        int64           // highest revision known to any client when the member started
 	withholdName    bool            // do not publish its name
 	tokens          map[string]bool // tokens of the logins that it has applied
 }
@@ -205,9 +206,9 @@ func (m *member) handleStartError(err error) {
 		m.w.fail("%s cannot start, although one of its two checkpoints is intact: %v", m.name, err)
 		return
 	case m.disk.damaged && (errors.Is(err, checkpoint.ErrCorrupt) || errors.Is(err, wal.ErrCorrupt) || m.savesSince == 0 && (errors.Is(err, node.ErrLogGap) || errors.Is(err, node.ErrNoCheckpoint))):
-		// The member correctly rejected the corrupt file, and the operator restores the mirror. A
-		// log gap is possible if the log was reset after a checkpoint from the leader, because an
-		// older checkpoint cannot replace that one.
+		// The member correctly rejected the corrupt file, so restore the uncorrupted copy of the
+		// disk, as an operator would. A log gap is also a correct error: if the log was reset after
+		// a checkpoint from the leader, an older checkpoint cannot replace the corrupt one.
 		m.w.stats.Seen["damage refused"]++
 		m.mem, m.disk.damaged, m.disk.flipped = m.disk.mirror, false, bitFlip{}
 		if !m.disk.full {
@@ -292,8 +293,8 @@ func (m *member) clockAt(at time.Duration) time.Duration {
 	return time.Second + time.Duration(float64(at-m.boot)*m.rate)
 }
 
-// do runs f if the member is still in the given incarnation. If it is paused, f runs when it
-// resumes.
+// do runs f unless the member has stopped or restarted since the given incarnation. If the member
+// is paused, f runs when the member resumes.
 func (m *member) do(life int, f func()) {
 	if m.incarnation != life || !m.up() || m.w.failure != nil {
 		return
@@ -334,7 +335,7 @@ func (m *member) newJobs(life int) jobs {
 			if m.incarnation != life || !m.up() {
 				return
 			}
-			// A paused process misses its ticks, as a ticker drops them.
+			// A paused process misses its ticks, as it would with a time.Ticker.
 			if m.w.now >= m.pausedUntil {
 				m.step((*node.Stepper).Tick)
 				if m.ticks++; m.ticks%electionTicks == 0 && m.incarnation == life {

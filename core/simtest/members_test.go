@@ -50,7 +50,7 @@ func TestDuplicateForwardedChangeIsIgnored(t *testing.T) {
 }
 
 // A removed member keeps serving briefly. Reads on the remaining member must see the last writes
-// that it acknowledged, even if the remaining member applies slowly.
+// that the removed member acknowledged, even if the remaining member applies slowly.
 func TestLastMemberReadsWritesOfRemovedMember(t *testing.T) {
 	removed, reads := false, 0
 	w := prepare(t, Options{
@@ -142,8 +142,8 @@ func TestChangesThatRaftWouldDropFailOrWait(t *testing.T) {
 	t.Log(outcomes)
 }
 
-// freedURL starts a host on a removed member's URL before the host is added. The only peer that it
-// reaches is lagging, and still lists the removed, unnamed member as added but never started.
+// freedURL starts a new host on a removed member's URL before the host is added. The only peer that
+// the host can reach is lagging, and still lists the removed member as added but never started.
 func freedURL(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape = 3, 2, 15*time.Second, small()
 	o.shape.lax = true // strict checks would reject the removal while so few members have names
@@ -180,16 +180,17 @@ func mustRun(t *testing.T, kind func(*Options)) *World {
 	return w
 }
 
-// If the new host took the ID, it could vote twice and entries would be lost.
+// If the new host took the removed member's ID, that ID could vote twice and entries would be lost.
 func TestAHostOnARemovedMembersURLDoesNotTakeItsID(t *testing.T) {
 	w := mustRun(t, freedURL)
 	if host := w.members[3]; host.id != 7 {
-		t.Fatalf("the host is %x after it was added as 7", host.id)
+		t.Fatalf("the host has ID %x, want 7", host.id)
 	}
 }
 
-// Found by seed 1795380361950358950. The remaining member loses power as soon as it applies the
-// removal of the other, which is gone. No peer can confirm that the removal was committed.
+// In a cluster of two, one member is removed and shut down. The remaining member loses power as
+// soon as it applies the removal, so no peer can confirm that the removal was committed. Found by
+// seed 1795380361950358950.
 func TestLastVoterRemembersRemovalAfterPowerCut(t *testing.T) {
 	for _, stays := range []int{0, 1} { // the leader, or the target of its leadership transfer
 		w := prepare(t, Options{
@@ -245,8 +246,8 @@ func TestRemovalIsNotAnnouncedBeforeCommitIsDurable(t *testing.T) {
 	}
 }
 
-// overtaken delays a member's apply of a learner's addition until it has received a checkpoint in
-// which the learner is a voter.
+// overtaken delays a member's state machine just before it applies the addition of a learner.
+// Meanwhile the member receives a checkpoint in which that learner is already a voter.
 func overtaken(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape = 3, 3, 10*time.Second, small()
 	o.think = 20 * time.Millisecond
@@ -316,8 +317,8 @@ func TestPausedLeaderDoesNotRemoveHealthyMember(t *testing.T) {
 	}
 }
 
-// Found by seed 1795404939319584473. A leader that was paused knows a learner's progress, but not
-// that the learner is gone. Promoting it would leave one live voter of two.
+// A leader that was paused knows a learner's progress, but not that the learner has since stopped.
+// Promoting the learner would leave only one of two voters running. Found by seed 1795404939319584473.
 func TestPausedLeaderDoesNotPromoteDeadLearner(t *testing.T) {
 	var asked *request
 	w := prepare(t, Options{
@@ -389,8 +390,8 @@ func TestMemberAcknowledgesCheckpointItAlreadyHas(t *testing.T) {
 	}
 }
 
-// onceListed calls then as soon as the presence of a matching entry in m's member list equals
-// listed. The response to the change arrives later, if at all.
+// onceListed runs the callback as soon as m's member list contains a matching entry or, if listed
+// is false, no longer contains one. The response to the membership change arrives later, if at all.
 func onceListed(w *World, m *member, is func(membership.Member) bool, listed bool, then func()) {
 	if slices.ContainsFunc(m.n.View().Members, is) != listed {
 		w.after(10*time.Microsecond, func() { onceListed(w, m, is, listed, then) })
@@ -399,8 +400,8 @@ func onceListed(w *World, m *member, is func(membership.Member) bool, listed boo
 	then()
 }
 
-// moving is a three-member scenario. The leader, member 0, is lost as soon as it applies member 1's
-// new URL, before it responds. Member 1 no longer listens on its old URL.
+// moving is a scenario with three members. The leader, member 0, stops as soon as it applies member
+// 1's new URL, before it responds to the request. Member 1 no longer listens on its old URL.
 type moving struct {
 	lags    int  // the follower that has not received the change
 	restart bool // both followers also lose power and restart
@@ -436,8 +437,8 @@ func (c moving) play(o *Options) {
 	}
 }
 
-// mustBeLedWithout requires that, at the given time, *done is set and a member other than lost is
-// the leader. It then restarts lost.
+// mustBeLedWithout checks that, at the given time, *done is set and the leader is not the lost
+// member. It then restarts the lost member.
 func mustBeLedWithout(w *World, lost *member, at time.Duration, done *bool) {
 	w.after(at, func() {
 		if !*done || w.leader() == nil {
@@ -451,17 +452,17 @@ func mustBeLedWithout(w *World, lost *member, at time.Duration, done *bool) {
 // committed, and only one has it in its log. They must still find each other.
 func TestMemberIsReachedAtUncommittedPeerURL(t *testing.T) {
 	for name, c := range map[string]moving{
-		"by the one that has it":               {lags: 1},
-		"by the one that has it, restarted":    {lags: 1, restart: true},
-		"by the one that lags":                 {lags: 2},
-		"by the one that lags, both restarted": {lags: 2, restart: true},
+		"dialed by the up-to-date follower":              {lags: 1},
+		"dialed by the up-to-date follower, restarted":   {lags: 1, restart: true},
+		"dialed by the lagging follower":                 {lags: 2},
+		"dialed by the lagging follower, both restarted": {lags: 2, restart: true},
 	} {
 		t.Run(name, func(t *testing.T) { mustRun(t, c.play) })
 	}
 }
 
-// Found by seed 1795391964691929025. Adding a voter without a host lost the quorum, and a learner's
-// host is lost as well.
+// The cluster has lost its quorum because a voter without a host was added. A learner's host is
+// lost as well. Found by seed 1795391964691929025.
 func TestOperatorRestoresQuorumBeforeRemoving(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 1, Members: 1, Clients: 1, Duration: 6 * time.Second, shape: small(),
@@ -475,7 +476,7 @@ func TestOperatorRestoresQuorumBeforeRemoving(t *testing.T) {
 				w.operator.request(m, membership.Change{Op: membership.AddLearner, Member: learner}, nil)
 				w.after(3*time.Second, func() {
 					if host.id != learner.ID {
-						w.fail("the host is %x after it was added as 5", host.id)
+						w.fail("the host has ID %x, want 5", host.id)
 					}
 					host.retire()
 					voter := membership.Member{ID: 7, PeerURLs: []string{"http://h2:2380"}}
@@ -492,9 +493,9 @@ func TestOperatorRestoresQuorumBeforeRemoving(t *testing.T) {
 	}
 }
 
-// A change takes effect when it is applied, and the surviving members know it only from their logs.
-// Once it is acknowledged, a majority must be certain to apply it, even if the leader is lost
-// immediately, the others lose power, and the removed member is gone.
+// A membership change takes effect when it is applied, and the surviving members have it only in
+// their logs. Once the change is acknowledged, a majority must be certain to apply it, even if the
+// leader is lost immediately, the others lose power, and the removed member has stopped.
 func TestAnAcknowledgedChangeCountsAfterAPowerCutWithoutTheLeader(t *testing.T) {
 	for name, c := range map[string]leaderLost{"promotion": {2, promotesLast}, "removal": {4, removesLast}} {
 		t.Run(name, func(t *testing.T) { mustRun(t, c.play) })
@@ -511,7 +512,7 @@ func removesLast(w *World) membership.Change {
 
 // leaderLost is a scenario in which the leader is lost right after it acknowledges a change.
 type leaderLost struct {
-	members int // with two voters, a learner is added
+	members int // if 2, a learner is added to the two voters
 	change  func(w *World) membership.Change
 }
 

@@ -12,9 +12,9 @@ import (
 
 // In a mild run, at most one member or link is faulty at a time (or two of five members), and
 // sometimes all members are slow to apply. A lease that is renewed through a healthy member must
-// then survive, whatever happens to the leader, and its holder must get a response before it would
-// have to give the lease up. Other runs check only acknowledged renewals, because there a lease
-// lost to a fault cannot be distinguished from a lease lost to a bug.
+// then survive, whatever happens to the leader. Each renewal must also be answered before the
+// lease's TTL runs out. Runs with harsher faults check only that acknowledged renewals are honored,
+// because they cannot distinguish a lease lost to a fault from a lease lost to a bug.
 
 // A leaseHolder is a client that depends on one lease, like the holder of a lock. Like etcd's
 // client, it renews every third of the TTL, with one renewal in flight.
@@ -27,8 +27,8 @@ type leaseHolder struct {
 // renewTimeout is how long a leaseHolder waits for a response. Members use the same timeout.
 const renewTimeout = 7 * time.Second
 
-// isMild reports whether o selects a mild run. One in eight of the large seeds that soaks use is
-// mild. The small seeds that the mutation gate counts never are.
+// isMild reports whether o selects a mild run. Soak tests use large seeds, and one in eight of
+// those is mild. The small seeds that TestMutants uses are mild only on request.
 func isMild(o Options) bool {
 	return o.mild || o.Seed > 1<<32 && o.Seed%8 == 0 && o.script == nil && o.kinds == nil && !o.NoFaults
 }
@@ -53,7 +53,7 @@ func (w *World) healthyMember() *member {
 }
 
 func (k *leaseHolder) grant() {
-	k.lease++ // the previous grant may have succeeded
+	k.lease++ // use a new ID, because the previous attempt may have succeeded
 	f := k.w.leases.of(k.lease)
 	f.ttl, f.lastTry = k.ttl, k.w.now
 	k.send(func(m *member, id uint64) {
@@ -68,9 +68,9 @@ func (k *leaseHolder) renew() {
 	}, k.renew)
 }
 
-// send runs one request and schedules the next renewal if it succeeds. It calls again if the
+// send runs one request and schedules the next renewal if it succeeds. It calls retry if the
 // request fails or times out, or if the member becomes faulty.
-func (k *leaseHolder) send(start func(*member, uint64), again func()) {
+func (k *leaseHolder) send(start func(*member, uint64), retry func()) {
 	w := k.w
 	f := w.leases.of(k.lease)
 	if w.calm {
@@ -86,17 +86,17 @@ func (k *leaseHolder) send(start func(*member, uint64), again func()) {
 		over = true
 		if o.err != nil {
 			if !f.mustLive {
-				again = k.grant // the grant was acknowledged too late
+				retry = k.grant // the lease may have expired before its first renewal
 			}
-			w.after(500*time.Millisecond, again)
+			w.after(500*time.Millisecond, retry)
 			return
 		}
 		f.mustLive = !o.applied // true after a renewal, but not after the grant
 		w.leases.promised(w, k.lease, k.ttl, called)
 		w.after(k.ttl/3, k.renew)
 	}
-	var look func()
-	look = func() {
+	var poll func()
+	poll = func() {
 		if f.mustLive && w.now > max(f.validUntil, w.busy) {
 			w.fail("the holder of lease %x got no response from healthy members for %v", k.lease, k.ttl)
 		}
@@ -104,12 +104,12 @@ func (k *leaseHolder) send(start func(*member, uint64), again func()) {
 		case over:
 		case m.incarnation != life || m.faulty || w.now-called > renewTimeout || w.calm:
 			over = true
-			again()
+			retry()
 		default:
-			w.after(tick, look)
+			w.after(tick, poll)
 		}
 	}
-	w.after(tick, look)
+	w.after(tick, poll)
 	start(m, id)
 }
 
@@ -127,8 +127,8 @@ func (w *World) writeNow(m *member) {
 	m.proposeEncoded(id, machine.Noop, nil)
 }
 
-// mustNotLead fails the run if m still leads in term although a disk write has been stuck long
-// enough for the healthy members to elect another leader.
+// mustNotLead fails the run if m is still the leader of the given term although a disk write has
+// been stuck long enough for the healthy members to elect another leader.
 func (m *member) mustNotLead(term uint64) {
 	if hangs := m.w.now - m.writeStart; m.writing && hangs > 3*electionTicks*tick && m.n.Step.Term() == term && m.n.Step.Role() == raft.StateLeader {
 		m.w.fail("%s is still the leader although a disk write has been stuck for %v", m.name, hangs)
@@ -170,7 +170,8 @@ func mildFaults() []faultKind {
 			m.slow = d // delays the next write by d
 			w.after(200*time.Millisecond, func() { m.slow = 0 })
 			life := m.incarnation
-			w.after(time.Second, func() { // a leader elected later has had no time to step down
+			// exempt a leader elected later, which has had no time to step down
+			w.after(time.Second, func() {
 				m.do(life, func() {
 					term := m.n.Step.Term()
 					w.after(3*time.Second, func() { m.do(life, func() { m.mustNotLead(term) }) })
@@ -190,7 +191,7 @@ func mildFaults() []faultKind {
 			for _, m := range w.members {
 				m.lag = d // delays each member's next apply
 			}
-			w.writeNow(one) // triggers that apply
+			w.writeNow(one) // the write gives the members an entry to apply
 			w.after(100*time.Millisecond, func() {
 				for _, m := range w.members {
 					m.lag = 0

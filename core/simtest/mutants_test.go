@@ -212,14 +212,14 @@ func TestMutants(t *testing.T) {
 					simbug.Switch("")
 					t.Run("without", func(t *testing.T) {
 						if _, err := Run(t, opts); err != nil {
-							t.Errorf("it fails without the bug as well: %v", err)
+							t.Errorf("the seed also fails without the bug: %v", err)
 						}
 					})
 					fmt.Printf("| `%s` | %d | %d | %.150q |\n", bug, opts.Seed, m.seeds, err)
 					return
 				}
 			}
-			t.Errorf("not found within %d seeds", m.seeds)
+			t.Errorf("the bug was not found within %d seeds", m.seeds)
 		})
 	}
 }

@@ -21,7 +21,7 @@ type network struct {
 	spare []*delivery
 
 	at      map[string]*member // listener of each URL
-	changes int                // number of changes to at
+	changes int                // incremented whenever a listener is added or removed
 }
 
 // A delivery is a frame in transit. Deliveries are pooled to reduce allocation.
@@ -31,7 +31,7 @@ type delivery struct {
 	urls     []string // URLs that the sender announces
 	frame    []byte
 	lives    int
-	arrive   func() // the end method, bound once
+	arrive   func() // cached method value of delivery.end
 }
 
 func (n *network) init(w *World) { n.w, n.at = w, map[string]*member{} }
@@ -78,7 +78,8 @@ func (n *network) send(sender, receiver *member, frame []byte) {
 	}
 	if l.loseNext && !node.IsRaft(frame) {
 		l.loseNext = false
-		w.quiet = max(w.quiet, w.now+recovery) // recovery starts at the actual loss
+		// the recovery interval starts when the message is lost
+		w.quiet = max(w.quiet, w.now+recovery)
 		return
 	}
 	copies := 1

@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// The operator changes the cluster's membership through random members, using only their possibly
-// stale views. Its actions are scheduled as faults, so they overlap with all other faults.
+// The operator simulates an administrator who changes the cluster's membership. It sends each
+// request to a random member and relies on that member's possibly stale member list. Its actions
+// are scheduled like faults, so they overlap with all other faults.
 type operator struct {
 	w        *World
 	requests []*request
@@ -163,15 +164,17 @@ func (op *operator) add(via *member, url, name string, learner bool) bool {
 	return true
 }
 
-// mayAddVoter reports whether another voter can be added safely. Without strict checks, only the
-// operator ensures that the previously added voter has started. If two of four voters had not, and
-// the others had an uncommitted change in their logs, neither could ever join.
+// mayAddVoter reports whether another voter can be added safely. Without strict reconfiguration
+// checks, only the operator ensures that the previously added voter has started. If two of four
+// voters had not started, and the other two had an uncommitted change in their logs, the new voters
+// could never join.
 func (op *operator) mayAddVoter() bool {
 	coming := func(p membership.Member) bool { return !p.IsLearner && op.w.memberOf(p.ID) == nil }
 	return !op.w.shape.lax || op.pending == 0 && !slices.ContainsFunc(op.w.oracle.roster.members, coming)
 }
 
-// peersOf returns the initial peers for the host called name, taken from the member list of via.
+// peersOf returns the initial peers for the host with the given name, taken from the given member's
+// member list.
 func (op *operator) peersOf(via *member, name string) map[string][]string {
 	peers := map[string][]string{}
 	for _, p := range via.n.View().Members {
@@ -194,7 +197,7 @@ func (op *operator) refreshPeers(host *member) {
 // maxHosts limits the number of hosts that a run creates.
 const maxHosts = 24
 
-// pickMember returns a random entry of via's member list that satisfies fits.
+// pickMember returns a random matching entry of the given member's member list.
 func (op *operator) pickMember(via *member, fits func(membership.Member) bool) (membership.Member, bool) {
 	all := slices.DeleteFunc(slices.Clone(via.n.View().Members), func(m membership.Member) bool { return !fits(m) })
 	if len(all) == 0 {
@@ -206,7 +209,8 @@ func (op *operator) pickMember(via *member, fits func(membership.Member) bool) (
 func anyMember(membership.Member) bool { return true }
 
 // notJustLost reports whether p's host has not been retired in the last five seconds. The leader
-// may still consider such a member healthy, and promoting it could lose the quorum.
+// may still consider a recently retired member healthy, and promoting that member could lose the
+// quorum.
 func (op *operator) notJustLost(p membership.Member) bool {
 	host := op.w.memberOf(p.ID)
 	return host == nil || !host.retired || op.w.now-host.retiredAt > 5*time.Second
@@ -252,9 +256,9 @@ func (op *operator) promote(via *member) bool {
 	return ok
 }
 
-// remove removes a random member, but rarely if the cluster is below its initial size. While a
-// member's host is lost, it removes no other member, because the leader may not have noticed the
-// loss.
+// remove removes a random member. It usually does nothing if the cluster is below its initial size.
+// While some member's host is lost, it removes only such a member, because the leader may not have
+// noticed the loss.
 func (op *operator) remove(via *member) bool {
 	if len(via.n.View().Members) < op.w.opts.Members && op.w.chance(0.8) {
 		return false
@@ -288,9 +292,9 @@ func (op *operator) replace(via *member) bool {
 	return true
 }
 
-// canLose reports whether host can be retired without losing the quorum: no pending change may
-// depend on it and, if it is a voter, a majority must remain. It is always false without strict
-// checks, because the next change could then lose the quorum.
+// canLose reports whether host can be retired without losing the quorum. No membership change may
+// be pending, and a majority of the voters must remain. It always returns false without strict
+// reconfiguration checks, because the next change could then lose the quorum.
 func (op *operator) canLose(host *member) bool {
 	w := op.w
 	underWay := func(q *request) bool {
@@ -367,10 +371,11 @@ func (op *operator) move(via *member) bool {
 	return true
 }
 
-// requestInvalid requests a change that the leader, or else every member, must reject.
+// requestInvalid requests an invalid change. Either the leader must reject it, or every member must
+// reject it when it is applied.
 func (op *operator) requestInvalid(via *member) bool {
 	w := op.w
-	m, ok := op.pickMember(via, op.notJustLost) // it may be a learner, which can be promoted
+	m, ok := op.pickMember(via, op.notJustLost) // promoting m may succeed, so m must be alive
 	if !ok {
 		return false
 	}
@@ -381,7 +386,8 @@ func (op *operator) requestInvalid(via *member) bool {
 	fresh := membership.Member{ID: via.n.FreshID(m.PeerURLs, via.cfg.Wall()), PeerURLs: m.PeerURLs}
 	changes := []membership.Change{
 		{Op: membership.AddVoter, Member: membership.Member{ID: removed, PeerURLs: []string{w.freshURL()}}},
-		{Op: membership.AddLearner, Member: fresh}, // not a voter, because the URL may become free
+		// a learner, because the add succeeds if the URL becomes free
+		{Op: membership.AddLearner, Member: fresh},
 		{Op: membership.Promote, Member: membership.Member{ID: m.ID}},
 		{Op: membership.Remove, Member: membership.Member{ID: removed}},
 		{Op: membership.UpdatePeer, Member: membership.Member{ID: removed, PeerURLs: []string{w.freshURL()}}},
@@ -404,8 +410,8 @@ func (op *operator) requestTwo(via *member) bool {
 	return kinds[op.w.rng.IntN(len(kinds))](op, other) && first
 }
 
-// requestDuringTransfer requests changes during a leadership transfer. The new leader must accept
-// none before it has applied the first entry of its term.
+// requestDuringTransfer requests changes during a leadership transfer. The new leader must not
+// accept a change before it has applied the first entry of its term.
 func (op *operator) requestDuringTransfer(*member) bool {
 	w := op.w
 	l := w.leader()
@@ -423,8 +429,8 @@ func (op *operator) requestDuringTransfer(*member) bool {
 	return true
 }
 
-// cleanUp runs every second and removes members that have no host, including any that
-// requestInvalid added because its change had become valid. If there is no leader, it starts a host
+// cleanUp runs every second and removes members that have no host. requestInvalid can add such a
+// member if its change becomes valid in the meantime. If there is no leader, cleanUp starts a host
 // for such a member instead, to restore the quorum.
 func (op *operator) cleanUp() {
 	w := op.w
@@ -436,7 +442,7 @@ func (op *operator) cleanUp() {
 	if via == nil {
 		return
 	}
-	for _, p := range w.oracle.roster.members { // a removal needs a leader
+	for _, p := range w.oracle.roster.members { // without a leader, start the missing host instead
 		if w.leader() == nil && w.memberOf(p.ID) == nil && w.net.at[p.PeerURLs[0]] == nil {
 			op.names[p.ID] = w.hostName()
 			w.newHost(p.PeerURLs[0], op.names[p.ID], op.peersOf(via, op.names[p.ID])).start()

@@ -33,20 +33,20 @@ type oracle struct {
 	keys      map[string][]change
 	written   map[string]int64 // revision of each written value, to detect duplicates
 
-	scratch []change // scratch space for notified
+	scratch []change // scratch space for oracle.notified
 	got     []change // scratch space for compareState
 	body    []byte   // scratch space for checkResult
 
-	wires [][]seenWire // by revision
+	wires [][]seenWire // cache of decoded watch events, by revision
 
 	spec     *spec.State
 	users    *auth.State
-	tokens   map[string]bool // whether the login of each token was valid
+	tokens   map[string]bool // for each token, whether its login was valid
 	roster   roster
 	history  committedHistory
 	entries  []entry                        // by index
 	requests map[commandID]submittedRequest // requests that clients submitted
-	answers  map[commandID]answer           // the specification's answers to them
+	answers  map[commandID]answer           // the specification's response to each request
 }
 
 // An answer is a response or an error.
@@ -123,12 +123,12 @@ func (t *oracle) notified(w *World, m *member, rev int64, events []mvcc.Event) {
 			continue
 		}
 		if !equalChanges(t.events[rev], cs) {
-			w.fail("%s has %v at revision %d, another member had %v", m.name, cs, rev, t.events[rev])
+			w.fail("%s has %v at revision %d, but another member had %v", m.name, cs, rev, t.events[rev])
 			return
 		}
 	}
 	if last := int64(len(t.events)) - 1; m.n.View().Index == t.lastIndex && last > rev {
-		w.fail("%s is at revision %d, but index %d had led to %d", m.name, rev, t.lastIndex, last)
+		w.fail("%s is at revision %d after index %d, but another member reached revision %d", m.name, rev, t.lastIndex, last)
 	}
 }
 
@@ -139,7 +139,7 @@ func (t *oracle) recordRevision(w *World, m *member, cs []change) {
 		prev := t.at(key, c.rev-1)
 		switch {
 		case (prev == nil) != (c.prev == nil), prev != nil && !bytes.Equal(prev.value, c.prev):
-			w.fail("%s: revision %d says that %s was %q before, it was %v", m.name, c.rev, key, c.prev, prev)
+			w.fail("%s: the event at revision %d gives %s the previous value %q, want %v", m.name, c.rev, key, c.prev, prev)
 		case c.deleted && prev == nil && !slices.ContainsFunc(cs[:i], func(o change) bool { return string(o.key) == key }):
 			w.fail("%s: revision %d deletes %s, which does not exist", m.name, c.rev, key)
 		}
@@ -302,8 +302,8 @@ func (t *oracle) expire(body []byte, term uint64) {
 	}
 }
 
-// applied compares a member's hash with that of other members at the same index. If the
-// specification is at that index, it compares the member with it too.
+// applied compares a member's hash with the hashes of other members at the same index. If the
+// specification is at that index, it also compares the member with the specification.
 func (t *oracle) applied(w *World, m *member) {
 	v := m.n.View()
 	at := t.entry(v.Index)
@@ -366,7 +366,7 @@ func (t *oracle) checkResult(w *World, m *member, res *machine.Result) {
 	}
 	delete(t.answers, id)
 	if !sameError(res.Err, want.err) {
-		w.fail("%s answers a command with (%x, %v), the specification with (%v, %v)", m.name, res.Body, res.Err, want.resp, want.err)
+		w.fail("%s responded to a command with (%x, %v), but the specification returns (%v, %v)", m.name, res.Body, res.Err, want.resp, want.err)
 		return
 	}
 	if want.resp == nil || want.err != nil {
@@ -383,7 +383,7 @@ func (t *oracle) checkResult(w *World, m *member, res *machine.Result) {
 		return
 	}
 	if !proto.Equal(got, want.resp) {
-		w.fail("%s answers %v, the specification %v", m.name, got, want.resp)
+		w.fail("%s responded with %v, but the specification returns %v", m.name, got, want.resp)
 	}
 }
 
@@ -434,7 +434,7 @@ func (t *oracle) read(w *World, m *member, view *machine.View, minRev int64, key
 		got, ok := view.KV.Get([]byte(key))
 		want := t.at(key, rev)
 		if ok != (want != nil) || ok && !want.equal(changeOf(got)) {
-			w.fail("%s: a read at revision %d shows %q=%q, it was %v", m.name, rev, key, got, want)
+			w.fail("%s: a read at revision %d shows %q=%q, want %v", m.name, rev, key, got, want)
 			return
 		}
 	}
@@ -488,7 +488,8 @@ func changeOfKV(kv *mvccpb.KeyValue, deleted bool) change {
 	}
 }
 
-// A tap passes a member's watch events to the oracle before the hub receives them.
+// A tap intercepts a member's watch events and passes them to the oracle before the watch hub
+// receives them.
 type tap struct{ m *member }
 
 func (t *tap) Notify(rev int64, events []mvcc.Event) {

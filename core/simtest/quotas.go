@@ -12,20 +12,21 @@ import (
 	"github.com/musterhq/muster/core/spec"
 )
 
-// In runs with quotas, clients set and remove small quotas and write against them. The quotas also
-// cover the keys of transactions, leases and locks, which the other operations write.
+// In runs with quotas, clients set and remove small prefix quotas and write keys under those
+// prefixes. Some quotas also cover the keys that the clients' transactions, leases and locks write.
 
 // quotaPrefixes are the prefixes that get quotas. "q" overlaps the two that follow it.
 var quotaPrefixes = [...]string{"q", "q/a/", "q/b/", "t", "lease/", "lock/", "/muster/v1/"}
 
-// quotaKeys are written by quotaOp. Some of them may use a quota's margin.
+// quotaKeys are the keys that quotaOp writes. Some of them are privileged and may exceed a quota's
+// limit by its margin.
 var quotaKeys = [...]string{
 	"q/a/1", "q/a/2", "q/a/3", "q/a/ready/1", "q/a/held/work/1", "q/b/1", "q/b/2", "q/c",
 	"/muster/v1/inst/a", "/muster/v1/inst/b", "/muster/v1/health/a", "/muster/v1/ovr/b",
 	"_muster/waiting/v1/2/q/a/1/m", "_muster/waiting/v1/2//muster/v1/x/m",
 }
 
-// quotaOp changes a quota, or writes keys that may have one.
+// quotaOp changes a quota, or writes keys that a quota may cover.
 func (c *client) quotaOp(m *member, value string) {
 	rng := c.w.rng
 	key := func() []byte { return []byte(quotaKeys[rng.IntN(len(quotaKeys))]) }
@@ -83,7 +84,8 @@ func (t *oracle) changeQuota(kind machine.Kind, body []byte) answer {
 	return answer{err: t.spec.SetQuota(q.Prefix, limit)}
 }
 
-// compareQuotas checks the limits and use on a member that is at the specification's index.
+// compareQuotas compares a member's quota limits and usage with the specification. Both must be at
+// the same index.
 func (t *oracle) compareQuotas(w *World, m *member) {
 	got := m.n.View().Quotas
 	same := len(got) == len(t.spec.Quotas())
@@ -93,6 +95,6 @@ func (t *oracle) compareQuotas(w *World, m *member) {
 			t.spec.Use(q.Prefix) == spec.Amount{q.Used.Bytes, q.Used.Keys}
 	}
 	if !same {
-		w.fail("%s has the quotas %v after index %d, the specification %v", m.name, got, m.n.View().Index, t.spec.Quotas())
+		w.fail("%s has the quotas %v after index %d, but the specification has %v", m.name, got, m.n.View().Index, t.spec.Quotas())
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // fullStore is a script that fills a small quota and then the reserve. The specification has no
 // quota, so it receives only the writes that must succeed. A member that accepts any other write
-// diverges from it.
+// diverges from the specification.
 type fullStore struct {
 	*World
 	mode   crashMode
@@ -24,8 +24,8 @@ type fullStore struct {
 
 const (
 	smallQuota = 16 << 10
-	// Twelve values of this size fit in the part of the reserve for health, and sixteen in all of
-	// it.
+	// Twelve values of this size fit in the part of the reserve that health reports may use.
+	// Sixteen fit in the whole reserve.
 	largeValue  = 62 << 10
 	healthKey   = "/muster/v1/health/default/web/a"
 	overrideKey = "/muster/v1/ovr/default/web/a"
@@ -98,7 +98,8 @@ func (s *fullStore) play(w *World) {
 	s.converge(machine.AutoCompactionLevel - 1)
 	s.put("fill", smallQuota-1<<10, nil)
 	s.put("more", 4<<10, machine.ErrNoSpace)
-	s.put(healthKey, 8, machine.ErrNoSpace) // a replay after the upgrade must reject it too
+	// replaying the log after the upgrade must reject this put too
+	s.put(healthKey, 8, machine.ErrNoSpace)
 	for _, m := range w.members {
 		m.runAs(machine.Latest)
 	}
@@ -109,12 +110,12 @@ func (s *fullStore) play(w *World) {
 	for i := range 12 {
 		s.put(healthKey, largeValue, nil)
 		switch i {
-		case 1: // from the log
+		case 1: // recover from the log
 			s.restart(w.members...)
-		case 4: // from a checkpoint
+		case 4: // recover from a local checkpoint
 			checkpointAll(w)
 			s.restart(w.members...)
-		case 6: // from the leader's checkpoint
+		case 6: // recover from the leader's checkpoint
 			if l := w.leader(); l != nil {
 				w.cutOff((l.slot + 1) % len(w.members))
 			}
@@ -140,7 +141,7 @@ func (s *fullStore) play(w *World) {
 	s.converge(machine.Latest)
 	for _, m := range w.members {
 		if m.up() && m.n.View().Settings.AutoCompaction != 1 {
-			w.fail("%s has lost the cluster's retention", m.name)
+			w.fail("%s has lost the cluster's auto-compaction setting", m.name)
 		}
 	}
 }

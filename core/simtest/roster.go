@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// A roster is the membership according to the committed history. It implements etcd's rules
-// independently, and every member's list is checked against it.
+// A roster is the membership according to the committed log. It implements etcd's membership rules
+// independently of core/membership, and every member's member list is checked against it.
 type roster struct {
 	members     []membership.Member // sorted by ID; copied on write
 	removed     []uint64            // sorted; copied on write
@@ -191,7 +191,7 @@ func (t *oracle) checkMembers(w *World, m *member) {
 	m.seen = seen
 	want := t.roster.at(v.Index)
 	if !slices.EqualFunc(v.Members, want.members, sameMember) || !slices.Equal(v.RemovedMembers, want.removed) {
-		w.fail("%s has members %+v and %x removed after index %d, but the history has %+v and %x",
+		w.fail("%s has the members %+v and removed IDs %x after index %d, but the committed log gives %+v and %x",
 			m.name, v.Members, v.RemovedMembers, v.Index, want.members, want.removed)
 		return
 	}
@@ -204,7 +204,7 @@ func (t *oracle) checkMembers(w *World, m *member) {
 		}
 	}
 	if cs := v.ConfState; !slices.Equal(cs.GetVoters(), voters) || !slices.Equal(cs.GetLearners(), learners) || len(cs.GetVotersOutgoing()) > 0 {
-		w.fail("%s has raft's voters at %x and learners %x after index %d, but the history has %x and %x",
+		w.fail("%s has the raft voters %x and learners %x after index %d, but the committed log gives %x and %x",
 			m.name, cs.GetVoters(), cs.GetLearners(), v.Index, voters, learners)
 	}
 }
@@ -233,7 +233,7 @@ func (m *member) checkRole() {
 	}
 	for _, p := range members {
 		if p.ID == m.id && p.IsLearner {
-			m.w.fail("%s is a learner and %v", m.name, m.n.Step.Role())
+			m.w.fail("%s is a learner but has the raft role %v", m.name, m.n.Step.Role())
 		}
 	}
 }
@@ -257,9 +257,9 @@ func (r *roster) checkResponse(w *World, q *request) {
 	switch {
 	case !q.known:
 	case q.applied && !committed:
-		w.fail("%s answers the change %+v, which was never committed, with %v", q.via, q.change, q.err)
+		w.fail("%s reported the uncommitted change %+v as applied, with the result %v", q.via, q.change, q.err)
 	case q.applied && (verdict == nil) != (q.err == nil), q.applied && verdict != nil && !errors.Is(q.err, verdict):
-		w.fail("%s answers the change %+v with %v, but the history has %v", q.via, q.change, q.err, verdict)
+		w.fail("%s responded to the change %+v with %v, but its committed result is %v", q.via, q.change, q.err, verdict)
 	case !q.applied && q.err == nil:
 		w.fail("%s acknowledged the change %+v before it was applied", q.via, q.change)
 	case !q.applied && q.refused() && committed:

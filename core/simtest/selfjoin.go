@@ -31,7 +31,8 @@ func (op *operator) startSelfJoiner(via *member) bool {
 	return true
 }
 
-// wipeAndRejoin restarts a host with an empty disk and --join, if the quorum does not depend on it.
+// wipeAndRejoin restarts a host with an empty disk and --join, unless the quorum depends on that
+// host.
 func (op *operator) wipeAndRejoin(via *member) bool {
 	w := op.w
 	m, ok := op.pickMember(via, anyMember)
@@ -47,7 +48,8 @@ func (op *operator) wipeAndRejoin(via *member) bool {
 	return true
 }
 
-// joinURLs returns the value of --join for a host at url, taken from the member list of via.
+// joinURLs returns the value of --join for a host at url, taken from the given member's member
+// list.
 func (op *operator) joinURLs(via *member, url string) []string {
 	urls := []string{url}
 	for _, p := range via.n.View().Members {
@@ -112,7 +114,7 @@ func (w *World) admit(via, host *member, life, steps int) {
 					w.after(w.between(0, time.Second), func() {
 						w.operator.request(via, c, func(q *request) {
 							if errors.Is(q.err, membership.ErrIDRemoved) && c.Op == membership.AddLearner && host.isSelfJoining() {
-								host.cfg.Visitor += "+" // the process exits and is restarted
+								host.cfg.Visitor += "+" // a restarted process gets a new visitor ID
 							}
 							if !q.refused() {
 								w.admit(via, host, life, steps-1)

@@ -26,7 +26,7 @@ import (
 // duration of the slowest seed.
 const seedLimit = 5 * time.Minute
 
-// workerMemory is the heap size at which a worker collects garbage. It is enough for a few seeds,
+// workerMemory is the heap size at which a worker collects garbage. A few seeds allocate this much,
 // and almost all of it is garbage by then.
 const workerMemory = 256 << 20
 
@@ -77,7 +77,8 @@ func newSoak(first uint64, log io.Writer) *soak {
 		exe, err := os.Executable()
 		cmd := exec.Command(exe, "-test.run=^TestSoakWorker$", "-test.timeout=0", "-worker", fmt.Sprint("-users=", *usersFlag), fmt.Sprint("-quotas=", *quotasFlag))
 		cmd.Err = cmp.Or(cmd.Err, err)
-		// One processor each keeps the workers' garbage collectors from competing.
+		// Limit each worker to one processor, so that the workers' garbage collectors do not
+		// compete.
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		return cmd
 	}}

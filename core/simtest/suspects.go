@@ -11,8 +11,9 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// Keys below lease/ are the simulator's registrations. If the leases of two clients expire
-// together, they are kept as suspect for a while. Leases with keys below lock/ must never be kept.
+// Keys under "lease/" represent service registrations in the simulator. If the leases of two
+// clients expire together, those leases are kept as suspect for a while. Leases with keys under
+// "lock/" must never be kept.
 
 const suspectMark = "lease/suspect/"
 
@@ -43,7 +44,7 @@ func (t *oracle) suspect(w *World, body []byte, term uint64) {
 		}
 		for _, key := range t.spec.LeaseKeys(id) {
 			if bytes.HasPrefix(key, []byte("lock/")) {
-				w.fail("lease %x is kept although %s is attached to it", id, key)
+				w.fail("lease %x is kept as suspect although the lock key %s is attached to it", id, key)
 			}
 		}
 	}

@@ -13,11 +13,13 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// In one run in four, the members start on the last release, which supports a lower feature level,
-// and are upgraded one at a time during the other faults. Some are rolled back for a while, and
-// some joining hosts run the last release. Such members, and initial members that have never
-// served, may start after the level was raised. They must then be rejected, and are upgraded. No
-// other member may ever encounter an unknown command or format.
+// One run in four is a rolling upgrade. The members start on the previous release, which supports a
+// lower feature level, and are upgraded one at a time during the other faults. Some are rolled back
+// for a while, and some joining hosts run the previous release.
+//
+// Rolled-back members, such joining hosts, and initial members that have never served may start
+// after the level was raised. The cluster must then reject them, and the simulator upgrades them.
+// No other member may ever encounter an unknown command or format.
 
 // upgrade holds the state of a rolling upgrade. It uses its own random generator.
 type upgrade struct {
@@ -83,8 +85,9 @@ func (m *member) runAs(speaks machine.Level) {
 
 func (m *member) speaks() machine.Level { return cmp.Or(m.cfg.Machine.Speaks, machine.Latest) }
 
-// noteLevelRaises scans new entries for proposals to raise the feature level. Such a proposal may
-// leave behind members that have neither published a name nor responded to the leader.
+// noteLevelRaises scans new entries for proposals to raise the feature level. The leader does not
+// wait for members that have neither published a name nor responded to it, so those members are
+// marked as possibly too old for the new level.
 func (w *World) noteLevelRaises(tasks []*replica.AppendTask) {
 	if w.upgrade.rng == nil {
 		return

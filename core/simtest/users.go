@@ -107,10 +107,12 @@ func (m *member) commandOf(id uint64, kind machine.Kind, body []byte) *machine.C
 	return c
 }
 
-// authorized applies changes to users and roles, and checks the permissions of other requests. The
-// oracle's auth state comes only from the log, never from a checkpoint. The machine's own tests
-// cover which keys a request touches. done reports that the request must not be passed to the
+// authorized applies changes to users and roles, and checks the permissions of other requests. If
+// the second result is true, the answer is final and the request must not be passed to the
 // specification.
+//
+// The oracle's auth state comes only from the log, never from a checkpoint. The check covers only
+// the keys of puts; core/machine's tests cover the other requests.
 func (t *oracle) authorized(by machine.Command, req proto.Message) (_ answer, done bool) {
 	if r, ok := req.(*pb.InternalRaftRequest); ok {
 		next, err := t.users.Apply(r)

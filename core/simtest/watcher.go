@@ -29,8 +29,8 @@ type watcher struct {
 	keys        [2][]byte // current key range
 	prevKV      bool
 	got         []change // scratch space for events
-	wanted      []change // scratch space for committed
-	again       func()   // the poll method, bound once
+	wanted      []change // scratch space for watcher.committed
+	again       func()   // cached method value of watcher.poll
 }
 
 func newWatcher(w *World, i int) *watcher {
@@ -56,7 +56,7 @@ func (x *watcher) poll() {
 	}
 	w.after(wait, x.again)
 	// A member that is unaware of its removal has no leader, so its clients eventually move to
-	// another.
+	// another member.
 	if orphan := w.calm && x.at != nil && w.oracle.roster.lookup(x.at.id) == nil; x.stream != nil && (x.at.incarnation != x.incarnation || w.chance(0.005) || orphan) {
 		x.cancel()
 	}
@@ -104,7 +104,7 @@ func (x *watcher) cancel() {
 			return
 		}
 		if canceled && !r.Canceled {
-			x.w.fail("%s: %+v came after it was cancelled", x.name, r)
+			x.w.fail("%s: received %+v after the watch was cancelled", x.name, r)
 		}
 		canceled = canceled || r.Canceled
 	}
@@ -124,7 +124,7 @@ func (x *watcher) checkSilent() {
 		return
 	}
 	if r, ok, _ := x.past.Poll(context.Background()); ok {
-		x.w.fail("%s: %+v came after it was cancelled", x.name, r)
+		x.w.fail("%s: received %+v after the watch was cancelled", x.name, r)
 	}
 }
 
@@ -134,7 +134,7 @@ func (x *watcher) handleResponse(r watch.Response) {
 	switch {
 	case r.Canceled && r.CompactRev > 0:
 		if r.CompactRev <= x.next || r.CompactRev > w.oracle.compact {
-			w.fail("%s on %s: cancelled as compacted at %d though it asked from %d and the cluster is compacted at %d",
+			w.fail("%s on %s: cancelled for a compaction at %d, but the watch started at %d and the cluster is compacted at %d",
 				x.name, x.at.name, r.CompactRev, x.next, w.oracle.compact)
 		}
 		x.next = r.CompactRev
@@ -147,9 +147,9 @@ func (x *watcher) handleResponse(r watch.Response) {
 		// stream can resume after it.
 		newest := int64(max(2, len(w.oracle.events))) - 1
 		if rev := x.firstMissing(r.Rev + 1); rev != 0 {
-			w.fail("%s on %s: progress says %d, but revision %d was not delivered", x.name, x.at.name, r.Rev, rev)
+			w.fail("%s on %s: progress notification at revision %d, but revision %d was not delivered", x.name, x.at.name, r.Rev, rev)
 		} else if r.Rev < x.next-1 || r.Rev > newest {
-			w.fail("%s on %s: progress says %d, but it had everything before %d, and the newest is %d", x.name, x.at.name, r.Rev, x.next, newest)
+			w.fail("%s on %s: progress notification at revision %d, but the watcher has all revisions before %d and the newest is %d", x.name, x.at.name, r.Rev, x.next, newest)
 		}
 		x.next = r.Rev + 1
 	case len(r.Events) > 0:
@@ -174,7 +174,7 @@ func (x *watcher) events(evs []*watch.Encoded) {
 		}
 		x.got = got
 		if rev < x.next {
-			w.fail("%s on %s: revision %d again, it had everything before %d", x.name, x.at.name, rev, x.next)
+			w.fail("%s on %s: received revision %d again after all revisions before %d", x.name, x.at.name, rev, x.next)
 			return
 		}
 		if missed := x.firstMissing(rev); missed != 0 {
@@ -183,7 +183,7 @@ func (x *watcher) events(evs []*watch.Encoded) {
 		}
 		committed := x.committed(rev)
 		if !equalChanges(committed, got) {
-			w.fail("%s on %s: revision %d brought %v, which is not what was committed", x.name, x.at.name, rev, got)
+			w.fail("%s on %s: the events of revision %d are %v, which differ from the committed ones", x.name, x.at.name, rev, got)
 			return
 		}
 		if x.prevKV && !x.checkPrev(got, committed) {
@@ -244,7 +244,7 @@ func (x *watcher) checkPrev(got, committed []change) bool {
 	for i, c := range got {
 		want := committed[i].prev
 		if string(c.prev) != string(want) && (c.prev != nil || c.rev > x.w.oracle.compact) {
-			x.w.fail("%s on %s: revision %d says that %s was %q before, it was %q", x.name, x.at.name, c.rev, c.key, c.prev, want)
+			x.w.fail("%s on %s: the event at revision %d gives %s the previous value %q, want %q", x.name, x.at.name, c.rev, c.key, c.prev, want)
 			return false
 		}
 	}
@@ -257,7 +257,8 @@ type seenWire struct {
 	decoded change
 }
 
-// decode is decodeChange with a cache. All watchers receive the same encoding of an event.
+// decode is like decodeChange, but caches its results, because all watchers receive the same
+// encoding of an event.
 func (t *oracle) decode(rev int64, wire []byte) (change, error) {
 	if rev < 0 || rev >= int64(len(t.events)) {
 		return decodeChange(wire)

@@ -34,18 +34,18 @@ type Options struct {
 
 	// script replaces the random faults.
 	script func(*World)
-	think  time.Duration // see shape
+	think  time.Duration // if not 0, overrides shape.think
 	shape  *shape
 	// leasesOnly makes clients mostly grant and renew leases.
 	leasesOnly bool
-	// older makes a member of an older cluster respond at the peer URL of each initial member that
-	// has not started yet.
+	// If older is set, a member of a previous cluster responds at the peer URL of each initial
+	// member that has not started yet.
 	older bool
 	// upgrading forces a rolling upgrade from the last release, regardless of the seed.
 	upgrading bool
 	// users enables authentication and keeps changing permissions.
 	users bool
-	// quotas makes clients set prefix quotas and write against them.
+	// quotas makes clients set prefix quotas and write keys under those prefixes.
 	quotas bool
 	// kinds, if not nil, restricts the kinds of fault.
 	kinds []string
@@ -54,7 +54,7 @@ type Options struct {
 }
 
 // shape is the part of the configuration that varies by seed, so that runs differ in load, clock
-// drift, and how often they cut segments and send checkpoints.
+// drift, and how often they start new log segments and send checkpoints.
 type shape struct {
 	think        time.Duration // longest pause between a client's operations
 	segmentBytes int64
@@ -73,7 +73,7 @@ type shape struct {
 
 func (w *World) drawShape() shape {
 	return shape{
-		// See "Client load" in DESIGN.md for these think times.
+		// "Client load" in DESIGN.md explains the choice of these pauses between operations.
 		think:        []time.Duration{200, 400, 400, 800, 800, 800, 800, 800, 800, 800, 800, 800}[w.rng.IntN(12)] * time.Millisecond,
 		segmentBytes: []int64{4 << 10, 16 << 10, 64 << 10}[w.rng.IntN(3)],
 		keepBytes:    []int{1, 1 << 10, 8 << 10}[w.rng.IntN(3)],
@@ -143,7 +143,7 @@ type World struct {
 	saved    savedStates
 	frames   frames
 	kinds    []faultKind // faults that drawFault chooses from
-	changes  []faultKind // membership changes only
+	changes  []faultKind // the subset of faults that are membership changes
 	clients  []*client
 	watches  []*watcher
 	faults   int           // number of faults drawn
@@ -264,22 +264,22 @@ func (w *World) play() {
 	}
 	w.operator.cleanUp()
 	// The deadline allows for elections, checkpoint transfers and the expiry of the last leases.
-	deadline, led := w.now+calmTime+w.shape.keep, w.now
+	deadline, leaderSince := w.now+calmTime+w.shape.keep, w.now
 	for w.failure == nil && w.now < deadline && !w.settled() {
 		w.until(w.now + time.Second)
 		if w.leader() == nil {
-			led = w.now
+			leaderSince = w.now
 		}
-		w.leases.check(w, led)
+		w.leases.check(w, leaderSince)
 	}
 	w.operator.checkResponses()
 	if w.failure == nil && !w.settled() {
-		w.fail("not settled %v after the faults ended: %s", calmTime+w.shape.keep, w.unsettled())
+		w.fail("the cluster has not recovered %v after the faults ended: %s", calmTime+w.shape.keep, w.unsettled())
 	}
 }
 
 const (
-	calmTime = 48 * time.Second // extended by shape.keep
+	calmTime = 48 * time.Second // time allowed for recovery, plus shape.keep
 	maxSteps = 250_000          // ten times the steps of the busiest run
 )
 
@@ -300,8 +300,8 @@ func (w *World) until(end time.Duration) {
 	w.now = max(w.now, end)
 }
 
-// after schedules do to run after d. Events with equal times run in the order in which they were
-// scheduled.
+// after schedules a function to run after the delay d. Events with equal times run in the order in
+// which they were scheduled.
 func (w *World) after(d time.Duration, do func()) { w.queue.add(w.now+d, do) }
 
 // note adds an event to the trace hash, which is used to compare runs.

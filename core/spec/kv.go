@@ -31,7 +31,8 @@ func (c *change) commit() {
 	c.s.lowerBases()
 }
 
-// contains reports whether key is in the range with etcd's key and range_end from and end.
+// contains reports whether key is in a range. The arguments from and end are etcd's key and
+// range_end.
 func contains(from, end, key []byte) bool {
 	switch {
 	case len(end) == 0:

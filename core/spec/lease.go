@@ -47,9 +47,9 @@ func (s *State) Expire(ids ...int64) {
 	c.commit()
 }
 
-// Suspect marks expired leases as suspect until the given Unix time, or clears the mark if until is 0.
-// A lease is marked only if it has keys and each has one of the prefixes in below. Each suspect
-// lease gets a marker key. Puts treat a suspect lease as not found.
+// Suspect marks expired leases as suspect until the given Unix time, or clears the suspicion if
+// until is 0. A lease is marked only if it has keys and each key has one of the given prefixes.
+// Each suspect lease gets a marker key. Puts treat a suspect lease as not found.
 func (s *State) Suspect(until int64, below []string, mark func(id int64) (key, value []byte), ids ...int64) {
 	c := change{s: s}
 	for _, id := range ids {

@@ -23,8 +23,8 @@ type Amount [2]int64
 // Quota limits the live keys under a prefix.
 type Quota struct {
 	Limit Amount
-	// Base is where the margin for exempt writes starts: the limit, or the lowest usage since the
-	// quota was set if that is higher.
+	// Base is the usage from which the margin, the extra space for privileged writes, is measured.
+	// It is the larger of the limit and the lowest usage since the quota was set.
 	Base Amount
 }
 
@@ -58,8 +58,8 @@ func (s *State) Quotas() map[string]Quota { return s.quotas }
 // waiterMark matches _muster/waiting/v1/REVISION/KEY/NAME.
 var waiterMark = regexp.MustCompile(`(?s)^_muster/waiting/v1/([+-]?[0-9]+)/(.+)/([^/]*)$`)
 
-// countsAgainst reports whether key counts against the quota of prefix. A waiter's marker counts
-// like the key that it names.
+// countsAgainst reports whether key counts against the quota of prefix. The marker key of a waiting
+// client counts against the quota of the key that the client waits on.
 func countsAgainst(key, prefix string) bool {
 	if m := waiterMark.FindStringSubmatch(key); m != nil && len(m[1]) <= 19 && len(m[2]) <= 4096 && len(m[3]) < 1024 {
 		if _, err := strconv.ParseInt(m[1], 10, 64); err == nil {
@@ -125,8 +125,8 @@ var (
 	queueItem     = regexp.MustCompile(`/(ready|held|dead)/`)
 )
 
-// marginQuarters returns how many quarters of a quota's margin a write may use. This is the minimum
-// over the keys that it adds or enlarges.
+// marginQuarters returns how many quarters of a quota's margin a write may use. Each key that the
+// write adds or enlarges has an allowance, and the smallest allowance applies.
 func (s *State) marginQuarters(after *State, prefix string) int64 {
 	deleted := 0
 	for key := range s.keys {
@@ -158,7 +158,7 @@ func (s *State) marginQuarters(after *State, prefix string) int64 {
 			quarters = 4
 		case queueItem.MatchString(key):
 			if old == nil {
-				deleted-- // an item is moved, never added
+				deleted-- // a new queue item must replace a deleted one
 			}
 			if quarters = 3; strings.Contains(key, "/held/work/") {
 				quarters = 4

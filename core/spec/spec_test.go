@@ -112,7 +112,7 @@ func TestCloneIsIndependentAndEqualMeansEqual(t *testing.T) {
 	put(t, a, "k", "1")
 	b := a.Clone()
 	if !a.Equal(b) || a.Hash() != b.Hash() {
-		t.Fatal("a clone differs")
+		t.Fatal("the clone differs from the original")
 	}
 	put(t, b, "x", "1")
 	put(t, a, "y", "1")

@@ -19,7 +19,7 @@ type State struct {
 	MaxTxnOps   int
 	MinLeaseTTL int64
 
-	rev        int64 // of the last change; an empty store is at 1
+	rev        int64 // revision of the last change; 1 in an empty store
 	compactRev int64 // -1: never compacted
 	keys       map[string]*mvccpb.KeyValue
 	past       []*mvccpb.Event  // all changes, oldest first
@@ -48,7 +48,7 @@ func (s *State) Clone() *State {
 	c.keys = maps.Clone(s.keys)
 	c.leases, c.suspects = maps.Clone(s.leases), maps.Clone(s.suspects)
 	c.quotas = maps.Clone(s.quotas)
-	c.past = slices.Clip(s.past) // events never change, and appending copies
+	c.past = slices.Clip(s.past) // events are immutable, and Clip makes the next append copy
 	return &c
 }
 

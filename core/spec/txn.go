@@ -56,8 +56,8 @@ func (s *State) plan(r *pb.TxnRequest) *plan {
 	return p
 }
 
-// holds evaluates a comparison for every key of its range. An empty range compares as a key of
-// zeros, except that comparing its value always fails.
+// holds evaluates a comparison for every key of its range. A range without keys is treated as one
+// key with version, revisions and lease 0, and any comparison of its value fails.
 func (s *State) holds(c *pb.Compare) bool {
 	kvs := inRange(s.keys, c.Key, c.RangeEnd)
 	if len(kvs) == 0 {
@@ -149,8 +149,8 @@ func (c *change) execute(p *plan) *pb.TxnResponse {
 	return resp
 }
 
-// checkTxn validates each operation. A txn counts against maxOps with the length of its longest
-// list. The remainder is the limit for each nested txn.
+// checkTxn validates each operation. A txn's weight is the length of its longest list, and must not
+// exceed maxOps. Each nested txn is limited to maxOps minus that weight.
 func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	weight := max(len(r.Compare), len(r.Success), len(r.Failure))
 	if weight > maxOps {
@@ -207,10 +207,11 @@ func (w *writes) mayWrite(key []byte) bool {
 	return false
 }
 
-// writesOf rejects a key that is put twice, or put and deleted. The puts of a nested txn are
-// checked against this list's deletes and the writes of earlier nested txns, but its two branches
-// may put the same key. This list's puts are checked against everything. As in etcd, a delete in a
-// later nested txn is not detected.
+// writesOf returns the writes of ops. It rejects a key that is put twice, or put and deleted. The
+// puts of a nested txn are checked against the deletes in ops and the writes of earlier nested
+// txns. The two branches of a nested txn may put the same key. Puts directly in ops are checked
+// against all other writes. As in etcd, a conflict between a nested put and a delete in a later
+// nested txn is not detected.
 func writesOf(ops []*pb.RequestOp) (*writes, error) {
 	w := &writes{}
 	for _, op := range ops {

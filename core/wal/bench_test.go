@@ -30,7 +30,7 @@ func TestAppendAndSyncDoNotAllocate(t *testing.T) {
 	}
 	// The in-memory disk occasionally allocates a page, but the log must not allocate.
 	if got := testing.AllocsPerRun(2000, next); got >= 2 {
-		t.Errorf("got %v allocations a batch, want next to none", got)
+		t.Errorf("got %v allocations per batch, want fewer than 2", got)
 	}
 	must(t, l.Close())
 }

@@ -95,7 +95,7 @@ func TestEveryFlippedByteIsRefusedOrHarmless(t *testing.T) {
 				}
 			}
 			if refused == 0 || closed && lost > 0 {
-				t.Errorf("refused %d, lost the tail %d times", refused, lost)
+				t.Errorf("the log was rejected %d times and lost its tail %d times", refused, lost)
 			}
 		})
 	}
@@ -130,9 +130,9 @@ func TestAMissingOrForeignSegmentIsRefused(t *testing.T) {
 		"a renamed file": func(disk *vfs.Mem) {
 			must(t, disk.Rename(names[1], filepath.Dir(names[1])+"/00000000000000ff-0000000000000004.wal"))
 		},
-		"a cut file":    func(disk *vfs.Mem) { writeFile(t, disk, names[1], header[:100]) },
-		"an empty file": func(disk *vfs.Mem) { writeFile(t, disk, names[1], nil) },
-		"another text":  func(disk *vfs.Mem) { writeFile(t, disk, names[1], []byte(strings.Repeat("hello ", 1000))) },
+		"a truncated file": func(disk *vfs.Mem) { writeFile(t, disk, names[1], header[:100]) },
+		"an empty file":    func(disk *vfs.Mem) { writeFile(t, disk, names[1], nil) },
+		"another text":     func(disk *vfs.Mem) { writeFile(t, disk, names[1], []byte(strings.Repeat("hello ", 1000))) },
 	}
 	for name, damage := range tests {
 		t.Run(name, func(t *testing.T) {

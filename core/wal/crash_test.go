@@ -335,14 +335,14 @@ func (g *rig) adopt(r *wal.Recovered, where string) {
 // TestRecoveredEntriesAreDurable leaves a tail only in the page cache, as a killed process or a
 // failed sync does. Open may return that tail only if it survives a later power failure.
 func TestRecoveredEntriesAreDurable(t *testing.T) {
-	for _, size := range []int{10, 1000} { // the old segment is replaced, or kept
+	for _, size := range []int{10, 1000} { // Open replaces a small segment and keeps a large one
 		mem := vfs.NewMem()
 		cfg := flushingAt(config(mem, 4096), 1)
 		l, err := wal.Create(cfg, md, wal.Position{})
 		must(t, err)
 		data := strings.Repeat("x", size)
 		must(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, data)}), l.Sync())
-		// written, never synced, never closed
+		// Write an entry without syncing or closing the log.
 		must(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, data)}))
 
 		_, r := reopen(t, cfg)

@@ -67,9 +67,9 @@ type recovery struct {
 	slab     []entrySlab
 	repaired string
 
-	lastBatches []batch // batches of the last segment
-	end         int64   // end offset of those batches
-	proven      int     // number of them that a watermark proves durable
+	lastBatches []batch // valid batches of the last segment
+	end         int64   // offset at which lastBatches end
+	numDurable  int     // number of lastBatches that are known to be durable
 }
 
 // batch is a valid batch of the last segment.
@@ -120,9 +120,9 @@ func (r *recovery) findSegments() error {
 	for i, s := range r.segs[1:] {
 		switch prev := r.segs[i]; {
 		case s.seq != prev.seq+1:
-			return r.corrupt(s.name, 0, "the segment before it, number %d, is missing", s.seq-1)
+			return r.corrupt(s.name, 0, "the previous segment, number %d, is missing", s.seq-1)
 		case s.md != prev.md:
-			return r.corrupt(s.name, 0, "it belongs to node %x of cluster %x, the segment before it to node %x of cluster %x",
+			return r.corrupt(s.name, 0, "the segment belongs to node %x of cluster %x, but the previous segment belongs to node %x of cluster %x",
 				s.md.NodeID, s.md.ClusterID, prev.md.NodeID, prev.md.ClusterID)
 		}
 	}
@@ -165,7 +165,7 @@ func (r *recovery) readHeader(name string) (h header, size int64, err error) {
 func (r *recovery) replay(i int) error {
 	seg := &r.segs[i]
 	if seg.pos != r.state.last || seg.hard != r.state.hard {
-		return r.corrupt(seg.name, 0, "it begins after entry %d of term %d, but the log before it ends with entry %d of term %d",
+		return r.corrupt(seg.name, 0, "the segment begins after entry %d of term %d, but the previous segment ends with entry %d of term %d",
 			seg.pos.Index, seg.pos.Term, r.state.last.Index, r.state.last.Term)
 	}
 	if err := r.open(seg.name, r.load); err != nil {
@@ -177,7 +177,7 @@ func (r *recovery) replay(i int) error {
 		limit = r.segs[i+1].prevEnd
 	}
 	seed := crcSeed(seg.salt, seg.seq)
-	off, mark := int64(headerSize), int64(headerSize)
+	off, watermark := int64(headerSize), int64(headerSize)
 	for off < limit {
 		h, payload, next, err := parseBatch(r.buf, off, seed)
 		if err != nil {
@@ -191,7 +191,7 @@ func (r *recovery) replay(i int) error {
 		}
 		b.max = r.maxIndex
 		seg.max = max(seg.max, b.max)
-		mark = max(mark, h.watermark)
+		watermark = max(watermark, h.watermark)
 		if last {
 			r.lastBatches = append(r.lastBatches, b)
 		}
@@ -199,7 +199,7 @@ func (r *recovery) replay(i int) error {
 	}
 	switch {
 	case last:
-		return r.checkTail(seg, off, mark, seed)
+		return r.checkTail(seg, off, watermark, seed)
 	case off != limit:
 		return r.corrupt(seg.name, off, "no valid batch, although the segment should extend to offset %d and has a successor", limit)
 	}
@@ -208,7 +208,7 @@ func (r *recovery) replay(i int) error {
 
 // checkTail determines whether the last segment's valid batches are followed by the end of the log,
 // a torn tail or corruption.
-func (r *recovery) checkTail(seg *segment, end, mark int64, seed uint32) error {
+func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) error {
 	tail := len(trimZeros(r.buf[end:])) // ignore the preallocated zeros
 	for off := end; off < end+int64(tail); off += batchAlign {
 		if h, err := parseBatchHeader(r.buf, off, seed); err == nil && h.watermark > end {
@@ -216,13 +216,13 @@ func (r *recovery) checkTail(seg *segment, end, mark int64, seed uint32) error {
 		}
 	}
 	if tail > 0 {
-		r.repaired = fmt.Sprintf("cut a torn tail of %d bytes, never acknowledged, at offset %d of %s", tail, end, seg.name)
+		r.repaired = fmt.Sprintf("discarded a torn tail of %d bytes at offset %d of %s; that write was never acknowledged", tail, end, seg.name)
 		r.cfg.Logger.Warn("repaired the log: "+r.repaired, "dir", r.cfg.Dir, "last_index", r.state.last.Index)
 	}
-	r.end, r.proven = end, len(r.lastBatches)
+	r.end, r.numDurable = end, len(r.lastBatches)
 	for i, b := range r.lastBatches {
-		if b.off >= mark {
-			r.proven = i
+		if b.off >= watermark {
+			r.numDurable = i
 			break
 		}
 	}
@@ -270,8 +270,9 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	r.maxIndex = max(r.maxIndex, pos.Index)
 	r.state.last = pos
 	if pos.Index <= r.start.Index {
-		// This happens only after ReleaseBefore. This segment overwrote the last entries of the
-		// removed one, so the new entries are released too and only move the log's start.
+		// This happens only after ReleaseBefore has removed a segment whose last entries this
+		// segment overwrote. The replacement entries count as released too, so they only move the
+		// log's start.
 		r.start, r.entries = pos, nil
 		return nil
 	}
@@ -289,12 +290,12 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	return nil
 }
 
-// resume copies the batches that are not provably durable into a new segment, and opens it for
-// appending.
+// resume copies the batches that are not known to be durable into a new segment, and opens that
+// segment for appending.
 func (r *recovery) resume() (*Log, error) {
 	old := r.segs[len(r.segs)-1]
 	l := &Log{cfg: r.cfg, md: old.md, buffered: r.state, written: r.state}
-	carried := r.lastBatches[r.proven:]
+	carried := r.lastBatches[r.numDurable:]
 	h := header{md: old.md, seq: old.seq + 1, pos: r.state.last, hard: r.state.hard, prevEnd: r.end}
 	if len(carried) > 0 {
 		h.pos, h.hard, h.prevEnd = carried[0].before.last, carried[0].before.hard, carried[0].off

@@ -9,12 +9,14 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// rotate closes the open segment and starts the next, with at least room bytes for a batch.
+// rotate closes the open segment and starts the next one, with space for a batch of at least the
+// given size.
 func (l *Log) rotate(room int64) error {
 	if simbug.On(simbug.SegmentUnsynced) {
 		l.synced = l.off
 	}
-	// The next header states that this file is durable up to off, so sync it first.
+	// The next segment's header states that this file is durable up to l.off, so sync this file
+	// first.
 	if err := l.sync(); err != nil {
 		return err
 	}
@@ -76,7 +78,8 @@ func (l *Log) Reset(p Position, hs *raftpb.HardState) error {
 	}
 	for _, s := range obsolete {
 		if err := l.remove(s.name); err != nil {
-			// The new segment already marks them obsolete, and Open retries the removal.
+			// The new segment's header already marks the old segments obsolete, and Open retries
+			// the removal.
 			l.cfg.Logger.Warn("could not remove an obsolete log segment", "file", s.name, "err", err)
 		}
 	}

@@ -132,7 +132,7 @@ func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func())
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, f.Close())
-			_ = c.FS.Remove(temp) // free the disk space; err has the relevant failure
+			_ = c.FS.Remove(temp) // free the disk space; err is the error to report
 		}
 	}()
 	size, err := c.preallocate(f, end, room, makeRoom)
@@ -160,8 +160,8 @@ func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func())
 	return f, segment{header: h, name: h.name(), size: size}, end, nil
 }
 
-// preallocate reserves space for a segment whose initial batches end at end. If the disk cannot
-// hold a full segment, it settles for a smaller one, so that the member can keep running or
+// preallocate reserves space for a segment whose initial batches end at the offset end. If the disk
+// cannot hold a full segment, it reserves a smaller size, so that the member can keep running or
 // restart.
 func (c Config) preallocate(f vfs.File, end, room int64, makeRoom func()) (size int64, err error) {
 	size = max(c.SegmentSize, end+room)
@@ -183,8 +183,8 @@ func (c Config) preallocate(f vfs.File, end, room int64, makeRoom func()) (size 
 	}
 }
 
-// minSizeDivisor limits how far preallocate shrinks a segment. A smaller one would fill up
-// immediately.
+// preallocate never shrinks a segment below SegmentSize/minSizeDivisor, because a smaller segment
+// would fill up immediately.
 const minSizeDivisor = 16
 
 func (c Config) syncDir() error {

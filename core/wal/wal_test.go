@@ -218,7 +218,7 @@ func TestAppendRefusesGapsAndEntriesBelowTheStart(t *testing.T) {
 func TestOpenAndCreateReportExistence(t *testing.T) {
 	cfg := config(vfs.NewMem(), 4096)
 	if _, _, err := wal.Open(cfg); !errors.Is(err, wal.ErrNotExist) {
-		t.Errorf("Open of nothing: got %v, want ErrNotExist", err)
+		t.Errorf("Open without a log: got %v, want ErrNotExist", err)
 	}
 	l, err := wal.Create(cfg, md, wal.Position{})
 	must(t, err)
@@ -364,7 +364,7 @@ func TestLogOnTheOperatingSystemSurvivesReopening(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Dir, "next.wal.tmp")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a temporary file stayed: %v", err)
+		t.Errorf("a temporary file was left behind: %v", err)
 	}
 }
 

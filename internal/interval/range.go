@@ -62,7 +62,7 @@ func (r Range) Contains(key []byte) bool {
 	return string(key) >= r.begin && (r.open || string(key) < r.end)
 }
 
-// Overlaps reports whether some key is in both.
+// Overlaps reports whether r and o have a key in common.
 func (r Range) Overlaps(o Range) bool {
 	return !r.Empty() && !o.Empty() && (o.open || r.begin < o.end) && (r.open || o.begin < r.end)
 }

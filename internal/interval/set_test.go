@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A union covers a range exactly when each key of it is in one of the parts.
+// A union must cover a range exactly when each key of the range is in one of the union's parts.
 func TestUnionCoversRangesAcrossParts(t *testing.T) {
 	keys := []string{"a", "a\x00", "am", "b", "b\x00", "bm", "c", "c\x00", "cm", "d", "d\x00", "dm", "e", "z"}
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -34,7 +34,8 @@ func TestUnionCoversRangesAcrossParts(t *testing.T) {
 			}
 			return false
 		}
-		want := !query.Empty() || in(query.Begin()) // An empty range is covered if its begin is.
+		// An empty range counts as covered if its begin key is covered.
+		want := !query.Empty() || in(query.Begin())
 		for _, k := range keys {
 			if query.Contains([]byte(k)) && !in(k) {
 				want = false
@@ -51,6 +52,6 @@ func TestUnionCoversRangesAcrossParts(t *testing.T) {
 		}
 	}
 	if covered < 500 {
-		t.Errorf("only %d were covered", covered)
+		t.Errorf("only %d ranges were covered", covered)
 	}
 }

@@ -131,7 +131,7 @@ func TestOverlapMeansASharedKey(t *testing.T) {
 			t.Fatalf("%+v and %+v: overlap %v, want %v", a, b, a.Overlaps(b), shared)
 		}
 		if a.Covers(b) && !covered {
-			t.Fatalf("%+v says it covers %+v", a, b)
+			t.Fatalf("%+v wrongly reports that it covers %+v", a, b)
 		}
 	}
 }

@@ -94,13 +94,13 @@ const (
 	// changes
 	ForgetCommit  Bug = "forget-commit"
 	RefusedCounts Bug = "refused-counts" // a rejected change is applied to raft
-	// changes after a checkpoint are applied to the voters from before it
+	// changes after a checkpoint are applied to the configuration from before that checkpoint
 	ConfStale Bug = "conf-stale"
 	// raft reapplies changes that an installed checkpoint already contains
 	ChangeFromPast Bug = "change-from-past"
 	// peer URL changes in the log are ignored until they are applied
 	MoveUnseen Bug = "move-unseen"
-	// unapplied member names in the log are not reported to a joining member
+	// member names that are in the log but not yet applied are not reported to a joining member
 	VouchEarly Bug = "vouch-early"
 	// a joining member accepts its ID from the first member that responds
 	JoinUnvouched Bug = "join-unvouched"
@@ -109,11 +109,12 @@ const (
 	// leases expire while renewals cannot be processed
 	ClockRunsOn    Bug = "clock-runs-on"
 	ClaimForgotten Bug = "claim-forgotten" // two hosts can claim the same member ID in turn
-	// an unnamed initial member bootstraps again although peers have contacted it
+	// an initial member that never published its name bootstraps again although peers have
+	// contacted it
 	MetForgotten Bug = "met-forgotten"
 	// a member that bootstrapped alone ignores probes from an older cluster
 	FoundAgain Bug = "found-again"
-	// an older cluster on the URLs of unstarted initial members aborts a bootstrap
+	// a bootstrap is aborted if a previous cluster still responds at the URLs of unstarted members
 	OlderStops Bug = "older-stops"
 	// the last remaining member serves reads before applying the removed member's writes
 	SoloEarly Bug = "solo-early"
@@ -124,7 +125,7 @@ const (
 	IndexAhead Bug = "index-ahead"
 	// a checkpoint's index is one too low, so an entry is applied twice (14685)
 	IndexBehind Bug = "index-behind"
-	// compaction drops a delete at its own revision (18089, 19179)
+	// compaction drops a delete event at the compacted revision itself (18089, 19179)
 	DropTombstone Bug = "drop-tombstone"
 	RevisionFalls Bug = "revision-falls" // the revision is lower after a restart (17780)
 	// a txn's compaction check depends on the member's local compaction progress (18667)
@@ -142,7 +143,7 @@ const (
 	// the feature level is raised without waiting for unreachable members
 	LevelUnheard     Bug = "level-unheard"
 	LeaseKeyOutlives Bug = "lease-key-outlives" // a key outlives its lease (ZOOKEEPER-2355)
-	// a key that was detached from a lease is deleted with it
+	// a key that was detached from a lease is still deleted when the lease ends
 	LeaseKeysStay Bug = "lease-keys-stay"
 	// permissions are not rebuilt from roles after loading a checkpoint (14571)
 	AccessForgotten Bug = "access-forgotten"
@@ -154,7 +155,7 @@ const (
 	JoinGap Bug = "join-gap"
 	// the first revision that overflows a watcher's buffer is lost (17529)
 	OverflowGap Bug = "overflow-gap"
-	// after a checkpoint, watchers get their first events again (15271)
+	// after a checkpoint is installed, watchers receive their first events again (15271)
 	ReplayOld Bug = "replay-old"
 	// a watcher of a future revision receives earlier events (20221)
 	FutureGetsOld Bug = "future-gets-old"
@@ -170,7 +171,7 @@ const (
 	// a renewal succeeds although the expiry is in the log (20590)
 	RenewExpiring    Bug = "renew-expiring"
 	RenewUnconfirmed Bug = "renew-unconfirmed" // a deposed leader keeps renewing leases
-	// a deposed leader keeps expiring leases through its successor (15247)
+	// a deposed leader keeps expiring leases by forwarding expiries to the new leader (15247)
 	OldLeaderExpires Bug = "old-leader-expires"
 	// a renewed lease gets its old remaining TTL after a leader change
 	RenewKeepsNote   Bug = "renew-keeps-note"
@@ -194,7 +195,7 @@ const (
 const (
 	// a lease that is no longer suspect keeps its suspect deadline
 	TrustUntimed Bug = "trust-untimed"
-	// a leader that was deposed while clearing a suspicion never clears another
+	// a leader that was deposed while clearing a lease's suspect state never clears one again
 	TrustStuck Bug = "trust-stuck"
 	// a leader with a stalled disk transfers leadership to an unreachable member
 	AbsentLeads    Bug = "absent-leads"

@@ -60,7 +60,7 @@ func TestEveryHookIsAStatementOfItsOwn(t *testing.T) {
 		n, entangled := hooks(t, path, src)
 		total += n
 		for _, at := range entangled {
-			t.Errorf("%s: the hook is part of the product's code; write `if simbug.On(bug) { … }`, without else", at)
+			t.Errorf("%s: the hook is not a separate statement; write `if simbug.On(bug) { … }`, without else", at)
 		}
 		return nil
 	})

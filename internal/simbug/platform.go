@@ -9,9 +9,10 @@ const (
 	// one rejected registration stops all of an agent's writes
 	RefusalBlocksHost Bug = "refusal-blocks-host"
 	ValueBlocksLink   Bug = "value-blocks-link" // one oversized value stops a link
-	// failures and drains are not stored while the quota is used up
+	// health failures and drains are not stored while the quota is exhausted
 	FullStoreFreezes Bug = "full-store-freezes"
-	// members report no history ID, so clients mistake a new history for the old one
+	// members report no history ID, so clients do not notice that the cluster was restored or
+	// replaced
 	HistoryIgnored Bug = "history-ignored"
 	// an agent follows any cluster that answers at one of its endpoints
 	AgentWanders Bug = "agent-wanders"

@@ -39,7 +39,7 @@ func TestCrashNeverLosesWhatWasSynced(t *testing.T) {
 			t.Fatalf("synced content is gone: %d bytes left", len(got))
 		}
 		if rest := strings.Trim(got[9000:], "su\x00"); rest != "" {
-			t.Errorf("the crash invented %q", rest)
+			t.Errorf("the file contains data that was never written: %q", rest)
 		}
 		switch tail := got[9000:]; mode {
 		case vfs.CrashDrop:
@@ -56,7 +56,7 @@ func TestCrashNeverLosesWhatWasSynced(t *testing.T) {
 			}
 		}
 		if again := read(t, m.Crash(rng, vfs.CrashKeep), "/d/f"); again != strings.Repeat("s", 9000)+strings.Repeat("u", 3000) {
-			t.Error("crashing changed the file system that was crashed")
+			t.Error("Crash modified the original file system")
 		}
 	})
 }
@@ -75,7 +75,7 @@ func TestRandomCrashKeepsSomeSectorsAndLosesOthers(t *testing.T) {
 			kept++
 		case strings.Repeat("s", vfs.Sector):
 		default:
-			t.Fatalf("sector at %d is mixed", at)
+			t.Fatalf("the sector at %d contains both old and new data", at)
 		}
 	}
 	if kept == 0 || kept == 64 {
@@ -96,7 +96,7 @@ func TestNamesAreDurableOnlyAfterSyncDir(t *testing.T) {
 
 		after := m.Crash(rng, mode)
 		if got := read(t, after, "old"); got != "old" && got != "new" {
-			t.Errorf("a rename over a name left %q", got)
+			t.Errorf("after renaming over an existing file, got %q", got)
 		}
 		got := fmt.Sprint(read(t, after, "new"), read(t, after, "old"), read(t, after, "gone"))
 		if want := "<none>oldgone"; mode == vfs.CrashDrop && got != want {
@@ -148,10 +148,10 @@ func TestEqualSeedsGiveEqualCrashes(t *testing.T) {
 		return out
 	}
 	if first, again := dump(1), dump(1); first != again {
-		t.Error("one seed gave two results")
+		t.Error("the same seed gave different results")
 	}
 	if dump(1) == dump(2) {
-		t.Error("two seeds gave one result")
+		t.Error("different seeds gave the same result")
 	}
 }
 
@@ -200,7 +200,7 @@ func TestFaultInjectsIntoSingleOperations(t *testing.T) {
 
 	inject = func(op vfs.Op) error {
 		if op.Kind != vfs.OpWrite || op.Off != 4 || op.Len != 4 || op.Name != "f" {
-			t.Errorf("got %+v, want a write of 4 at 4", op)
+			t.Errorf("got %+v, want a write of 4 bytes at offset 4", op)
 		}
 		return &vfs.ShortWrite{N: 2, Err: syscall.EIO}
 	}

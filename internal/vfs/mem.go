@@ -59,7 +59,8 @@ type memDir struct {
 	pending []dirOp // unsynced operations, in order
 }
 
-// A dirOp binds name to node, or removes name if node is nil. A rename also removes from.
+// A dirOp binds name to node, or removes name if node is nil. For a rename, the from field holds
+// the old name, which is removed.
 type dirOp struct {
 	name, from string
 	node       memNode

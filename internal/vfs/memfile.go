@@ -14,15 +14,15 @@ const (
 
 type page [pageSize]byte
 
-// A memFile holds the contents of a file. A nil page reads as zeros.
+// A memFile holds the current and the durable contents of a file. A nil page reads as zeros.
 //
-// Pages in durable are immutable: a write to a page that now and durable share copies it first.
-// Copies made by Crash therefore share durable pages with the original, and a replaced page may be
-// reused only if no such copy exists.
+// Durable pages are immutable: a write to a page that both versions share copies the page first.
+// Files created by Crash can therefore share durable pages with the original file. A replaced page
+// may be reused only if no such file exists.
 type memFile struct {
 	now, durable      []*page
 	size, durableSize int64
-	dirty             []int // pages where now and durable may differ; may repeat
+	dirty             []int // pages written since the last sync; may contain duplicates
 	shrunk            bool  // truncated since the last sync
 	shared            bool  // shares pages with another file because of Crash
 	spare             *page // an unreferenced page for reuse
@@ -32,7 +32,8 @@ func (f *memFile) bytes() int64 { return f.size }
 
 func pages(size int64) int { return int((size + pageSize - 1) / pageSize) }
 
-// writable returns page i of now, copying it first if it is shared with durable.
+// writable returns page i of the current contents, copying the page first if the durable contents
+// share it.
 func (f *memFile) writable(i int) *page {
 	p := f.now[i]
 	switch {

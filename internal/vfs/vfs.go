@@ -33,7 +33,7 @@ type FS interface {
 	// volume counts as empty.
 	ReadDir(dir string) ([]string, error)
 	Stat(name string) (Info, error)
-	// SyncDir makes the names in dir durable.
+	// SyncDir makes the directory's entries durable.
 	SyncDir(dir string) error
 	// Lock creates name if needed and locks it exclusively until the result is closed or the
 	// process exits. If the lock is held, it returns ErrLocked without waiting.
@@ -67,7 +67,7 @@ type Info struct {
 // IsFull reports whether err means that a disk is full or a disk quota is exceeded.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// EnsureDir creates dir and its missing parents and makes each new name durable.
+// EnsureDir creates dir and its missing parents, and makes each new directory entry durable.
 func EnsureDir(fsys FS, dir string) error {
 	dir = filepath.Clean(dir)
 	switch info, err := fsys.Stat(dir); {

@@ -5,8 +5,8 @@ for name in m1 m6; do
 done
 on m1 systemctl start muster
 muster ctl --endpoints https://10.0.0.1:2379 put greeting hello
-#: before m3$ sudo systemctl start
-lose_disk m3
+#: before m1$ echo MUSTER_JOIN
+lose_disk m1
 #: retry member remove
 #: after member remove
 # m4 is removed while it runs, and must stop.

@@ -1,1 +1,1 @@
-start_server --auto-compaction-retention auto
+start_cluster

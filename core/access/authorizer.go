@@ -5,13 +5,13 @@ import (
 	"errors"
 )
 
-// Errors defined by this package. Users may return others.
+// Errors defined by this package. Implementations of [Users] may return other errors.
 var (
 	ErrUnauthenticated = errors.New("user name is empty: log in or use a client certificate")
 	ErrForbidden       = errors.New("permission denied")
 	// ErrUnavailable wraps an error that prevented authentication. The credentials may be valid.
 	ErrUnavailable = errors.New("cannot verify the credentials, try again")
-	// ErrThrottled refuses a login without checking its password.
+	// ErrThrottled reports a login that was refused before its password was checked.
 	ErrThrottled = errors.New("too many login attempts for this user: check the password, and try again later")
 )
 
@@ -40,14 +40,14 @@ type Authorizer struct{ users Users }
 // New returns an Authorizer. If users is nil, it allows every call.
 func New(users Users) *Authorizer { return &Authorizer{users: users} }
 
-// NeedsCaller reports whether a call with access a must be authenticated. If not, there is no need
-// to collect its credentials.
+// NeedsCaller reports whether a call with the given access level must be authenticated. If not,
+// there is no need to collect its credentials.
 func (d *Authorizer) NeedsCaller(a Access) bool {
 	return d.users != nil && a != Public && a != Requests && d.users.Enabled()
 }
 
 // Authorize authenticates a call and returns a context that carries its caller. It returns an error
-// if the caller lacks access a.
+// if the caller lacks the given access level.
 func (d *Authorizer) Authorize(ctx context.Context, a Access, creds Credentials) (context.Context, error) {
 	if !d.NeedsCaller(a) {
 		return ctx, nil

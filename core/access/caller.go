@@ -9,7 +9,8 @@ type Caller struct {
 	// Revision is the auth revision at which the caller was authenticated. It is stored in the log
 	// entry with User, so that a permission revoked in the meantime is detected.
 	Revision uint64
-	// Reads replaces User for an internal component, which may only read keys with this prefix.
+	// Reads is set instead of User if the caller is an internal component. The component may only
+	// read keys with this prefix.
 	Reads string
 }
 
@@ -34,7 +35,7 @@ func HasCaller(ctx context.Context) bool { return ctx.Value(callerKey{}) != nil 
 
 // A Part names an internal component. It is the remote address of its in-process connections.
 type Part struct {
-	Name  string // such as dns
+	Name  string // for example "dns"
 	Reads string // see Caller.Reads; empty grants no access
 }
 

@@ -9,8 +9,8 @@
 //   - [Authorizer] admits calls: [Authorizer.Authorize] authenticates [Credentials] through
 //     [Users].
 //   - [Methods] is the access table. A method that it does not list is never served.
-//   - [Router] holds all HTTP routes. [Routes] has the rules for etcd's routes; others declare
-//     their own.
+//   - [Router] holds all HTTP routes. [Routes] has the rules for etcd's routes. Other routes
+//     declare their rules when they are mounted.
 //   - [Turnstile] throttles connections whose requests are being rejected.
 //   - [Part] identifies an internal component that makes in-process calls.
 //

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// MaxHeaderBytes is the limit of an HTTP server that uses MeterHeaders.
+	// MaxHeaderBytes is the header size limit for an HTTP server that uses MeterHeaders.
 	MaxHeaderBytes = 64 << 10
 	// smallHeader is the size above which a request header counts against the budget.
 	smallHeader = 12 << 10
@@ -26,7 +26,7 @@ type headerListener struct {
 }
 
 // MeterHeaders returns a listener whose large request headers count against b. The server must use
-// TrackHeaders as its ConnState hook. Waits for memory end with ctx.
+// TrackHeaders as its ConnState hook. A connection stops waiting for memory when ctx is done.
 func MeterHeaders(ctx context.Context, lis net.Listener, b *budget.Budget) net.Listener {
 	return headerListener{lis, ctx, b.Inbound()}
 }
@@ -36,14 +36,14 @@ func (l headerListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if outer, ok := c.(*Conn); ok { // the router looks for this type
+	if outer, ok := c.(*Conn); ok { // keep *Conn outermost, where the router expects it
 		outer.Conn = &headerConn{Conn: outer.Conn, listener: l}
 		return outer, nil
 	}
 	return &headerConn{Conn: c, listener: l}, nil
 }
 
-// SetDeadline passes the deadline on, if the listener supports one.
+// SetDeadline sets the deadline of the underlying listener, if it supports deadlines.
 func (l headerListener) SetDeadline(t time.Time) error {
 	if inner, ok := l.Listener.(interface{ SetDeadline(time.Time) error }); ok {
 		return inner.SetDeadline(t)
@@ -66,7 +66,7 @@ func (c *headerConn) Read(p []byte) (int, error) {
 	var hold *budget.Hold
 	if !c.active && c.read > smallHeader && c.hold == nil {
 		account := budget.Account("", c.RemoteAddr().String())
-		// it fails only after Close
+		// SetReadDeadline fails only if the connection is closed.
 		hold = c.listener.budget.Open(account, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })
 		c.hold = hold
 	}

@@ -24,8 +24,8 @@ const bodyTimeout = 30 * time.Second
 // RouterConfig configures a Router.
 type RouterConfig struct {
 	Authorizer *Authorizer
-	// Identify, if set, returns a request's context with its caller. An agent uses it, because
-	// there the cluster checks the credentials instead of Authorizer.
+	// Identify, if set, returns the request's context with the caller added. An agent sets it,
+	// because an agent leaves checking credentials to the cluster instead of using Authorizer.
 	Identify func(*http.Request) context.Context
 	// Hosts are the accepted host names, besides localhost and IP addresses. "*" accepts any name.
 	Hosts []string
@@ -33,7 +33,7 @@ type RouterConfig struct {
 	Known func(ctx context.Context, host string) bool
 	// Origins lists the sites (scheme://host:port) whose pages may call this member, or "*".
 	Origins []string
-	// Basic authenticates HTTP basic credentials. If nil, they are not accepted.
+	// Basic authenticates HTTP basic credentials. If it is nil, basic credentials are not accepted.
 	Basic func(ctx context.Context, name, password string) (Caller, error)
 	// Room returns the member's free and total capacity for pending writes. Nil means unlimited.
 	Room func() (free, of int)
@@ -65,7 +65,7 @@ type Router struct {
 	failed error
 }
 
-// mount is a mounted route.
+// A mount is a route that has been added to the router.
 type mount struct {
 	Route
 	gate     *budget.Gate
@@ -114,8 +114,8 @@ func (r *Router) Mount(pattern string, h http.Handler) error {
 	return nil
 }
 
-// Partial sets whether more routes will be mounted. While more is true, requests for missing API
-// routes get status 503 instead of 404.
+// Partial sets whether more routes will be mounted later. While the setting is true, requests for
+// missing API routes get status 503 instead of 404.
 func (r *Router) Partial(more bool) { r.partial.Store(more) }
 
 // Patterns returns the mounted patterns, sorted.
@@ -265,8 +265,8 @@ func (r *Router) bodyLimit(row *mount) int64 {
 	return row.Body
 }
 
-// MaxJSONBytes returns the maximum size of a gRPC message as JSON, allowing a third more for
-// base64, plus the field names.
+// MaxJSONBytes returns the maximum size of a gRPC message encoded as JSON. It adds a third for
+// base64, and a fixed amount for the field names.
 func (r *Router) MaxJSONBytes() int64 { return r.cfg.Message/3*4 + 64<<10 }
 
 // authorize authenticates a request and checks its access to the route.

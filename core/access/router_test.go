@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// users authenticates anne and root, whose tokens are their names.
+// users is a fake that authenticates anne and root. Each user's token is the user name.
 type users struct{ on bool }
 
 func (u users) Enabled() bool { return u.on }
@@ -39,7 +39,7 @@ func (users) CheckAdmin(c Caller) error {
 	return nil
 }
 
-// testRoutes returns etcd's routes and one extension's route for each kind of access.
+// testRoutes returns etcd's routes, plus one additional route for each access level.
 func testRoutes() []Route {
 	routes := Routes()
 	for _, a := range declaredAccess {
@@ -207,7 +207,7 @@ func TestOtherWebSitesAndForeignNamesAreRefusedOnEveryRoute(t *testing.T) {
 	}
 }
 
-func TestAForeignNameDoesntGetPastTheProbesToOtherRoutes(t *testing.T) {
+func TestUnknownHostNameReachesOnlyProbeRoutes(t *testing.T) {
 	r := NewRouter(RouterConfig{Authorizer: New(nil)})
 	r.Handle("/health/", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	r.Handle("/v3/", http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { t.Errorf("%s %s got through", q.Method, q.URL) }))
@@ -220,7 +220,7 @@ func TestAForeignNameDoesntGetPastTheProbesToOtherRoutes(t *testing.T) {
 	}
 }
 
-func TestABodyIsBoundedAndWritesNeedRoom(t *testing.T) {
+func TestBodyIsBoundedAndWritesAreRefusedUnderOverload(t *testing.T) {
 	free := 1
 	r := NewRouter(RouterConfig{Authorizer: New(nil), Room: func() (int, int) { return free, 1 }})
 	r.Handle("/keys", Route{Access: Mounted, Body: 4, Writes: true, Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
@@ -243,10 +243,10 @@ func TestABodyIsBoundedAndWritesNeedRoom(t *testing.T) {
 	}
 	free = 0
 	if got := ask("PUT", "1"); got != 429 {
-		t.Errorf("a write without room: %d", got)
+		t.Errorf("a write to an overloaded member: %d", got)
 	}
 	if got := ask("GET", ""); got != 200 {
-		t.Errorf("a read without room: %d", got)
+		t.Errorf("a read from an overloaded member: %d", got)
 	}
 }
 

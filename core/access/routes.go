@@ -8,22 +8,23 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// Route holds the rules that a [Router] applies before it calls a handler. A Route with a Handler
-// is a declaration, which can be mounted at any pattern.
+// Route holds the rules that a [Router] applies before it calls a handler. A Route whose Handler is
+// set carries its own rules, and can be mounted at any pattern.
 type Route struct {
 	http.Handler
-	// Path, in a row of [Routes], is the root of the paths that the row covers. Routes with the
-	// same Path share their turns in the budget.
+	// Path is the root of the paths that an entry of [Routes] covers. Routes with the same Path
+	// share their concurrency slots.
 	Path   string
 	Access Access
-	// Body is the maximum size of a request body in bytes, or Message, or Stream.
+	// Body is the maximum size of a request body in bytes, or one of the constants [Message] and
+	// [Stream].
 	Body int64
 	// AnyHost accepts any host name, since monitors and load balancers often use their own.
 	AnyHost bool
 	// Writes marks a route whose methods other than GET and HEAD may write. Like Put and Txn, such
 	// requests are rejected immediately while the member is overloaded.
 	Writes bool
-	// Cost determines when requests wait for a turn in the budget.
+	// Cost determines when requests wait for a concurrency slot.
 	Cost Cost
 }
 
@@ -45,7 +46,8 @@ func Routes() []Route {
 		{Path: "/readyz", Access: Public, AnyHost: true, Cost: Varied},
 		{Path: "/metrics", Access: Public, AnyHost: true},
 		{Path: "/debug/pprof", Access: Admin, Body: form, Cost: Varied},
-		// form encoding can triple the size of the largest v3 value
+		// The body limit allows for form encoding, which can triple the size of the largest v3
+		// value.
 		{Path: "/v2/keys", Access: Mounted, Body: 8 << 20, Writes: true, Cost: Varied},
 		{Path: "/v2/members", Access: Mounted, Body: form, Cost: Varied},
 		{Path: "/v2/machines", Access: Mounted, Cost: Varied},
@@ -57,7 +59,8 @@ func Routes() []Route {
 		{Path: "/v3/watch", Access: Mounted, Body: Stream, Cost: Varied},
 		{Path: "/v3/lease/keepalive", Access: Mounted, Body: Stream, Cost: Varied},
 		{Path: "/v3/auth/authenticate", Access: Public, Body: form, Cost: Varied},
-		// Older aliases of /v3. Their requests are routed again, and limited then.
+		// These are older aliases of /v3. Their requests are routed again, and the limits of /v3
+		// apply then.
 		{Path: "/v3alpha", Access: Public, Body: Stream, Cost: Alias},
 		{Path: "/v3beta", Access: Public, Body: Stream, Cost: Alias},
 	}

@@ -8,7 +8,7 @@ const (
 	Closed Access = iota
 	// Public calls need no credentials.
 	Public
-	// User calls need any authenticated user. Some of them allow more for root.
+	// User calls are open to any authenticated user. Some of them allow more for the root user.
 	User
 	// Keys calls are checked against the caller's permissions on keys.
 	Keys
@@ -27,7 +27,8 @@ func (a Access) String() string {
 	return [...]string{"closed", "public", "user", "keys", "lease", "admin", "requests", "mounted"}[a]
 }
 
-// Request returns the access of each request on a Requests stream, and Closed for other values.
+// Request returns the access level that applies to each request on a stream of level [Requests].
+// For other levels it returns Closed.
 func (a Access) Request() Access {
 	if a == Requests {
 		return Keys
@@ -35,7 +36,8 @@ func (a Access) Request() Access {
 	return Closed
 }
 
-// Shape is a method's streaming form, as the metrics label names it.
+// Shape says whether a method is unary or streaming. Its values are those of the grpc_type metric
+// label.
 type Shape string
 
 // The streaming forms of a gRPC method.

@@ -8,15 +8,18 @@ import (
 	"time"
 )
 
-// A Turnstile throttles connections whose requests were just rejected, by making them take turns to
-// read. Clients that retry immediately would otherwise keep one goroutine per connection runnable,
-// and delay every step of lease renewals and heartbeats. Other connections are unaffected.
+// A Turnstile throttles connections whose requests were just rejected: such a connection must wait
+// for one of a few slots before each read. Clients that retry immediately would otherwise keep one
+// goroutine per connection runnable, and delay every step of lease renewals and heartbeats. Other
+// connections are unaffected.
 type Turnstile struct{ turns chan struct{} }
 
 const (
-	// turnBytes is the most that a throttled connection reads in one turn: a few dozen requests.
+	// turnBytes is the most that a throttled connection reads each time it gets a slot. It is
+	// enough for a few dozen requests.
 	turnBytes = 8 << 10
-	// longestTurn limits the turn of a client that does not read its responses.
+	// longestTurn limits how long a connection keeps its slot if the client does not read its
+	// responses.
 	longestTurn = 100 * time.Millisecond
 )
 
@@ -42,17 +45,18 @@ type Conn struct {
 	Client
 	turnstile *Turnstile
 	refused   atomic.Bool // a request was rejected since the last Read
-	tookTurn  bool        // the last Read took a turn; used only by the reading goroutine
+	tookTurn  bool        // the last Read acquired a slot; used only by the reading goroutine
 
 	mu      sync.Mutex // guards the fields below
-	hasTurn bool       // the connection currently holds a turn
-	turn    int        // turn number, so that an old timer cannot end a later turn
+	hasTurn bool       // the connection currently holds a slot
+	turn    int        // counts acquired slots, so that an old timer cannot release a later one
 
 	once   sync.Once
 	closed chan struct{} // closed with the connection
 }
 
-// Read ends the current turn, if any. After a rejection, it waits for a new turn before it returns.
+// Read releases the connection's slot, if it holds one. After a rejected request, it waits for a
+// new slot before it returns.
 func (c *Conn) Read(b []byte) (int, error) {
 	if c.tookTurn {
 		c.tookTurn = false
@@ -83,7 +87,7 @@ func (c *Conn) waitForTurn() {
 	c.mu.Unlock()
 	time.AfterFunc(longestTurn, func() { c.endTurn(turn) })
 	select {
-	case <-c.closed: // Close may have run before the turn began
+	case <-c.closed: // Close may have run before the slot was acquired
 		c.endCurrentTurn()
 	default:
 	}
@@ -111,7 +115,7 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// Refused records that a request was rejected, so that the next Read waits for a turn.
+// Refused records that a request was rejected, so that the next Read waits for a slot.
 func (c *Conn) Refused() { c.refused.Store(true) }
 
 // RemoteAddr returns an [Addr], which lets a gRPC handler find its connection.

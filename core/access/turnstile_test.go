@@ -48,26 +48,27 @@ func TestRefusedConnectionsReadOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 		refuse(first)
 		refuse(second)
 		if got := reads(first)(); got != turnBytes {
-			t.Fatalf("the first read %d bytes, want its turn's %d", got, turnBytes)
+			t.Fatalf("the first connection read %d bytes, want %d", got, turnBytes)
 		}
 		waits := reads(second)
 		if got := waits(); got != -1 {
-			t.Fatalf("the second read %d bytes in the first one's turn", got)
+			t.Fatalf("the second connection read %d bytes while the first held the slot", got)
 		}
 		if got := reads(bystander)(); got != 2*turnBytes {
 			t.Fatalf("one that was not refused read %d bytes", got)
 		}
-		if got := reads(first)(); got != 2*turnBytes { // no request was rejected during its turn
-			t.Fatalf("the first read %d bytes after its turn", got)
+		// not throttled, because no request was rejected since the last read
+		if got := reads(first)(); got != 2*turnBytes {
+			t.Fatalf("the first connection read %d bytes after releasing the slot", got)
 		}
 		if got := waits(); got != turnBytes {
-			t.Fatalf("the second read %d bytes in its turn", got)
+			t.Fatalf("the second connection read %d bytes while holding the slot", got)
 		}
 		second.Close()
 	})
 }
 
-func TestATurnEndsWithItsConnectionOrItsTime(t *testing.T) {
+func TestSlotIsReleasedOnCloseOrTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Turnstile{turns: make(chan struct{}, 1)}
 		stuck, next, closing, last := throttledConn(s), throttledConn(s), throttledConn(s), throttledConn(s)
@@ -79,15 +80,15 @@ func TestATurnEndsWithItsConnectionOrItsTime(t *testing.T) {
 		}
 		begins := reads(next)
 		if got := begins(); got != -1 {
-			t.Fatalf("read %d bytes in another's turn", got)
+			t.Fatalf("read %d bytes while another connection held the slot", got)
 		}
 		<-time.After(longestTurn)
 		if got := begins(); got != turnBytes {
-			t.Fatalf("read %d bytes when another's turn was over", got)
+			t.Fatalf("read %d bytes after the other connection's slot was released", got)
 		}
 		waits := reads(closing)
 		if got := waits(); got != -1 {
-			t.Fatalf("read %d bytes in another's turn", got)
+			t.Fatalf("read %d bytes while another connection held the slot", got)
 		}
 		closing.Close()
 		if got := waits(); got == -1 {
@@ -97,13 +98,13 @@ func TestATurnEndsWithItsConnectionOrItsTime(t *testing.T) {
 		if got := reads(last)(); got != turnBytes {
 			t.Fatalf("read %d bytes when the one before was closed", got)
 		}
-		stuck.Close() // its turn has expired, so this must not end another connection's turn
+		stuck.Close() // its slot has expired, so this must not release another connection's slot
 		if len(s.turns) != 1 {
-			t.Fatalf("%d turns taken, want the last one's", len(s.turns))
+			t.Fatalf("%d slots are held, want only that of the last connection", len(s.turns))
 		}
 		last.Close()
 		if len(s.turns) != 0 {
-			t.Fatalf("%d turns taken when all are closed", len(s.turns))
+			t.Fatalf("%d slots are held after all connections were closed", len(s.turns))
 		}
 	})
 }

@@ -62,7 +62,8 @@ func TestALoginDoesNotWaitBehindAnotherUsersFlood(t *testing.T) {
 		synctest.Wait()
 		go func() { done <- g.Check(t.Context(), s, Attempt{"anna", "right", "192.0.2.1"}) }()
 		synctest.Wait()
-		// The test queues for the slot behind anna, which stops the flood once her login has run.
+		// Queue for the hashing slot behind anna's login, so that the flood is stopped once her
+		// login has run.
 		stopped := make(chan struct{})
 		go func() { g.slots <- struct{}{}; close(stopped) }()
 		synctest.Wait()
@@ -123,7 +124,7 @@ func TestLoginsWaitAsLongAsTheirCallersAndAreBoundedInNumber(t *testing.T) {
 	})
 }
 
-func TestABurstOfGuessesWithoutDeadlinesDoesNotStayInLine(t *testing.T) {
+func TestGuessesWithoutDeadlinesLeaveTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, s := cheapGuard(), stateWith(t, 1, "right")
 		began := time.Now()

@@ -138,8 +138,8 @@ func TestUserCanLogInDuringGuessingAttack(t *testing.T) {
 		}
 		stop()
 		guessers.Wait()
-		// Guesses are limited to one per network every 1.25 s, because an IPv6 host has many
-		// addresses.
+		// Guesses are limited to one every 1.25 s per network rather than per address, because an
+		// IPv6 host has many addresses.
 		if n := guesses.Load(); n > 150 {
 			t.Errorf("%d guesses were answered in a minute", n)
 		}
@@ -238,7 +238,7 @@ func TestSimpleTokenIsValidWhileUsedAndPasswordUnchanged(t *testing.T) {
 			}
 		}
 		if _, err := there.Authenticate(t.Context(), access.Credentials{Token: token}); !errors.Is(err, authn.ErrInvalidToken) {
-			t.Errorf("not shown there for long: %v", err)
+			t.Errorf("a token that was not used on that member for a long time: %v", err)
 		}
 		c.change(t, &pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}})
 		if k, err := here.Authenticate(t.Context(), access.Credentials{Token: token}); err != nil || k.Revision != 8 {

@@ -145,18 +145,18 @@ type pass struct {
 	key         string
 	events      pb.Watch_WatchClient
 	end         func()
-	over        bool // access has been revoked since
+	over        bool // access has been revoked since the pass was issued
 }
 
 // loginModel is the model of users, roles and permissions.
 type loginModel struct {
 	*gate
 	on          bool
-	password    map[string]string          // by existing user; "" for a certificate-only user
+	password    map[string]string          // by user name; "" for a certificate-only user
 	incarnation map[string]int             // incremented when a user is added or changes password
 	former      []string                   // NAME:PASSWORD pairs that were once valid
 	has         map[string]map[string]bool // the roles of each user
-	opens       map[string]map[string]bool // the keys of each role
+	opens       map[string]map[string]bool // the keys that each role may access
 	passes      []pass
 	watches     []*pass
 	root        context.Context //nolint:containedctx // root's token, for one history
@@ -314,8 +314,9 @@ func (m *loginModel) write(h *modeltest.History, key string) error {
 		if got := ended == nil && !r.Canceled; got == w.over {
 			err = fmt.Errorf("watcher %s received %v %w; permitted: %v", w.name, r, ended, !w.over)
 		} else if (ended == nil) != m.isCurrent(*w) {
-			// a lost permission ends one watcher, a lost identity the whole stream
-			err = fmt.Errorf("the stream of %s goes on: %t, want %t", w.name, ended == nil, m.isCurrent(*w))
+			// Losing a permission cancels one watcher. Losing the user's identity ends the whole
+			// stream.
+			err = fmt.Errorf("the stream of %s is open: %t, want %t", w.name, ended == nil, m.isCurrent(*w))
 		}
 		if w.over {
 			w.end()
@@ -504,7 +505,7 @@ func (m *loginModel) recreateRole(h *modeltest.History, role string) error {
 	return err
 }
 
-// latest chooses one of the last four, most often the last.
+// latest chooses one of the last four elements, most often the last.
 func latest[T any](all []T, by byte) T {
 	back := []int{0, 0, 0, 0, 1, 1, 2, 3}[by&7]
 	return all[max(len(all)-1-back, 0)]

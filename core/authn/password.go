@@ -44,7 +44,7 @@ type Guard struct {
 	slots chan struct{} // semaphore for concurrent hashing
 	decoy func() []byte // the hash to compare with for an unknown user
 
-	guessing chan struct{} // the queue for sources with more than freeFailures
+	guessing chan struct{} // the queue for sources with more than freeFailures failed logins
 
 	mu       sync.Mutex                            // guards the fields below and their contents
 	queues   *simplelru.LRU[string, chan struct{}] // by source.name
@@ -60,7 +60,8 @@ type Attempt struct {
 	From           string // the client's address, with or without a port
 }
 
-// A source is a login's throttling key: a user name and a network that one host might control.
+// A source is the key by which logins are throttled. It combines a user name with the network
+// prefix of the client's address; see networkOf.
 type source struct {
 	// name is empty for all unknown users, so that inventing names does not avoid throttling.
 	name    string
@@ -93,7 +94,7 @@ func NewGuard(cost int, log *slog.Logger) *Guard {
 	if cost == 0 {
 		cost = DefaultCost
 	}
-	// fails only for a non-positive size
+	// NewLRU fails only for a non-positive size.
 	known, _ := simplelru.NewLRU[source, *failures](maxSources, nil)
 	queues, _ := simplelru.NewLRU[string, chan struct{}](maxSources, nil)
 	return &Guard{
@@ -101,7 +102,7 @@ func NewGuard(cost int, log *slog.Logger) *Guard {
 		log:   log,
 		slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 		decoy: sync.OnceValue(func() []byte {
-			// the cost and length are valid
+			// This cannot fail, because the cost and the password's length are valid.
 			h, _ := bcrypt.GenerateFromPassword([]byte("nobody's"), cost)
 			return h
 		}),
@@ -147,8 +148,8 @@ func acquireBefore(ctx context.Context, slots chan struct{}, giveUp <-chan struc
 	}
 }
 
-// beforeDeadline shortens a wait so that the client gets a response rather than a timeout, which it
-// would interpret as an outage.
+// beforeDeadline shortens a wait so that it ends before the deadline of ctx. The client then gets a
+// response rather than a timeout, which it would interpret as an outage.
 func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		if left := time.Until(deadline); left > responseMargin {
@@ -158,9 +159,9 @@ func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
 	return wait
 }
 
-// queueTimeout returns a channel that is closed when a queued login should give up: shortly before
-// ctx ends, or after guesserTimeout if its source is guessing. Other logins need no time limit,
-// because their queues advance with each comparison.
+// queueTimeout returns a channel that is closed when a queued login should give up. That is shortly
+// before ctx ends, or after guesserTimeout if the source has too many failures. Other logins need
+// no time limit, because their queues advance with each password comparison.
 func (g *Guard) queueTimeout(ctx context.Context, m *failures) (giveUp <-chan struct{}, stop func()) {
 	waiting, cancel := context.WithTimeout(ctx, beforeDeadline(ctx, math.MaxInt64))
 	var review func()
@@ -175,7 +176,7 @@ func (g *Guard) queueTimeout(ctx context.Context, m *failures) (giveUp <-chan st
 	return waiting.Done(), func() { first.Stop(); cancel() }
 }
 
-// admit counts a pending login, unless there are too many.
+// admit counts a login as pending and returns true, unless too many logins are pending already.
 func (g *Guard) admit(src source) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -297,7 +298,7 @@ func (g *Guard) queueOf(name string) chan struct{} {
 func (g *Guard) resetFailures(src source, m *failures) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	m.count = 0 // for the logins that are still waiting on m.turns
+	m.count = 0 // logins that are still queued refer to m
 	g.failures.Remove(src)
 }
 

@@ -18,8 +18,8 @@ import (
 
 func cheapGuard() *Guard { return NewGuard(MinCost, slog.New(slog.DiscardHandler)) }
 
-// stateWith returns a state with the user cert, without a password, and ann and anna, who share one
-// hash.
+// stateWith returns a state with three users: "cert" has no password, and "ann" and "anna" share
+// one password hash.
 func stateWith(t *testing.T, revision uint64, password string) *auth.State {
 	t.Helper()
 	hash, err := cheapGuard().Hash(t.Context(), password)
@@ -66,7 +66,7 @@ func TestFailuresAreCountedByUserAndNetwork(t *testing.T) {
 		{Attempt{"ann", "", "[2001:db8::1]:1"}, Attempt{"ann", "", "[2001:db8:0:1::1]:1"}, false},
 		{Attempt{Name: "ann"}, Attempt{Name: "cert"}, false},
 		{Attempt{Name: "ann"}, Attempt{Name: "unknown"}, false},
-		// the decoy's password
+		// This is the password of the decoy hash that unknown users are compared with.
 		{Attempt{Name: "unknown"}, Attempt{Name: "another", Password: "nobody's"}, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -84,7 +84,7 @@ func TestFailuresAreCountedByUserAndNetwork(t *testing.T) {
 	}
 }
 
-func TestAbandonedAttemptCountsAndReleasesItsTurn(t *testing.T) {
+func TestAbandonedAttemptCountsAndReleasesItsSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, s := cheapGuard(), stateWith(t, 1, "right")
 		for i := range freeFailures + maxConcurrentAttempts {

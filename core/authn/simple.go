@@ -39,20 +39,21 @@ func splitToken(token string) (random string, index uint64, ok bool) {
 // A session is the login that a simple token refers to.
 type session struct {
 	user string
-	// password is the hash at login. The session ends when it changes or the user is deleted.
+	// password is the user's password hash at login. The session ends when the hash changes or the
+	// user is deleted.
 	password string
 	used     atomic.Int64 // unix nanoseconds
 }
 
 // sessions holds the simple tokens known to this member. As in etcd, a token expires on a member if
-// it is not used there for ttl.
+// it is not used on that member for the duration ttl.
 type sessions struct {
 	ttl time.Duration
 	now func() time.Time
 
 	mu      sync.RWMutex // guards the fields below
 	known   map[string]*session
-	sweepAt int // size of known at which expired sessions are next removed
+	sweepAt int // number of sessions at which expired ones are next removed
 }
 
 func newSessions(ttl time.Duration, now func() time.Time) *sessions {

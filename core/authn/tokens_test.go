@@ -30,7 +30,7 @@ func newUsers(t *testing.T, cfg Config) *Users {
 	return u
 }
 
-// member is at index 9 and revision 7, with a manual clock.
+// member is a fake member at index 9 and auth revision 7, with a manual clock.
 type member struct {
 	*Users
 	t       *testing.T
@@ -49,8 +49,8 @@ func newMember(t *testing.T, token string, ttl time.Duration) *member {
 	return m
 }
 
-// after advances the clock and authenticates with a token of ann's. The accompanying certificate
-// must be ignored.
+// after advances the clock and authenticates with a token issued to ann. It also presents a
+// certificate name, which must be ignored.
 func (m *member) after(d time.Duration, token string, refusal error) {
 	m.t.Helper()
 	m.now = m.now.Add(d)

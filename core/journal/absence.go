@@ -7,7 +7,8 @@ import (
 
 const maxAbsences = 256
 
-// An Absence is a period during which a member did not respond to the leader, which records it.
+// An Absence is a period during which a member did not respond to the leader. The leader records
+// it.
 type Absence struct {
 	Member uint64    `json:"member"`
 	From   time.Time `json:"from"`

@@ -27,7 +27,7 @@ const (
 // How is the kind of command that made a revision.
 type How uint8
 
-// Members send each other these numbers: add new ones at the end.
+// The kinds of command. Members exchange these numbers, so add new values only at the end.
 const (
 	Unknown How = iota
 	Put
@@ -47,12 +47,13 @@ func (h How) String() string {
 
 // Write describes the command that made one revision.
 type Write struct {
-	Rev     int64     `json:"rev"`
-	Time    time.Time `json:"time"` // by the leader's clock
-	How     How       `json:"how"`
-	Member  uint64    `json:"member"`            // the member that received the request
-	User    string    `json:"user,omitempty"`    // empty while authentication is disabled
-	Address string    `json:"address,omitempty"` // known only to Member
+	Rev    int64     `json:"rev"`
+	Time   time.Time `json:"time"` // by the leader's clock
+	How    How       `json:"how"`
+	Member uint64    `json:"member"`         // the member that received the request
+	User   string    `json:"user,omitempty"` // empty while authentication is disabled
+	// the client's address; known only to the receiving member
+	Address string `json:"address,omitempty"`
 }
 
 // Journal is one member's journal. The zero value is empty and ready to use.
@@ -62,8 +63,8 @@ type Journal struct {
 	absences []Absence
 }
 
-// page holds the revisions from first on. Entries refer to names by number, so the garbage
-// collector has no pointers to follow in them.
+// A page holds pageSize consecutive revisions. Entries refer to names by number, so they contain no
+// pointers for the garbage collector to follow.
 type page struct {
 	names   []string // names[0] is empty
 	numbers map[string]uint16
@@ -127,8 +128,9 @@ func (j *Journal) recyclePageLocked(rev int64) *page {
 	return p
 }
 
-// Attribute adds the client's address to a revision if the given command created it. A command that
-// changed nothing returns another command's revision, and is ignored.
+// Attribute adds the client's address to a revision if the given command created that revision. A
+// command that changed nothing reports the revision of an earlier command, and Attribute then does
+// nothing.
 func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -156,8 +158,8 @@ func (j *Journal) Lookup(rev int64) (Write, bool) {
 }
 
 // Before returns the highest revision in the journal that was written at or before t, or 0. The
-// journal may have gaps, so this is the store's revision at t only if the next revision is known
-// too, or does not exist.
+// journal may have gaps, so the result is the store's revision at t only if the journal also has
+// the next revision, or if there is no next revision.
 func (j *Journal) Before(t time.Time) (rev int64) {
 	for i := range pages {
 		j.mu.Lock() // lock one page at a time, so that writes are not blocked for long

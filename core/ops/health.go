@@ -63,7 +63,7 @@ func (o *Ops) unhealthyReason(ctx context.Context, exclude []string, serializabl
 	return ""
 }
 
-// A check is one named test of a probe.
+// A check is one named test of /livez or /readyz.
 type check struct {
 	name string
 	run  func(context.Context) error

@@ -36,7 +36,8 @@ type Stats struct {
 	WatchersFellBehind          uint64
 	DivergedMembers             uint64
 	Diverged                    []uint64 // diverged members that are still in the cluster
-	// FeatureLevel is the cluster's level, and OwnFeatureLevel the highest this member supports.
+	// FeatureLevel is the cluster's feature level. OwnFeatureLevel is the highest level that this
+	// member supports.
 	FeatureLevel, OwnFeatureLevel uint8
 }
 
@@ -47,7 +48,7 @@ type Instruments struct {
 	// CheckpointSync times one sync during a checkpoint, and Checkpoint the whole checkpoint. They
 	// are exported as etcd's backend commit and backend snapshot durations.
 	CheckpointSync, Checkpoint prometheus.Observer // seconds
-	// PeerRoundTrip is labelled with the peer's id in hexadecimal.
+	// PeerRoundTrip is labelled with the peer's ID in hexadecimal.
 	PeerRoundTrip                    *prometheus.HistogramVec
 	PeerSentBytes, PeerRecvBytes     *prometheus.CounterVec
 	PeerSentFailed                   *prometheus.CounterVec

@@ -22,7 +22,7 @@ type Member interface {
 	IsLearner() bool
 	// Alarms returns etcd's names for the active alarms that affect health: NOSPACE and CORRUPT.
 	Alarms() []string
-	// ReadBarrier succeeds if a linearizable read would.
+	// ReadBarrier returns nil if the member can serve a linearizable read.
 	ReadBarrier(ctx context.Context) error
 	Stats() Stats
 }
@@ -37,10 +37,10 @@ type Config struct {
 	Version, ClusterVersion, StorageVersion string
 	// DataDir selects the file system for the disk metrics.
 	DataDir string
-	// CheckTimeout bounds one health check. Default 5 s.
+	// CheckTimeout bounds one health check. The default is 5 s.
 	CheckTimeout time.Duration
-	Registry     *prometheus.Registry // nil: a new one
-	Logger       *slog.Logger         // nil: no logs
+	Registry     *prometheus.Registry // if nil, a new registry is used
+	Logger       *slog.Logger         // nil disables logging
 }
 
 // Ops serves the operational endpoints.

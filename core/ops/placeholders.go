@@ -93,7 +93,8 @@ func Placeholders() map[string]string {
 	return all
 }
 
-// placeholderVectors returns the labelled placeholders. Each needs a child to be exported.
+// placeholderVectors returns the placeholders that have labels. Each gets one series, because an
+// empty vector is not exported.
 func placeholderVectors() []prometheus.Collector {
 	apply := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "etcd_server_apply_duration_seconds", Help: "The latency distributions of v2 apply called by backend.",

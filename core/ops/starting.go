@@ -21,7 +21,7 @@ type Starting struct {
 // NewStarting returns a Starting that reports the given versions and the metrics in registry.
 func NewStarting(version, storageVersion string, registry *prometheus.Registry) *Starting {
 	s := &Starting{
-		// etcd's value before the cluster has formed
+		// etcd reports "not_decided" until the cluster has formed.
 		version: mustJSON(versions{version, "not_decided", storageVersion}),
 		metrics: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
 	}

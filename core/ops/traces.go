@@ -19,9 +19,10 @@ type TracesConfig struct {
 	Collector string
 	// Service and Instance are the spans' service name and optional instance ID.
 	Service, Instance string
-	// PerMillion is the number of calls per million to sample, unless the client has decided.
+	// PerMillion is the number of calls per million to sample. A sampling decision sent by the
+	// client takes precedence.
 	PerMillion int
-	Logger     *slog.Logger // nil: no logs
+	Logger     *slog.Logger // nil disables logging
 }
 
 // MaxPerMillion is the value of TracesConfig.PerMillion that samples all calls.

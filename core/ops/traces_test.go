@@ -88,5 +88,5 @@ func TestUnreachableCollectorIsLoggedOnceAndBlocksNothing(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()          // as if shutdown had already used up its time
-	traces.Close(ctx) // goleak checks that this stops the exporter although nothing was sent
+	traces.Close(ctx) // goleak checks that Close stops the exporter although nothing was sent
 }

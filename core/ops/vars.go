@@ -8,8 +8,9 @@ import (
 	"net/http"
 )
 
-// serveVars handles /debug/vars: Go's variables, including the command line, and etcd's two. The
-// latter are not published through expvar, because one process may run several members.
+// serveVars handles /debug/vars. It reports Go's variables, including the command line, and the two
+// variables that etcd adds. Those two are not published through expvar, because one process may run
+// several members.
 func (o *Ops) serveVars(w http.ResponseWriter, r *http.Request) {
 	if !requireGet(w, r) {
 		return

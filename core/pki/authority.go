@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// autoName is the common name of automatic certificates.
+// autoName is the common name of the self-signed certificates that Config.Auto generates.
 const autoName = "muster automatic, proves nothing"
 
 // An Authority is a certificate authority (CA).
@@ -187,7 +187,7 @@ func writePEM(file, kind string, der []byte, o atomicfile.Options) error {
 	return atomicfile.WriteFile(file, o, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// selfSigned creates an automatic certificate, which is kept only in memory.
+// selfSigned creates the certificate for Config.Auto, which is kept only in memory.
 func selfSigned(hosts []string, valid time.Duration) (*tls.Certificate, error) {
 	a, err := NewAuthority(autoName, valid)
 	if err != nil {

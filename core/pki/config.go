@@ -16,7 +16,8 @@ type Config struct {
 	// outgoing connections, and default to Cert and Key.
 	Cert, Key             string
 	ClientCert, ClientKey string
-	// Auto generates a self-signed certificate if Cert is empty. That only provides encryption.
+	// Auto generates a self-signed certificate if Cert is empty. Such a certificate provides
+	// encryption but no authentication.
 	Auto bool
 	// AutoValid is the lifetime of the generated certificate. The default is one year.
 	AutoValid time.Duration
@@ -30,7 +31,7 @@ type Config struct {
 	// host name that it is valid for. One match is enough.
 	AllowedNames, AllowedHosts []string
 
-	CipherSuites []string // Go's names; ignored for TLS 1.3
+	CipherSuites []string // names as in crypto/tls; ignored for TLS 1.3
 	// MinVersion and MaxVersion are TLS1.2 or TLS1.3. They default to 1.2 and the newest version.
 	MinVersion, MaxVersion string
 	Logger                 *slog.Logger
@@ -42,7 +43,8 @@ func (c *Config) Used() bool { return c.Cert != "" || c.Key != "" || c.Auto }
 // Demands reports whether clients must present a certificate. As in etcd, setting CA implies it.
 func (c *Config) Demands() bool { return c.ClientAuth || c.CA != "" }
 
-// Validate reports invalid settings by etcd's flag names, with a listener prefix such as "peer-".
+// Validate returns an error for invalid settings. The error names etcd's flags with the given
+// prefix, such as "peer-".
 func (c *Config) Validate(prefix string) error {
 	var errs []error
 	bad := func(flag, format string, args ...any) {

@@ -18,11 +18,11 @@ import (
 // An Identity holds a member's certificates and trusted CAs for one kind of connection.
 type Identity struct {
 	cfg   Config
-	hosts []string // the hosts of an automatic certificate
+	hosts []string // the hosts of a self-signed certificate; see Config.Auto
 
 	mu struct {
 		sync.Mutex
-		stamps []os.FileInfo // the files at the last check, even if they failed to load
+		stamps []os.FileInfo // file metadata at the last check, even if loading failed
 		now    *material
 	}
 }
@@ -35,7 +35,8 @@ type material struct {
 	server      *tls.Config
 }
 
-// Open loads the files in cfg. hosts are the names and addresses for an automatic certificate.
+// Open loads the files in cfg. hosts are the names and addresses for the self-signed certificate
+// that Config.Auto generates.
 func Open(cfg Config, hosts ...string) (*Identity, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -92,7 +93,8 @@ func (id *Identity) current() *material {
 	return m
 }
 
-// needsRenewal reports whether the certificate is an automatic one that is about to expire.
+// needsRenewal reports whether the certificate was generated for Config.Auto and is about to
+// expire.
 func (m *material) needsRenewal() bool {
 	return m.own.Leaf.Issuer.CommonName == autoName && time.Until(m.own.Leaf.NotAfter) < time.Hour
 }
@@ -194,7 +196,8 @@ func (id *Identity) serverConfig(m *material) *tls.Config {
 	return t
 }
 
-// Server returns a listener's configuration with the ALPN protocols, most preferred first.
+// Server returns the TLS configuration for a listener. protocols lists the ALPN protocols, most
+// preferred first.
 func (id *Identity) Server(protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
@@ -214,7 +217,8 @@ func (id *Identity) Server(protocols ...string) *tls.Config {
 func (id *Identity) Client(host string) *tls.Config {
 	m := id.current()
 	t := id.baseConfig()
-	// Present the certificate even if the server does not list its CA, so that it can say why.
+	// Present the certificate even if the server does not list its CA, so that the server can
+	// report why it rejects it.
 	t.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.client, nil }
 	t.ServerName, t.RootCAs = host, m.authorities
 	t.InsecureSkipVerify = id.cfg.Auto && id.cfg.Cert == "" && id.cfg.CA == ""

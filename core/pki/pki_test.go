@@ -12,28 +12,28 @@ import (
 	"time"
 )
 
-// folder is a directory with a CA and the certificates that it has issued.
-type folder struct {
+// caDir is a directory with a CA and the certificates that it has issued.
+type caDir struct {
 	dir string
 	*Authority
 }
 
-func newFolder(t *testing.T, name string) folder {
+func newCADir(t *testing.T, name string) caDir {
 	t.Helper()
 	a, err := NewAuthority(name, time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := folder{t.TempDir(), a}
+	f := caDir{t.TempDir(), a}
 	if err := a.Save(f.path("ca.crt"), f.path("ca.key")); err != nil {
 		t.Fatal(err)
 	}
 	return f
 }
 
-func (f folder) path(name string) string { return filepath.Join(f.dir, name) }
+func (f caDir) path(name string) string { return filepath.Join(f.dir, name) }
 
-func (f folder) issue(t *testing.T, name string, valid time.Duration, hosts ...string) {
+func (f caDir) issue(t *testing.T, name string, valid time.Duration, hosts ...string) {
 	t.Helper()
 	i, err := f.Issue(Request{CommonName: name, Hosts: hosts, Valid: valid})
 	if err == nil {
@@ -44,7 +44,7 @@ func (f folder) issue(t *testing.T, name string, valid time.Duration, hosts ...s
 	}
 }
 
-func (f folder) open(t *testing.T, name string, change func(*Config)) *Identity {
+func (f caDir) open(t *testing.T, name string, change func(*Config)) *Identity {
 	t.Helper()
 	cfg := Config{Cert: f.path(name + ".crt"), Key: f.path(name + ".key"), CA: f.path("ca.crt")}
 	if change != nil {
@@ -88,7 +88,7 @@ func handshake(t *testing.T, server, client *Identity) (served, connected error)
 }
 
 func TestHandshakeErrorsAreExplainedOnBothSides(t *testing.T) {
-	ours, foreign := newFolder(t, "ours"), newFolder(t, "foreign")
+	ours, foreign := newCADir(t, "ours"), newCADir(t, "foreign")
 	ours.issue(t, "server", time.Hour, "127.0.0.1")
 	ours.issue(t, "good", time.Hour)
 	ours.issue(t, "old", -time.Minute)
@@ -120,7 +120,7 @@ func TestHandshakeErrorsAreExplainedOnBothSides(t *testing.T) {
 }
 
 func TestFilesMayHaveAByteOrderMark(t *testing.T) {
-	f := newFolder(t, "ours")
+	f := newCADir(t, "ours")
 	f.issue(t, "m1", time.Hour, "127.0.0.1")
 	for _, name := range []string{"ca.crt", "m1.crt", "m1.key"} {
 		b, err := os.ReadFile(f.path(name))
@@ -138,13 +138,13 @@ func TestFilesMayHaveAByteOrderMark(t *testing.T) {
 	if err := os.WriteFile(f.path("m1.key"), []byte("\xff\xfe-\x00"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(m1.cfg); err == nil || !strings.Contains(err.Error(), "m1.key: it is saved as UTF-16") {
+	if _, err := Open(m1.cfg); err == nil || !strings.Contains(err.Error(), "m1.key: the file is saved as UTF-16") {
 		t.Error(err)
 	}
 }
 
 func TestAllowedNamesRestrictClients(t *testing.T) {
-	f := newFolder(t, "ours")
+	f := newCADir(t, "ours")
 	f.issue(t, "m1", time.Hour, "127.0.0.1", "m1.example.com")
 	client := f.open(t, "m1", nil)
 	for _, c := range []struct {
@@ -164,7 +164,7 @@ func TestAllowedNamesRestrictClients(t *testing.T) {
 }
 
 func TestChangedFilesAreReloadedOnceValid(t *testing.T) {
-	old, next := newFolder(t, "old"), newFolder(t, "next")
+	old, next := newCADir(t, "old"), newCADir(t, "next")
 	old.issue(t, "m", time.Hour, "127.0.0.1")
 	next.issue(t, "m", time.Hour, "127.0.0.1")
 	server, client := old.open(t, "m", nil), next.open(t, "m", nil)

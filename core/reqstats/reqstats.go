@@ -55,11 +55,12 @@ func (t *Table) add(name string, c Counts) {
 	}
 }
 
-// A Tally breaks down the same load by user, client and prefix. The zero value is empty.
+// A Tally holds the same request counts broken down by user, by client and by prefix. The zero
+// value is empty.
 type Tally struct {
 	Total          Counts
 	Users, Clients Table
-	Prefixes       [MaxDepth]Table // by depth, from 1
+	Prefixes       [MaxDepth]Table // indexed by depth minus 1
 }
 
 // Add counts c for a user, the host of an address and the prefixes of a key.
@@ -71,7 +72,7 @@ func (t *Tally) Add(user, address string, key []byte, c Counts) {
 	t.Users.add(user, c)
 	t.Clients.add(address, c)
 	key = key[:min(len(key), maxPrefix)]
-	name, end := string(key), min(1, len(key)) // a leading slash ends no segment
+	name, end := string(key), min(1, len(key)) // skip a leading slash
 	for depth := range t.Prefixes {
 		if i := bytes.IndexByte(key[end:], '/'); i >= 0 {
 			end += i + 1
@@ -109,7 +110,7 @@ type Meter struct {
 	length        time.Duration // length of the last window
 }
 
-// On reports whether requests are to be passed to Add.
+// On reports whether the meter is counting. Callers should call Add only if it is.
 func (m *Meter) On() bool { return m.on.Load() }
 
 // Add counts a request like Tally.Add. It turns the meter off if it has not been read for Linger.

@@ -21,8 +21,9 @@ type Options struct {
 	FS vfs.FS
 	// Temp is the path of the temporary file, which must be in the destination's directory.
 	// Concurrent writers need different paths. Anything already at Temp is removed, never written
-	// to. The default, which is the destination plus ".tmp", is overwritten instead and is
-	// therefore only suitable for directories that other users cannot write to.
+	// to. The default is the destination plus ".tmp". An existing file at the default path is
+	// overwritten, so the default is only suitable for directories that other users cannot write
+	// to.
 	Temp string
 	// Mode, if not zero, is the file's exact mode, regardless of the umask.
 	Mode os.FileMode
@@ -63,7 +64,7 @@ func Write(path string, o Options, write func(io.Writer) error) error {
 	}
 	temp, flag := cmp.Or(o.Temp, path+".tmp"), os.O_TRUNC
 	if o.Temp != "" {
-		_ = o.FS.Remove(temp) // if something remains, the exclusive open fails
+		_ = o.FS.Remove(temp) // if this fails, the exclusive open below fails too
 		flag = os.O_EXCL
 	}
 	f, err := o.FS.OpenFile(temp, os.O_CREATE|os.O_WRONLY|flag, vfs.FilePerm)

@@ -11,18 +11,20 @@ import (
 const (
 	// Small is the size up to which a message need not be counted.
 	Small = 32 << 10
-	// MaxWait is how long a caller waits for room or at a Gate, unless its queue is advancing.
+	// MaxWait is how long a caller waits for memory or for a slot of a Gate, unless its queue is
+	// advancing.
 	MaxWait = 10 * time.Second
-	// fewClients is the number of large requests that count as ordinary load. Up to this number,
-	// requests keep waiting for slow clients as long as those clients make progress.
+	// fewClients is the number of large requests that count as ordinary load. Up to this number, a
+	// request that waits for memory is not refused as long as the clients that hold the memory make
+	// progress.
 	fewClients = 32
 )
 
-// ErrExhausted means that the caller's share stayed in use for MaxWait. Report it as 429 or
-// ResourceExhausted.
-var ErrExhausted = errors.New("too many requests: large requests and unread answers have used up this client's share of the server; retry later")
+// ErrExhausted means that the caller waited for MaxWait without getting memory or a slot. Report it
+// as HTTP status 429 or gRPC code ResourceExhausted.
+var ErrExhausted = errors.New("too many requests: large requests and unread responses have used up this client's share of the server's memory; retry later")
 
-// Account returns the account of a user, or that of the remote host if user is empty.
+// Account returns the name of the account to charge: the user, or the remote host if user is empty.
 func Account(user, remoteAddr string) string {
 	if user != "" {
 		return user
@@ -44,8 +46,8 @@ type Budget struct {
 
 	mu   sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used int64
-	// bytes that single accounts hold beyond the limit; they do not reduce the overdraft of other
-	// accounts
+	// excess is the sum of the bytes by which individual accounts exceed the whole limit. These
+	// bytes do not count when another account overdraws the budget.
 	excess    int64
 	accounts  map[string]*account // accounts that hold bytes or a slot, or are waiting
 	waiting   map[*queue]struct{} // the queues that are not empty
@@ -59,9 +61,9 @@ type Budget struct {
 type account struct {
 	name      string
 	used      int64
-	completed time.Time          // when one of its holds last ended without an abort
-	holds     map[*Hold]struct{} // holds that are not empty
-	queues    map[*Gate]*queue   // the nil gate is for Acquire
+	completed time.Time          // when a Hold of this account last ended without being aborted
+	holds     map[*Hold]struct{} // the account's Holds that have bytes
+	queues    map[*Gate]*queue   // by gate; the key nil is for Hold.Acquire
 }
 
 // New returns a budget of size bytes: two thirds for responses and one third for requests.
@@ -76,7 +78,7 @@ func newPart(limit int64) *Budget {
 	return &Budget{limit: limit, accounts: map[string]*account{}, waiting: map[*queue]struct{}{}}
 }
 
-// Inbound returns the part of the budget for requests that are being read or processed.
+// Inbound returns the sub-budget for requests that are being read or processed.
 func (b *Budget) Inbound() *Budget {
 	if b == nil || b.inbound == nil {
 		return b
@@ -84,14 +86,14 @@ func (b *Budget) Inbound() *Budget {
 	return b.inbound
 }
 
-// Stats describes one part of a budget.
+// Stats describes the state of the budget for responses, or of the budget for requests.
 type Stats struct {
 	Limit, Used        int64
 	Waiting            int
 	Refused, Reclaimed uint64
 }
 
-// Stats returns the state of b, without its inbound part.
+// Stats returns the state of b, excluding [Budget.Inbound].
 func (b *Budget) Stats() Stats {
 	if b == nil {
 		return Stats{}
@@ -105,8 +107,9 @@ func (b *Budget) Stats() Stats {
 	return s
 }
 
-// manyRequests is the number of open HTTP requests at which their stacks and buffers, which are not
-// charged, take about as much memory as a budget.
+// manyRequests is the number of open HTTP requests that counts as memory pressure. The stacks and
+// buffers of requests are not charged, and at this number they take about as much memory as a whole
+// budget.
 const manyRequests = 500
 
 // Pressed reports whether there is memory pressure from clients: half of b is in use, a caller is

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// fill opens holds for an account until the budget is full. Each hold closes itself when aborted.
+// fill opens Holds for an account until the budget is full. Each Hold closes itself when aborted.
 func fill(b *Budget, account string) (holds []*Hold) {
 	for b.Stats().Used < b.limit {
 		var h *Hold
@@ -91,7 +91,7 @@ func TestSlowReadersAreReclaimedOnlyForAStarvedAccount(t *testing.T) {
 	})
 }
 
-func TestOneAnswerLargerThanTheBudgetLeavesRoom(t *testing.T) {
+func TestResponseLargerThanBudgetDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(150)
 		b.Open("a", func() { t.Error("aborted") }).Charge(1000)
@@ -102,7 +102,7 @@ func TestOneAnswerLargerThanTheBudgetLeavesRoom(t *testing.T) {
 	})
 }
 
-func TestAccountsGetEqualTurnsHoweverManyCallersTheyHave(t *testing.T) {
+func TestGateIsFairRegardlessOfCallersPerAccount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(150).NewGate()
 		g.slots = 4
@@ -131,10 +131,10 @@ func TestAccountsGetEqualTurnsHoweverManyCallersTheyHave(t *testing.T) {
 			count[<-turns]++
 		}
 		if all := count["heavy"] + count["light"]; all > 2100 || count["light"] < 950 || count["heavy"] < 950 {
-			t.Errorf("turns: %v, want about 1000 each", count)
+			t.Errorf("slots granted: %v, want about 1000 each", count)
 		}
 		if g.running != 0 || len(g.budget.accounts) != 0 {
-			t.Errorf("%d turns and %d accounts are left", g.running, len(g.budget.accounts))
+			t.Errorf("%d slots and %d accounts are left", g.running, len(g.budget.accounts))
 		}
 	})
 }

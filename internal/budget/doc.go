@@ -4,23 +4,23 @@
 //
 // # Bytes
 //
-// A [Hold] counts the bytes of one request, stream or connection. Acquire waits for room before the
-// bytes are allocated, and Charge counts bytes that already exist. There is room while the budget
-// is not full, so a sole account may use all of it. An account below an equal share may overdraw a
-// full budget by a quarter, and so does not wait for the others. A caller that has waited for
-// [MaxWait] gets [ErrExhausted], unless its queue is advancing.
+// A [Hold] counts the bytes of one request, stream or connection. Acquire waits for free memory
+// before the bytes are allocated, and Charge counts bytes that already exist. Acquire succeeds
+// while the budget is not full, so a sole account may use all of it. An account below an equal
+// share may overdraw a full budget by a quarter, and so does not wait for the others. A caller that
+// has waited for [MaxWait] gets [ErrExhausted], unless its queue is advancing.
 //
 // While the budget is full, it aborts holders whose clients make no progress, starting with the
 // largest account.
 //
-// Requests that are being read have their own part, [Budget.Inbound], so that they cannot use up
-// the room that their responses need.
+// Requests that are being read have a separate budget, [Budget.Inbound], so that they cannot use up
+// the memory that their responses need.
 //
 // # Work
 //
 // A [Gate] bounds how many large responses are built at once:
 //
-//	leave, err := gate.Enter(ctx, account) // waits for a slot and for room
+//	leave, err := gate.Enter(ctx, account) // waits for a slot and for free memory
 //	if err != nil {
 //		return err
 //	}

@@ -14,7 +14,7 @@ import (
 
 var errReclaimed = errors.New("the client stalled while the memory budget was full")
 
-// exchange is the ResponseWriter of a request within the budget.
+// exchange is the ResponseWriter that Serve passes to a handler. It charges writes to the budget.
 type exchange struct {
 	http.ResponseWriter
 	budget  *Budget
@@ -52,7 +52,7 @@ func (x *exchange) WriteHeader(code int) {
 
 func (x *exchange) Write(p []byte) (int, error) { return x.send(x.ResponseWriter, p) }
 
-func (x *exchange) Flush() { _ = x.FlushError() } // the next write fails too
+func (x *exchange) Flush() { _ = x.FlushError() } // after an error, the next write fails too
 
 // FlushError implements flushing for http.ResponseController.
 func (x *exchange) FlushError() error {
@@ -63,7 +63,8 @@ func (x *exchange) FlushError() error {
 	return http.NewResponseController(x.ResponseWriter).Flush()
 }
 
-// Hijack returns a connection whose buffered writer stays within the budget.
+// Hijack implements http.Hijacker. Writes through the returned buffered writer are charged to the
+// budget.
 func (x *exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, rw, err := http.NewResponseController(x.ResponseWriter).Hijack()
 	if err == nil {
@@ -99,7 +100,7 @@ func (x *exchange) beginWrite(n int) (charged int) {
 	x.writing = true
 	if x.written += int64(n); x.written > Small && !x.finished {
 		charged = copies*n + streamBuffers
-		x.answerHold().Charge(charged)
+		x.responseHold().Charge(charged)
 	}
 	x.endTurn()
 	return charged
@@ -130,7 +131,7 @@ func (x *exchange) extendDeadline() error {
 	return nil
 }
 
-// settle exempts the request from being reclaimed unless it is waiting for its
+// settle protects the request from being aborted as stalled, unless a write is waiting for the
 // client.
 func (x *exchange) settle() {
 	if !x.writing {
@@ -138,7 +139,7 @@ func (x *exchange) settle() {
 	}
 }
 
-func (x *exchange) answerHold() *Hold {
+func (x *exchange) responseHold() *Hold {
 	if x.out == nil {
 		x.out = x.budget.Open(x.account, x.abort)
 	}
@@ -192,14 +193,15 @@ func (x *exchange) abort() {
 		x.aborted = true
 		past := time.Unix(1, 0)
 		x.setWriteDeadline(past)
-		// see setWriteDeadline
+		// The error is ignored for the same reason as in setWriteDeadline.
 		_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(past)
 	}
 }
 
 func (x *exchange) setWriteDeadline(t time.Time) {
 	if !x.finished {
-		// A writer without deadlines has no connection to stall.
+		// Ignore the error: a writer that does not support deadlines has no connection that could
+		// stall.
 		_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(t)
 	}
 }

@@ -8,10 +8,12 @@ import (
 	"time"
 )
 
-// Gate bounds how many large responses of one kind are built at once. Accounts take turns.
+// Gate bounds how many large responses of one kind are built at once. It serves accounts in
+// round-robin order.
 //
-// A gate has a slot for each processor but one, which is left for small requests. An account that
-// holds no slot gets an extra one, so it does not wait for another account's long-running work.
+// A gate has one slot fewer than there are processors, which leaves a processor for small requests.
+// An account that holds no slot gets an extra one, so it does not wait for another account's
+// long-running work.
 type Gate struct {
 	budget  *Budget
 	slots   int
@@ -21,8 +23,8 @@ type Gate struct {
 // extraSlots bounds the additional slots that a full gate grants to accounts that hold none.
 const extraSlots = 3
 
-// NewGate returns a gate that admits callers only while b has room for them. Work that holds a slot
-// may enter another gate, but not the same one.
+// NewGate returns a gate that admits callers only while b has free memory for them. Work that holds
+// a slot may enter another gate, but not the same one.
 func (b *Budget) NewGate() *Gate {
 	if b == nil {
 		return nil
@@ -30,9 +32,9 @@ func (b *Budget) NewGate() *Gate {
 	return &Gate{budget: b, slots: max(1, runtime.GOMAXPROCS(0)-1)}
 }
 
-// Enter waits for a slot and for room in the budget. It fails with ErrExhausted or the error of
-// ctx. The caller must charge the memory that it has allocated and call leave before it waits for a
-// client or an event. Calling leave more than once is safe.
+// Enter waits for a slot and for free memory in the budget. It fails with ErrExhausted or the error
+// of ctx. The caller must charge the memory that it has allocated and call leave before it waits
+// for a client or an event. Calling leave more than once is safe.
 func (g *Gate) Enter(ctx context.Context, account string) (leave func(), err error) {
 	if g == nil {
 		return func() {}, nil
@@ -161,9 +163,9 @@ func (b *Budget) refuseIfQueued(name string, n int) bool {
 	return true
 }
 
-// isAdvancing reports whether the waiters of q can expect room, because their account has recently
-// completed a transfer. For a short queue it is enough that any waiter was admitted, or that any
-// client is reading.
+// isAdvancing reports whether the waiters in q can expect to get memory soon. That is the case if
+// their account has recently completed a transfer. For a short queue, it is enough that any waiter
+// was recently admitted, or that any client is reading.
 func (b *Budget) isAdvancing(q *queue) bool {
 	if time.Since(q.account.completed) < slowGrace {
 		return true

@@ -10,18 +10,21 @@ import (
 
 // The grace periods are how long a client may make no progress while the budget is full.
 const (
-	slowGrace      = 8 * time.Second // if no other account needs room, or there are few clients
+	// applies if no other account needs memory, or there are few clients
+	slowGrace      = 8 * time.Second
 	grace          = 2 * time.Second
-	graceOverShare = 500 * time.Millisecond // if the account has more than an equal share
+	graceOverShare = 500 * time.Millisecond // applies if the account has more than an equal share
 	sweepInterval  = 50 * time.Millisecond
 )
 
-// Hold counts the bytes of one request, stream or connection. It is safe for concurrent use.
+// A Hold counts the bytes that one request, stream or connection has charged to a Budget. It is
+// safe for concurrent use.
 type Hold struct {
 	budget *Budget
 	name   string
 	abort  func()
-	// time of the client's last progress; nil while the server is busy
+	// since is the time of the client's last progress. It is nil while the client is waiting for
+	// the server.
 	since atomic.Pointer[time.Time]
 
 	bytes           int64 // guarded by budget.mu, as are the flags
@@ -31,11 +34,11 @@ type Hold struct {
 	slot            *queue // the slot held at budget.oversize; guarded by budget.mu
 }
 
-// Open returns an empty hold. It takes no lock.
+// Open returns an empty Hold. It takes no lock.
 //
-// The budget calls abort at most once, to reclaim the bytes of a stalled client. Abort must not
-// block and must lead to Close; it may run concurrently with Close. With a nil abort the bytes are
-// never reclaimed.
+// The budget calls abort at most once, to reclaim the bytes of a stalled client. The function must
+// not block and must cause Close to be called; it may run concurrently with Close. If abort is nil,
+// the bytes are never reclaimed.
 func (b *Budget) Open(account string, abort func()) *Hold {
 	if b == nil {
 		return nil
@@ -43,8 +46,9 @@ func (b *Budget) Open(account string, abort func()) *Hold {
 	return &Hold{budget: b, name: account, abort: abort}
 }
 
-// OpenRelayed is like Open for bytes that are sent to a handler in this process. That handler's own
-// hold tracks the progress of its client, so this hold is reclaimed only after StallTime.
+// OpenRelayed is like Open, for bytes that are sent to a handler in this process. That handler
+// tracks the progress of its client with a separate Hold, so the returned Hold is aborted only
+// after StallTime.
 func (b *Budget) OpenRelayed(account string, abort func()) *Hold {
 	h := b.Open(account, abort)
 	if h != nil {
@@ -53,8 +57,8 @@ func (b *Budget) OpenRelayed(account string, abort func()) *Hold {
 	return h
 }
 
-// Acquire waits for room and then counts n more bytes. It returns ErrExhausted or the error of ctx.
-// A caller that waits must not hold other large buffers.
+// Acquire waits for free memory and then counts n more bytes. It fails with ErrExhausted or the
+// error of ctx. A caller that waits must not hold other large buffers.
 func (h *Hold) Acquire(ctx context.Context, n int) error {
 	if h == nil {
 		return nil
@@ -88,7 +92,7 @@ func (h *Hold) Release(n int) {
 	h.budget.dispatch()
 }
 
-// Close returns all bytes to the budget. Later calls on h have no effect on it.
+// Close returns all bytes to the budget. Later calls on h do not affect the budget.
 func (h *Hold) Close() {
 	if h == nil {
 		return
@@ -100,24 +104,25 @@ func (h *Hold) Close() {
 	h.budget.dispatch()
 }
 
-// Progress records that the client has made progress and that the holder is now waiting for it.
-// Charging an empty hold implies Progress. It takes no lock.
+// Progress records that the client has made progress and that the server is now waiting for the
+// client. Charging an empty Hold implies Progress. It takes no lock.
 func (h *Hold) Progress() {
 	if h != nil {
 		h.since.Store(new(time.Now()))
 	}
 }
 
-// Busy records that the holder is waiting for the server. It is not aborted until the next
-// Progress.
+// Busy records that the server, not the client, is the cause of any delay. The Hold cannot be
+// aborted until the next call of Progress.
 func (h *Hold) Busy() {
 	if h != nil {
 		h.since.Store(nil)
 	}
 }
 
-// weight returns the bytes that count against the budget. The cap keeps a response that is larger
-// than the budget from blocking all others, or from being aborted for its size alone.
+// weight returns the bytes that count against the budget, at most half of its limit. The cap keeps
+// a response that is larger than the budget from blocking all others, or from being aborted for its
+// size alone.
 func (h *Hold) weight() int64 { return min(h.bytes, h.budget.limit/2) }
 
 func (h *Hold) add(n int64) {
@@ -157,7 +162,7 @@ func (b *Budget) scheduleSweep() {
 	}
 }
 
-// sweep aborts stalled holders until the budget is no longer full.
+// sweep aborts the Holds of stalled clients until the budget is no longer full.
 func (b *Budget) sweep() {
 	b.mu.Lock()
 	victims := b.chooseVictims()
@@ -211,8 +216,9 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 			// slow clients of one account must not block another account's first response
 			allowed = 0
 		case !b.othersWait(c.account) && used < 2*b.limit:
-			// TCP pauses for seconds on a congested link. The account's own waiters are not refused
-			// while its transfers complete, so they can keep waiting.
+			// Allow more time, because TCP pauses for seconds on a congested link. Only this
+			// account's callers are waiting, and they are not refused as long as its transfers
+			// complete.
 			allowed = slowGrace
 			if now.Sub(c.account.completed) < slowGrace {
 				allowed = StallTime
@@ -231,7 +237,7 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 	return victims
 }
 
-// othersWait reports whether an account other than a is waiting for room or for a slot.
+// othersWait reports whether any other account is waiting for memory or for a slot.
 func (b *Budget) othersWait(a *account) bool {
 	for q := range b.waiting {
 		if q.account != a {

@@ -14,7 +14,7 @@ func TestALoneAccountsClientsMayPause(t *testing.T) {
 		for i := range 3 * fewClients {
 			pause := 2 * grace
 			if i == 0 {
-				pause = 2 * slowGrace // the others complete meanwhile
+				pause = 2 * slowGrace // the other clients finish during this pause
 			}
 			clients.Go(func() {
 				h := b.Open("a", func() { t.Errorf("client %d was aborted", i) })

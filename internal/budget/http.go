@@ -8,13 +8,14 @@ import (
 )
 
 const (
-	// StallTime is how long an HTTP client may make no progress even if the budget has room.
+	// StallTime is how long an HTTP client may make no progress, even if the budget is not full.
 	StallTime = 30 * time.Second
 	// chunk is the unit in which the progress of a response is measured.
 	chunk = 64 << 10
-	// copies is how many times a handler is assumed to hold the bytes that it reads or writes.
+	// copies is the assumed number of in-memory copies of the bytes that a handler reads or writes.
 	copies = 2
-	// streamBuffers is charged for the queues that fill up behind a blocked write.
+	// streamBuffers is the memory that is charged for the queues that fill up behind a blocked
+	// write.
 	streamBuffers = 128 << 10
 )
 
@@ -26,17 +27,20 @@ type Policy struct {
 	// Eager makes Serve enter the gate before it calls the handler. A handler that blocks must
 	// then call [Yield] first.
 	Eager bool
-	// Stream leaves the request body alone. The handler reads each message through a [Meter].
+	// Stream stops Serve from charging the request body. The handler must read each message through
+	// a [Meter].
 	Stream bool
-	// Refuser writes a 429 in the format of the route. Nil means plain text.
+	// Refuser writes the 429 response in the route's error format. If it is nil, plain text is
+	// used.
 	Refuser interface {
 		Refuse(w http.ResponseWriter, q *http.Request, code int, err error)
 	}
 }
 
-// Serve calls h within the budget. It reserves room for a large request body, charges writes while
-// they block, and disconnects a client that stalls. A turn at the gate ends with the first write.
-// After the budget has refused any part of the request, an error status becomes 429.
+// Serve calls h within the budget. It reserves memory for a large request body, charges writes
+// while they block, and disconnects a client that stalls. The request releases its slot of the gate
+// with its first write. After the budget has refused any part of the request, an error status
+// becomes 429.
 func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.Handler) {
 	if b == nil {
 		h.ServeHTTP(w, q)
@@ -79,8 +83,9 @@ func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.
 	}
 }
 
-// Build waits for the request's turn to build a large response. The turn ends with the next write
-// or Yield. Like the other functions that take a context, it does nothing outside Serve.
+// Build waits for a slot of the route's gate, so that the handler may build a large response. The
+// next write or Yield releases the slot. Like the other functions that take a context, Build does
+// nothing outside Serve.
 func Build(ctx context.Context) error {
 	if x := exchangeOf(ctx); x != nil {
 		return x.note(x.enter(ctx, x.gate))
@@ -88,8 +93,8 @@ func Build(ctx context.Context) error {
 	return nil
 }
 
-// Yield ends the request's turn and releases the bytes charged by Keep. A handler calls it before
-// it waits for an event.
+// Yield releases the request's slot and the bytes charged by Keep. A handler calls it before it
+// waits for an event.
 func Yield(ctx context.Context) {
 	if x := exchangeOf(ctx); x != nil {
 		x.mu.Lock()
@@ -102,24 +107,25 @@ func Yield(ctx context.Context) {
 	}
 }
 
-// Keep charges n bytes that the handler holds besides those it writes, until it yields or returns.
+// Keep charges n bytes that the handler keeps in memory in addition to the bytes that it writes.
+// The charge lasts until the handler calls Yield or returns.
 func Keep(ctx context.Context, n int) {
 	if x := exchangeOf(ctx); x != nil {
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		if !x.finished {
 			x.kept += n
-			x.answerHold().Charge(n)
+			x.responseHold().Charge(n)
 			x.settle()
 		}
 	}
 }
 
-// Convert waits for a turn to encode the bytes charged by Keep. Unlike Build, it does not wait for
-// free memory, which those bytes may occupy, and it cannot fail.
+// Convert waits for a concurrency slot to encode the bytes charged by Keep. Unlike Build, it cannot
+// fail, and it does not wait for free memory, because those same bytes may be filling the budget.
 func Convert(ctx context.Context) {
 	if x := exchangeOf(ctx); x != nil {
-		// the reply already exists, so rejecting it would save nothing
+		// Ignore the error: the reply already exists, so rejecting it would save nothing.
 		_ = x.enter(ctx, x.budget.converting)
 	}
 }
@@ -131,8 +137,9 @@ func NoteRefusal(ctx context.Context) {
 	}
 }
 
-// WaitsForRoom reports whether a timed-out read should be retried, because it was queued behind
-// clients that are making progress. If the budget is full and none are, it records a refusal.
+// WaitsForRoom reports whether a timed-out read should be retried, because it was waiting for
+// memory behind clients that are making progress. If the budget is full and no client is making
+// progress, it records a refusal.
 func WaitsForRoom(ctx context.Context) bool {
 	x := exchangeOf(ctx)
 	if x == nil || ctx.Err() != nil {

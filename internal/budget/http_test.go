@@ -71,7 +71,7 @@ func TestAStalledReaderIsDisconnectedAndASlowOneIsNot(t *testing.T) {
 	}
 }
 
-func TestUploadsWaitForRoomAndStalledOnesMakeIt(t *testing.T) {
+func TestUploadsWaitForMemoryAndStalledOnesAreAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, release := New(3<<20), make(chan struct{})
 		body := strings.Repeat("x", 300_000)
@@ -122,7 +122,8 @@ func TestADozenSlowReadersOfLargeAnswersAreAllServed(t *testing.T) {
 						defer conn.Close()
 						r, err := http.ReadResponse(bufio.NewReader(conn), nil)
 						for read := 0; read < size && err == nil; read += chunk {
-							if used := b.Stats().Used; used > 3*b.limit { // half of the answers
+							// half of the total size of the responses
+							if used := b.Stats().Used; used > 3*b.limit {
 								t.Errorf("%d bytes are in use", used)
 							}
 							<-time.After(c.pause)

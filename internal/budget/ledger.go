@@ -5,12 +5,12 @@ import (
 	"sync/atomic"
 )
 
-// Ledger bounds memory that clients may hold indefinitely, such as that of open streams. Callers
-// never wait for it, and it reclaims nothing. Once it is full, it admits only accounts below an
-// equal share, up to a quarter beyond its limit.
+// Ledger bounds memory that clients may hold indefinitely, such as the memory of open streams.
+// Callers never wait for a Ledger, and it reclaims nothing. Once it is full, it admits only
+// accounts that use less than an equal share, until its limit is exceeded by a quarter.
 type Ledger struct {
 	limit int64
-	held  atomic.Int64 // bytes in all tabs, whether or not they count against limit
+	held  atomic.Int64 // bytes in all Tabs, whether or not they count against the limit
 
 	mu       sync.Mutex // guards the fields below
 	used     int64
@@ -20,8 +20,9 @@ type Ledger struct {
 // Unbounded is an account that a Ledger neither limits nor counts.
 const Unbounded = "\x00\x00"
 
-// NewLedger returns a ledger of limit bytes. While its tabs hold more than a quarter of that,
-// including allowances and unbounded accounts, b reports Pressed. A budget has at most one ledger.
+// NewLedger returns a ledger of limit bytes. b.Pressed returns true while the ledger's Tabs hold
+// more than a quarter of the limit, including allowances and unbounded accounts. A budget has at
+// most one ledger.
 func (b *Budget) NewLedger(limit int64) *Ledger {
 	l := &Ledger{limit: limit, accounts: map[string]int64{}}
 	b.ledger.Store(l)
@@ -39,7 +40,8 @@ func (l *Ledger) take(account string, n int64) bool {
 		if held == 0 {
 			accounts++
 		}
-		// An account takes at most half of the remainder, which leaves some for the next one.
+		// An account may take at most half of the remaining overdraft, which leaves some for the
+		// next account.
 		if held+n > min(l.limit/accounts, l.limit+l.limit/4-after) {
 			return false
 		}
@@ -66,8 +68,9 @@ func (l *Ledger) add(account string, n int64) {
 
 func (l *Ledger) underPressure() bool { return l != nil && l.held.Load() > l.limit/4 }
 
-// Allowance is the number of bytes that one connection may hold before it draws on a Ledger. Many
-// connections together can thus exceed the ledger, and ordinary clients never take its lock.
+// Allowance is the number of bytes that one connection may use before it draws on a Ledger.
+// Ordinary clients therefore never take the ledger's lock. Many connections together can use more
+// than the ledger's limit.
 type Allowance struct{ left atomic.Int64 }
 
 // NewAllowance returns an allowance of n bytes.
@@ -77,25 +80,25 @@ func NewAllowance(n int64) *Allowance {
 	return a
 }
 
-// Tab counts the bytes of one stream or call. It is safe for concurrent use. A nil Tab imposes no
-// limit.
+// A Tab counts the bytes that one stream or call has taken from an Allowance and a Ledger. It is
+// safe for concurrent use. A nil Tab imposes no limit.
 type Tab struct {
 	ledger    *Ledger
 	allowance *Allowance
 	account   func() string
 
 	mu             sync.Mutex // guards the fields below
-	name           string     // cached result of account
+	name           string     // cached result of calling account
 	allowed, drawn int64      // bytes taken from the allowance and from the ledger
 	closed         bool
 }
 
-// Open returns an empty tab. It calls account when the allowance first runs out.
+// Open returns an empty Tab. The Tab calls account when the allowance first runs out.
 func (l *Ledger) Open(allowance *Allowance, account func() string) *Tab {
 	return &Tab{ledger: l, allowance: allowance, account: account}
 }
 
-// Take counts n more bytes if there is room for them, and reports whether there was.
+// Take counts n more bytes if the limits allow it, and reports whether it did.
 func (t *Tab) Take(n int) bool {
 	if t == nil {
 		return true

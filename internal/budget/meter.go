@@ -9,17 +9,17 @@ import (
 
 const (
 	// freeBytes is how much of a message of unknown length is read without a reservation. It is
-	// less than Small because any number of clients may wait at this point, each with a larger
-	// buffer.
+	// less than Small because any number of clients may be waiting for a reservation, and each
+	// keeps the bytes read so far in an even larger buffer.
 	freeBytes = 6 << 10
-	// firstReserve is the amount reserved once such a message exceeds freeBytes.
+	// firstReserve is the amount reserved once a message of unknown length exceeds freeBytes.
 	firstReserve = 1 << 20
-	// maxReserve bounds the reservation for a declared length. Further bytes are charged as they
-	// arrive.
+	// maxReserve bounds the reservation for a body with a Content-Length. Further bytes are charged
+	// as they arrive.
 	maxReserve = 4 << 20
-	// maxUploads bounds the uploads of one account that wait for room. A client's disconnection
-	// goes unnoticed while its body is unread, so an advancing queue could otherwise grow without
-	// bound.
+	// maxUploads bounds how many uploads of one account may wait for memory. The server does not
+	// notice that a client has disconnected while its body is unread, so a queue that keeps
+	// advancing could otherwise grow without bound.
 	maxUploads = 1024
 )
 
@@ -41,7 +41,7 @@ func NewMeter(ctx context.Context, r io.Reader) *Meter {
 	return &Meter{ctx: ctx, x: exchangeOf(ctx), r: r}
 }
 
-// Read waits for room after the first few kilobytes of a message.
+// Read implements io.Reader. After the first few kilobytes of a message, it waits for free memory.
 func (m *Meter) Read(p []byte) (int, error) {
 	if m.x == nil {
 		return m.r.Read(p)

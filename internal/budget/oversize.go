@@ -3,8 +3,8 @@ package budget
 import "context"
 
 // LimitOversize limits each account to one oversize response at a time. A response is oversize if
-// it exceeds half of b, and so is not counted in full. A stalled holder is aborted if another one
-// is waiting. LimitOversize must be called before b is used.
+// it exceeds half of b, and so is not counted in full. A stalled oversize response is aborted if
+// another one is waiting. LimitOversize must be called before b is used.
 func (b *Budget) LimitOversize() { b.oversize = &Gate{budget: b, slots: 1} }
 
 func (h *Hold) needsSlot(n int64) bool {
@@ -21,7 +21,7 @@ func (h *Hold) acquireWithSlot(ctx context.Context, n int64) error {
 	b := h.budget
 	_, err := b.wait(ctx, h.name, b.oversize, func() {
 		q := b.accounts[h.name].queues[b.oversize]
-		if h.closed || h.slot != nil { // the hold changed during the wait
+		if h.closed || h.slot != nil { // h was closed or got a slot during the wait
 			q.running--
 			b.oversize.running--
 		} else {

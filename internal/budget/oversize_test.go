@@ -20,12 +20,12 @@ func TestAnAccountAcquiresOneOversizeAnswerAtATime(t *testing.T) {
 			}
 			return h
 		}
-		acquire("a", 100<<20, 0) // stalls
+		acquire("a", 100<<20, 0) // this client stalls
 		acquire("a", 100<<10, 0).Close()
 		acquire("b", 100<<20, 0).Close()
 		acquire("a", 100<<20, slowGrace).Close()
 		if s := b.Stats(); s.Used != 0 || s.Reclaimed != 1 || len(b.accounts) != 0 || b.oversize.running != 0 {
-			t.Errorf("%+v, %d accounts, %d turns", s, len(b.accounts), b.oversize.running)
+			t.Errorf("%+v, %d accounts, %d slots", s, len(b.accounts), b.oversize.running)
 		}
 	})
 }

@@ -6,11 +6,11 @@ import (
 )
 
 // Turns is a semaphore per account: it bounds each account's concurrent operations. Unlike a Gate,
-// it has no overall limit, ignores the room in a budget and has no timeout of its own.
+// it has no overall limit, does not wait for memory and has no timeout.
 type Turns struct {
 	limit int
 
-	mu       sync.Mutex // guards accounts and their callers
+	mu       sync.Mutex // guards the accounts map and each entry's callers count
 	accounts map[string]*accountTurns
 }
 

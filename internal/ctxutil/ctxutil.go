@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Grace is the minimum time allowed for a release. It is short because the process usually exits
+// Grace is the minimum time allowed for cleanup. It is short because the process usually exits
 // right afterwards.
 const Grace = time.Second
 

@@ -9,7 +9,7 @@ import "context"
 type userKey struct{}
 
 // WithUser returns a context for which [User] calls resolve. The name is resolved on demand,
-// because that may need the cluster.
+// because resolving it may need a call to the cluster.
 func WithUser(ctx context.Context, resolve func(context.Context) string) context.Context {
 	return context.WithValue(ctx, userKey{}, resolve)
 }

@@ -74,7 +74,7 @@ func (g *Gate) release(user string, slots int) {
 	l.held, g.held = l.held-slots, g.held-slots
 	if slots > 0 {
 		g.clock++
-		l.served = g.clock // moves the user behind all that arrived meanwhile
+		l.served = g.clock // puts the user behind all users that arrived in the meantime
 	}
 	if l.held == 0 && len(l.waiting) == 0 {
 		delete(g.users, user)

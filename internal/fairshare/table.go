@@ -13,7 +13,7 @@ type Table[K comparable, V any] struct {
 	mu      sync.Mutex
 	clock   uint64
 	entries map[K]*list.Element
-	users   map[string]*list.List // of *entry, most recently used first
+	users   map[string]*list.List // lists of *entry, most recently used first
 }
 
 type entry[K comparable, V any] struct {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// writeTimeout ends the stream of a client that has stopped reading.
+// writeTimeout is how long a write may block before the stream of a stalled client is ended.
 const writeTimeout = 30 * time.Second
 
 // WantsEvents reports whether the client asks for server-sent events.
@@ -30,7 +30,7 @@ func DeferStream(w http.ResponseWriter, r *http.Request, status int, text string
 		return false
 	}
 	setStreamHeaders(w.Header())
-	// the response ends either way
+	// Ignore the error, because the response ends here anyway.
 	_, _ = w.Write(append([]byte("retry: 1000\n"), comment(text)...))
 	return true
 }

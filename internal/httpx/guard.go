@@ -39,7 +39,7 @@ func IsWebSocket(r *http.Request) bool {
 type BrowserPolicy uint8
 
 const (
-	// NoBrowsers rejects every request that a browser has marked as its own.
+	// NoBrowsers rejects every request with a header that only browsers send.
 	NoBrowsers BrowserPolicy = iota
 	// NoPages rejects requests that a page caused, but accepts a URL that the user typed.
 	NoPages
@@ -55,7 +55,9 @@ var (
 // Check returns an error if the policy rejects the request.
 func (p BrowserPolicy) Check(r *http.Request) error {
 	if p == NoCrossOriginWrites {
-		if IsWebSocket(r) { // it starts as a GET, which any site may send, and then writes
+		// Check the handshake as a write: it is a GET, which any site may send, but the WebSocket
+		// can then write.
+		if IsWebSocket(r) {
 			write := *r
 			write.Method = http.MethodPost
 			r = &write
@@ -73,9 +75,9 @@ func (p BrowserPolicy) Check(r *http.Request) error {
 	return nil
 }
 
-// TrustedHost returns the host name of a request, and reports whether DNS rebinding cannot be
-// behind it: the host is an address, localhost or one of names, or the request came over a Unix
-// socket. The name "*" matches every host.
+// TrustedHost returns the host name of a request, and reports whether the request is safe from DNS
+// rebinding. That is the case if the host is an IP address, localhost or one of the given names, or
+// if the request came over a Unix socket. The name "*" matches every host.
 func TrustedHost(r *http.Request, names []string) (host string, ok bool) {
 	host, _, err := net.SplitHostPort(r.Host)
 	if err != nil {

@@ -10,8 +10,8 @@ const (
 	Undeclared Access = iota
 	// Public routes ignore credentials.
 	Public
-	// Delegated routes reject only invalid credentials. Their handlers act through calls in the
-	// caller's name, and those calls are checked.
+	// Delegated routes reject only invalid credentials. Their handlers act through further calls
+	// with the caller's identity, and those calls are authorized individually.
 	Delegated
 	// User routes require an authenticated user.
 	User
@@ -21,9 +21,9 @@ const (
 
 // Values for [Route.Body].
 const (
-	// SmallBody is enough for a few settings.
+	// SmallBody is a body limit that is enough for a few settings.
 	SmallBody = 64 << 10
-	// MessageBody stands for the server's limit on a gRPC message, encoded as JSON.
+	// MessageBody selects the server's size limit for a gRPC message, encoded as JSON.
 	MessageBody = -1
 )
 
@@ -34,12 +34,13 @@ type Route struct {
 	Access Access
 	// Body is the largest request body in bytes, or MessageBody.
 	Body int64
-	// Writes rejects methods other than GET and HEAD while the member is overloaded.
+	// Writes makes the router reject methods other than GET and HEAD while the member is
+	// overloaded.
 	Writes bool
-	// Large makes a GET wait for a turn in the server's budget before the handler runs.
+	// Large makes a GET wait for a concurrency slot before the handler runs.
 	Large bool
-	// OwnTurns gives the route its own turns. By default it shares them with the routes whose paths
-	// have the same first two segments.
+	// OwnTurns gives the route its own concurrency slots. By default it shares slots with the
+	// routes whose paths have the same first two segments.
 	OwnTurns bool
 	// Fallback marks a handler for unknown paths. The router responds with 405 instead of calling
 	// it if another route serves the path for other methods.

@@ -40,7 +40,7 @@ func (a alarm) sleep(d time.Duration) bool {
 	return err == nil && rang
 }
 
-// close releases the alarm and interrupts sleep.
+// close releases the timerfd and interrupts a running call of sleep.
 func (a alarm) close() { _ = a.file.Close() }
 
 // wakeMonitor makes an ordinary system call, which wakes the runtime's monitor thread.

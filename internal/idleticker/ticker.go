@@ -22,7 +22,8 @@ import (
 // costs about as much as two idle ticks save.
 const idleTicks = 4
 
-// A Ticker's zero value is ready to use. A nil Ticker never enters idle mode.
+// A Ticker delivers periodic ticks. The zero value is ready to use. A nil Ticker never enters idle
+// mode.
 type Ticker struct {
 	quiet  atomic.Int64 // ticks since the last Stir
 	period atomic.Int64
@@ -32,8 +33,8 @@ type Ticker struct {
 // load while the process is busy.
 func (t *Ticker) Stir() {
 	if t != nil && t.quiet.Load() != 0 && t.quiet.Swap(0) >= idleTicks {
-		// The monitor sleeps until the next runtime timer, so set one. When it fires, Run is using
-		// runtime timers again.
+		// The runtime's monitor thread sleeps until the next runtime timer fires, so start a timer.
+		// By the time it fires, Run is using runtime timers again.
 		time.AfterFunc(time.Duration(t.period.Load()), func() {})
 		wakeMonitor()
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-var errLevel = errors.New("write debug, info, warn or error")
+var errLevel = errors.New("expected debug, info, warn or error")
 
 // Level parses the name of a log level. etcd's levels above error map to error.
 func Level(s string) (slog.Level, error) {

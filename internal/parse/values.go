@@ -13,13 +13,13 @@ import (
 
 // Each error describes the expected form.
 var (
-	errDuration = errors.New("write a duration such as 5s, 500ms, 1m30s or 2d")
-	errSeconds  = errors.New("write whole seconds, such as 30, 30s or 5m")
-	errSize     = errors.New("write bytes, such as 1048576, 512KiB or 2MB")
-	errCount    = errors.New("write a whole number, such as 10")
-	errNumber   = errors.New("write a number, such as 0.5")
-	errBool     = errors.New("write true or false")
-	errList     = errors.New("write a comma-separated list, with quotation marks around items that contain a comma")
+	errDuration = errors.New("expected a duration such as 5s, 500ms, 1m30s or 2d")
+	errSeconds  = errors.New("expected whole seconds, such as 30, 30s or 5m")
+	errSize     = errors.New("expected a size in bytes, such as 1048576, 512KiB or 2MB")
+	errCount    = errors.New("expected a whole number, such as 10")
+	errNumber   = errors.New("expected a number, such as 0.5")
+	errBool     = errors.New("expected true or false")
+	errList     = errors.New("expected a comma-separated list, with quotation marks around items that contain a comma")
 )
 
 var (

@@ -15,7 +15,8 @@ const mark = "…"
 var (
 	userInfo = regexp.MustCompile(`://[^\s"]*@`)
 	query    = regexp.MustCompile(`(/[^\s"?#]*[?#])[^\s"]+`)
-	// An address without a scheme or path needs more evidence, so that "check#1" is left alone.
+	// The patterns for addresses without a scheme or path are stricter, so that text such as
+	// "check#1" is left alone.
 	bareQuery    = regexp.MustCompile(`(\?)[\w%&=][^\s"]*|(:\d+#)[^\s"]+|(#)[^\s"=]*=[^\s"]*`)
 	bareUserInfo = regexp.MustCompile(`[^\s"/:@]+:[^\s"/]+@([\w.-]+|\[[\w:.]+\])(:\d|/)`)
 )
@@ -24,7 +25,7 @@ var (
 // argument need not be valid.
 func URL(s string) string {
 	if scheme, rest, ok := strings.Cut(s, "://"); ok && !strings.ContainsAny(scheme, "?#") {
-		// a password may have any character
+		// A password may contain any character, so a URL that does not parse may still have one.
 		if u, err := url.Parse(s); err != nil || u.User != nil {
 			if at := strings.LastIndexByte(rest, '@'); at >= 0 {
 				if strings.ContainsAny(rest[:at], "?#") {
@@ -49,7 +50,7 @@ func Text(s string) string {
 	return bareUserInfo.ReplaceAllStringFunc(userInfo.ReplaceAllString(s, "://"+mark+"@"), func(match string) string {
 		at := strings.LastIndexByte(match, '@')
 		if id, ok := strings.CutPrefix(match[:at], "service:"); ok && !strings.Contains(id, ":") {
-			return match // Consul's default ID of a check
+			return match // not a password: Consul's default check ID has this form
 		}
 		return mark + match[at:]
 	})

@@ -36,7 +36,7 @@ type limiter struct {
 }
 
 // DialOptions returns the options for the connections to members. While b is less than half full,
-// one read at a time may receive up to a quarter of b without a reservation.
+// one read at a time may receive a reply of up to a quarter of b's limit without a reservation.
 func DialOptions(b *budget.Budget) []grpc.DialOption {
 	l := &limiter{budget: b}
 	// gRPC widens a stream's window only for a message that is being read, and replenishes the
@@ -67,7 +67,8 @@ func clientOf(ctx context.Context) *client {
 	return c
 }
 
-// callKey is the context key for a call's limit: a read, write, grant or smallOnly.
+// callKey is the context key for a call's size limit. The value has one of the types read, write,
+// grant and smallOnly.
 type callKey struct{}
 
 func withLimit(opts []grpc.CallOption, limit int) []grpc.CallOption {

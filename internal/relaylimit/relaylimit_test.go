@@ -25,7 +25,7 @@ import (
 
 const large = 100_000
 
-// rig is a limited client and a server whose replies have as many bytes as the request's key says.
+// rig is a limited client and a server. The key of each request specifies the size of its reply.
 type rig struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
@@ -88,7 +88,7 @@ func (r *rig) fill() (empty func()) {
 	}
 }
 
-func TestReadReservesRoomForLargeReplies(t *testing.T) {
+func TestReadReservesMemoryForLargeReplies(t *testing.T) {
 	for name, c := range map[string]struct {
 		size           int
 		full, reserves bool
@@ -122,7 +122,7 @@ func TestOnlyLargeReadsOfAFullAccountAreRefused(t *testing.T) {
 			t.Error(err)
 		}
 		if empty(); r.budget.Stats().Used != 0 {
-			t.Errorf("room was not returned: %+v", r.budget.Stats())
+			t.Errorf("memory was not released: %+v", r.budget.Stats())
 		}
 	})
 }
@@ -144,7 +144,7 @@ func TestWriteLearnsTheSizeFirstAndRunsOnce(t *testing.T) {
 	}
 }
 
-func TestWatchesBeyondTheFirstFewNeedRoomForEachLargeEvent(t *testing.T) {
+func TestWatchesBeyondTheFirstFewReserveForEachLargeEvent(t *testing.T) {
 	run(t, func(t *testing.T, r *rig) {
 		receive := func(ctx context.Context) (pb.Watch_WatchClient, error) {
 			w, err := pb.NewWatchClient(r.conn).Watch(ctx)
@@ -172,7 +172,7 @@ func TestWatchesBeyondTheFirstFewNeedRoomForEachLargeEvent(t *testing.T) {
 		}
 		w, err := receive(granted)
 		if err != nil || r.budget.Stats().Used != 0 {
-			t.Fatalf("with room: %v, %+v", err, r.budget.Stats())
+			t.Fatalf("with free memory: %v, %+v", err, r.budget.Stats())
 		}
 		if _, err := w.Recv(); err == nil || dialopt.Resume(ctx, err) != ctx {
 			t.Errorf("the watch does not return to the small limit after %v", err)

@@ -39,7 +39,7 @@ func Read(ctx context.Context, reserve func(n int) error, call func(context.Cont
 }
 
 // ReadForClient calls Read with the account set by [ForClient]. Reads in such a context are limited
-// even without it, but their wait for memory then counts against the call's timeout.
+// even without ReadForClient, but their wait for memory then counts against the call's timeout.
 func ReadForClient(ctx context.Context, call func(context.Context) error) error {
 	c := clientOf(ctx)
 	if c == nil {
@@ -52,7 +52,8 @@ func ReadForClient(ctx context.Context, call func(context.Context) error) error 
 			hold = c.budget.Open(c.account, nil)
 		}
 		waitCtx := ctx
-		if deadline, ok := ctx.Deadline(); ok { // a timeout would mark the member as unhealthy
+		// Stop waiting before the deadline, because a timeout would mark the member as unhealthy.
+		if deadline, ok := ctx.Deadline(); ok {
 			var cancel context.CancelFunc
 			waitCtx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 			defer cancel()
@@ -70,9 +71,10 @@ type write struct {
 	await  func(size int) error
 }
 
-// Write returns a context for a unary call of method that must not be repeated. The call runs await
-// when the member has begun to reply, and receives the reply afterwards. The size is 0 unless the
-// member has announced it. If await fails, the call drops the reply and returns that error.
+// Write returns a context for a unary call that must not be repeated. When the member begins to
+// reply to the given method, the call runs await, and only then receives the reply. The size passed
+// to await is 0 unless the member has announced it. If await fails, the call drops the reply and
+// returns that error.
 //
 // A member that expects a large reply rejects the call; see grpcbudget.RoomNeeded.
 func Write(ctx context.Context, method string, await func(size int) error) context.Context {
@@ -125,7 +127,7 @@ func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientCo
 	if err := s.SendMsg(request); err != nil {
 		return err
 	}
-	if header, _ := s.Header(); header != nil { // RecvMsg reports a failure
+	if header, _ := s.Header(); header != nil { // if Header fails, RecvMsg reports the error
 		if err := w.await(grpcbudget.AnnouncedSize(header)); err != nil {
 			// Sending a second request ends the stream synchronously. Canceling would fill in the
 			// call's options only later, so the caller could conclude that the write was never

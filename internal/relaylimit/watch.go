@@ -14,8 +14,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// One event can reach any number of watches at once. All but a few client watches therefore use the
-// small limit, and receive each large message on a stream that is opened for that message.
+// One event can reach any number of watches at once. All but a few watches therefore accept only
+// small messages. To receive a large message, such a watch reserves memory and opens a new stream
+// for it.
 
 const (
 	unlimitedWatches = 4

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// Backoff computes delays that double from First up to Max. It is not safe for concurrent use.
-// Only Wait uses the clock, so simulated code can use a Backoff that has no Jitter or its own Rand.
+// Backoff computes delays that double from First up to Max. It is not safe for concurrent use. Only
+// Wait uses the clock, so deterministic simulations can use a Backoff if they leave Jitter at zero
+// or set Rand.
 type Backoff struct {
 	// First and Max are the first and the longest delay. Both must be positive.
 	First, Max time.Duration
@@ -19,7 +20,7 @@ type Backoff struct {
 	// Rand returns a number in [0, 1]. If it is nil, [rand.Float64] is used.
 	Rand func() float64
 
-	next time.Duration // before the limits and jitter are applied
+	next time.Duration // the next delay, before the limits and jitter are applied
 }
 
 // Jittered returns a Backoff whose delays are randomly shortened by up to a half. Use it for
@@ -56,7 +57,7 @@ func (b *Backoff) Next() time.Duration {
 	return b.jitter(d)
 }
 
-// Raise makes the delays continue from d, within Max, if the next one would be shorter.
+// Raise makes the next delay at least d, but no longer than Max. Later delays double from there.
 func (b *Backoff) Raise(d time.Duration) { b.next = max(b.next, d) }
 
 // Reset makes the delays start again from First. Call it after a success.

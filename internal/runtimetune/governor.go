@@ -12,8 +12,8 @@ const (
 	busyShare  = 0.9 // fraction of one core
 	idleShare  = 0.05
 	stillShare = 0.01 // ticks and heartbeats alone stay below it
-	// busyQueue is the number of runnable goroutines that indicates load. It detects load when
-	// other programs leave the member less than a whole core.
+	// busyQueue is the number of runnable goroutines that indicates load. It detects load even if
+	// competing programs keep the member from using a whole core.
 	busyQueue = 16
 	// busyGarbage is the allocation rate, in bytes per second, of about ten thousand requests per
 	// second. It detects bursts that fall between ticks.
@@ -37,7 +37,8 @@ func (p *policy) observe(elapsed, cpu time.Duration, runnable, allocated uint64)
 // A quietPeriod is how long CPU use has stayed below a fraction of one core.
 type quietPeriod time.Duration
 
-// reached updates l and returns true once, when it reaches calmTime.
+// reached updates l with the latest usage. It returns true only at the moment when l reaches
+// calmTime.
 func (l *quietPeriod) reached(share float64, elapsed, cpu time.Duration) bool {
 	before := *l
 	if *l += quietPeriod(elapsed); float64(cpu) > share*float64(elapsed) {
@@ -71,7 +72,7 @@ type Governor struct {
 	heap      *heap // nil if GOGC is set
 	started   atomic.Bool
 
-	// Used only by Tick.
+	// The fields below are used only by Tick.
 	policy      policy
 	idle, still quietPeriod
 	light       bool
@@ -79,7 +80,7 @@ type Governor struct {
 	urgent      bool
 	at          time.Time
 	cpu         time.Duration
-	allocated   uint64 // total at the last tick, or 0 if that tick was idle
+	allocated   uint64 // bytes allocated as of the last tick, or 0 if that tick was idle
 }
 
 // New returns a Governor and applies busy mode.
@@ -118,7 +119,8 @@ func (g *Governor) Tick() {
 		g.light, g.urgent = light, urgent
 		g.apply()
 	}
-	// Under light load, releasing the normal headroom would only delay requests, which refill it.
+	// Under light load, do not return the normal garbage headroom to the system. Requests would
+	// need the memory again, and would only be delayed.
 	idle, still := g.idle.reached(idleShare, elapsed, used), g.still.reached(stillShare, elapsed, used)
 	if g.heap != nil && (still || idle && reclaimable() > 2*lightHeadroom) {
 		g.heap.returnGarbage()

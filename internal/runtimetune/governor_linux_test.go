@@ -65,7 +65,7 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 	}
 	g.Urgent = func() uint64 { return 1 }
 	await(false, lightHeadroom)
-	g.urgency.observe(urgentTime, 1) // a minute passes
+	g.urgency.observe(urgentTime, 1) // simulates a minute passing
 	await(true, lightHeadroom)
 	for range 2 * busyQueue {
 		go func() {

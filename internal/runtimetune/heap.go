@@ -22,7 +22,7 @@ type heap struct {
 	mu        sync.Mutex
 	light     bool
 	percent   int
-	allocated uint64 // total when memory was last returned
+	allocated uint64 // total bytes allocated when memory was last returned
 
 	ownsLimit     bool // GOMEMLIMIT is not set
 	limited       bool
@@ -35,8 +35,8 @@ func newHeap() *heap {
 	return h
 }
 
-// afterCollection adjusts GOGC and schedules itself again, as the cleanup of an unreachable object
-// that the next collection frees.
+// afterCollection adjusts GOGC and arranges to run again after the next collection. It does so by
+// registering itself as the cleanup of an unreachable object.
 func (h *heap) afterCollection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -53,7 +53,7 @@ func (h *heap) setLight(light bool) {
 }
 
 // returnGarbage returns free memory to the operating system in the background, if enough has been
-// allocated since it last did.
+// allocated since the last time.
 func (h *heap) returnGarbage() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

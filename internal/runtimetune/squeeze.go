@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	// squeezedMemory is the lowest memory limit that a squeeze sets for the runtime. With the
-	// program's code, it stays within the 256 MiB that a member needs besides its data.
+	// squeezedMemory is the lowest memory limit that Squeeze sets for the runtime. Together with
+	// the program's code, it stays within the 256 MiB that a member needs besides its data.
 	squeezedMemory = 192 << 20
 	squeezeTime    = 5 * time.Second
 )
 
-// Squeeze trades processor time for memory during the next seconds: garbage is collected and
-// returned to the system early. It is for times when clients hold much memory. It has no effect if
+// Squeeze trades processor time for memory for the next few seconds: garbage is collected and
+// returned to the system early. Call it while clients hold a lot of memory. It has no effect if
 // GOGC or GOMEMLIMIT is set.
 func (g *Governor) Squeeze() {
 	if h := g.heap; h != nil && h.ownsLimit {
@@ -27,7 +27,8 @@ func (g *Governor) Squeeze() {
 	}
 }
 
-// limitLocked sets the runtime's soft memory limit while the heap is squeezed, and lifts it after.
+// limitLocked sets the runtime's soft memory limit while a call of Squeeze is in effect, and
+// removes the limit afterwards.
 func (h *heap) limitLocked() {
 	if time.Now().Before(h.squeezedUntil) {
 		other := readMetric("/memory/classes/total:bytes") - readMetric("/memory/classes/heap/released:bytes") -
@@ -40,8 +41,9 @@ func (h *heap) limitLocked() {
 	}
 }
 
-// memoryLimit always leaves room above the memory in use, so that the collector does not thrash.
-// Other is the runtime's memory outside heap objects, such as stacks.
+// memoryLimit returns the soft memory limit for a live heap. The limit is always well above the
+// memory in use, so that the collector does not thrash. The second argument is the runtime's memory
+// outside heap objects, such as stacks.
 func memoryLimit(live, other int64) int64 {
 	const leastHeadroom = 32 << 20
 	return max(squeezedMemory, other+live+max(leastHeadroom, live/6))

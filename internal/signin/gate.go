@@ -17,20 +17,21 @@ import (
 )
 
 const (
-	// maxUnproven bounds the concurrent logins of one user with unproven passwords. It is below the
-	// four attempts that a member handles at once for one user and address.
-	maxUnproven = 2
+	// maxUnverified bounds the concurrent logins of one user with unverified passwords. It is below
+	// the four attempts that a member handles at once for one user and address.
+	maxUnverified = 2
 	// maxWaitBehindFailures is how long a login waits behind failing ones. It exceeds the longest
 	// time for which a member delays a rejection.
 	maxWaitBehindFailures = 6 * time.Second
-	maxProven             = 4096
+	maxVerified           = 4096
 	maxWaiting            = 4096 // per user
 )
 
 // Gate limits the logins that a proxy forwards. A member throttles by user and address, so one
-// client's guesses would otherwise lock the user out for all clients of the proxy. A password is
-// proven if it is configured or the cluster has accepted it. Logins with a proven password run
-// immediately, and all others wait in a queue per user. A Gate is safe for concurrent use.
+// client's guesses would otherwise lock the user out for all clients of the proxy. A password
+// counts as verified if it is in the proxy's configuration or the cluster has accepted it. Logins
+// with a verified password run immediately, and all others wait in a queue per user. A Gate is safe
+// for concurrent use.
 type Gate struct {
 	configured func(name, password string) bool
 	accepted   *fairshare.Table[string, struct{}] // by digest
@@ -48,16 +49,16 @@ type queue struct {
 // NewGate returns a gate. If configured is not nil, it reports whether a password is in the proxy's
 // own configuration.
 func NewGate(configured func(name, password string) bool) *Gate {
-	return &Gate{configured: configured, accepted: fairshare.NewTable[string, struct{}](maxProven), queues: map[string]*queue{}}
+	return &Gate{configured: configured, accepted: fairshare.NewTable[string, struct{}](maxVerified), queues: map[string]*queue{}}
 }
 
-// Accept marks a password as proven.
+// Accept marks a password as verified.
 func (g *Gate) Accept(name, password string) {
 	g.accepted.Add(name, Digest(name, password), struct{}{})
 }
 
-// Do calls login, after waiting for a slot if the password is unproven, and returns its error. If
-// no slot becomes free in time, Do returns [ErrDelayed], or the error of an earlier login that
+// Do calls login and returns its error. If the password is unverified, Do first waits for a slot.
+// If no slot becomes free in time, Do returns [ErrDelayed], or the error of an earlier login that
 // could not reach the cluster.
 func (g *Gate) Do(ctx context.Context, name, password string, login func() error) error {
 	digest := Digest(name, password)
@@ -81,7 +82,7 @@ func (g *Gate) Do(ctx context.Context, name, password string, login func() error
 	if err := g.acquire(ctx, l); err != nil {
 		return err
 	}
-	if g.accepted.Contains(digest) { // proven by a login that was ahead in the queue
+	if g.accepted.Contains(digest) { // verified by a login that was ahead in the queue
 		<-l.slots
 		return run()
 	}
@@ -108,7 +109,8 @@ func (g *Gate) acquire(ctx context.Context, l *queue) error {
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	// The check runs on a timer, because a new select would lose the position in the queue.
+	// The check runs on a timer, because leaving the select below would lose this login's position
+	// in the queue.
 	var check func()
 	check = func() {
 		if g.isFailing(l) {
@@ -149,10 +151,10 @@ func (g *Gate) join(name string) *queue {
 	defer g.mu.Unlock()
 	l := g.queues[name]
 	if l == nil {
-		l = &queue{slots: make(chan struct{}, maxUnproven)}
+		l = &queue{slots: make(chan struct{}, maxUnverified)}
 		g.queues[name] = l
 	}
-	if l.logins >= maxUnproven+maxWaiting {
+	if l.logins >= maxUnverified+maxWaiting {
 		return nil
 	}
 	l.logins++

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-func TestGateLimitsOnlyUnprovenPasswords(t *testing.T) {
+func TestGateLimitsOnlyUnverifiedPasswords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := NewGate(func(_, password string) bool { return password == "configured" })
 		try := func(name, password string, result, want error) {
@@ -26,7 +26,7 @@ func TestGateLimitsOnlyUnprovenPasswords(t *testing.T) {
 		try("ann", "accepted", nil, nil)
 		results := make(chan error)
 		var guesses sync.WaitGroup
-		for i := range maxUnproven + 1 {
+		for i := range maxUnverified + 1 {
 			guesses.Go(func() { _ = g.Do(t.Context(), "ann", fmt.Sprint(i), func() error { return <-results }) })
 		}
 		synctest.Wait()
@@ -54,9 +54,9 @@ func TestGateWaitsBehindSlowLoginsButNotBehindRefusedOnes(t *testing.T) {
 		logins, delayed        int
 	}{
 		"busy member": {nil, 20 * time.Second, 90 * time.Second, 40 * time.Second, 50, 0},
-		"deadline":    {nil, time.Minute, 30 * time.Second, time.Minute, 50, 50 - maxUnproven},
-		"full queue":  {nil, time.Second, time.Minute, 2 * time.Second, maxUnproven + maxWaiting + 3, 3},
-		"guesses":     {rpctypes.ErrGRPCAuthFailed, 5 * time.Second, time.Hour, 10 * time.Second, 50, 50 - 2*maxUnproven},
+		"deadline":    {nil, time.Minute, 30 * time.Second, time.Minute, 50, 50 - maxUnverified},
+		"full queue":  {nil, time.Second, time.Minute, 2 * time.Second, maxUnverified + maxWaiting + 3, 3},
+		"guesses":     {rpctypes.ErrGRPCAuthFailed, 5 * time.Second, time.Hour, 10 * time.Second, 50, 50 - 2*maxUnverified},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, began, results := NewGate(nil), time.Now(), make(chan error)
@@ -76,7 +76,7 @@ func TestGateWaitsBehindSlowLoginsButNotBehindRefusedOnes(t *testing.T) {
 				}
 			}
 			if took := time.Since(began); delayed != c.delayed || took > c.within {
-				t.Errorf("%s: %d were turned away and all took %v; want %d and %v", name, delayed, took, c.delayed, c.within)
+				t.Errorf("%s: %d were refused and all took %v; want %d and %v", name, delayed, took, c.delayed, c.within)
 			}
 		})
 	}

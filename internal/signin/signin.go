@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// maxRejectionAge is how long a rejection is cached, because a restored cluster may repeat an
-	// auth revision.
+	// maxRejectionAge is how long a rejected login is cached. The cache must expire, because a
+	// restored cluster may reuse an auth revision.
 	maxRejectionAge = 10 * time.Second
 	// minDelay is the shortest wait that counts as throttling by a member. Hashing alone may take
 	// longer than a short deadline.
 	minDelay = 500 * time.Millisecond
 )
 
-// ErrDelayed is the result of a login that timed out while the cluster answered another call.
+// ErrDelayed is the result of a login that timed out although the cluster was reachable.
 var ErrDelayed = status.Error(codes.ResourceExhausted,
 	"etcdserver: too many requests: the cluster is reachable but delays this user's logins, as it does after wrong passwords: check the password")
 
@@ -55,7 +55,8 @@ type Login struct {
 // Account serializes the logins of one user. It is safe for concurrent use.
 type Account struct {
 	slot chan struct{}
-	// the last login, if it was rejected; written while slot is held
+	// rejected is the last login if it was rejected, and otherwise nil. It is written only while
+	// slot is held.
 	rejected atomic.Pointer[rejection]
 }
 

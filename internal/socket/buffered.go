@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// A connection's own buffer doubles whenever a read fills it.
+	// A connection's own buffer starts at firstBuffer bytes. It doubles whenever a read fills it,
+	// up to smallBuffer bytes.
 	firstBuffer, smallBuffer = 256, 4 << 10
 	largeBuffer              = 32 << 10
 )
@@ -14,8 +15,8 @@ const (
 var largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
 
 // Buffered returns a connection with buffered reads, for use by one reading goroutine. It waits for
-// data with a small buffer of its own, and borrows a large one from a pool while more data arrives
-// than the small one holds.
+// data with a small private buffer, and borrows a large buffer from a pool while more data arrives
+// than fits in the small one.
 func Buffered(c net.Conn) net.Conn { return &buffered{Conn: c, small: make([]byte, firstBuffer)} }
 
 type buffered struct {
@@ -24,7 +25,7 @@ type buffered struct {
 	large  *[largeBuffer]byte
 	filled bool // the last read filled its buffer
 	unread []byte
-	err    error // returned after unread is consumed
+	err    error // returned once the buffered bytes are consumed
 }
 
 func (b *buffered) Read(p []byte) (n int, err error) {

@@ -4,6 +4,6 @@ package socket
 
 import "net"
 
-// Direct returns c unchanged. The race detector relies on package net's calls to order a read after
-// a write.
+// Direct returns c unchanged. This variant is also used with the race detector, which needs the
+// system calls of package net to see that a read happens after a write.
 func Direct(c net.Conn) net.Conn { return c }

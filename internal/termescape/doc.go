@@ -10,5 +10,6 @@
 //
 // # Concurrency
 //
-// Everything is safe for concurrent use; a Log only if its underlying writer is.
+// All functions are safe for concurrent use. The writer that Log returns is safe only if its
+// underlying writer is.
 package termescape

@@ -58,7 +58,8 @@ func Sprintf(format string, args ...any) string {
 func wrapArgs(args []any) {
 	for i, a := range args {
 		switch a.(type) {
-		case int, int64, uint64, bool, float64: // safe, and may be a * width
+		case int, int64, uint64, bool, float64:
+			// need no escaping, and an int may be the operand of a * width
 		default:
 			args[i] = argument{a}
 		}

@@ -12,10 +12,10 @@ import (
 	"unicode/utf8"
 )
 
-// These errors are worded to follow a file name.
+// Errors for files in an unsupported encoding. Callers prefix them with the file name.
 var (
-	ErrUTF16   = errors.New("it is saved as UTF-16 (Windows calls that Unicode): save it as UTF-8")
-	ErrNotUTF8 = errors.New("it is not saved as UTF-8: save it so")
+	ErrUTF16   = errors.New("the file is saved as UTF-16 (called Unicode on Windows): save it as UTF-8")
+	ErrNotUTF8 = errors.New("the file is not valid UTF-8: save it as UTF-8")
 )
 
 const utf8Mark = "\xef\xbb\xbf"

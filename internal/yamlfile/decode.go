@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/redact"
 )
 
-// Decode stores v in the value that into points to. Fields that are absent from v are left
-// unchanged. A type with a method UnmarshalYAML(func(any) error) error decodes itself.
+// Decode stores v in the variable that its argument points to. Fields that are absent from v are
+// left unchanged. A type with a method UnmarshalYAML(func(any) error) error decodes itself.
 func (v Value) Decode(into any) error { return v.decode("", into) }
 
 func (v Value) decode(field string, into any) error {
@@ -65,8 +65,8 @@ func (d *decoder) decodeValue(v Value, field string, to reflect.Value) {
 		if v.Kind == Text {
 			got = strconv.Quote(clip(v.Text))
 		}
-		d.addError(v, field, "it is "+got, map[Kind]string{
-			Text: "write one value, in quotation marks if it has brackets", List: "write a list, as in [a, b] or with - before each item", Section: "write names with values, as in {name: value}",
+		d.addError(v, field, "found "+got, map[Kind]string{
+			Text: "expected a single value, in quotation marks if it contains brackets", List: "expected a list, as in [a, b] or with - before each item", Section: "expected key-value pairs, as in {name: value}",
 		}[want])
 		return
 	}
@@ -87,7 +87,7 @@ func (d *decoder) decodeValue(v Value, field string, to reflect.Value) {
 		}
 	default:
 		if err := decodeScalar(v.Text, to); err != nil {
-			d.addError(v, field, strconv.Quote(clip(v.Text))+" can't be read", err.Error())
+			d.addError(v, field, "invalid value "+strconv.Quote(clip(v.Text)), err.Error())
 		}
 	}
 }
@@ -118,14 +118,14 @@ func (d *decoder) decodeFields(v Value, at string, to reflect.Value) {
 	for _, f := range v.Fields {
 		i, ok := places[f.Name]
 		if !ok {
-			d.errs = append(d.errs, &Error{f.Line, at, fmt.Sprintf("unknown field %q", clip(f.Name)), "there are " + strings.Join(names, ", ")})
+			d.errs = append(d.errs, &Error{f.Line, at, fmt.Sprintf("unknown field %q", clip(f.Name)), "valid fields are " + strings.Join(names, ", ")})
 			continue
 		}
 		d.decodeValue(f.Value, join(at, f.Name), to.Field(i))
 	}
 }
 
-// decodeScalar parses text according to the type of to.
+// decodeScalar parses text according to the destination's type, and stores the result.
 func decodeScalar(text string, to reflect.Value) error {
 	if to.Type() == reflect.TypeFor[time.Duration]() {
 		n, err := parse.Duration(text)
@@ -150,7 +150,7 @@ func decodeScalar(text string, to reflect.Value) error {
 		}
 		n, err := strconv.ParseInt(digits, 10, to.Type().Bits())
 		if err != nil {
-			return errors.New("write a smaller number")
+			return errors.New("the number is out of range")
 		}
 		to.SetInt(n)
 	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
@@ -161,9 +161,9 @@ func decodeScalar(text string, to reflect.Value) error {
 		n, err := strconv.ParseUint(digits, 10, to.Type().Bits())
 		switch {
 		case strings.HasPrefix(digits, "-"):
-			return errors.New("write 0 or more")
+			return errors.New("the number must not be negative")
 		case err != nil:
-			return errors.New("write a smaller number")
+			return errors.New("the number is out of range")
 		}
 		to.SetUint(n)
 	default:

@@ -76,6 +76,6 @@ func (e *expansion) add(at *yaml.Node, size extent) error {
 	}
 	return &Error{
 		Line: at.Line, Problem: "the aliases (*) expand to too much data",
-		Remedy: fmt.Sprintf("use fewer; aliases and merges (<<) may add %d values and %d MiB", maxAddedValues, maxAddedBytes>>20),
+		Remedy: fmt.Sprintf("use fewer aliases; aliases and merges (<<) may add at most %d values and %d MiB", maxAddedValues, maxAddedBytes>>20),
 	}
 }

@@ -24,9 +24,10 @@ var (
 	surrogatePair = regexp.MustCompile(`\\u([dD][89abAB][[:xdigit:]]{2})\\u([dD][c-fC-F][[:xdigit:]]{2})`)
 )
 
-// parseRepaired parses data after replacing what the library rejects. Each replacement carries a
-// marker. A marker in a comment disappears; one that reaches a value shows that the replacement
-// changed the file's meaning, and the result is discarded.
+// parseRepaired parses data after replacing the text that the YAML library rejects. Each
+// replacement contains a marker. A marker in a comment disappears during parsing. A marker that
+// ends up in a value shows that the replacement changed the file's meaning, and the result is then
+// discarded.
 func parseRepaired(data []byte) (Value, bool) {
 	if bytes.IndexByte(data, 0) >= 0 {
 		return Value{}, false
@@ -52,7 +53,8 @@ func parseRepaired(data []byte) (Value, bool) {
 	return Value{}, false
 }
 
-// joinSurrogates converts JSON's escape for a character above U+FFFF to YAML's.
+// joinSurrogates converts a JSON surrogate pair, the escape for a character above U+FFFF, to the
+// equivalent YAML escape.
 func joinSurrogates(escape string) string {
 	high, _ := strconv.ParseUint(escape[2:6], 16, 16)
 	low, _ := strconv.ParseUint(escape[8:], 16, 16)

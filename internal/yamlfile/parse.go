@@ -18,7 +18,7 @@ import (
 // Kind is the type of a Value.
 type Kind uint8
 
-// The kinds of Value. Nothing represents a key without a value, ~ and null.
+// The kinds of Value. The kind Nothing represents a key without a value, "~" and "null".
 const (
 	Nothing Kind = iota
 	Text
@@ -70,7 +70,8 @@ func (e *Error) Error() string {
 	return s + e.Problem + ": " + e.Remedy
 }
 
-// Parse reads a file with one document. It returns Nothing for an empty file.
+// Parse parses a file that contains one document. For an empty file it returns a Value of kind
+// Nothing.
 func Parse(data []byte) (Value, error) {
 	v, err := parseStrict(data)
 	if err != nil {
@@ -183,7 +184,7 @@ func (r *resolver) value(n *yaml.Node) (Value, error) {
 		return v, nil
 	}
 	if n.Style&yaml.TaggedStyle != 0 && !strings.HasPrefix(n.ShortTag(), "!!") {
-		return v, &Error{Line: n.Line, Problem: fmt.Sprintf("%s is not supported", n.Tag), Remedy: "write the value out"}
+		return v, &Error{Line: n.Line, Problem: fmt.Sprintf("%s is not supported", n.Tag), Remedy: "replace the tag with a literal value"}
 	}
 	v.Kind, v.Text = Text, n.Value
 	v.Quoted = n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
@@ -215,16 +216,16 @@ func (r *resolver) section(n *yaml.Node, v *Value) error {
 			}
 			continue
 		case key.Kind == List || key.Kind == Section:
-			return &Error{Line: key.Line, Problem: key.Kind.String() + " cannot be used as a key", Remedy: "write name: value, and {{…}} in quotation marks"}
+			return &Error{Line: key.Line, Problem: key.Kind.String() + " cannot be used as a key", Remedy: "write name: value, and put {{…}} in quotation marks"}
 		case seen[key.Text] != 0:
-			return &Error{Line: key.Line, Field: key.Text, Problem: fmt.Sprintf("it is in line %d already", seen[key.Text]), Remedy: "write it once"}
+			return &Error{Line: key.Line, Field: key.Text, Problem: fmt.Sprintf("already defined on line %d", seen[key.Text]), Remedy: "remove the duplicate key"}
 		}
 		seen[key.Text] = key.Line
 		v.Fields = append(v.Fields, Field{key.Text, key.Line, value})
 	}
 	for _, m := range merged {
 		if m.Kind != Section {
-			return &Error{Line: m.Line, Field: "<<", Problem: "it is " + m.Kind.String(), Remedy: "name a section's anchor, as in <<: *name"}
+			return &Error{Line: m.Line, Field: "<<", Problem: "found " + m.Kind.String(), Remedy: "expected the alias of a section, as in <<: *name"}
 		}
 		for _, f := range m.Fields {
 			if seen[f.Name] == 0 {

@@ -67,7 +67,7 @@ func TestScalarsKeepTheirText(t *testing.T) {
 	}
 }
 
-// saved holds the encodings in which editors save a file.
+// saved maps the encodings that editors use to functions that produce them.
 var saved = map[string]func(string) []byte{
 	"as it is": func(s string) []byte { return []byte(s) },
 	"Notepad":  func(s string) []byte { return []byte("\ufeff" + strings.ReplaceAll(s, "\n", "\r\n")) },
@@ -100,22 +100,22 @@ func TestErrorsNameLineAndField(t *testing.T) {
 	for file, want := range map[string]string{
 		"a: &a [*a]":                     "line 1: an anchor (&) contains itself",
 		bomb.String():                    "the aliases (*) expand to too much data",
-		"\nwait: soon":                   `line 2: wait: "soon" can't be read: write a duration such as`,
-		"inner:\n  zon: a":               `line 2: inner: unknown field "zon": there are zone`,
-		"rise: 200":                      `rise: "200" can't be read: write a smaller number`,
-		"weight: -1":                     `weight: "-1" can't be read: write 0 or more`,
-		"weight: heavy":                  "write a whole number",
-		"on: maybe":                      "write true or false",
-		"meta: [a=b]":                    "line 1: meta: it is a list: write names with values",
-		"meta: text":                     `line 1: meta: it is "text": write names with values`,
-		"version: {a: b}":                "version: it is a section: write one value",
+		"\nwait: soon":                   `line 2: wait: invalid value "soon": expected a duration such as`,
+		"inner:\n  zon: a":               `line 2: inner: unknown field "zon": valid fields are zone`,
+		"rise: 200":                      `rise: invalid value "200": the number is out of range`,
+		"weight: -1":                     `weight: invalid value "-1": the number must not be negative`,
+		"weight: heavy":                  "expected a whole number",
+		"on: maybe":                      "expected true or false",
+		"meta: [a=b]":                    "line 1: meta: found a list: expected key-value pairs",
+		"meta: text":                     `line 1: meta: found "text": expected key-value pairs`,
+		"version: {a: b}":                "version: found a section: expected a single value",
 		"version: {{ x }}":               "cannot be used as a key",
-		"version: !env X":                "line 1: !env is not supported: write the value out",
+		"version: !env X":                "line 1: !env is not supported: replace the tag with a literal value",
 		"version: 'a":                    "line 1: a quotation mark isn't closed",
 		"version: *":                     "line 1: ",
 		"version: *.x":                   "line 1: a * begins",
-		"tags: [[a]]":                    "tags[0]: it is a list",
-		"rise: 1\nrise: 2":               "line 2: rise: it is in line 1 already",
+		"tags: [[a]]":                    "tags[0]: found a list",
+		"rise: 1\nrise: 2":               "line 2: rise: already defined on line 1",
 		"rise: 1\n---\nrise: 2":          "line 3: a second document begins",
 		"inner:\n\tzone: a":              "line 2: a tab",
 		`version: "C:\muster\ca.pem"`:    `line 1: a \ inside "…" is not a valid escape: write '…'`,
@@ -123,10 +123,10 @@ func TestErrorsNameLineAndField(t *testing.T) {
 		"inner:\n  zone: a\n zone: b":    "line 3: the indentation is wrong",
 		"tags: [a, b\nrise: 1":           "line 2: a list or section in brackets isn't closed",
 		"version: \"a\" b":               "line 1: the indentation is wrong, or something follows",
-		"version: M\xfcller":             "line 1: it is not saved as UTF-8",
+		"version: M\xfcller":             "line 1: the file is not valid UTF-8",
 		"v\x00e\x00r\x00s\x00:\x00 \x00": "saved as UTF-16",
-		"<<: 1":                          "name a section's anchor",
-		"nonsense":                       `it is "nonsense": write names with values`,
+		"<<: 1":                          "expected the alias of a section",
+		"nonsense":                       `found "nonsense": expected key-value pairs`,
 	} {
 		v, err := Parse([]byte(file))
 		if err == nil {
@@ -140,7 +140,7 @@ func TestErrorsNameLineAndField(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := v.Decode(new(sample)); err == nil || strings.Count(err.Error(), "can't be read") != 2 {
+	if err := v.Decode(new(sample)); err == nil || strings.Count(err.Error(), "invalid value") != 2 {
 		t.Errorf("%v; want both errors", err)
 	}
 }

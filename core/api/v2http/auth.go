@@ -25,7 +25,8 @@ func authError(status int, format string, args ...any) error {
 	return httpx.Errorf(status, "auth: "+format, args...)
 }
 
-// An authCall handles a request for the named user or role. A nil body is an empty response.
+// An authCall handles a request for the named user or role. It returns a nil body for an empty
+// response.
 type authCall func(q *http.Request, name string) (status int, body any, err error)
 
 // authCalls returns the handlers by method for a path below /v2/auth, if the path exists.
@@ -46,7 +47,7 @@ func (h *Handler) authCalls(kind, name string) (calls map[string]authCall, allow
 	return nil, "", false
 }
 
-// serveAuth handles /v2/auth on top of v3's users and roles. One v2 request may take several v3
+// serveAuth implements /v2/auth with the users and roles of v3. One v2 request may take several v3
 // changes; if one fails, the earlier ones stay in effect.
 func (h *Handler) serveAuth(w http.ResponseWriter, q *http.Request) {
 	kind, name, _ := strings.Cut(strings.Trim(strings.TrimPrefix(q.URL.Path, authPath), "/"), "/")
@@ -101,7 +102,7 @@ func (h *Handler) enableAuth(q *http.Request, _ string) (int, any, error) {
 	if err == nil && !on {
 		_, err = h.users.AuthEnable(q.Context(), &pb.AuthEnableRequest{})
 	} else if err == nil {
-		// only root may learn this
+		// Only root may learn that authentication is already enabled. UserList checks for root.
 		if _, err = h.users.UserList(q.Context(), &pb.AuthUserListRequest{}); err == nil {
 			err = authError(http.StatusConflict, "already enabled")
 		}

@@ -100,9 +100,9 @@ func TestUsersAccessOnlyPermittedPaths(t *testing.T) {
 
 const maxChanges = 1000 // the limit on changes per request
 
-// Both versions share users and roles. v2 shows permissions that only v3 can express, and preserves
-// them.
-func TestUsersAndRolesOfV2AreThoseOfV3(t *testing.T) {
+// v2 and v3 share users and roles. The v2 API shows and preserves permissions that only v3 can
+// express.
+func TestV2AndV3ShareUsersAndRoles(t *testing.T) {
 	t.Parallel()
 	m := start(t)
 	users := pb.NewAuthClient(m.conn)

@@ -24,7 +24,7 @@ func TestThreeMembersMatchEtcd(t *testing.T) {
 	for who, m := range map[string]*member{"leader": members[leader], "follower": members[(leader+1)%3]} {
 		r := &replay{member: m, t: t}
 		r.ours.first = index(t, m.do(t, exchange{Method: "GET", Path: "/v2/keys"}))
-		// a membership change used an index in etcd
+		// In the etcd recording, a membership change consumed an index.
 		r.etcds = indices{first: 7, skipped: []gap{{after: 8, n: 4}}}
 		roles[who] = r
 	}
@@ -52,7 +52,7 @@ func TestThreeMembersMatchEtcd(t *testing.T) {
 	// Without a quorum some responses take seconds, so send all requests concurrently.
 	alone := roles["leader"]
 	alone.await(t, exchange{Method: "GET", Path: "/v2/members/leader", Status: http.StatusServiceUnavailable, Await: true}).read()
-	var asked sync.WaitGroup // t.Parallel would be limited to GOMAXPROCS
+	var asked sync.WaitGroup // used instead of t.Parallel, which is limited to GOMAXPROCS
 	for _, x := range steps {
 		asked.Go(func() {
 			t.Run(x.ID, func(t *testing.T) {

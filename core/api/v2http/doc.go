@@ -22,9 +22,9 @@
 //
 // A user who may read and write a key may do so through v2, with a password in each request, a
 // token or a certificate. The handler uses its own identity to determine whether a path is a
-// directory, so the caller needs no permission on the path's ancestors. Error responses reveal that
-// much to any user who may read the path itself. Reading a directory requires permission to read
-// all of its contents.
+// directory, so the caller needs no permission on the path's ancestors. Error responses reveal
+// which ancestors are directories to any user who may read the path itself. Reading a directory
+// requires permission to read all of its contents.
 //
 // # Directories
 //
@@ -57,7 +57,7 @@
 //   - A node shows the expiration computed when its TTL was set, even if a v3 client renews the
 //     lease. Keys attached to leases granted through v3 show no expiration.
 //   - During an upgrade the cluster accepts v2 writes once all members support machine.Origin.
-//     Without it, an expiring directory would leave its contents behind.
+//     Without that support, an expiring directory would leave its contents behind.
 //   - /v2/stats/self has no append counts and no leader start time. /v2/stats/store counts the
 //     requests to this member, and counts ended leases as expirations.
 //   - There is no guest access: with authentication enabled, anonymous requests are rejected.

@@ -48,15 +48,16 @@ var errorCodes = map[int]struct {
 	message string
 	status  int
 }{
-	codeNotFound:       {"Key not found", http.StatusNotFound},
-	codeCompareFailed:  {"Compare failed", http.StatusPreconditionFailed},
-	codeNotFile:        {"Not a file", http.StatusForbidden},
-	codeNotDir:         {"Not a directory", http.StatusBadRequest},
-	codeExists:         {"Key already exists", http.StatusPreconditionFailed},
-	codeRootReadOnly:   {"Root is read only", http.StatusBadRequest},
-	codeDirNotEmpty:    {"Directory not empty", http.StatusForbidden},
-	codeUnauthorized:   {"The request requires user authentication", http.StatusUnauthorized},
-	codeQuota:          {"Prefix quota exceeded", http.StatusForbidden}, // v2 clients retry every 5xx
+	codeNotFound:      {"Key not found", http.StatusNotFound},
+	codeCompareFailed: {"Compare failed", http.StatusPreconditionFailed},
+	codeNotFile:       {"Not a file", http.StatusForbidden},
+	codeNotDir:        {"Not a directory", http.StatusBadRequest},
+	codeExists:        {"Key already exists", http.StatusPreconditionFailed},
+	codeRootReadOnly:  {"Root is read only", http.StatusBadRequest},
+	codeDirNotEmpty:   {"Directory not empty", http.StatusForbidden},
+	codeUnauthorized:  {"The request requires user authentication", http.StatusUnauthorized},
+	// not 5xx, which v2 clients retry
+	codeQuota:          {"Prefix quota exceeded", http.StatusForbidden},
 	codePrevValue:      {"PrevValue is Required in POST form", http.StatusBadRequest},
 	codeTTLNotNumber:   {"The given TTL in POST form is not a number", http.StatusBadRequest},
 	codeIndexNotNumber: {"The given index in POST form is not a number", http.StatusBadRequest},

@@ -79,7 +79,7 @@ func translate(events []*mvccpb.Event, now time.Time) []*Event {
 		case dir:
 			out = append(out, &Event{Action: deleteAction(o), Node: &Node{Key: p, Dir: true, Modified: rev}, dirDeleted: true, unconfirmed: true})
 		case o.Kind() == machine.OriginSet || o.Kind() == machine.OriginCreate:
-			if e.PrevKv != nil { // nil if it was compacted
+			if e.PrevKv != nil { // PrevKv is nil after a compaction
 				replaced[p] = nodeOf(e.PrevKv, now)
 			}
 		case e.PrevKv == nil:

@@ -85,8 +85,8 @@ func FuzzRequestForms(f *testing.F) {
 	})
 }
 
-// revokeShortLeases ends the leases of earlier inputs that could expire during the next request,
-// and so move the revision.
+// revokeShortLeases revokes the leases from earlier inputs that could expire during the next
+// request. An expiry would change the revision.
 func (m *member) revokeShortLeases(t *testing.T) {
 	t.Helper()
 	leases := pb.NewLeaseClient(m.conn)

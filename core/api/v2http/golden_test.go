@@ -26,9 +26,9 @@ import (
 type exchange struct {
 	ID, Method, Path, Type, Authorization string
 	Form                                  *string
-	// names a request that runs while later steps proceed
+	// Background names a request that keeps running during later steps.
 	Background string
-	// retry for a few seconds until the response matches
+	// Await retries the request for a few seconds until the response matches.
 	Await   bool
 	Hangs   bool // no response is expected
 	Status  int
@@ -40,8 +40,8 @@ type exchange struct {
 	Member  string // "leader" or "follower", in a cluster of three
 	Stop    bool   // stop both followers
 
-	// etcd used Skipped indices after index After for auth changes, or for requests that Muster
-	// rejects.
+	// These fields record that etcd consumed a number of indices (Skipped) after a given index
+	// (After), for auth changes or for requests that Muster rejects.
 	After, Skipped int
 }
 
@@ -104,7 +104,7 @@ type replay struct {
 	t           *testing.T
 	background  map[string]*pendingResponse
 	ours, etcds indices
-	written     string // the last write's path and index, to check that watchers received it
+	written     string // the last write's path and index, to check that watchers saw the write
 	at          int
 }
 
@@ -265,14 +265,14 @@ func masked(v any, name string, i *indices) any {
 		for k, e := range v {
 			v[k] = masked(e, k, i)
 		}
-		if name == "followers" { // by id
+		if name == "followers" { // keyed by member ID
 			return slices.Collect(maps.Values(v))
 		}
 	case []any:
 		for k, e := range v {
 			v[k] = masked(e, name, i)
 		}
-		if name == "members" { // by id
+		if name == "members" { // ordered by member ID
 			slices.SortFunc(v, func(a, b any) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 		}
 	case float64:

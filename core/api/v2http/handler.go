@@ -29,8 +29,8 @@ type Config struct {
 	ClusterID uint64
 	// Status returns the member's current status.
 	Status func() Status
-	// Allow blocks until the cluster records the v2 action of each change, which starts shortly
-	// after its first election. If nil, writes never wait.
+	// Allow blocks until the cluster can record the v2 action of each change. That becomes possible
+	// shortly after the cluster's first election. If Allow is nil, writes never wait.
 	Allow func(context.Context) error
 	// Followers holds the followers' response times.
 	Followers *Followers
@@ -63,7 +63,7 @@ func New(cfg Config) *Handler {
 
 const keysPath = "/v2/keys"
 
-// Register mounts all routes.
+// Register mounts all v2 routes by calling handle for each.
 func (h *Handler) Register(handle func(pattern string, h http.Handler) error) error {
 	var errs []error
 	for path, serve := range map[string]http.HandlerFunc{membersPath: h.serveMembers, statsPath: h.serveStats, authPath: h.serveAuth} {

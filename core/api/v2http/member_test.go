@@ -32,7 +32,7 @@ func start(t testing.TB) *member {
 	cfg.DataDir = filepath.Join(t.TempDir(), "data")
 	cfg.ListenClientURLs = []string{"http://127.0.0.1:0"}
 	cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}
-	// allows one-second leases
+	// A short election timeout allows one-second leases.
 	cfg.ElectionTimeout, cfg.HeartbeatInterval = 500*time.Millisecond, 50*time.Millisecond
 	cfg.UnsafeNoFsync, cfg.BcryptCost = true, authn.MinCost
 	var n server.Node

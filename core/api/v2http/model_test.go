@@ -18,7 +18,7 @@ type model struct {
 	leases      map[int64]*lease   // each v2 node with a TTL has its own lease, with a negative ID
 	own         int64              // the last negative lease ID used
 	events      []modelEvent       // all v2 events so far
-	seen        int                // number of events already compared with the followers
+	seen        int                // number of events already compared with the watch streams
 	deletedWith map[int64][]string // the keys deleted with a directory, by revision
 }
 
@@ -26,7 +26,8 @@ type record struct {
 	value             string
 	created, modified int64
 	lease             int64
-	// written by v2, so a directory marker also owns the directory's contents
+	// v2 is set if the key was written through v2. A directory marker written through v2 also owns
+	// the directory's contents.
 	v2 bool
 }
 
@@ -151,7 +152,8 @@ func (m *model) removeDir(action, p string) {
 	m.events = append(m.events, modelEvent{m.rev, action, p + "/", 0})
 }
 
-// preserveParent silently adds a marker to the parent of p if p was its last key.
+// preserveParent adds a marker key to the parent of p, without an event, if p was the parent's last
+// key.
 func (m *model) preserveParent(p string) {
 	if dir := path.Dir(p); dir != "/" && !m.isDir(dir) {
 		m.keys[dir+"/"] = record{created: m.rev, modified: m.rev, v2: true}
@@ -184,7 +186,7 @@ func (m *model) grant(id int64, ttl time.Duration) {
 	m.leases[id] = &lease{ttl, m.now.Add(ttl), m.now.Add(ttl)}
 }
 
-// do executes a write and records the expected response in it.
+// do applies a write to the model, and stores the expected response in the write.
 func (m *model) do(a *write) {
 	conditional := a.prevValue != "" || a.prevIndex != 0
 	there := m.isDir(a.path) || m.isValue(a.path)

@@ -55,9 +55,9 @@ func (n *Node) setExpiration(lease int64, now time.Time) {
 	}
 }
 
-// dirNode returns the directory p with its children. below holds the sorted v3 keys that begin with
-// dirKey(p); those that are not valid v2 paths are skipped. A path that is both a value and a
-// directory is shown as the directory.
+// dirNode returns the directory p with its children. The slice below holds the sorted v3 keys that
+// begin with dirKey(p). Keys that are not valid v2 paths are skipped. A path that is both a value
+// and a directory is shown as the directory.
 func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) *Node {
 	root := &Node{Key: p, Dir: true}
 	nodes := map[string]*Node{p: root}
@@ -86,8 +86,8 @@ func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) 
 	return root
 }
 
-// makeDirs returns the directory at, creating it and any missing ancestors below top. A directory's
-// created index is that of its oldest key.
+// makeDirs returns the node for a directory path. It creates the node if necessary, and any missing
+// ancestors under the directory top. A directory's created index is that of its oldest key.
 func makeDirs(nodes map[string]*Node, at, top string, kv *mvccpb.KeyValue) *Node {
 	d := nodes[at]
 	var parent *Node
@@ -111,7 +111,8 @@ func makeDirs(nodes map[string]*Node, at, top string, kv *mvccpb.KeyValue) *Node
 	return d
 }
 
-// prune sorts the children of n and removes hidden ones, and grandchildren unless recursive.
+// prune sorts the children of n and removes the hidden ones. Unless recursive is set, it also
+// removes all grandchildren.
 func (n *Node) prune(recursive bool) {
 	n.Nodes = slices.DeleteFunc(n.Nodes, func(c *Node) bool { return strings.HasPrefix(path.Base(c.Key), "_") })
 	slices.SortFunc(n.Nodes, func(a, b *Node) int { return cmp.Compare(a.Key, b.Key) })

@@ -83,8 +83,9 @@ func (p *plan) create(r *request, s *pathState, lease int64) error {
 	return nil
 }
 
-// inOrder plans an in-order key, named after the index that the write will have if no other write
-// comes first. The name is always greater than earlier in-order names in the directory.
+// inOrder plans the creation of an in-order key. The key is named after the index that the write
+// will have if no other write comes first. The name is always greater than earlier in-order names
+// in the directory.
 func (p *plan) inOrder(r *request, s *pathState, lease int64) error {
 	if e := s.blocked(); e != nil {
 		return e
@@ -203,7 +204,7 @@ func (p *plan) delete(r *request, s *pathState, now time.Time) error {
 	return nil
 }
 
-// guardAncestors requires that no value has been created at any ancestor's path.
+// guardAncestors adds the condition that no value has been created at the path of any ancestor.
 func (p *plan) guardAncestors(s *pathState) {
 	for i := range s.ancestors {
 		if s.ancestors[i].file == nil {
@@ -264,12 +265,12 @@ func (p *plan) preserveParent(from, end string) {
 	mark := &pb.PutRequest{Key: []byte(dirKey(dir))}
 	p.keepParent = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{
 		Compare: []*pb.Compare{none(dirKey(dir), from), none(end, dirEnd(dir))},
-		// hidden from v2 watchers
+		// OriginRefresh hides this put from v2 watchers.
 		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: machine.OriginRefresh.MarkPut(mark)}}},
 	}}}
 }
 
-// none returns a comparison that holds if [from, end) has no keys.
+// none returns a comparison that is true if the range [from, end) has no keys.
 func none(from, end string) *pb.Compare {
 	c := absent(from)
 	c.RangeEnd = []byte(end)

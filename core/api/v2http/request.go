@@ -33,7 +33,7 @@ func parse(q *http.Request, p string) (*request, error) {
 		f.fail(codeInvalidField, fmt.Sprintf("a path has at most %d parts, and this one has %d", maxDepth, strings.Count(r.path, "/")))
 	}
 	r.prevIndex = f.number("prevIndex", codeIndexNotNumber)
-	// revisions are signed
+	// Cap the index, because revisions are signed integers.
 	r.waitIndex = min(f.number("waitIndex", codeIndexNotNumber), math.MaxInt64)
 	r.recursive = f.flag("recursive", `"recursive"`)
 	f.flag("sorted", `"sorted"`)

@@ -52,7 +52,7 @@ var errGuest = authError(http.StatusForbidden, "Muster has no guests, so the rol
 // A span is a v3 key range.
 type span struct{ key, end string }
 
-// everything is the range of all keys, including those that are not valid v2 paths.
+// everything is the range of all keys, including keys that are not valid v2 paths.
 var everything = span{"\x00", "\x00"}
 
 // spanOf converts a v2 permission path to a key range.
@@ -132,7 +132,8 @@ func (o permissionSet) grants() (g grants) {
 	return g
 }
 
-// change adds g to o or removes it. Removing an absent permission is not an error.
+// change adds the permissions in g to o if add is true, and otherwise removes them. Removing an
+// absent permission is not an error.
 func (o permissionSet) change(g *grants, add bool) error {
 	if g == nil {
 		return nil
@@ -264,7 +265,8 @@ func (h *Handler) changeRole(q *http.Request, c role) (int, any, error) {
 	return http.StatusOK, role{Role: c.Role, Grants: after.grants()}, err
 }
 
-// setPermissions changes a role's permissions from before to want, revoking before it grants.
+// setPermissions replaces the permissions of a role. It revokes the unwanted permissions first, and
+// then grants the new ones.
 func (h *Handler) setPermissions(q *http.Request, name string, before, want permissionSet) error {
 	for s := range before {
 		if want[s] != 0 {

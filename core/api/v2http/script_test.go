@@ -71,7 +71,7 @@ func (s *scripted) ask(request string) string {
 	return strings.ReplaceAll(strings.TrimSpace(fmt.Sprint(w.Code, " ", w.Body)), `"`, "")
 }
 
-// play runs lines of the form "REQUEST => ANSWER". In an answer, … stands for any text.
+// play runs lines of the form "REQUEST => RESPONSE". In a response, "…" matches any text.
 func (s *scripted) play(script string) {
 	s.Helper()
 	for line := range strings.Lines(strings.TrimSpace(script)) {

@@ -115,7 +115,8 @@ type Followers struct {
 	all map[uint64]*follower
 }
 
-// follower holds one member's response times in seconds, using Welford's online variance.
+// A follower holds statistics of one member's response times, in seconds. The variance is computed
+// with Welford's online algorithm.
 type follower struct {
 	current, mean, deviation, least, most float64
 	success, fail                         int64

@@ -156,8 +156,8 @@ func (h *Handler) changeUser(q *http.Request, c userChange, has []string) (int, 
 	return http.StatusOK, userNames{c.User, now}, err
 }
 
-// checkRolesExist returns an error for a nonexistent role, before anything is changed. etcd grants
-// such a role and then fails to show the user.
+// checkRolesExist returns an error if one of the roles does not exist. Callers check this before
+// they change anything. etcd would grant such a role, and then fail to show the user.
 func (h *Handler) checkRolesExist(q *http.Request, names []string) error {
 	for _, name := range names {
 		if name == guest {

@@ -133,7 +133,7 @@ func TestARequestAboutUsersStopsAtTheFirstCallThatFails(t *testing.T) {
 	})
 }
 
-func TestOnlyRefusedCredentialsAreCalledInsufficient(t *testing.T) {
+func TestOnlyAuthErrorsReportInsufficientCredentials(t *testing.T) {
 	withScript(t, func(s *scripted) {
 		for _, path := range []string{"keys/a", "auth/users"} {
 			for err, want := range map[error]string{
@@ -153,7 +153,7 @@ func TestOnlyRefusedCredentialsAreCalledInsufficient(t *testing.T) {
 	})
 }
 
-func TestASwapIsAtomicForACallerWhoMayOnlyUseThatKey(t *testing.T) {
+func TestSwapIsAtomicWithSingleKeyPermission(t *testing.T) {
 	withScript(t, func(s *scripted) {
 		s.play("PUT keys/d/a?value=1 => 201 …")
 		overtaken := false

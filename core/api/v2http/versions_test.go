@@ -119,7 +119,7 @@ func toModelEvent(e v2http.Event) modelEvent {
 	return all
 }
 
-// paths is small, so that requests collide.
+// paths has few entries, so that random requests often use the same path.
 var paths = []string{"/", "/a", "/b", "/a/a", "/a/b", "/_h", "/a/_h", "/a/b/a"}
 
 func one[T any](by byte, of ...T) T { return of[int(by)%len(of)] }
@@ -147,7 +147,8 @@ func playVersions(t *testing.T, h *modeltest.History) error {
 	return v.replay(t.Context(), "/", true, 1)
 }
 
-// replay checks a stream from the past, which gets many revisions in one response.
+// replay checks a stream that starts at a past index, and therefore gets many revisions in one
+// response.
 func (v *versions) replay(ctx context.Context, p string, recursive bool, from int64) error {
 	f := &follower{path: p, recursive: recursive}
 	defer v.follow(ctx, f, from)()
@@ -176,7 +177,7 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 		m.events = append(m.events, m.put("set", key, record{value: value, lease: on}, false))
 		_, err = v.kv.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: on})
 	case 2:
-		h.Logf("v3 deletes what begins with %s", p)
+		h.Logf("v3 deletes the prefix %s", p)
 		m.remove("delete", slices.DeleteFunc(m.below("/"), func(k string) bool { return !strings.HasPrefix(k, p) })...)
 		_, err = v.kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte(p), RangeEnd: []byte(p[:len(p)-1] + string(p[len(p)-1]+1))})
 	case 3, 16:
@@ -289,7 +290,7 @@ func (v *versions) lookBack(ctx context.Context, h *modeltest.History, p string,
 		return nil
 	}
 	e, refused, err := v.ask(ctx, http.MethodGet, fmt.Sprintf("%s?wait=true&recursive=%v&waitIndex=%d", p, recursive, from))
-	h.Logf("v2 asks what happened to %s since %d: %+v", p, from, toModelEvent(e))
+	h.Logf("v2 watches %s from index %d: %+v", p, from, toModelEvent(e))
 	if want := v.model.events[i]; err == nil && toModelEvent(e) != want {
 		return fmt.Errorf("%+v, want %+v", refused, want)
 	}
@@ -305,7 +306,7 @@ func (v *versions) ask(ctx context.Context, method, path string) (e v2http.Event
 	return e, refused, errors.Join(json.Unmarshal(r.Body.Bytes(), &e), json.Unmarshal(r.Body.Bytes(), &refused))
 }
 
-// compare checks both APIs and the followers' events against the model.
+// compare checks both APIs and the events of the watch streams against the model.
 func (v *versions) compare(ctx context.Context, p string) error {
 	synctest.Wait()
 	m := &v.model
@@ -386,8 +387,8 @@ func TestBothVersionsShowWhatTheModelHas(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 20}, playInBubble, simbug.EndsForeignLease)
 }
 
-// These are regressions that the model found: a refresh failed to create a node, watchers saw a
-// directory's refresh, and both leaked a lease.
+// The model test found these bugs: a refresh failed to create a node, watchers saw a directory's
+// refresh, and both cases leaked a lease.
 func TestDirectoryRefreshLeaksNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, err := openVersions(t)

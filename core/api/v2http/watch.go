@@ -18,7 +18,8 @@ import (
 func (h *Handler) watch(w http.ResponseWriter, q *http.Request, r *request) {
 	ctx, cancel := context.WithCancel(q.Context())
 	defer cancel()
-	// One range covers the node and its descendants in order, plus siblings that are skipped below.
+	// A single watch range delivers the events of the node and its descendants in order. It also
+	// covers some siblings, whose events the loop below skips.
 	stream, got, err := h.openWatch(ctx, r, dirEnd(r.path))
 	if status.Code(err) == codes.PermissionDenied && !r.recursive {
 		stream, got, err = h.openWatch(ctx, r, "") // the caller may have access to the value only
@@ -80,7 +81,8 @@ func (h *Handler) isCompacted(ctx context.Context, index int64) bool {
 	return isRPCError(err, rpctypes.ErrGRPCCompacted)
 }
 
-// resolveDirDelete adds a directory's previous state to e, and reports whether it was deleted.
+// resolveDirDelete adds the directory's previous state to e, and reports whether the directory was
+// really deleted.
 func (h *Handler) resolveDirDelete(ctx context.Context, e *Event, now time.Time) bool {
 	own := &pb.RangeRequest{Key: []byte(dirKey(e.Node.Key)), Revision: e.Node.Modified, Serializable: true}
 	inside := &pb.RangeRequest{
@@ -101,7 +103,7 @@ func (h *Handler) resolveDirDelete(ctx context.Context, e *Event, now time.Time)
 	if mark, err := h.ownKV.Range(withoutCaller(ctx), own); err == nil && len(mark.Kvs) > 0 {
 		s.marker = mark.Kvs[0]
 	}
-	if s.oldest != nil { // nil if it was compacted
+	if s.oldest != nil { // nil if the previous revision was compacted
 		e.Prev = s.node(now)
 		e.Node = e.Prev.tombstone(e.Node.Modified)
 	}

@@ -31,7 +31,8 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 			return out, err
 		}
 	}
-	// The first attempt may use a stale read, but an error needs a linearizable one.
+	// The first attempt may use a stale read, but a planning error must be confirmed by a
+	// linearizable read.
 	s, err := h.readPathState(ctx, r.path, true)
 	if err != nil {
 		return out, err
@@ -58,9 +59,10 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 		}
 		txn := &pb.TxnRequest{Compare: p.guards, Success: p.ops, Failure: pathStateOps(r.path, false)}
 		if s.restricted {
-			// The caller cannot guard the keys around the node. If a value is created there
-			// concurrently, v2 sees the directory with the same path, as it does when v3 clients
-			// create both.
+			// The caller may not read the node's ancestors or descendants, so the txn cannot
+			// compare them. If one of them is created concurrently, a path can end up as both a
+			// value and a directory. v2 then sees the directory, as it does when v3 clients create
+			// both.
 			txn.Compare, txn.Failure = slices.DeleteFunc(p.guards, func(c *pb.Compare) bool { return string(c.Key) != p.key || c.RangeEnd != nil }), nil
 		}
 		done, err := h.commit(ctx, txn, p.keepParent)

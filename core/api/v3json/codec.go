@@ -27,7 +27,8 @@ func newCodec() *codec {
 	}}
 }
 
-// Marshal removes protojson's random spaces, because some scripts parse the output with grep.
+// Marshal encodes v without the spaces that protojson inserts at random, because some scripts parse
+// the output with grep.
 func (c *codec) Marshal(v any) ([]byte, error) {
 	m, ok := v.(proto.Message)
 	if !ok {
@@ -78,14 +79,16 @@ func newSplitter(r io.Reader) *splitter { return &splitter{r, json.NewDecoder(r)
 func (s *splitter) next() (raw json.RawMessage, err error) {
 	start := s.decoder.InputOffset()
 	if err = s.decoder.Decode(&raw); err == nil && s.decoder.InputOffset()-start > budget.Small {
-		// A decoder never shrinks its buffer, and the stream may now stay idle.
+		// Replace the decoder after a large value: it never shrinks its buffer, and the stream may
+		// now stay idle.
 		rest, _ := io.ReadAll(s.decoder.Buffered()) // reading from memory does not fail
 		*s = *newSplitter(io.MultiReader(bytes.NewReader(rest), s.r))
 	}
 	return raw, err
 }
 
-// newDecoder passes each JSON value in r to decode. Errors are explained and end the request.
+// newDecoder returns a decoder that passes each JSON value in r to decode. A decoding error is
+// reworded by explain, and cancels the request.
 func newDecoder(r io.Reader, decode func(raw []byte, v any) error) runtime.Decoder {
 	values := newSplitter(r)
 	return runtime.DecoderFunc(func(v any) error {
@@ -181,7 +184,7 @@ func (c *textCodec) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// convert copies a message into one that has the same wire form.
+// convert copies a message into a message of another type with the same protobuf encoding.
 func convert(from, to proto.Message) error {
 	b, err := proto.Marshal(from)
 	if err != nil {

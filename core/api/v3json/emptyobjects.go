@@ -3,8 +3,9 @@ package v3json
 import "errors"
 
 const (
-	// minObjectBytes is the lowest average JSON size of the objects in a meaningful request, such
-	// as {"key":"YQ=="}. An empty object takes two bytes, but hundreds once it is decoded.
+	// minObjectBytes is the lowest average size of the JSON objects in a meaningful request. A
+	// typical small object is {"key":"YQ=="}. An empty object takes two bytes as JSON, but hundreds
+	// once it is decoded.
 	minObjectBytes = 8
 	// fewObjects is the number of objects that a request may have regardless of their size.
 	fewObjects = 1000

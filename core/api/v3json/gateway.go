@@ -43,7 +43,7 @@ type Gateway struct {
 	mux      *runtime.ServeMux
 	status   func(error) error
 	maxBytes int64
-	sockets  sync.WaitGroup // WebSockets and their readers, which http.Server does not track
+	sockets  sync.WaitGroup // counts WebSockets and their readers, which http.Server does not track
 }
 
 // BytesHeader is the header that selects the encoding of bytes: "text", or "base64" (the default).
@@ -149,7 +149,8 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	defer cancel(nil)
 	q = q.WithContext(ctx)
 	b := &body{ReadCloser: q.Body, cancel: cancel, maxBytes: g.maxBytes}
-	// other bodies are metered already
+	// Only streamed bodies need a meter here. The bytes of other bodies are already charged to the
+	// budget.
 	if slices.Contains(bidiPaths, q.URL.Path) && !httpx.IsWebSocket(q) {
 		b.meter = budget.NewMeter(ctx, q.Body)
 		defer b.meter.Close()
@@ -208,7 +209,8 @@ func (g *Gateway) Refuse(w http.ResponseWriter, q *http.Request, _ int, err erro
 	handler(w, q)
 }
 
-// streamPaths respond with lines of {"result":…}, and report an error as a final {"error":…}.
+// streamPaths are the paths that respond with lines of {"result":…}, and report an error as a final
+// line of {"error":…}.
 var streamPaths = append(bidiPaths, "/v3/maintenance/snapshot", "/v3/election/observe")
 
 func (g *Gateway) writeError(w http.ResponseWriter, q *http.Request, err error) {

@@ -18,13 +18,14 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, q *http.Request, h http.Han
 	g.sockets.Add(1)
 	defer g.sockets.Done()
 	conn, err := websocket.Accept(w, q, &websocket.AcceptOptions{
-		InsecureSkipVerify: true,               // the router has checked the origin
-		Subprotocols:       []string{"Bearer"}, // the next subprotocol is the token
+		InsecureSkipVerify: true, // the router has checked the origin
+		// the client sends its token as the second subprotocol
+		Subprotocols: []string{"Bearer"},
 	})
 	if err != nil {
 		return // Accept has written the error response
 	}
-	defer func() { _ = conn.CloseNow() }() // it may already be closed
+	defer func() { _ = conn.CloseNow() }() // the connection may already be closed
 	conn.SetReadLimit(g.maxBytes)
 	ctx, cancel := context.WithCancel(q.Context())
 	defer cancel()
@@ -35,7 +36,8 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, q *http.Request, h http.Han
 		for {
 			err := forward(ctx, conn, lines)
 			if err == nil && !slices.Contains(bidiPaths, q.URL.Path) {
-				// a unary call has one request; etcd waits for more and never responds
+				// A unary call has one request, so end the body here. etcd waits for more and never
+				// responds.
 				_ = lines.Close()
 			}
 			if err != nil {

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// textTypes derives message types that have string fields in place of bytes fields. Both have the
-// same wire format. The types are created on first use.
+// textTypes derives message types that have string fields in place of bytes fields. A derived type
+// has the same protobuf encoding as its original. The types are created on first use.
 type textTypes struct {
 	mu    sync.Mutex
 	files protoregistry.Files // guarded by mu
@@ -42,7 +42,7 @@ func isWellKnown(f protoreflect.FileDescriptor) bool {
 	return strings.HasPrefix(string(f.Package()), "google.") || strings.HasPrefix(string(f.Package()), "grpc.")
 }
 
-// add registers the text variant of a file, after those of its imports.
+// add registers the text variant of a .proto file. It registers the file's imports first.
 func (t *textTypes) add(f protoreflect.FileDescriptor) error {
 	if _, err := t.files.FindFileByPath(f.Path()); !errors.Is(err, protoregistry.NotFound) {
 		return err

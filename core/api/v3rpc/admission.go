@@ -17,10 +17,11 @@ import (
 )
 
 // admission limits the work that rejected writes cause. The node decides which writes to reject,
-// based on each user's share, and admission delays those rejections. When too many are being
-// delayed, the tap rejects further puts, deletes and transactions from the same callers in the
-// connection's reader goroutine, without reading the body. Otherwise clients that retry rejected
-// writes would starve the goroutines that renew leases and maintain leadership.
+// based on each user's share of the write capacity, and admission delays those rejections. When too
+// many rejections are being delayed, the tap method rejects further puts, deletes and transactions
+// from the same callers. It runs in the connection's reader goroutine, before the body is read.
+// Without this, clients that retry rejected writes would starve the goroutines that renew leases
+// and maintain leadership.
 //
 // An admitted call counts against the capacity until its handler starts. Its client may disconnect
 // before that, so reconcile corrects the count when the member is lightly loaded.
@@ -43,7 +44,8 @@ func newAdmission(room func() (free, of int), methods map[string]*method) *admis
 	return a
 }
 
-// tap is called for each RPC as soon as its header has arrived.
+// tap is the server's grpc tap handler. It is called for each RPC as soon as the header has
+// arrived.
 func (a *admission) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if grpcbudget.Clogged(ctx) {
 		noteRefusal(ctx)
@@ -65,7 +67,7 @@ func (a *admission) tap(ctx context.Context, info *tap.Info) (context.Context, e
 	return ctx, nil
 }
 
-// refuses reports whether the tap refuses a write.
+// refuses reports whether a write should be rejected before its body is read.
 func (a *admission) refuses(ctx context.Context, method string) bool {
 	free, capacity := a.room()
 	pending := a.pending()
@@ -78,7 +80,7 @@ func (a *admission) refuses(ctx context.Context, method string) bool {
 	}
 	o, ok := p.Addr.(origin)
 	if !ok {
-		return false // in process: one connection carries the requests of all HTTP clients
+		return false // never refuse in-process calls, whose connection all HTTP clients share
 	}
 	return o.refusals.blocks(callOf(ctx, method), int64(free) <= pending, time.Now())
 }
@@ -94,8 +96,8 @@ func chargeAddress(ctx context.Context, address string) context.Context {
 	return node.WithAddress(ctx, address)
 }
 
-// refuse records for the tap that the node rejected a write of size bytes. It returns the error for
-// the client after the pacer's delay.
+// refuse records that the node rejected a write of size bytes, so that tap can reject the caller's
+// next writes early. It waits for the pacer's delay, and then returns the error for the client.
 func (a *admission) refuse(ctx context.Context, size int) error {
 	if o, ok := originOf(ctx); ok {
 		method, _ := grpc.Method(ctx)
@@ -123,7 +125,7 @@ func (a *admission) begin(full string) {
 	}
 }
 
-// reconcile writes off admitted calls that never started. It is called periodically.
+// reconcile stops counting admitted calls whose handlers never started. It is called periodically.
 func (a *admission) reconcile() {
 	if free, of := a.room(); free >= of-of/4 {
 		a.abandoned.Add(a.pending())

@@ -37,7 +37,7 @@ func TestTapRejectsWritesWhenOverloaded(t *testing.T) {
 	}
 	for range 2 {
 		if err := try(pb.KV_Put_FullMethodName); err != nil {
-			t.Fatalf("there is room: %v", err)
+			t.Fatalf("refused despite free capacity: %v", err)
 		}
 	}
 	// Two calls have been admitted, but their handlers have not started.
@@ -54,10 +54,10 @@ func TestTapRejectsWritesWhenOverloaded(t *testing.T) {
 			t.Errorf("%s: %v; want it admitted", method, err)
 		}
 	}
-	// One call has started and used its capacity; the other's client has disconnected.
+	// One call has started and used its capacity. The client of the other call has disconnected.
 	a.begin(pb.KV_Put_FullMethodName)
 	if free = 1; try(pb.KV_Put_FullMethodName) == nil {
-		t.Error("one is still on its way, and has the last room")
+		t.Error("admitted a write although a pending call has the last free capacity")
 	}
 	if a.reconcile(); try(pb.KV_Put_FullMethodName) == nil {
 		t.Error("settled while the member was busy")
@@ -82,7 +82,7 @@ func (l turnstileListener) Accept() (net.Conn, error) {
 	return l.turns.Conn(c, access.Client{}), nil
 }
 
-// The tap must be able to find the connection from the context that grpc gives it.
+// admission.tap must be able to find the connection from the context that grpc passes to it.
 func TestTapRejectionThrottlesConnection(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -12,18 +12,21 @@ import (
 
 // Memory limits for open streams, waiting calls and watchers.
 const (
-	// connAllowance is the memory that each connection may use without the shared ledger.
+	// connAllowance is the memory that each connection may use before it draws on the shared
+	// budget.Ledger.
 	connAllowance = 1 << 20
-	// requestAllowance is the same for each in-process stream opened on behalf of a client.
+	// requestAllowance is like connAllowance, for each in-process stream opened on behalf of a
+	// client.
 	requestAllowance = 16 << 10
-	// ledgerBytes is the shared pool for use beyond these allowances.
+	// ledgerBytes is the size of the shared pool for memory beyond these allowances.
 	ledgerBytes = 64 << 20
 )
 
 // Estimated memory costs, in bytes.
 const (
 	streamCost = 20 << 10
-	// mountedCost includes the streams that a lock or an election opens for the call.
+	// mountedCost is the cost of a call to a mounted service, such as a lock or an election. It
+	// includes the streams that the service opens for the call.
 	mountedCost = 64 << 10
 	// waitingCost is the cost of a call or renewal that waits in its own goroutine.
 	waitingCost = 8 << 10
@@ -53,8 +56,8 @@ func (l *limits) bounded(account string) string {
 	return account
 }
 
-// openTab charges cost plus the size of the call's headers. An in-process call is free, because the
-// client's request was charged when it arrived.
+// openTab returns a budget.Tab that is charged with cost plus the size of the call's headers. An
+// in-process call is not charged, because the client's request was charged when it arrived.
 func (l *limits) openTab(ctx context.Context, cost int, account func() string) (*budget.Tab, error) {
 	o, ok := originOf(ctx)
 	if !ok {
@@ -84,7 +87,8 @@ func headerCost(ctx context.Context) (n int) {
 	return n
 }
 
-// tabOf returns the tab of a stream, or nil if the stream is exempt.
+// tabOf returns the budget.Tab that counts a stream's memory, or nil if the stream is exempt from
+// the budget.
 func tabOf(ctx context.Context) *budget.Tab {
 	if s, ok := ctx.Value(limitedKey{}).(*limitedStream); ok {
 		return s.tab

@@ -22,8 +22,8 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// addUsers enables authentication with root and the users heavy and light, which may access the
-// keys from a to z.
+// addUsers enables authentication with the users "root", "heavy" and "light". The last two may
+// access the keys from "a" to "z".
 func (a *authFixture) addUsers() {
 	a.Helper()
 	must(a.T, a.auth.RoleAdd, a.Context(), &pb.AuthRoleAddRequest{Name: "app"})
@@ -104,7 +104,7 @@ func TestOneUsersStreamsAndWatchersAreBounded(t *testing.T) {
 	}
 }
 
-// renewingNode holds renewals of lease 1 until release is closed.
+// renewingNode blocks renewals of lease 1 until its release channel is closed.
 type renewingNode struct {
 	*fakeNode
 	held    atomic.Int64
@@ -151,7 +151,7 @@ func TestARenewalOvertakesAnotherUsersFlood(t *testing.T) {
 	})
 }
 
-func TestListingLeasesForAUserTakesATurn(t *testing.T) {
+func TestListingLeasesWithAuthNeedsSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNode(t, machine.Config{})
 		a := serveUsers(t, n, n)
@@ -170,7 +170,7 @@ func TestListingLeasesForAUserTakesATurn(t *testing.T) {
 			defer leave()
 		}
 		if _, err := leases.LeaseLeases(heavy, &pb.LeaseLeasesRequest{}); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
-			t.Errorf("listing one lease without a turn: %v", err)
+			t.Errorf("listing one lease without a slot: %v", err)
 		}
 	})
 }
@@ -210,11 +210,12 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 		for range 3 {
 			go func() {
 				for heavy.Err() == nil {
-					_, _ = a.kv.Txn(heavy, slow) // the node counts them
+					_, _ = a.kv.Txn(heavy, slow) // ignore the result; the node counts the txns
 				}
 			}()
 		}
-		// count returns how many slow writes begin in the time that 40 would take.
+		// count returns how many slow writes begin in the time that 40 uninterrupted slow writes
+		// would take.
 		count := func(beside func()) int64 {
 			before := n.txns.Load()
 			for range 80 {

@@ -24,7 +24,8 @@ func (a *authServer) audit(ctx context.Context, r *pb.InternalRaftRequest, err e
 	if err != nil {
 		level := slog.LevelWarn
 		if p, ok := peer.FromContext(ctx); ok && p.Addr == (access.Part{Name: "founding"}) {
-			level = slog.LevelDebug // all initial members try, and only the first succeeds
+			// every initial member attempts this change, and only the first succeeds
+			level = slog.LevelDebug
 		}
 		a.log.LogAttrs(ctx, level, "failed to change users or roles", append(attrs, slog.Any("error", err))...)
 		return

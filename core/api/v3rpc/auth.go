@@ -21,8 +21,8 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// authServer implements etcd's Auth service. Changes go through the log, and queries are
-// linearizable reads of the view. Passwords are hashed or verified here and never passed on.
+// authServer implements etcd's Auth service. Changes go through the raft log, and queries are
+// linearizable reads. Passwords are hashed or verified here and never passed on.
 type authServer struct {
 	pb.UnimplementedAuthServer
 	*member
@@ -59,8 +59,8 @@ func (a *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb
 		return nil, errHashSent
 	}
 	stored := &pb.AuthUserAddRequest{Name: r.Name, Options: r.Options}
-	// etcd's clients may add a user with an empty password, but never log in with one. No hash is
-	// stored, so that no other client can either.
+	// etcd's clients may add a user with an empty password, but they never log in with one. Store
+	// no hash, so that other clients cannot log in with an empty password either.
 	if !r.GetOptions().GetNoPassword() && r.Password != "" {
 		hash, err := a.passwords.Hash(ctx, r.Password)
 		if err != nil {

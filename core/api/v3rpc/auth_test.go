@@ -139,7 +139,7 @@ func accessRows() map[string]struct {
 		"Maintenance/Downgrade":  {"-xxo", &pb.DowngradeRequest{}},
 
 		"Auth/AuthEnable": {"-xxo", &pb.AuthEnableRequest{}},
-		// root makes this call last
+		// Root's call is made last, because it disables authentication.
 		"Auth/AuthDisable":          {"-xx ", &pb.AuthDisableRequest{}},
 		"Auth/AuthStatus":           {"oooo", &pb.AuthStatusRequest{}},
 		"Auth/Authenticate":         {"oooo", &pb.AuthenticateRequest{Name: "alice", Password: "alice's"}},
@@ -171,7 +171,7 @@ func accessRows() map[string]struct {
 func (a *authFixture) outcome(ctx context.Context, full string, req proto.Message) byte {
 	a.Helper()
 	described := full
-	// the service has no descriptor, so use that of any unary method
+	// The quota service has no descriptor, so borrow the descriptor of another unary method.
 	if strings.HasPrefix(full, "/"+quotaService+"/") {
 		described = pb.Auth_AuthDisable_FullMethodName
 	}
@@ -213,7 +213,7 @@ func (a *authFixture) outcome(ctx context.Context, full string, req proto.Messag
 	return 'o'
 }
 
-// The test fails for a served method without a row, so that every new method gets one.
+// The test fails if a served method has no entry in accessRows, so that every new method gets one.
 func TestEveryCallEnforcesItsAccessRule(t *testing.T) {
 	a := newAuthFixture(t)
 	rows := accessRows()
@@ -328,7 +328,7 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// GHSA-528j-9r78-wffx, CVE-2021-28235.
+// This covers etcd's advisories GHSA-528j-9r78-wffx and CVE-2021-28235.
 func TestPasswordsAreNeitherLoggedNorStored(t *testing.T) {
 	w, log := &recordingNode{fakeNode: newFakeNode(t, machine.Config{})}, new(logBuffer)
 	conn, _ := serve(t, w.fakeNode, func(cfg *Config) {
@@ -349,7 +349,7 @@ func TestPasswordsAreNeitherLoggedNorStored(t *testing.T) {
 	for _, s := range []string{"hunter2", secret} {
 		for _, body := range w.proposed {
 			if strings.Contains(string(body), s) {
-				t.Errorf("%q stands in a log entry: %q", s, body)
+				t.Errorf("%q appears in a log entry: %q", s, body)
 			}
 		}
 		if strings.Contains(log.String(), s) || strings.Contains(err.Error(), s) {
@@ -390,7 +390,7 @@ func TestAuthChangesAreLoggedWithCaller(t *testing.T) {
 			t.Errorf("%s is missing:\n%s", want, log)
 		}
 	}
-	// denied, but not an admin-only call
+	// This call is denied, but it is not one that requires the root role.
 	_, _ = a.auth.UserGet(t.Context(), &pb.AuthUserGetRequest{Name: "eve"})
 	if text := log.String(); strings.Count(text, "refused a call") != 1 || strings.Count(text, "user=bob") != 1 {
 		t.Errorf("too much is logged:\n%s", text)
@@ -430,7 +430,8 @@ func TestEmptyPasswordCannotLogIn(t *testing.T) {
 	}
 }
 
-// etcd stores the hash. Ignoring it would create a user with an unknown password.
+// etcd would store a password hash sent by a client. Silently ignoring the hash would create a user
+// with an unknown password.
 func TestAHashInPlaceOfAPasswordIsRefused(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	c := pb.NewAuthClient(conn)

@@ -16,10 +16,10 @@ const heavyBranch = 1 << 20
 
 // writeTxn proposes a txn that may write.
 //
-// A txn must wait and reserve memory for its more expensive branch, because the result of its
-// comparisons can change before it is applied. So if the current state selects the cheap branch,
-// the txn is first proposed with the other branch empty. If it then takes the empty branch, it has
-// had no effect and is proposed again in full.
+// A txn must wait for enough memory for its more expensive branch, because the result of its
+// comparisons can change before it is applied. To avoid that wait when the current state selects
+// the cheap branch, the txn is first proposed with the expensive branch emptied. If it then takes
+// the empty branch, it has had no effect and is proposed again in full.
 func (k *kvServer) writeTxn(ctx context.Context, r *pb.TxnRequest) (any, error) {
 	if lean, succeeds := k.withoutHeavyBranch(ctx, r); lean != nil {
 		reply, err := k.proposeTxn(ctx, lean, func(succeeded bool) bool { return succeeded == succeeds })
@@ -39,15 +39,17 @@ func (k *kvServer) proposeTxn(ctx context.Context, r *pb.TxnRequest, accept func
 		return nil, err
 	}
 	res, err := k.submitMessage(ctx, machine.Txn, r) //nolint:contextcheck // prepareWrite derives it from ctx
-	const succeeded = "\x10\x01"                     // field 2, which comes first
+	// encoding of succeeded=true, the first field of the body
+	const succeeded = "\x10\x01"
 	if err != nil || !accept(bytes.HasPrefix(res.Body, []byte(succeeded))) {
 		return nil, err
 	}
 	return a.finishWrite(k.id.splice(res.Rev, k.node.Term(), res.Body), nil) //nolint:contextcheck // the reservation holds ctx
 }
 
-// withoutHeavyBranch returns r without the branch that the current state does not take, and the
-// outcome of its comparisons. It returns nil unless that branch is by far the more expensive.
+// withoutHeavyBranch returns a copy of r without the branch that the current state does not take,
+// and reports whether the comparisons currently succeed. It returns nil unless the omitted branch
+// is by far the more expensive one.
 func (k *kvServer) withoutHeavyBranch(ctx context.Context, r *pb.TxnRequest) (lean *pb.TxnRequest, succeeds bool) {
 	view := k.node.View()
 	if !mayBeHeavy(r.Success) && !mayBeHeavy(r.Failure) || comparedKeys(view.KV, r) > fewKeys {
@@ -83,8 +85,8 @@ func mayBeHeavy(ops []*pb.RequestOp) bool {
 	})
 }
 
-// branchWork estimates the work of a branch's reads. It needs no turn, because it skips computing
-// the reply size if there are many keys.
+// branchWork estimates the work of a branch's reads. It needs no concurrency slot, because it skips
+// computing the reply size if there are many keys.
 func branchWork(view *machine.View, ops []*pb.RequestOp) int64 {
 	r := &pb.TxnRequest{Success: ops}
 	keys := txnKeysExamined(view.KV, r)

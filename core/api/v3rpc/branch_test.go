@@ -34,7 +34,8 @@ func txnOp(r *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}
 }
 
-// slowOps returns operations that make a slow write if a/ holds testData.
+// slowOps returns operations that count as a slow write if testData bytes are stored under the
+// prefix "a/".
 func slowOps(key string) []*pb.RequestOp {
 	return append(readsOfAllData(slowWork/testData+1), putOp(key, 0))
 }
@@ -75,7 +76,7 @@ func TestABranchThatIsNotTakenDoesNotThrottle(t *testing.T) {
 	})
 }
 
-func TestATxnWhoseComparisonFlipsWaitsForRoomAndRunsOnce(t *testing.T) {
+func TestTxnWhoseComparisonFlipsWaitsForMemoryAndRunsOnce(t *testing.T) {
 	for _, cheapSucceeds := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newBudgetFixture(t)
@@ -95,7 +96,7 @@ func TestATxnWhoseComparisonFlipsWaitsForRoomAndRunsOnce(t *testing.T) {
 			s := c.stall(t.Context(), "KV/Txn", cheapUnlessFlagged(cheapSucceeds))
 			synctest.Wait()
 			if version("flag") != 1 || version("slow") != 0 {
-				t.Error("the slow branch did not wait for room after the first attempt")
+				t.Error("the slow branch did not wait for memory after the first attempt")
 			}
 			leave()
 			r := new(pb.TxnResponse)

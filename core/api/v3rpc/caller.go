@@ -156,8 +156,9 @@ func token(ctx context.Context) string {
 // forwards headers.
 type carrier struct {
 	header, from string
-	// via replaces from in calls made by a mounted gRPC service. These count as internal calls,
-	// because the client's call has already been counted.
+	// via is the metadata key that carries the client's address in calls made by a mounted gRPC
+	// service. Such calls count as internal, because the client's own call has already been
+	// counted.
 	via string
 }
 

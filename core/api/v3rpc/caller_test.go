@@ -61,7 +61,7 @@ func TestEveryMethodFollowsAccessTable(t *testing.T) {
 		return status.Code(err)
 	}
 	const nobody, denied, badToken = codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated
-	// anonymous, a wrong token, anne, root, DNS
+	// The codes are for these callers: anonymous, a wrong token, anne, root, and the DNS component.
 	for full, want := range map[access.Access][5]codes.Code{
 		access.Public:   {},
 		access.Mounted:  {codes.OK, badToken},

@@ -91,7 +91,8 @@ func memberOf(m membership.Member) *pb.Member {
 }
 
 // parsePeerURLs accepts URLs that are valid in etcd and that a member can dial: scheme, host and
-// port, or a Unix socket. An unreachable voter may cost the quorum that is needed to remove it.
+// port, or a Unix socket. The check is strict because adding an unreachable voter can lose the
+// quorum that is needed to remove it again.
 func parsePeerURLs(given []string) ([]string, error) {
 	if len(given) == 0 {
 		return nil, rpctypes.ErrGRPCMemberBadURLs

@@ -26,7 +26,7 @@ type wireRequest interface {
 var errMalformed = errors.New("malformed protobuf message")
 
 // codec lets frequent messages encode and decode themselves, and uses ordinary protobuf for the
-// rest. It replaces the "proto" codec on this server only, which is transparent to clients.
+// rest. It replaces the "proto" codec on this server only. Clients see no difference.
 type codec struct {
 	proto encoding.CodecV2
 }

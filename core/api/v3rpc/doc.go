@@ -25,8 +25,8 @@
 //
 // Calls share the member's budget.Budget per user (limits.go). A large reply waits for memory
 // before it is built and stays charged until the transport has written it (reservation.go,
-// estimate.go). A long scan waits for a turn, and a stream sends no faster than its client reads
-// (limitedstream.go). Small calls bypass these limits.
+// estimate.go). A long scan waits for a concurrency slot, and a stream sends no faster than its
+// client reads (limitedstream.go). Small calls bypass these limits.
 //
 // # Concurrency
 //
@@ -39,7 +39,8 @@
 //
 //   - The executed request is the one that was validated: a request that is not canonically encoded
 //     is re-encoded before it is proposed.
-//   - A call that names a history ID is executed in no other history (history.go).
+//   - A call that names a history ID is rejected if the cluster has since been restored or
+//     replaced (history.go).
 //   - A reply aliases immutable stored bytes or its own memory, never a request's buffer.
 //   - A request's content is never logged, except for the users, roles and keys named in a change
 //     of permissions (audit.go). Traces contain keys too. Neither contains values.

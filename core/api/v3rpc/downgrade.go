@@ -19,7 +19,7 @@ var errNoDowngrade = status.Error(codes.Unimplemented, "muster: a cluster cannot
 // Downgrade validates the target version as etcd does. A downgrade is never in progress, so
 // cancelling one succeeds without effect, as in etcd.
 func (m *maintenanceServer) Downgrade(_ context.Context, r *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
-	// the first leader may not have set it yet
+	// The cluster version is empty until the first leader has set it.
 	now, err := semver.NewVersion(cmp.Or(m.node.View().ClusterVersion, m.storageVersion))
 	if err != nil {
 		return nil, toStatus(err)

@@ -13,13 +13,15 @@ const (
 	leaderMethod  = "/v3electionpb.Election/Leader"
 	observeMethod = "/v3electionpb.Election/Observe"
 
-	// electionTurnTime limits the turn of an observer that has no leader to report.
+	// electionTurnTime limits how long an Observe call keeps its concurrency slot if there is no
+	// leader to report.
 	electionTurnTime = time.Second
 )
 
-// electionTurn waits for a turn if a request reads an election with large values. The mounted
-// service holds an uncharged copy of the leader's value between its own calls. The caller must call
-// leave once it has charged the reply.
+// electionTurn waits for a concurrency slot if a request reads an election with large values. The
+// slot is needed because the election service keeps the leader's value in memory between its own
+// calls, and that memory is not charged to the budget. The caller must call leave once it has
+// charged the reply.
 func (l *limits) electionTurn(ctx context.Context, request any) (leave func(), err error) {
 	r, ok := request.(interface{ GetName() []byte })
 	if !ok || !hasLargeValue(l.guard.node.View().KV, string(r.GetName())+"/") {

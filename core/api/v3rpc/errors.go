@@ -54,13 +54,15 @@ func errorTable() []translation {
 		{membership.ErrPeerURLExists, rpctypes.ErrGRPCPeerURLExist},
 		{membership.ErrNotLearner, rpctypes.ErrGRPCMemberNotLearner},
 		{membership.ErrTooManyLearners, rpctypes.ErrGRPCTooManyLearners},
-		{membership.ErrLastVoter, rpctypes.ErrGRPCMemberNotEnoughStarted}, // etcd panics
+		// etcd panics in this case
+		{membership.ErrLastVoter, rpctypes.ErrGRPCMemberNotEnoughStarted},
 		{node.ErrNotEnoughStarted, rpctypes.ErrGRPCMemberNotEnoughStarted},
 		{node.ErrUnhealthy, rpctypes.ErrGRPCUnhealthy},
 		{node.ErrLearnerNotReady, rpctypes.ErrGRPCLearnerNotReady},
 		{node.ErrBadTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
 		{node.ErrTransferTimeout, status.Error(codes.Unknown, "etcdserver: request timed out, leader transfer took too long")},
-		// etcd has no equivalent: it drops a second change, which then times out.
+		// etcd has no equivalent error: it drops a concurrent membership change, which then times
+		// out.
 		{node.ErrChangeInProgress, status.Error(codes.Unavailable, "muster: "+node.ErrChangeInProgress.Error())},
 
 		{machine.ErrMixedReleases, status.Error(codes.FailedPrecondition, "muster: "+machine.ErrMixedReleases.Error())},
@@ -95,8 +97,9 @@ func errorTable() []translation {
 	}
 }
 
-// detailedErrors keep their own text, which names a prefix. Released SDKs treat ResourceExhausted
-// as a write that was definitely not executed only if the message begins with "etcdserver: ".
+// detailedErrors lists the errors that are sent with their own text, because the text names a key
+// prefix. Released SDKs treat ResourceExhausted as a write that was definitely not executed only if
+// the message begins with "etcdserver: ".
 var detailedErrors = [...]struct {
 	ours   error
 	code   codes.Code

@@ -47,7 +47,8 @@ func txnKeysExamined(view *mvcc.View, r *pb.TxnRequest) (most int64) {
 			if del := op.GetRequestDeleteRange(); len(del.GetRangeEnd()) > 0 {
 				keys += asKeys(view.Entries(del.Key, del.RangeEnd))
 			} else if o, ok := readOf(op); ok {
-				keys += asKeys(view.Visits(o)) // the view's revision may be old when the txn runs
+				// not keysExamined: the view's revision may be old when the txn runs
+				keys += asKeys(view.Visits(o))
 			} else if nested := op.GetRequestTxn(); nested != nil {
 				keys += txnKeysExamined(view, nested)
 			}
@@ -85,18 +86,20 @@ func txnReplySize(view *machine.View, r *pb.TxnRequest) int {
 	return cost.size
 }
 
-// A txnCost holds the size of a reply and the read cost at which the state machine aborts a txn.
+// A txnCost holds the estimated size of a txn's reply and the cost of its reads. The state machine
+// aborts a txn whose read cost is too high.
 type txnCost struct{ size, reads int }
 
-// add returns the cost after the more expensive branch of r. Reads in r see the puts in earlier;
-// all is earlier plus the puts of both branches.
+// add returns the receiver's cost plus the cost of the more expensive branch of r. The argument
+// "earlier" lists the preceding puts, which reads in r can see. The result "all" lists those puts
+// plus the puts of both branches.
 func (before txnCost) add(view *machine.View, r *pb.TxnRequest, earlier []*pb.PutRequest) (most txnCost, all []*pb.PutRequest) {
 	const longAnswer, lookCost, opOverhead = 64 << 20, 16, 64
 	all = earlier
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
 		c, puts := before, earlier
 		if len(all) > len(earlier) {
-			puts = slices.Clip(earlier) // the first branch has used the capacity
+			puts = slices.Clip(earlier) // the first branch has already appended to this slice
 		}
 		for _, op := range ops {
 			c.size += opOverhead
@@ -150,6 +153,6 @@ func rangeSize(view *mvcc.View, o mvcc.RangeOptions) (size, seen int) {
 		}
 		return 0, 0
 	}
-	res, _ := view.Range(o) // executing the range reports the error
+	res, _ := view.Range(o) // an error is reported later, when the range is executed
 	return recordsSize(res.KVs, o.KeysOnly), int(res.Seen)
 }

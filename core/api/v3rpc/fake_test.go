@@ -28,14 +28,14 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeNode is a Node without raft: a real state machine behind a mutex.
 type fakeNode struct {
-	mu    sync.Mutex // guards m, index
+	mu    sync.Mutex // guards the machine and the index
 	m     *machine.Machine
 	index uint64
 
 	view     atomic.Pointer[machine.View]
 	leader   atomic.Uint64
 	learner  atomic.Bool
-	away     atomic.Bool // the member has not caught up since it started
+	lagging  atomic.Bool // the member has not caught up since it started
 	barriers atomic.Int64
 	refuse   atomic.Pointer[error] // the error for operations that need other members
 	hub      *watch.Hub
@@ -107,7 +107,7 @@ func (n *fakeNode) ReadBarrier(context.Context) error {
 }
 
 func (n *fakeNode) CatchUp(ctx context.Context) error {
-	if !n.away.Load() {
+	if !n.lagging.Load() {
 		return nil
 	}
 	return n.ReadBarrier(ctx)

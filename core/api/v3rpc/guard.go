@@ -22,8 +22,8 @@ import (
 )
 
 // guard applies the checks common to all calls: the access table, the rules for learners and
-// require-leader clients, and the metrics. Generated services reach it through the interceptors,
-// and the KV fast paths through hot, which does not allocate.
+// require-leader clients, and the metrics. Generated services use it through the interceptors. The
+// KV fast paths use it through guard.hot, which does not allocate.
 type guard struct {
 	node       Node
 	authorizer *access.Authorizer
@@ -254,9 +254,10 @@ func (g *guard) serveStream(srv any, ss grpc.ServerStream, m *method, handler gr
 // internalKey marks the context of a stream that this process opened for itself.
 type internalKey struct{}
 
-// guardedStream counts messages. Its context also ends when the server stops, or when a
-// require-leader stream has had no leader for too long. RecvMsg ignores that context, so a handler
-// that blocks in it must also watch Context, or be interrupted by a statusWriter.
+// guardedStream is a server stream that counts its messages. Its context also ends when the server
+// stops, or when a require-leader stream has had no leader for too long. RecvMsg ignores that
+// context, so a handler that blocks in RecvMsg must also watch Context, or be interrupted by a
+// statusWriter.
 type guardedStream struct {
 	grpc.ServerStream
 	ctx    context.Context
@@ -269,7 +270,7 @@ type guardedStream struct {
 func (s *guardedStream) Context() context.Context { return s.ctx }
 
 // SendMsg fails if the caller's credentials are no longer valid. On streams whose requests are
-// authorized individually, the handler checks that instead.
+// authorized individually, the handler checks the credentials instead.
 func (s *guardedStream) SendMsg(m any) error {
 	if a := s.method.Access; a != access.Requests && a != access.Public {
 		if state := s.guard.node.View().Auth; state.Enabled {
@@ -317,8 +318,8 @@ func (c causeContext) Err() error {
 }
 
 // maxLeaderlessTimeouts is the number of consecutive election timeouts without a leader after which
-// require-leader streams end. Reconnecting them all costs far more than the requests that fail in
-// the meantime.
+// require-leader streams end. They do not end sooner, because reconnecting all of them costs far
+// more than the requests that fail in the meantime.
 const maxLeaderlessTimeouts = 3
 
 // watchLeader ends require-leader streams once there has been no leader for maxLeaderlessTimeouts

@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// callHeader holds the metadata that the guard checks for every call. The tap extracts it, because
-// the tap can index the header, whereas grpc's lookup of an absent key scans all of it.
+// callHeader holds the metadata that the guard checks for every call. admission.tap extracts it,
+// because it can look keys up directly in the header map, whereas grpc's lookup of an absent key
+// scans the whole header.
 type callHeader struct {
 	history, apiVersion, requireLeader []string
 }

@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// checkHistory implements the member's side of the protocol in package historyid. It runs before
-// authentication: a client of another history has no valid token, and must learn the real reason.
+// checkHistory rejects a call whose client expects a different history ID; see package historyid.
+// It runs before authentication, because a client from before a restore has no valid token and
+// should learn the real reason for the failure.
 func (g *guard) checkHistory(ctx context.Context, m *method) error {
 	values := headerOf(ctx).history
 	if len(values) == 0 {
@@ -48,13 +49,15 @@ func (g *guard) checkHistory(ctx context.Context, m *method) error {
 		}
 	}
 	if m.Shape != access.Unary {
-		_ = grpc.SendHeader(ctx, nil) // the stream's first message may come much later
+		// send the header now, since the first message may come much later
+		_ = grpc.SendHeader(ctx, nil)
 	}
 	return nil
 }
 
 // localHistory returns the member's history ID. A member that has just started may not have applied
-// it yet and catches up first; otherwise the call could run in an unchecked history.
+// the entry that sets the ID yet. It then catches up first, so that the call does not run without
+// the check.
 func (g *guard) localHistory(ctx context.Context, m *method) (historyid.ID, error) {
 	if own := g.node.View().History; own.Known() || describesMember(m.full) {
 		return own, nil

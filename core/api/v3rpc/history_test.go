@@ -39,7 +39,7 @@ func wantHistory(t *testing.T, where string, md metadata.MD, want ...string) {
 	}
 }
 
-func TestCallsAreExecutedOnlyInTheHistoryTheyExpect(t *testing.T) {
+func TestCallsRequireMatchingHistoryID(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
 	beginHistory(t, n)
@@ -60,7 +60,7 @@ func TestCallsAreExecutedOnlyInTheHistoryTheyExpect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		header, _ = stream.Header() // before any message
+		header, _ = stream.Header() // the header arrives before any message
 		wantHistory(t, "the stream's header", header, own)
 		if want == codes.FailedPrecondition {
 			if _, err := stream.Recv(); status.Code(err) != want {
@@ -94,13 +94,13 @@ func TestTheHistoryIsReportedAndCheckedBeforeAuthentication(t *testing.T) {
 	}
 }
 
-func TestAStartingMemberLearnsItsHistoryBeforeItExecutesACall(t *testing.T) {
+func TestStartingMemberLearnsHistoryIDBeforeServing(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
 	ctx, kv, put := expecting(t.Context(), otherHistory.String()), pb.NewKVClient(conn), &pb.PutRequest{Key: []byte("k")}
 	must(t, kv.Put, ctx, put) // a cluster without a history ID accepts any expected ID
 
-	n.away.Store(true)
+	n.lagging.Store(true)
 	n.leader.Store(0)
 	n.refuse.Store(&node.ErrTimeout)
 	must(t, pb.NewMaintenanceClient(conn).Status, ctx, &pb.StatusRequest{})

@@ -42,7 +42,7 @@ func receive(ctx context.Context, decode func(any) error, r any) error {
 	return decode(r)
 }
 
-// waitForIntake waits for a turn to read a request.
+// waitForIntake waits until the connection has a free slot to read a request.
 func (o origin) waitForIntake(ctx context.Context) error {
 	if o.limits != nil {
 		tab, err := o.limits.openCallTab(ctx, waitingCost)
@@ -69,7 +69,7 @@ type origin struct {
 	refusals  *refusals
 	limits    *limits // set together with allowance, by allowanceListener
 	allowance *budget.Allowance
-	text      string // formatted once, since every write is journaled with it
+	text      string // the address as a string, cached because every write is journaled with it
 }
 
 func (o origin) String() string { return o.text }

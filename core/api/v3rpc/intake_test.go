@@ -20,12 +20,13 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// withIntake returns the context of a call whose connection reads at most turns requests at a time.
+// withIntake returns the context of a call whose connection reads at most the given number of
+// requests at a time.
 func withIntake(ctx context.Context, turns int64) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{Addr: origin{intake: semaphore.NewWeighted(turns)}})
 }
 
-func TestUnfinishedRequestsOfOneConnectionAreReadInTurns(t *testing.T) {
+func TestConcurrentReadsPerConnectionAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, other := withIntake(t.Context(), 2), withIntake(t.Context(), 2)
 		rest := make(chan struct{})

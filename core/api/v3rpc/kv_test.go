@@ -130,7 +130,7 @@ func TestLargeRepliesAreComplete(t *testing.T) {
 			}
 		}
 		if !proto.Equal(&pb.RangeResponse{Header: got.Header, Kvs: want, Count: int64(len(want))}, got) {
-			t.Errorf("keysOnly=%v: the reply of %d keys isn't what was put", keysOnly, len(got.Kvs))
+			t.Errorf("keysOnly=%v: the reply of %d keys differs from the stored data", keysOnly, len(got.Kvs))
 		}
 	}
 	del, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, PrevKv: true}, largeMessages)
@@ -303,7 +303,7 @@ func TestOnlyLinearizableReadsWaitForTheBarrier(t *testing.T) {
 func TestRestartedMemberCatchesUpBeforeLocalReads(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
-	n.away.Store(true)
+	n.lagging.Store(true)
 	n.refuse.Store(&node.ErrNoLeader)
 	kv, ctx := pb.NewKVClient(conn), t.Context()
 	key := &pb.RangeRequest{Key: []byte("k"), Serializable: true}

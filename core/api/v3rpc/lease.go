@@ -41,8 +41,8 @@ func (l *leaseServer) register(s grpc.ServiceRegistrar) {
 }
 
 // LeaseGrant chooses an ID before proposing if the client gave none, because applying the command
-// must be deterministic. The state machine raises a TTL that is too short to survive an election to
-// the cluster's minimum.
+// must be deterministic. If the TTL is too short to survive an election, the state machine raises
+// it to the cluster's minimum.
 func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if r.TTL > lease.MaxTTL {
 		return nil, toStatus(lease.ErrTTLTooLarge)
@@ -100,7 +100,8 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	items := int64(l.node.View().Leases.Len())
 	if l.node.View().Auth.Enabled {
-		items = math.MaxInt64 // the permission to each key of each lease is checked
+		// always expensive: permissions are checked for every key of every lease
+		items = math.MaxInt64
 	}
 	if err := takeListTurn(ctx, items); err != nil {
 		return nil, err

@@ -14,10 +14,12 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// maxWaiting bounds the bytes of built stream messages that are waiting for a reservation.
+// maxWaiting bounds the total size of the stream messages that have been built and are waiting for
+// a memory reservation.
 const maxWaiting = 32 << 20
 
-// limitedStream sends and receives within the budget. The guard's stream wraps it.
+// limitedStream is a server stream that sends and receives within the memory budget. A
+// guardedStream wraps it.
 type limitedStream struct {
 	grpc.ServerStream
 	limits        *limits
@@ -27,7 +29,7 @@ type limitedStream struct {
 	admitted      context.Context // the guard's context, which carries the caller
 	singleRequest bool            // the client sends a single request
 	observes      bool            // the call is Election.Observe
-	leave         func()          // ends the election turn
+	leave         func()          // releases the slot acquired by electionTurn
 }
 
 type limitedKey struct{}
@@ -50,7 +52,7 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 		return l.bounded(l.account(s.admitted)) //nolint:contextcheck // it derives from ctx; unlike accountOfRequest, this never blocks
 	})
 	if err != nil {
-		// counts the refusal
+		// Pass the error through the guard, so that the metrics count the refused call.
 		return l.guard.stream(srv, ss, info, func(any, grpc.ServerStream) error { return err })
 	}
 	s.tab = tab
@@ -149,8 +151,8 @@ func (s *limitedStream) reserveBuilt(size int) error {
 // pauseTime is how long a watch stream waits before it counts as paused.
 const pauseTime = 100 * time.Millisecond
 
-// watchPacer pulls responses from a watch stream no faster than its client reads them. It is also
-// the stream's watch.Memory.
+// watchPacer pulls responses from a watch stream no faster than the client reads them. It also
+// implements watch.Memory for the stream.
 type watchPacer struct {
 	stream *watch.Stream
 	sender *grpcbudget.Sender // nil if the stream is exempt

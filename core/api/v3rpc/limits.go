@@ -25,7 +25,7 @@ import (
 
 const (
 	defaultBudget = 64 << 20
-	// fewKeys is how many keys a call may examine without a turn.
+	// fewKeys is how many keys a call may examine without acquiring a concurrency slot.
 	fewKeys = 1024
 )
 
@@ -41,8 +41,8 @@ type limits struct {
 	receiver   grpcbudget.Receiver
 	requests   sync.Pool // *unaryRequest
 	large      largeRequests
-	waiting    atomic.Int64 // bytes of built stream messages that are waiting for memory
-	copied     atomic.Int64 // bytes of huge replies since the last forced collection
+	waiting    atomic.Int64 // bytes of stream messages that are built and waiting for a reservation
+	copied     atomic.Int64 // bytes of huge replies since the last forced garbage collection
 }
 
 func newLimits(cfg Config, g *guard) *limits {
@@ -87,7 +87,7 @@ func budgetStatus(err error) error {
 	return toStatus(err)
 }
 
-// turn waits until the call may examine the given number of keys.
+// turn waits for a concurrency slot if the call will examine more than fewKeys keys.
 func (l *limits) turn(ctx context.Context, keys int64) (leave func(), err error) {
 	if keys <= fewKeys || l.exempt(ctx) {
 		return func() {}, nil
@@ -112,9 +112,9 @@ func (r limitedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.ServiceRegistrar.RegisterService(&own, impl)
 }
 
-// chargeRequest keeps a large request charged until its handler returns. A mounted call is charged
-// only while its request is read, because it may wait indefinitely and its nested calls are charged
-// separately.
+// chargeRequest keeps a large request charged until its handler returns. A call to a mounted
+// service is charged only while its request is read, because it may wait indefinitely and its
+// nested calls are charged separately.
 func (l *limits) chargeRequest(serve grpc.MethodHandler, mounted bool) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, in grpc.UnaryServerInterceptor) (any, error) {
 		if l.exempt(ctx) {
@@ -154,7 +154,7 @@ func countUnread(ctx context.Context, reply any) (any, error) {
 // unaryRequest reads the request of one call. It is pooled so that a small call allocates nothing.
 type unaryRequest struct {
 	limits  *limits
-	decode  func(any) error // receive, bound once
+	decode  func(any) error // the receive method, bound once to avoid an allocation
 	ctx     context.Context
 	mounted bool
 }
@@ -195,7 +195,8 @@ func (l *largeRequests) release(ctx context.Context) {
 	}
 }
 
-// unary charges the replies of generated services, whose size is known only afterwards.
+// unary is an interceptor that charges the replies of generated services to the budget. Their size
+// is known only after the handler has returned.
 func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	a := new(l.newReservation(ctx))
 	defer a.close()
@@ -216,7 +217,7 @@ func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		return reply, err
 	}
 	if list && a.leave == nil && size > budget.Small {
-		// Drop the list while waiting for the turn, then build it again.
+		// Drop the reply while waiting for a concurrency slot, then build it again.
 		if err := a.takeTurn(math.MaxInt64); err != nil {
 			return nil, err
 		}
@@ -231,7 +232,7 @@ func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	return a.finish(&encoded{bufs: bufs}), nil //nolint:contextcheck // the reservation holds ctx
 }
 
-// isList reports whether a method changes nothing and may have a large reply.
+// isList reports whether a method is read-only and may have a large reply.
 func isList(full string) bool {
 	switch full {
 	case pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Cluster_MemberList_FullMethodName,
@@ -244,8 +245,8 @@ func isList(full string) bool {
 
 type listKey struct{}
 
-// takeListTurn waits until a list method (see isList) may build a list of the given length. The
-// turn ends when the reply has been charged.
+// takeListTurn waits for a concurrency slot if a list method (see isList) is about to build a long
+// list. The slot is released when the reply has been charged.
 func takeListTurn(ctx context.Context, items int64) error {
 	if a, ok := ctx.Value(listKey{}).(*reservation); ok {
 		return a.takeTurn(items)

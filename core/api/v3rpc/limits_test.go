@@ -27,8 +27,8 @@ import (
 )
 
 const (
-	testBudget = 6 << 20 // 4 MiB for replies
-	testData   = 1 << 20 // under the prefix a/
+	testBudget = 6 << 20 // leaves 4 MiB for replies
+	testData   = 1 << 20 // bytes stored under the prefix "a/"
 )
 
 // budgetFixture is a server with a small budget, in a synctest bubble. Its client's streams stall
@@ -163,7 +163,7 @@ func TestAnUnreadReplyHasADeadline(t *testing.T) {
 	}
 }
 
-func TestAnAbandonedWriteKeepsItsRoomUntilItIsApplied(t *testing.T) {
+func TestAbandonedWriteKeepsReservationUntilApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := budget.New(testBudget)
 		n := &slowNode{newFakeNode(t, machine.Config{}), make(chan struct{})}
@@ -226,7 +226,7 @@ func TestAnotherUserReadsAtOnceBesideStalledStreams(t *testing.T) {
 	})
 }
 
-func TestRepliesLargerThanTheBudgetAreServedInTurn(t *testing.T) {
+func TestRepliesLargerThanBudgetAreServedSequentially(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newBudgetFixture(t)
 		errs := make(chan error, 5)

@@ -60,7 +60,8 @@ func (g *guard) count(ctx context.Context, key []byte, c reqstats.Counts) {
 	g.meter.Add(time.Now(), user, address, key, c)
 }
 
-// serveMetered counts a hot call, and serves it unless it has been refused.
+// serveMetered adds a fast-path call to the request statistics, and serves it unless refusal is
+// set.
 func (g *guard) serveMetered(ctx context.Context, refusal error, serve hotHandler, decode func(any) error) (reply any, err error) {
 	key, c, err := []byte(nil), reqstats.Counts{Requests: 1}, refusal
 	if err == nil {
@@ -78,7 +79,7 @@ func (g *guard) serveMetered(ctx context.Context, refusal error, serve hotHandle
 	return reply, err
 }
 
-// countEvents counts a watch response for the prefix that was watched.
+// countEvents adds a watch response to the request statistics of the watched prefix.
 func (g *guard) countEvents(ctx context.Context, st *watch.Stream, r *watch.Response) {
 	size := eventsSize(r.Events)
 	g.count(ctx, []byte(st.Key(r.WatchID)), reqstats.Counts{BytesOut: float64(size)})
@@ -110,8 +111,9 @@ func requestCost(request any) (key []byte, c reqstats.Counts) {
 	return key, c
 }
 
-// txnKey returns the key that a txn is attributed to: that of its last write, else of its last
-// read, else of its first comparison. Earlier operations tend to be guards or parent directories.
+// txnKey returns the key that a txn is attributed to in the statistics. It prefers the last write,
+// then the last read, then the first comparison. Earlier operations tend to be guards or parent
+// directories.
 func txnKey(r *pb.TxnRequest) (key []byte) {
 	for _, op := range slices.Backward(r.Success) {
 		switch {

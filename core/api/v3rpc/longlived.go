@@ -16,7 +16,7 @@ func (s *Server) LongLivedContext(ctx context.Context) context.Context {
 		return ctx
 	}
 	user := snapshotUser(s.guard.node.View().Auth, caller)
-	caller.Revision = math.MaxUint64 // never outdated: the user snapshot replaces that check
+	caller.Revision = math.MaxUint64 // disable the revision check; the user snapshot replaces it
 	return longLivedContext{
 		Context: s.ForCaller(access.With(ctx, caller)), anonymous: s.ForCaller(access.With(ctx, access.Caller{})),
 		valid: func() bool { return user.matches(s.guard.node.View().Auth, caller) },

@@ -52,8 +52,8 @@ func (m *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.Stat
 // minDBSize is the smallest size of an etcd database, one page. Some clients divide by the size.
 const minDBSize = 4096
 
-// Alarm lists the alarms that this member has applied, for any user. Raising and disarming an alarm
-// go through the log and require the root role.
+// Alarm lists, raises or disarms alarms. Any user may list the alarms that this member has applied.
+// Raising and disarming an alarm go through the log and require the root role.
 func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.Action == pb.AlarmRequest_GET {
 		return &pb.AlarmResponse{Header: m.header(), Alarms: m.alarms(r.Alarm)}, nil
@@ -71,9 +71,9 @@ func (m *maintenanceServer) Defragment(context.Context, *pb.DefragmentRequest) (
 	return &pb.DefragmentResponse{}, nil // no header, as in etcd
 }
 
-// alarms returns the active alarms of a kind that this member has applied. NONE selects all kinds
-// that etcd knows. It omits AlarmSuspect, which is about other hosts, because etcd's clients treat
-// any alarm as an unhealthy member.
+// alarms returns the active alarms of the given kind, as applied by this member. AlarmType_NONE
+// selects all kinds that etcd knows. That excludes AlarmSuspect, which concerns other hosts,
+// because etcd's clients treat a member with any alarm as unhealthy.
 func (m *maintenanceServer) alarms(kind pb.AlarmType) []*pb.AlarmMember {
 	var all []*pb.AlarmMember
 	for _, a := range m.node.View().ReportedAlarms(time.Now()) {

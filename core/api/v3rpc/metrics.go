@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// A method is an entry of the access table together with its counters. They are resolved once, so
-// that a call needs no label lookup.
+// A method is an entry of the access table together with its counters. The counters are resolved
+// once, so that a call needs no label lookup.
 type method struct {
 	access.Method
 	full                    string // "/service/name"
@@ -34,8 +34,8 @@ type method struct {
 // rangeSeconds holds etcd's range latency histograms for successful and failed reads.
 type rangeSeconds struct{ succeeded, failed prometheus.Observer }
 
-// metrics are the counters etcd's dashboards expect of a gRPC server, under
-// the names and labels of go-grpc-prometheus.
+// metrics holds the counters that etcd's dashboards expect from a gRPC server. They use the names
+// and labels of go-grpc-prometheus.
 type metrics struct {
 	started, received, sent, handled *prometheus.CounterVec
 	seconds                          *prometheus.HistogramVec

@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// quotaService is the gRPC service for prefix quotas. Each method takes the message Quota and
-// returns Quotas. Package machine encodes both, and they travel as the unknown fields of an Empty.
+// quotaService is the name of the gRPC service for prefix quotas. Each method takes a Quota message
+// and returns a Quotas message. Package machine encodes both, and they are sent as the unknown
+// fields of an emptypb.Empty.
 const quotaService = "musterpb.Quota"
 
 type quotaServer struct{ *member }
@@ -72,7 +73,8 @@ func (s quotaServer) change(kind machine.Kind) quotaHandler {
 	}
 }
 
-// list returns the quotas whose whole prefix the caller may read, and so could measure anyway.
+// list returns the quotas for which the caller may read the whole prefix. This reveals nothing new,
+// because such a caller could compute the usage by reading the keys.
 func (s quotaServer) list(ctx context.Context, _ []byte) ([]byte, error) {
 	if err := s.node.ReadBarrier(ctx); err != nil {
 		return nil, err

@@ -40,7 +40,8 @@ func (c *quotaCollector) Describe(ch chan<- *prometheus.Desc) {
 func (c *quotaCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, q := range c.node.View().Quotas {
 		label := q.Prefix
-		// labels must be valid and distinct
+		// Quote invalid UTF-8, which a label cannot hold. Also quote a prefix that starts with a
+		// quote, to keep labels distinct.
 		if !utf8.ValidString(label) || strings.HasPrefix(label, `"`) {
 			label = strconv.Quote(label)
 		}

@@ -29,7 +29,8 @@ var (
 
 // rangeStream sends the result of a range in parts, which the client merges. The server holds one
 // part at a time and does not copy large values. All parts come from one view, which stays in
-// memory while the client reads, but at most for compactedTime after a compaction.
+// memory while the client reads. If the view's revision is compacted, the stream fails after
+// compactedTime.
 func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	r := new(rangeRequest)
 	if err := s.RecvMsg(r); err != nil {
@@ -45,7 +46,8 @@ func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	case r.minMod != 0 || r.maxMod != 0 || r.minCreate != 0 || r.maxCreate != 0:
 		return errStreamFiltered
 	case o.SortBy != mvcc.SortKey:
-		// etcd sorts each part separately and resumes after its last key, which loses keys
+		// etcd would sort each part separately and resume after the part's last key, which skips
+		// keys.
 		return errStreamSorted
 	}
 	state, err := k.viewForRange(s.Context(), r)
@@ -122,7 +124,8 @@ func (p *rangeParts) add(r mvcc.Record) error {
 		return nil
 	}
 	p.reserved = true
-	// Reserve for the part in the transport, the next part, and its list of records.
+	// Reserve memory for three parts: the one in the transport, the next one, and the next one's
+	// list of records.
 	return reserveForStream(p.stream.Context(), 3*streamedPart)
 }
 
@@ -133,7 +136,8 @@ func (p *rangeParts) expired() bool {
 	return !p.expiry.IsZero() && time.Now().After(p.expiry)
 }
 
-// send sends the collected records, between the encoded fields before and after.
+// send sends the collected records as one message. The two arguments are encoded fields that
+// precede and follow the records.
 func (p *rangeParts) send(before, after []byte) error {
 	inner := len(before) + p.size + len(after)
 	start := protowire.AppendVarint([]byte{1<<3 | byte(protowire.BytesType)}, uint64(inner))

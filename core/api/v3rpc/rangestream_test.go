@@ -41,7 +41,7 @@ func merged(t *testing.T, kv pb.KVClient, r *pb.RangeRequest) (whole *pb.RangeRe
 	}
 }
 
-func TestAStreamedRangeIsTheRangeInParts(t *testing.T) {
+func TestStreamedRangeMatchesUnaryRange(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	kv := pb.NewKVClient(conn)
 	const keys, large = 2000, 100 << 10
@@ -106,7 +106,8 @@ func TestStreamedRangeRejectsSameRequestsAsEtcd(t *testing.T) {
 	}
 }
 
-// Unread data must not accumulate in the server, for either kind of range over all keys.
+// Unread data must not accumulate in the server, whether the range over all keys is unary or
+// streamed.
 func TestAReaderThatStopsHoldsLittleMemory(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	// The clients share this process, so bound the data that they buffer.
@@ -149,7 +150,7 @@ func TestAReaderThatStopsHoldsLittleMemory(t *testing.T) {
 			last, now = now, held()
 		}
 		if more := now - before; more > readers<<20 {
-			t.Errorf("%v: %d readers who stopped hold %d MB more", c, readers, more>>20)
+			t.Errorf("%v: %d stalled readers hold %d MB more", c, readers, more>>20)
 		}
 		cancel()
 		for _, s := range streams {

@@ -52,21 +52,23 @@ func (p *pacer) delay(ctx context.Context, size int, limit int64) {
 }
 
 const (
-	// refusalMemory is how long a connection remembers that a caller was above its share.
+	// refusalMemory is how long a connection remembers that a caller exceeded its share of the
+	// write capacity.
 	refusalMemory = 100 * time.Millisecond
-	// sharingMemory is how long a connection remembers that it carries a second user.
+	// sharingMemory is how long a connection counts as shared after a second user was seen on it.
 	sharingMemory = time.Minute
 	// maxRefused bounds the callers that one connection remembers.
 	maxRefused = 256
-	// graceCalls is how many writes per refusalMemory reach their handler however busy the member
-	// is, from a caller that is not known to be above its share.
+	// graceCalls is how many writes per refusalMemory a caller may make even if the member is
+	// saturated. It does not apply to a caller that was rejected recently.
 	graceCalls = 16
 )
 
-// refusals records which callers on one connection are above their share. The tap runs before
-// authentication and uses the record only to refuse, so naming another user gains nothing.
+// refusals records which callers on one connection have exceeded their share of the write capacity.
+// admission.tap consults it before authentication, but only to refuse calls, so a client gains
+// nothing by sending another user's token.
 type refusals struct {
-	active atomic.Bool // a write was refused at some time
+	active atomic.Bool // at least one write on the connection has been refused
 
 	mu          sync.Mutex // guards the fields below
 	last        map[refusedCall]*callHistory
@@ -74,8 +76,8 @@ type refusals struct {
 	sharedUntil time.Time
 }
 
-// refusedCall identifies a caller's writes by their headers. The method keeps a flood of puts from
-// shutting out the same user's health changes, which are transactions.
+// refusedCall identifies a caller's writes by their token and method. Including the method keeps a
+// flood of puts from blocking the same user's health updates, which are transactions.
 type refusedCall struct {
 	token  uint64 // a hash, since any client can send a long token
 	method string
@@ -110,8 +112,9 @@ func (r *refusals) add(call refusedCall, user string, now time.Time) {
 	r.active.Store(true)
 }
 
-// blocks reports whether the tap of an overloaded member rejects a call. It does if the same call
-// was rejected recently, or if the member is saturated and the caller has used its graceCalls.
+// blocks reports whether an overloaded member should reject a call before reading it. That is the
+// case if the same kind of call was rejected recently, or if the member is saturated and the caller
+// has used up its graceCalls.
 func (r *refusals) blocks(call refusedCall, saturated bool, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -44,11 +44,12 @@ func (l *leaseServer) endQuery(leave func()) {
 	}
 }
 
-// manyKeyBytes is the total size of a lease's keys above which checking them needs a turn.
+// manyKeyBytes is the total size of a lease's keys above which the permission check needs a
+// concurrency slot.
 const manyKeyBytes = 4 << 10
 
-// mayRenew checks the caller's permission to each key of a lease. An account checks one large lease
-// at a time, so that it cannot occupy all processors.
+// mayRenew checks that the caller may write every key of a lease. Each account may have only one
+// large lease checked at a time, so that it cannot occupy all processors.
 func (l *leaseServer) mayRenew(ctx context.Context, view *machine.View, id int64) error {
 	p, err := permit(ctx, view)
 	if err != nil {
@@ -64,7 +65,7 @@ func (l *leaseServer) mayRenew(ctx context.Context, view *machine.View, id int64
 	return p.WriteLease(id)
 }
 
-// renew waits for the caller's turn and renews a lease.
+// renew renews a lease, waiting first if the caller has too many renewals in progress.
 func (l *leaseServer) renew(ctx context.Context, id int64) (ttl int64, err error) {
 	leave, err := l.beginQuery(ctx)
 	if err != nil {
@@ -200,7 +201,8 @@ func (r *renewals) serveRenewal(ctx context.Context, number uint64, id int64) er
 	return nil
 }
 
-// waitForTurn returns once all renewals before number have been responded to.
+// waitForTurn returns once the responses to all requests with a lower sequence number have been
+// sent.
 func (r *renewals) waitForTurn(ctx context.Context, number uint64) error {
 	r.mu.Lock()
 	if r.turn == number {

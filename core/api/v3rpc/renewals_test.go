@@ -71,7 +71,7 @@ func TestSlowRenewalsAreBoundedAndErrorsKeepOrder(t *testing.T) {
 		}
 		a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
 		for i := range time.Duration(renewals) {
-			// the first one alone, then in batches
+			// The first renewal runs alone, and the rest run in batches.
 			want := (1 + (i+maxStreamRenewals-1)/maxStreamRenewals) * time.Second
 			if _, err := ka.Recv(); err != nil || time.Since(began) != want {
 				a.Fatalf("renewal %d: %v after %v, want %v", i, err, time.Since(began), want)

@@ -45,14 +45,15 @@ func (id *identity) header(rev int64, term uint64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: id.clusterID, MemberId: id.memberID, Revision: rev, RaftTerm: term}
 }
 
-// encoded is an encoded reply. Short ones are stored inline, so a put's needs one allocation.
+// encoded is an encoded reply. A short reply is stored inline, so the reply to a put needs only one
+// allocation.
 type encoded struct {
 	bufs   mem.BufferSlice
 	first  [1]mem.Buffer
 	inline [inlineReply]byte
 }
 
-// inlineReply fits a header and a few small fields.
+// inlineReply is the size of the inline buffer, which fits a header and a few small fields.
 const inlineReply = 72
 
 func (e *encoded) marshalWire() (mem.BufferSlice, error) { return e.bufs, nil } //nolint:unparam // implements wireReply
@@ -64,9 +65,10 @@ func (e *encoded) setBytes(b []byte) *encoded {
 	return e
 }
 
-// byReference is the size from which stored bytes are passed to the transport without a copy,
-// whether as one record or as a reply of large records. Below it, the bookkeeping costs more than
-// the copy, and a slow client could pin a 1 MiB storage chunk for a small part of it.
+// byReference is the size from which stored bytes are passed to the transport without being copied.
+// It applies to a single record and to a whole reply of large records. Below this size, the
+// bookkeeping costs more than copying, and a slow client could keep a 1 MiB storage chunk in memory
+// for the sake of a few bytes.
 const byReference = 64 << 10
 
 // splice builds a reply from a header and a body that the state machine has encoded.
@@ -121,8 +123,9 @@ func recordsSize(kvs []mvcc.Record, keysOnly bool) (size int) {
 	return size
 }
 
-// areLarge reports whether a reply of size bytes and n records is sent without copying. A page of
-// Kubernetes objects is tens of megabytes, and the client may read it slowly.
+// areLarge reports whether a reply of size bytes and n records should be sent without copying. This
+// matters for a page of Kubernetes objects, which is tens of megabytes and which the client may
+// read slowly.
 func areLarge(size, n int) bool { return size >= byReference && size/n >= 1<<10 }
 
 // references builds a message that aliases the stored records.
@@ -149,7 +152,7 @@ func (id *identity) smallRange(b []byte, size int, rev int64, term uint64, kvs [
 // transport frees as it writes them.
 const chunkSize = 1 << 20
 
-// smallChunk is the pool's next smaller size. It is used if a large chunk would be mostly empty.
+// smallChunk is the buffer size that is used if a buffer of chunkSize would be mostly empty.
 const smallChunk = 32 << 10
 
 // chunks collects a reply in pooled buffers.
@@ -166,7 +169,7 @@ func newChunks(size int) *chunks {
 	return w
 }
 
-// open starts a buffer with room for at least n bytes.
+// open starts a buffer with a capacity of at least n bytes.
 func (w *chunks) open(n int) {
 	size := min(w.left, chunkSize)
 	if size <= chunkSize/2 {
@@ -178,7 +181,7 @@ func (w *chunks) open(n int) {
 	w.b = (*w.buf)[:0]
 }
 
-// flush moves the current buffer to done.
+// flush appends the current buffer to w.done.
 func (w *chunks) flush() {
 	if len(w.b) > 0 {
 		*w.buf = w.b
@@ -203,7 +206,8 @@ func (w *chunks) record(num protowire.Number, r mvcc.Record) {
 	w.b = pbwire.AppendBytes(w.b, num, r)
 }
 
-// ensure makes room for n bytes without reallocating, so that buffers can return to the pool.
+// ensure starts a new buffer if the current one cannot take n more bytes. Buffers are never
+// reallocated, so that they can return to the pool.
 func (w *chunks) ensure(n int) {
 	if cap(w.b)-len(w.b) >= n {
 		return

@@ -98,8 +98,8 @@ func (r *putRequest) decode(body []byte) error {
 	return nil
 }
 
-// rangeRequest is etcdserverpb.RangeRequest, read in place. Key and end alias
-// the received buffer, which is held until release.
+// rangeRequest is an etcdserverpb.RangeRequest decoded in place. The fields key and end alias the
+// received buffer, which is held until release is called.
 type rangeRequest struct {
 	buf                                  mem.Buffer
 	key, end                             []byte

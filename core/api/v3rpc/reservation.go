@@ -13,18 +13,18 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// A reservation holds the scan turn and the memory that a unary call needs for its reply. A small
-// reply needs neither, and causes no allocation here.
+// A reservation holds the concurrency slot and the memory that a unary call needs for its reply. A
+// small reply needs neither, and causes no allocation here.
 type reservation struct {
 	limits *limits
 	ctx    context.Context
-	leave  func()             // nil without a turn
+	leave  func()             // releases the slot for scanning keys; nil if none is held
 	sender *grpcbudget.Sender // nil unless memory is reserved
-	second *grpcbudget.Sender // counts a huge copy again; see reserveCopy
-	unsent int                // the size of that copy, until it becomes a reply
+	second *grpcbudget.Sender // charges a huge reply a second time; see reserveCopy
+	unsent int                // the expected size of a huge reply, until the reply has been built
 
-	leaveQueue func() // nil unless the call is its account's next slow write
-	leaveSlow  func() // nil unless the call has the turn of slowWrites
+	leaveQueue func() // nil unless the call is at the head of its account's queue of slow writes
+	leaveSlow  func() // nil unless the call holds the member's slot for slow writes
 }
 
 // newReservation returns an empty reservation, which the caller must close.
@@ -32,7 +32,7 @@ func (l *limits) newReservation(ctx context.Context) reservation {
 	return reservation{limits: l, ctx: ctx}
 }
 
-// takeTurn waits until the call may examine the given number of keys.
+// takeTurn waits for a concurrency slot if the call will examine more than fewKeys keys.
 func (a *reservation) takeTurn(keys int64) (err error) {
 	if keys > fewKeys && a.leave == nil {
 		a.leave, err = a.limits.turn(a.ctx, keys)
@@ -58,14 +58,15 @@ func (a *reservation) reserve(size int) error {
 		return nil
 	}
 	a.sender = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
-	if a.leave != nil { // the gate has already waited for memory
+	if a.leave != nil { // acquiring the slot has already waited for memory
 		a.sender.ReserveNow(size)
 		return nil
 	}
 	return budgetStatus(a.sender.Reserve(a.ctx, size))
 }
 
-// prepareTxn takes a turn and reserves memory as needed, and returns the reply's expected size.
+// prepareTxn acquires a concurrency slot and reserves memory as needed, and returns the reply's
+// expected size.
 func (a *reservation) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err error) {
 	if size, _, err = a.measureTxn(view, r); err != nil {
 		return 0, err
@@ -86,7 +87,8 @@ func mayRun(ctx context.Context, view *machine.View, r *pb.TxnRequest) bool {
 	return err == nil && p.Txn(r) == nil
 }
 
-// measureTxn returns a txn's expected reply size and work (see keyWork). It may take a turn.
+// measureTxn returns a txn's expected reply size and work (see keyWork). It may acquire a
+// concurrency slot.
 func (a *reservation) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, work int64, err error) {
 	if !mayRun(a.ctx, view, r) {
 		return 0, 0, nil // executing the txn reports the permission error
@@ -103,9 +105,9 @@ func (a *reservation) measureTxn(view *machine.View, r *pb.TxnRequest) (size int
 }
 
 // reserveCopy is like reserve, for a reply that copies all its records into one buffer. The budget
-// charges one holder at most half of its limit, but two such buffers plus their garbage would
-// exceed the member's memory. A huge buffer is therefore charged twice, which limits an account to
-// one at a time.
+// caps the charge for one buffer at half of its limit, so it would admit two huge buffers. Together
+// with their garbage they would exceed the member's memory. A huge buffer is therefore charged
+// twice, which limits an account to one at a time.
 func (a *reservation) reserveCopy(size int) error {
 	huge := size > budget.Small && int64(size) > a.limits.budget.Stats().Limit/2
 	if huge {
@@ -122,7 +124,8 @@ func (a *reservation) reserveCopy(size int) error {
 	return err
 }
 
-// collectGarbage forces a collection before a huge allocation once earlier ones total the budget.
+// collectGarbage forces a garbage collection before a huge reply is allocated, if the huge replies
+// since the last forced collection add up to the budget's limit.
 func (a *reservation) collectGarbage() {
 	if l := a.limits; a.second != nil && l.copied.Load() >= l.budget.Stats().Limit {
 		l.copied.Store(0)
@@ -134,7 +137,7 @@ func (a *reservation) collectGarbage() {
 // the proposal, because afterwards the reply exists and cannot be rejected.
 //
 // It returns the context for the proposal. An expensive write is executed even if its client
-// disconnects, so it keeps its turn and its memory until it has been applied.
+// disconnects, so it keeps its slot and its memory until it has been applied.
 func (a *reservation) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Context, error) {
 	size, work, err := a.measureTxn(view, r)
 	if err == nil {
@@ -149,7 +152,8 @@ func (a *reservation) prepareWrite(view *machine.View, r *pb.TxnRequest) (contex
 			return nil, budgetStatus(err)
 		}
 	}
-	// Wait for memory before taking the member's slow-write turn, which other accounts need.
+	// Wait for memory before acquiring the member's only slot for slow writes, which other accounts
+	// need too.
 	if err := a.reserveCopy(size); err != nil {
 		return nil, err
 	}

@@ -32,8 +32,8 @@ func TestAWatcherDoesNotEscapeARevocation(t *testing.T) {
 			if overtake.Swap(false) {
 				a.apply(appMay(authpb.WRITE, "a/", "a0"))
 				a.write("b")
-				// Let the sender run first if it can. synctest.Wait would hang while it waits for a
-				// lock.
+				// Let the sending goroutine run first if it can. synctest.Wait would hang while
+				// that goroutine waits for a lock.
 				for range 10_000 {
 					runtime.Gosched()
 				}

@@ -41,7 +41,8 @@ type Config struct {
 	Watch pb.WatchServer
 	// Services register additional services, whose methods must be in the access table.
 	Services []func(grpc.ServiceRegistrar)
-	// ProbeKey is a missing key whose readers are recorded. See Server.KeyProbers.
+	// ProbeKey is a key that does not exist. The server records which clients read it; see
+	// Server.KeyProbers.
 	ProbeKey string
 	// Journal is the node's journal, to which the server adds client addresses. It may be nil.
 	Journal *journal.Journal
@@ -68,8 +69,8 @@ type Config struct {
 	Budget *budget.Budget
 	// ElectionTimeout determines how soon require-leader streams end. The default is 1 s.
 	ElectionTimeout time.Duration
-	// WarnAfter is how long a unary call may take before it is logged.
-	// Default 300 ms; negative: never.
+	// WarnAfter is how long a unary call may take before it is logged. The default is 300 ms. A
+	// negative value disables the logging.
 	WarnAfter time.Duration
 	// These match etcd's --grpc-keepalive-* flags. The defaults are 5 s, 2 h and 20 s.
 	KeepaliveMinTime, KeepaliveInterval, KeepaliveTimeout time.Duration
@@ -77,8 +78,8 @@ type Config struct {
 	// LatencyHistogram adds grpc_server_handling_seconds, a histogram for
 	// every method (etcd's --metrics=extensive).
 	LatencyHistogram bool
-	Registerer       prometheus.Registerer // nil: the metrics are kept but not registered
-	Logger           *slog.Logger          // nil: no logs
+	Registerer       prometheus.Registerer // if nil, metrics are kept but not registered
+	Logger           *slog.Logger          // nil disables logging
 	// Traces creates spans for client calls. Nil disables tracing.
 	Traces trace.TracerProvider
 	// Rand is the source of lease IDs. The default is crypto/rand.
@@ -86,7 +87,8 @@ type Config struct {
 }
 
 const (
-	// DefaultMaxMessageBytes matches etcd's default. etcd does not limit concurrent streams.
+	// DefaultMaxMessageBytes matches etcd's default. DefaultMaxConcurrentStreams has no equivalent,
+	// because etcd does not limit streams by default.
 	DefaultMaxMessageBytes      = 2 << 20
 	DefaultMaxConcurrentStreams = 1 << 16
 )
@@ -182,9 +184,9 @@ const (
 	streamWorkers = 1024
 	// writeBuffer is the size of the pooled buffer that a connection holds while it writes.
 	writeBuffer = 64 << 10
-	// window is how many bytes of a call may arrive before it is read; a larger message needs
-	// another round trip. Both windows are static, because bandwidth estimation costs a ping per
-	// round trip.
+	// window is how many bytes of a call may arrive before the server reads them; a larger message
+	// needs another round trip. The stream and connection windows are static, because grpc's
+	// bandwidth estimation costs a ping per round trip.
 	window     = 64 << 10
 	connWindow = 1 << 20
 	// headerList bounds the size of a call's headers. The largest header in practice is a token.
@@ -206,7 +208,7 @@ func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 		grpc.NumStreamWorkers(streamWorkers),
 		grpcbudget.ServerPool(),
 		grpc.WriteBufferSize(writeBuffer),
-		grpc.ReadBufferSize(0), // grpc would keep one for each connection; see socket.Buffered
+		grpc.ReadBufferSize(0), // grpc would keep a read buffer per connection; see socket.Buffered
 		grpc.InitialWindowSize(window),
 		grpc.InitialConnWindowSize(connWindow),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: cfg.KeepaliveMinTime}),

@@ -173,7 +173,7 @@ func TestLeases(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := ka.Recv(); err == nil {
-		t.Error("the stream goes on after its client has finished")
+		t.Error("the stream is still open after its client has finished")
 	}
 
 	if r, err := l.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 77}); err != nil || r.Header.Revision != 3 {
@@ -183,7 +183,7 @@ func TestLeases(t *testing.T) {
 	sameStatus(t, err, rpctypes.ErrGRPCLeaseNotFound)
 }
 
-// etcdctl divides by the size.
+// The size must not be zero, because etcdctl divides by it.
 func TestAnEmptyStoreHasASize(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	st, err := pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{})
@@ -350,8 +350,8 @@ etcd_server_client_requests_total{client_api_version="unknown",type="unary"} 2
 	}
 }
 
-// A rate needs two samples, so a counter created by the first failure would hide it. Internal calls
-// must not appear in the clients' counters.
+// A rate needs two samples, so a counter created by the first failure would hide that failure.
+// Internal calls must not appear in the clients' counters.
 func TestCountersStartAtZeroAndExcludeInternalCalls(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	n := newFakeNode(t, machine.Config{})
@@ -386,7 +386,7 @@ func TestCountersStartAtZeroAndExcludeInternalCalls(t *testing.T) {
 		}
 	}
 	if !failures {
-		t.Error("there is no counter yet of puts that fail")
+		t.Error("the counter for failed puts does not exist yet")
 	}
 }
 

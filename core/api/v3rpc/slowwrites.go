@@ -13,7 +13,8 @@ const (
 	keyWork = 128
 	// opWork is the fixed work of one operation or comparison.
 	opWork = 4 << 10
-	// slowWork is the work from which a write is slow: 65,536 keys or 8 MiB, some milliseconds.
+	// slowWork is the amount of work from which a write counts as slow. It equals 65,536 keys or 8
+	// MiB, which take a few milliseconds.
 	slowWork = 8 << 20
 	// restFactor is the pause after a slow write, as a multiple of the write's duration.
 	restFactor = 3
@@ -27,15 +28,15 @@ const (
 )
 
 // slowWrites spaces out writes that read so much that they block all other writes while they are
-// applied. A member runs one at a time, and accounts take turns. While the cluster has other
-// writers, slow writes get a quarter of the time.
+// applied. A member runs one slow write at a time, alternating between accounts. While the cluster
+// has other writers, slow writes get a quarter of the time.
 type slowWrites struct {
 	node     Node
 	accounts *budget.Turns
 	running  chan struct{} // semaphore of size one; guards the fields below
 
 	index          uint64    // the applied index when the last slow write began
-	restUntil      time.Time // when the pause after that write ends
+	restUntil      time.Time // when the pause after the last slow write ends
 	ended          time.Time
 	lastOtherWrite time.Time // when other writes were last seen
 }
@@ -54,8 +55,9 @@ func (s *slowWrites) queue(caller context.Context, account string) (leave func()
 	return leave, nil
 }
 
-// enter waits for the member's slow-write turn. The write must have passed queue and reserved its
-// memory. The caller calls begin when it proposes the write, and must always call leave.
+// enter waits for the member's only slot for slow writes. The caller must have called queue and
+// reserved the write's memory. It calls begin when it proposes the write, and must always call
+// leave.
 func (s *slowWrites) enter(caller context.Context, work int64) (begin, leave func(), err error) {
 	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
 	defer cancel()
@@ -84,8 +86,8 @@ func restAfter(took time.Duration, work int64) time.Duration {
 	return min(restFactor*min(took, time.Duration(work)*workTime), longestRest)
 }
 
-// rest pauses after the last slow write, unless there were no other writers. The log index reveals
-// writes made through any member. It returns false if ctx ends first.
+// rest waits until the pause after the last slow write is over, unless there were no other writers.
+// It detects writes made through any member by the log index. It returns false if ctx ends first.
 func (s *slowWrites) rest(ctx context.Context) bool {
 	if s.node.View().Index > s.index+1 {
 		s.lastOtherWrite = s.ended

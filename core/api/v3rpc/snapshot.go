@@ -45,7 +45,7 @@ func (m *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*p
 	}, nil
 }
 
-// fullScanTurn waits for a turn to read the whole store.
+// fullScanTurn waits for a concurrency slot to read the whole store.
 func (m *maintenanceServer) fullScanTurn(ctx context.Context) (leave func(), err error) {
 	return m.limits.turn(ctx, math.MaxInt64)
 }
@@ -61,7 +61,8 @@ func (m *maintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequ
 // snapshotChunk is how much of a snapshot a message carries, as in etcd.
 const snapshotChunk = 32 << 10
 
-// snapshotBuffers is charged for the pages and messages of a snapshot that is being sent.
+// snapshotBuffers is the memory that is charged for the pages and messages of a snapshot while it
+// is being sent.
 const snapshotBuffers = 2 << 20
 
 // Snapshot streams the current state as an etcd database, then its SHA-256 in a separate message.
@@ -91,7 +92,7 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, s grpc.ServerStreami
 	if _, err := plan.Write(out); err != nil {
 		return toStatus(err)
 	}
-	if err := out.send(); err != nil { // the hash
+	if err := out.send(); err != nil { // sends the hash
 		return toStatus(err)
 	}
 	m.log.Info("successfully sent database snapshot to client", "total-bytes", plan.Size()-sha256.Size, "took", time.Since(began).String())

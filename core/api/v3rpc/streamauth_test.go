@@ -30,7 +30,7 @@ var (
 	usersOff    = &pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}}
 	deleteBob   = &pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "bob"}}
 	deleteAlice = &pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "alice"}}
-	// without a password
+	// addAlice adds a user without a password.
 	addAlice    = &pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "alice"}}
 	newPassword = &pb.InternalRaftRequest{AuthUserChangePassword: &pb.AuthUserChangePasswordRequest{Name: "alice", HashedPassword: "aGFzaA=="}}
 	grantApp    = &pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "alice", Role: "app"}}
@@ -111,7 +111,7 @@ func (a *authFixture) keepAlive(ctx context.Context) func(id int64) error {
 		_ = s.Send(&pb.LeaseKeepAliveRequest{ID: id})
 		_, err := s.Recv()
 		if renewed.Swap(false) != (err == nil) {
-			a.Errorf("lease %d: the answer %v is not what happened", id, err)
+			a.Errorf("lease %d: the response %v does not match whether the lease was renewed", id, err)
 		}
 		return err
 	}
@@ -237,7 +237,7 @@ func TestLongLivedContextTracksPermissions(t *testing.T) {
 		after(rpctypes.ErrGRPCPermissionDenied, revokeApp)
 		after(nil, grantApp)
 		after(rpctypes.ErrGRPCUserEmpty, end...)
-		// an internal call
+		// A context without a caller makes an internal call.
 		must(t, kv.Range, a.server.LongLivedContext(t.Context()), &pb.RangeRequest{Key: []byte("a/1")})
 	}
 }
@@ -331,8 +331,8 @@ func TestARevocationDropsOnlyTheEventsOfRevokedWatchers(t *testing.T) {
 	}
 }
 
-// stalledWatch returns a stream with watcher 0 on a/1 and watcher 1 on b, which is blocked sending
-// an event for b.
+// stalledWatch returns a stream with watcher 0 on the key "a/1" and watcher 1 on the key "b". The
+// stream is blocked sending an event for "b".
 func (a *authFixture) stalledWatch(view func() *machine.View) *slowWatch {
 	a.apply(appMay(authpb.READ, "b", ""), usersOn)
 	w := a.slowWatch(view)

@@ -86,9 +86,9 @@ func (t *traces) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	return handler(srv, s)
 }
 
-// tracedStream creates a span for each request on a stream, which lasts until the handler receives
-// again. A watcher's span therefore covers only its setup. In etcd it lasts as long as the watcher,
-// and is exported only after that.
+// tracedStream creates a span for each request on a stream. The span lasts until the handler
+// receives the next request, so a watcher's span covers only its setup. In etcd the span lasts as
+// long as the watcher, and is exported only when the watcher ends.
 type tracedStream struct {
 	grpc.ServerStream
 	*traces

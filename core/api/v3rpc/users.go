@@ -8,8 +8,9 @@ import (
 	"github.com/musterhq/muster/core/auth"
 )
 
-// Limits on users and roles, which count against no quota and whose permissions are recomputed
-// after each change. The member that receives a request enforces them; existing entries stay.
+// Limits on users and roles. They are needed because users and roles count against no quota, and
+// their permissions are recomputed after each change. The member that receives a request enforces
+// the limits. Entries that already exceed them are kept.
 const (
 	maxUsers        = 100_000 // also the limit on roles
 	maxRolesPerUser = 1_000

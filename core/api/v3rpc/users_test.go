@@ -39,7 +39,7 @@ func TestUsersAndRolesAreLimitedInNumber(t *testing.T) {
 			t.Errorf("the last %s: %v", c.name, err)
 		}
 		if err := checkAuthLimits(c.no, deleteAlice); err != nil {
-			t.Errorf("a deletion without room for a %s: %v", c.name, err)
+			t.Errorf("a deletion at the limit for a %s: %v", c.name, err)
 		}
 		if err := checkAuthLimits(c.no, c.r); status.Code(err) != codes.ResourceExhausted {
 			t.Errorf("one %s too many: %v", c.name, err)

@@ -47,7 +47,7 @@ type WatchConfig struct {
 	// MaxFragmentBytes is the size from which a response is split, for watchers that requested
 	// fragments. The default is 2 MiB.
 	MaxFragmentBytes int
-	Logger           *slog.Logger // nil: no logs
+	Logger           *slog.Logger // nil disables logging
 }
 
 const (
@@ -65,7 +65,7 @@ type WatchServer struct {
 	cfg WatchConfig
 	id  identity
 
-	guard *guard // counts the load; set by NewServer
+	guard *guard // records request statistics; set by NewServer
 }
 
 // NewWatchServer returns a watch service. Its gRPC server must use this package's codec.
@@ -132,10 +132,12 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 // watchChecks synchronizes a stream's two goroutines, so that a watcher that is created or canceled
 // during a permission recheck cannot escape it.
 type watchChecks struct {
-	// guards the fields below, and is held while a watcher is created or canceled
-	mu      sync.Mutex
-	state   *auth.State // the state that all watchers were checked against
-	revoked []int64     // watchers revoked since the sender last checked; it may hold their events
+	// mu guards the fields below, and is held while a watcher is created or canceled.
+	mu    sync.Mutex
+	state *auth.State // the state that all watchers were checked against
+	// revoked lists the watchers that were revoked since the sending goroutine last checked. That
+	// goroutine may already have fetched events for them, and must drop those events.
+	revoked []int64
 }
 
 // withCheckedView calls f with the latest view, after checking the watchers against that view.
@@ -321,7 +323,7 @@ func eventsSize(events []*watch.Encoded) (n int) {
 type watchMessage struct {
 	bufs   mem.BufferSlice
 	parts  [2]mem.Buffer
-	shared int // bytes that other watchers account for
+	shared int // bytes that are charged to other watchers
 	fields [72]byte
 }
 

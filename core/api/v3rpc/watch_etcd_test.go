@@ -25,7 +25,7 @@ type watchClient struct {
 	kv        pb.KVClient
 	responses chan *pb.WatchResponse
 	stream    pb.Watch_WatchClient
-	err       error // why responses was closed
+	err       error // the error that closed the responses channel
 }
 
 func openWatch(t *testing.T, conn *grpc.ClientConn) *watchClient {
@@ -98,8 +98,8 @@ func (c *watchClient) next() *pb.WatchResponse {
 }
 
 // quiet returns all responses so far. Muster responds in order, so quiet sends an invalid request
-// as a fence, and again after the watchers have caught up. etcd (hub is nil) does not respond in
-// order, so there quiet waits instead.
+// and waits for its response. It repeats that after the watchers have caught up. A real etcd (hub
+// is nil) does not respond in order, so quiet waits for a while instead.
 func (c *watchClient) quiet(hub *watch.Hub) (all []*pb.WatchResponse) {
 	c.t.Helper()
 	if hub != nil {

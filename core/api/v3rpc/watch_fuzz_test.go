@@ -76,7 +76,7 @@ func (s *scripted) Recv() (*pb.WatchRequest, error) {
 			}
 			if c := r.GetCreateRequest(); c != nil {
 				if c.WatchId == -1 {
-					continue // accepted, as in etcd, but its responses would be ambiguous
+					continue // etcd accepts this request too, but its responses would be ambiguous
 				}
 				s.creates = append(s.creates, c)
 			}
@@ -151,7 +151,7 @@ func (s *scripted) check() {
 		}
 	}
 	if created != len(s.creates) {
-		s.t.Fatalf("%d watchers were asked for, %d requests answered", len(s.creates), created)
+		s.t.Fatalf("%d watchers were requested, %d requests answered", len(s.creates), created)
 	}
 	for _, w := range live {
 		s.compare(w, s.n.View().KV.Rev())
@@ -221,7 +221,7 @@ func watches(r *pb.WatchCreateRequest, key []byte, del bool) bool {
 }
 
 // FuzzWatchRequests sends arbitrary requests while the store changes. Every request must get one
-// response, and every watcher its history.
+// response, and every watcher must get all of its events.
 func FuzzWatchRequests(f *testing.F) {
 	join := func(steps ...[]byte) []byte { return bytes.Join(steps, nil) }
 	step := func(kind byte, arg []byte) []byte { return append([]byte{kind, byte(len(arg))}, arg...) }

@@ -15,7 +15,8 @@ func (p *watchPacer) reserveCopies(ctx context.Context, r *watch.Response) error
 		return nil
 	}
 	size := eventsSize(r.Events)
-	if size <= budget.Small || p.sender.Reserved() { // historical events are already reserved
+	// events from past revisions already have a reservation
+	if size <= budget.Small || p.sender.Reserved() {
 		return nil
 	}
 	err := p.Reserve(ctx, size)
@@ -23,7 +24,8 @@ func (p *watchPacer) reserveCopies(ctx context.Context, r *watch.Response) error
 	return err
 }
 
-// releaseCopies is called once the handler has received the last response.
+// releaseCopies ends the reservation made by reserveCopies. It is called once the handler has
+// received the previous response.
 func (p *watchPacer) releaseCopies() {
 	if p.copying {
 		p.copying = false

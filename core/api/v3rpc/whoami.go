@@ -16,9 +16,9 @@ import (
 const (
 	// WhoAmIKey, with any value, asks for the name of the calling user.
 	WhoAmIKey = "muster-whoami-bin"
-	// MayReadKey, with the start and the end of a range as its two values, asks whether the user
-	// that the request names may read that range. The answer is "true" or "false". Only a caller
-	// who may read and write the whole range gets one.
+	// MayReadKey asks whether the user named in the request may read a key range. Its two values
+	// are the start and the end of the range. The answer is "true" or "false". The member answers
+	// only if the caller may read and write the whole range.
 	MayReadKey = "muster-may-read-bin"
 )
 
@@ -26,7 +26,7 @@ const (
 func (a *authServer) answerAgent(ctx context.Context, named string) {
 	caller := access.From(ctx).User
 	if len(metadata.ValueFromIncomingContext(ctx, WhoAmIKey)) > 0 {
-		// fails only without a gRPC stream
+		// SetTrailer fails only if ctx does not belong to a gRPC call.
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(WhoAmIKey, caller))
 	}
 	span := metadata.ValueFromIncomingContext(ctx, MayReadKey)

@@ -24,8 +24,9 @@ const (
 	// smallKey is the metadata key that makes a member reject a write whose reply may be large.
 	smallKey  = "muster-small-reply"
 	needsRoom = "etcdserver: the write was not executed: its reply needs room for %d bytes"
-	// AnnouncementID is the watch ID of a response that precedes a large one. Its compact revision
-	// is the size of that response, and its header has the revision before the first event.
+	// AnnouncementID is the watch ID of a watch response that announces a large response. The
+	// announcement's compact revision holds the size of the large response, and its header holds
+	// the revision before the first event.
 	AnnouncementID = -2
 	// AnnounceFrom is the size above which a watch response is announced. A smaller response fits
 	// in the stream's window, so it arrives whether or not the client reads it.
@@ -45,7 +46,7 @@ func WantsSizes(ctx context.Context) bool {
 // AnnounceReply puts the size of a large reply into the call's header, if the client requested it.
 func AnnounceReply(ctx context.Context, size int) {
 	if size > budget.Small && WantsSizes(ctx) {
-		// fails only if the call has ended
+		// SetHeader fails only if the call has ended.
 		_ = grpc.SetHeader(ctx, metadata.Pairs(sizeKey, strconv.Itoa(size)))
 	}
 }
@@ -60,14 +61,14 @@ func AnnouncedSize(header metadata.MD) int {
 	return 0
 }
 
-// AskForSmallReply returns a context for a write that a member refuses if it expects a large reply.
-// See RoomNeeded.
+// AskForSmallReply returns a context for a write. A member refuses the write if it expects the
+// reply to be large; see RoomNeeded.
 func AskForSmallReply(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, smallKey, "1")
 }
 
-// CheckReply returns an error if a write's reply of about size bytes is large and the client
-// requested a small one. The error's code is not one that monitoring counts as a failure.
+// CheckReply returns an error if the client requested a small reply and the expected size is large.
+// The error has the code FailedPrecondition, which monitoring does not count as a server failure.
 func CheckReply(ctx context.Context, size int) error {
 	if size > budget.Small && len(metadata.ValueFromIncomingContext(ctx, smallKey)) > 0 {
 		return status.Errorf(codes.FailedPrecondition, needsRoom, size)
@@ -75,7 +76,7 @@ func CheckReply(ctx context.Context, size int) error {
 	return nil
 }
 
-// RoomNeeded returns the size in an error of CheckReply, or 0 for any other error.
+// RoomNeeded returns the reply size stated in an error from CheckReply, or 0 for any other error.
 func RoomNeeded(err error) (size int) {
 	if s := status.Convert(err); s.Code() == codes.FailedPrecondition {
 		_, _ = fmt.Sscanf(s.Message(), needsRoom, &size) // size stays 0 on failure

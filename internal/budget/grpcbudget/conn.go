@@ -31,8 +31,8 @@ func (l Listener) Accept() (net.Conn, error) {
 	return Wrap(c), nil
 }
 
-// Wrap prepares a connection for a grpc.Server. It must carry HTTP/2 in plain text, from its first
-// byte. Without Wrap, stalled streams are not ended.
+// Wrap prepares a connection for a grpc.Server. The connection must carry unencrypted HTTP/2 from
+// its first byte. Without Wrap, stalled streams are not ended.
 func Wrap(c net.Conn) net.Conn {
 	return &conn{Conn: c, frames: frames{payload: len(http2.ClientPreface)}}
 }
@@ -48,9 +48,9 @@ type conn struct {
 	wasReset   atomic.Bool  // a read may have been interrupted
 	inProgress atomic.Int32 // len(requests)
 
-	credited time.Time // owned by the goroutine that writes
+	credited time.Time // used only by the writing goroutine
 
-	// Owned by the goroutine that reads.
+	// The next two fields are used only by the reading goroutine.
 	frames   frames
 	injected []byte
 
@@ -117,7 +117,8 @@ func (c *conn) creditSenders() {
 	}
 }
 
-// Read passes the client's frames through, and inserts the frames queued by reset between them.
+// Read passes the client's frames through. At frame boundaries it inserts the frames that
+// conn.reset has queued.
 func (c *conn) Read(p []byte) (int, error) {
 	for {
 		into := p
@@ -137,7 +138,8 @@ func (c *conn) Read(p []byte) (int, error) {
 		if err == nil || !c.wasReset.Load() || !isTimeout(err) {
 			return n, err
 		}
-		// Once there are streams, only reset sets a read deadline.
+		// Clear the deadline that conn.reset set to interrupt the read. Nothing else sets a read
+		// deadline once there are streams.
 		if err := c.SetReadDeadline(time.Time{}); err != nil || n > 0 {
 			return n, err
 		}
@@ -172,9 +174,9 @@ func (c *conn) reset(stream uint32) {
 // resetTimeout is how long a connection has to carry out a reset.
 const resetTimeout = 2 * time.Second
 
-// abort resets a stream and calls done after resetTimeout, when its data has been dropped. If the
-// connection is stuck in one write or in one of the client's frames, which stalls all of its
-// streams, abort closes it.
+// abort resets a stream, and calls done after resetTimeout, by which time the stream's data has
+// been dropped. It closes the connection instead if the connection has been stuck in one write or
+// in the middle of one client frame, because that stalls all streams.
 func (c *conn) abort(stream uint32, done func()) {
 	if stream == 0 {
 		_ = c.Close()
@@ -223,7 +225,8 @@ func (c *conn) remove(s *Sender) {
 	delete(c.senders, s)
 }
 
-// observe reports the DATA frames of a stream to hold as progress. A nil hold stops the reports.
+// observe makes each DATA frame of a stream count as progress for the given Hold. A nil Hold stops
+// that.
 func (c *conn) observe(stream uint32, hold *budget.Hold) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -27,7 +27,8 @@ func (rawCodec) Marshal(v any) (mem.BufferSlice, error) { return v.(mem.BufferSl
 func (rawCodec) Unmarshal(mem.BufferSlice, any) error   { return nil }
 func (rawCodec) Name() string                           { return "proto" }
 
-// windowless is a client that grants no stream window, so that all replies stay queued.
+// windowless is a client that grants no flow-control window to its streams, so that all replies
+// stay queued.
 type windowless struct {
 	*testing.T
 	framer *http2.Framer
@@ -69,7 +70,7 @@ func (c windowless) call(id uint32) {
 	var block bytes.Buffer
 	e := hpack.NewEncoder(&block)
 	for _, f := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":authority", "a"}, {":path", "/s/m"}, {"content-type", "application/grpc"}} {
-		// a Buffer does not fail
+		// Writing to a bytes.Buffer does not fail.
 		_ = e.WriteField(hpack.HeaderField{Name: f[0], Value: f[1], Sensitive: true})
 	}
 	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: block.Bytes(), EndHeaders: true, EndStream: true}); err != nil {

@@ -6,10 +6,10 @@
 //
 //   - A [Sender] keeps messages charged until the transport has written them, and limits how many
 //     small messages a stream queues.
-//   - A [Receiver] waits for room before it reads a large request.
-//   - [Wrap] lets both observe a connection and reset one of its streams. The connection is closed
-//     only if the client reads nothing at all from it.
+//   - A [Receiver] waits for free memory before it reads a large request.
+//   - [Wrap] lets a Sender or Receiver observe a connection and reset one of its streams. The
+//     connection is closed only if the client reads nothing at all from it.
 //
-// It uses methods and the stream ID of grpc-go's server stream that no interface promises. The
-// tests fail if they change.
+// The package relies on some methods and the ID field of grpc-go's server stream, which are not
+// part of a public interface. The tests fail if they change.
 package grpcbudget

@@ -6,12 +6,12 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// grpc-go's default pool has no size between 32 KiB and 1 MiB, so a message could hold 32 times the
-// bytes that it is charged for. The pool may only be replaced during initialization.
+// grpc-go's default pool has no buffer size between 32 KiB and 1 MiB, so a message could occupy 32
+// times the memory that it is charged for. The pool may only be replaced during initialization.
 func init() {
 	experimental.SetDefaultBufferPool(mem.NewTieredBufferPool(256, 4<<10, 8<<10, 16<<10, 32<<10, 64<<10, 128<<10, 256<<10, 512<<10, 1<<20))
 }
 
-// ServerPool makes a server use this package's pool. grpc-go fixes the default for servers before
-// the pool is replaced.
+// ServerPool returns an option that makes a server use this package's buffer pool. It is needed
+// because grpc-go chooses the default pool for servers before this package replaces the pool.
 func ServerPool() grpc.ServerOption { return experimental.BufferPool(mem.DefaultBufferPool()) }

@@ -33,16 +33,17 @@ type Receiver struct {
 	MaxBytes int
 	// Account returns the account of a call. It is called only for large requests.
 	Account func(context.Context) string
-	// Exhausted is the status error for a request that finds no room, or stalls in a full budget.
+	// Exhausted is the status error for a request that gets no memory, or that stalls while the
+	// budget is full.
 	Exhausted error
-	// Waitlist, if set, bounds the large requests that wait for room.
+	// Waitlist, if set, bounds how many large requests may wait for memory.
 	Waitlist *Waitlist
-	// Relayed, if set, reports whether a call comes from a handler that is already within the
-	// budget, in addition to in-process calls.
+	// Relayed, if set, reports whether a call comes from a handler whose own request is already
+	// charged to the budget. In-process calls always count as relayed.
 	Relayed func(context.Context) bool
 }
 
-// copies is how many times a handler is assumed to hold the bytes of a request.
+// copies is the assumed number of in-memory copies of a request in its handler.
 const copies = 2
 
 // headerSize is the size of a message's compression flag and length.
@@ -50,10 +51,10 @@ const headerSize = 5
 
 var headers = sync.Pool{New: func() any { return new([headerSize]byte) }}
 
-// Receive reads the next request of the call that ctx belongs to into m. If single is set, the
-// client must send exactly one. Errors are io.EOF or status errors.
+// Receive reads the call's next request into m. The call is identified by ctx. If single is set,
+// the client must send exactly one request. Errors are io.EOF or status errors.
 //
-// A large request stays charged to the inbound budget until the caller closes the returned hold,
+// A large request stays charged to the inbound budget until the caller closes the returned Hold,
 // which is nil for a small request and after an error. A compressed request counts at its
 // uncompressed size.
 func (r *Receiver) Receive(ctx context.Context, m any, single bool) (_ *budget.Hold, err error) {
@@ -79,7 +80,7 @@ func (r *Receiver) Receive(ctx context.Context, m any, single bool) (_ *budget.H
 		return nil, status.Errorf(codes.Internal, "grpc: unexpected payload format %d with encoding %q", header[0], stream.RecvCompress())
 	}
 	// A compressed message reserves the maximum size until its real size is known. Waiting for more
-	// room while holding some could deadlock.
+	// memory while holding some could deadlock.
 	reserved := int(size)
 	if compressed {
 		reserved = r.MaxBytes
@@ -131,13 +132,13 @@ func (r *Receiver) Receive(ctx context.Context, m any, single bool) (_ *budget.H
 	return hold, nil
 }
 
-// reserve waits for room for a request of the given size.
+// reserve waits for memory for a request of the given size.
 func (r *Receiver) reserve(ctx context.Context, stream transportStream, size int) (*budget.Hold, error) {
 	account := r.Account(ctx)
 	hold := r.Budget.Inbound().Open(account, func() { _ = stream.WriteStatus(status.Convert(r.Exhausted)) })
 	if inProcess(ctx) || r.Relayed != nil && r.Relayed(ctx) {
-		// The calling handler already holds room for its own request. If it waited for more,
-		// handlers could deadlock.
+		// Charge without waiting. The calling handler already holds memory for its own request, so
+		// handlers could deadlock if they waited for more.
 		hold.Charge(copies * size)
 		hold.Busy()
 	} else if err := r.Waitlist.Acquire(ctx, account, hold, copies*size); err != nil {
@@ -149,7 +150,8 @@ func (r *Receiver) reserve(ctx context.Context, stream transportStream, size int
 	return hold, nil
 }
 
-// readBody reads the message that header announces, and reports the client's progress to hold.
+// readBody reads the message that header announces, and records the client's progress in the given
+// Hold.
 func readBody(ctx context.Context, stream transportStream, header []byte, single bool, hold *budget.Hold) (mem.BufferSlice, error) {
 	if hold != nil {
 		defer hold.Busy()
@@ -187,7 +189,7 @@ var errTooLarge = errors.New("the decompressed message exceeds the limit")
 // decompress returns errTooLarge if data expands to more than limit bytes.
 func decompress(name string, data mem.BufferSlice, limit int) (mem.BufferSlice, error) {
 	packed := data.Reader()
-	defer func() { _ = packed.Close() }() // it only frees buffers
+	defer func() { _ = packed.Close() }() // Close only frees buffers
 	unpacked, err := encoding.GetCompressor(name).Decompress(packed)
 	if err != nil {
 		return nil, err

@@ -20,14 +20,14 @@ const (
 	// adaptive window would grow to 16 MiB for each stream.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
-	// replyCopies accounts for a decoded reply, the data that a handler derives from it, and the
-	// encoding. With a lower factor, the budget would admit further calls between the reply and the
-	// write.
+	// replyCopies is the factor by which a reply is charged. It covers the decoded reply, the data
+	// that a handler derives from it, and the encoded response. With a lower factor, the budget
+	// would admit further calls between receiving the reply and writing the response.
 	replyCopies = 4
 )
 
-// ReplyMeter charges each large reply of a gRPC call to the HTTP request that the call was
-// made for, until that request's next call.
+// ReplyMeter charges each large gRPC reply to the HTTP request for which the call was made. The
+// charge lasts until that request makes its next call.
 type ReplyMeter struct {
 	// Converts is set if the handler encodes each reply and writes it immediately. The conversion
 	// then waits for a slot; see budget.Convert.
@@ -51,8 +51,8 @@ func (m ReplyMeter) unary(ctx context.Context, method string, req, reply any, cc
 	return m.received(ctx, reply, next(ctx, method, req, reply, cc, opts...))
 }
 
-// meteredCodec charges a reply before it decodes it. The server has released its own charge by
-// then, so the budget would admit further calls for as long as decoding takes.
+// meteredCodec charges a reply before it decodes it. The server has already released its own
+// charge, so the budget would otherwise admit further calls for as long as decoding takes.
 type meteredCodec struct {
 	encoding.CodecV2
 	meter ReplyMeter

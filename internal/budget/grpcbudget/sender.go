@@ -18,21 +18,23 @@ const (
 	// messageOverhead is the approximate memory that the transport uses for a queued message in
 	// addition to its bytes.
 	messageOverhead = 256
-	// batchCost is the cost of the small messages that share one marker.
+	// batchCost is the total cost of consecutive small messages that are tracked with a single
+	// marker. A message's cost is its size plus messageOverhead.
 	batchCost = 8 << 10
-	// queueCost is the cost of queued messages at which a stream has to wait.
+	// queueCost is the total cost of queued messages at which a stream must wait before it sends
+	// more.
 	queueCost = 24 << 10
 	// progressStep is the unit in which progress within a message is observed.
 	progressStep = 64 << 10
-	// sharedTimeout is how long a client may make no progress before it is charged in full for
-	// shared bytes.
+	// sharedTimeout is how long a client may make no progress before it is also charged for the
+	// bytes that it shares with other streams.
 	sharedTimeout = 5 * time.Second
 )
 
-// Sender accounts for the messages of one call. It is safe for concurrent use.
+// Sender charges the outgoing messages of one call to a budget. It is safe for concurrent use.
 //
-// Its stream is reset if the budget reclaims its bytes, or if it holds some and the client reads
-// nothing for budget.StallTime.
+// The call's stream is reset if the budget reclaims its bytes, or if it has bytes charged and the
+// client reads nothing for budget.StallTime.
 type Sender struct {
 	ctx     context.Context
 	budget  *budget.Budget
@@ -41,13 +43,13 @@ type Sender struct {
 
 	mu            sync.Mutex   // guards the fields below
 	hold          *budget.Hold // nil until something is charged
-	conn          *conn        // set with hold; may be nil
+	conn          *conn        // set together with the hold field; may be nil
 	reserved      int
 	queued        int // bytes of the large messages in the transport
-	shared        int // the part of queued that is charged to other streams
-	charged       int // the greater of reserved and the copies of queued, less shared
+	shared        int // queued bytes that are charged to other streams
+	charged       int // max(reserved, withCopies(queued-shared))
 	batch         int // cost of the messages since the last marker
-	cost          int // cost of the marked messages in the transport
+	cost          int // cost of the messages in the transport that a marker tracks
 	progress      time.Time
 	deadline      *time.Timer
 	written       chan struct{} // closed when cost falls; nil unless a caller is waiting
@@ -69,14 +71,15 @@ func DisableCompression(ctx context.Context) {
 	}
 }
 
-// AllowPauses lifts the deadline until Close: the stream is reset only if the budget is full.
+// AllowPauses lets the client stop reading for any length of time, until Close is called. The
+// stream is then reset only if the budget is full.
 func (s *Sender) AllowPauses() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pausesAllowed = true
 }
 
-// Reserve waits for room for n bytes that the caller is about to allocate. The reservation covers
+// Reserve waits for n bytes of memory that the caller is about to allocate. The reservation covers
 // queued messages up to that size, and lasts until Release or Close.
 func (s *Sender) Reserve(ctx context.Context, n int) error {
 	n = s.withCopies(n)
@@ -106,8 +109,8 @@ func (s *Sender) ReserveNow(n int) {
 	s.reconcile()
 }
 
-// withCopies returns the room that a message of n bytes needs. A client in this process is an HTTP
-// handler, which decodes the message and encodes it again.
+// withCopies returns the memory to charge for a message of n bytes. It is higher for a client in
+// this process, which is an HTTP handler that decodes the message and encodes it again.
 func (s *Sender) withCopies(n int) int {
 	const inProcessCopies = 4
 	if n > 0 && s.InProcess() {
@@ -174,8 +177,8 @@ func (s *Sender) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Track takes over a message and returns the buffers that the codec must hand to grpc. A message
-// larger than budget.Small is charged, without waiting, until they are freed.
+// Track takes ownership of a message and returns the buffers that the codec must pass to grpc. A
+// message larger than budget.Small is charged, without waiting, until those buffers are freed.
 func (s *Sender) Track(message mem.BufferSlice) mem.BufferSlice {
 	return s.TrackShared(message, 0)
 }
@@ -232,9 +235,9 @@ func (s *Sender) onStep() {
 	s.recordProgress()
 }
 
-// onLinkProgress credits the connection's progress to a stream that may be waiting for its share of
-// the link. A stream that sends nothing for budget.StallTime is blocked by its own window, and gets
-// no more credit.
+// onLinkProgress counts progress on the connection as progress of this stream, which may be waiting
+// for its share of the bandwidth. That stops once the stream has sent nothing for budget.StallTime,
+// because it must then be blocked by its own flow-control window.
 func (s *Sender) onLinkProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -261,7 +264,8 @@ func (s *Sender) open() *budget.Hold {
 	return s.hold
 }
 
-// register arranges for the bytes that are about to be charged to be released with the connection.
+// register adds s to its connection, so that closing the connection releases the bytes that are
+// about to be charged.
 func (s *Sender) register() {
 	if s.charged > 0 {
 		return
@@ -272,7 +276,7 @@ func (s *Sender) register() {
 	}
 }
 
-// reconcile updates the hold and the deadline to match the counters.
+// reconcile updates the charged bytes and the deadline to match the counters.
 func (s *Sender) reconcile() {
 	want := max(s.reserved, s.withCopies(s.queued-s.shared))
 	if s.dropped {
@@ -344,7 +348,8 @@ func (s *Sender) drop() {
 }
 
 const (
-	// Tiny is the size up to which a reply costs no more than its stream, and need not be tracked.
+	// Tiny is the size up to which a reply need not be tracked, because it uses no more memory than
+	// its stream does.
 	Tiny = 4 << 10
 	// connAllowance is how many bytes of small replies a connection may queue without a charge.
 	connAllowance = 64 << 10

@@ -13,12 +13,13 @@ const (
 	// callOverhead is the approximate memory that the transport uses for a call until its reply is
 	// written.
 	callOverhead = 2 << 10
-	// cloggedBytes is the total memory of such calls at which a connection counts as clogged.
+	// cloggedBytes is the total memory of calls with unwritten replies at which a connection counts
+	// as clogged.
 	cloggedBytes = 12 << 20
 )
 
-// Sampled randomly selects the unary replies to pass to CountUnread. Tiny replies are too frequent
-// to track individually.
+// Sampled randomly reports whether a unary reply should be passed to CountUnread. Tiny replies are
+// too frequent to track individually.
 func Sampled() bool { return rand.N(sampleRate) == 0 }
 
 // CountUnread counts a sampled reply against its connection until the transport has written it.

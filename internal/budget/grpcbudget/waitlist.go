@@ -8,8 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// Waitlist bounds the streams that wait for room. Each holds a flow-control window of its message,
-// which is not charged. It is safe for concurrent use. A nil Waitlist imposes no bound.
+// Waitlist bounds how many streams may wait for memory. Each waiting stream buffers up to a
+// flow-control window of its message, and that memory is not charged. A Waitlist is safe for
+// concurrent use. A nil Waitlist imposes no bound.
 type Waitlist struct {
 	capacity int
 
@@ -24,13 +25,13 @@ func NewWaitlist(capacity int) *Waitlist {
 	return &Waitlist{capacity: capacity, accounts: map[string]int{}}
 }
 
-// Acquire calls hold.Acquire. If the list is full, it returns budget.ErrExhausted unless there is
-// room immediately.
+// Acquire calls hold.Acquire. If the list is full, it returns budget.ErrExhausted unless the memory
+// is available immediately.
 func (w *Waitlist) Acquire(ctx context.Context, account string, hold *budget.Hold, n int) error {
 	return w.Wait(ctx, account, func(ctx context.Context) error { return hold.Acquire(ctx, n) })
 }
 
-// Wait is like Acquire for any function that waits for room.
+// Wait is like Acquire, for any function that waits for memory.
 func (w *Waitlist) Wait(ctx context.Context, account string, acquire func(context.Context) error) error {
 	if w == nil {
 		return acquire(ctx)

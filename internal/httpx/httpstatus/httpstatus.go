@@ -22,8 +22,9 @@ type Rule struct {
 	Status int
 }
 
-// common has no rule for compacted or future revisions. A route that takes a revision checks it
-// itself; any other revision was chosen by the server, and a retry chooses a new one.
+// common holds the rules that apply to all routes. It has none for compacted or future revisions: a
+// route that takes a revision checks it itself, and any other revision was chosen by the server, so
+// a retry chooses a new one.
 var common = []Rule{
 	{sdk.ErrUnauthenticated, http.StatusUnauthorized},
 	{rpctypes.ErrGRPCAuthOldRevision, http.StatusUnauthorized},
@@ -38,8 +39,8 @@ var common = []Rule{
 	{sdk.ErrInvalid, http.StatusBadRequest},
 }
 
-// Of returns the status that reports err. It looks for an [httpx.Error], then applies own, which
-// holds the rules for the calling API's errors, and then the common rules. The default is 503.
+// Of returns the HTTP status for err. It first looks for an [httpx.Error], then applies the given
+// rules, which cover the calling API's errors, and then the common rules. The default is 503.
 func Of(err error, own ...Rule) int {
 	if e, ok := errors.AsType[*httpx.Error](err); ok {
 		return e.Status
@@ -55,7 +56,7 @@ func Of(err error, own ...Rule) int {
 	case s.Code() == codes.InvalidArgument:
 		return http.StatusBadRequest
 	case s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max"):
-		return http.StatusRequestEntityTooLarge // gRPC has no code of its own for this
+		return http.StatusRequestEntityTooLarge // gRPC has no dedicated code for this
 	case s.Code() == codes.ResourceExhausted:
 		return http.StatusTooManyRequests
 	case errors.Is(err, sdk.ErrUnknownOutcome):

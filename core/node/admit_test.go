@@ -30,7 +30,7 @@ func TestSelfJoinAndRejoinAfterDiskLoss(t *testing.T) {
 			j.open(t)
 			j.ready(t)
 			if j.IsLearner() || len(j.Members()) != 3 || !slices.Equal(j.View().RemovedMembers, before) {
-				t.Fatalf("life %d: ready among %+v, with %x removed", life, j.Members(), j.View().RemovedMembers)
+				t.Fatalf("start %d: ready with members %+v and removed IDs %x", life, j.Members(), j.View().RemovedMembers)
 			}
 			before = append(before, j.ID())
 			j.stop(t)
@@ -75,7 +75,7 @@ func TestAdmitReportsWhetherErrorIsFinal(t *testing.T) {
 		apply(m, j, url, join.ErrRemovedEarly.Error(), true, 1)
 		apply(m, join.Request{Claim: id}, url, "was removed", true, 1)
 		apply(m, join.Request{Claim: m.ID()}, url, join.ErrLostData.Error(), true, 1)
-		// its addition may not be applied here yet
+		// The member may not have applied its own addition yet.
 		apply(m, join.Request{Claim: 42}, url, "", false, 1)
 	})
 }

@@ -39,7 +39,7 @@ func TestBootstrapAfterDiskLossIsStoppedByPeers(t *testing.T) {
 		}
 		err := wiped.Err()
 		if !errors.Is(err, join.ErrLostData) {
-			t.Fatalf("it ended with %v, want ErrLostData", err)
+			t.Fatalf("the member stopped with %v, want ErrLostData", err)
 		}
 		for _, part := range []string{formatID(b.ClusterID()), "member remove " + formatID(id), "member add m0 --peer-urls=" + first.url()} {
 			if !strings.Contains(err.Error(), part) {

@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// A read that joined an earlier barrier would miss the writes acknowledged in between.
+// A read that joined a barrier in progress would miss the writes acknowledged since that barrier
+// started.
 func TestReadDoesNotJoinStartedBarrier(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -25,7 +26,7 @@ func TestReadDoesNotJoinStartedBarrier(t *testing.T) {
 			t.Fatal(err)
 		}
 		asked := make(chan struct{})
-		// runs after the barrier has started
+		// This event runs after the barrier has started.
 		m.inbox.post(event{call: func(*Stepper) { close(asked) }})
 		<-asked
 		after, err := m.joinBarrier()

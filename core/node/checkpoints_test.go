@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// tightFS has room for the log, but not always for a checkpoint.
+// tightFS is a file system with enough free space for the log, but not always for a checkpoint.
 type tightFS struct {
 	vfs.FS
 	tight  atomic.Bool
@@ -56,7 +56,8 @@ func TestFailedCheckpointIsRetriedWithBackoff(t *testing.T) {
 	})
 }
 
-// The next regular checkpoint may be days away, and further damage would leave no valid one.
+// A damaged checkpoint must be replaced immediately: the next regular checkpoint may be days later,
+// and further damage would leave no valid one.
 func TestADamagedCheckpointIsReplacedAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

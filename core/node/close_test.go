@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// A compaction may leave millions of versions to free, and the next start loads none of them.
+// A compaction may leave millions of old versions to free. Close need not free them, because the
+// next start does not load them.
 func TestCloseSkipsPendingCompactionWork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -54,7 +55,7 @@ func TestCloseSkipsPendingCompactionWork(t *testing.T) {
 		m.apply.close()
 		m.runApply()
 		if !m.Background(1) {
-			t.Error("all of it was done first")
+			t.Error("Close finished the pending compaction work")
 		}
 	})
 }
@@ -95,7 +96,7 @@ func TestCloseWaitsForLateSnapshotSend(t *testing.T) {
 		<-begun // the loop runs no more events once Close has started
 		m.stop(t)
 		if !said.Load() {
-			t.Error("closed while it was still being sent")
+			t.Error("Close returned while a checkpoint was still being sent")
 		}
 	})
 }

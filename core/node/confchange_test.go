@@ -15,12 +15,13 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// newGroupFromSpec creates one member per letter, and the first is the leader. l is a learner, n
-// and x are voters without a published name, and any other letter is a named voter.
-func newGroupFromSpec(t *testing.T, cast string, tune ...func(*StepperConfig)) *trio {
+// newGroupFromSpec creates a cluster with one member for each letter of spec. The first member is
+// the leader. 'l' is a learner, 'n' and 'x' are voters without a published name, and any other
+// letter is a named voter.
+func newGroupFromSpec(t *testing.T, spec string, tune ...func(*StepperConfig)) *trio {
 	t.Helper()
-	members := numbered(uint64(len(cast)))
-	for i, role := range cast {
+	members := numbered(uint64(len(spec)))
+	for i, role := range spec {
 		if members[i].IsLearner = role == 'l'; role != 'n' && role != 'x' {
 			members[i].Name = fmt.Sprint("m", i)
 		}
@@ -54,9 +55,9 @@ func (c *trio) change(at uint64, op membership.Op, member uint64) uint64 {
 // move requests a peer URL update, which no safety check rejects.
 func (c *trio) move(at uint64) uint64 { return c.change(at, membership.UpdatePeer, at) }
 
-// strictRules models the strict reconfiguration checks. A voter is healthy (v), healthy but unnamed
-// (n), recently connected (f), heard from without a connection (h), silent (s), or never started
-// (x). at is the voter to remove.
+// strictRules models the strict reconfiguration checks. Each letter of voters describes one voter:
+// healthy (v), healthy but unnamed (n), recently connected (f), heard from without a connection
+// (h), silent (s), or never started (x). For a removal, "at" is the index of the voter to remove.
 func strictRules(voters string, op membership.Op, at int) error {
 	majority := func(of, states string) bool {
 		n := 0
@@ -226,7 +227,7 @@ func TestOneChangePendingAndOneDeferred(t *testing.T) {
 			c.wake()
 			c.elect(1)
 			if _, made := c.results[id]; made {
-				c.t.Error("it was refused and made")
+				c.t.Error("the change was rejected but applied")
 			}
 		},
 		"the leader changes while one is under way": func(c *trio) {
@@ -339,11 +340,11 @@ func TestRemovalIsHiddenUntilCommitIsDurable(t *testing.T) {
 		return ids
 	}
 	if got := knowing(); !slices.Equal(got, []uint64{2}) {
-		t.Errorf("%d know of it, want only 2", got)
+		t.Errorf("members %d know of the removal, want only member 2", got)
 	}
 	c.wake()
 	if got := knowing(); !slices.Contains(got, 1) || !slices.Contains(got, 4) {
-		t.Errorf("in the end only %d know of it", got)
+		t.Errorf("in the end only members %d know of the removal", got)
 	}
 }
 
@@ -372,6 +373,6 @@ func TestChangeHasLeaderTimestamp(t *testing.T) {
 	c := newGroupFromSpec(t, "vvv")
 	c.steps[1].SetTime(c.now, int64(time.Hour))
 	if c.want(c.move(2), nil); c.views[2].MaxTime != int64(time.Hour) {
-		t.Errorf("the newest entry is of %d", c.views[2].MaxTime)
+		t.Errorf("the newest entry has timestamp %d", c.views[2].MaxTime)
 	}
 }

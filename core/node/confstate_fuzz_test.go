@@ -22,7 +22,7 @@ func FuzzNextConfState(f *testing.F) {
 			cc := &raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{{Type: &typ, NodeId: &id}}}
 			cfg, progress, err := confchange.Changer{Tracker: raft, LastIndex: 1}.Simple(cc.GetChanges()...)
 			if err != nil {
-				continue // it would not have been proposed
+				continue // an invalid change is never proposed
 			}
 			raft.Config, raft.Progress = cfg, progress
 			before := ours.String()

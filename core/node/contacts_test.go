@@ -45,7 +45,7 @@ func TestNewLeaderWaitsAnElectionTimeoutForPeers(t *testing.T) {
 	c.elect(2)
 	for tick := range 12 {
 		if got := c.steps[2].contacts.inContact(3); got != (tick <= 10) {
-			t.Errorf("after %d ticks it is in contact: %t", tick, got)
+			t.Errorf("after %d ticks: peer in contact: %t", tick, got)
 		}
 		c.tick()
 	}

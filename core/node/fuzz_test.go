@@ -91,9 +91,9 @@ func TestRaftMessagesThatNoPeerSendsAreRefused(t *testing.T) {
 	for typ, want := range map[raftpb.MessageType]bool{
 		raftpb.MessageType_MsgHeartbeat:     true,
 		raftpb.MessageType_MsgReadIndexResp: true,
-		// would bypass parseForwarded; an empty one makes raft panic
+		// A proposal would bypass parseForwarded, and an empty proposal makes raft panic.
 		raftpb.MessageType_MsgProp: false,
-		// would make raft restore a checkpoint that is not on disk
+		// A MsgSnap would make raft restore a checkpoint that is not on disk.
 		raftpb.MessageType_MsgSnap:          false,
 		raftpb.MessageType_MsgStorageAppend: false,
 		-1:                                  false, // raft indexes an array with the type
@@ -137,9 +137,9 @@ func TestJoinerRejectsInvalidMembership(t *testing.T) {
 	}
 }
 
-// FuzzPeersNonsense sends arbitrary non-raft messages from one of three members; raft has to trust
-// its own. No member may panic, send an unsolicited reply or accept a forwarded internal command,
-// and the cluster must keep serving.
+// FuzzPeersNonsense sends arbitrary non-raft messages from one of three members. Raft messages are
+// not fuzzed, because raft trusts its peers. No member may panic, send an unsolicited reply or
+// accept a forwarded internal command, and the cluster must keep serving.
 func FuzzPeersNonsense(f *testing.F) {
 	f.Add([]byte{}, uint8(0))
 	var all []byte
@@ -156,12 +156,12 @@ func FuzzPeersNonsense(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, who uint8) {
 		c := newTrio(t)
 		to := uint64(who%3) + 1
-		from := uint64(who/3%2+1+uint8(to)-1)%3 + 1 // any member except to
-		asked := map[uint64]int{}                   // by sequence number
+		from := uint64(who/3%2+1+uint8(to)-1)%3 + 1 // any member except the recipient
+		requested := map[uint64]int{}               // requests sent, by sequence number
 		c.sent = func(by uint64, e Envelope) {
 			switch e.Msg.kind {
 			case msgForwardReply, msgRenewReply:
-				if asked[e.Msg.seq]--; by == to && e.To == from && asked[e.Msg.seq] < 0 {
+				if requested[e.Msg.seq]--; by == to && e.To == from && requested[e.Msg.seq] < 0 {
 					t.Fatalf("member %d sent an unsolicited reply %d", by, e.Msg.seq)
 				}
 			}
@@ -173,14 +173,14 @@ func FuzzPeersNonsense(f *testing.F) {
 			if err != nil || m.kind == msgRaft {
 				continue
 			}
-			asked[m.seq]++
+			requested[m.seq]++
 			c.wire = append(c.wire, frame{from, to, encodedMessage(t, m)})
 		}
 		c.settle()
 		for range 3 {
 			c.tick()
 		}
-		// from may have invalidated its own sequence numbers
+		// Skip the sender: the fuzzed messages may have used up its sequence numbers.
 		for _, at := range []uint64{to, 6 - to - from} {
 			id := c.put(at, putBody(t, fmt.Sprint("after ", at)))
 			c.settle()
@@ -197,8 +197,8 @@ func FuzzPeersNonsense(f *testing.F) {
 	})
 }
 
-// joinerConfig returns the Config of a joiner with an empty disk whose one peer responds with
-// answer.
+// joinerConfig returns the Config of a joiner with an empty disk and one peer, which always sends
+// the given response.
 func joinerConfig(disk vfs.FS, answer []byte) Config {
 	return Config{
 		FS: disk, Dir: "/data", Name: "new", Join: true,
@@ -209,7 +209,7 @@ func joinerConfig(disk vfs.FS, answer []byte) Config {
 }
 
 // newNopHub returns a Hub that ignores notifications.
-func newNopHub(*Member) Hub { return deafHub{} }
+func newNopHub(*Member) Hub { return discardHub{} }
 
 func counting(first uint64) func() uint64 { return func() uint64 { first++; return first } }
 

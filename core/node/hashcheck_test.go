@@ -70,9 +70,9 @@ func TestManualAlarmIsNotADispute(t *testing.T) {
 			asked++
 		}
 	}
-	for range 50 { // five checks
+	for range 50 { // long enough for five hash checks
 		c.tick()
-		c.put(1, nil) // something new to check
+		c.put(1, nil) // a write triggers the next check
 	}
 	if got, want := c.views[3].Alarms, []machine.RaisedAlarm{{Member: 2, Type: pb.AlarmType_CORRUPT}}; !slices.Equal(got, want) || asked != 0 {
 		t.Errorf("alarms %v, want %v; hashes requested %d times", got, want, asked)
@@ -120,7 +120,7 @@ func TestDivergenceIsDetectedWithoutWrites(t *testing.T) {
 					c.cut[[2]uint64{3, 1}] = test.lost
 				}
 				if slices.Contains(c.steps[1].hashCheck.diverged, 3) {
-					c.slow = 3 // applying the verdict would stop it
+					c.slow = 3 // member 3 would stop if it applied the verdict
 				}
 			}
 			c.slow = test.slow
@@ -156,7 +156,7 @@ func (c *trio) ticks(n int) {
 	}
 }
 
-// Writes are blocked during the dispute, so no entry triggers a check.
+// The CORRUPT alarm blocks writes, so the leader must repeat the hash check without a new entry.
 func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	c := newTrio(t)
 	isolate := func(cut bool) {
@@ -176,7 +176,7 @@ func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	isolate(false)
 	c.sent = func(uint64, Envelope) {
 		if slices.Contains(c.steps[1].hashCheck.diverged, 3) {
-			c.slow = 3 // applying the verdict would stop it
+			c.slow = 3 // member 3 would stop if it applied the verdict
 		}
 	}
 	c.ticks(150)
@@ -185,11 +185,13 @@ func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	}
 }
 
-// A leader that always applies late never has a hash for the latest reported check.
+// A leader that applies entries late never has its own hash for the latest check, so earlier
+// mismatches must be reported again too.
 func TestEveryMismatchIsReportedAgain(t *testing.T) {
 	c := newTrio(t)
 	c.ticks(15)
-	c.cut[[2]uint64{3, 1}] = true // otherwise the leader would start more checks, which would match
+	// Drop member 3's reports for now, or the leader would start more checks, which would match.
+	c.cut[[2]uint64{3, 1}] = true
 	reports := map[uint64]int{}
 	c.sent = func(from uint64, e Envelope) {
 		if from == 3 && e.Msg.kind == msgHash {
@@ -215,8 +217,8 @@ func TestEveryMismatchIsReportedAgain(t *testing.T) {
 	}
 }
 
-// A correct member may report a mismatch late, or with a leader that has since been found to have
-// diverged.
+// A correct member may report a mismatch late, or because it compared its hash with that of a
+// diverged leader.
 func TestUnanimousDisputeDoesNotBlockLaterOnes(t *testing.T) {
 	c := newTrio(t)
 	c.ticks(15)

@@ -34,7 +34,7 @@ func TestNewClusterServesOnlyWithHistoryID(t *testing.T) {
 		c.want(id, nil)
 	}
 	if got := c.views[2].History; !got.Known() || got != c.views[1].History {
-		t.Errorf("the members have histories %q and %q", c.views[1].History, got)
+		t.Errorf("the members have history IDs %q and %q", c.views[1].History, got)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestSilentInitialMemberDoesNotBlockNewCluster(t *testing.T) {
 	c.want(put, nil)
 	c.isolate()
 	if c.ticks(5); !c.views[3].History.Known() {
-		t.Error("the cluster has no history after the initial member has returned")
+		t.Error("the cluster has no history ID after the initial member has returned")
 	}
 }
 
@@ -59,19 +59,19 @@ func TestAnUpgradeAddsAHistoryAndKeepsAllRevisions(t *testing.T) {
 	c.ticks(2)
 	c.want(put, nil)
 	if c.ticks(20); c.views[1].History.Known() {
-		t.Fatal("the cluster has a history although a member cannot store it")
+		t.Fatal("the cluster has a history ID although a member cannot store it")
 	}
 	c.steps[3].cfg.Speaks = machine.Latest
 	c.ticks(20)
 	if v := c.views[3]; !v.History.Known() || v.KV.Rev() != 2 || v.KV.CompactRev() != -1 {
-		t.Errorf("history %q at revision %d, compacted at %d", v.History, v.KV.Rev(), v.KV.CompactRev())
+		t.Errorf("history ID %q at revision %d, compacted at %d", v.History, v.KV.Rev(), v.KV.CompactRev())
 	}
 }
 
 func TestIdenticalBootstrapsHaveDifferentHistories(t *testing.T) {
 	a, b := newTrio(t).views[1], newTrio(t).views[1]
 	if a.History.Lineage == b.History.Lineage || a.History.History == b.History.History || a.KV.Rev() != 1 {
-		t.Errorf("histories %q and %q, revision %d", a.History, b.History, a.KV.Rev())
+		t.Errorf("history IDs %q and %q, revision %d", a.History, b.History, a.KV.Rev())
 	}
 }
 
@@ -100,10 +100,10 @@ func TestEveryRestoreHasANewHistoryAndHigherRevisions(t *testing.T) {
 			ms[1].ready(t)
 			v := ms[0].View()
 			if id := v.History; !id.Known() || seen[id] || id.Lineage != lineage || id != ms[1].View().History {
-				t.Errorf("histories %q and %q after %v", id, ms[1].View().History, seen)
+				t.Errorf("history IDs %q and %q after %v", id, ms[1].View().History, seen)
 			}
 			if r, _ := v.KV.Get([]byte("k")); r.ModRevision() <= last.View().KV.Rev() {
-				t.Errorf("the first write has revision %d, an earlier history reached %d", r.ModRevision(), last.View().KV.Rev())
+				t.Errorf("the first write has revision %d, but the cluster reached %d before the restore", r.ModRevision(), last.View().KV.Rev())
 			}
 			last, seen[v.History] = ms[0], true
 		}

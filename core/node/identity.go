@@ -26,7 +26,7 @@ import (
 
 // Errors for a data directory that must not be used by this member.
 var (
-	ErrDuplicateMember = errors.New("this member is already running elsewhere: the directory is a copy, and two processes must not vote under one id; " +
+	ErrDuplicateMember = errors.New("this member is already running elsewhere: the data directory is a copy of the running member's, and two processes must not vote under one ID; " +
 		"to add a member, delete the directory and run `muster ctl member add`, or start with --join")
 	ErrOldData = errors.New("the log lacks entries that this member has acknowledged: the directory is an older copy, or its disk has lost writes; " +
 		"delete the directory and, unless the member is started with --join, run `muster ctl member replace`")

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// An older copy lacks entries that this member has acknowledged, so raft cannot continue.
+// An older copy of the data directory lacks entries that the member has acknowledged, so raft
+// cannot continue.
 func TestAMemberOnAnOlderCopyOfItsDataStopsAndSaysWhy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -35,10 +36,10 @@ func TestAMemberOnAnOlderCopyOfItsDataStopsAndSaysWhy(t *testing.T) {
 		select {
 		case <-m.Done():
 			if err := m.Err(); !errors.Is(err, ErrOldData) {
-				t.Errorf("it stops with %v, want ErrOldData", err)
+				t.Errorf("the member stopped with %v, want ErrOldData", err)
 			}
 		case <-time.After(20 * time.Second):
-			t.Error("it goes on")
+			t.Error("the member did not stop")
 		}
 	})
 }
@@ -54,10 +55,10 @@ func TestACopyOfAMemberThatRunsIsRefused(t *testing.T) {
 		}
 		ms[0].restart(t)
 		if _, err := Open(t.Context(), twin.cfg); !errors.Is(err, ErrDuplicateMember) {
-			t.Fatalf("got %v, want ErrTwin", err)
+			t.Fatalf("got %v, want ErrDuplicateMember", err)
 		}
 		ms[0].stop(t)
-		twin.open(t) // with the original stopped, the copy counts as moved
+		twin.open(t) // with the original stopped, this looks like a change of address
 	})
 }
 

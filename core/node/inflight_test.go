@@ -36,8 +36,9 @@ func (c *trio) read(at uint64) uint64 {
 
 func (c *trio) remove(at, member uint64) uint64 { return c.change(at, membership.Remove, member) }
 
-// A follower that receives from its leader but cannot reach it stays in the same term, so no leader
-// change fails its lost requests. They must time out, with an unknown outcome.
+// A follower may receive messages from its leader but be unable to send any. It then stays in the
+// same term, so no leader change fails its lost requests. The requests must time out with an
+// unknown outcome.
 func TestRequestsLostWithinATermAreDroppedAtDeadline(t *testing.T) {
 	c := newTrio(t)
 	var lost []frame

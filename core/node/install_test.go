@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Only two checkpoints are kept. A third would evict the first, which raft has accepted and the
-// machine has not loaded.
+// Only two checkpoints are kept. Installing a third could evict a checkpoint that raft has accepted
+// but the state machine has not loaded yet.
 func TestInstallIsRejectedWhileRestoring(t *testing.T) {
 	cfg := Config{
 		Name: "a", Dir: "data", FS: vfs.NewMem(), SegmentBytes: 64 << 10, Token: "t",
@@ -62,7 +62,7 @@ func TestInstallIsRejectedWhileRestoring(t *testing.T) {
 	eff := m.Step.Take()
 	for _, index := range []uint64{200, 300} {
 		if err := send(index); !errors.Is(err, errRestoring) {
-			t.Errorf("the one at %d: %v, want errRestoring", index, err)
+			t.Errorf("checkpoint at index %d: %v, want errRestoring", index, err)
 		}
 	}
 	if err := m.Write(eff.Append); err != nil {
@@ -77,6 +77,6 @@ func TestInstallIsRejectedWhileRestoring(t *testing.T) {
 		}
 	}
 	if got := m.View().Index; got != 100 {
-		t.Errorf("it is at %d, want 100", got)
+		t.Errorf("the member is at index %d, want 100", got)
 	}
 }

@@ -122,7 +122,7 @@ func TestJoinerThatLosesPowerAnywhereStartsAgainAsTheSameMember(t *testing.T) {
 		}
 		t.Logf("came up after %d power cuts", cuts)
 		if cuts < 10 {
-			t.Errorf("only %d power cuts: the test misses its point", cuts)
+			t.Errorf("only %d power cuts: too few for a meaningful test", cuts)
 		}
 	})
 }
@@ -197,8 +197,8 @@ func TestUnnamedMovedMemberStartsWithOldFlags(t *testing.T) {
 	}
 }
 
-// Two hosts may be started with one member's flags, or one host may lose its disk in between. The
-// log does not show that the first has run.
+// Two hosts may be started with the same member's flags, or one host may start again after losing
+// its disk. Only the first may get the ID, even if the log does not yet show that it has run.
 func TestOnlyOneHostClaimsAnAddedID(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -230,7 +230,7 @@ func TestOnlyOneHostClaimsAnAddedID(t *testing.T) {
 			t.Errorf("the first host runs as %x, want %x", j.ID(), added.ID)
 		}
 		if _, err := os.Stat(filepath.Join(j.cfg.Dir, datadir.Joiner)); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("its name is kept: %v", err)
+			t.Errorf("the joiner's random name was not deleted: %v", err)
 		}
 	})
 }

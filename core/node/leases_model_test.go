@@ -24,7 +24,7 @@ type countdown struct {
 	lease.Lease
 	left, most time.Duration // bounds of the remaining time; they differ only for a suspect lease
 	look       time.Duration // time until the next TTL checkpoint
-	registered bool          // it has a registration, so it becomes suspect on expiry
+	registered bool          // the lease has a registration, so it becomes suspect on expiry
 }
 
 func (l *countdown) ttl() time.Duration { return time.Duration(l.TTL) * time.Second }
@@ -43,7 +43,7 @@ type countdowns struct {
 	renewed, expired uint64
 }
 
-// pass advances the leases by one tick of length d. None expires while a renewal waits.
+// pass advances the leases by one tick of length d. No lease expires while a renewal waits.
 func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
 	m.tick()
 	for id, l := range m.leases {
@@ -135,7 +135,7 @@ func (m *countdowns) agree() error {
 			return fmt.Errorf("%v: member %d has %d leases and %d clocks, want %d and %d", m.now, at, n, s.leases.lessor.Len(), len(m.leases), clocks)
 		}
 		if n, _ := retained(s); n+len(s.leases.pendingExpiries) > 0 || s.leases.proposing() {
-			return fmt.Errorf("%v: member %d waits for something", m.now, at)
+			return fmt.Errorf("%v: member %d has pending lease work", m.now, at)
 		}
 		renewed, expired = renewed+s.leases.renewed, expired+s.leases.expired
 	}
@@ -145,7 +145,8 @@ func (m *countdowns) agree() error {
 	return nil
 }
 
-// keepingAll makes every lease with a registration suspect when it expires.
+// keepingAll configures a stepper so that every lease with a registration becomes suspect when it
+// expires.
 func keepingAll(c *StepperConfig) {
 	c.Leases.CheckpointInterval = noteEvery
 	c.Suspects = SuspectConfig{Below: []string{"instance/", "health/", "suspect/"}, Mark: "suspect/", Keep: shortKeep}
@@ -189,7 +190,7 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 			gap := time.Duration(10+s[3]%4) * oneTick
 			h.Logf("%v: all pause for %v", m.now, gap)
 			if m.now += gap - oneTick; gap > time.Second {
-				// the pause does not count, and renewals get an extra election timeout
+				// The pause does not count against leases, and they get an extra election timeout.
 				gap = -time.Second
 			}
 			m.pass(gap, false)

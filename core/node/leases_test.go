@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// keepAlive renews a lease through a member every third of its TTL, as clients do, for the duration
-// long. A failed renewal fails the test.
+// keepAlive renews a lease through a member every third of its TTL, as clients do, for the given
+// duration. A failed renewal fails the test.
 func (c *trio) keepAlive(at uint64, lease int64, ttl, long time.Duration) {
 	c.t.Helper()
 	ticket, next := uint64(0), c.now
@@ -33,7 +33,8 @@ func (c *trio) wantLease(id int64) {
 	}
 }
 
-// One message is lost and all others arrive, while a client waits for the response.
+// If a renewal or its response is lost, the member resends the renewal while the client is still
+// waiting.
 func TestLostRenewalIsResentPromptly(t *testing.T) {
 	for kind, what := range map[messageKind]string{msgRenew: "question", msgRenewReply: "answer"} {
 		t.Run(what, func(t *testing.T) {
@@ -50,7 +51,7 @@ func TestLostRenewalIsResentPromptly(t *testing.T) {
 			}
 			ticket := c.renew(2, 7)
 			c.settle()
-			for range 8 { // at first there is no connection
+			for range 8 { // the first attempts fail for lack of a connection
 				c.tick()
 			}
 			down = false
@@ -61,14 +62,14 @@ func TestLostRenewalIsResentPromptly(t *testing.T) {
 				t.Errorf("a second later: %+v, %t", d, answered)
 			}
 			if lost != 2 {
-				t.Errorf("it took %d tries, want 2", lost)
+				t.Errorf("the renewal took %d attempts, want 2", lost)
 			}
 		})
 	}
 }
 
-// A large command keeps the leader's applier busy for longer than the TTL. Renewals wait for it, so
-// the expiry must too.
+// A large command keeps the leader's applier busy for longer than the TTL. Renewals wait for the
+// applier, so the lease must not expire during that time.
 func TestALeaseLivesWhileItsRenewalWaitsForTheMachine(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
@@ -91,8 +92,8 @@ func TestALeaseLivesWhileItsRenewalWaitsForTheMachine(t *testing.T) {
 	}
 }
 
-// A paused process receives no renewals, so the pause must not count against a lease. It must not
-// extend the lease further either.
+// A paused process receives no renewals, so the pause must not count against a lease. After the
+// pause, a lease that is not renewed must still expire on time.
 func TestLeaseClockStopsWhileLeaderIsPaused(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
@@ -110,7 +111,7 @@ func TestLeaseClockStopsWhileLeaderIsPaused(t *testing.T) {
 		c.tick()
 	}
 	if _, ok := c.views[1].Leases.Lookup(7); ok {
-		t.Error("the lease lives on")
+		t.Error("the lease did not expire")
 	}
 }
 
@@ -134,7 +135,7 @@ func TestLeaderWithHungDiskTransfers(t *testing.T) {
 	}
 }
 
-// If all disks hang or the other members are down, no other leader could do better.
+// A leadership transfer would not help if all disks hang or the other members are down.
 func TestLeaderWithHungDiskStaysWithoutHealthyMajority(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
@@ -156,7 +157,8 @@ func TestLeaderWithHungDiskStaysWithoutHealthyMajority(t *testing.T) {
 	}
 }
 
-// Leadership is transferred while all members take writes. Each write succeeds and is applied once.
+// Leadership is transferred while all members accept writes. Each write must succeed and be applied
+// once.
 func TestWritesWaitDuringLeadershipTransfer(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
@@ -173,7 +175,7 @@ func TestWritesWaitDuringLeadershipTransfer(t *testing.T) {
 		write()
 		c.steps[from].TransferLeader(to)
 		write()
-		for range 12 { // one hop of each message at a time
+		for range 12 { // advance every message by one hop
 			c.hop()
 			write()
 		}
@@ -198,7 +200,7 @@ func TestWritesWaitDuringLeadershipTransfer(t *testing.T) {
 	}
 }
 
-// A write held by a transfer that does not finish fails at its deadline.
+// A write that waits for a stalled leadership transfer fails at its deadline.
 func TestWriteHeldByTransferTimesOut(t *testing.T) {
 	c := newTrio(t)
 	c.tick()

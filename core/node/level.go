@@ -157,6 +157,6 @@ func (n *Node) logBehind(s *Stepper) {
 			names[i] += " (" + m.Name + ")"
 		}
 	}
-	n.cfg.Logger.Warn("members hold the cluster's feature level back: they run an earlier release or are unreachable; new features are unavailable until they are upgraded, started or removed",
+	n.cfg.Logger.Warn("cannot raise the cluster's feature level: some members run an earlier release or are unreachable; new features are unavailable until they are upgraded, started or removed",
 		"members", names, "feature-level", n.View().Level, "speaks", s.cfg.Speaks)
 }

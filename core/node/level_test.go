@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/core/node/join"
 )
 
-// ofTheFirstRelease simulates release 0.1.0 by limiting the feature level.
-func ofTheFirstRelease(cfg *Config) { cfg.Machine.Speaks = machine.FirstLevel }
+// withFirstRelease simulates release 0.1.0 by limiting the feature level.
+func withFirstRelease(cfg *Config) { cfg.Machine.Speaks = machine.FirstLevel }
 
 // onlyMemberSpeaks limits the feature level of one member of a group.
 func onlyMemberSpeaks(id uint64, level machine.Level) func(*StepperConfig) {
@@ -35,12 +35,12 @@ func (m *member) awaitLevel(t *testing.T, want machine.Level) {
 	}
 }
 
-// An unknown command stops a member, so an upgraded leader that accepted new features would stop
-// all the others.
+// A member stops when it sees an unknown command, so an upgraded leader must not accept new
+// features until all members are upgraded.
 func TestNewFeaturesWaitForLastUpgrade(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		ms := newClusterOn(t, 3, ofTheFirstRelease)
+		ms := newClusterOn(t, 3, withFirstRelease)
 		for i, m := range ms {
 			m.stop(t)
 			m.cfg.Machine.Speaks = machine.Latest
@@ -66,7 +66,7 @@ func TestNewFeaturesWaitForLastUpgrade(t *testing.T) {
 		last := ms[2]
 		last.awaitLevel(t, machine.Latest)
 		last.stop(t)
-		ofTheFirstRelease(&last.cfg)
+		withFirstRelease(&last.cfg)
 		if n, err := Open(t.Context(), last.cfg); !errors.Is(err, machine.ErrNewerCheckpoint) {
 			t.Errorf("the first release starts on a later release's data: %v, %v", n, err)
 		}
@@ -77,7 +77,7 @@ func TestAllowWithoutLeaderReturnsErrNoLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newClusterOn(t, 3, func(cfg *Config) {
-			ofTheFirstRelease(cfg)
+			withFirstRelease(cfg)
 			cfg.RequestTimeout = 500 * time.Millisecond
 		})
 		ms[1].stop(t)
@@ -91,7 +91,8 @@ func TestAllowWithoutLeaderReturnsErrNoLeader(t *testing.T) {
 	})
 }
 
-// Otherwise a new cluster that needs authentication could not serve until its last host started.
+// If a member that never started blocked the feature level, a new cluster with authentication could
+// not serve until its last host started.
 func TestNeverStartedMemberDoesNotHoldLevelBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -127,7 +128,7 @@ func TestUnnamedActiveMemberHoldsLevelBack(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := newGroup(t, 3, onlyMemberSpeaks(2, machine.FirstLevel))
 			c.down = func(from, to uint64) bool { return from == 3 || to == 3 }
-			delete(c.steps[1].contacts.lastHeard, 3) // forget its vote
+			delete(c.steps[1].contacts.lastHeard, 3) // forget that member 3 voted
 			for range 3 {
 				c.tick()
 			}
@@ -138,7 +139,7 @@ func TestUnnamedActiveMemberHoldsLevelBack(t *testing.T) {
 			if got := c.views[2].Level; got != machine.FirstLevel {
 				t.Errorf("member 2 has to follow to level %d", got)
 			}
-			c.steps[2].cfg.Speaks = machine.Latest // upgrade it
+			c.steps[2].cfg.Speaks = machine.Latest // upgrade member 2
 			for range 20 {
 				c.tick()
 			}
@@ -158,7 +159,7 @@ func TestAMemberThatIsTooOldToJoinIsToldSo(t *testing.T) {
 		if _, _, err := ms[0].AddMember(soon(t), []string{joiner.url()}, true); err != nil {
 			t.Fatal(err)
 		}
-		ofTheFirstRelease(&joiner.cfg)
+		withFirstRelease(&joiner.cfg)
 		if n, err := Open(t.Context(), joiner.cfg); !errors.Is(err, join.ErrTooOld) {
 			t.Fatalf("got %v, %v; want ErrTooOld", n, err)
 		}

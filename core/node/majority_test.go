@@ -13,15 +13,15 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// outages is a cluster of five in which members disconnect or their disks hang. The model: while a
-// majority is healthy, a request to any healthy member is answered within 30 seconds, regardless of
-// earlier failures.
+// outages is a cluster of five members that may disconnect or have their disks hang. It checks
+// that, while a majority is healthy, a request to any healthy member is answered within 30 seconds,
+// regardless of earlier failures.
 type outages struct {
 	*trio
 	away map[uint64]bool
 }
 
-const responseTicks = 300 // ticks
+const responseTicks = 300 // 30 seconds
 
 // healthy returns the members that are connected and whose disks work.
 func (o *outages) healthy() (ids []uint64) {
@@ -96,8 +96,9 @@ func (o *outages) leader() uint64 {
 
 const leased = 7 // ID of a long-lived lease
 
-// asks lists the kinds of request, each with a check of whether it has finished and succeeded.
-var asks = []struct {
+// requestKinds lists the kinds of request. Each has a function that checks whether the request has
+// finished and succeeded.
+var requestKinds = []struct {
 	what string
 	ask  func(o *outages, at uint64) (id uint64)
 	done func(o *outages, id uint64) (over, good bool)
@@ -123,7 +124,7 @@ func (o *outages) completed(id uint64) (over, good bool) {
 // serve sends a request to a healthy member, retrying on failure.
 func (o *outages) serve(h *modeltest.History, s modeltest.Step) error {
 	well := o.healthy()
-	at, ask := well[int(s[2])%len(well)], asks[int(s[3])%len(asks)]
+	at, ask := well[int(s[2])%len(well)], requestKinds[int(s[3])%len(requestKinds)]
 	h.Logf("%v: %s is asked of %d", o.now, ask.what, at)
 	id := ask.ask(o, at)
 	for range responseTicks {

@@ -75,7 +75,8 @@ func others(ms []*member, not *member) []*member {
 	return slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == not })
 }
 
-// joinCluster adds a member through via, starts it and waits until it serves.
+// joinCluster sends an add request to the given member, starts the new member and waits until it
+// serves.
 func joinCluster(t *testing.T, name string, via *member, ms ...*member) *member {
 	t.Helper()
 	m := newJoiner(t, name, ms...)
@@ -156,7 +157,7 @@ func TestRemovedLeaderTransfersAndStops(t *testing.T) {
 		id := leader.ID()
 		rest := others(ms, leader)
 		var left []membership.Member
-		eventually(t, func() (err error) { // members starved of CPU count as out of contact
+		eventually(t, func() (err error) { // retry: a member starved of CPU may seem unreachable
 			left, err = leader.RemoveMember(soon(t), id)
 			return err
 		}, ErrUnhealthy)
@@ -175,8 +176,8 @@ func TestRemovedLeaderTransfersAndStops(t *testing.T) {
 		l := listen(leader.addr)
 		defer l.Close()
 		leader.cfg.PeerListeners = []net.Listener{l}
-		// A member that applied its removal fails to open. One that learned of it from its peers
-		// opens and is rejected by them again.
+		// If the member applied its removal, Open fails. Otherwise Open succeeds and the peers
+		// reject the member again.
 		n, err := Open(t.Context(), leader.cfg)
 		if err == nil {
 			leader.Node = n
@@ -222,7 +223,7 @@ func TestMemberIsReplacedThroughAnyMember(t *testing.T) {
 		follower := others(rest, leaderOf(t, rest...))[0]
 		eventually(t, func() error { _, err := follower.RemoveMember(soon(t), id); return err }, ErrUnhealthy)
 
-		// The same host, with an empty directory and a new ID.
+		// Start the same host with an empty directory and a new ID.
 		again := newJoiner(t, gone.cfg.Name, rest...)
 		_, _, err := follower.AddMember(soon(t), []string{again.url()}, false)
 		if err != nil {
@@ -274,7 +275,7 @@ func TestSecondChangeIsRejectedWhileOneIsPending(t *testing.T) {
 		}, ErrNoLeader)
 		second := add(2)
 		if !errors.Is(second, ErrChangeInProgress) {
-			t.Errorf("second change: %v, want ErrChangeUnderWay", second)
+			t.Errorf("second change: %v, want ErrChangeInProgress", second)
 		}
 		cancel()
 		if err := <-first; err == nil {
@@ -296,7 +297,7 @@ func TestStrictChecksProtectQuorum(t *testing.T) {
 		}
 
 		ms := newCluster(t, 3)
-		via := others(ms, leaderOf(t, ms...))[0] // rejections are forwarded too
+		via := others(ms, leaderOf(t, ms...))[0] // use a follower, to test forwarded rejections
 		for _, c := range []struct {
 			what string
 			do   func() error
@@ -349,7 +350,7 @@ func TestMissingMemberMakesChangesUnhealthyButMayBeRemoved(t *testing.T) {
 	})
 }
 
-// removeLeading removes a member that may be the leader. A lagging requester may see the leader
+// removeLeading removes a member that may be the leader. A lagging requester may see the leadership
 // change before it learns the outcome.
 func removeLeading(t *testing.T, via *member, id uint64) {
 	t.Helper()
@@ -454,7 +455,7 @@ func TestEveryChangeButAnAdditionIsFollowedByAnEntryBeforeItIsAcknowledged(t *te
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1)[0]
-		// the leader makes no internal proposals between ticks
+		// Start halfway between two ticks, so that no internal proposal changes the index.
 		<-time.After(time.Second + m.cfg.Tick/2)
 		at, urls := m.View().Index, []string{"http://b.test:1", "http://a.test:1"}
 		took := func(what string, entries uint64, err error) {
@@ -492,7 +493,7 @@ func TestARemovedMemberStaysWhileTheLastVoterMayNeedIt(t *testing.T) {
 			}
 			<-n.Done()
 			if took := time.Since(began); took != tc.timeOuts*n.cfg.electionTimeout() || !errors.Is(n.Err(), ErrRemoved) {
-				t.Errorf("%+v: it stops after %v with %v", tc, took, n.Err())
+				t.Errorf("%+v: the member stopped after %v with %v", tc, took, n.Err())
 			}
 		})
 	}

@@ -76,15 +76,15 @@ func requests(t *testing.T, rng *rand.Rand, n int) []request {
 	return all
 }
 
-// lone is a single member on an in-memory disk, stepped by the test. It is also its own Hub, and
-// records the events of each revision.
+// lone is a single member on an in-memory disk, stepped by the test. It also implements Hub, to
+// record the events of each revision.
 type lone struct {
 	t       *testing.T
 	cfg     Config
 	disk    *vfs.Mem
 	n       *Member
 	nextID  uint64
-	answers map[uint64]string // by command
+	answers map[uint64]string // results by command ID
 	events  map[int64]string
 }
 
@@ -111,7 +111,7 @@ func (l *lone) open() {
 	}
 	l.n = n
 	n.Step.SetTime(time.Second, 1)
-	// fixed, because it is part of the hash
+	// Use a fixed history ID, because the ID is part of the state hash.
 	n.Step.cfg.NewHistory = func() historyid.ID { return historyid.ID{Lineage: 1, History: 2} }
 	n.Step.Campaign()
 	l.settle()
@@ -272,7 +272,7 @@ func TestBatchesCheckpointsCompactionAndRestartsChangeNoAnswer(t *testing.T) {
 			}
 		}
 		if done < len(all)/3 {
-			t.Fatalf("seed %d: %d of %d requests were carried out; the test tests little", seed, done, len(all))
+			t.Fatalf("seed %d: %d of %d requests succeeded; too few for a meaningful test", seed, done, len(all))
 		}
 		for variant := range uint64(3) {
 			other := execute(t, all, rand.New(rand.NewPCG(seed, 100+variant)))

@@ -49,7 +49,7 @@ func TestMetricsCallbacksAreCalled(t *testing.T) {
 		ms := newClusterOn(t, 3, func(c *Config) {
 			m := &meter{counts: map[string]int{}}
 			meters = append(meters, m)
-			c.Metrics, c.CheckpointBytes, c.Dial = m.metrics(), 64<<10, dialDistant
+			c.Metrics, c.CheckpointBytes, c.Dial = m.metrics(), 64<<10, dialSlow
 		})
 		leader := leaderOf(t, ms...)
 		for i := range 40 {

@@ -47,7 +47,7 @@ func TestMovesInTheLogCountUntilTheyAreAppliedOrReplaced(t *testing.T) {
 		}
 		tail.record([]*raftpb.Entry{move(index, m.ID, "http://applied:1"), move(index+1, m.ID, was, "http://b:1"), move(index+2, m.ID, "http://c:1"), move(index+3, 99, "http://nobody:1")})
 		if !m.Moved() || m.Moved() {
-			t.Fatal("a move that was written is reported once")
+			t.Fatal("a URL update in the log must be reported exactly once")
 		}
 		want("two moves", was, "http://b:1", "http://c:1")
 		if !slices.Equal(m.View().Members[0].PeerURLs, []string{was}) {
@@ -55,7 +55,7 @@ func TestMovesInTheLogCountUntilTheyAreAppliedOrReplaced(t *testing.T) {
 		}
 		tail.record([]*raftpb.Entry{changeEntry(t, index+2, membership.Change{Op: membership.Promote, Member: membership.Member{ID: 99}})})
 		if !m.Moved() {
-			t.Fatal("a move that was replaced is not reported")
+			t.Fatal("an overwritten URL update was not reported")
 		}
 		want("the second one replaced", was, "http://b:1")
 		broken := move(index+1, m.ID, "http://d:1")

@@ -94,18 +94,18 @@ func bufferedPipe() (near, far net.Conn) {
 	return near, far
 }
 
-// distant is a connection on which a write takes a millisecond.
-type distant struct{ net.Conn }
+// slowConn is a connection on which a write takes a millisecond.
+type slowConn struct{ net.Conn }
 
-func (d distant) Write(b []byte) (int, error) {
+func (d slowConn) Write(b []byte) (int, error) {
 	<-time.After(time.Millisecond)
 	return d.Conn.Write(b)
 }
 
-func dialDistant(ctx context.Context, url string) (net.Conn, error) {
+func dialSlow(ctx context.Context, url string) (net.Conn, error) {
 	conn, err := dial(ctx, url)
 	if err != nil {
 		return nil, err
 	}
-	return distant{conn}, nil
+	return slowConn{conn}, nil
 }

@@ -61,7 +61,7 @@ func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 		m.ready(t)
 	}
 	for _, m := range ms {
-		m.get(t, "") // ensures that it has applied all members' names
+		m.get(t, "") // wait until the member has applied all names
 		if err := m.poll(soon(t), noTimeout, func() bool { return len(m.Status().ConnectedPeers) == n-1 }); err != nil {
 			t.Fatalf("%s does not connect to all others: %v", m.cfg.Name, err)
 		}
@@ -252,7 +252,7 @@ func TestSlowFollowerCatchesUpFromCheckpoint(t *testing.T) {
 		had := late.View().Index
 		late.stop(t)
 		value := string(make([]byte, 64<<10))
-		for i := range 60 { // several times what the window keeps
+		for i := range 60 { // write several times the size of the log window
 			for _, m := range ms {
 				if m != late {
 					eventually(t, func() error { return m.put(t, fmt.Sprint("big", i), value) }, ErrTimeout, ErrNoLeader, ErrLeaderChanged)
@@ -262,7 +262,7 @@ func TestSlowFollowerCatchesUpFromCheckpoint(t *testing.T) {
 		late.restart(t)
 		late.ready(t)
 		if late.Checkpoints.List()[0].Index < had+60 {
-			t.Error("it was sent no checkpoint")
+			t.Error("the follower received no checkpoint")
 		}
 		if got := late.get(t, "big59"); got != value {
 			t.Fatalf("late member has %d bytes of big59, want %d", len(got), len(value))

@@ -35,7 +35,7 @@ func TestPendingRenewalsAndReadsSurviveLeaderDeath(t *testing.T) {
 		for range rounds {
 			leader := ms[0]
 			for _, m := range ms {
-				m.get(t, "") // ensures that it has applied the grant
+				m.get(t, "") // wait until the member has applied the grant
 				if m.Leader() == m.ID() {
 					leader = m
 				}
@@ -67,7 +67,7 @@ func TestPendingRenewalsAndReadsSurviveLeaderDeath(t *testing.T) {
 			was := leader.ID()
 			hurried, cancel := context.WithCancel(t.Context())
 			cancel()
-			// leaves no time for a leadership transfer
+			// This context leaves no time for a leadership transfer.
 			if err := leader.Close(hurried); err != nil {
 				t.Error(err)
 			}

@@ -26,7 +26,7 @@ func TestFollowerReadsWithSameIDBothComplete(t *testing.T) {
 	}
 }
 
-// This tests the barrier alone, with responses that are late, duplicated or lost.
+// The read barrier is tested in isolation, with responses that are late, duplicated or lost.
 func TestReadCompletesOnlyOnMatchingResponse(t *testing.T) {
 	var asked [][]byte
 	ended, id := map[uint64]error{}, uint64(0)
@@ -37,7 +37,7 @@ func TestReadCompletesOnlyOnMatchingResponse(t *testing.T) {
 	want := func(what string, questions int, ends ...uint64) {
 		t.Helper()
 		if len(asked) != questions || !slices.Equal(slices.Sorted(maps.Keys(ended)), ends) {
-			t.Fatalf("%s: %d questions and the ends %v, want %d and %v", what, len(asked), ended, questions, ends)
+			t.Fatalf("%s: %d requests and completions %v, want %d and %v", what, len(asked), ended, questions, ends)
 		}
 	}
 	r.add(ticket{100, time.Minute})
@@ -55,10 +55,10 @@ func TestReadCompletesOnlyOnMatchingResponse(t *testing.T) {
 	r.tick(2 * time.Second)
 	want("the time of one is up", 2, 101)
 	if !errors.Is(ended[101], ErrTimeout) {
-		t.Errorf("it ends with %v, want ErrTimeout", ended[101])
+		t.Errorf("the overdue read ended with %v, want ErrTimeout", ended[101])
 	}
 	if !r.release(5) || ended[100] != nil {
-		t.Errorf("the other one ends with %v", ended[100])
+		t.Errorf("the other read ended with %v", ended[100])
 	}
 	want("all is applied", 2, 100, 101)
 }

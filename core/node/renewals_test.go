@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// withLease returns a trio that has just granted lease 7.
+// withLease returns a three-member cluster that has just granted lease 7.
 func withLease(t *testing.T, ttl int64) *trio {
 	t.Helper()
 	c := newGroup(t, 3, keepingAll)
@@ -28,12 +28,12 @@ func (c *trio) endsAfter(id int64, ticks int) {
 	c.wantLease(id)
 	c.tick()
 	if _, ok := c.views[1].Leases.Lookup(id); ok {
-		c.t.Fatalf("at %v lease %d lives on", c.now, id)
+		c.t.Fatalf("at %v lease %d has not expired", c.now, id)
 	}
 }
 
 func TestUnansweredRenewalBacksOffForTenSeconds(t *testing.T) {
-	// member@tick
+	// Each item is a renewal attempt, written as recipient@tick.
 	const undisturbed, restarted = "1@0 1@5 1@15 1@35 1@75 ", "1@0 1@5 1@15 1@21 1@26 1@36 1@56 1@96 "
 	unsent := func(to uint64) func(*trio, uint64) {
 		return func(c *trio, ticket uint64) {
@@ -88,7 +88,7 @@ func TestAMemberThatBecomesLeaderAnswersItsOwnRenewalOnce(t *testing.T) {
 	c.elect(2)
 	c.want(ticket, nil)
 	if c.ticks(10); c.steps[2].leases.renewed != 1 {
-		t.Errorf("it was renewed %d times", c.steps[2].leases.renewed)
+		t.Errorf("the lease was renewed %d times", c.steps[2].leases.renewed)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestAFollowerRefusesAnotherMembersRenewalAtOnce(t *testing.T) {
 	s := withLease(t, 60).steps[2]
 	s.Receive(3, &Message{kind: msgRenew, content: &content{seq: 9, lease: leaseCall{id: 7}}})
 	if sent := s.Take().Send; len(sent) != 1 || sent[0].To != 3 || sent[0].Msg.code != refusedNoLeader {
-		t.Errorf("it sends %+v", sent)
+		t.Errorf("the member sent %+v", sent)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestTheLeasesClockStopsOnceARenewalHasWaitedForAnElectionTimeOut(t *testing
 func TestARenewalWaitsForTheOutcomeOfAnExpiryInTheLog(t *testing.T) {
 	for _, committed := range []bool{true, false} {
 		c := withLease(t, 2)
-		c.grant(8, 600) // its TTL checkpoint is also pending
+		c.grant(8, 600) // this lease has a pending TTL checkpoint
 		c.ticks(19)
 		c.drop(raftpb.MessageType_MsgApp)
 		c.tick()
@@ -174,8 +174,8 @@ func TestARenewalWaitsForTheOutcomeOfAnExpiryInTheLog(t *testing.T) {
 	}
 }
 
-// A leader drops proposals during a transfer. There are no writes here, so only a tick can retry
-// them.
+// A leader drops proposals during a leadership transfer. This test makes no writes, so only a tick
+// can retry the dropped proposals.
 func TestLeaseProposalsResumeAfterFailedTransfer(t *testing.T) {
 	stall := func(c *trio, after int) *trio {
 		c.ticks(after)
@@ -218,7 +218,7 @@ func TestRenewalsThatWaitForTheSameEntryProposeItOnce(t *testing.T) {
 			c.want(first, nil)
 			c.want(second, nil)
 			if n := c.views[1].Index - before; n != 1 {
-				t.Errorf("it took %d entries", n)
+				t.Errorf("the renewals used %d log entries", n)
 			}
 		})
 	}

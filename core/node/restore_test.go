@@ -98,7 +98,7 @@ func TestClusterRestoredFromASnapshotBeginsAtAHigherRevisionWithItsHistoryCompac
 				t.Errorf("%s lost the lease", m.cfg.Name)
 			}
 			if m.ClusterID() == old.ClusterID() || len(m.Members()) != 3 {
-				t.Errorf("%s is of cluster %x with %d members", m.cfg.Name, m.ClusterID(), len(m.Members()))
+				t.Errorf("%s belongs to cluster %x with %d members", m.cfg.Name, m.ClusterID(), len(m.Members()))
 			}
 		}
 		if _, err := ms[0].View().KV.Range(mvcc.RangeOptions{Key: []byte("k"), Rev: before.KV.Rev()}); !errors.Is(err, mvcc.ErrCompacted) {
@@ -129,6 +129,6 @@ func TestAMemberDoesNotStartOnAHalfRestoredDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := OpenMember(t.Context(), cfg, newNopHub, counting); !errors.Is(err, ErrPartialRestore) {
-		t.Errorf("%v, want ErrHalfRestored", err)
+		t.Errorf("%v, want ErrPartialRestore", err)
 	}
 }

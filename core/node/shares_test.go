@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// demand is a set of commands of one account that request permits concurrently.
+// demand is a set of commands from one account that concurrently request permits.
 type demand struct {
 	started chan permit
 	refused chan error
@@ -68,7 +68,7 @@ func TestAccountsShareCapacityByCountAndBytes(t *testing.T) {
 				t.Errorf("%+v: %d of a light account's 3 commands started at once", c, len(light.started))
 			}
 			if a, b, l := first.drain(s), second.drain(s), light.drain(s); a != c.fit || b != c.fit/2 || l != 3 {
-				t.Errorf("%+v: %d, %d and %d commands had their turn", c, a, b, l)
+				t.Errorf("%+v: %d, %d and %d commands were admitted", c, a, b, l)
 			}
 			requireEmpty(t, s)
 		})
@@ -81,13 +81,13 @@ func TestTwoBacklogsGetEqualPartsOfTheWindow(t *testing.T) {
 		large := demandPermits(t.Context(), s, "large", 4*openWindow, 10, false)
 		small := demandPermits(t.Context(), s, "small", openWindow, 10, false)
 		if len(large.started) != openWindow {
-			t.Errorf("%d commands of an account that was alone are under way, want %d", len(large.started), openWindow)
+			t.Errorf("%d commands of an account that was alone are in flight, want %d", len(large.started), openWindow)
 		}
 		for range openWindow {
 			s.release(<-large.started, 0)
 		}
 		if synctest.Wait(); len(large.started) != minWindow/2 || len(small.started) != minWindow/2 {
-			t.Errorf("%d and %d commands are under way, want %d each", len(large.started), len(small.started), minWindow/2)
+			t.Errorf("%d and %d commands are in flight, want %d each", len(large.started), len(small.started), minWindow/2)
 		}
 		large.drain(s)
 		small.drain(s)
@@ -117,7 +117,7 @@ func TestCancelledCommandsLeaveTheQueue(t *testing.T) {
 		stays := demandPermits(t.Context(), s, "a", 10, 10, false)
 		cancel()
 		if a, b := gone.drain(s), stays.drain(s); a != openWindow || b != 10 || !errors.Is(<-gone.refused, context.Canceled) {
-			t.Errorf("%d and %d commands had their turn", a, b)
+			t.Errorf("%d and %d commands were admitted", a, b)
 		}
 		requireEmpty(t, s)
 	})
@@ -206,7 +206,7 @@ func TestAWriteDoesNotWaitBehindAnotherAddressesBacklog(t *testing.T) {
 			go put("heavy", fmt.Sprint(i))
 		}
 		if err := <-results; !errors.Is(err, ErrTooManyRequests) {
-			t.Errorf("a write beyond the room: %v", err)
+			t.Errorf("a write beyond the capacity: %v", err)
 		}
 		go put("light", "light")
 		if synctest.Wait(); m.Status().Pending != room+1 {

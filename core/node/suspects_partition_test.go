@@ -12,9 +12,10 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// Leases are retained if more than half of all registrations, on at least two leases, are at risk.
-// Each lease is given as its TTL and its keys: i is a registration, h a health key, l a lock. The
-// expected state is g for gone, s for suspect, or - for alive.
+// Expired leases are retained if more than half of all registrations are at risk and at least two
+// leases are affected. Each test case lists its leases by TTL and keys: 'i' is a registration, 'h'
+// a health key and 'l' a lock. The expected state is 'g' for gone, 's' for suspect, or '-' for
+// alive.
 func TestWhichLeasesAreKeptWhenTheyRunOut(t *testing.T) {
 	for name, tc := range map[string]struct {
 		leases, want string
@@ -85,12 +86,13 @@ func TestSuspectRetentionIsCappedUnderClockSkew(t *testing.T) {
 	c.elect(2)
 	c.wantLease(7)
 	if c.ticks(int(shortKeep / oneTick)); c.views[1].Leases.Len() > 0 {
-		t.Error("it is still kept")
+		t.Error("the suspect lease was not revoked")
 	}
 }
 
 func TestSuspectExpiresEarlyOnlyIfJustItsMarkerIsLeft(t *testing.T) {
-	for _, mark := range []string{"a/", "suspect/"} { // sorts before and after the registration
+	// one prefix sorts before the registration key and one after
+	for _, mark := range []string{"a/", "suspect/"} {
 		c := withLease(t, 2)
 		c.steps[1].cfg.Suspects.Mark = mark
 		c.do(machine.Put, &pb.PutRequest{Key: []byte("instance/7"), Lease: 7})

@@ -37,7 +37,7 @@ type host struct {
 	state            hostState
 }
 
-// fleet models suspect leases across a whole cluster. Each step of a history is an outage of some
+// fleet models suspect leases across a whole cluster. Each step of a test run is an outage of some
 // hosts.
 type fleet struct {
 	*trio
@@ -93,7 +93,8 @@ func (f *fleet) pass(d time.Duration) {
 	}
 }
 
-// agreeAfter compares every member's leases, marks and alarm with the model after some time.
+// agreeAfter advances time by d and then compares every member's leases, suspect markers and alarm
+// with the model.
 func (f *fleet) agreeAfter(d time.Duration) error {
 	f.pass(d)
 	for id, v := range f.views {
@@ -115,9 +116,10 @@ func (f *fleet) agreeAfter(d time.Duration) error {
 	return nil
 }
 
-// runOut updates the model for the silent hosts. Leases with a lock always expire. The others are
-// retained if, together with those that expired in the last minute, they hold at least three
-// registrations on two leases and more than 30% of all.
+// runOut updates the model for the silent hosts. Leases with a lock always expire. The other leases
+// are counted together with those that expired in the last minute. They are retained if there are
+// at least two leases with at least three registrations, and those are more than 30% of all
+// registrations.
 func (f *fleet) runOut() {
 	risk, owners, total := 0, 0, 0
 	for _, l := range f.lost {
@@ -144,7 +146,8 @@ func (f *fleet) runOut() {
 	}
 }
 
-// recover makes each suspect host return, move some or all of its registrations, or stay silent.
+// recover picks an outcome for each suspect host: it resumes renewing, moves some or all of its
+// registrations to a new lease, or stays silent.
 func (f *fleet) recover(rng *rand.Rand) {
 	for _, o := range f.in(hostSuspect) {
 		switch rng.IntN(3) {
@@ -200,7 +203,8 @@ func (f *fleet) outage(rng *rand.Rand) error {
 	rest := time.Second
 	if rng.IntN(4) == 0 {
 		f.depose()
-		// Its lease clock was stopped, so wait until all recorded losses have certainly aged out.
+		// The leader's lease clock was paused, so wait until the breaker has certainly forgotten
+		// all earlier expiries.
 		rest = time.Minute
 	}
 	for _, at := range []time.Duration{f.now + 2*time.Second, end - keepTime/4 - time.Second} {

@@ -31,7 +31,7 @@ func TestTransferPicksMostUpToDateActiveVoter(t *testing.T) {
 func TestHungDiskTransferNeedsAdvancingMajority(t *testing.T) {
 	nothing := func(*trio) {}
 	for name, tc := range map[string]struct {
-		cast    string // h: its disk hangs
+		cast    string // 'h' is a member whose disk hangs
 		atTick5 func(*trio)
 		want    int // ticks until the transfer, or 0 for never
 	}{

@@ -28,7 +28,7 @@ type trio struct {
 	views map[uint64]*machine.View
 	wire  []frame
 	cut   map[[2]uint64]bool         // {from, to} pairs whose messages are lost
-	down  func(from, to uint64) bool // links that are down, as the sender knows
+	down  func(from, to uint64) bool // reports links that the sender knows are down
 	lose  func(from uint64, e Envelope) bool
 	slow  uint64 // member that has stopped applying
 	late  []*replica.ApplyTask
@@ -49,11 +49,11 @@ type frame struct {
 	bytes    []byte
 }
 
-// deafHub ignores notifications.
-type deafHub struct{}
+// discardHub ignores notifications.
+type discardHub struct{}
 
-func (deafHub) Notify(int64, []mvcc.Event) {}
-func (deafHub) Reset(int64)                {}
+func (discardHub) Notify(int64, []mvcc.Event) {}
+func (discardHub) Reset(int64)                {}
 
 func newTrio(t testing.TB) *trio {
 	t.Helper()
@@ -113,7 +113,7 @@ func (c *trio) start(id uint64, members []membership.Member, tune ...func(*Stepp
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.apps[id] = &Applier{Machine: m, Hub: deafHub{}, Self: id, Publish: func(v *machine.View) { c.views[id] = v }}
+	c.apps[id] = &Applier{Machine: m, Hub: discardHub{}, Self: id, Publish: func(v *machine.View) { c.views[id] = v }}
 	cfg := StepperConfig{
 		ID: id, Replica: r, View: func() *machine.View { return c.views[id] }, NextID: c.nextID, ElectionTimeout: time.Second,
 	}
@@ -144,7 +144,7 @@ func (c *trio) settle() {
 }
 
 // hop processes each member's effects and delivers the messages in transit. It returns false if
-// there were none.
+// there was nothing to do.
 func (c *trio) hop() (did bool) {
 	c.t.Helper()
 	for id := range c.size {
@@ -264,12 +264,12 @@ func (c *trio) do(kind machine.Kind, r proto.Message) {
 	c.propose(kind, body)
 }
 
-// isolate drops exactly the messages to and from the given members.
+// isolate drops all messages to and from the given members, replacing any earlier partition.
 func (c *trio) isolate(ids ...uint64) {
 	c.lose = func(from uint64, e Envelope) bool { return slices.Contains(ids, from) || slices.Contains(ids, e.To) }
 }
 
-// drop drops exactly the raft messages of one type.
+// drop drops all raft messages of one type, replacing any earlier filter.
 func (c *trio) drop(typ raftpb.MessageType) {
 	c.lose = func(_ uint64, e Envelope) bool { return e.Msg.Raft != nil && e.Msg.Raft.GetType() == typ }
 }
@@ -356,6 +356,6 @@ func TestLargeMessageProgressCountsAsHeartbeat(t *testing.T) {
 		c.tick()
 	}
 	if l := c.steps[2].Leader(); l == 1 {
-		t.Error("it still leads when nothing comes any more")
+		t.Error("the member is still the leader after messages stopped arriving")
 	}
 }

@@ -38,7 +38,7 @@ func TestNothingIsAppliedOrAnsweredBeforeItsWriteIsReportedDurable(t *testing.T)
 	propose(t, n, "a")
 	propose(t, n, "b")
 	if n.InFlight() != 2 || len(n.applies) != 0 {
-		t.Fatalf("%d writes under way, %d tasks to apply before any is durable", n.InFlight(), len(n.applies))
+		t.Fatalf("%d writes in flight, %d tasks to apply before any is durable", n.InFlight(), len(n.applies))
 	}
 	n.write()
 	if len(n.applies) != 1 || string(n.applies[0].Entries[0].GetData()) != "a" || len(n.applies[0].Entries) != 1 {
@@ -71,7 +71,7 @@ func TestAFollowersAcknowledgementAndVoteComeWithTheWriteAndNotBefore(t *testing
 	}
 	follower.write()
 	if len(follower.out) != 1 || follower.out[0].GetType() != raftpb.MessageType_MsgAppResp || len(follower.applies) != 0 {
-		t.Fatalf("after the write it sends %v and applies %v", follower.out, follower.applies)
+		t.Fatalf("after the write the member sends %v and applies %v", follower.out, follower.applies)
 	}
 
 	typ, from, to, term, index := raftpb.MessageType_MsgVote, uint64(3), uint64(2), uint64(9), uint64(9)
@@ -88,7 +88,7 @@ func TestAFollowersAcknowledgementAndVoteComeWithTheWriteAndNotBefore(t *testing
 	}
 	follower.write()
 	if len(follower.out) != 1 || follower.out[0].GetType() != raftpb.MessageType_MsgVoteResp || follower.out[0].GetReject() {
-		t.Fatalf("after the write it sends %v", follower.out)
+		t.Fatalf("after the write the member sends %v", follower.out)
 	}
 }
 
@@ -174,7 +174,7 @@ func TestAnAnswerWithNothingToWriteWaitsForTheWritesBeforeIt(t *testing.T) {
 	n.Step(app(3, 3))
 	n.collect()
 	if len(n.out) != 0 || n.InFlight() != 2 || n.appends[1].NeedsSync() {
-		t.Fatalf("%d answers, %d writes under way, the second one synced: %t", len(n.out), n.InFlight(), n.appends[1].NeedsSync())
+		t.Fatalf("%d answers, %d writes in flight, the second one synced: %t", len(n.out), n.InFlight(), n.appends[1].NeedsSync())
 	}
 	n.write()
 	n.write()
@@ -252,13 +252,13 @@ func TestAConfigurationChangeCountsFromItsApplicationOn(t *testing.T) {
 	if p, ok := leader.Status().Progress[2]; !ok || !p.IsLearner {
 		t.Fatalf("progress of the learner: %+v", p)
 	}
-	// A learner is not part of the quorum, so the lone voter commits without it.
+	// A learner is not part of the quorum, so the only voter commits without it.
 	propose(t, leader, "alone")
 	leader.work()
 	if !slices.Contains(leader.applied, "4 alone") {
 		t.Fatalf("applied %q", leader.applied)
 	}
-	// As a voter it is needed, and it starts with an empty log.
+	// Once promoted, member 2 is needed for a quorum. It starts with an empty log.
 	c.nodes[2] = boot(t, 2, disk{conf: &raftpb.ConfState{}})
 	c.settle()
 	if err := leader.ProposeConfChange(change(raftpb.ConfChangeType_ConfChangeAddNode, 2)); err != nil {
@@ -320,7 +320,7 @@ func TestRandomSchedules(t *testing.T) {
 			for id := range uint64(3) {
 				c.nodes[id+1] = boot(t, id+1, fresh(1, 2, 3), small)
 			}
-			decided := map[uint64]string{} // by index
+			decided := map[uint64]string{} // applied entries, by index
 			var wire []*raftpb.Message
 			proposed := 0
 			for range 3000 {
@@ -387,6 +387,6 @@ func TestRandomSchedules(t *testing.T) {
 		})
 	}
 	if n := int(seeds); applied < 20*n || restored < n/2 {
-		t.Errorf("%d entries and %d checkpoints in %d runs; the test tests little", applied, restored, n)
+		t.Errorf("%d entries and %d checkpoints in %d runs; too few for a meaningful test", applied, restored, n)
 	}
 }

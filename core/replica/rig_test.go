@@ -15,7 +15,7 @@ type disk struct {
 	start   Position
 	entries []*raftpb.Entry
 	hard    *raftpb.HardState
-	conf    *raftpb.ConfState // of the state machine, at applied
+	conf    *raftpb.ConfState // configuration as of the applied index
 	applied uint64
 }
 
@@ -57,7 +57,8 @@ func (n *node) IsLeader() bool { return n.Role() == raft.StateLeader }
 // boot starts a replica from its disk.
 func boot(t testing.TB, id uint64, d disk, change ...func(*Config)) *node {
 	t.Helper()
-	if d.hard != nil && d.hard.GetCommit() < d.applied { // as core/node's hardStateAtLeast
+	// raise the commit index, as core/node does
+	if d.hard != nil && d.hard.GetCommit() < d.applied {
 		d.hard = proto.CloneOf(d.hard)
 		d.hard.Commit = &d.applied
 	}
@@ -120,7 +121,7 @@ func (n *node) collect() {
 	}
 }
 
-// mayBeSent fails the test if a message promises what the disk does not hold.
+// mayBeSent fails the test if m acknowledges entries or a vote that are not on disk.
 func (n *node) mayBeSent(m *raftpb.Message) {
 	n.t.Helper()
 	switch m.GetType() {

@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// behind returns a cluster whose leader has trimmed the entries that member 3 needs, and the
-// MsgSnap for that member.
+// behind returns a cluster whose leader has trimmed the entries that member 3 needs. It also
+// returns the leader's MsgSnap for member 3.
 func behind(t *testing.T) (c *cluster, leader *node, announced *raftpb.Message) {
 	t.Helper()
 	c = &cluster{t: t, nodes: map[uint64]*node{}}
@@ -77,7 +77,7 @@ func TestAFollowerBeyondTheWindowGetsACheckpointAndThenTheLogAfterIt(t *testing.
 	propose(t, leader, "z")
 	c.settle()
 	if pin, held := leader.win.pins[3]; held && pin <= at {
-		t.Errorf("the log is still held from %d on, where the checkpoint stood", pin)
+		t.Errorf("the log is still pinned at the checkpoint's index %d", pin)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestSnapshotPinsLogForLimitedTime(t *testing.T) {
 				c.settle()
 			}
 			if first, _ := leader.win.FirstIndex(); first > at+1 {
-				t.Fatalf("the window begins at %d while the checkpoint at %d travels", first, at)
+				t.Fatalf("the window begins at %d while the checkpoint at %d is being sent", first, at)
 			}
 			end(leader)
 			if n := len(leader.win.pins); n != 0 {

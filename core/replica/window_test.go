@@ -10,7 +10,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// entries returns the entries from..to of a term, each with size bytes of data.
+// entries returns consecutive entries of one term for an inclusive index range, each with size
+// bytes of data.
 func entries(from, to, term uint64, size int) []*raftpb.Entry {
 	var out []*raftpb.Entry
 	for i := from; i <= to; i++ {
@@ -42,7 +43,7 @@ func TestWindowBounds(t *testing.T) {
 	}{
 		{11, 15, 1000, 4, nil},
 		{12, 14, 1000, 2, nil},
-		{11, 15, 1, 1, nil}, // at least one, however large
+		{11, 15, 1, 1, nil}, // at least one entry, however large
 		{11, 15, 2 * (entryOverhead + 5), 2, nil},
 		{13, 13, 1000, 0, nil},
 		{10, 12, 1000, 0, raft.ErrCompacted},
@@ -129,7 +130,7 @@ func TestTrimKeepsTailUnappliedAndPinnedEntries(t *testing.T) {
 			t.Errorf("keep %d, applied %d, pinned %d: begins after %d, %d bytes; want %d", c.keep, c.applied, c.pin, w.first.Index, w.bytes, c.first)
 		}
 		if term, err := w.Term(w.first.Index); err != nil || term != 1 {
-			t.Errorf("its beginning has term %d, %v", term, err)
+			t.Errorf("the window's start has term %d, %v", term, err)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 		return err
 	}
 	if err := registry.Register(historyCollector{s}); err != nil {
-		return fmt.Errorf("register the metrics of history: %w", err)
+		return fmt.Errorf("register the history metrics: %w", err)
 	}
 	switch {
 	case keep.Auto:

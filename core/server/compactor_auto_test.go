@@ -114,7 +114,7 @@ func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
 	closeServer(t, s)
 
 	s, put := smallStore(t, dir)
-	for range 60 { // three times the quota
+	for range 60 { // write three times the quota
 		waitUntil(t, "a put to pass", func() bool { return put() == nil })
 	}
 	_, metrics := get(t, s.ClientURLs()[0]+"/metrics")
@@ -170,7 +170,7 @@ func TestAnInitialMemberThatStartsLateLeavesTheRetentionAlone(t *testing.T) {
 		return err == nil
 	})
 	late := start(2, initialAuto)
-	late.recordAutoCompaction(t.Context()) // unlike the call at startup, this one can be waited for
+	late.recordAutoCompaction(t.Context()) // call it directly, so that the test can wait for it
 	if got := late.retentionInForce(); got != "0" {
 		t.Errorf("the retention is %s", got)
 	}

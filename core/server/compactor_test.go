@@ -8,7 +8,7 @@ import (
 func TestPeriodicCompactionKeepsAtLeastThePeriod(t *testing.T) {
 	c := &compactor{keep: Retention{Period: time.Hour}}
 	if c.interval() != 6*time.Minute {
-		t.Errorf("looks every %v", c.interval())
+		t.Errorf("the check interval is %v", c.interval())
 	}
 	start := time.Unix(0, 0)
 	var got []int64

@@ -64,7 +64,8 @@ snapshot-count: 5000
 	}
 }
 
-// Releases up to 0.2.0 parsed numbers in the file, so "name: 0123" gave the directory 83.muster.
+// Releases up to 0.2.0 normalized numbers in the configuration file, so "name: 0123" was read as
+// octal and gave the directory 83.muster.
 func TestLegacyNumericDataDirIsUsed(t *testing.T) {
 	for _, c := range []struct {
 		file, exist string

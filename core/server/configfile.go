@@ -71,7 +71,7 @@ func (f *Flags) useLegacyDataDir(given map[string]bool) (warnings []string) {
 		return nil
 	}
 	f.cfg.DataDir = read
-	return []string{fmt.Sprintf("using the data directory %s, which an earlier release derived from a number in the configuration file: set data-dir: %q in that file", read, read)}
+	return []string{fmt.Sprintf("using the data directory %s, which an earlier release created because it read the name or data-dir setting in the configuration file as a number: set data-dir: %q in that file", read, read)}
 }
 
 func normalizeNumber(text string) string {

@@ -26,7 +26,7 @@ type Founders struct {
 
 func (d *Founders) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&d.SRV, "discovery-srv", d.SRV, "domain whose _etcd-server._tcp and _etcd-server-ssl._tcp SRV records list the initial members; replaces --initial-cluster")
-	fs.StringVar(&d.SRVName, "discovery-srv-name", d.SRVName, "suffix for the SRV service names; x selects _etcd-server-x._tcp")
+	fs.StringVar(&d.SRVName, "discovery-srv-name", d.SRVName, "suffix for the SRV service names; for example, 'x' selects _etcd-server-x._tcp")
 	fs.StringVar(&d.Token, "discovery-token", d.Token, "token under which the initial members register in the discovery cluster; replaces --initial-cluster")
 	fs.Var(List(&d.Endpoints, "endpoints"), "discovery-endpoints", "client endpoints of the discovery cluster for --discovery-token")
 	fs.DurationVar(&d.DialTimeout, "discovery-dial-timeout", d.DialTimeout, "timeout for connecting to --discovery-endpoints")

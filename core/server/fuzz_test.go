@@ -64,7 +64,7 @@ func checkStarts(t *testing.T, cfg Config) {
 	}
 }
 
-// FuzzConfig generates arguments and variables, one per line, and a configuration file. The
+// FuzzConfig generates command-line arguments, environment variables and a configuration file. The
 // settings must either be rejected or yield a member that starts.
 func FuzzConfig(f *testing.F) {
 	file := filepath.Join(f.TempDir(), "muster.yml")
@@ -100,7 +100,7 @@ func FuzzConfig(f *testing.F) {
 		if err == nil {
 			checkStarts(t, cfg)
 		} else if err.Error() == "" {
-			t.Fatal("refused without a word")
+			t.Fatal("rejected with an empty error message")
 		}
 	})
 }

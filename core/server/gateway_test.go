@@ -104,7 +104,7 @@ func TestJSONAPIEnforcesSizeLimitAndOrigin(t *testing.T) {
 
 func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
 	cfg, _ := testConfig(t)
-	// a missing collector must be harmless
+	// Enable tracing to check that a missing collector is harmless.
 	cfg.EnableDistributedTracing, cfg.Traces.PerMillion = true, ops.MaxPerMillion
 	cfg.Traces.Collector = "127.0.0.1:1"
 	url := open(t, cfg).ClientURLs()[0]
@@ -227,7 +227,7 @@ func TestDisabledGatewayIsNotMounted(t *testing.T) {
 	}
 }
 
-// Clients read keys without values and rely on the lease field to see that a lock is held.
+// Clients that read keys without their values rely on the lease field to see that a lock is held.
 func TestKeysOnlyLeavesOutValuesAndNothingElse(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)

@@ -118,7 +118,7 @@ func TestEndlessHeadersEndTheirConnection(t *testing.T) {
 			break
 		}
 		if sent > 16<<20 { // allow for socket buffers
-			t.Fatal("it takes all of them")
+			t.Fatal("the server accepted an endless header block")
 		}
 	}
 	if _, err := pb.NewKVClient(client(t, s)).Put(t.Context(), &pb.PutRequest{Key: []byte("k")}); err != nil {
@@ -152,7 +152,7 @@ func TestDecompressedRequestSizeIsLimited(t *testing.T) {
 	bomb := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 64<<20)}
 	_, err := pb.NewKVClient(client(t, s)).Put(t.Context(), bomb, grpc.UseCompressor(gzip.Name))
 	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "larger than max") {
-		t.Errorf("a packed request of 64 MB: %v", err)
+		t.Errorf("a compressed request of 64 MB: %v", err)
 	}
 }
 

@@ -28,18 +28,18 @@ func TestMachineNameMatches(t *testing.T) {
 		}
 	}
 	if asked != 1 {
-		t.Errorf("the resolver was asked %d times", asked)
+		t.Errorf("the resolver was queried %d times", asked)
 	}
 
 	m = newMachineName()
 	m.short = func() (string, error) { return "db1.corp.example", nil }
 	m.canonical = func(context.Context, string) (string, error) { return "", errors.New("no resolver yet") }
 	if !m.matches(t.Context(), "db1") || !m.matches(t.Context(), "db1.corp.example") || m.matches(t.Context(), "db1.evil.example") {
-		t.Error("a machine whose name has its domain doesn't know it")
+		t.Error("a fully qualified host name was not recognized")
 	}
 	m.canonical = func(context.Context, string) (string, error) { return "db1.other.example.", nil }
 	if m.expires = (time.Time{}); !m.matches(t.Context(), "db1.other.example") {
-		t.Error("the resolver isn't asked again")
+		t.Error("the resolver was not queried again")
 	}
 }
 
@@ -89,7 +89,7 @@ func TestHTTPRejectsUnknownHostNames(t *testing.T) {
 		}
 	}
 	if code, body := ask("/v2/keys/", "evil.example"); code != http.StatusMisdirectedRequest || !strings.Contains(body, "--host-whitelist") {
-		t.Errorf("a stranger's name: %d %s", code, body)
+		t.Errorf("an unknown host name: %d %s", code, body)
 	}
 	for _, path := range []string{"/metrics", "/health", "/livez", "/readyz", "/version"} {
 		if code, body := ask(path, "evil.example"); code == http.StatusMisdirectedRequest {

@@ -18,8 +18,8 @@ import (
 
 func (c *Config) addJoinFlags(fs *pflag.FlagSet) {
 	fs.Var(List(&c.Join, "urls"), "join", "peer URLs of the cluster to join. The member adds itself, or replaces its old entry if it lost its data, and becomes a voter once it has caught up. "+
-		"All members may share one list, including their own URLs; the first one listed bootstraps the cluster once all are running")
-	fs.StringVar(&c.JoinTokenFile, "join-token-file", c.JoinTokenFile, "file with secrets shared by all members, one per line; the first is sent and all are accepted. "+
+		"All members may share one list, including their own URLs; the first member in the list bootstraps the cluster once all members are running")
+	fs.StringVar(&c.JoinTokenFile, "join-token-file", c.JoinTokenFile, "file with secrets shared by all members, one per line; this member authenticates with the first secret and accepts any of them. "+
 		"Without this flag or --peer-client-cert-auth, only members on this machine can use --join")
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// muxFixture starts a mux whose gRPC side echoes lines and whose HTTP side responds with hello.
+// muxFixture starts a mux whose gRPC side echoes lines and whose HTTP side responds with "hello".
 func muxFixture(t *testing.T, slots int, timeout time.Duration) (m *portMux, addr string) {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
@@ -154,7 +154,7 @@ func TestOneHostDoesNotTakeAllConnections(t *testing.T) {
 	}
 	waitFor(t, func() bool { return len(m.slots) == 6 }, "six connections to be accepted")
 	if _, err := dial(t, addr).Read(make([]byte, 1)); err == nil {
-		t.Error("a seventh was served")
+		t.Error("a seventh connection was served")
 	}
 	if err := m.acquireSlot(netip.MustParseAddr("10.0.0.1")); err != nil {
 		t.Errorf("another host: %v", err)

@@ -137,7 +137,7 @@ func TestMemberServesStopsAndRestarts(t *testing.T) {
 			"etcd_disk_backend_commit_duration_seconds_count",
 		} {
 			if strings.Contains(body, "\n"+fed+" 0\n") || !strings.Contains(body, "\n"+fed+" ") {
-				t.Errorf("%s/metrics: %s is not fed", u, fed)
+				t.Errorf("%s/metrics: %s is not updated", u, fed)
 			}
 		}
 	}
@@ -156,7 +156,7 @@ func TestFirstV2WritesKeepTheirAction(t *testing.T) {
 	cfg, _ := testConfig(t)
 	cfg.EnableV2 = true
 	url := open(t, cfg).ClientURLs()[0] + "/v2/keys/first"
-	// these block until there is a leader
+	// These requests block until there is a leader.
 	for _, change := range []string{"value=1", "prevExist=true&value=2"} {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, url+"?"+change, nil)
 		if err != nil {
@@ -169,7 +169,7 @@ func TestFirstV2WritesKeepTheirAction(t *testing.T) {
 		r.Body.Close()
 	}
 	if code, body := get(t, url+"?wait=true&waitIndex=3"); code != 200 || !strings.HasPrefix(body, `{"action":"update"`) {
-		t.Errorf("a watcher hears: %d %s", code, body)
+		t.Errorf("the watcher received: %d %s", code, body)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestALockedDataDirectoryIsRefused(t *testing.T) {
 	}
 }
 
-// whoami is a service that records the address of each caller.
+// whoami is a gRPC service that records the address of each caller.
 type whoami struct{ seen chan net.Addr }
 
 func (w whoami) register(s grpc.ServiceRegistrar) {
@@ -266,7 +266,7 @@ func TestBackgroundReachesTheServicesInItsOwnName(t *testing.T) {
 	closeServer(t, s)
 	<-ended
 	if err := s.Err(); err != nil {
-		t.Errorf("ending in order is a failure: %v", err)
+		t.Errorf("a clean shutdown was reported as a failure: %v", err)
 	}
 }
 

@@ -73,8 +73,8 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 	}
 }
 
-// Members must authenticate each other, and members of earlier releases, even if only some of their
-// token files have a byte order mark.
+// Members must authenticate each other even if only some of their token files have a byte order
+// mark. This includes members of earlier releases.
 func TestJoinTokensIgnoreByteOrderMark(t *testing.T) {
 	const secret = "0123456789abcdef0123"
 	cfg := Default()
@@ -264,7 +264,7 @@ func TestARevokedCertificateIsRefusedOnEveryListener(t *testing.T) {
 		}
 	}
 	if !log.has("certificate is revoked: CN=m1") {
-		t.Error("the log doesn't say so")
+		t.Error("the revoked certificate was not logged")
 	}
 }
 

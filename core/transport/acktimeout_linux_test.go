@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// capture hands the accepted connections to the test too.
+// capture is a listener that also passes each accepted connection to the test.
 type capture struct {
 	net.Listener
 	conns chan *net.TCPConn
@@ -62,7 +62,7 @@ func TestSilentlyPartitionedStreamIsRedialed(t *testing.T) {
 			}
 			return
 		case <-deadline:
-			t.Fatal("the connection isn't given up")
+			t.Fatal("the partitioned connection was not closed")
 		}
 	}
 }

@@ -49,7 +49,7 @@ func closesSoon(t *testing.T, tr *Transport) {
 	}
 }
 
-// greeted accepts a stream, answers its hello, and reads no more.
+// greeted accepts a stream and answers its hello. It reads nothing after the hello.
 func greeted(t *testing.T, l net.Listener) net.Conn {
 	t.Helper()
 	conn, err := l.Accept()

@@ -61,7 +61,7 @@ func handshake(ctx context.Context, dial func(context.Context, string) (net.Conn
 	if err != nil {
 		conn.Close()
 		if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
-			err = fmt.Errorf("no answer to a hello: %w", cmp.Or(ctx.Err(), err))
+			err = fmt.Errorf("the peer did not respond to the handshake: %w", cmp.Or(ctx.Err(), err))
 		}
 		return nil, pki.Explain(err) // TLS 1.3 reports a rejected certificate only now
 	}

@@ -22,7 +22,8 @@ func FuzzReadHello(f *testing.F) {
 	})
 }
 
-// framesOf cuts b into frames of the lengths that cuts gives, and writes them.
+// framesOf splits b into frames whose lengths are given by cuts. It returns the encoded stream and
+// the frames.
 func framesOf(t testing.TB, b, cuts []byte) (stream []byte, frames [][]byte) {
 	t.Helper()
 	var buf bytes.Buffer
@@ -47,7 +48,7 @@ func framesOf(t testing.TB, b, cuts []byte) (stream []byte, frames [][]byte) {
 // proper prefix of those sent.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte("one two three"), []byte{2, 0, 5}, uint16(9), byte(1), uint16(0))
-	f.Add([]byte("x"), []byte{}, uint16(0), byte(0xff), uint16(0)) // in a length
+	f.Add([]byte("x"), []byte{}, uint16(0), byte(0xff), uint16(0)) // corrupts a frame's length
 	f.Add(make([]byte, 300), []byte{100, 50}, uint16(4), byte(0x80), uint16(7))
 	f.Fuzz(func(t *testing.T, data, cuts []byte, at uint16, flip byte, short uint16) {
 		stream, sent := framesOf(t, data, cuts)
@@ -106,17 +107,17 @@ type quietConn struct{ net.Conn }
 
 func (quietConn) SetReadDeadline(time.Time) error { return nil }
 
-// FuzzSnapshotBody sends a checkpoint in chunks over a connection that breaks or
-// garbles: the receiver gets all of it and then EOF, or an error.
+// FuzzSnapshotBody sends a checkpoint in chunks over a connection that truncates or corrupts data.
+// The receiver must get either the whole checkpoint followed by EOF, or an error.
 func FuzzSnapshotBody(f *testing.F) {
 	body := bytes.Repeat([]byte("checkpoint "), 30_000)
 	f.Add(uint32(0), byte(0), uint32(0))
-	f.Add(uint32(0), byte(0), uint32(8))          // without its end
-	f.Add(uint32(0), byte(0), uint32(9))          // in the middle of a frame
-	f.Add(uint32(100), byte(1), uint32(0))        // in a frame's content
-	f.Add(uint32(2), byte(0xff), uint32(0))       // in a length
-	f.Add(uint32(262_149), byte(8), uint32(0))    // in a checksum
-	f.Add(uint32(330_010), byte(0x40), uint32(0)) // in the empty frame that ends it
+	f.Add(uint32(0), byte(0), uint32(8))          // truncated before the final frame
+	f.Add(uint32(0), byte(0), uint32(9))          // truncated within a frame
+	f.Add(uint32(100), byte(1), uint32(0))        // corrupt frame content
+	f.Add(uint32(2), byte(0xff), uint32(0))       // corrupt length
+	f.Add(uint32(262_149), byte(8), uint32(0))    // corrupt checksum
+	f.Add(uint32(330_010), byte(0x40), uint32(0)) // corrupt final frame
 	f.Fuzz(func(t *testing.T, at uint32, flip byte, short uint32) {
 		var buf bytes.Buffer
 		w := bufio.NewWriter(&buf)

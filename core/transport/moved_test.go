@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// movers holds member 1, which moves, and member 2, whose knowledge of member 1 the test controls.
+// movers is a pair of transports. Member 1 changes its URL, and the test controls which of its URLs
+// member 2 knows.
 type movers struct {
 	a, b   *Transport
 	ha, hb *inbox
@@ -67,8 +68,8 @@ func TestUnknownSenderIsDialedAtItsHelloURLs(t *testing.T) {
 	m.answers(t, "still")
 }
 
-// A member that was down may have a stale URL for the leader, and can learn the new one only if it
-// can reply.
+// A member that was down may have a stale URL for the leader. It can catch up only if it can reply
+// to the leader.
 func TestMovedMemberIsReachedDespiteStaleURL(t *testing.T) {
 	m := newMovers(t, false, nil)
 	m.knows(m.was)
@@ -84,7 +85,7 @@ func TestMoveIsAnnouncedToConnectedPeers(t *testing.T) {
 	m.at(m.was)
 	m.hears(t, "before")
 	if m.b.Send(1, []byte("lost")) {
-		t.Fatal("a peer that is nowhere was sent to")
+		t.Fatal("Send accepted a frame for an unreachable peer")
 	}
 	since := m.a.ActiveSince(2)
 	m.at(m.was, m.is)
@@ -106,7 +107,7 @@ func TestMoveAnnouncementIsRetried(t *testing.T) {
 	eventually(t, func() bool { m.b.mu.Lock(); defer m.b.mu.Unlock(); return len(m.b.mu.conns) == 2 })
 	m.at(m.was, m.is)
 	p := m.a.mu.peers[2]
-	// Wait for an attempt.
+	// Wait until member 1 has tried to announce its URL.
 	eventually(t, func() bool { p.mu.Lock(); defer p.mu.Unlock(); return p.mu.announcing && !p.mu.stale })
 	other.Close()
 	m.answers(t, "so I see")
@@ -162,13 +163,13 @@ func TestAnOldHelloDoesNotHideANewerOne(t *testing.T) {
 	p.recordHello([]string{"http://new:1", "http://list:1"})
 	p.recordHello([]string{"http://old:1"})
 	if got, want := p.urls(), []string{"http://list:1", "http://old:1", "http://new:1"}; !slices.Equal(got, want) {
-		t.Fatalf("it is looked for at %v, want %v", got, want)
+		t.Fatalf("the peer is dialed at %v, want %v", got, want)
 	}
 	for i := range 100 {
 		p.recordHello([]string{fmt.Sprintf("http://h:%d", i)})
 	}
 	if got := p.urls(); len(got) > 10 || !slices.Contains(got, "http://h:99") || !slices.Contains(got, "http://h:98") {
-		t.Fatalf("after many moves it is looked for at %v", got)
+		t.Fatalf("after many URL changes the peer is dialed at %v", got)
 	}
 }
 
@@ -183,6 +184,6 @@ func TestAHelloHasRoomForTheFirstURLs(t *testing.T) {
 	}
 	h.urls = []string{strings.Repeat("x", 5000)}
 	if got, err := readHello(bytes.NewReader(h.encode())); err != nil || len(got.urls) != 0 {
-		t.Fatalf("one URL without end: %v, %v", got.urls, err)
+		t.Fatalf("one oversized URL: %v, %v", got.urls, err)
 	}
 }

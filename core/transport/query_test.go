@@ -25,7 +25,7 @@ func TestAMemberAnswersQueriesAndAnOlderOneIsRecognised(t *testing.T) {
 	}
 	for range 2 {
 		if _, err := newer.Query(t.Context(), 1, nil); !errors.Is(err, ErrNoQueries) {
-			t.Errorf("of the older member: %v", err)
+			t.Errorf("query to the older member: %v", err)
 		}
 		la.Close() // the second result must come from the cache
 	}

@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// inbox is a Handler that hands everything to the test.
+// inbox is a Handler that passes everything it receives to the test.
 type inbox struct {
 	frames   chan []byte
 	lost     chan uint64
@@ -85,7 +85,7 @@ func (i *inbox) wantExpelled(t *testing.T, by uint64) {
 	select {
 	case got := <-i.expelled:
 		if got != by {
-			t.Errorf("expelled by %x, want %x", got, by)
+			t.Errorf("removal reported by %x, want %x", got, by)
 		}
 	case <-time.After(10 * time.Second):
 		t.Fatal("the removed member was never notified")
@@ -108,7 +108,7 @@ func TestJoinRequestSizeIsLimited(t *testing.T) {
 		t.Errorf("%d bytes: %v", maxJoinRequestSize, err)
 	}
 	if _, err := RequestJoin(t.Context(), urlOf(lis), nil, make([]byte, maxJoinRequestSize+1), nil); err == nil {
-		t.Errorf("%d bytes are taken", maxJoinRequestSize+1)
+		t.Errorf("a request of %d bytes was accepted", maxJoinRequestSize+1)
 	}
 }
 
@@ -167,7 +167,7 @@ func eventually(t *testing.T, is func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); !is(); {
 		if time.Now().After(deadline) {
-			t.Fatal("it did not come to that in 10 s")
+			t.Fatal("the condition was not met within 10 s")
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -221,7 +221,8 @@ func TestFramesArriveInOrderAndAgainAfterTheOtherSideRestarts(t *testing.T) {
 	}
 }
 
-// A peer that dials in is reachable again, and waiting out the backoff would lose messages.
+// A peer that connects to this member is evidently reachable again, so waiting for the backoff
+// would lose messages needlessly.
 func TestIncomingHelloTriggersRedial(t *testing.T) {
 	la, lb := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
 	var away atomic.Bool
@@ -235,7 +236,7 @@ func TestIncomingHelloTriggersRedial(t *testing.T) {
 	t.Cleanup(a.Close)
 	ha := a.cfg.Handler.(*inbox)
 	a.SetPeers(map[uint64][]string{1: {urlOf(la)}, 2: {urlOf(lb)}})
-	<-ha.lost // the first dial failed, so it is backing off
+	<-ha.lost // the first dial failed, so the transport is backing off
 	away.Store(false)
 	hb := newInbox()
 	b := open(t, 2, 7, hb, lb)
@@ -339,7 +340,7 @@ func TestSentAndReceivedByteCountsMatch(t *testing.T) {
 		}
 	}
 	for len(lost) > 0 {
-		<-lost // while the stream was being dialled
+		<-lost // drain losses from before the stream was up
 	}
 	if a.Send(3, []byte("x")) || <-lost != 3 {
 		t.Error("a message for an unknown peer was not counted as lost")
@@ -380,7 +381,7 @@ func TestSnapshotArrivesWholeOrNotAtAll(t *testing.T) {
 		t.Fatalf("got %v, want the sender's own error", err)
 	}
 	if err := <-readErr; err == nil {
-		t.Fatal("the receiver took half a checkpoint for a whole one")
+		t.Fatal("the receiver accepted a partial checkpoint")
 	}
 
 	hb.snapshot = func(_ []byte, body io.Reader) error {
@@ -451,7 +452,7 @@ func TestRemovedPeerGetsQueuedFramesAndIsThenRejected(t *testing.T) {
 	}
 }
 
-// remover removes a member just after its hello is accepted.
+// remover is a Handler that removes a member just after accepting that member's hello.
 type remover struct {
 	*inbox
 	once   sync.Once
@@ -514,6 +515,6 @@ func TestStartingMemberRejectsConnectionsPromptly(t *testing.T) {
 	}
 	defer c.Close()
 	if err := <-accepted; err != nil {
-		t.Fatalf("the listener is of no use afterwards: %v", err)
+		t.Fatalf("the listener is unusable afterwards: %v", err)
 	}
 }

@@ -23,8 +23,8 @@ type store struct {
 
 	held []mvcc.Event // committed and published, not yet notified
 
-	// If set, these are called once when a stream requests a view, before and after it is loaded.
-	// afterView lets the hub advance past the view.
+	// If set, beforeView and afterView are each called once, before and after a stream loads a
+	// view. A test uses afterView to advance the hub past that view.
 	beforeView, afterView func()
 }
 
@@ -51,7 +51,7 @@ func call(f *func()) {
 	}
 }
 
-// op is one write: a put, or with del a deletion of [key, end).
+// op is one write: a put or, if del is set, a deletion of [key, end).
 type op struct {
 	key, end, value string
 	del             bool

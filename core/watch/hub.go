@@ -205,7 +205,7 @@ func (h *Hub) demoteLocked(w *watcher, next int64) {
 // events are compacted. Watchers that start after rev are unaffected.
 func (h *Hub) Reset(rev int64) {
 	last, demoted := h.reset(rev)
-	h.log.Info("watchers continue from history after a checkpoint", "from_revision", last, "to_revision", rev, "watchers", demoted)
+	h.log.Info("a checkpoint replaced the store; watchers will read the skipped events from history", "from_revision", last, "to_revision", rev, "watchers", demoted)
 }
 
 func (h *Hub) reset(rev int64) (last int64, demoted int) {
@@ -213,7 +213,7 @@ func (h *Hub) reset(rev int64) (last int64, demoted int) {
 	defer h.mu.Unlock()
 	last = h.rev.Load()
 	if rev < last {
-		panic(fmt.Sprintf("watch: reset to revision %d when at %d: a store never goes back", rev, last))
+		panic(fmt.Sprintf("watch: reset to revision %d when at %d: the revision must not decrease", rev, last))
 	}
 	for _, s := range h.mu.streams {
 		s.mu.Lock()

@@ -49,7 +49,7 @@ func TestWatchedKeyBytesAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := watch(1); err != nil {
-		t.Errorf("once the long one has gone: %v", err)
+		t.Errorf("after canceling the watcher with the long key: %v", err)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestAdmitBlocksClientThatDoesNotRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-held; err != nil {
-		t.Fatalf("not admitted with room for one: %v", err)
+		t.Fatalf("not admitted although the queue has one free slot: %v", err)
 	}
 	st.Watch(Request{Key: []byte("k")})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -257,7 +257,7 @@ func TestReadingHistoryHoldsNoMoreThanItsShareOfTheBudget(t *testing.T) {
 		most = max(most, s.hub.Stats().PendingEvents+int64(len(r.Events)))
 	}
 	if got != 2000 || most*1000 > 20<<10 {
-		t.Errorf("got %d events of 2000, up to %d at once with room for 16 KiB", got, most)
+		t.Errorf("got %d events of 2000, up to %d at once with a budget of 16 KiB", got, most)
 	}
 }
 
@@ -347,7 +347,7 @@ func TestBacklogLastsUntilAllResponsesAreSent(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	next() // created
+	next() // the Created response
 	next()
 	if debts := s.hub.Backlogs(all); len(debts) != 0 {
 		t.Fatalf("backlog although the reader is idle: %v", debts)
@@ -359,7 +359,7 @@ func TestBacklogLastsUntilAllResponsesAreSent(t *testing.T) {
 	}
 	next() // the reader has the event, and may still be sending it
 	if debts[0].Paid() {
-		t.Fatal("paid while it is being sent")
+		t.Fatal("the backlog counts as sent while a response is still being sent")
 	}
 	s.put("a/2", "")
 	next() // reading the next response implies that the backlog was sent

@@ -102,11 +102,11 @@ func TestLargeHistoryIsReadOnlyWithAReservation(t *testing.T) {
 	st.Memory = memory
 	st.Watch(Request{Key: []byte("small"), StartRev: 1})
 	if got := pullAll(t, st); len(got[0]) != 1 {
-		t.Fatalf("small history without room: got revisions %v", got)
+		t.Fatalf("small history without free memory: got revisions %v", got)
 	}
 	st.Watch(Request{Key: []byte("large"), StartRev: 1, PrevKV: true})
 	if _, _, err := st.Poll(t.Context()); !errors.Is(err, memory.err) || s.hub.Stats().PendingEvents != 0 {
-		t.Fatalf("large history without room: %v, %+v", err, s.hub.Stats())
+		t.Fatalf("large history without free memory: %v, %+v", err, s.hub.Stats())
 	}
 	memory.err = nil
 	if got := pullAll(t, st); !slices.Equal(got[1], revisions(2, 31)) {

@@ -32,7 +32,7 @@ type history struct {
 	compactRev int64
 }
 
-// wanted returns the events that a watcher must receive from revision rev on.
+// wanted returns the events at revision rev or later that a watcher must receive.
 func (h *history) wanted(r Request, rev int64) []fact {
 	i, _ := slices.BinarySearchFunc(h.facts, rev, func(f fact, rev int64) int { return cmp.Compare(f.rev, rev) })
 	var out []fact
@@ -48,7 +48,7 @@ func (h *history) wanted(r Request, rev int64) []fact {
 	return out
 }
 
-// client is one watcher as its client sees it.
+// client is the client-side state of one watcher.
 type client struct {
 	req      Request
 	from     int64 // first revision that must be delivered
@@ -63,7 +63,7 @@ func (c *client) next() int64 {
 	return c.got[len(c.got)-1].rev + 1
 }
 
-// world is a store, its model and some streams.
+// world holds a store, the model of that store and some streams.
 type world struct {
 	t       *testing.T
 	rng     *rand.Rand
@@ -91,7 +91,7 @@ func newWorld(t *testing.T, rng *rand.Rand, budget int) *world {
 
 func (w *world) key() string { return string(rune('a' + w.rng.IntN(6))) }
 
-// commit makes a random revision in store and model.
+// commit applies a random revision to both the store and the model.
 func (w *world) commit() {
 	var ops []op
 	touched := map[string]bool{}
@@ -186,7 +186,7 @@ func (w *world) watch(c *connection) {
 	c.pending = append(c.pending, cl)
 }
 
-// poll takes one response off a stream and checks it against the model.
+// poll reads one response from a stream and checks it against the model.
 func (w *world) poll(c *connection) bool {
 	r, ok, err := c.Poll(w.t.Context())
 	if err != nil {
@@ -223,7 +223,7 @@ func (w *world) poll(c *connection) bool {
 		return true
 	}
 	if cl == nil {
-		w.t.Fatalf("a response for a watcher that isn't: %s", show(w.t, r))
+		w.t.Fatalf("a response for an unknown watcher: %s", show(w.t, r))
 	}
 	switch {
 	case r.Canceled:
@@ -351,8 +351,8 @@ func (w *world) step() {
 	}
 }
 
-// TestWatchersAgreeWithANaiveModelWhateverTheInterleaving runs slow, fast and
-// cancelling watchers against a list of everything that happened.
+// TestWatchersAgreeWithANaiveModelWhateverTheInterleaving runs slow, fast and canceling watchers,
+// and compares their events with a list of all changes.
 func TestWatchersAgreeWithANaiveModelWhateverTheInterleaving(t *testing.T) {
 	seeds, steps := 60, 1200
 	if testing.Short() {
@@ -390,8 +390,8 @@ func FuzzWatchers(f *testing.F) {
 	})
 }
 
-// finish drains all streams and checks that nothing is missing, and that each
-// watcher's sequence can be resumed from any of its points.
+// finish drains all streams and checks that no event is missing. It also checks that each watcher
+// could be resumed from any revision that it received.
 func (w *world) finish() {
 	w.store.beforeView, w.store.afterView = nil, nil
 	w.store.notify()

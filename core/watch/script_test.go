@@ -11,22 +11,23 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// TestScripts runs the scenarios in testdata. A line of operations is one revision: "put k v", "del
-// k [end]", separated by ";"; a value "*n" is n bytes.
+// TestScripts runs the scenarios in testdata. Each line of input is one revision, made of
+// operations separated by ";". An operation is "put k v" or "del k [end]". The value "*n" stands
+// for n bytes. The commands are:
 //
-//	commit            each line a revision, all in one Notify
-//	hold              each line a revision, published but not notified
-//	reset             each line a revision, told by Reset alone
+//	commit            commit the input and report it in one Notify
+//	hold              commit and publish the input without calling Notify
+//	reset             commit the input and report it only with Reset
 //	before-view / after-view
-//	                  as commit, but run when a stream next asks for a view:
-//	                  before it gets it, or between getting and reading it
-//	notify            what is held
+//	                  like commit, but run when a stream next requests a view,
+//	                  either before or after the view is loaded
+//	notify            call Notify for the revisions from "hold"
 //	compact rev=N
 //	hub [budget=N] [max=N]   start over
 //	watch key=k [end=e|end=* (from key)] [rev=] [id=] [prev] [progress] [fragment] [noput] [nodelete] [stream=]
-//	revoke key=k [end=e]     close these keys to the stream's client
+//	revoke key=k [end=e]     revoke the client's permission to read these keys
 //	cancel id=N, progress, tick, close, refuse [stream=]
-//	poll [n=N] [stream=]     responses that can be had, at most N
+//	poll [n=N] [stream=]     print the available responses, at most N
 //	stats
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {

@@ -101,6 +101,6 @@ func TestLoneBootstrapStopsPermanentlyIfOldClusterKnowsIt(t *testing.T) {
 		}
 	}
 	if err := (*bootstrap.Guard)(nil).CheckForeignPeer(t.Context(), 1, own, at); err != nil {
-		t.Errorf("one that did not found its cluster alone: %v", err)
+		t.Errorf("a member that did not bootstrap alone: %v", err)
 	}
 }

@@ -26,7 +26,7 @@ func TestAcknowledgedClaimIsDurable(t *testing.T) {
 				t.Fatal(err)
 			}
 			noted, n := false, 0
-			// kill two successive processes at these points
+			// Kill two successive processes, each at the given I/O operation.
 			for _, cut := range []int{first, second} {
 				n = 0
 				err := claim(vfs.NewFault(disk, func(vfs.Op) error {
@@ -58,8 +58,8 @@ func TestAcknowledgedClaimIsDurable(t *testing.T) {
 func TestOnlyObsoleteClaimsArePrunedAndOnlyWhenFull(t *testing.T) {
 	const noted, refused, later = "noted", "refused", "later"
 	disk := emptyDisk(t)
-	// Member 1 has run and member 2 was removed. A voter that has just lost power may not know
-	// that.
+	// Member 1 has run and member 2 was removed. A voter that has just lost power may have
+	// forgotten both facts.
 	ask := func(id uint64, by string, knows bool, want string) {
 		t.Helper()
 		members := []membership.Member{at(3, "")}
@@ -105,7 +105,7 @@ func TestAHostKeepsItsNameOverAPowerCutUntilItHasJoined(t *testing.T) {
 	}
 	first := after(Joined(cfg))
 	if second, third := after(nil), after(Joined(cfg)); second != first || third == first {
-		t.Errorf("it is %s, %s and, once it has joined, %s", first, second, third)
+		t.Errorf("the random name is %s at first, %s after a power cut and %s after joining", first, second, third)
 	}
 	after(datadir.ReplaceFile(cfg.FS, cfg.Dir, datadir.Joiner, nil))
 }

@@ -16,7 +16,7 @@ import (
 // answers maps each URL to its response.
 type answers map[string]Info
 
-// joinerAmong returns the Config of member j at URL j.
+// joinerAmong returns the Config of a joiner whose name and URL are both "j".
 func joinerAmong(t *testing.T, peers answers) *Config {
 	return &Config{
 		Name: "j", Dir: "data", FS: emptyDisk(t), InitialCluster: map[string][]string{"j": {"j"}}, Visitor: "visitor",
@@ -32,7 +32,8 @@ func joinerAmong(t *testing.T, peers answers) *Config {
 	}
 }
 
-// listOf returns the Info of member self in a cluster of a, b and more.
+// listOf returns the Info that the given member reports for a cluster of members "a" and "b" plus
+// any additional members.
 func listOf(self uint64, more ...membership.Member) Info {
 	return Info{Self: self, Settled: true, Admits: true, Members: append([]membership.Member{at(1, "a", "a"), at(2, "b", "b")}, more...)}
 }

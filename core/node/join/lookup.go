@@ -79,7 +79,7 @@ func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info
 		}
 		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
 		cfg.WaitsFor("joining the cluster: " + reason)
-		cfg.Logger.Info("cannot join yet; asking the peers again", "reason", reason)
+		cfg.Logger.Info("cannot join the cluster yet; retrying", "reason", reason)
 		select {
 		case <-ctx.Done():
 			return self, info, err

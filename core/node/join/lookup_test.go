@@ -66,7 +66,7 @@ func TestJoinerNeedsEnoughConfirmations(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := &Config{
-				// One attempt.
+				// The tiny timeout allows only one attempt.
 				Name: "j", Dir: "data", FS: vfs.NewMem(), Join: true, RequestTimeout: time.Nanosecond,
 				WaitsFor: func(string) {}, Logger: slog.New(slog.DiscardHandler),
 				InitialCluster: map[string][]string{"j": urls},

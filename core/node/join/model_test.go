@@ -45,7 +45,7 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 				continue
 			}
 			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Claims: true, Index: 9})
-			// false: it goes down between the Info and the claim
+			// If false, the member goes down after returning its Info and before the claim.
 			reached[m.Name] = (s[2]|s[3])>>i&1 != 0
 			if reached[m.Name] && !m.IsLearner && !taken {
 				if taken = remembers[m.Name] != nil && remembers[m.Name] != host; !taken {

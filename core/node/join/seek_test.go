@@ -27,7 +27,8 @@ func TestSelfJoinerUsesOnlyItsOwnID(t *testing.T) {
 	}
 }
 
-// Joiners that are waiting for a learner slot each retry four times a second.
+// Each joiner that waits for a learner slot retries four times a second, so retries must not cause
+// proposals.
 func TestWaitingForLearnerSlotProposesNothing(t *testing.T) {
 	learner := membership.Member{ID: 2, PeerURLs: []string{"http://b:1"}, IsLearner: true}
 	m, err := machine.New(machine.Config{}, membership.Member{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, learner)
@@ -47,10 +48,10 @@ func TestSeekBootstrapsJoinsWaitsOrFails(t *testing.T) {
 	}
 	added := at(visitorID([]string{"j"}, "visitor"), "", "j")
 	for name, tc := range map[string]struct {
-		list           string // --join
+		list           string // value of --join
 		peers          answers
 		existing, once bool
-		aSays          error // a's response to a join request; b accepts it
+		aSays          error // response of member "a" to a join request; member "b" accepts
 
 		applies           string
 		bootstraps, waits bool

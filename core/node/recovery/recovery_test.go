@@ -13,21 +13,21 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// thrifty limits preallocation. A recovered log has 64 MiB segments, and each open would read all
-// their zeros.
-type thrifty struct{ vfs.FS }
+// smallPreallocFS limits preallocation to keep the test fast. A recovered log has 64 MiB segments,
+// and each open would read all their zeros.
+type smallPreallocFS struct{ vfs.FS }
 
-func (d thrifty) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
+func (d smallPreallocFS) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
 	f, err := d.FS.OpenFile(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}
-	return thriftyFile{f}, nil
+	return smallPreallocFile{f}, nil
 }
 
-type thriftyFile struct{ vfs.File }
+type smallPreallocFile struct{ vfs.File }
 
-func (f thriftyFile) Preallocate(size int64) error { return f.File.Preallocate(min(size, 1<<14)) }
+func (f smallPreallocFile) Preallocate(size int64) error { return f.File.Preallocate(min(size, 1<<14)) }
 
 // The member holds the only copy of the data, so an interruption at any point must lose nothing.
 func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
@@ -35,7 +35,7 @@ func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 	errCut := errors.New("cut short")
 	marked := 0
 	for cut := 1; ; cut++ {
-		disk, n := thrifty{vfs.NewMem()}, 0
+		disk, n := smallPreallocFS{vfs.NewMem()}, 0
 		nodetest.WriteFile(t, disk, "/snap.db", file)
 		three := restore.Config{FS: disk, Dir: "/data", Name: "a", SegmentBytes: 1 << 14, InitialCluster: map[string][]string{
 			"a": {"http://a:1"}, "b": {"http://b:1"}, "c": {"http://c:1"},
@@ -43,7 +43,7 @@ func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 		if _, err := restore.Snapshot(t.Context(), three, "/snap.db", restore.Options{}); err != nil {
 			t.Fatal(err)
 		}
-		// files about the old cluster
+		// These files describe the old cluster and must be deleted.
 		about := []string{datadir.Bootstrap, datadir.Claims, datadir.Joiner}
 		for _, name := range about {
 			nodetest.WriteFile(t, disk, "/data/"+name, nil)
@@ -64,16 +64,16 @@ func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 		case errors.Is(err, node.ErrPartialRestore):
 			marked++
 		case err != nil:
-			t.Fatalf("cut at I/O %d: %v, want ErrHalfRestored", cut, err)
+			t.Fatalf("cut at I/O %d: %v, want ErrPartialRestore", cut, err)
 		case v.KV.Keys() != 4:
 			t.Fatalf("cut at I/O %d: %d keys instead of 4", cut, v.KV.Keys())
 		}
 		if _, _, err := recovery.Recover(t.Context(), disk, "/data", restore.Options{}); err != nil && !errors.Is(err, recovery.ErrAlone) {
-			t.Fatalf("cut at I/O %d: once more: %v", cut, err)
+			t.Fatalf("cut at I/O %d: second recovery: %v", cut, err)
 		}
 		v, err := node.StoppedState(t.Context(), disk, "/data")
 		if err != nil || v.KV.Keys() != 4 || len(v.Members) != 1 {
-			t.Fatalf("cut at I/O %d, recovered once more: %+v, %v", cut, v, err)
+			t.Fatalf("cut at I/O %d, after a second recovery: %+v, %v", cut, v, err)
 		}
 		for _, name := range about {
 			if _, err := disk.Stat("/data/" + name); err == nil {
@@ -85,6 +85,6 @@ func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 		}
 	}
 	if marked < 5 {
-		t.Errorf("only %d cuts came after the beginning", marked)
+		t.Errorf("only %d power cuts happened after the recovery began", marked)
 	}
 }

@@ -118,7 +118,7 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 	if err != nil {
 		return 0, err
 	}
-	return v.KV.Rev(), writeDataDir(ctx, &cfg, v, wal.Metadata{NodeID: self, ClusterID: clusterIDOf(clusterID, written.Digest)})
+	return v.KV.Rev(), loadDataDir(ctx, &cfg, v, wal.Metadata{NodeID: self, ClusterID: clusterIDOf(clusterID, written.Digest)})
 }
 
 // clusterIDOf derives the ID of a restored cluster. The ID differs from that of the original
@@ -128,8 +128,8 @@ func clusterIDOf(clusterID uint64, digest [sha256.Size]byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
-// writeDataDir writes the log and the first checkpoint, and then removes the restore marker.
-func writeDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Metadata) (err error) {
+// loadDataDir writes the log and the first checkpoint, and then removes the restore marker.
+func loadDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Metadata) (err error) {
 	if err := Begin(cfg); err != nil {
 		return err
 	}

@@ -24,8 +24,8 @@ func begin(t *testing.T, fs vfs.FS, opts restore.Options) error {
 	return err
 }
 
-// found returns the state and the cluster ID that a starting member would load.
-func writeDataDir(t *testing.T, fs vfs.FS) (v *machine.View, clusterID uint64) {
+// loadDataDir returns the state and the cluster ID that a starting member would load.
+func loadDataDir(t *testing.T, fs vfs.FS) (v *machine.View, clusterID uint64) {
 	t.Helper()
 	log, rec, err := wal.Open(wal.Config{FS: fs, Dir: "/data/" + datadir.Log, SegmentSize: 1 << 14})
 	if err != nil {
@@ -70,21 +70,21 @@ func TestInterruptedRestoreIsMarkedAndCanBeRerun(t *testing.T) {
 		// The restore is complete, though perhaps not yet durable.
 		whole := err == nil && len(names) > 0 && !slices.Contains(names, datadir.Restoring)
 		if whole {
-			if v, _ := writeDataDir(t, disk); v.KV.Keys() != 4 {
-				t.Fatalf("cut at I/O %d: %v pass for all, with %d keys instead of 4", cut, names, v.KV.Keys())
+			if v, _ := loadDataDir(t, disk); v.KV.Keys() != 4 {
+				t.Fatalf("cut at I/O %d: files %v look like a complete restore, but hold %d keys instead of 4", cut, names, v.KV.Keys())
 			}
 		} else if len(names) > 0 {
 			begun++
 		}
 		if err := begin(t, disk, restore.Options{}); err != nil && !(whole && errors.Is(err, restore.ErrDirInUse)) {
-			t.Fatalf("cut at I/O %d: once more: %v", cut, err)
+			t.Fatalf("cut at I/O %d: second restore: %v", cut, err)
 		}
-		if v, _ := writeDataDir(t, disk); v.KV.Keys() != 4 || len(v.Members) != 1 {
-			t.Fatalf("cut at I/O %d, restored once more: %d keys instead of 4, members %v", cut, v.KV.Keys(), v.Members)
+		if v, _ := loadDataDir(t, disk); v.KV.Keys() != 4 || len(v.Members) != 1 {
+			t.Fatalf("cut at I/O %d, after a second restore: %d keys instead of 4, members %v", cut, v.KV.Keys(), v.Members)
 		}
 	}
 	if begun < 5 {
-		t.Errorf("only %d cuts came after the beginning", begun)
+		t.Errorf("only %d power cuts happened after the restore began", begun)
 	}
 }
 
@@ -140,10 +140,10 @@ func TestMembersRestoredFromDifferentDataDontFormACluster(t *testing.T) {
 		if err := begin(t, disk, opts); err != nil {
 			t.Fatal(err)
 		}
-		_, id := writeDataDir(t, disk)
+		_, id := loadDataDir(t, disk)
 		ids[id] = true
 	}
 	if len(ids) != 2 {
-		t.Errorf("the same data twice and others make %d clusters, want 2", len(ids))
+		t.Errorf("two identical snapshots and a different one gave %d cluster IDs, want 2", len(ids))
 	}
 }

@@ -47,11 +47,11 @@ func TestSnapshotIsReadBackWholeOrRejected(t *testing.T) {
 		}
 		var again bytes.Buffer
 		if err := snapshot.Write(&again, m.Publish()); err != nil || !bytes.Equal(again.Bytes(), whole) {
-			t.Errorf("written again it is another one, %v", err)
+			t.Errorf("rewriting the snapshot gave different bytes: %v", err)
 		}
 		want, _, _, err := m.Publish().KV.HashKV(0)
 		if got, _, rev, err2 := snapshot.HashKV(disk, "/s.db", 0); got != want || rev != 14 || errors.Join(err, err2) != nil {
-			t.Errorf("its keys have the hash %x at revision %d, want %x at 14; %v, %v", got, rev, want, err, err2)
+			t.Errorf("the snapshot's keys have the hash %x at revision %d, want %x at 14; %v, %v", got, rev, want, err, err2)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// announcer is the owner of all records that Announce writes, so the later of two processes with
-// the same ID takes the record over.
+// announcer is the Owner of all records that Announce writes. Because they share one owner, a
+// process that starts later with the same instance ID takes the record over.
 const announcer = "sdk"
 
 const (
@@ -44,7 +44,7 @@ type Announcement struct {
 		sync.Mutex
 		reg              Registration
 		changed, written int                // the current and the last stored version of reg
-		redo             context.CancelFunc // triggers a new registration
+		redo             context.CancelFunc // makes keepRegistered register the instance again
 	}
 }
 
@@ -75,7 +75,7 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 	}
 	a.mu.reg.Instance = in
 	if err := in.Validate(Naming{}); err != nil {
-		return nil, fmt.Errorf("announce %s: %w", a.ref, err) // no lease is granted yet
+		return nil, fmt.Errorf("announce %s: %w", a.ref, err) // fail before a lease is granted
 	}
 	a.ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	s, rev, err := a.register(ctx)
@@ -138,7 +138,7 @@ func (a *Announcement) Ref() Ref { return a.ref }
 
 // Report sets the health of the instance, which gets traffic while it is passing or warning. If the
 // store is unreachable, Report returns an error and the status is written later. If the store is
-// too full to record a failure, the instance is removed until there is room.
+// too full to record a failure, the instance is deregistered until the store has free space.
 func (a *Announcement) Report(ctx context.Context, status Status, reason string) error {
 	return a.change(ctx, func(r *Registration) {
 		h := Health{Status: status, SinceUnixMS: time.Now().UnixMilli(), Reason: reason[:min(len(reason), MaxReason)]}
@@ -169,7 +169,7 @@ func (a *Announcement) change(ctx context.Context, apply func(*Registration)) er
 		}
 	}
 	if errors.Is(err, ErrRemoved) {
-		return nil // out of traffic; keepRegistered retries once there is room
+		return nil // the instance gets no traffic; keepRegistered retries until the store has space
 	}
 	return err
 }

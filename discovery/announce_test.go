@@ -62,7 +62,7 @@ func TestAnnounceRestoresLostRecord(t *testing.T) {
 	failing, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if err := a.Report(failing, discovery.StatusWarning, "slow disk"); err == nil {
-		t.Error("a report to a store that is away succeeded")
+		t.Error("Report succeeded although the store is unreachable")
 	}
 	<-time.After(3 * time.Second) // longer than the session's TTL
 	cluster.Restart(0)

@@ -69,8 +69,8 @@ type Check struct {
 	// Rise and Fall are the numbers of consecutive results needed to improve and to worsen the
 	// status.
 	Rise, Fall int
-	// Damp is how long a check that turned critical three times in ten minutes must stay healthy
-	// before it counts as healthy again.
+	// Damp delays the recovery of a flapping check. A check that turned critical three times in ten
+	// minutes must stay healthy for this long before it counts as healthy again.
 	Damp time.Duration
 	// Initial is the status before the first result. Anything but passing and warning means
 	// critical.
@@ -92,7 +92,8 @@ func (c *Check) Normalize() {
 		c.Rise, c.Fall = max(1, c.Rise), max(1, c.Fall)
 		return
 	}
-	if c.Kind == CheckContainer || c.Kind == CheckAlias { // these only read state from memory
+	// these kinds are cheap: they only read memory
+	if c.Kind == CheckContainer || c.Kind == CheckAlias {
 		c.Interval, c.Rise, c.Fall = cmp.Or(c.Interval, time.Second), cmp.Or(c.Rise, 1), cmp.Or(c.Fall, 1)
 	}
 	c.Interval = cmp.Or(c.Interval, DefaultCheckInterval)

@@ -58,7 +58,7 @@ func (e *encoder) uint(k string, v uint64) {
 	}
 }
 
-// number writes v. It omits 0 unless zero is set.
+// number writes the member k with the value v. A value of 0 is omitted unless zero is true.
 func (e *encoder) number(k string, v uint32, zero bool) {
 	if v != 0 || zero {
 		e.key(k)
@@ -115,8 +115,8 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// noEndpoints is stored in place of a worker's endpoints. Earlier releases expect a list and skip
-// the record, so their programs, which may read Endpoints[0], never see a worker.
+// noEndpoints is stored in place of a worker's endpoints. Earlier releases expect a list and
+// therefore skip the record. This protects older programs that assume Endpoints[0] exists.
 const noEndpoints = `"none"`
 
 // Encode returns the stored form. Equal instances give equal bytes.

@@ -29,8 +29,8 @@ type fake struct {
 	mu     sync.Mutex
 	rev    int64
 	kvs    map[string]*mvccpb.KeyValue
-	txns   []int  // operations of each transaction that ran
-	before func() // called before each transaction, without the lock, to race with it
+	txns   []int  // the number of operations in each transaction that ran
+	before func() // called without the lock before each transaction, to simulate concurrent writes
 }
 
 // newFake serves a fake and returns a client of it.

@@ -16,10 +16,11 @@ import (
 // ErrRemoved reports that a failure or a drain could not be stored, and that the instances were
 // deleted instead to take them out of traffic. Such an error also matches sdk.ErrNoSpace.
 //
-// Members keep a reserve above the quota for health, drains and overrides. This error occurs only
-// when that is used up too, or while a member runs a release without it. Registrars register the
-// instances again once there is room, and an override must then be set again.
-var ErrRemoved = errors.New("removed from the registry instead, until the store has room")
+// Members reserve space above the quota for health, drains and overrides. This error occurs only
+// when that reserve is used up too, or while a member runs a release that has no reserve.
+// Registrars register the instances again once the store has free space. An override must then be
+// set again.
+var ErrRemoved = errors.New("removed from the registry instead, until the store has free space")
 
 // preferRemoved returns the more informative of two errors from a full store; a may be nil.
 func preferRemoved(a, b error) error {
@@ -29,7 +30,8 @@ func preferRemoved(a, b error) error {
 	return b
 }
 
-// grantForOperator grants the lease of an override or a note, from the reserve if necessary.
+// grantForOperator grants the lease of an override or a note. If the store is full, it retries with
+// a lease ID that may use the space reserved above the quota.
 func grantForOperator(ctx context.Context, op Operator, ttl time.Duration) (sdk.Lease, error) {
 	lease, err := op.Grant(ctx, ttl)
 	if !errors.Is(err, sdk.ErrNoSpace) {
@@ -44,8 +46,9 @@ func grantForOperator(ctx context.Context, op Operator, ttl time.Duration) (sdk.
 	return lease, err
 }
 
-// writeWhenFull stores what it can of a batch that the store has refused for lack of space. The
-// reserve admits no transaction with a new instance, so the registered ones are written alone.
+// writeWhenFull stores as much as possible of a batch that the store has refused for lack of space.
+// A full store rejects any transaction that adds an instance, so writeWhenFull writes only the
+// instances that are already registered.
 func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write, refused error) (conflicts []error, err error) {
 	refs := make([]Ref, len(items))
 	for k := range items {
@@ -90,8 +93,9 @@ func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write
 	return conflicts, err
 }
 
-// statusOnly returns a write that applies the state and health of w to the stored record, for a new
-// record that exceeds its quota. It reports false if the stored record has other endpoints.
+// statusOnly returns a write that changes only the state and health of the stored record to those
+// of w. It is the fallback when the complete new record exceeds a quota. It reports false if the
+// stored record has different endpoints.
 func statusOnly(w write, stored Record) (write, bool) {
 	same := func(a, b Endpoint) bool { return a.String() == b.String() }
 	if stored.Err != nil || !slices.EqualFunc(stored.Instance.Endpoints, w.in.Endpoints, same) {
@@ -103,7 +107,8 @@ func statusOnly(w write, stored Record) (write, bool) {
 	return w, true
 }
 
-// removeFailed deletes those of refs whose health, which the store has refused, does not serve.
+// removeFailed deletes the unhealthy instances among refs, after the store has refused their health
+// records.
 func (r *Registry) removeFailed(ctx context.Context, lease int64, refs []Ref, health map[Ref]Health, refused error) error {
 	var failed []Record
 	for _, ref := range refs {
@@ -138,10 +143,10 @@ func removeDrainedNode(ctx context.Context, store Store, node string, refused er
 	return r.removeInstead(ctx, slices.DeleteFunc(records, func(rec Record) bool { return rec.Instance.Node != node }), refused)
 }
 
-// removeInstead deletes each instance that its record's lease still holds, in transactions without
-// puts, which a full store accepts. Held keys stay, so that renewals report the loss. It returns
-// the revision of the last transaction and refused, joined with ErrRemoved if all of them
-// succeeded.
+// removeInstead deletes each instance that is still attached to the lease in its record. It uses
+// transactions without puts, which a full store accepts. The marker keys (see Ref.heldKey) stay, so
+// that lease renewals report the loss. It returns the revision of the last transaction and the
+// error refused, which is joined with ErrRemoved if all deletes succeeded.
 func (r *Registry) removeInstead(ctx context.Context, records []Record, refused error) (int64, error) {
 	if simbug.On(simbug.FullStoreFreezes) {
 		return 0, refused

@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// fullStore is a real member with the instances a and b of service web, on nodes of the same names.
+// fullStore is a real member with two instances of the service web: "a" on node "a" and "b" on node
+// "b".
 type fullStore struct {
 	*sdk.Client
 	t            *testing.T
@@ -125,7 +126,7 @@ func TestFailuresAndDrainsTakeEffectAtAnyFillLevel(t *testing.T) {
 	}
 }
 
-func TestAFullStoreTakesRecoveriesAndIsNotBlockedByNewInstances(t *testing.T) {
+func TestFullStoreAcceptsRecoveriesDespiteRejectedInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFullStore(t)
 		s.fill(false)

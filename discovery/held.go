@@ -10,16 +10,16 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// heldKey returns the key that records that lease registered the instance. The instance key no
-// longer shows this after another registrant has overwritten it.
+// heldKey returns the marker key that records that the instance was registered under the given
+// lease. The marker remains after another registrant has overwritten the instance key.
 func (r Ref) heldKey(lease int64) string {
 	return heldPrefix + r.String() + "/" + strconv.FormatUint(uint64(lease), 16)
 }
 
-// A Loss is a registration that its lease no longer holds.
+// A Loss is a registration that is no longer attached to the lease that created it.
 type Loss struct {
 	Ref Ref
-	// Now is the record that replaced it, or nil if the instance was removed.
+	// Now is the record that replaced the registration, or nil if the instance was removed.
 	Now *Record
 }
 
@@ -58,11 +58,11 @@ func (r *Registry) Lost(ctx context.Context, keys []string) ([]Loss, error) {
 	return lost, nil
 }
 
-// evictedMark is the value of a held key whose instance was removed by Evict.
+// evictedMark is the value that Evict stores in the marker key of an instance that it removes.
 const evictedMark = "evicted"
 
-// Evict removes an instance from the lease that holds it, on behalf of a caller who did not name
-// that lease and may or may not be its holder. TakeLosses reports the removal once.
+// Evict removes an instance that is attached to lease, on behalf of a caller that may not own the
+// lease. TakeLosses reports the removal to the lease's owner once.
 func (r *Registry) Evict(ctx context.Context, lease int64, ref Ref) error {
 	if lease != 0 {
 		in, held := ref.InstanceKey(), ref.heldKey(lease)
@@ -77,12 +77,12 @@ func (r *Registry) Evict(ctx context.Context, lease int64, ref Ref) error {
 			return err
 		}
 	}
-	// Without the mark, a held key stays and the removal is reported like any other loss.
+	// The marker key was not updated, so the removal will be reported like any other loss.
 	return NewRegistry(RegistryConfig{Store: r.cfg.Store}).Deregister(ctx, lease, ref)
 }
 
-// TakeLosses is Lost for the given lease, except that it returns a removal by Evict only once.
-// While another lease holds the instance, that is reported instead, every time.
+// TakeLosses is like Lost, but reports an instance removed by Evict only once. An instance that is
+// now attached to another lease is reported on every call.
 func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) ([]Loss, error) {
 	lost, err := r.Lost(ctx, keys)
 	if err != nil {
@@ -93,7 +93,8 @@ func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) (
 		for _, l := range batch {
 			marks.Then = append(marks.Then, sdk.OpGet(l.Ref.heldKey(lease)))
 		}
-		res, err := r.cfg.Store.Txn(ctx, marks) // read first, so a lasting loss costs no write
+		// Read the markers first, so that a loss that is reported repeatedly causes no write.
+		res, err := r.cfg.Store.Txn(ctx, marks)
 		for k := 0; err == nil && k < len(batch); k++ {
 			if kv, _ := res.Results[k].Get.First(); string(kv.Value) == evictedMark && batch[k].Now == nil {
 				_, err = r.cfg.Store.Txn(ctx, sdk.Txn{
@@ -103,7 +104,7 @@ func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) (
 			}
 		}
 		if err != nil {
-			break // the losses are still valid; the remaining marks are reported again
+			break // the result is still valid; the remaining evictions will be reported again
 		}
 	}
 	return lost, nil

@@ -117,7 +117,8 @@ type Instance struct {
 	// Weight is the SRV weight while passing, WarnWeight while warning, Priority the SRV priority
 	// (lower is tried first).
 	Weight, WarnWeight, Priority uint32
-	// Zero marks which of the three fields above are explicitly 0. Otherwise 0 selects the default.
+	// Zero records which of Weight, WarnWeight and Priority are explicitly 0. A value of 0 that is
+	// not recorded here selects the default.
 	Zero Zeros
 	// Locality describes where the instance runs.
 	Locality Locality
@@ -125,20 +126,21 @@ type Instance struct {
 	State State
 	// StartUnixMS is the time of the first registration, in Unix milliseconds.
 	StartUnixMS int64
-	// Owner names the registrar that maintains the record, and Epoch its incarnation. The same
-	// owner with a greater epoch may take the record over; a different owner may not.
+	// Owner names the registrar that maintains the record, and Epoch increases each time that
+	// registrar restarts. The same owner with a greater epoch may take the record over; a different
+	// owner may not.
 	Owner string
 	Epoch uint64
 	// Hostname is the host name of the machine or container. It is informational.
 	Hostname string
-	// OriginalName and OriginalID are the name and id as they were given, where Svc and ID were
-	// derived from them: see Label and LocalID.
+	// OriginalName and OriginalID are the service name and ID that the user gave, if Svc and ID
+	// were derived from them. See Label and LocalID.
 	OriginalName, OriginalID string
-	// Source names the agent's source of the definition, such as "docker". It is empty for the
-	// configuration file.
+	// Source says where the agent found the instance's definition, such as "docker". It is empty
+	// for the configuration file.
 	Source string
-	// Worker marks an instance without a port. It has no Endpoints, so lists include it only on
-	// request. Addr is its address, if known.
+	// Worker is set for an instance without a port. A worker has no Endpoints, so lists include it
+	// only on request. Addr is the worker's address, if known.
 	Worker bool
 	Addr   string
 	// DC is the data centre of an instance that was copied from another cluster, and empty

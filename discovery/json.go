@@ -175,7 +175,7 @@ func parseInt(v string, minimum int64, maximum uint64) (int64, uint64, error) {
 
 func u32(v string) (uint32, error) {
 	_, u, err := parseInt(v, 0, math.MaxUint32)
-	return uint32(u), err //nolint:gosec // bounded by number
+	return uint32(u), err //nolint:gosec // bounded by parseInt
 }
 
 func u64(v string) (uint64, error) {
@@ -197,8 +197,8 @@ func parseFloat(v string) (float64, error) {
 	return f, nil
 }
 
-// parseEnum parses an enum name or number. For an unknown value it returns newer instead of an
-// error, because the rest of the record is still usable.
+// parseEnum parses an enum name or number. For an unknown value it returns the argument newer
+// instead of an error, because the rest of the record is still usable.
 func parseEnum(v string, names []string, newer uint8) (uint8, error) {
 	if v[0] == '"' {
 		s, err := parseString(v)

@@ -204,7 +204,7 @@ func BenchmarkEncodeInstance(b *testing.B) {
 // default.
 func TestExplicitZeroDiffersFromOmittedField(t *testing.T) {
 	ref := Ref{"default", "web", "a"}
-	// passing weight, warning weight, endpoint weight, priority
+	// Each array holds the passing weight, warning weight, endpoint weight and priority.
 	for stored, want := range map[string][4]uint32{
 		`{"endpoints":[{"addr":"10.0.0.7","port":1}]}`:                                         {100, 10, 100, 10},
 		`{"endpoints":[{"addr":"10.0.0.7","port":1}],"priority":0}`:                            {100, 10, 100, 0},

@@ -22,13 +22,13 @@ const (
 	heldPrefix     = Prefix + "held/"
 )
 
-// Leased returns the key prefixes that are attached to registrar leases, with the instance prefix
-// first. If too many leases would expire at once, the core extends those that hold only such keys
-// for a limited time.
+// Leased returns the prefixes of the keys that are attached to registrars' leases, with the
+// instance prefix first. If too many leases would expire at once, the cluster temporarily extends
+// the leases that have only such keys.
 func Leased() []string { return []string{instancePrefix, healthPrefix, suspectPrefix, heldPrefix} }
 
-// SuspectMark is the prefix of the keys with which the core marks overdue leases that it has not
-// expired yet.
+// SuspectMark is the prefix of the keys with which the cluster marks leases that are overdue but
+// not yet expired.
 const SuspectMark = suspectPrefix
 
 // ParseSuspect returns the lease that key marks as suspect, and reports whether key is such a

@@ -30,7 +30,8 @@ func LocalID(node, id string) string {
 	return hashedLabel(strings.ToLower(joined), node+"/"+id)
 }
 
-// hashedLabel joins the letters and digits of text with hyphens and appends a hash of identity.
+// hashedLabel builds a DNS label from the alphanumeric runs in text, joined by hyphens, and a hash
+// of the identity argument.
 func hashedLabel(text, identity string) string {
 	sum := sha256.Sum256([]byte(identity))
 	suffix := "-" + hex.EncodeToString(sum[:4])

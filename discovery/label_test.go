@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Stored keys and DNS names depend on these values.
+// The mapping must never change, because stored keys and DNS names depend on it.
 func TestLabelMappingIsStable(t *testing.T) {
 	got := []string{Label("Web"), Label("Web_1"), Label("WEB_1"), LocalID("h1", "web"), LocalID("h1", "host:web:80")}
 	if want := "web web-1-c703c3ba web-1-c703c3ba h1-web h1-host-web-80-12da6e96"; strings.Join(got, " ") != want {

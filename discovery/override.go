@@ -76,14 +76,14 @@ func (o *Override) rank() int {
 	return 2
 }
 
-// OnNode returns the effective override of an instance, given its own override o and the override
-// decided of its node. Either may be nil. The stronger one applies (maintenance over drain), and
-// the weight of o is kept.
-func (o *Override) OnNode(node string, decided *Override) *Override {
-	if decided.rank() <= o.rank() {
+// OnNode returns the effective override of an instance. o is the instance's override and
+// nodeOverride is the override of its node; either may be nil. The stronger one applies
+// (maintenance over drain), and the weight of o is kept.
+func (o *Override) OnNode(node string, nodeOverride *Override) *Override {
+	if nodeOverride.rank() <= o.rank() {
 		return o
 	}
-	both := *decided
+	both := *nodeOverride
 	both.Reason = strings.TrimSuffix("node "+node+": "+both.Reason, ": ")
 	if o != nil {
 		both.Weight = o.Weight
@@ -104,10 +104,11 @@ func (o *Override) Encode() []byte {
 	return e.b
 }
 
-// adminUnreadable takes an instance out of traffic, like any unknown value of Admin.
+// adminUnreadable is the Admin value of an override that cannot be decoded. Like any unknown value,
+// it takes the instance out of traffic.
 const adminUnreadable = "unreadable"
 
-// DecodeOverride decodes the value stored at ref's override key. With an error it returns an
+// DecodeOverride decodes the value stored at ref's override key. On error it also returns an
 // override that takes the instance out of traffic, because the operator's intent is unknown.
 func DecodeOverride(ref Ref, data []byte) (Override, error) {
 	var o Override
@@ -208,8 +209,9 @@ func putOverride(ctx context.Context, op Operator, key string, o Override, d tim
 	return s, err
 }
 
-// putLeased adds to t a put of key under a new lease of duration d, runs t, and revokes the key's
-// previous lease. It returns errConditionFailed if the comparisons of t fail.
+// putLeased grants a lease of duration d, adds a put of key under that lease to the transaction t,
+// and runs t. It then revokes the key's previous lease. It returns errConditionFailed if the
+// comparisons of t fail.
 func putLeased(ctx context.Context, op Operator, key string, value func(end time.Time) []byte, d time.Duration, t sdk.Txn) (sdk.TxnResult, error) {
 	lease, err := grantForOperator(ctx, op, d)
 	if err != nil {

@@ -13,10 +13,10 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Reach finds the address at which other hosts can reach this machine, which is the local address
-// used to reach the cluster. If that is loopback because a member runs on this machine, Reach uses
-// the members' advertised URLs instead. It returns loopback only if all of those are on loopback. A
-// Reach is not safe for concurrent use.
+// Reach finds the address at which other hosts can reach this machine. It uses the local address of
+// the route to the cluster. If that is a loopback address because a member runs on this machine,
+// Reach uses the routes to the members' advertised URLs instead. It returns a loopback address only
+// if all of those URLs are on loopback. A Reach is not safe for concurrent use.
 type Reach struct {
 	// Endpoints are the configured endpoints of the cluster.
 	Endpoints []string

@@ -43,7 +43,7 @@ func TestReachPrefersNonLoopbackAddress(t *testing.T) {
 		}
 		r.Members = func() ([]string, error) { return nil, errDown }
 		if again, _ := r.Addr(); again != ip {
-			t.Errorf("%s: %q once the store is away, %q before", name, again, got)
+			t.Errorf("%s: %q with the store unreachable, %q before", name, again, got)
 		}
 	}
 }

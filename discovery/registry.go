@@ -34,10 +34,10 @@ type ConflictError struct {
 	Ref   Ref
 	Owner string
 	Epoch uint64
-	// Superseded is set if that registrar is a later incarnation of the same owner.
+	// Superseded is set if the existing record has the same owner and a later epoch.
 	Superseded bool
-	// Serving is set if an earlier incarnation of the same owner still serves the instance. A
-	// STARTING record does not replace it.
+	// Serving is set if the existing record has the same owner and an earlier epoch, and is past
+	// the STARTING state. A new record in the STARTING state does not replace such a record.
 	Serving bool
 }
 
@@ -174,7 +174,7 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 	}
 	problems := invalid
 	var full error
-	singly := 0 // items to write one at a time, because a prefix quota has refused their batch
+	singly := 0 // number of items left to write one at a time, after their batch exceeded a quota
 	for len(items) > 0 {
 		n := r.encodeBatch(items)
 		if singly > 0 {
@@ -190,7 +190,8 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 		}
 		problems = append(problems, conflicts...)
 		if errors.Is(err, sdk.ErrNoSpace) {
-			full = preferRemoved(full, err) // a later batch may hold a failure or a drain
+			// keep going: a later batch may contain a failure or a drain
+			full = preferRemoved(full, err)
 		} else if err != nil {
 			return errors.Join(append(problems, err, full)...)
 		}
@@ -332,7 +333,7 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]Health) error {
 	refs := slices.Collect(maps.Keys(health))
 	var full error
-	singly := 0 // as in Register
+	singly := 0 // number of refs left to write one at a time, after their batch exceeded a quota
 	for len(refs) > 0 {
 		n := min(len(refs), r.cfg.MaxOps)
 		if singly > 0 {
@@ -405,7 +406,7 @@ func (r *Registry) remove(ctx context.Context, lease int64, refs []Ref) error {
 				t.If = append(t.If, sdk.CmpLease(in, "=", lease))
 				t.Then = append(t.Then, sdk.OpDelete(in), sdk.OpDelete(health))
 			}
-			// keys-only reads omit the lease
+			// Read the whole keys, because keys-only reads omit the lease.
 			t.Else = append(t.Else, sdk.OpGet(in), sdk.OpGet(health))
 		}
 		if held {

@@ -220,7 +220,7 @@ func TestDeregisterIgnoresOtherLeases(t *testing.T) {
 	}
 	f.set(ref("bare").HealthKey(), `{}`, 7)
 	f.set(ref("foreign").HealthKey(), `{}`, 9)
-	// Deregister is usually deferred, and the session outlives ctx
+	// Deregister must work with a canceled context, because callers usually defer it.
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := r.Deregister(over, 7, ref("a"), ref("b"), ref("absent"), ref("bare"), ref("foreign")); err != nil {

@@ -32,11 +32,11 @@ type Service struct {
 	EmptyAnswer string
 	// MaxAnswers bounds the addresses in one DNS answer; 0 takes the server's default (16).
 	MaxAnswers uint32
-	// Failover lists linked data centres that take the service's traffic, in order, while too few
-	// of its instances here are healthy.
+	// Failover lists, in order of preference, the linked data centres that take the service's
+	// traffic while too few local instances are healthy.
 	Failover []string
-	// FailoverBelow is the healthy share, 0 to 1, below which failover begins. With 0 it begins
-	// when no instance is healthy.
+	// FailoverBelow is the fraction of healthy instances, from 0 to 1, below which failover begins.
+	// If it is 0, failover begins when no instance is healthy.
 	FailoverBelow float64
 	// Meta holds arbitrary key-value pairs.
 	Meta map[string]string
@@ -132,8 +132,8 @@ func ParseDC(s string) (string, error) {
 	return s, p.err()
 }
 
-// dc validates a data centre name. Consul's DNS names put it directly below the zone, where more
-// labels are reserved.
+// dc validates a data centre name. In Consul-style DNS names the data centre is directly below the
+// zone, so a few more labels are reserved than for other names.
 func (p *problems) dc(field, v string) {
 	if v == "service" || v == "dns" || v == "dns-version" {
 		p.add(field, fmt.Sprintf("%q is a reserved word in DNS names", v), "choose another name")

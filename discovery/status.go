@@ -22,7 +22,7 @@ const (
 	StatusDraining
 	StatusMaintenance
 	// StatusSuspect means that the instance was last known to be healthy but its lease is overdue.
-	// The core keeps it for now because many leases became overdue at once.
+	// The cluster delays the expiry because many leases became overdue at once.
 	StatusSuspect
 )
 

@@ -218,7 +218,7 @@ func TestNamesMayHaveCapitalLetters(t *testing.T) {
 		t.Errorf("%+v, %v", i, err)
 	}
 	if given[0].Name != "HTTP" {
-		t.Error("what the caller has is changed")
+		t.Error("the caller's value was modified")
 	}
 	for _, name := range []string{"Web.Shop/Web-1", "web.shop/web-1"} {
 		if ref, err := ParseRef(name); err != nil || ref != i.Ref() {

@@ -31,14 +31,16 @@ type entry struct {
 	// retainedSince and unheardSince are copied from answer.Answer.
 	retainedSince, unheardSince time.Time
 
-	// A fixed answer: the message after the question section, and the header's record counts.
+	// A fixed answer consists of the message after the question section and the record counts for
+	// the header.
 	body       []byte
 	an, ns, ar uint16
 	truncated  bool
 	serial     int // offset of the SOA serial in body, or -1
 	uses       int // uses left before the records are drawn again, or -1 for no limit
 
-	// Alternatively, an address set: records of stride bytes each, sampled on every use.
+	// An address set is used instead of a fixed answer. It consists of records of stride bytes
+	// each, which are sampled on every use.
 	records []byte
 	stride  int
 	sampler *answer.Sampler
@@ -52,7 +54,8 @@ func (e *entry) cost(key string) int {
 	return n
 }
 
-// A cache maps a lower-case wire name, query type and size class to an entry, for one responder.
+// A cache holds the packed answers of one responder. It is keyed by the lower-case name in wire
+// format, the query type and the size class.
 type cache struct {
 	positive map[string]*entry
 	negative map[string]*entry

@@ -42,8 +42,8 @@ type Config struct {
 	Advertise []netip.Addr
 	// Source provides the service catalog.
 	Source Source
-	// RecordsStaleness, if set, returns the age of Records while they are not current, otherwise 0.
-	// Without it they count as current whenever Source is.
+	// RecordsStaleness, if set, returns the age of Records, or 0 while they are current. If it is
+	// nil, Records count as current whenever Source is current.
 	RecordsStaleness func() time.Duration
 	// MaxStale is how long answers continue while the store is unreachable. Zero means 24 hours.
 	MaxStale time.Duration

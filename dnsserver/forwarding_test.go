@@ -98,7 +98,7 @@ func TestExternalNamesAreForwarded(t *testing.T) {
 				t.Errorf("local name: %v", m)
 			}
 			if m := exchange(t, c, packed(t, "www.example.", dns.TypeA, func(m *dns.Msg) { m.RecursionDesired = false })); m.Rcode != dns.RcodeRefused {
-				t.Errorf("who wants no recursion may look into what others asked: %v", m)
+				t.Errorf("a query without RD was answered from the forwarding cache: %v", m)
 			}
 		})
 	}

@@ -73,7 +73,7 @@ func reference(z *answer.Zone, src Source, msg []byte, tcp bool) expected {
 		}
 	}
 	if err == nil && opts == 1 && len(m.Question)+len(m.Answer)+len(m.Ns) == 0 && len(m.Extra) == 1 && cookies == 1 && options == 1 {
-		want.edns = true // a cookie without a question
+		want.edns = true // the query has a cookie but no question
 		if o.Version() != 0 {
 			want.rcode = dns.RcodeBadVers
 		}

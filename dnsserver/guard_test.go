@@ -116,7 +116,7 @@ func TestRateLimitExemptsTCPAndValidCookies(t *testing.T) {
 	full = 0
 	ask(netip.MustParseAddr("203.0.113.200"))
 	if full != 0 {
-		t.Error("a neighbour in the same /24 has a rate of its own")
+		t.Error("a client in the same /24 has a separate rate limit")
 	}
 	ask(netip.MustParseAddr("203.0.114.1"))
 	for range 400 {

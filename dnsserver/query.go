@@ -80,7 +80,7 @@ func (q *query) parse(msg []byte) parseResult {
 	case counts>>48 != 1:
 		return malformed
 	case counts == 1<<48:
-		return plain // bytes after the question are ignored, as is customary
+		return plain // ignore bytes after the question, as other servers do
 	case counts == 1<<48|1:
 		return q.parseOPT(q.end)
 	}

@@ -74,7 +74,7 @@ func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 		s := Server{udpCounters: []*counters{r.counters}}
 		counted := s.Answered()
 		if r.ask(t, packed(t, c.name, dns.TypeA, c.how)); counted != 1 || r.counters.built.Load() > 1 && m.Authoritative {
-			t.Errorf("%s: counted %d times; built %d times when asked twice", c.name, counted, r.counters.built.Load())
+			t.Errorf("%s: counted %d times; built %d times for two queries", c.name, counted, r.counters.built.Load())
 		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 // Size classes of cached messages. The class is the last byte of the cache key.
 const (
 	classPlain byte = iota // 512 bytes, no OPT
-	classEDNS              // 1232 with room for the OPT
-	classTCP               // below 64 KiB with room for an OPT
+	classEDNS              // 1232 bytes, including space for an OPT record
+	classTCP               // below 64 KiB, including space for an OPT record
 )
 
 // A responder turns queries into replies. It is not safe for concurrent use.
@@ -33,12 +33,13 @@ type responder struct {
 	guard    *guard
 	forward  *forward.Forwarder // nil if forwarding is disabled
 
-	cache   cache
-	snap    *catalog.Snapshot
-	stored  *records.Table // nil until the records are loaded
-	gen     uint64
-	stale   bool
-	age     time.Duration // truncated to seconds; ageText is the extended error text
+	cache  cache
+	snap   *catalog.Snapshot
+	stored *records.Table // nil until the records are loaded
+	gen    uint64
+	stale  bool
+	// the source's staleness in whole seconds; ageText is its extended error text
+	age     time.Duration
 	ageText string
 	expired bool
 	// recordsStaleness is Config.RecordsStaleness, and recordsAge its last result.
@@ -187,7 +188,7 @@ func (r *responder) build(out []byte, class byte) int {
 		return r.serveExternal(out)
 	}
 	if a.Rcode == dns.RcodeServerFailure {
-		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable copy of that data centre")
+		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable replica of that data centre")
 	}
 	if len(a.Records) == 0 && len(a.Chain) == 0 && r.records != nil && r.stored == nil && a.Basis.UsesStored() {
 		return r.refuseUnreadRecords(out)

@@ -146,7 +146,7 @@ func TestQuestionIsEchoedByteForByteAndOwnersFollowItsCase(t *testing.T) {
 			}
 			for _, rr := range m.Ns {
 				if !strings.HasSuffix(name, rr.Header().Name) {
-					t.Errorf("asked for %s, authority's owner is %s", name, rr.Header().Name)
+					t.Errorf("query for %s: owner of the authority record is %s", name, rr.Header().Name)
 				}
 			}
 		}
@@ -314,7 +314,7 @@ func TestAboveMaxAnswersASampleIsAnsweredWithoutTC(t *testing.T) {
 	}{{snap, dns.TypeA, 16}, {limited, dns.TypeSRV, 64}} {
 		r := newTestResponder(t, sourceOf(c.snap), true)
 		seen := map[string]bool{}
-		for range 1500 { // a sample of 300 records is used 1456 times
+		for range 1500 { // a cached sample of 300 records is redrawn after 1456 uses
 			m := r.ask(t, packed(t, web, c.qtype, edns(1232)))
 			if len(m.Answer) != c.want || m.Truncated {
 				t.Fatalf("type %d: %d answers, TC %v, want %d without", c.qtype, len(m.Answer), m.Truncated, c.want)
@@ -362,7 +362,7 @@ func TestEachAddressComesFirstEquallyOften(t *testing.T) {
 		first[r.ask(t, msg).Answer[0].(*dns.A).A.String()]++
 	}
 	for ip, n := range first {
-		if n < asked/4-150 || n > asked/4+150 { // 5.5 standard deviations, and a fixed seed
+		if n < asked/4-150 || n > asked/4+150 { // allow 5.5 standard deviations; the seed is fixed
 			t.Errorf("%s came first %d times of %d", ip, n, asked)
 		}
 	}

@@ -24,8 +24,9 @@ import (
 	"github.com/musterhq/muster/dnsserver/mmsg"
 )
 
-// receiveBuffer is the receive buffer requested for each UDP socket. The kernel doubles it, which
-// holds about 3,000 queries. Under overload this limits the queueing delay to about 30 ms.
+// receiveBuffer is the receive buffer size requested for each UDP socket. The kernel doubles it, so
+// the buffer holds about 3,000 queries. Under overload this limits the queueing delay to about 30
+// ms.
 const receiveBuffer = 2 << 20
 
 // Server is a running DNS server.

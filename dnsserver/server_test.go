@@ -68,7 +68,7 @@ func TestWildcardSocketRepliesFromQueriedAddress(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got, err := c.ReadMsg(); err != nil || len(got.Answer) != 1 {
-				t.Errorf("listening on %s, asked at %s: %v, %v", listen, ip, got, err)
+				t.Errorf("listening on %s, queried at %s: %v, %v", listen, ip, got, err)
 			}
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"github.com/miekg/dns"
 )
 
-// recordsGrace is how long after startup queries for external names fail for lack of the stored
-// records while the store is unreachable. After that they are forwarded, because a host may need
-// those names to reach the store at all.
+// recordsGrace applies if the store is unreachable at startup. For this long, queries for external
+// names fail because the stored records are not loaded. After that they are forwarded, because the
+// host may need those names to reach the store at all.
 const recordsGrace = 3 * time.Second
 
 // recordsPending reports whether the stored records are expected soon. Until they arrive, queries
@@ -25,7 +25,7 @@ func (r *responder) refuseUnreadRecords(out []byte) int {
 func (r *responder) expiryReason(e *entry) string {
 	switch {
 	case r.replicaAge(e) > r.maxStale:
-		return "the data centre's copy is too old"
+		return "the data centre's replica is too old"
 	case r.since(e.retainedSince) > r.maxStale:
 		return "the instances from before the restore are too old"
 	case e.basis.UsesStored() && r.recordsAge > r.maxStale && e.outside == "":
@@ -34,7 +34,8 @@ func (r *responder) expiryReason(e *entry) string {
 	return ""
 }
 
-// inputAge returns the age of an entry's oldest stale input other than the source, or 0.
+// inputAge returns the age of the oldest stale data that an entry was built from, or 0. It does not
+// include the staleness of Config.Source.
 func (r *responder) inputAge(e *entry) time.Duration {
 	age := max(r.replicaAge(e), r.since(e.retainedSince), r.since(e.unheardSince))
 	if e.basis.UsesStored() {

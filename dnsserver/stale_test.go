@@ -78,7 +78,7 @@ func TestAnswersFollowANewHistoryWithTheSameRevision(t *testing.T) {
 		s.want(dns.TypeA, "web.svc", "NOERROR 10.0.0.2")
 		s.want(dns.TypePTR, "_grpc._tcp", "NOERROR a._grpc._tcp.web.default.svc")
 
-		// db is retained.
+		// The new cluster lacks the service db, so its old instance is retained.
 		s.want(dns.TypeA, "db.svc", "NOERROR 10.0.0.5, 3")
 		s.want(dns.TypeSRV, "db.svc", "NOERROR a.db.default.svc, 3")
 		s.want(dns.TypeA, "h1.node", "NOERROR 10.0.0.5, 3")

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrNoInstance is returned when no serving instance matches the target.
-var ErrNoInstance = errors.New("balance: no instance serves")
+var ErrNoInstance = errors.New("balance: no serving instance")
 
 // Config configures a Balancer. Only Client is required.
 type Config struct {
@@ -83,9 +83,9 @@ func (b *Balancer) onChange(c catalog.Change) {
 }
 
 // target returns the state of a target, creating it if needed. A target without instances is cached
-// only if followed is set, because untrusted input may cause lookups of any number of nonexistent
+// only if longLived is set, because untrusted input may cause lookups of any number of nonexistent
 // names.
-func (b *Balancer) target(of Target, followed bool) *target {
+func (b *Balancer) target(of Target, longLived bool) *target {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t := b.mu.targets[of]
@@ -94,7 +94,7 @@ func (b *Balancer) target(of Target, followed bool) *target {
 		t.mu.group, t.mu.next = &group{}, make(chan struct{})
 		if s := b.catalog.Snapshot(); s != nil {
 			b.updateLocked(t, s)
-			if g, _ := t.state(); !followed && g.known && len(g.endpoints) == 0 {
+			if g, _ := t.state(); !longLived && g.known && len(g.endpoints) == 0 {
 				return t
 			}
 		}
@@ -221,8 +221,8 @@ func (t Target) listener(i *catalog.InstanceView) *discovery.Endpoint {
 	return nil
 }
 
-// noInstanceError returns the error for a target without instances. cause is nil or the error of
-// its data centre.
+// noInstanceError returns the error for a target without instances. cause, if not nil, explains why
+// the target's data centre cannot be used.
 func (t Target) noInstanceError(cause error) error {
 	if cause != nil {
 		return fmt.Errorf("%w: %s: %w", ErrNoInstance, t, cause)
@@ -306,8 +306,8 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 		case err == nil:
 			snap = linked
 		case t.DC == "" && errors.Is(err, sdk.ErrPermissionDenied):
-			// local instances are still returned
-			denied = fmt.Errorf("the copies of other data centres can't be read: %w", err)
+			// Continue, so that the local instances are still returned.
+			denied = fmt.Errorf("cannot read the replicas of other data centres: %w", err)
 		default:
 			return nil, err
 		}

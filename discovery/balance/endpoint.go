@@ -26,14 +26,14 @@ const (
 // An endpoint is one destination address and its local statistics.
 type endpoint struct {
 	addr  string
-	added time.Time // zero if it existed at the target's first lookup
+	added time.Time // zero if the endpoint existed at the target's first lookup
 
 	mu           sync.Mutex
 	placement    placement
-	outcandidate int
+	outstanding  int
 	latency      time.Duration // 0 if unknown
 	measured     time.Time
-	failures     int // consecutive
+	failures     int // number of consecutive failures
 	ejections    int
 	ejectedUntil time.Time // end of the ejection
 	credit       float64   // credit in weighted round robin
@@ -45,43 +45,43 @@ const leastWeight = 1e-6
 
 // placement holds the registry's attributes of an endpoint.
 type placement struct {
-	weight   float64 // above 0
+	weight   float64 // always positive
 	priority uint32
 	distance int // 0: same zone, 1: same region, 2: elsewhere
 }
 
-// A candidate is a snapshot of an endpoint for one choice.
+// A candidate is a snapshot of an endpoint's state, used to route one request.
 type candidate struct {
 	*endpoint
 	placement
-	share        float64 // the weight, reduced during slow start
-	outcandidate int
-	latency      time.Duration
-	ejected      bool
+	share       float64 // the weight, reduced during slow start
+	outstanding int
+	latency     time.Duration
+	ejected     bool
 }
 
 func (e *endpoint) candidate(now time.Time) candidate {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	s := candidate{endpoint: e, placement: e.placement, share: e.placement.weight, outcandidate: e.outcandidate, latency: e.latency, ejected: now.Before(e.ejectedUntil)}
+	s := candidate{endpoint: e, placement: e.placement, share: e.placement.weight, outstanding: e.outstanding, latency: e.latency, ejected: now.Before(e.ejectedUntil)}
 	if age := now.Sub(e.added); !e.added.IsZero() && age < slowStart {
 		s.share *= max(0.1, float64(age)/float64(slowStart))
 	}
 	return s
 }
 
-// begin counts an outcandidate request. The caller must call end.
+// begin counts an outstanding request. The caller must call end.
 func (e *endpoint) begin() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.outcandidate++
+	e.outstanding++
 }
 
 // end records a request's outcome and reports whether the endpoint should be ejected.
 func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectable bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.outcandidate--
+	e.outstanding--
 	if failed {
 		took = max(took, failureCost)
 	}

@@ -19,8 +19,8 @@ type group struct {
 	// totalWeight is the weight of all instances at each distance, including unhealthy ones.
 	totalWeight [3]float64
 	policy      string
-	known       bool // the registry has been loaded
-	// sites divide the endpoints by data centre while the service fails over.
+	known       bool // set once the registry has been loaded
+	// sites groups the endpoints by data centre. It is nil unless the service is failing over.
 	sites []site
 	err   error // why the target's data centre cannot be used
 }
@@ -41,7 +41,7 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 			}
 		}
 	}
-	if healthy > 0 { // otherwise an ejected endpoint is better than none
+	if healthy > 0 { // if all endpoints are ejected, use them anyway
 		all = slices.DeleteFunc(all, func(s candidate) bool { return s.ejected })
 	}
 	if len(all) == 0 {
@@ -71,8 +71,9 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 	}
 }
 
-// nearest keeps the candidates at one distance. It picks the smallest distance with a probability
-// that depends on the healthy weight there, and otherwise moves on to the next.
+// nearest selects one distance (same zone, same region or elsewhere) and returns the candidates at
+// that distance. It selects the smallest distance with a probability that grows with its healthy
+// weight, and otherwise considers the next distance.
 func (g *group) nearest(all []candidate) []candidate {
 	var healthy [3]float64
 	for _, s := range all {
@@ -112,18 +113,18 @@ func pickFaster(a, b candidate) *endpoint {
 	if la == 0 || lb == 0 { // a latency is still unknown
 		la, lb = 1, 1
 	}
-	if float64(lb)*float64(b.outcandidate+1) < float64(la)*float64(a.outcandidate+1) {
+	if float64(lb)*float64(b.outstanding+1) < float64(la)*float64(a.outstanding+1) {
 		return b.endpoint
 	}
 	return a.endpoint
 }
 
-// pickLeastLoaded returns an endpoint with the fewest outcandidate requests relative to its share.
+// pickLeastLoaded returns an endpoint with the fewest outstanding requests relative to its share.
 func pickLeastLoaded(all []candidate) *endpoint {
 	var best candidate
 	load, equal := math.Inf(1), 0
 	for _, s := range all {
-		l := float64(s.outcandidate+1) / s.share
+		l := float64(s.outstanding+1) / s.share
 		switch {
 		case l < load:
 			best, load, equal = s, l, 1
@@ -162,7 +163,7 @@ func pickByKey(all []candidate, key string) *endpoint {
 	var best *endpoint
 	top := math.Inf(-1)
 	for _, s := range all {
-		h := float64(xxhash.Sum64String(s.addr+"\x00"+key)>>11) / (1 << 53) // 0 to 1
+		h := float64(xxhash.Sum64String(s.addr+"\x00"+key)>>11) / (1 << 53) // uniform in [0, 1)
 		if score := -s.weight / math.Log(max(h, math.SmallestNonzeroFloat64)); score > top {
 			best, top = s.endpoint, score
 		}

@@ -79,7 +79,7 @@ func TestKeyMovesOnlyWhenItsEndpointIsRemoved(t *testing.T) {
 		all := func(*endpoint) bool { return true }
 		before, after := g.choose(now, distinctKey(i), all), less.choose(now, distinctKey(i), all)
 		if before != after && before != g.endpoints[0] {
-			t.Fatalf("key %d went from %s to %s, though only e0 has gone", i, before.addr, after.addr)
+			t.Fatalf("key %d moved from %s to %s, although only e0 was removed", i, before.addr, after.addr)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestLocalZoneSpillsOverWhenUnhealthy(t *testing.T) {
 	last := at("last", placement{weight: 1, priority: 1})
 	g := &group{endpoints: []*endpoint{near, far, last}, totalWeight: [3]float64{1, 0, 2}}
 	expect(t, "all well", sampleShares(g, now, noKey), map[string]float64{"near": 1})
-	g.totalWeight[0] = 4 // three more are unhealthy
+	g.totalWeight[0] = 4 // the local zone also has three unhealthy instances
 	expect(t, "a quarter is well", sampleShares(g, now, noKey), map[string]float64{"near": 0.35, "far": 0.65})
 	near.eject(now)
 	expect(t, "none is well", sampleShares(g, now, noKey), map[string]float64{"far": 1})

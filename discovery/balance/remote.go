@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// avoidFor is how long a remote data centre is tried last after a failed connection. By then, the
-// replica of a dead data centre is stale.
+// avoidFor is how long a remote data centre is tried last after a failed connection. It is long
+// enough for the replica of a dead data centre to be marked stale.
 const avoidFor = time.Minute
 
 // site is the part of a group that is in one data centre.
@@ -24,8 +24,8 @@ type site struct {
 	*group
 	dc    string
 	share float64
-	// avoidUntil is the Unix time in nanoseconds until which the site is tried last. Successive
-	// groups share it.
+	// avoidUntil is the Unix time in nanoseconds until which the site is tried last. It is a
+	// pointer so that the value survives when the group is rebuilt.
 	avoidUntil *atomic.Int64
 }
 
@@ -50,7 +50,7 @@ func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
 
 // Staleness returns 0 if the balancer's instances for a target are known to be current, and
 // otherwise their age. They are stale while the store is unreachable, while they come from a stale
-// copy of another data centre, and while they are retained after a restore. The balancer keeps
+// replica of another data centre, and while they are retained after a restore. The balancer keeps
 // using stale instances, however old they are.
 func (b *Balancer) Staleness(of Target) time.Duration {
 	age, s := b.catalog.Staleness(), b.catalog.Snapshot()
@@ -109,8 +109,8 @@ func (g *group) avoidUntilOf(dc string) *atomic.Int64 {
 	return new(atomic.Int64)
 }
 
-// chooseSite picks a site at random by share and returns one of its endpoints. If it has none, the
-// other sites are tried in circular order.
+// chooseSite picks a site at random, weighted by share, and returns one of its endpoints. If that
+// site has no usable endpoint, the other sites are tried in circular order.
 func (g *group) chooseSite(now time.Time, key string, usable func(*endpoint) bool) *endpoint {
 	at := rand.Float64()
 	if key != "" && (g.policy == "ring" || g.policy == "maglev") {

@@ -11,8 +11,8 @@ import (
 // Further requests back off.
 const firstProgressDelay = 2 * time.Millisecond
 
-// Await blocks until the snapshot has reached revision rev or ctx is done. Pass the revision of a
-// write to read that write.
+// Await blocks until the snapshot has reached revision rev or ctx is done. To read your own write,
+// pass the revision of that write.
 func (c *Catalog) Await(ctx context.Context, rev int64) error {
 	backoff := retry.Backoff{First: firstProgressDelay, Max: time.Second}
 	timer := time.NewTimer(backoff.Next())
@@ -33,7 +33,8 @@ func (c *Catalog) Await(ctx context.Context, rev int64) error {
 	}
 }
 
-// outdated reports whether s belongs to a history that the client has left.
+// outdated reports whether s was taken before a restore or replacement of the cluster that the
+// client has already seen.
 func (c *Catalog) outdated(s *Snapshot) bool {
 	if c.cfg.Client == nil || s.history == "" {
 		return false

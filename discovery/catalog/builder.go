@@ -39,10 +39,11 @@ func (b *builder) changedServices() []ServiceName {
 	return slices.AppendSeq(make([]ServiceName, 0, len(b.changed)), maps.Keys(b.changed))
 }
 
-// reuse compares a full listing at revision rev with the previous snapshot. Unchanged services keep
-// their pointers from old. It returns the names of the added, changed and removed services. Nothing
-// is reused if the revisions may belong to different histories: the listing is older than old, old
-// was loaded from a file, or replaced is set.
+// reuse compares a full listing at revision rev with the previous snapshot, old. Unchanged services
+// keep their pointers from old. It returns the names of the added, changed and removed services.
+//
+// Nothing is reused if the cluster may have been restored or replaced in between. That is the case
+// if the listing is older than old, if old was loaded from a file, or if replaced is set.
 func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 	if old == nil {
 		return b.changedServices()
@@ -66,8 +67,9 @@ func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 	return changed
 }
 
-// sameService compares contents as well as revisions: a deletion leaves no revision, and a store
-// that reports no history may have been replaced by one with the same revisions.
+// sameService reports whether two views are equal. It compares contents as well as revisions,
+// because a deletion leaves no revision, and because a store without a history ID may have been
+// replaced by one with the same revisions.
 func sameService(a, b *ServiceView) bool {
 	as, bs := a.WithWorkers(), b.WithWorkers()
 	if a.HasPolicy != b.HasPolicy || a.policyRev != b.policyRev || len(as) != len(bs) || !a.RetainedSince.Equal(b.RetainedSince) ||
@@ -222,7 +224,8 @@ func (b *builder) updateInstance(ref discovery.Ref, rev int64, update func(*Inst
 	}
 	n := *old
 	update(&n)
-	n.Rev = max(old.Rev, rev) // a listing comes in key order; sameService needs the newest revision
+	// A listing is in key order, not revision order, and sameService needs the newest revision.
+	n.Rev = max(old.Rev, rev)
 	b.place(ref, &n, rev)
 	return true
 }
@@ -233,7 +236,7 @@ func (b *builder) markSuspects(marks map[int64]suspectMark) {
 	var found []*InstanceView
 	for _, v := range b.snap.services.all() {
 		for _, i := range v.WithWorkers() {
-			// a mark that was set and cleared also advances the revision
+			// Update the instance even if Suspect is unchanged, so that its revision advances.
 			if _, ok := marks[i.Lease]; ok {
 				found = append(found, i)
 			}

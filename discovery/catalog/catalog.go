@@ -49,8 +49,8 @@ type Change struct {
 	Services []ServiceName
 	// Resync is set if New comes from a full listing. Services is still exact.
 	Resync bool
-	// Far lists the services that changed in a linked data centre, or whose data centre changed
-	// state. See [Catalog.FollowLinks].
+	// Far lists the services that changed in a linked data centre. It also lists all services of a
+	// data centre whose link changed state. See [Catalog.FollowLinks].
 	Far []ServiceName
 }
 
@@ -72,7 +72,7 @@ type Catalog struct {
 	feed    *cache.Feed
 	snap    atomic.Pointer[Snapshot]
 	updates chan struct{}
-	synced  chan struct{} // closed at the first snapshot
+	synced  chan struct{} // closed when the first snapshot is published
 	next    atomic.Pointer[chan struct{}]
 
 	publishing sync.Mutex    // serializes publication by the registry and links feeds
@@ -153,15 +153,16 @@ func (c *Catalog) WaitSynced(ctx context.Context) (*Snapshot, error) {
 	}
 }
 
-// Staleness returns 0 while the snapshot is known to be current, and otherwise how long ago it last
-// was: see [cache.Feed.Staleness]. It does not cover retained services: see [ServiceView].
+// Staleness returns 0 while the snapshot is known to be current. Otherwise it returns the time
+// since the snapshot was last current; see [cache.Feed.Staleness]. It does not cover instances
+// retained after a restore; see [ServiceView].
 func (c *Catalog) Staleness() time.Duration { return c.feed.Staleness() }
 
 // Err returns the error that keeps the snapshot from being current, or nil if none is known.
 func (c *Catalog) Err() error { return c.feed.Err() }
 
-// FileError reports the catalog's files that were found damaged or cannot be written, one on each
-// line and with a remedy. It returns nil if there are none.
+// FileError returns an error for the cache files that were found damaged or cannot be written, or
+// nil if there are none. The error has one line per file, with a remedy.
 func (c *Catalog) FileError() error {
 	errs := []error{c.feed.FileError()}
 	if links := c.linksFeed.Load(); links != nil {

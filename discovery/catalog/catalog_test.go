@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// store is a small in-memory store with history, a scripted Source.
+// store is a small in-memory Source that keeps past revisions.
 type store struct {
 	mu       sync.Mutex
 	rev      int64
@@ -364,7 +364,7 @@ func TestAnOverrideOutlivesTheInstanceAndItsEndIsSeenAfterAGap(t *testing.T) {
 		s.txn(pairs(a.OverrideKey(), `{"admin":"drain","weight":7}`))
 		want(discovery.StatusDraining)
 		s.txn(nil, a.InstanceKey())
-		register() // as a restarted agent does
+		register() // register again, as a restarted agent does
 		want(discovery.StatusDraining)
 		v := c.Snapshot().Instance("", "web", "a")
 		if w := v.Weight(&v.Instance.Endpoints[0]); w != 7 {
@@ -410,7 +410,7 @@ func TestInstancesOfASuspectLeaseAreServedAndMarked(t *testing.T) {
 		mark := discovery.SuspectMark + "000000000000000a"
 		s.txn(pairs(mark, `{"until_unix":1}`))
 		want("serving=2: a=SUSPECT b=PASSING ill=CRITICAL")
-		held("c", 0xa) // listed before the mark's removal arrives
+		held("c", 0xa) // this instance is added while its lease is still marked as suspect
 		want("serving=3: a=SUSPECT b=PASSING c=SUSPECT ill=CRITICAL")
 		s.txn(nil, mark)
 		want("serving=3: a=PASSING b=PASSING c=PASSING ill=CRITICAL")
@@ -577,7 +577,8 @@ func TestLocalAddressesAreKeptAndBadValueIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// A stream's client may have seen the state in between at another member.
+// The revision must advance because a client may have seen the intermediate state on another
+// member.
 func TestAServiceThatMayHaveChangedAndChangedBackHasANewRevision(t *testing.T) {
 	m := newMirror(newCatalog(Config{}))
 	publish := func(anew bool, rev, want int64, events ...sdk.Event) {
@@ -599,7 +600,7 @@ func TestAServiceThatMayHaveChangedAndChangedBackHasANewRevision(t *testing.T) {
 	publish(false, 7, 7, sdk.Event{KV: sdk.KV{Key: mark, ModRevision: 6}}, sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: mark, ModRevision: 7}})
 }
 
-func TestAListingReplacesAServiceThatDiffersInOneThing(t *testing.T) {
+func TestListingReplacesServiceThatDiffersInOneField(t *testing.T) {
 	const record, health, override = "inst/default/web/a", "health/default/web/a", "ovr/default/web/a"
 	values := map[string]string{override: `{"admin":"maintenance"}`, "ovr-node/h1": `{"admin":"drain"}`, record: `{"node":"h1"}`}
 	all := []string{health, record, "inst/default/web/b", "ovr-node/h1", override, "suspect/7", "svc/default/web"}

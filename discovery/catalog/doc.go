@@ -11,7 +11,7 @@
 // the last snapshot and [Catalog.Staleness] grows. With Config.File, the snapshot also survives
 // restarts. An undecodable value is skipped, counted, and logged once per key.
 //
-// # A new history
+// # Restored or replaced clusters
 //
 // After a restore or a new bootstrap the registry is listed again. A service that would lose all of
 // its instances keeps them until one is registered again, for ten minutes at most, and has

@@ -143,12 +143,13 @@ func (b *builder) removeFromAddr(key string, ref discovery.Ref) {
 	}
 }
 
-// indexPortKinds updates the service's index entries for the port kinds of the instance of. now is
-// the changed instance, or nil if it was removed. Kinds that another instance also has are
-// unchanged; the first instance checked usually has them.
-func (b *builder) indexPortKinds(v *ServiceView, now, of *InstanceView) {
-	for k := range of.Instance.Endpoints {
-		kind := portKind(&of.Instance.Endpoints[k])
+// indexPortKinds updates the service's index entries for each port kind that subject has. now is
+// the instance after the change, or nil if it was removed. A kind that another instance of the
+// service also has needs no update. That search is cheap, because the first instance usually
+// matches.
+func (b *builder) indexPortKinds(v *ServiceView, now, subject *InstanceView) {
+	for k := range subject.Instance.Endpoints {
+		kind := portKind(&subject.Instance.Endpoints[k])
 		if kind.Name == "" || slices.ContainsFunc(v.Instances, func(i *InstanceView) bool { return i != now && i.hasPortKind(kind) }) {
 			continue
 		}

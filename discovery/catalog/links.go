@@ -13,21 +13,22 @@ import (
 var (
 	// ErrUnknownDC means that no data centre of that name is linked.
 	ErrUnknownDC = errors.New("unknown data centre")
-	// ErrNoCopy means that a data centre's copy has not been read, is not complete yet, or is too
-	// old to use.
-	ErrNoCopy = errors.New("no usable copy of the data centre")
+	// ErrNoCopy means that the local replica of a data centre has not been read, is not complete
+	// yet, or is too old to use.
+	ErrNoCopy = errors.New("no usable replica of the data centre")
 )
 
-// Link describes this cluster's copy of another data centre's registry.
+// Link describes this cluster's replica of another data centre's registry.
 type Link struct {
 	Name string
-	// Heard is when the copy was last known to be current, zero until the first copy is complete.
+	// Heard is when the replica was last known to be current. It is zero until the initial
+	// replication is complete.
 	Heard time.Time
-	// Stale is set if Heard is at least 45 s ago or the copy has records that are known to be
-	// outdated. Expired is set if Heard is older than [Config.MaxAge]; the copy is then no longer
-	// used.
+	// Stale is set if Heard is at least 45 s ago or the replica has records that are known to be
+	// outdated. Expired is set if Heard is older than [Config.MaxAge]; the replica is then no
+	// longer used.
 	Stale, Expired bool
-	// SourceRev is the revision of the other cluster that the copy reflects.
+	// SourceRev is the revision of the other cluster that the replica reflects.
 	SourceRev int64
 	// Error is the reason that the replicator reports for making no progress, if any.
 	Error string
@@ -36,9 +37,14 @@ type Link struct {
 	cursor *linkstate.Cursor
 }
 
-// State returns the first of these that applies: "new" (the first copy is not complete), "expired",
-// "stale" (unconfirmed for 45 s), "stuck" (see Error), "partial" (some records could not be
-// copied), "holding" (it retains instances that a restored source lacks), "current".
+// State returns the first of these states that applies:
+//   - "new": the initial replication is not complete.
+//   - "expired": the replica is too old to use.
+//   - "stale": the replica has not been confirmed as current for 45 s.
+//   - "stuck": replication makes no progress; see Error.
+//   - "partial": some records could not be replicated.
+//   - "holding": the replica retains instances that the source lost in a restore.
+//   - "current": none of the above.
 func (l Link) State() string {
 	if l.Expired {
 		return "expired"
@@ -49,7 +55,7 @@ func (l Link) State() string {
 // Problems returns Error and all other problems that the replicator reports, with remedies.
 func (l Link) Problems() []string { return l.reported().Problems() }
 
-// reported returns the cursor, with the values of l's exported fields.
+// reported returns the link's cursor, with Heard and Error taken from l.
 func (l Link) reported() linkstate.Cursor {
 	var c linkstate.Cursor
 	if l.cursor != nil {
@@ -74,8 +80,8 @@ func (s *Snapshot) Links() []Link {
 	return s.links.all
 }
 
-// LinksKnown reports whether Links is complete: the copies have been read, or the cluster has no
-// name and so no links.
+// LinksKnown reports whether the result of Links is complete. It is complete once the replicas have
+// been read, or if the cluster has no data centre name and therefore no links.
 func (s *Snapshot) LinksKnown() bool { return s.links != nil || s.dc == "" }
 
 // Link returns the link to the data centre dc and reports whether it exists.
@@ -88,8 +94,8 @@ func (s *Snapshot) Link(dc string) (Link, bool) {
 }
 
 // In returns the registry of the data centre dc, which is s itself if dc is empty or the local
-// name. Instances in a remote copy have DC set, and their endpoints use the tagged address "wan" if
-// there is one. The copy's revisions are those of the local store.
+// name. Instances of a remote data centre have DC set, and their endpoints use the tagged address
+// "wan" if there is one. Their revisions are revisions of the local store.
 func (s *Snapshot) In(dc string) (*Snapshot, error) {
 	if dc == "" || dc == s.dc {
 		return s, nil
@@ -101,7 +107,7 @@ func (s *Snapshot) In(dc string) (*Snapshot, error) {
 	case !linked:
 		return nil, fmt.Errorf("%w %.63q: 'muster ctl dc list' shows the linked ones", ErrUnknownDC, dc)
 	case l.Heard.IsZero():
-		return nil, fmt.Errorf("%w %q: the first copy is not complete: see 'muster ctl dc list'", ErrNoCopy, dc)
+		return nil, fmt.Errorf("%w %q: the initial replication is not complete: see 'muster ctl dc list'", ErrNoCopy, dc)
 	case l.Expired:
 		return nil, fmt.Errorf("%w %q: it was last heard at %s: see 'muster ctl dc list'", ErrNoCopy, dc, l.Heard.UTC().Format(time.RFC3339))
 	}

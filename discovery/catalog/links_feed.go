@@ -37,8 +37,8 @@ func (c *Catalog) FollowLinks() {
 	})
 }
 
-// followLinks publishes the copies when they change, and when one becomes stale or expires, until
-// ctx ends.
+// followLinks publishes a snapshot whenever a replica of another data centre changes, becomes stale
+// or expires. It runs until ctx ends.
 func (c *Catalog) followLinks(ctx context.Context) error {
 	select {
 	case <-c.named:
@@ -77,8 +77,8 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 	}
 }
 
-// publishLinksLocked publishes a snapshot with these links and resets ageing to the next state
-// change of a link.
+// publishLinksLocked publishes a snapshot with the given links. It resets the ageing timer to fire
+// when the next link becomes stale or expires.
 func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing *time.Timer) {
 	set, next := ageLinks(links, time.Now(), cmp.Or(max(c.cfg.MaxAge, 0), cache.DefaultMaxAge))
 	if !next.IsZero() {
@@ -104,9 +104,9 @@ func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing
 	c.publishLocked(ch)
 }
 
-// ReadLinks returns a copy of s with the cluster's name and the copies of the given data centres,
-// read once from the store. It reads only the keys of svc, or all keys if svc is zero. It is for
-// one-off lookups without a Catalog.
+// ReadLinks returns a copy of s that also has the cluster's name and the replicas of the given data
+// centres, read once from the store. It reads only the keys of svc, or all keys if svc is zero. It
+// is for one-off lookups without a Catalog.
 func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName, dcs ...string) (*Snapshot, error) {
 	local, err := linkstate.Identify(ctx, c)
 	if err != nil {
@@ -137,8 +137,8 @@ func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName
 	return s, nil
 }
 
-// copyReads returns the operations that read one service, or all if svc is zero, from the copy of
-// dc.
+// copyReads returns the operations that read the service svc from the replica of dc. If svc is
+// zero, they read all services.
 func copyReads(dc string, svc ServiceName) []sdk.Op {
 	if svc == (ServiceName{}) {
 		return []sdk.Op{sdk.OpGet(linkstate.Root(dc), sdk.WithPrefix())}

@@ -30,8 +30,8 @@ type linksMirror struct {
 type replica struct {
 	*mirror
 	cursor *linkstate.Cursor // nil if not linked
-	// stated is the cursor's Heard time. heard is the same time, capped at the local time when it
-	// was first seen.
+	// stated is the Heard time in the cursor. heard is the same, but no later than the local time
+	// at which that value was first read.
 	stated, heard time.Time
 }
 
@@ -70,13 +70,13 @@ func (m *linksMirror) Apply(ev sdk.Event) {
 	case ev.Type == sdk.Delete:
 		c.cursor = nil
 	default:
-		cursor, _ := linkstate.DecodeCursor(ev.KV.Value) // the cursor carries the error
+		cursor, _ := linkstate.DecodeCursor(ev.KV.Value) // on error, cursor.Error is set
 		c.setCursor(&cursor, time.Now())
 	}
 }
 
-// setCursor stores a new cursor. A replicator whose clock is ahead must not make the copy look
-// current for longer.
+// setCursor stores a new cursor. It caps the cursor's time at now, so that a replicator whose clock
+// is ahead cannot make the replica look current for longer.
 func (c *replica) setCursor(cursor *linkstate.Cursor, now time.Time) {
 	c.cursor = cursor
 	if !cursor.Heard.Equal(c.stated) {

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// dumpLinks renders the copies that a snapshot has.
+// dumpLinks formats the remote replicas in a snapshot.
 func dumpLinks(s *Snapshot) (out string) {
 	if _, err := s.In("none"); len(s.Links()) == 0 {
 		return fmt.Sprintf("%q has no links: %.36s\n", s.DC(), err)
@@ -44,7 +44,7 @@ func dumpLinks(s *Snapshot) (out string) {
 	return out
 }
 
-// Each step prints the changes passed to OnChange, and the copies if they have changed.
+// Each step prints the changes passed to OnChange, and the remote replicas if they have changed.
 func TestLinksTranscript(t *testing.T) {
 	golden.Play(t, "testdata/links.txt", func(t *testing.T) func(string) string {
 		must := func(err error) {
@@ -67,11 +67,11 @@ func TestLinksTranscript(t *testing.T) {
 			switch words := strings.Fields(step); words[0] {
 			case "follow":
 				c.FollowLinks()
-			case "read": // a service, or all, from some data centres
+			case "read": // read one service, or all services, from the given data centres
 				s, err := NewSnapshot(1).ReadLinks(t.Context(), cfg.Client, map[string]ServiceName{"web": {"default", "web"}}[words[1]], words[2:]...)
 				must(err)
 				return dumpLinks(s)
-			case "restart": // without the store
+			case "restart": // restart while the store is unreachable
 				c.Close()
 				cfg.Client, err = sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }})
 				must(err)

@@ -11,8 +11,8 @@ import (
 // ID.
 type Listeners struct{ runs [][]discovery.Ref }
 
-// maxRun limits the length of a run. A change copies one run and the list of runs, rather than the
-// possibly thousands of instances on a host.
+// maxRun limits the length of a run, which is one chunk of the sorted list. A change copies only
+// one run and the list of runs, rather than the possibly thousands of instances on a host.
 const maxRun = 64
 
 // All iterates over the instances in order.

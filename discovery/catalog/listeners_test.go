@@ -52,7 +52,7 @@ func TestThousandsOfInstancesAtOneAddressStayInOrderAndCheapToChange(t *testing.
 				t.Fatalf("Same says %t of %s", !changes, ref)
 			}
 			if all != nil && !slices.Equal(slices.Collect(before.All()), all) {
-				t.Fatal("what was looked up before has changed")
+				t.Fatal("an earlier lookup result was modified")
 			}
 		}
 		check()

@@ -16,7 +16,7 @@ type mirror struct {
 	c      *Catalog
 	b      *builder
 	resync bool
-	// replaced is set if the listing in progress is of another history than the last snapshot.
+	// replaced is set if the cluster was restored or replaced since the last snapshot.
 	replaced bool
 	dc       string // the linked data centre; empty for the local registry
 	// orphans holds health records without an instance. A listing returns health keys before
@@ -81,8 +81,8 @@ func (m *mirror) Commit(rev int64) {
 	if m.resync {
 		m.retainFrom(old, rev)
 		ch.Services = m.b.reuse(old, rev, m.replaced)
-		// A service that looks unchanged may have changed and reverted during the gap, and a client
-		// of another member may have seen that.
+		// A service that looks unchanged may have changed and changed back while the watch was
+		// down, and a client of another member may have seen the intermediate state.
 		if m.b.snap.first = rev; old != nil && old.rev == rev && !m.replaced {
 			m.b.snap.first = old.first
 		}
@@ -242,7 +242,7 @@ func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 		m.decodeError(ev.KV.Key, err)
 	}
 	if b.snap.retains(ref, false) {
-		return // the key held no usable instance of this history
+		return // keep the retained instance: no valid record has replaced it
 	}
 	if h := b.deleteInstance(ref, rev); h != nil {
 		m.orphans[ref] = orphan{*h, rev}

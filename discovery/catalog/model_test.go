@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// modelStore holds the registry's keys at a revision, and the revision of each service's last
-// visible change.
+// modelStore holds the registry's keys at one revision. It also records the revision at which each
+// service last changed visibly.
 type modelStore struct {
 	rev     int64
 	keys    map[string]sdk.KV
@@ -37,7 +37,8 @@ func (s modelStore) with(ev sdk.Event) modelStore {
 	return n
 }
 
-// catalogModel drives a mirror like a feed and compares each snapshot with the store.
+// catalogModel sends events to a mirror, as a feed would, and compares each snapshot with the model
+// store.
 type catalogModel struct {
 	modelStore
 	past    []modelStore
@@ -48,8 +49,8 @@ type catalogModel struct {
 	shown   facts // the facts of the last snapshot
 }
 
-// playCatalog runs a random history that occasionally stores the value odd under keys of every
-// kind.
+// playCatalog runs a random sequence of changes. Some of them store the arbitrary bytes in odd
+// under keys of every kind.
 func playCatalog(h *modeltest.History, odd []byte) error {
 	m := &catalogModel{touched: map[ServiceName]bool{}}
 	m.modelStore = modelStore{rev: 1, keys: map[string]sdk.KV{}, facts: factsOfKeys(nil), changed: map[ServiceName]int64{}}
@@ -87,8 +88,8 @@ func (m *catalogModel) restart() {
 	m.mirror, m.shown = newMirror(newCatalog(Config{OnChange: func(ch Change) { m.told = append(m.told, ch) }})), nil
 }
 
-// fork undoes the last changes, and gives the first of their keys another value at the same
-// revision.
+// fork simulates a restore. It undoes the last changes, and then writes a different value to the
+// first undone key at the same revision.
 func (m *catalogModel) fork(h *modeltest.History, undone int) error {
 	lost, n := m.keys, len(m.past)-undone
 	m.modelStore, m.past = m.past[n], m.past[:n]
@@ -108,7 +109,7 @@ func (m *catalogModel) write(h *modeltest.History, s modeltest.Step, odd []byte)
 		defer func() { choices /= len(of) }()
 		return of[choices%len(of)]
 	}
-	name := modelServices[max(0, int(s[1]%5)-2)] // mostly the first
+	name := modelServices[max(0, int(s[1]%5)-2)] // choose the first service most often
 	ref := discovery.Ref{NS: name.NS, Svc: name.Name, ID: pick(modelIDs...)}
 	concerned := []ServiceName{name}
 	var key, value string
@@ -144,7 +145,7 @@ func (m *catalogModel) write(h *modeltest.History, s modeltest.Step, odd []byte)
 	m.apply(h, ev)
 }
 
-// wipe deletes the keys that contain part.
+// wipe deletes the keys that contain the given substring.
 func (m *catalogModel) wipe(h *modeltest.History, part string) {
 	for _, key := range slices.Sorted(maps.Keys(m.keys)) {
 		if _, ref, _ := discovery.ParseKey(key); strings.Contains(key, part) {
@@ -244,7 +245,7 @@ func (m *catalogModel) checkChange(old, now *Snapshot, resync bool) error {
 	return nil
 }
 
-func TestSnapshotsShowWhatTheModelHas(t *testing.T) {
+func TestSnapshotsMatchTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 200, Runs: 28}, func(_ *testing.T, h *modeltest.History) error { return playCatalog(h, []byte("bad")) })
 }
 

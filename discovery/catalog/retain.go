@@ -8,11 +8,11 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// A new history lacks the services that were registered since its backup until their owners
-// register them again. In between, the catalog keeps serving the instances that it knew.
+// A restored or replaced cluster lacks recently registered services until their owners register
+// them again. Until then, the catalog retains and serves the instances that it knew before.
 
 const (
-	// maxRetention is how long instances of an earlier history are served at most.
+	// maxRetention is the longest time for which instances from before a restore are served.
 	maxRetention = 10 * time.Minute
 	// retentionTick is how often the file of retained instances is updated.
 	retentionTick = 2 * time.Second
@@ -31,8 +31,9 @@ func (m *mirror) ObserveHistory(id string, replaced bool) {
 	m.b.snap.history, m.replaced = id, replaced
 }
 
-// retainFrom adds to a listing the services of old that it would leave without instances: all of
-// them after a new history, and otherwise those that old already retains.
+// retainFrom carries instances from the snapshot old over to a new listing, for services that would
+// otherwise have none. If the cluster was restored or replaced, it considers all services.
+// Otherwise it considers only the services that old already retains.
 func (m *mirror) retainFrom(old *Snapshot, rev int64) {
 	if old == nil || !m.replaced && old.firstRetained.IsZero() {
 		return
@@ -47,8 +48,9 @@ func (m *mirror) retainFrom(old *Snapshot, rev int64) {
 	}
 }
 
-// retain adds the instances of old to the listing, unless that has instances of the service.
-// Drained instances are left out. Policies, overrides and leases of the old history are dropped.
+// retain adds the instances of old to the listing, unless the listing already has instances of that
+// service. Drained instances are left out. Policies, overrides and leases from before the restore
+// are dropped.
 func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
 	b := m.b
 	if v := b.snap.Service(old.NS, old.Name); v != nil && len(v.Instances) > 0 {
@@ -114,7 +116,7 @@ func (c *Catalog) expireRetained(ch *Change) {
 		}
 	}
 	if len(b.changed) > 0 {
-		c.logger.Warn("services of the earlier history were not registered again; no longer serving their instances", "services", len(b.changed))
+		c.logger.Warn("services from before the restore were not registered again; no longer serving their instances", "services", len(b.changed))
 	}
 	for _, name := range ch.Services {
 		b.changed[name] = true

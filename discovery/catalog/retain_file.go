@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// retainedSuffix is appended to Config.File for the file of retained instances. The file exists
-	// only while there are any, and lets them survive a restart.
+	// retainedSuffix is appended to Config.File to name the file that keeps retained instances
+	// across restarts. The file exists only while instances are retained.
 	retainedSuffix  = ".retained"
 	retainedVersion = 1
 )
@@ -42,13 +42,14 @@ type retainedInstance struct {
 // retainedFile writes the file of retained instances.
 type retainedFile struct {
 	catalog *Catalog
-	// The file has this many services of this history, if saved is set.
+	// If saved is set, services and history are the service count and history ID of the last save.
 	saved    bool
 	services int
 	history  string
 }
 
-// save writes the file if the set of retained services has changed, or removes it if that is empty.
+// save writes the file if the set of retained services has changed. It removes the file if no
+// services are retained.
 func (f *retainedFile) save() {
 	c, s := f.catalog, f.catalog.Snapshot()
 	if c.cfg.File == "" || s == nil {

@@ -14,8 +14,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// histories is an address whose cluster can be replaced, and a catalog that follows it.
-type histories struct {
+// replaceableCluster is a cluster that can be replaced at the same address, and a catalog that
+// watches it.
+type replaceableCluster struct {
 	t       *testing.T
 	network membertest.Network
 	writer  *sdk.Client
@@ -24,16 +25,16 @@ type histories struct {
 	changed chan []ServiceName
 }
 
-func newHistories(t *testing.T, file string) *histories {
+func newReplaceableCluster(t *testing.T, file string) *replaceableCluster {
 	t.Helper()
-	h := &histories{t: t, file: file}
+	h := &replaceableCluster{t: t, file: file}
 	h.replace()
 	h.restart()
 	return h
 }
 
 // replace bootstraps a new cluster with the given instances, each as service/id.
-func (h *histories) replace(instances ...string) {
+func (h *replaceableCluster) replace(instances ...string) {
 	m := membertest.Open(h.t)
 	h.writer = m.Client(h.t)
 	h.register(instances...)
@@ -41,7 +42,7 @@ func (h *histories) replace(instances ...string) {
 	h.pass(5 * time.Second)
 }
 
-func (h *histories) restart() {
+func (h *replaceableCluster) restart() {
 	if h.catalog != nil {
 		h.catalog.Close()
 	}
@@ -59,27 +60,28 @@ func (h *histories) restart() {
 	synctest.Wait()
 }
 
-func (h *histories) pass(d time.Duration) {
+func (h *replaceableCluster) pass(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-func (h *histories) put(key, value string) {
+func (h *replaceableCluster) put(key, value string) {
 	if _, err := h.writer.Put(h.t.Context(), key, []byte(value)); err != nil {
 		h.t.Fatal(err)
 	}
 	synctest.Wait()
 }
 
-func (h *histories) register(instances ...string) {
+func (h *replaceableCluster) register(instances ...string) {
 	for _, name := range instances {
 		svc, id, _ := strings.Cut(name, "/")
 		h.put(inst("default", svc, id, "h1"))
 	}
 }
 
-// want checks all instances. A retained one ends in *, and one that gets no traffic in !.
-func (h *histories) want(when, want string) {
+// want checks all instances. In the expected text, "*" marks a retained instance and "!" marks one
+// that gets no traffic.
+func (h *replaceableCluster) want(when, want string) {
 	h.t.Helper()
 	var got []string
 	for v := range h.catalog.Snapshot().Services("") {
@@ -101,9 +103,9 @@ func (h *histories) want(when, want string) {
 
 func defaultRef(svc, id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: svc, ID: id} }
 
-func TestNewHistoryRetainsServicesUntilTheyAreRegistered(t *testing.T) {
+func TestServicesOfReplacedClusterAreRetainedUntilRegistered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHistories(t, "")
+		h := newReplaceableCluster(t, "")
 		critical, drain := discovery.Health{Status: discovery.StatusCritical}, discovery.Override{Admin: discovery.AdminDrain}
 		h.register("api/1", "db/1", "web/1", "web/drained", "web/failed")
 		h.put(defaultRef("web", "failed").HealthKey(), string(critical.Encode()))
@@ -131,7 +133,7 @@ func TestNewHistoryRetainsServicesUntilTheyAreRegistered(t *testing.T) {
 func TestRetentionEndsAfterTenMinutesWhateverHappens(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "registry")
 	synctest.Test(t, func(t *testing.T) {
-		h := newHistories(t, file)
+		h := newReplaceableCluster(t, file)
 		h.register("web/1")
 		h.catalog.Close()
 		h.replace("api/1")
@@ -167,7 +169,7 @@ func TestRetentionEndsAfterTenMinutesWhateverHappens(t *testing.T) {
 func TestDamagedFileOfRetainedInstancesIsIgnored(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "registry")
 	synctest.Test(t, func(t *testing.T) {
-		h := newHistories(t, file)
+		h := newReplaceableCluster(t, file)
 		h.register("web/1")
 		h.replace("api/1")
 		h.catalog.Close()
@@ -181,7 +183,7 @@ func TestDamagedFileOfRetainedInstancesIsIgnored(t *testing.T) {
 
 func TestUndecodableKeysAreListedUntilCorrected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHistories(t, "")
+		h := newReplaceableCluster(t, "")
 		key := defaultRef("web", "1").InstanceKey()
 		h.put(key, "{")
 		if got := h.catalog.Snapshot().Undecodable(); !slices.Equal(got, []string{key}) {
@@ -194,7 +196,8 @@ func TestUndecodableKeysAreListedUntilCorrected(t *testing.T) {
 	})
 }
 
-// Older members report no history, and the mirrors of remote copies never receive one.
+// Contents must be compared, because older members report no history ID and remote replicas have
+// none.
 func TestListingWithTheSameRevisionsAndOtherContentIsAChange(t *testing.T) {
 	c := newCatalog(Config{})
 	m := newMirror(c)

@@ -18,38 +18,41 @@ type Site struct {
 	// 0 is a fallback for failed connections.
 	Share float64
 
-	capacity float64 // the largest fraction of the traffic that it may take
+	capacity float64 // the largest fraction of the traffic that the site may take
 }
 
 // A Route describes where a service's traffic goes.
 type Route struct {
 	// Whole is the site to use when a response can name only one data centre, as in DNS and HTTP.
 	Whole Site
-	// Split has the sites in order of preference while the service fails over, and is nil
-	// otherwise. The shares add up to 1.
+	// Split lists the sites in order of preference. It is nil unless the service is failing over.
+	// The shares add up to 1.
 	Split []Site
-	// Err matches [ErrNoCopy] if no instance can take traffic and the copy of a data centre in the
-	// failover list has not been loaded yet. Readers must report it instead of an empty result.
+	// Err matches [ErrNoCopy] if no instance can take traffic and the replica of a data centre in
+	// the failover list has not been loaded yet. Callers must report the error instead of an empty
+	// result.
 	Err error
-	// StaleSince is zero unless Whole is a stale copy or has retained instances. It is the time at
-	// which Whole was last known to be current.
+	// StaleSince is the time at which Whole was last known to be current. It is zero unless Whole
+	// comes from a stale replica or has instances retained after a restore.
 	StaleSince time.Time
-	// UnheardSince is zero unless no instance can take traffic and a copy in the failover list is
-	// stale or expired. That data centre may have healthy instances by now, so readers must mark
-	// the empty result as stale. It is the time at which the oldest such copy was last current.
+	// UnheardSince is set if no instance can take traffic and the replica of a data centre in the
+	// failover list is stale or expired. That data centre may have healthy instances by now, so
+	// callers must mark the empty result as stale. The value is the time at which the oldest such
+	// replica was last current.
 	UnheardSince time.Time
 }
 
-// Route applies a service's failover policy (see discovery.Service.Failover). Only the instances
-// that match count. It is a pure function of the snapshot.
+// Route applies a service's failover policy (see discovery.Service.Failover). It considers only the
+// instances for which match returns true. It is a pure function of the snapshot.
 //
-// A data centre whose healthy share h is below the policy's threshold t takes h/t of the traffic,
-// and passes the rest down the list. With t = 0.5, 1 of 4 healthy here and all healthy in eu, Split
-// is half here and half in eu, and Whole is eu: the first data centre that reaches the threshold
-// or, failing that, the first with a healthy instance.
+// If the healthy fraction h of a data centre is below the policy's threshold t, the data centre
+// takes h/t of the traffic and passes the rest down the failover list. Whole is the first data
+// centre that reaches the threshold or, if none does, the first with a healthy instance. For
+// example, let t be 0.5, with 1 of 4 local instances healthy and all instances in eu healthy. Split
+// then gives half of the traffic to each data centre, and Whole is eu.
 //
 // Stale data centres get traffic only if no current one has a healthy instance. A protect threshold
-// applies only if no data centre of the list can take traffic.
+// applies only if no data centre in the list can take traffic.
 func (s *Snapshot) Route(ns, name string, match func(*InstanceView) bool) Route {
 	r := s.chooseSites(ns, name, match)
 	v := r.Whole.Service
@@ -75,9 +78,9 @@ func (s *Snapshot) Route(ns, name string, match func(*InstanceView) bool) Route 
 	return r
 }
 
-// WithLinksOf returns a snapshot of the data centre dc that has the copies of other, so that a
-// snapshot made by [FromRecords] can be routed. If other is nil, the copies count as not loaded
-// yet. s is not changed.
+// WithLinksOf returns a copy of s that is named dc and has the links of the snapshot other. It
+// allows [Snapshot.Route] to be used on a snapshot made by [FromRecords]. If other is nil, the
+// links count as not loaded yet.
 func (s *Snapshot) WithLinksOf(dc string, other *Snapshot) *Snapshot {
 	n := *s
 	n.dc, n.links = dc, nil
@@ -87,7 +90,7 @@ func (s *Snapshot) WithLinksOf(dc string, other *Snapshot) *Snapshot {
 	return &n
 }
 
-// chooseSites returns a route of which only Whole and Split are set.
+// chooseSites returns a Route with only the fields Whole and Split set.
 func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) Route {
 	local := Site{Service: s.Service(ns, name), Share: 1}
 	if local.Service == nil || len(local.Service.Policy.Failover) == 0 {

@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// webOf builds a service with one instance per letter: passing, critical, draining or starting. '!'
-// protects the service, x is a passing instance that the filter excludes, and "-" means no service.
+// webOf builds the service web with one instance per letter: 'p' is passing, 'c' critical, 'd'
+// draining, 's' starting, and 'x' passing but excluded by the filter. A '!' sets a protect
+// threshold, and "-" means that the service does not exist.
 func webOf(letters string, policy discovery.Service) *Snapshot {
 	if letters == "-" {
 		return NewSnapshot(1)
@@ -35,8 +36,9 @@ func webOf(letters string, policy discovery.Service) *Snapshot {
 func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 	for _, c := range []struct {
 		below      float64
-		us, eu, ap string // a '?' makes the copy stale
-		want       string // Whole and its serving count, then the shares
+		us, eu, ap string // input for webOf; a '?' makes the replica stale
+		// Route.Whole and its number of serving instances, then the shares of Route.Split
+		want string
 	}{
 		{0, "pccc", "p", "p", ":1"},
 		{0, "", "pp", "p", "eu:2 eu=1 ap=0"},

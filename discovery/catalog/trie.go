@@ -10,11 +10,11 @@ import (
 // entries per bucket for 100,000 services.
 const fanout = 64
 
-// edit identifies one round of changes: nodes made in it are changed in place, all others are
-// copied first.
+// An edit identifies one batch of changes. Nodes created by the same edit are modified in place;
+// all other nodes are copied first.
 type edit struct{ _ byte }
 
-// trie is a persistent map from name to V. Copying a trie value is taking a snapshot of it.
+// A trie is a persistent map from string to V. Copying a trie value takes a snapshot of it.
 type trie[V any] struct {
 	root *branch[V]
 	n    int
@@ -73,7 +73,7 @@ func (t *trie[V]) get(key string) (v V, ok bool) {
 	return v, false
 }
 
-// bucketFor returns the bucket of key, owned by e.
+// bucketFor returns the bucket for key, after copying the nodes on its path that e may not modify.
 func (t *trie[V]) bucketFor(e *edit, key string) *bucket[V] {
 	h := hash(key)
 	if t.root == nil {

@@ -28,7 +28,7 @@ func (s *ServiceView) findWorker(id string) (int, bool) {
 	return slices.BinarySearchFunc(s.Workers, id, func(v *InstanceView, id string) int { return strings.Compare(v.Instance.ID, id) })
 }
 
-// nodesOf returns the index by node that an instance belongs in.
+// nodesOf returns the per-node index for n. Workers and other instances have separate indexes.
 func (b *builder) nodesOf(n *InstanceView) *trie[*nodeList] {
 	if n.Instance.Worker {
 		return &b.snap.workers

@@ -46,9 +46,9 @@ type Config struct {
 	// Permit returns an error unless the caller in ctx may read the keys with the given prefix. If
 	// nil, all reads are allowed.
 	Permit func(ctx context.Context, prefix string) error
-	// Stand derives a stream's context from its request's context. Permit receives it before each
-	// event, so it must keep identifying the user who opened the stream as users and roles change.
-	// If nil, the request's context is used.
+	// Stand derives a stream's context from its request's context. The result is passed to Permit
+	// before each event. It must keep identifying the user who opened the stream, even if users and
+	// roles change. If Stand is nil, the request's context is used.
 	Stand func(ctx context.Context) context.Context
 	// Await blocks until Source has reached rev. If nil, revisions that Source has not reached are
 	// read from the store.
@@ -56,8 +56,8 @@ type Config struct {
 	// Owed returns the clients that watch the prefix directly on this member and have undelivered
 	// events. It may be nil.
 	Owed func(prefix string) []Debt
-	// Deaf returns the clients that follow services on this member but do not read overrides. It
-	// may be nil.
+	// Deaf returns the clients that watch services on this member but do not read overrides, and so
+	// miss drains. It may be nil.
 	Deaf   func() []string
 	Logger *slog.Logger
 	// Heartbeat is how often an idle stream sends a bookmark. The default is 10 s.
@@ -143,7 +143,7 @@ func (a *API) Changed(ch catalog.Change) {
 	a.hub.wake(slices.Concat(ch.Services, ch.Far), all)
 }
 
-// lostError names the instances that a lease no longer holds.
+// lostError is an error that lists the instances that are no longer attached to a lease.
 type lostError struct {
 	error
 	instances []string

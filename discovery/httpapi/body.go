@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// decodeBody decodes the JSON body into v and returns it, with durations converted to seconds. It
-// rejects unknown fields, which are usually typos. The fields named in durations may be written as
-// 30 or "30s".
+// decodeBody decodes the JSON body into v and returns the raw body, with durations converted to
+// seconds. It rejects unknown fields, which are usually typos. The fields named in durations may be
+// written as 30 or "30s".
 func decodeBody(q *http.Request, v any, durations ...string) ([]byte, error) {
 	raw, err := httpx.ReadBody(q.Body)
 	switch {

@@ -66,7 +66,7 @@ func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
 		if snap == nil || snap.Rev() < rev {
 			out.Late = append(out.Late, "this member")
 		} else {
-			if !notified { // the catalog has reached rev, but its consumers may not have
+			if !notified { // the catalog has reached rev, but its consumers may still be behind
 				notified = true
 				a.hub.wake(names, false)
 				backlogs = a.cfg.Owed(discovery.Prefix)

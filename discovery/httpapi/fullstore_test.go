@@ -23,7 +23,7 @@ func TestAFullStoreTakesFailuresOverHTTP(t *testing.T) {
 	const path, at = "/v1/services/web/instances/a", `"endpoints": [{"addr": "10.0.0.7", "port": 80}]`
 	for name, c := range map[string]struct {
 		method, path, body string
-		within, beyond     int // the status while the reserve lasts, and afterwards
+		within, beyond     int // the HTTP status before and after the reserve is used up
 	}{
 		"report":       {http.MethodPut, path + "/health", `{"status": "CRITICAL"}`, http.StatusNoContent, http.StatusNoContent},
 		"registration": {http.MethodPut, path, `{` + at + `, "status": "CRITICAL"}`, http.StatusInsufficientStorage, http.StatusInsufficientStorage},

@@ -48,7 +48,7 @@ func TestStaleStateIsServedWithAge(t *testing.T) {
 		t.Errorf("got %d %v %s", w.Code, w.Header(), w.Body)
 	}
 	if w = serveGet(t, cfg, "/v1/services/web", "If-None-Match", w.Header().Get("ETag")); w.Code != http.StatusNotModified || w.Body.Len() > 0 {
-		t.Errorf("asked with the answer's ETag: %d %s", w.Code, w.Body)
+		t.Errorf("request with the current ETag: %d %s", w.Code, w.Body)
 	}
 }
 
@@ -78,8 +78,7 @@ func TestCachedReadsRequirePermission(t *testing.T) {
 	}
 }
 
-// A single index for all services would wake every watcher on each change.
-func TestTrapOneIndexWakesAllWatchers(t *testing.T) {
+func TestChangeWakesOnlyWatchersOfItsService(t *testing.T) {
 	web, api := catalog.ServiceName{NS: "default", Name: "web"}, catalog.ServiceName{NS: "default", Name: "api"}
 	var h hub
 	l, leave := h.join([]catalog.ServiceName{web}, "")

@@ -18,7 +18,8 @@ type listener struct {
 // A hub wakes streams. It queues no events: a woken stream reads the latest snapshot, so a slow
 // stream costs only a flag.
 type hub struct {
-	// stale, if set, reports whether the source is stale. The source announces no such change.
+	// stale, if set, reports whether the source is stale. It must be polled, because the source
+	// sends no notification when that changes.
 	stale func() bool
 
 	mu       sync.Mutex // guards the fields below
@@ -27,10 +28,11 @@ type hub struct {
 	wasStale bool
 }
 
-// pollInterval is how soon streams report that the source has become stale or current.
+// pollInterval is how often the hub checks whether the source has become stale or current.
 const pollInterval = time.Second
 
-// poll wakes all streams if the source has become stale or current. It repeats while there are any.
+// poll wakes all streams if the source has become stale or current. It reschedules itself while any
+// stream is open.
 func (h *hub) poll() {
 	stale := h.stale()
 	h.mu.Lock()

@@ -30,7 +30,7 @@ type member struct {
 	faults sync.Map
 	leases atomic.Int64
 
-	mu            sync.Mutex // guards the rest
+	mu            sync.Mutex // guards the fields below
 	shown, marked *catalog.Snapshot
 	untold        []catalog.Change
 }
@@ -142,7 +142,7 @@ func (m *member) Txn(ctx context.Context, txn sdk.Txn) (sdk.TxnResult, error) {
 	return m.Client.Txn(ctx, txn)
 }
 
-// Grant numbers the leases from a1 on.
+// Grant assigns sequential lease IDs, starting at 0xa1.
 func (m *member) Grant(ctx context.Context, ttl time.Duration, _ ...sdk.Option) (sdk.Lease, error) {
 	return m.Client.Grant(ctx, ttl, sdk.WithLeaseID(0xa0+m.leases.Add(1)))
 }

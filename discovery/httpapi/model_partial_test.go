@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Steps of the registry's model in which a reader sees only part of the registry: its member lags,
-// or it lacks a permission.
+// This file has the model test's steps in which a reader sees only part of the registry, because
+// its member lags or it lacks a permission.
 
 // lagging is a source that can show an earlier snapshot for a while.
 type lagging struct {

@@ -80,7 +80,7 @@ func (w wanted) matches(r registered) bool {
 type reader struct {
 	wanted wanted
 	id     string // the ID of the last event received
-	first  string // the ID of the first reconnect, which an EventSource keeps in its URL
+	first  string // the event ID used for the first reconnect; an EventSource keeps it in its URL
 	has    map[string]string
 	end    func()        // closes the connection; nil while disconnected
 	ended  chan struct{} // closed once the stream is over
@@ -157,8 +157,8 @@ func get(t *testing.T, mux *http.ServeMux, path string, header ...string) *httpt
 	return w
 }
 
-// query looks up a service on a member with an earlier ETag and checks the response. least is the
-// min_rev parameter.
+// query looks up a service on a member, sending an earlier ETag, and checks the response. The
+// argument least is sent as min_rev.
 func (m *registryModel) query(t *testing.T, member *http.ServeMux, w wanted, etag string, least int64) error {
 	v := w.values()
 	v.Set("min_rev", strconv.FormatInt(least, 10))
@@ -545,7 +545,7 @@ func override(admin string) []byte {
 	return (&discovery.Override{Admin: admin}).Encode()
 }
 
-func TestReadersSeeTheRegistryThatTheModelHas(t *testing.T) {
+func TestReadersMatchTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 120, Runs: 24, BugRuns: 30}, playRegistry(registrytest.Open(t)), simbug.AnyTag, simbug.LastUntold, simbug.ResumedAsNew, simbug.RemovalUnmoved, simbug.HostStaysDrained,
 		simbug.SuspectForGood)
 }

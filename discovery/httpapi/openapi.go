@@ -71,7 +71,7 @@ func buildOpenAPI(rs []route) []byte {
 		"components": object{"schemas": schemas.All, "securitySchemes": object{
 			"password": object{"type": "http", "scheme": "basic"}, "token": object{"type": "http", "scheme": "bearer"},
 		}},
-		// {} applies while authentication is disabled
+		// The empty object allows anonymous access, which applies while authentication is disabled.
 		"security": []any{object{}, object{"password": []any{}}, object{"token": []any{}}},
 	}, "", "  ")
 	if err != nil {
@@ -94,7 +94,7 @@ func (p param) schema() object {
 
 // Include adds the paths and schemas of another OpenAPI document to /v1/openapi.json, for routes
 // that are mounted beside this API. Call it before Mount. It fails if both documents define the
-// same thing.
+// same path or schema.
 func (a *API) Include(document []byte) error {
 	var own, other object
 	if err := errors.Join(json.Unmarshal(a.openapi, &own), json.Unmarshal(document, &other)); err != nil {

@@ -9,34 +9,36 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// position is a revision in one history of the store. Event IDs and ETags are made of it.
+// A position is a revision together with a hash of the cluster's history ID, which changes when the
+// cluster is restored or replaced. Event IDs and ETags encode positions.
 //
-// Event IDs are plain revisions unless the client asks for history_ids. They are integers either
-// way: the history is packed into a range that revisions never reach and that stays below 10^14:
+// Event IDs are plain revisions unless the client sets the history_ids parameter. They are integers
+// either way: the hash is packed into a range that revisions never reach and that stays below
+// 10^14:
 //
-//	95 01234 00000042 = taggedBase + 1234*tagUnit + 42: revision 42 of the history with tag 1234
+//	95 01234 00000042 = taggedBase + 1234*tagUnit + 42: revision 42, history tag 1234
 //
-// Revisions from tagUnit on are their own IDs. A new bootstrap does not reach them while a client
-// reconnects, and a restore does not repeat them.
+// Revisions of tagUnit or more are used as IDs without a tag. A newly bootstrapped cluster does not
+// reach them while a client reconnects, and a restored cluster does not reuse them.
 type position struct {
 	rev int64
-	// history is 0 if the store reports none, and in IDs that are plain revisions.
+	// history is 0 if the store reports no history ID, or if the event ID was a plain revision.
 	history historyTag
 }
 
-// historyTag is a short hash of a history's ID.
+// historyTag is a short hash of a history ID.
 type historyTag int64
 
 const (
 	taggedBase = 95_000_000_000_000
 	tagUnit    = 100_000_000
 
-	// noReplay replaces the history in the ID of an event after which the client holds something
-	// other than the store's state at that revision. A stream that resumes there gets a snapshot.
+	// noReplay is a special tag for an event that leaves the client with data that differs from the
+	// store's state at that revision. A stream that resumes from such an event gets a snapshot.
 	noReplay historyTag = 49_999
 )
 
-// hashHistory returns the tag of a history's ID, or 0 if id is empty.
+// hashHistory returns the tag of a history ID, or 0 if id is empty.
 func hashHistory(id string) historyTag {
 	if id == "" {
 		return 0
@@ -46,7 +48,7 @@ func hashHistory(id string) historyTag {
 	return 1 + historyTag(h.Sum32())%(noReplay-1)
 }
 
-// conflicts reports whether p is known to belong to a history other than the one with this tag.
+// conflicts reports whether p cannot be resumed in the cluster with the given history tag.
 func (p position) conflicts(history historyTag) bool {
 	return p.history == noReplay || p.history != 0 && history != 0 && p.history != history
 }
@@ -77,7 +79,7 @@ func parsePosition(id string) (position, error) {
 	return position{}, httpx.Errorf(http.StatusBadRequest, "revision %q is invalid: resume with the ID of the last event, or omit it", id)
 }
 
-// storeHistory returns the tag of the history that Config.Client reads.
+// storeHistory returns the history tag of the cluster that Config.Client is connected to.
 func (a *API) storeHistory() historyTag {
 	if c, ok := a.cfg.Client.(interface{ History() string }); ok {
 		return hashHistory(c.History())
@@ -85,12 +87,13 @@ func (a *API) storeHistory() historyTag {
 	return 0
 }
 
-// issuedIDs remembers how far plain event IDs went in earlier histories. An agent outlives a new
-// bootstrap, so it can tell which IDs may belong to the lost history.
+// issuedIDs tracks the highest untagged event IDs sent before and after the cluster was replaced.
+// An agent keeps running when the cluster is replaced, so it can detect IDs that may refer to the
+// old cluster.
 type issuedIDs struct {
 	mu      sync.Mutex
-	latest  position // the highest ID in the newest history
-	earlier int64    // the highest ID in all histories before it
+	latest  position // the highest ID sent for the current cluster
+	earlier int64    // the highest ID sent for any earlier cluster
 }
 
 // add records that p was sent as a plain revision.
@@ -103,7 +106,7 @@ func (i *issuedIDs) add(p position) {
 	i.latest = position{max(i.latest.rev, p.rev), p.history}
 }
 
-// ambiguous reports whether the revision of p may have been sent in a history other than p's.
+// ambiguous reports whether p's revision may also have been sent under a different history ID.
 func (i *issuedIDs) ambiguous(p position) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -35,7 +35,7 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := awaitTurn(q.Context()); err != nil {
+	if err := awaitBudget(q.Context()); err != nil {
 		return err
 	}
 	if names == nil {
@@ -65,8 +65,8 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// scrapeEndpoints returns the endpoints with the given names. If names is empty, it returns the one
-// named metrics, or else the first.
+// scrapeEndpoints returns the endpoints with the given names. If names is empty, it returns the
+// endpoint named "metrics" if there is one, and otherwise the first endpoint.
 func scrapeEndpoints(in *discovery.Instance, names []string) []*discovery.Endpoint {
 	var out []*discovery.Endpoint
 	for k := range in.Endpoints {

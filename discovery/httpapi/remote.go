@@ -23,19 +23,19 @@ type Datacenters struct {
 	Datacenters []Datacenter `json:"datacenters"`
 }
 
-// Datacenter describes the copy of a linked data centre's registry.
+// Datacenter describes the local replica of a linked data centre's registry.
 type Datacenter struct {
 	Name      string `json:"name"`
-	State     string `json:"state" doc:"current; new: the first copy is not complete; expired: too old to be used; stale: unconfirmed for 45 s; stuck: see error; partial: some records could not be copied; holding: it retains instances that a restored source lacks."`
-	Age       int64  `json:"age" doc:"Seconds since the copy was last known to be current."`
-	SourceRev int64  `json:"source_rev" doc:"The other cluster's revision that the copy shows."`
+	State     string `json:"state" doc:"The state of the replica: 'current', 'new' (the initial replication is not complete), 'expired' (too old to use), 'stale' (not confirmed for 45 s), 'stuck' (see the error field), 'partial' (some records could not be replicated) or 'holding' (it retains instances that the source lost in a restore)."`
+	Age       int64  `json:"age" doc:"Seconds since the replica was last known to be current."`
+	SourceRev int64  `json:"source_rev" doc:"The revision of the other cluster that the replica reflects."`
 	Services  int    `json:"services"`
 	Instances int    `json:"instances"`
 	Error     string `json:"error,omitempty" doc:"Why the link makes no progress."`
-	Problems  string `json:"problems,omitempty" doc:"Everything that the link reports, with remedies, one problem on each line."`
+	Problems  string `json:"problems,omitempty" doc:"All problems that the link reports, one per line, with remedies."`
 }
 
-// listDatacenters lists the linked data centres whose copies the caller may read.
+// listDatacenters lists the linked data centres whose replicas the caller may read.
 func (a *API) listDatacenters(w http.ResponseWriter, q *http.Request) error {
 	s := a.cfg.Source.Snapshot()
 	if _, err := a.visibility(q.Context(), catalog.ServiceName{}); err != nil {
@@ -65,7 +65,7 @@ func (a *API) listDatacenters(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-var errLinksUnread = httpx.Errorf(http.StatusServiceUnavailable, "the copies of other data centres have not been read yet: try again; an agent needs read permission for %s", linkstate.Prefix)
+var errLinksUnread = httpx.Errorf(http.StatusServiceUnavailable, "the replicas of other data centres have not been read yet: try again; an agent needs read permission for %s", linkstate.Prefix)
 
 type dcKey struct{}
 
@@ -102,8 +102,8 @@ func dcOf(ctx context.Context) string {
 	return dc
 }
 
-// permit checks that the caller may read a registry prefix, or the corresponding prefix in the
-// selected remote copy.
+// permit checks that the caller may read a registry prefix. If the request selects a remote data
+// centre, it checks the corresponding prefix in that data centre's replica.
 func (a *API) permit(ctx context.Context, prefix string) error {
 	dc := dcOf(ctx)
 	if dc == "" {
@@ -122,14 +122,14 @@ type site struct {
 	visibility visibility
 	// etagSuffix distinguishes the responses that one revision of the local service can produce.
 	etagSuffix string
-	// fresh describes the site's own stale inputs, without those of the source.
+	// fresh is the staleness of this site's data, not counting the staleness of Config.Source.
 	fresh freshness
-	// err is set if only a copy could answer, and that copy has not been loaded yet.
+	// err is set if the result depends on a remote replica that has not been loaded yet.
 	err error
 }
 
-// withLinks gives a snapshot that was read from the store the data centre's name and the catalog's
-// copies of other data centres, so that its services fail over like the catalog's.
+// withLinks adds the data centre's name and the catalog's remote replicas to a snapshot that was
+// read from the store, so that failover also works for that snapshot.
 func (a *API) withLinks(ctx context.Context, s *catalog.Snapshot) (*catalog.Snapshot, error) {
 	r, err := a.cfg.Client.Get(asMember(ctx), linkstate.NameKey, sdk.WithRev(s.Rev()))
 	if err != nil {
@@ -139,8 +139,8 @@ func (a *API) withLinks(ctx context.Context, s *catalog.Snapshot) (*catalog.Snap
 	return s.WithLinksOf(string(name.Value), a.cfg.Source.Snapshot()), nil
 }
 
-// route finds the site of a service in s. A service fails over only to copies that the caller may
-// read.
+// route chooses the data centre that serves a service. The service fails over only to data centres
+// whose replicas the caller may read.
 func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees visibility) site {
 	own := s.Service(n.NS, n.Name)
 	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: own}, visibility: sees, fresh: retained(own)}
@@ -155,7 +155,7 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 		if there, err := a.visibility(withDC(ctx, dc), n); err == nil {
 			visibleIn[dc] = there
 		} else if code := httpstatus.Of(err); code != http.StatusForbidden {
-			at.err = err // the permission is unknown, not missing
+			at.err = err // the permission check failed without denying access
 		}
 	}
 	f.statuses = []string{"ANY"}
@@ -164,7 +164,7 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 		return permitted && f.matches(i, there)
 	})
 	whole := route.Whole
-	there, _ := s.In(whole.DC) // a route has usable copies only
+	there, _ := s.In(whole.DC) // cannot fail: Route returns only usable data centres
 	at.Site, at.visibility, at.fresh.age = whole, visibleIn[whole.DC], since(route.StaleSince)
 	at.etagSuffix += fmt.Sprintf("-%s-%d-%d", whole.DC, there.ServiceRev(n.NS, n.Name), whole.Service.Serving)
 	if len(visibleIn) > 1 {
@@ -188,8 +188,8 @@ func (f filter) failsOver() bool {
 	return !f.oneDC && !slices.ContainsFunc(f.statuses, func(s string) bool { return s != "PASSING" && s != "WARNING" && s != "SUSPECT" })
 }
 
-// mayHaveRemote reports whether the client may have held remote instances at revision rev. Event
-// IDs do not cover remote copies, so such a client needs a new snapshot.
+// mayHaveRemote reports whether the client may have received remote instances as of revision rev.
+// Event IDs do not track remote replicas, so such a client needs a new snapshot.
 func (s *follower) mayHaveRemote(ctx context.Context, snap *catalog.Snapshot, n catalog.ServiceName, rev int64) bool {
 	if dcOf(ctx) != "" {
 		return true

@@ -22,7 +22,7 @@ type route struct {
 	serve          func(a *API, w http.ResponseWriter, q *http.Request) error
 }
 
-// declare returns h with the rules that a router applies to the route.
+// declare wraps h with the route's access rule and size limits, for the router to enforce.
 func (r *route) declare(h http.Handler) httpx.Route {
 	d := httpx.Route{Handler: h, Access: httpx.Delegated}
 	switch strings.Split(r.path, "/")[2] {
@@ -44,7 +44,7 @@ func (r *route) declare(h http.Handler) httpx.Route {
 type param struct {
 	name, doc string
 	kind      paramKind
-	many      bool // it may be repeated
+	many      bool // the parameter may be repeated
 	required  bool
 }
 
@@ -59,23 +59,23 @@ const (
 
 func routes() []route {
 	const services, one = "/v1/services", "/v1/services/{service}/instances/{id}"
-	minRev := param{name: "min_rev", doc: "The minimum revision of the response. Pass the rev of a write to read that write.", kind: revisionParam}
-	tag := param{name: "tag", doc: "Only instances with this tag; if repeated, with all of them.", many: true}
-	workers := param{name: "workers", doc: "true: include instances without endpoints."}
-	dc := param{name: "dc", doc: "Only this data centre, local or linked, without failover."}
+	minRev := param{name: "min_rev", doc: "The minimum revision of the response. To read your own write, pass the revision that the write returned.", kind: revisionParam}
+	tag := param{name: "tag", doc: "Select only instances with this tag. If repeated, instances must have all of the tags.", many: true}
+	workers := param{name: "workers", doc: "If true, include instances without endpoints."}
+	dc := param{name: "dc", doc: "Read from this local or linked data centre only, without failover."}
 	filters := []param{
 		tag,
-		{name: "zone", doc: "Only instances in this zone; if repeated, in one of them.", many: true},
-		{name: "status", doc: "Only instances with this status; if repeated, with any of them. The value any selects all instances. The default is those that get traffic.", many: true},
+		{name: "zone", doc: "Select only instances in this zone. If repeated, instances may be in any of the zones.", many: true},
+		{name: "status", doc: "Select only instances with this status. May be repeated. The value 'any' selects all instances. By default, only instances that get traffic are selected.", many: true},
 	}
 	resumed := param{name: "rev", doc: "For a stream: the ID of the last event received, for clients that cannot set the Last-Event-ID header.", kind: revisionParam}
-	historyIDs := param{name: "history_ids", doc: "If true, event IDs also identify the cluster's history, so that a resumed stream detects a new bootstrap."}
+	historyIDs := param{name: "history_ids", doc: "If true, event IDs include a hash of the cluster's history ID, so that a resumed stream detects that the cluster was replaced."}
 	serviceList := param{name: "service", doc: "A service name. May be repeated.", many: true, required: true}
 	audit := []param{{name: "by", doc: "The author of the change. The default is the client's address."}, {name: "reason", doc: "The reason for the change."}}
 	return []route{
 		{
 			method: http.MethodGet, path: services, id: "listServices", summary: "List all services",
-			query: []param{{name: "namespace", doc: "Only this namespace; if repeated, one of them.", many: true}, workers, minRev, dc}, response: Services{}, serve: (*API).listServices,
+			query: []param{{name: "namespace", doc: "List only the services in this namespace. May be repeated.", many: true}, workers, minRev, dc}, response: Services{}, serve: (*API).listServices,
 		},
 		{
 			method: http.MethodGet, path: services + "/{service}", id: "findService", summary: "Look up a service, or watch it with Accept: text/event-stream",
@@ -89,7 +89,7 @@ func routes() []route {
 		{method: http.MethodPut, path: one, id: "register", summary: "Register an instance, or replace it", body: Registration{}, response: Grant{}, serve: (*API).register},
 		{
 			method: http.MethodDelete, path: one, id: "deregister", summary: "Deregister an instance",
-			query: []param{{name: "lease", doc: "Remove the instance only if this lease holds it. If omitted, the instance is removed from any lease, and a running program may register it again."}}, serve: (*API).deregister,
+			query: []param{{name: "lease", doc: "Remove the instance only if it is attached to this lease. If omitted, the instance is removed regardless of its lease, and a running program may register it again."}}, serve: (*API).deregister,
 		},
 		{method: http.MethodPut, path: one + "/health", id: "reportHealth", summary: "Report an instance's health as passing, warning or critical", body: Report{}, serve: (*API).setHealth},
 		{method: http.MethodPut, path: one + "/drain", id: "drain", summary: "Take an instance out of traffic; the body is optional", body: Decision{}, optionalBody: true, response: Override{}, serve: (*API).drain},
@@ -112,14 +112,14 @@ func routes() []route {
 		{
 			method: http.MethodGet, path: "/v1/sd/prometheus", id: "prometheusTargets", summary: "List targets for Prometheus http_sd",
 			query: []param{
-				{name: "service", doc: "Only this service; if repeated, each of them.", many: true},
+				{name: "service", doc: "List only the targets of this service. May be repeated.", many: true},
 				tag,
-				{name: "port", doc: "The name of the endpoint to scrape. May be repeated. The default is the endpoint named metrics, or else the first.", many: true},
+				{name: "port", doc: "The name of the endpoint to scrape. May be repeated. The default is the endpoint named 'metrics' if there is one, and otherwise the first endpoint.", many: true},
 				dc,
 			},
 			response: []TargetGroup{}, serve: (*API).targets,
 		},
-		{method: http.MethodGet, path: "/v1/datacenters", id: "listDatacenters", summary: "List the linked data centres and the age of their copies", response: Datacenters{}, serve: (*API).listDatacenters},
+		{method: http.MethodGet, path: "/v1/datacenters", id: "listDatacenters", summary: "List the linked data centres and the age of their replicas", response: Datacenters{}, serve: (*API).listDatacenters},
 		{method: http.MethodGet, path: "/v1/openapi.json", id: "describe", summary: "Get this OpenAPI document", response: map[string]any{}, serve: (*API).serveOpenAPI},
 	}
 }

@@ -9,30 +9,30 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// manyServices is the number of services at which their list counts as a large response.
+// manyServices is the number of services at which a service list counts as a large response.
 const manyServices = budget.Small / 100
 
-// awaitTurn waits until the server's memory budget admits a large response.
-func awaitTurn(ctx context.Context) error {
+// awaitBudget waits until the server's memory budget admits a large response.
+func awaitBudget(ctx context.Context) error {
 	if err := budget.Build(ctx); err != nil {
 		return httpx.Errorf(http.StatusTooManyRequests, "%v", err)
 	}
 	return nil
 }
 
-// awaitTurnIfLarge calls awaitTurn if the instances make a large response.
-func awaitTurnIfLarge(ctx context.Context, instances []*catalog.InstanceView) error {
+// awaitBudgetIfLarge calls awaitBudget if a response with these instances would be large.
+func awaitBudgetIfLarge(ctx context.Context, instances []*catalog.InstanceView) error {
 	size := 0
 	for _, v := range instances {
 		if size += estimateSize(v); size > budget.Small {
-			return awaitTurn(ctx)
+			return awaitBudget(ctx)
 		}
 	}
 	return nil
 }
 
-// awaitTurnIfLarge calls awaitTurn if the next update of the stream may be large.
-func (s *follower) awaitTurnIfLarge(ctx context.Context, sites []site) error {
+// awaitBudgetIfLarge calls awaitBudget if the next update of the stream may be large.
+func (s *follower) awaitBudgetIfLarge(ctx context.Context, sites []site) error {
 	size := 0
 	for i, at := range sites {
 		if at.Service == nil {
@@ -47,7 +47,7 @@ func (s *follower) awaitTurnIfLarge(ctx context.Context, sites []site) error {
 				continue
 			}
 			if size += estimateSize(v); size > budget.Small {
-				return awaitTurn(ctx)
+				return awaitBudget(ctx)
 			}
 		}
 	}

@@ -10,15 +10,17 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// freshness describes the stale inputs of a result. The zero value means that there are none.
+// freshness describes how stale the data behind a result is. The zero value means that the result
+// is current.
 type freshness struct {
-	// age is that of the oldest stale data in the result. Config.MaxStale limits it.
+	// age is the age of the oldest stale data in the result. Config.MaxStale limits it.
 	age time.Duration
-	// unheard is the age of a stale copy that contributed nothing, but might if it were current.
+	// unheard is the age of a stale remote replica that added no instances to the result, but might
+	// have if it were current.
 	unheard time.Duration
 }
 
-// since returns the time since t, which is positive, or 0 if t is zero.
+// since returns the time elapsed since t, at least 1 ns, or 0 if t is zero.
 func since(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0
@@ -26,7 +28,7 @@ func since(t time.Time) time.Duration {
 	return max(time.Since(t), 1)
 }
 
-// with adds the stale inputs of other.
+// with returns the greater ages of f and other.
 func (f freshness) with(other freshness) freshness {
 	return freshness{max(f.age, other.age), max(f.unheard, other.unheard)}
 }
@@ -40,7 +42,7 @@ func (f freshness) seconds() int64 {
 	return max(1, int64(age/time.Second))
 }
 
-// retained returns the freshness of services that may keep instances of an earlier history.
+// retained returns the age of the oldest instances that the services retain from before a restore.
 func retained(services ...*catalog.ServiceView) (f freshness) {
 	for _, v := range services {
 		if v != nil {
@@ -53,7 +55,8 @@ func retained(services ...*catalog.ServiceView) (f freshness) {
 // allRetained returns the freshness of a result that depends on every service.
 func allRetained(s *catalog.Snapshot) freshness { return retained(slices.Collect(s.Services(""))...) }
 
-// sourceFreshness returns the freshness of the catalog, and of its copy of dc unless dc is empty.
+// sourceFreshness returns the freshness of the catalog. If dc is not empty, it also covers the
+// replica of that data centre.
 func (a *API) sourceFreshness(dc string) freshness {
 	f := freshness{age: a.cfg.Source.Staleness()}
 	if dc != "" {

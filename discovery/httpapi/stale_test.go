@@ -24,7 +24,7 @@ type remote struct {
 	network membertest.Network
 	member  *membertest.Member
 	mux     *http.ServeMux
-	blank   atomic.Bool // the catalog counts as not loaded
+	blank   atomic.Bool // if set, the catalog appears not to be loaded
 }
 
 const (
@@ -84,7 +84,7 @@ func (r *remote) pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// open starts a request. Its text is read with expect.
+// open starts a request. Use expect to check its response.
 func (r *remote) open(path string, header ...string) *call {
 	ctx, end := context.WithCancel(r.Context())
 	q := httptest.NewRequestWithContext(ctx, http.MethodGet, "/v1/"+path, nil)
@@ -100,8 +100,8 @@ func (r *remote) open(path string, header ...string) *call {
 	return c
 }
 
-// expect requires parts of what a request has received since the last call, and returns all of it
-// without quotes. A part that begins with ! must be absent.
+// expect checks that the output received since the last call contains each of parts, or lacks those
+// that begin with "!". It returns that output without quotes.
 func (r *remote) expect(c *call, parts ...string) string {
 	r.Helper()
 	synctest.Wait()
@@ -159,7 +159,7 @@ func TestAStreamMarksARemovalWhileFailoverIsNotLoaded(t *testing.T) {
 	})
 }
 
-func TestAnEmptyResultIsStaleWhileItsRemoteCopyIs(t *testing.T) {
+func TestEmptyResultIsStaleIfReplicaIsStale(t *testing.T) {
 	withRemote(t, failedOver, func(r *remote) {
 		r.FollowLinks()
 		r.write("heard eu 1h")
@@ -200,7 +200,7 @@ func TestReadsReportAnOutageAndStopAtMaxStale(t *testing.T) {
 	})
 }
 
-func TestEventIDsOfAnotherHistoryAreNotResumed(t *testing.T) {
+func TestEventIDsOfReplacedClusterAreNotResumed(t *testing.T) {
 	for name, others := range map[string][]string{"lower": nil, "equal": {"key /x 1"}, "higher": {"key /x 1", "key /x 2"}} {
 		t.Run(name, func(t *testing.T) {
 			withRemote(t, []string{"key /x 1", "inst web/old 10.0.0.1:80"}, func(r *remote) {

@@ -48,7 +48,7 @@ func parseServices(services []string) ([]catalog.ServiceName, error) {
 		}
 	}
 	if len(names) == 0 || len(names) > maxWatched {
-		return nil, httpx.Errorf(http.StatusBadRequest, "service: %d are named: name 1 to %d, each as service=NAME", len(names), maxWatched)
+		return nil, httpx.Errorf(http.StatusBadRequest, "service: got %d names: give 1 to %d, each as service=NAME", len(names), maxWatched)
 	}
 	return names, nil
 }
@@ -63,16 +63,17 @@ type follower struct {
 
 	minRev int64 // the minimum revision of the first snapshot
 	rev    int64 // the revision sent to the client; 0 before the first snapshot
-	// known holds the instances that the client has of each service, and visible its visibility.
-	// Both are indexed like names.
+	// known holds, for each service, the instances that the client has received. visible holds the
+	// fields that the client may see. Both are indexed like names.
 	known   [][]*catalog.InstanceView
 	visible []visibility
 	reset   bool // the next snapshot replaces what the client has from an earlier stream
 
-	history historyTag // the hash of the history that rev belongs to, if it is known
-	// tagged is set if the client asked for event IDs that name the history.
+	history historyTag // the hash of the history ID that rev belongs to, or 0 if unknown
+	// tagged is set if the client requested event IDs that include the history tag.
 	tagged bool
-	// withheld marks the services whose snapshot is still due, because their result is not loaded.
+	// withheld marks the services whose snapshot has not been sent yet, because their data is not
+	// loaded.
 	withheld []bool
 	// stale marks the services that were last reported to the client as stale.
 	stale []bool
@@ -137,8 +138,8 @@ func (s *follower) authorize(ctx context.Context) (err error) {
 	return err
 }
 
-// catchUpTimeout waits until the source includes all acknowledged writes. It then clears minRev,
-// because a higher revision must belong to another history.
+// catchUp waits until the source includes all acknowledged writes. It then clears minRev, because
+// any higher revision must be from before the cluster was restored or replaced.
 func (s *follower) catchUp(ctx context.Context) {
 	if s.api.syncSource(ctx) {
 		s.minRev = 0
@@ -170,7 +171,7 @@ func (s *follower) resume(ctx context.Context) error {
 		if snap == nil || rev > snap.Rev() || rev < snap.ServiceRev(n.NS, n.Name) {
 			then, err = s.api.readStore(ctx, n, rev)
 			if errors.Is(err, sdk.ErrCompacted) || errors.Is(err, sdk.ErrFutureRevision) {
-				s.reset = true // the revision is compacted or from another history
+				s.reset = true // the revision is compacted, or from before a restore
 				return nil
 			}
 			if err != nil {
@@ -199,7 +200,8 @@ func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 		return err
 	}
 	if snap == nil || s.rev == 0 && snap.Rev() < s.minRev {
-		// browsers never reconnect after a status other than 200
+		// Send a comment instead of an error, because browsers never reconnect after a status other
+		// than 200.
 		return s.events.Comment("the services are not known yet")
 	}
 	sites, err := s.sites(ctx, snap)
@@ -220,21 +222,21 @@ func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 	}
 	var out bytes.Buffer
 	if restart || snap.Rev() >= s.rev {
-		if err := s.awaitTurnIfLarge(ctx, sites); err != nil {
+		if err := s.awaitBudgetIfLarge(ctx, sites); err != nil {
 			_ = s.events.Comment(clientMessage(err)) // the stream ends either way
 			return err
 		}
 		s.update(&out, snap, sites)
 	}
 	if out.Len() == 0 && !slices.Contains(s.withheld, false) {
-		// a bookmark would claim that the client is up to date
+		// Send a comment, because a bookmark would claim that the client is up to date.
 		return s.events.Comment(clientMessage(cmp.Or(sites[0].err, errLinksUnread)))
 	}
 	s.bookmark(&out, sites, idle)
 	if out.Len() == 0 {
 		return nil
 	}
-	out.Truncate(out.Len() - 1) // the empty line that ends the last event
+	out.Truncate(out.Len() - 1) // remove the blank line that ends the last event, to add its ID
 	fmt.Fprintf(&out, "id: %s\n\n", s.position(snap))
 	return s.events.Send(out.Bytes())
 }
@@ -269,8 +271,8 @@ func (s *follower) bookmark(out *bytes.Buffer, sites []site, idle bool) {
 	}
 }
 
-// sites finds the site of each service. It returns an error if the stream must end because its
-// source is too old. A data centre that was forgotten has no instances.
+// sites chooses the data centre for each service. It returns an error if the stream must end
+// because its data is too old. A data centre that is no longer linked has no instances.
 func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, error) {
 	snap, err := snap.In(dcOf(ctx))
 	if errors.Is(err, catalog.ErrUnknownDC) {
@@ -283,7 +285,8 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, e
 	for i, n := range s.names {
 		at := s.api.route(ctx, snap, n, s.filter, s.visible[i])
 		if at.fresh = at.fresh.with(source); at.err != nil {
-			// The removal of the last local instance must be sent, but the result is incomplete.
+			// Mark the result as stale instead of failing, because the client must still learn that
+			// the last local instance was removed.
 			at.fresh.unheard = max(at.fresh.unheard, 1)
 		}
 		if err := s.api.checkAge(at.fresh); err != nil {
@@ -349,8 +352,8 @@ func (s visibility) difference(old, now []*catalog.InstanceView) (changed []Inst
 	return changed, removed
 }
 
-// same reports whether a and b look identical to the client. A record read from history has a
-// different pointer and may have a different revision.
+// same reports whether a and b look identical to the client. It compares contents, because a record
+// read at a past revision has a different pointer and may have a different Rev.
 func (s visibility) same(a, b *catalog.InstanceView) bool {
 	x, y := s.toInstance(a), s.toInstance(b)
 	x.Rev, y.Rev = 0, 0

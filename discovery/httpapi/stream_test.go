@@ -50,8 +50,8 @@ func (r *spyRecorder) Write(b []byte) (int, error) {
 	return r.ResponseRecorder.Write(b)
 }
 
-// read makes a request and calls sent with each part of the response and a function that cancels
-// the request.
+// read makes a request and passes each part of the response to the callback sent. The callback can
+// cancel the request by calling end.
 func read(t *testing.T, a *API, path, accept string, sent func(part string, end func())) *httptest.ResponseRecorder {
 	t.Helper()
 	mux := http.NewServeMux()
@@ -90,7 +90,8 @@ func TestStreamIncludesAcknowledgedWrites(t *testing.T) {
 func TestStreamWaitsForMinRev(t *testing.T) {
 	var m moving
 	m.Store(catalog.NewSnapshot(5, instanceOf("a", 1)))
-	a := New(Config{Source: &m}) // without Await, it cannot catch up with the store
+	// without Config.Await, the API cannot wait for the source to catch up
+	a := New(Config{Source: &m})
 	var events []string
 	read(t, a, "/v1/services/web?min_rev=7", "text/event-stream", func(part string, end func()) {
 		if !strings.HasPrefix(part, ":") {

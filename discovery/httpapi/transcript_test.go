@@ -53,8 +53,8 @@ func (d *dialogue) must(err error) {
 	}
 }
 
-// step runs one transcript step and returns the output that all requests received meanwhile. "a:
-// GET …" names a request.
+// step runs one transcript step and returns the output that all requests received meanwhile. A
+// prefix such as "a:" gives a request a name.
 func (d *dialogue) step(step string) (out string) {
 	ctx, over := d.t.Context(), time.After(11*time.Millisecond)
 	snap := d.m.Snapshot()
@@ -109,7 +109,8 @@ func (d *dialogue) step(step string) (out string) {
 	return usual.Replace(strings.ReplaceAll(out, `"`, ""))
 }
 
-// taggedID matches ETags, and the IDs of incomplete events. They name the history, which varies.
+// taggedID matches ETags and the IDs of incomplete events. They include a hash of the history ID,
+// which varies between runs.
 var taggedID = regexp.MustCompile(`\b9\d{13}`)
 
 var milliseconds = regexp.MustCompile(`(_ms":"?\d+)\d{3}`)
@@ -121,8 +122,8 @@ var usual = strings.NewReplacer(
 	"Cache-Control=no-store Content-Type=text/event-stream X-Accel-Buffering=no", "stream",
 )
 
-// request sends "METHOD PATH", then a body or a header as NAME=VALUE. The method FOLLOW asks for a
-// stream.
+// request sends the request that line describes: "METHOD PATH", followed by a body or by a header
+// as NAME=VALUE. The pseudo-method FOLLOW requests a stream.
 func (d *dialogue) request(name, line string) {
 	method, rest, _ := strings.Cut(line, " ")
 	path, rest, _ := strings.Cut(rest, " ")
@@ -150,8 +151,8 @@ func (d *dialogue) request(name, line string) {
 	}()
 }
 
-// call is a request's connection. Its client gets only what is flushed, and nothing after "set slow
-// NAME".
+// A call is the connection of one request. Its client receives only flushed output, and receives
+// nothing after the step "set slow NAME".
 type call struct {
 	*httptest.ResponseRecorder
 	end   func()

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// visibility lists the optional fields that a caller may see of a service whose instances it can
-// read. Each field comes from separate keys. Serving and the weight are always visible, because DNS
-// exposes them.
+// visibility lists the optional instance fields that a caller may see. Each field is stored under
+// its own keys and needs permission for them. The serving flag and the weight are always visible,
+// because DNS exposes them.
 type visibility struct {
 	health    bool // check status and reason
 	overrides bool // instance and node overrides

@@ -28,14 +28,14 @@ type About struct {
 	Tags       []string          `json:"tags,omitempty"`
 	Meta       map[string]string `json:"meta,omitempty"`
 	Version    string            `json:"version,omitempty" doc:"The software's version."`
-	Node       string            `json:"node,omitempty" doc:"The host it runs on."`
+	Node       string            `json:"node,omitempty" doc:"The host that the instance runs on."`
 	Region     string            `json:"region,omitempty"`
 	Zone       string            `json:"zone,omitempty"`
 	Weight     uint32            `json:"weight,omitempty" doc:"The instance's relative share of the traffic. The default is 100."`
 	WarnWeight uint32            `json:"warn_weight,omitempty" doc:"The weight while the status is WARNING. The default is a tenth of weight."`
 	Priority   uint32            `json:"priority,omitempty" doc:"Instances with the lowest priority are tried first. The default is 10."`
 
-	TaggedAddrs map[string]string `json:"tagged_addrs,omitempty" doc:"Other addresses by name. Linked data centres use the one named wan."`
+	TaggedAddrs map[string]string `json:"tagged_addrs,omitempty" doc:"Other addresses by name. Linked data centres use the address named 'wan'."`
 }
 
 // Condition is the health of an instance.
@@ -47,7 +47,7 @@ type Condition struct {
 // Report is the request body of a health report.
 type Report struct {
 	Condition
-	Lease string `json:"lease,omitempty" doc:"The registration's lease. If set, the report fails when another lease holds the instance."`
+	Lease string `json:"lease,omitempty" doc:"The registration's lease. If set, the report fails when the instance is attached to another lease."`
 }
 
 // Registration is the body that registers an instance.
@@ -61,7 +61,7 @@ type Registration struct {
 // Override is an operator's change to the state or weight of an instance. It survives restarts of
 // the service and its registrar.
 type Override struct {
-	State  string `json:"state,omitempty" doc:"drain or maintenance takes the instance out of traffic. If omitted, it stays in."`
+	State  string `json:"state,omitempty" doc:"Either 'drain' or 'maintenance', which take the instance out of traffic. If omitted, the instance keeps getting traffic."`
 	Weight uint32 `json:"weight,omitempty" doc:"Overrides the instance's weight."`
 	Decision
 }
@@ -109,14 +109,14 @@ type Instance struct {
 	Namespace string `json:"namespace"`
 	DC        string `json:"dc,omitempty" doc:"The linked data centre of the instance. Omitted for the local one."`
 	Status    string `json:"status" doc:"PASSING, WARNING, CRITICAL, STARTING, DRAINING, MAINTENANCE, SUSPECT (its lease is overdue, but is kept temporarily because many leases are overdue at once) or UNKNOWN."`
-	Serving   bool   `json:"serving" doc:"Whether it gets traffic."`
-	Reason    string `json:"reason,omitempty" doc:"Why its status isn't PASSING."`
+	Serving   bool   `json:"serving" doc:"Whether the instance gets traffic."`
+	Reason    string `json:"reason,omitempty" doc:"Why the status is not PASSING."`
 	About
 	Override *Override `json:"override,omitempty"`
-	Rev      int64     `json:"rev" doc:"The revision of its last change."`
+	Rev      int64     `json:"rev" doc:"The revision of the instance's last change."`
 
 	OriginalName string `json:"original_name,omitempty" doc:"The service's name as it was given, if that is not a DNS label."`
-	OriginalID   string `json:"original_id,omitempty" doc:"The id as it was given, if id was derived from it."`
+	OriginalID   string `json:"original_id,omitempty" doc:"The ID that the user gave, if the id field was derived from it."`
 }
 
 // Service is a service with the instances that match the request.
@@ -125,7 +125,7 @@ type Service struct {
 	Namespace string     `json:"namespace"`
 	Rev       int64      `json:"rev" doc:"The revision of the response."`
 	Reset     bool       `json:"reset,omitempty" doc:"On a resumed stream: the missed changes are unavailable, so this snapshot replaces the client's state."`
-	Age       int64      `json:"age,omitempty" doc:"On a stream, if the result is stale: its age in seconds. Lookups have the header Age instead."`
+	Age       int64      `json:"age,omitempty" doc:"The age of a stale result in seconds. Only streams set it; lookups use the Age header instead."`
 	Instances []Instance `json:"instances"`
 }
 
@@ -136,13 +136,13 @@ type Change struct {
 	Rev       int64      `json:"rev"`
 	Changed   []Instance `json:"changed,omitempty" doc:"The new and changed instances."`
 	Removed   []string   `json:"removed,omitempty" doc:"The IDs of instances that were removed or no longer match the filter."`
-	Age       int64      `json:"age,omitempty" doc:"If the result is stale: its age in seconds."`
+	Age       int64      `json:"age,omitempty" doc:"The age of the result in seconds, if it is stale."`
 }
 
 // Bookmark is a stream heartbeat. It confirms that the client is up to date at Rev.
 type Bookmark struct {
 	Rev int64 `json:"rev"`
-	Age int64 `json:"age,omitempty" doc:"If any service of the stream is stale: the greatest age in seconds."`
+	Age int64 `json:"age,omitempty" doc:"The age in seconds of the stalest service on the stream, if any is stale."`
 }
 
 // Summary is one entry in the list of services.

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// owner is the owner of all instances registered over HTTP. The later of two processes with the
-	// same ID takes the record over, but neither can take an instance from a registrar.
+	// owner is the Owner of all instances registered over HTTP. A later HTTP registration with the
+	// same ID therefore takes the record over, but cannot take over a registrar's instance.
 	owner      = "http"
 	defaultTTL = 30
 	maxTTL     = 24 * 60 * 60
@@ -59,7 +59,7 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	checked := reg.Instance
 	checked.Normalize()
 	if err := checked.Validate(a.cfg.Naming); err != nil {
-		return err // no lease is granted yet
+		return err // fail before a lease is granted
 	}
 	lease, err := a.leaseFor(q.Context(), &r)
 	if errors.Is(err, sdk.ErrNoSpace) {
@@ -81,9 +81,9 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// failWithoutLease handles a registration for which the full store grants no lease. If it reports a
-// failure of a registered instance, that is stored under the old lease. It returns refused, or a
-// more precise error.
+// failWithoutLease handles a registration for which the store is too full to grant a lease. If the
+// request reports that a registered instance is unhealthy, it is stored under the instance's old
+// lease. failWithoutLease returns the error refused, or a more precise error.
 func (a *API) failWithoutLease(ctx context.Context, reg discovery.Registration, refused error) error {
 	if discovery.Effective(&reg.Instance, reg.Health, nil, false).Serving() {
 		return refused
@@ -208,8 +208,8 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 		if old != nil {
 			h.Transitions = old.Transitions + 1
 		}
-		// An instance that a full store has removed instead is out of traffic, and its next renewal
-		// says so.
+		// ErrRemoved is not a failure here: the full store has deleted the instance, so it gets no
+		// traffic, and the next lease renewal reports the removal.
 		err := registry.SetHealth(q.Context(), rec.Lease, map[discovery.Ref]discovery.Health{ref: *h})
 		if err != nil && !errors.Is(err, discovery.ErrRemoved) {
 			return err
@@ -219,8 +219,9 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// deregister removes an instance. With a lease parameter, it removes the instance only from that
-// lease. Otherwise it evicts the current holder, whose next renewal reports the loss once.
+// deregister removes an instance. With a lease parameter, it removes the instance only if it is
+// attached to that lease. Without one, it removes the instance from any lease, and the next renewal
+// of that lease reports the loss once.
 func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
 	ref, err := pathInstance(q)
 	if err != nil {

@@ -227,6 +227,6 @@ func playWriters(store *registrytest.Store) modeltest.Play {
 	}
 }
 
-func TestProgramsRegisterRenewAndLeaveAsTheModelHasIt(t *testing.T) {
+func TestWritersMatchTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 30}, playWriters(registrytest.Open(t)), simbug.OldHealthStays)
 }

@@ -18,7 +18,8 @@ const (
 	DefaultMaxBytes = 128 << 20
 )
 
-// Config describes one copy. DC, Client and Source are required.
+// Config configures the replication of one registry or key prefix. DC, Client and Source are
+// required.
 type Config struct {
 	// DC is the name of the other data centre.
 	DC string
@@ -26,17 +27,18 @@ type Config struct {
 	Client *sdk.Client
 	// Source configures the connection to the other cluster. Run reconnects after each failure.
 	Source sdk.Config
-	// From and To, if set, copy the keys with the prefix From to the prefix To, instead of the
-	// registry.
+	// From and To, if set, replicate the source's keys under the prefix From to the local prefix
+	// To. If they are empty, the registry is replicated.
 	From, To string
-	// Leased also copies plain keys that have a lease. The copies have no lease, so they remain
-	// while the source is unreachable.
+	// Leased includes keys that have a lease when a prefix is replicated. The replicated keys have
+	// no lease, so they remain while the source is unreachable.
 	Leased bool
-	// AcceptSource releases the deletes that are held back for the source as it is when Run starts.
-	// Later replacements are held again.
+	// AcceptSource applies the deletes that were delayed because the source was restored or
+	// replaced. It covers only the source as it is when Run starts; a later replacement delays
+	// deletes again.
 	AcceptSource bool
-	// MaxCount limits the number of instances or plain keys in the copy, and MaxBytes its size.
-	// Above either limit, replication stalls and the copy becomes stale.
+	// MaxCount limits the number of instances or plain keys in the replica, and MaxBytes limits its
+	// size. Above either limit, replication stalls and the replica becomes stale.
 	MaxCount int
 	MaxBytes int64
 	// Warnings, if set, is called at each heartbeat. It returns faults that only the caller can
@@ -59,9 +61,9 @@ func (cfg Config) Validate() error {
 	case err != nil:
 		return err
 	case cfg.MaxCount < 0 || cfg.MaxBytes < 0:
-		return errors.New("the limits of a copy can't be negative")
+		return errors.New("the size limits of a link cannot be negative")
 	case (cfg.From == "") != (cfg.To == ""), !utf8.ValidString(cfg.From + " " + cfg.To):
-		return errors.New("a copy of keys needs two prefixes in UTF-8, such as /config/ and /eu/config/")
+		return errors.New("replicating keys needs two prefixes in UTF-8, such as /config/ and /eu/config/")
 	case cfg.To != "" && (overlap(cfg.From, linkstate.Reserved) || overlap(cfg.To, linkstate.Reserved)):
 		return fmt.Errorf("%q=%q overlaps %s, which is reserved for Muster: choose narrower prefixes", cfg.From, cfg.To, linkstate.Reserved)
 	}
@@ -70,14 +72,14 @@ func (cfg Config) Validate() error {
 
 func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
-// A layout maps source keys to keys in the copy.
+// A layout maps source keys to keys in the local replica.
 type layout struct {
 	registry  bool
 	leased    bool
 	from, to  string
-	counted   string // the prefix, in the copy, of the keys that MaxCount bounds
+	counted   string // the local prefix of the keys that count towards MaxCount
 	cursorKey string
-	state     string // the prefix of the lock and the acceptance
+	state     string // the prefix of the lock and of the key that records an accepted source
 }
 
 func (cfg Config) layout() layout {
@@ -93,11 +95,11 @@ func (cfg Config) layout() layout {
 
 func (l layout) acceptKey() string { return l.state + "accept" }
 
-// localKey maps a source key to its key in the copy.
+// localKey maps a source key to its key in the replica.
 func (l layout) localKey(key string) string { return l.to + strings.TrimPrefix(key, l.from) }
 
-// includes reports whether a source key belongs in the copy. For the registry, only the records
-// that a catalog reads do.
+// includes reports whether a source key is replicated. For the registry, only the records that a
+// catalog reads are replicated.
 func (l layout) includes(kv sdk.KV) bool {
 	if !l.registry {
 		return l.leased || kv.Lease == 0
@@ -109,7 +111,8 @@ func (l layout) includes(kv sdk.KV) bool {
 // sourceKey is the inverse of localKey.
 func (l layout) sourceKey(key string) string { return l.from + strings.TrimPrefix(key, l.to) }
 
-// parse returns the registry record that a key of the copy holds. Plain keys are of KindOther.
+// parse returns the kind of a replicated key and the instance that it refers to. Keys outside the
+// registry have KindOther.
 func (l layout) parse(key string) (discovery.Kind, discovery.Ref) {
 	kind, ref, _ := discovery.ParseKey(l.sourceKey(key))
 	return kind, ref

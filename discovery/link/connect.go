@@ -16,18 +16,19 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// surveyGrace is how long a survey waits for the other endpoints once the source has answered.
+// surveyGrace is how long survey waits for the remaining endpoints once the source has responded.
 const surveyGrace = time.Second
 
 var (
-	errUnnamed      = errors.New("only an unnamed cluster answers, at a minority of the endpoints: correct --from, or run 'muster ctl dc name' there")
+	errUnnamed      = errors.New("the only cluster that responds has no name and is at a minority of the endpoints: correct --from, or run 'muster ctl dc name' there")
 	errNotSuccessor = errors.New("the source does not answer, and the cluster that does has not taken over its endpoints: " +
 		"correct --from, or run 'muster link --accept-source' once to copy that cluster")
 )
 
 // connect connects to the source. It leaves out the endpoints that lead to other clusters, so that
-// one wrong endpoint neither stops the copy nor replaces its contents. If anySuccessor is true, an
-// operator accepts whichever cluster a new link would choose, should the source not answer.
+// one wrong endpoint neither stops replication nor replaces the replica's contents. If anySuccessor
+// is true and the known source does not respond, connect chooses a cluster as it would for a new
+// link.
 func (c *replicator) connect(ctx context.Context, anySuccessor bool) (*source, error) {
 	c.foreign, c.conn = nil, nil
 	endpoints, err := sdk.ParseEndpoints(c.cfg.Source.Endpoints...)
@@ -68,8 +69,8 @@ func (c *replicator) connect(ctx context.Context, anySuccessor bool) (*source, e
 	return c.dialBound(ctx, usable, origin)
 }
 
-// dialBound connects with a binding that keeps the client with one cluster, and that learns at
-// which endpoints the cluster answers.
+// dialBound connects with a binding, which ties the client to one cluster and records the endpoints
+// at which that cluster responds.
 func (c *replicator) dialBound(ctx context.Context, endpoints []string, origin binding.Origin) (*source, error) {
 	b := binding.New(binding.Config{Policy: binding.Strict, Origin: func() binding.Origin { return origin }})
 	src, err := c.dial(binding.NewContext(ctx, b), endpoints)
@@ -86,7 +87,7 @@ func (c *replicator) dialBound(ctx context.Context, endpoints []string, origin b
 	return src, nil
 }
 
-// recordEndpoints records in a cursor where its source answers.
+// recordEndpoints stores in the cursor the endpoints at which the source responds.
 func (c *replicator) recordEndpoints(cursor *linkstate.Cursor) {
 	if c.conn == nil {
 		return
@@ -151,8 +152,9 @@ func (c *replicator) survey(ctx context.Context, endpoints []string) []endpointI
 	return answers
 }
 
-// successors returns the answers with an error in place of each cluster that may not replace the
-// source, by the rules of [binding.Strict], and that no operator has accepted.
+// successors returns a copy of answers in which each cluster that may not replace the source has an
+// error. A cluster may replace the source if the rules of [binding.Strict] allow it or an operator
+// has accepted it.
 func (c *replicator) successors(ctx context.Context, endpoints []string, answers []endpointIdentity) ([]endpointIdentity, error) {
 	known := c.cursor.Source
 	bound := bindingIdentity(known)
@@ -162,19 +164,21 @@ func (c *replicator) successors(ctx context.Context, endpoints []string, answers
 		if a.err == nil {
 			id = bindingIdentity(a.Identity)
 			if known.ID != "" && a.ID != known.ID && !id.Conflicts(bound) {
-				// without histories, only the ID key tells the clusters apart
+				// Only linkstate.IDKey distinguishes the two clusters, so make their cluster IDs
+				// differ too.
 				id.Cluster = ^id.Cluster
 			}
 		}
 		if known.ID != "" && a.ID == known.ID && id.History.Known() && bound.History.Known() {
-			// backups of earlier releases keep only the ID key
+			// Backups made by earlier releases preserve linkstate.IDKey but not the lineage.
 			id.History.Lineage = bound.History.Lineage
 		}
 		ids[endpoints[i]] = binding.Answer{Identity: id, Revision: a.Revision}
 	}
 	answers = slices.Clone(answers)
 	for i, endpoint := range endpoints {
-		// The cursors of earlier releases list no endpoints. The ID key then identifies a restore.
+		// Cursors written by earlier releases list no endpoints. In that case, an unchanged
+		// linkstate.IDKey identifies a restore of the source.
 		restored := len(c.cursor.Endpoints.Known) == 0 && known.ID != "" && answers[i].ID == known.ID
 		answers[i].successor = restored || binding.Succeeds(bound, c.cursor.Endpoints, ids, endpoint)
 		if answers[i].successor || !ids[endpoint].Conflicts(bound) {
@@ -213,9 +217,10 @@ func sameCluster(a, b linkstate.Identity) bool {
 	return a.Cluster == b.Cluster && a.ID == b.ID && !a.History.Conflicts(b.History)
 }
 
-// chooseSource returns the cluster to copy: the known one if it answers, otherwise one that has its
-// name or was restored from its backup, otherwise a successor or one that a majority of the
-// endpoints leads to.
+// chooseSource returns the cluster to replicate. In order of preference, it is:
+//   - the known source;
+//   - a cluster that has the source's name or was restored from its backup;
+//   - a permitted successor, or the cluster at a majority of the endpoints.
 func chooseSource(answers []endpointIdentity, known linkstate.Identity) (chosen linkstate.Identity, found bool) {
 	best := 0
 	for _, a := range answers {

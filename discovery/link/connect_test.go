@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/linkstate"
 )
 
-// through gives a link the endpoints a:1 and b:1.
+// through configures a link with two endpoints, "a:1" and "b:1", which lead to the given data
+// centres.
 func through(a, b *centre) func(*Config) {
 	return func(cfg *Config) {
 		cfg.Source.Endpoints = []string{"a:1", "b:1"}
@@ -59,7 +60,7 @@ func TestALinkLeavesItsSourceForANamesakeOnlyIfAccepted(t *testing.T) {
 		us.mirrors(eu)
 		contains(t, us.cursor().Error, "--accept-source")
 
-		us.link(eu, through(eu, namesake), accepting) // a standby
+		us.link(eu, through(eu, namesake), accepting) // this replicator is a standby
 		pass(2 * time.Minute)
 		us.mirrors(namesake)
 	})
@@ -172,7 +173,7 @@ func TestACursorWithoutEndpointsFollowsARestore(t *testing.T) {
 		us.link(eu)()
 		cursor := us.cursor()
 		cursor.Endpoints, cursor.Source.History = binding.Endpoints{}, historyid.ID{}
-		cursor.Source.Cluster++ // a restore has another cluster ID, and the same ID key
+		cursor.Source.Cluster++ // a restored cluster has a new cluster ID but keeps linkstate.IDKey
 		us.put(linkstate.CursorKey("eu"), string(cursor.Encode()))
 		eu.register(1, "10.2.0.1")
 		us.link(eu, through(down, eu))

@@ -33,16 +33,17 @@ type usage struct {
 	sum   uint16
 }
 
-// replace updates u for a key whose entry changes. Only keys under the prefix counted count.
-func (u *usage) replace(counted, key string, before, after entry) {
+// replace updates u for a key whose entry changes from before to after. Only keys that start with
+// countPrefix affect u.count.
+func (u *usage) replace(countPrefix, key string, before, after entry) {
 	u.bytes += int64(after.size - before.size)
 	u.sum += after.sum - before.sum
-	if strings.HasPrefix(key, counted) {
+	if strings.HasPrefix(key, countPrefix) {
 		u.count += min(after.size, 1) - min(before.size, 1)
 	}
 }
 
-// contents describes the keys in the copy.
+// contents summarizes the keys in the replica.
 type contents struct {
 	usage
 	entries map[string]entry
@@ -50,7 +51,7 @@ type contents struct {
 
 func (c *contents) has(key string) bool { return c.entries[key].size > 0 }
 
-// load reads the copy, and reports whether it differs from what the link last wrote.
+// load reads the replica, and reports whether it differs from what the link last wrote.
 func (c *replicator) load(ctx context.Context, each func(sdk.KV)) (edited bool, err error) {
 	c.held = contents{entries: map[string]entry{}}
 	err = scan(ctx, c.cfg.Client, c.to, 0, func(kv sdk.KV) error {
@@ -64,7 +65,7 @@ func (c *replicator) load(ctx context.Context, each func(sdk.KV)) (edited bool, 
 	return c.held.count != c.cursor.Count || c.cursor.Sum != nil && *c.cursor.Sum != c.held.sum, nil
 }
 
-// record updates the summary of the copy after a change was written.
+// record updates the summary of the replica after a change was written.
 func (c *replicator) record(key string, ch change) {
 	e := entryOf(key, ch)
 	c.held.replace(c.counted, key, c.held.entries[key], e)
@@ -73,7 +74,7 @@ func (c *replicator) record(key string, ch change) {
 	}
 }
 
-// usageAfter returns the copy's usage once the changes of these keys are applied.
+// usageAfter returns the usage that the replica will have once the changes to keys are applied.
 func (c *replicator) usageAfter(b batch, keys []string) usage {
 	u := c.held.usage
 	for _, key := range keys {
@@ -85,11 +86,11 @@ func (c *replicator) usageAfter(b batch, keys []string) usage {
 func (c *replicator) checkLimits(u usage) error {
 	switch {
 	case u.count > c.cfg.MaxCount && c.registry:
-		return fmt.Errorf("%w: more than %d; raise --max-count if this cluster has room", errTooMany, c.cfg.MaxCount)
+		return fmt.Errorf("%w: more than %d; raise --max-count if this cluster has enough space", errTooMany, c.cfg.MaxCount)
 	case u.count > c.cfg.MaxCount:
-		return fmt.Errorf("%w: more than %d keys; raise --max-count if this cluster has room", errTooLarge, c.cfg.MaxCount)
+		return fmt.Errorf("%w: more than %d keys; raise --max-count if this cluster has enough space", errTooLarge, c.cfg.MaxCount)
 	case u.bytes > c.cfg.MaxBytes:
-		return fmt.Errorf("%w: more than %d bytes; raise --max-bytes if this cluster has room", errTooLarge, c.cfg.MaxBytes)
+		return fmt.Errorf("%w: more than %d bytes; raise --max-bytes if this cluster has enough space", errTooLarge, c.cfg.MaxBytes)
 	}
 	return nil
 }

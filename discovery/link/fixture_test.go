@@ -32,8 +32,8 @@ func pass(d time.Duration) {
 
 type dialer = func(context.Context, string) (net.Conn, error)
 
-// centre is a data centre with one member. All have the same cluster ID, like clusters bootstrapped
-// with the same flags.
+// A centre is a data centre with one member. All centres have the same cluster ID, like clusters
+// bootstrapped with the same flags.
 type centre struct {
 	*sdk.Client
 	t      *testing.T
@@ -163,14 +163,14 @@ func (c *centre) under(prefix string, opts ...sdk.Option) map[string]string {
 	return out
 }
 
-// cursor returns the cursor of the first copy.
+// cursor returns the cursor of the first replica.
 func (c *centre) cursor() linkstate.Cursor {
 	copies, err := linkstate.Copies(c.t.Context(), c.Client)
 	c.ok(copies, err)
 	return copies[0].Cursor
 }
 
-// mirrors checks that the copy of a registry equals its source.
+// mirrors checks that the local replica of a registry equals its source.
 func (c *centre) mirrors(from *centre) {
 	c.t.Helper()
 	want := from.under(discovery.Prefix)

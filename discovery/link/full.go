@@ -17,7 +17,8 @@ import (
 
 const noSpaceRemedy = "compact its history, delete keys or raise --quota-backend-bytes"
 
-// newSession returns the session for the lock. In a full store its lease comes from the reserve.
+// newSession returns the session for the lock. If the store is full, it uses a lease ID that may be
+// granted from the space reserved above the quota.
 func (c *replicator) newSession(ctx context.Context) (*sdk.Session, error) {
 	session, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL))
 	if !errors.Is(err, sdk.ErrNoSpace) {
@@ -30,9 +31,9 @@ func (c *replicator) newSession(ctx context.Context) (*sdk.Session, error) {
 	return sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL), sdk.WithSessionLease(grant.GetID()))
 }
 
-// shed deletes the copy's instances that get no traffic in the source, given the source's listing.
-// A full store accepts no new records, so this is how failures and drains reach it. The cursor's
-// checksum is left as it is, which makes the next replicator list again.
+// shed deletes the replicated instances that get no traffic according to the source's listing. A
+// full store accepts no new records, so failures and drains can only be replicated as deletes. shed
+// does not update the cursor's checksum, which makes the next replicator list the source again.
 func (c *replicator) shed(ctx context.Context, listed batch) error {
 	unusable := batch{}
 	for key := range c.held.entries {
@@ -53,13 +54,13 @@ func (c *replicator) shed(ctx context.Context, listed batch) error {
 		keys = keys[len(ops):]
 	}
 	if len(unusable) > 0 {
-		c.log.Warn("the store is full: removed, failing and draining instances were deleted from the copy", "instances", len(unusable))
+		c.log.Warn("the store is full: removed, failing and draining instances were deleted from the replica", "instances", len(unusable))
 	}
 	return nil
 }
 
-// serves reports whether records, keyed as in the copy, contain the instance in a healthy and
-// undrained state.
+// serves reports whether the instance is present, healthy and not drained in records, which is
+// indexed by local key.
 func (l layout) serves(records batch, ref discovery.Ref) bool {
 	in, err := discovery.DecodeInstance(ref, records[l.localKey(ref.InstanceKey())].value)
 	if err != nil || in.State == discovery.StateStarting || l.drained(records, &in) {
@@ -74,7 +75,7 @@ func (l layout) serves(records batch, ref discovery.Ref) bool {
 func (l layout) drained(records batch, in *discovery.Instance) bool {
 	for _, key := range []string{in.Ref().OverrideKey(), discovery.NodeOverrideKey(in.Node)} {
 		if record, ok := records[l.localKey(key)]; ok {
-			// set after an error too
+			// DecodeOverride also sets Admin if it fails.
 			if o, _ := discovery.DecodeOverride(in.Ref(), record.value); o.Admin != "" {
 				return true
 			}

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// restore replaces the cluster with one that has the given keys, another history and a higher
-// revision, all compacted.
+// restore simulates a restore from a backup with the given keys. The new cluster has a new history
+// ID and a higher revision, and its past revisions are compacted.
 func (c *centre) restore(backup map[string]string) {
 	rev := c.rev()
 	c.bootstrapAgain()
@@ -80,7 +80,7 @@ func TestHeldDeletesNeverKeepADrain(t *testing.T) {
 		pass(time.Second)
 		l, serving = us.seen()
 		equal(t, []any{serving, l.State(), l.Stale}, "[[a b failing new] current false]")
-		eu.fail("c") // a health record of the new history is not mistaken for a held one
+		eu.fail("c") // a new health record must not be mistaken for a retained one
 		pass(time.Second)
 		eu.register("c", "10.2.0.1")
 		eu.del(web("new").InstanceKey())
@@ -156,7 +156,7 @@ func TestACursorOfAnEarlierReleaseResumesAndGainsTheHistory(t *testing.T) {
 		us.link(eu)
 		us.mirrors(eu)
 		equal(t, []any{history.Known(), us.cursor().Source.History}, []any{true, history})
-		// earlier readers refuse any other version
+		// Earlier releases reject cursors of any other version.
 		contains(t, us.under(linkstate.CursorKey("eu"))[""], `"v":1,`)
 	})
 }
@@ -260,7 +260,8 @@ func TestAnOverlapThatBeginsLaterIsReportedWithinAHeartbeat(t *testing.T) {
 	})
 }
 
-// A successor may begin at any revision of the local store.
+// The cursor must be valid after every transaction, because another replicator may take over at any
+// point.
 func TestAListingInSeveralTransactionsIsMarkedUntilItIsComplete(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")

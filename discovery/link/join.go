@@ -25,18 +25,18 @@ func (c *replicator) readCursor(ctx context.Context) error {
 	case errors.Is(err, linkstate.ErrVersion):
 		return permanentf("%w: run the release that wrote it, or start over with 'muster ctl dc forget %s'", err, c.cfg.DC)
 	case err != nil:
-		// The source may have been replaced since the last copy, so delay deletes.
+		// The source may have been replaced since it was last replicated, so delay deletes.
 		c.log.Warn("the cursor is damaged; the source is listed again", "error", err)
 		c.cursor = linkstate.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true, Replaced: time.Now()}
 	}
 	if c.cursor.From != c.cfg.From {
-		return permanentf("%q is already the copy of %q: choose another destination", c.to, c.cursor.From)
+		return permanentf("%q is already the replica of %q: choose another destination", c.to, c.cursor.From)
 	}
 	c.cursorRev = kv.ModRevision
 	return nil
 }
 
-// join checks that the local cluster has a name, and reads or creates the cursor for this copy.
+// join checks that the local cluster has a name, and reads or creates the link's cursor.
 func (c *replicator) join(ctx context.Context) error {
 	local, err := linkstate.Identify(ctx, c.cfg.Client)
 	switch {
@@ -49,7 +49,8 @@ func (c *replicator) join(ctx context.Context) error {
 	}
 	c.local.Name = local.Name
 	if err = c.readCursor(ctx); errors.Is(err, errNoCursor) {
-		// the cursor existed and there was no restore
+		// The cursor existed earlier and the local cluster was not restored, so an operator has
+		// removed the link.
 		if c.local.Revision > 0 && local.Continues(c.local) {
 			return ErrForgotten
 		}

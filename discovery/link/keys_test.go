@@ -14,15 +14,15 @@ import (
 
 var config = keys("/config/", "/eu/config/")
 
-// The model is the source's state at each revision. Every state of the copy must equal the model at
-// the cursor's revision.
-func TestEveryStateOfACopyIsTheModelsAtItsCursor(t *testing.T) {
+// The test records the source's keys at each revision. Every state of the replica must equal the
+// recorded keys at the cursor's revision.
+func TestReplicaMatchesTheModelAtItsCursor(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		seed := rand.Uint64()
 		t.Log("seed", seed)
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
-		copiers := []func() error{us.link(eu, config), us.link(eu, config)}
+		replicators := []func() error{us.link(eu, config), us.link(eu, config)}
 		first, state := us.rev(), map[string]string{}
 		model := map[int64]map[string]string{eu.rev(): {}}
 		for step := range 400 {
@@ -35,8 +35,8 @@ func TestEveryStateOfACopyIsTheModelsAtItsCursor(t *testing.T) {
 			case 3:
 				eu.compact()
 			case 4:
-				us.ok(nil, copiers[0]())
-				copiers = append(copiers[1:], us.link(eu, config))
+				us.ok(nil, replicators[0]())
+				replicators = append(replicators[1:], us.link(eu, config))
 			case 5:
 				eu.del("/config/")
 				clear(state)
@@ -69,7 +69,7 @@ func TestEveryStateOfACopyIsTheModelsAtItsCursor(t *testing.T) {
 	})
 }
 
-// Each of these sources has the old cluster id.
+// Each replacement source has the same cluster ID as the original.
 func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 	for name, c := range map[string]struct{ noID, sameID, ahead, compacted bool }{
 		"bootstrapped again":              {ahead: true, compacted: true},

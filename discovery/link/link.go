@@ -22,27 +22,28 @@ import (
 const (
 	// lockTTL is how long a standby waits after the active replicator dies.
 	lockTTL = 10 * time.Second
-	// The backoff doubles from minRetry to maxRetry. A copy that is too large waits for sizeRetry,
-	// because each attempt lists the source.
+	// The backoff doubles from minRetry to maxRetry. If the size limit is exceeded, the delay is
+	// sizeRetry instead, because each attempt lists the whole source.
 	minRetry, maxRetry, sizeRetry = 100 * time.Millisecond, 5 * time.Second, 5 * time.Minute
 )
 
-// A replicator maintains one copy. Only the goroutine of Run uses it.
+// A replicator maintains one replica. Only the goroutine of Run uses it.
 type replicator struct {
 	layout
 	cfg   Config
 	log   *slog.Logger
-	local linkstate.Identity // the local cluster, when the cursor was last read
+	local linkstate.Identity // the identity of the local cluster when the cursor was last read
 
-	unstored *linkstate.Identity // an accepted source that the full store had no room to record
+	// an accepted source that could not be recorded because the store was full
+	unstored *linkstate.Identity
 
 	guard     []sdk.Cmp        // comparisons that hold while the lock is held
-	cursor    linkstate.Cursor // as stored
+	cursor    linkstate.Cursor // the stored cursor
 	cursorRev int64
-	held      contents // a summary of the keys in the copy
+	held      contents // a summary of the keys in the replica
 	skipped   map[string]skippedKey
 	logged    map[string]bool // the skipped keys that were already logged
-	retained  map[string]bool // keys whose delete is held back
+	retained  map[string]bool // keys whose delete is delayed
 	conn      binding.Conn    // the latest connection to the source
 	foreign   []string        // endpoints of other clusters, excluded from conn
 	full      bool            // the last attempt failed for lack of space
@@ -51,9 +52,9 @@ type replicator struct {
 	reported  time.Time // when an error was last written to the cursor
 }
 
-// Run maintains a copy until ctx is done, and then returns nil. It retries while either cluster is
-// unreachable. It returns an error if it cannot start without an operator's action, and
-// [ErrForgotten] once the copy has been removed.
+// Run replicates the source until ctx is done, and then returns nil. It retries while either
+// cluster is unreachable. It returns an error if it cannot start without an operator's action, and
+// [ErrForgotten] once the link has been removed.
 func Run(ctx context.Context, cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -104,29 +105,29 @@ func (c *replicator) runLocked(ctx context.Context) error {
 	defer func() {
 		ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 		defer cancel()
-		_ = session.Close(ctx) // otherwise the lease expires
+		_ = session.Close(ctx) // on failure, the lease expires by its TTL
 	}()
 	c.log.Info("standing by for the link's lock")
 	l, err := lock.NewMutex(session, c.state+"lock").Lock(ctx)
 	if err != nil {
 		return err
 	}
-	c.log.Info("this copier is active")
+	c.log.Info("this replicator is active")
 	c.guard = l.Guard()
 
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	turn, end := context.WithCancelCause(ctx)
+	locked, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	defer context.AfterFunc(l.Context(), func() { end(lock.ErrNotHeld) })() //nolint:contextcheck // the lock's context ends the turn
+	defer context.AfterFunc(l.Context(), func() { end(lock.ErrNotHeld) })() //nolint:contextcheck // the lock's context ends replication
 	watching.Go(func() {
-		for _, err := range c.cfg.Client.Watch(turn, l.Key(), sdk.WithRev(l.Token().Revision), sdk.WithFilterPut()) {
+		for _, err := range c.cfg.Client.Watch(locked, l.Key(), sdk.WithRev(l.Token().Revision), sdk.WithFilterPut()) {
 			if err == nil { // if the watch fails, the next write detects the loss
 				end(lock.ErrNotHeld)
 			}
 		}
 	})
-	return c.replicate(turn)
+	return c.replicate(locked)
 }
 
 // replicate copies from the source, restarting from the stored cursor after each failure.
@@ -150,7 +151,7 @@ func (c *replicator) replicate(ctx context.Context) error {
 		}
 		c.report(ctx, err)
 		if c.full = errors.Is(err, sdk.ErrNoSpace); c.full && wasFull && c.cursor.Heard.Equal(heard) {
-			// each attempt lists the source
+			// Wait longer while the store is full, because each attempt lists the whole source.
 			retry.Sleep(ctx, min(10*time.Since(began), time.Minute))
 		}
 		retry.Sleep(ctx, wait)
@@ -165,7 +166,7 @@ func (c *replicator) report(ctx context.Context, cause error) {
 	// Replaying the same changes would hit the limit again even after the source has shrunk.
 	next.Relist = next.Relist || errors.Is(cause, errTooLarge) || errors.Is(cause, errTooMany)
 	next.Warnings = c.warnings()
-	// a change is missing, so readers must treat the copy as stale
+	// A change was not stored, so readers must treat the replica as stale.
 	if errors.Is(cause, sdk.ErrNoSpace) {
 		next.Relist, next.Outdated = true, max(next.Outdated, 1)
 		if c.held.entries != nil {
@@ -183,7 +184,7 @@ func (c *replicator) report(ctx context.Context, cause error) {
 	}
 }
 
-// warnings returns the faults that don't stop the copy.
+// warnings returns the faults that do not stop replication.
 func (c *replicator) warnings() (lines []string) {
 	if c.cfg.Warnings != nil {
 		lines = slices.Clone(c.cfg.Warnings())

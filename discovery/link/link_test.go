@@ -24,7 +24,7 @@ type faultyProxy struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
 	kv       pb.KVClient
-	halfList bool // it fails after the first key of a listing
+	halfList bool // if set, listings fail after the first key
 	watches  atomic.Int32
 }
 
@@ -56,12 +56,12 @@ func (c *centre) behind(p *faultyProxy) *faultyProxy {
 	return p
 }
 
-func TestTrapConnectedButHearsNothing(t *testing.T) {
+func TestSilentWatchMakesReplicaStale(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu)
 		pass(time.Minute)
-		// heartbeats keep the copy of an idle source current
+		// Heartbeats keep the replica current while the source is idle.
 		equal(t, us.cursor().Stale(time.Now()), false)
 		proxy := eu.behind(&faultyProxy{})
 		eu.register(1, "10.2.0.1")
@@ -76,7 +76,7 @@ func TestTrapConnectedButHearsNothing(t *testing.T) {
 	})
 }
 
-func TestTrapLostDeletes(t *testing.T) {
+func TestMissedDeletesAreReplicated(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		for i := range 101 {
@@ -92,12 +92,12 @@ func TestTrapLostDeletes(t *testing.T) {
 		pass(10 * time.Second)
 		us.mirrors(eu)
 		equal(t, []any{us.cursor().Count, us.cursor().Source.Revision}, []any{1, eu.rev()})
-		// the survivor was not written again
+		// The remaining instance was not rewritten.
 		equal(t, us.under(linkstate.Key("eu", linkstate.Instances), sdk.WithMinModRev(before+1)), "map[]")
 	})
 }
 
-func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
+func TestEmptyPartialOrRestoredSourceKeepsReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.register(1, "10.2.0.1")
@@ -122,7 +122,7 @@ func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
 		equal(t, us.under(linkstate.Key("eu", web(2).HealthKey())), "map[]")
 		pass(5 * time.Minute)
 		stop()
-		us.link(eu) // a successor neither ends nor restarts the wait
+		us.link(eu) // a new replicator neither ends nor restarts the delay of deletes
 		pass(4 * time.Minute)
 		equal(t, us.cursor().Count, 3)
 		pass(time.Minute)
@@ -131,7 +131,7 @@ func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
 	})
 }
 
-func TestTrapLoops(t *testing.T) {
+func TestRingOfLinksDoesNotLoop(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		ring := []*centre{newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "ap")}
 		for i, c := range ring {
@@ -141,7 +141,7 @@ func TestTrapLoops(t *testing.T) {
 		}
 		before := ring[0].rev()
 		pass(time.Minute)
-		equal(t, ring[0].rev()-before, 4) // the heartbeats
+		equal(t, ring[0].rev()-before, 4) // only heartbeats were written
 		for i, c := range ring {
 			c.mirrors(ring[(i+1)%3])
 			equal(t, len(c.under(linkstate.Prefix)), 2) // one instance and the cursor
@@ -149,7 +149,7 @@ func TestTrapLoops(t *testing.T) {
 	})
 }
 
-func TestTrapTwoCopiers(t *testing.T) {
+func TestOnlyOneReplicatorIsActive(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		frozen := &replicator{cfg: us.config(eu), layout: us.config(eu).layout(), limits: defaultLimits}
@@ -160,7 +160,7 @@ func TestTrapTwoCopiers(t *testing.T) {
 		frozen.guard = l.Guard()
 		eu.register(1, "10.2.0.1")
 		us.link(eu)
-		equal(t, us.cursor().Count, 0) // the second one stands by
+		equal(t, us.cursor().Count, 0) // the second replicator is a standby
 
 		session.Orphan()
 		pass(lockTTL + 2*time.Second)
@@ -212,16 +212,16 @@ func TestInvalidLinkIsRejectedWithoutWrites(t *testing.T) {
 		eu.link(us, keys("/x/", "/us/x/"))
 		before := len(us.under("/"))
 		for want, change := range map[string]func(*Config){
-			"own name":            func(cfg *Config) { cfg.DC = "us" },
-			`"eu", not "ap"`:      func(cfg *Config) { cfg.DC = "ap" },
-			"like this cluster":   func(cfg *Config) { cfg.Source.Dial = us.dial },
-			"reserved":            func(cfg *Config) { cfg.DC = "svc" },
-			"is in use":           keys("/a/", "/used/"),
-			"is copied from eu":   keys("/a/", "/eu/"),
-			"already the copy of": keys("/a/", "/eu/config/"),
-			"not copied again":    keys("/us/", "/x/"),
-			"overlaps /muster/":   keys("/a/", "/"),
-			"two prefixes":        keys("/a/", ""),
+			"own name":                   func(cfg *Config) { cfg.DC = "us" },
+			`"eu", not "ap"`:             func(cfg *Config) { cfg.DC = "ap" },
+			"like this cluster":          func(cfg *Config) { cfg.Source.Dial = us.dial },
+			"reserved":                   func(cfg *Config) { cfg.DC = "svc" },
+			"is in use":                  keys("/a/", "/used/"),
+			"is copied from eu":          keys("/a/", "/eu/"),
+			"already the replica of":     keys("/a/", "/eu/config/"),
+			"cannot be replicated again": keys("/us/", "/x/"),
+			"overlaps /muster/":          keys("/a/", "/"),
+			"two prefixes":               keys("/a/", ""),
 		} {
 			contains(t, us.link(eu, change)(), want)
 		}

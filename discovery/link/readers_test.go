@@ -111,7 +111,7 @@ func (r *readers) get(path string) *httptest.ResponseRecorder {
 	return w
 }
 
-// stream returns the events that are sent while meanwhile runs.
+// stream returns the events that are sent while the given function runs.
 func (r *readers) stream(path string, meanwhile func()) string {
 	ctx, cancel := context.WithCancel(r.at.t.Context())
 	w, q, done := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodGet, path, nil), make(chan struct{})
@@ -142,7 +142,7 @@ func pair(t *testing.T) (us, eu *centre, r *readers) {
 	return us, eu, us.readers()
 }
 
-func TestTrapNeedsTheOther(t *testing.T) {
+func TestLookupsDoNotNeedRemoteDataCentre(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		eu.cut()
@@ -159,7 +159,7 @@ func TestTrapNeedsTheOther(t *testing.T) {
 	})
 }
 
-func TestTrapUnaskedFailover(t *testing.T) {
+func TestFailoverRequiresLocalPolicy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		us.fail("u")
@@ -178,7 +178,7 @@ func TestTrapUnaskedFailover(t *testing.T) {
 	})
 }
 
-func TestTrapDeadDataCentreKeepsTraffic(t *testing.T) {
+func TestDeadDataCentreLosesTraffic(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		ap := newCentre(t, "ap")
@@ -204,7 +204,7 @@ func TestTrapDeadDataCentreKeepsTraffic(t *testing.T) {
 	})
 }
 
-func TestTrapWrongAddress(t *testing.T) {
+func TestRemoteInstancesResolveToReachableAddresses(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		eu.register("e", "10.1.0.1", func(in *discovery.Instance) {
@@ -232,7 +232,8 @@ func TestTrapWrongAddress(t *testing.T) {
 	})
 }
 
-// Each data centre's member stands in for its instance, and is recognised by its name.
+// Each data centre's member serves as its gRPC instance, so the member's name shows where a call
+// went.
 func TestGRPCCallsReachANamedDataCentreAndFailOverAndBack(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, _ := pair(t)
@@ -266,7 +267,7 @@ func TestGRPCCallsReachANamedDataCentreAndFailOverAndBack(t *testing.T) {
 	})
 }
 
-func TestTrapCantPart(t *testing.T) {
+func TestLinkCanBeRemoved(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		before := us.under("/")
@@ -302,7 +303,7 @@ func TestTrafficComesBackAsGraduallyAsItLeft(t *testing.T) {
 			pass(time.Second)
 			got, want := float64(r.send("web.svc", 2000)["10.2.0.1:80"])/2000, max(0, float64(ill-1)/4)
 			if math.Abs(got-want) > 0.08 || (r.a("web.svc") == "10.2.0.1") != (want > 0) {
-				t.Errorf("%d ill: %.2f goes to eu, want %.2f; DNS says %s", ill, got, want, r.a("web.svc"))
+				t.Errorf("%d unhealthy: %.2f goes to eu, want %.2f; DNS says %s", ill, got, want, r.a("web.svc"))
 			}
 		}
 	})
@@ -329,7 +330,7 @@ func TestResumedStreamDropsRemoteInstancesAndCopyNeedsPermission(t *testing.T) {
 	})
 }
 
-func TestAServiceIsNotCalledEmptyBeforeTheCopiesAreRead(t *testing.T) {
+func TestServiceIsNotReportedEmptyBeforeReplicasLoad(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		us.link(eu)

@@ -16,13 +16,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// oversized fits a put, but not the link's transaction.
+// oversized is small enough for a put in the source, but too large for the link's transaction.
 var oversized = strings.Repeat("x", 1536<<10-200)
 
 func (c *centre) state() string { return c.cursor().State(time.Now()) }
 
-// seen returns the link to eu, and the instances of web that get traffic there, as readers see
-// them.
+// seen returns the link to eu and the serving instances of web in eu, as a catalog sees them.
 func (c *centre) seen() (l catalog.Link, serving []string) {
 	c.t.Helper()
 	s, err := new(catalog.Snapshot).ReadLinks(c.t.Context(), c.Client, catalog.ServiceName{}, "eu")
@@ -81,7 +80,8 @@ func TestAnOversizedValueIsSkippedAndNamed(t *testing.T) {
 		}
 		eu.del("/config/a")
 		pass(time.Second)
-		equal(t, us.under("/eu/config/"), "map[z:1]") // the gap was not mistaken for a restore
+		// the skipped key was not mistaken for a restore
+		equal(t, us.under("/eu/config/"), "map[z:1]")
 		eu.del("/config/big")
 		pass(time.Second)
 		equal(t, []any{us.state(), us.cursor().Problems()}, "[current []]")

@@ -12,10 +12,10 @@ import (
 )
 
 // errReleased ends a watch so that a new listing can apply the delayed deletes.
-var errReleased = errors.New("the held deletes are released")
+var errReleased = errors.New("the delayed deletes may now be applied")
 
-// markReplaced records in the cursor that the source has a new history. It must run before any key
-// of that history is copied.
+// markReplaced records in the cursor that the source was restored or replaced. It must run before
+// any key of the new source is replicated.
 func (c *replicator) markReplaced(ctx context.Context, id linkstate.Identity) error {
 	next := c.cursor
 	id.Revision = 0
@@ -24,9 +24,10 @@ func (c *replicator) markReplaced(ctx context.Context, id linkstate.Identity) er
 	return c.commit(ctx, nil, next)
 }
 
-// retainable returns the keys to keep while deletes are delayed, given the copy's records that the
-// source lacks. Overrides are never kept, because they could not be ended. Drained instances are
-// not kept either, because they would return to traffic without their overrides.
+// retainable returns the keys to keep while deletes are delayed. extra holds the replicated records
+// that the source no longer has. Overrides are never kept, because an operator could not remove
+// them. Drained instances are not kept either, because they would return to traffic without their
+// overrides.
 func (l layout) retainable(extra batch) map[string]bool {
 	keep := map[string]bool{}
 	for key, record := range extra {
@@ -55,7 +56,7 @@ func (c *replicator) accept(ctx context.Context) error {
 		return permanentf("cannot accept a source that cannot be inspected: %w", err)
 	}
 	if !replaced && c.cursor.Replaced.IsZero() {
-		c.log.Warn("no deletes are held back: remove --accept-source, or a restart may accept an emptied source")
+		c.log.Warn("no deletes are delayed: remove --accept-source, or a restart may accept an emptied source")
 		return nil
 	}
 	value, err := json.Marshal(id)
@@ -65,7 +66,7 @@ func (c *replicator) accept(ctx context.Context) error {
 	c.log.Warn("the source is accepted: remove --accept-source before the next start")
 	_, err = c.cfg.Client.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(c.cursorKey, ">", 0)}, Then: []sdk.Op{sdk.OpPut(c.acceptKey(), value)}})
 	if errors.Is(err, sdk.ErrNoSpace) {
-		c.log.Warn("the store is full, so only this copier knows that the source is accepted: stop the others, or " + noSpaceRemedy)
+		c.log.Warn("the store is full, so only this replicator knows that the source is accepted: stop the others, or " + noSpaceRemedy)
 		c.unstored = &id
 		return nil
 	}

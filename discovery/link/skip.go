@@ -20,34 +20,35 @@ const (
 	// maxSkipped limits the number of skipped keys. More rejections indicate a general fault, so
 	// replication stops.
 	maxSkipped = 256
-	// namedSkips is the number of skipped keys that the cursor names.
+	// namedSkips is the maximum number of skipped keys that are listed in the cursor.
 	namedSkips = 3
 )
 
-// notCopied replaces a health record or override that was rejected. Readers take an instance out
-// of traffic if they can't decode such a record; without one it would count as healthy.
+// notCopied is stored in place of a health record or override that the local cluster rejected.
+// Readers cannot decode it, and therefore take the instance out of traffic. Without any record, the
+// instance would count as healthy.
 var notCopied = []byte("rejected by this cluster: see muster ctl dc list")
 
 // skippedKey is a change that the local cluster rejected. It is tried again at each heartbeat.
 type skippedKey struct {
 	change
 	reason   string
-	outdated bool // the copy's previous value could not be removed either
+	outdated bool // set if the key's previous value could not be removed either
 }
 
 func isTooLarge(err error) bool {
 	return containsError(err, rpctypes.ErrGRPCRequestTooLarge) || err != nil && strings.Contains(err.Error(), "larger than max")
 }
 
-// rejectsKeys reports whether err, the result of a write, is caused by some of the keys written.
-// Otherwise the cluster rejects the cursor alone too.
+// rejectsKeys reports whether the write error err was caused by particular keys. It returns false
+// if the cluster also rejects a write of only the cursor.
 func (c *replicator) rejectsKeys(ctx context.Context, err error) bool {
 	if simbug.On(simbug.ValueBlocksLink) {
 		return false
 	}
 	if errors.Is(err, sdk.ErrNoSpace) {
-		// The cursor alone would fit the reserve. A put that never runs makes this an ordinary
-		// write.
+		// A write of only the cursor may use the space reserved above the quota. Add a put that
+		// never runs, so that the write is subject to the normal quota.
 		ordinary := sdk.OpTxn(sdk.Txn{Else: []sdk.Op{sdk.OpPut(c.acceptKey(), nil)}})
 		return c.commit(ctx, []sdk.Op{ordinary}, c.cursor) == nil
 	}
@@ -57,8 +58,8 @@ func (c *replicator) rejectsKeys(ctx context.Context, err error) bool {
 	return isTooLarge(err)
 }
 
-// skip notes that the change of key was rejected, and replaces it in b with one that removes the
-// copy's outdated value. It deletes key from b if there is nothing more to write.
+// skip records that the local cluster rejected the change of key. It replaces the change in b with
+// one that removes the key's outdated value, or deletes it from b if nothing more can be written.
 func (c *replicator) skip(b batch, key string, cause error) error {
 	s, again := c.skipped[key]
 	if !again {
@@ -75,7 +76,7 @@ func (c *replicator) skip(b batch, key string, cause error) error {
 	case c.held.entries[key] == entryOf(key, substitute):
 		delete(b, key)
 	case again || s.deleted:
-		s.outdated, s.reason = true, s.reason+"; the copy is outdated there"
+		s.outdated, s.reason = true, s.reason+"; the replica keeps an outdated value"
 		delete(b, key)
 	default:
 		b[key] = substitute
@@ -90,12 +91,12 @@ func (c *replicator) skipReason(key string, ch change, cause error) string {
 	case errors.Is(cause, sdk.ErrPermissionDenied):
 		reason = "the link's user may not write it: run " + c.admitCommand()
 	case errors.Is(cause, sdk.ErrNoSpace):
-		reason = fmt.Sprintf("this cluster has no room for its %d bytes: %s", len(ch.value), noSpaceRemedy)
+		reason = fmt.Sprintf("this cluster has no space for its %d bytes: %s", len(ch.value), noSpaceRemedy)
 	}
 	return fmt.Sprintf("%.200q is not copied: %s", c.sourceKey(key), reason)
 }
 
-// describeGaps stores in the cursor where the copy differs from its source.
+// describeGaps records in the cursor how the replica differs from its source.
 func (c *replicator) describeGaps(cursor *linkstate.Cursor) {
 	cursor.Skipped, cursor.SkipReasons, cursor.Outdated = len(c.skipped), nil, 0
 	for _, key := range slices.Sorted(maps.Keys(c.skipped)) {

@@ -21,7 +21,7 @@ const (
 	pageKeys   = 4096
 	maxMessage = 32 << 20
 	pageTime   = time.Minute
-	// maxWitnessKey keeps the cursor small.
+	// maxWitnessKey is the length of the longest key that is stored in the cursor's Witness field.
 	maxWitnessKey = 1 << 10
 )
 
@@ -51,7 +51,7 @@ func (s *source) close() {
 // known is its previous identity.
 func (s *source) identify(ctx context.Context, known linkstate.Identity) (linkstate.Identity, error) {
 	id, err := linkstate.Identify(ctx, s.client)
-	// the user may read the copied prefix only
+	// The link's user may have permission for the replicated prefix only.
 	if errors.Is(err, sdk.ErrPermissionDenied) && !s.registry && known.ID == "" {
 		var r sdk.GetResult
 		r, err = s.client.Get(ctx, s.from, sdk.WithCountOnly())
@@ -81,7 +81,8 @@ func (s *source) explain(err error) error {
 	return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s --keys %s' there", s.dc, err, s.localDC, s.from)
 }
 
-// compare identifies the source and reports whether its history differs from the cursor's.
+// compare identifies the source and reports whether it was restored or replaced since the cursor
+// was written.
 func (s *source) compare(ctx context.Context, cursor linkstate.Cursor) (id linkstate.Identity, replaced bool, err error) {
 	if id, err = s.identify(ctx, cursor.Source); err == nil {
 		err = s.refuseCopies(ctx)
@@ -101,7 +102,8 @@ func (s *source) compare(ctx context.Context, cursor linkstate.Cursor) (id links
 	return id, !same, s.explain(err)
 }
 
-// endsWith reports whether the witness is the last change under the prefix up to a revision.
+// endsWith reports whether w is the source's last change under the replicated prefix as of revision
+// rev.
 func (s *source) endsWith(ctx context.Context, w linkstate.Witness, rev int64) (bool, error) {
 	later, err := s.client.Get(ctx, s.from, sdk.WithPrefix(), sdk.WithRev(rev), sdk.WithMinModRev(w.Revision+1), sdk.WithLimit(1), sdk.WithKeysOnly())
 	if err != nil || len(later.KVs) > 0 || len(w.Key) == 0 {
@@ -134,7 +136,7 @@ func (s *source) refuseCopies(ctx context.Context) error {
 	copies, _, err := linkstate.KeyCopies(ctx, s.client)
 	for _, other := range copies {
 		if overlap(other.To, s.from) {
-			return permanentf("%q overlaps %q, which %s copies from %s: a copy is not copied again; choose prefixes that do not overlap", s.from, other.To, s.dc, other.DC)
+			return permanentf("%q overlaps %q, which %s copies from %s: replicated keys cannot be replicated again; choose prefixes that do not overlap", s.from, other.To, s.dc, other.DC)
 		}
 	}
 	if errors.Is(err, sdk.ErrPermissionDenied) {

@@ -23,10 +23,10 @@ const minWriteInterval = 10 * time.Millisecond
 var (
 	errFenced   = errors.New("a write was refused: the lock was lost or the cursor was changed")
 	errTooMany  = errors.New("the source has too many instances")
-	errTooLarge = errors.New("the copy would be too large")
+	errTooLarge = errors.New("the replica would be too large")
 )
 
-// change is the new state of a key of the copy.
+// A change is the new state of a replicated key.
 type change struct {
 	value   []byte
 	deleted bool
@@ -35,7 +35,8 @@ type change struct {
 // A batch maps keys to their pending changes.
 type batch map[string]change
 
-// txnLimits bound a transaction: it nests up to width transactions of width operations each.
+// txnLimits bounds a transaction. It may contain up to width nested transactions, each with up to
+// width operations.
 type txnLimits struct{ width, bytes int }
 
 // defaultLimits fit a cluster's default limits of 128 operations and 1.5 MiB.
@@ -43,9 +44,10 @@ var defaultLimits = txnLimits{width: 60, bytes: 1 << 20}
 
 func (l txnLimits) fit(ops, bytes int) bool { return ops <= l.width*l.width && bytes <= l.bytes }
 
-// write applies a batch to the copy and moves the cursor to next. Of several transactions only the
-// last moves the cursor, so a successor repeats the others. Keys that the cluster rejects are found
-// by bisection and skipped. After an error the copy has to be loaded again.
+// write applies a batch to the replica and advances the cursor to next. If the batch needs several
+// transactions, only the last one advances the cursor, so a successor repeats an interrupted batch.
+// Keys that the cluster rejects are found by bisection and skipped. After an error, the caller must
+// load the replica again.
 func (c *replicator) write(ctx context.Context, b batch, next linkstate.Cursor) error {
 	for key, ch := range b {
 		delete(c.skipped, key)
@@ -55,7 +57,7 @@ func (c *replicator) write(ctx context.Context, b batch, next linkstate.Cursor) 
 	}
 	keys := c.ordered(b)
 	used := c.usageAfter(b, keys)
-	for _, s := range c.skipped { // they are kept in memory
+	for _, s := range c.skipped { // skipped values use memory, so they count towards the limit
 		used.bytes += int64(len(s.value))
 	}
 	if err := c.checkLimits(used); err != nil {
@@ -104,12 +106,12 @@ func (c *replicator) explainLocal(doing string, err error) error {
 	case errors.Is(err, sdk.ErrNoSpace):
 		return fmt.Errorf("this cluster is full: %s: %w", noSpaceRemedy, err)
 	case isDenied(err):
-		return fmt.Errorf("%s the copy: %w; run %s", doing, err, c.admitCommand())
+		return fmt.Errorf("%s the replica: %w; run %s", doing, err, c.admitCommand())
 	}
-	return fmt.Errorf("%s the copy: %w", doing, err)
+	return fmt.Errorf("%s the replica: %w", doing, err)
 }
 
-// admitCommand returns the quoted command that lets the link write its copy.
+// admitCommand returns the quoted command that grants the link permission to write its replica.
 func (c *replicator) admitCommand() string {
 	if c.registry {
 		return fmt.Sprintf("'muster ctl dc admit %s --writer'", c.cfg.DC)
@@ -138,7 +140,8 @@ func (c *replicator) ordered(b batch) []string {
 	return slices.SortedFunc(maps.Keys(b), func(x, y string) int { return cmp.Or(rank(x)-rank(y), strings.Compare(x, y)) })
 }
 
-// head returns the operations for as many of the first keys as fit one transaction, one at least.
+// head returns the operations for the longest prefix of keys that fits in one transaction. It
+// includes the first key even if that does not fit.
 func (l txnLimits) head(b batch, keys []string) (ops []sdk.Op) {
 	bytes := 0
 	for _, key := range keys {
@@ -169,7 +172,7 @@ func (c *replicator) commit(ctx context.Context, ops []sdk.Op, cursor linkstate.
 	ops = append(c.nest(ops), sdk.OpPut(c.cursorKey, cursor.Encode()))
 	settled := cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard)
 	if settled {
-		// an acceptance applies to one replacement only
+		// An operator's --accept-source applies to only one replacement of the source.
 		ops = append(ops, sdk.OpDelete(c.acceptKey()))
 	}
 	rev, err := c.transact(ctx, ops)

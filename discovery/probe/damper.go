@@ -12,11 +12,11 @@ const (
 	flapWindow = 10 * time.Minute
 )
 
-// damper keeps a flapping check critical until it has been healthy for hold. It never delays a
-// failure. It reads no clock.
+// A damper keeps a flapping check critical until it has been healthy for the duration hold. It
+// never delays a failure. The caller supplies the current time.
 type damper struct {
 	hold      time.Duration
-	falls     [flapFalls]time.Time // the latest ones, oldest first
+	falls     [flapFalls]time.Time // the times of the latest failures, oldest first
 	goodSince time.Time            // zero while critical
 	flapping  bool
 }

@@ -34,7 +34,7 @@ func TestThresholds(t *testing.T) {
 		rise, fall      int
 		results, states string
 	}{
-		// the example of Tracker's comment
+		// This is the example in Tracker's documentation.
 		{2, 3, "C P C C P P C W C C C P W", "C P P P P P P P W W C C W"},
 		{1, 1, "P C W P C", "P C W P C"},
 		{2, 3, "W C C C P P", "W W W C C P"},
@@ -180,11 +180,11 @@ func TestTheRunnerKeepsTheIntervalAfterARandomStart(t *testing.T) {
 			t.Fatalf("probes at %v", got)
 		}
 		s.set(discovery.StatusCritical)
-		time.Sleep(20 * time.Second) // 27.2, 35.2
+		time.Sleep(20 * time.Second) // probes run at 27.2 s and 35.2 s
 		if st, _ := r.State(web); st.Status != discovery.StatusPassing || st.Last != discovery.StatusCritical {
 			t.Fatalf("after two failures: %+v", st)
 		}
-		time.Sleep(4 * time.Second) // 43.2
+		time.Sleep(4 * time.Second) // a probe runs at 43.2 s
 		synctest.Wait()
 		if st, _ := r.State(web); st.Status != discovery.StatusCritical || st.Output != "CRITICAL" {
 			t.Fatalf("after three failures: %+v", st)

@@ -58,11 +58,11 @@ type State struct {
 // Config configures a Runner; the zero Config works.
 type Config struct {
 	Logger *slog.Logger
-	// Parallel bounds the probes running at the same time. Confined checks have as many slots of
-	// their own, so they can't starve the others.
+	// Parallel limits the number of concurrent probes. Confined checks have a separate limit of the
+	// same size, so they cannot starve the others.
 	Parallel int
-	// Owner, if set, returns the user who registered a check. A user who holds less than an equal
-	// share of the slots never waits for another user's probes.
+	// Owner, if set, returns the user who registered a check. A user who is running less than an
+	// equal share of the Parallel probes never waits for another user's probes.
 	Owner func(Key) string
 	// OnChange is called when a check's status changes or Decided becomes true. Until the first
 	// good result, it is also called when Output changes, so that users can see why an instance is
@@ -83,20 +83,20 @@ type Config struct {
 type Runner struct {
 	began time.Time
 	cfg   Config
-	slots map[bool]*fairshare.Gate // by Check.Confined
+	slots map[bool]*fairshare.Gate // concurrency limits, keyed by Check.Confined
 	ctx   context.Context          //nolint:containedctx // the owner's root, ended by Close
 	stop  context.CancelFunc
 	setMu sync.Mutex // serializes Set and Close; taken before mu
 
-	mu struct { // guards the fields below and each running's state
+	mu struct { // guards the fields below and activeCheck.state
 		sync.Mutex
-		checks map[Key]*running
+		checks map[Key]*activeCheck
 		closed bool
 	}
 }
 
-// running holds one active check and controls its goroutine.
-type running struct {
+// An activeCheck holds one running check and controls its goroutine.
+type activeCheck struct {
 	key     Key
 	check   discovery.Check
 	cancel  context.CancelFunc
@@ -130,7 +130,7 @@ func Open(ctx context.Context, cfg Config) (*Runner, error) {
 	r := &Runner{began: time.Now(), cfg: cfg}
 	r.slots = map[bool]*fairshare.Gate{false: fairshare.NewGate(cfg.Parallel), true: fairshare.NewGate(cfg.Parallel)}
 	r.ctx, r.stop = context.WithCancel(context.WithoutCancel(ctx))
-	r.mu.checks = map[Key]*running{}
+	r.mu.checks = map[Key]*activeCheck{}
 	return r, nil
 }
 
@@ -141,7 +141,7 @@ func (r *Runner) Close() error {
 	r.mu.Lock()
 	r.mu.closed = true
 	all := r.mu.checks
-	r.mu.checks = map[Key]*running{}
+	r.mu.checks = map[Key]*activeCheck{}
 	r.mu.Unlock()
 	r.stop()
 	for _, c := range all {
@@ -168,7 +168,7 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	}
 	r.setMu.Lock()
 	defer r.setMu.Unlock()
-	var stopped []*running
+	var stopped []*activeCheck
 	r.mu.Lock()
 	if r.mu.closed {
 		r.mu.Unlock()
@@ -211,7 +211,7 @@ func (r *Runner) resume(k Key) State {
 }
 
 // stateFor returns the state that the next version of a stopped check inherits, or the zero State.
-func (run *running) stateFor(next discovery.Check) State {
+func (run *activeCheck) stateFor(next discovery.Check) State {
 	s := run.state
 	if s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
 		return State{} // nothing is known beyond the old initial status
@@ -223,9 +223,9 @@ func (run *running) stateFor(next discovery.Check) State {
 }
 
 // start runs a check. earlier is the state of its predecessor, or the zero State.
-func (r *Runner) start(k Key, c discovery.Check, earlier State) *running {
+func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
 	ctx, cancel := context.WithCancel(r.ctx)
-	run := &running{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
+	run := &activeCheck{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
 	run.applied, run.damper.hold = make(chan struct{}), c.Damp
 	if c.Initial.Serving() && earlier.Status != discovery.StatusCritical {
 		run.tracker.status = c.Initial
@@ -247,7 +247,7 @@ func (r *Runner) start(k Key, c discovery.Check, earlier State) *running {
 }
 
 // poll probes at the check's interval.
-func (r *Runner) poll(ctx context.Context, run *running) {
+func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 	c := run.check
 	// Probe early once, so that the service gets traffic quickly. Then continue at a random phase
 	// of the interval.
@@ -286,7 +286,7 @@ func (r *Runner) poll(ctx context.Context, run *running) {
 	}
 }
 
-func (r *Runner) observe(run *running, res Result) {
+func (r *Runner) observe(run *activeCheck, res Result) {
 	res.Output = Clip(res.Output, MaxOutput)
 	now := time.Now()
 	r.mu.Lock()
@@ -295,7 +295,7 @@ func (r *Runner) observe(run *running, res Result) {
 	if !res.Undecided {
 		run.tracker.Observe(res.Status)
 		if status = run.tracker.Status(); run.damper.suppress(status, now) {
-			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: held until it has been healthy for %v", run.check.Damp)
+			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: kept critical until it has been healthy for %v", run.check.Damp)
 		}
 		s.Last, s.At = res.Status, now
 	}
@@ -341,7 +341,7 @@ func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 		<-run.applied
 		return nil
 	case <-run.done:
-		r.awaitSet() // it may be starting the check's next version
+		r.awaitSet() // Set may be restarting the check with a new definition
 		return r.Report(k, s, output)
 	}
 }
@@ -378,8 +378,8 @@ func (r *Runner) States() map[Key]State {
 // waking an idle process costs more than a probe.
 const phases = 5
 
-// align returns the shared moment that a random phase selects, within one interval after the first
-// probe.
+// align returns the time of a check's second probe, within one interval after the first. It rounds
+// the random phase to one of the points in time that all checks share.
 func (r *Runner) align(first time.Time, phase, interval time.Duration) time.Time {
 	step := interval / phases
 	return r.began.Add(first.Sub(r.began).Truncate(step) + phase.Truncate(step) + step)

@@ -2,23 +2,22 @@ package probe
 
 import "github.com/musterhq/muster/discovery"
 
-// Tracker turns results into a status. It is pure: the status after a sequence of results depends
-// on nothing else.
+// A Tracker turns check results into a status. The status depends only on the sequence of results.
 //
-// Worked example, rise 2 and fall 3:
+// For example, with rise 2 and fall 3, where P is passing, W is warning and C is critical:
 //
 //	results  C P C C P P C W C C C P W
 //	status   C P P P P P P P W W C C W
 //
-// The first P counts at once, as nothing good had been seen before. Three results of W or worse in
-// a row (C W C) make it W; the third C in a row makes it C; two results of W or better in a row (P
-// W) make it W.
+// The first P counts at once, because it is the first good result. Three results of W or worse in a
+// row (C W C) change the status to W. The third C in a row changes it to C. Two results of W or
+// better in a row (P W) change it back to W.
 type Tracker struct {
 	rise, fall int
 	status     discovery.Status
 	served     bool
-	// worse[l] counts the last results in a row at level l or worse, better[l] those at level l or
-	// better.
+	// worse[l] is the number of consecutive results, up to the latest, at level l or worse.
+	// better[l] is the same for level l or better.
 	worse, better [levels]int
 }
 
@@ -53,7 +52,7 @@ func (t *Tracker) Status() discovery.Status { return t.status }
 // Served reports whether any result has been good. Until then, the service may still be starting.
 func (t *Tracker) Served() bool { return t.served }
 
-// Failing reports whether the last fall results were all critical.
+// Failing reports whether at least t.fall consecutive results, up to the latest, were critical.
 func (t *Tracker) Failing() bool { return t.worse[critical] >= t.fall }
 
 // Observe records a result and reports whether the status changed.

@@ -10,7 +10,7 @@ import (
 
 // initTTL sets the first deadline of a ttl check that is not running yet. If s is the earlier state
 // of a ttl check, the check keeps that deadline, and fails at once if it has passed.
-func (run *running) initTTL(s State) {
+func (run *activeCheck) initTTL(s State) {
 	now, ttl := time.Now(), run.check.TTL
 	run.state.Deadline = now.Add(ttl)
 	if s.Deadline.IsZero() {
@@ -29,7 +29,7 @@ func (run *running) initTTL(s State) {
 		s.Last, s.At, s.Output = discovery.StatusCritical, s.Deadline, expired(ttl).Output
 		s.Decided, s.Deadline = s.Decided || run.tracker.Failing(), s.Deadline.Add(ttl)
 	}
-	// an initial status holds until its deadline, like a report
+	// Like a report, an initial status is valid until its deadline.
 	s.Decided = s.Decided || s.Status.Serving()
 	run.state = s
 }
@@ -39,7 +39,7 @@ func expired(ttl time.Duration) Result {
 }
 
 // listen applies the reports of a ttl check, and a critical result whenever its deadline passes.
-func (r *Runner) listen(ctx context.Context, run *running) {
+func (r *Runner) listen(ctx context.Context, run *activeCheck) {
 	timer := time.NewTimer(time.Until(run.state.Deadline)) // only this goroutine writes the state
 	defer timer.Stop()
 	for {

@@ -54,11 +54,11 @@ type Answer struct {
 	Seeded bool
 	// Far lists the linked data centres whose replicas the answer was built from.
 	Far []string
-	// RetainedSince is zero unless the answer depends on instances of an earlier history: see
-	// catalog.ServiceView.RetainedSince.
+	// RetainedSince is zero unless the answer depends on instances retained from before a restore.
+	// See catalog.ServiceView.RetainedSince.
 	RetainedSince time.Time
-	// UnheardSince is zero unless the answer is empty and a stale copy of another data centre might
-	// have instances: see catalog.Route.UnheardSince.
+	// UnheardSince is zero unless the answer is empty and a data centre with a stale replica might
+	// have instances. See catalog.Route.UnheardSince.
 	UnheardSince time.Time
 	// Basis records the data that the answer depends on.
 	Basis Basis
@@ -85,7 +85,7 @@ type builder struct {
 	scope
 	q Question
 	a *Answer
-	// leftZone is set when a CNAME points outside the zone, where the server cannot deny names.
+	// leftZone is set when a CNAME points outside the zone, where the server is not authoritative.
 	leftZone bool
 	last     string // the most recent name looked up: the question or a CNAME target
 }
@@ -349,7 +349,7 @@ func (b *builder) followCNAME(name, target string, ttl uint32) {
 		return
 	}
 	if len(b.a.Chain) >= MaxChain || slices.ContainsFunc(b.a.Chain, func(rr dns.RR) bool { return rr.Header().Name == target }) {
-		b.leftZone = true // treat the target as external: neither resolve nor deny it
+		b.leftZone = true // treat the target as external: return neither its records nor NXDOMAIN
 		return
 	}
 	b.build(target)

@@ -208,7 +208,7 @@ var matrix = map[string]bool{
 	"db": true, "_tcp.db": true, "_http._tcp.db": true, "v2.tag.db": true, "deep.er.name": true, "er.name": true, "name": true,
 	"x.db": false, "x.er.name": false, "_tcp.er.name": false, "v3.tag.db": false,
 
-	// Names that an agent has mapped.
+	// Names that an agent has converted to DNS labels.
 	"web_1.svc": true, "web_1.service": true, "web_2.service": false,
 
 	// DNS-SD.

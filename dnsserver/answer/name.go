@@ -38,7 +38,7 @@ type parsedName struct {
 	id             string
 	port, proto    string // without their underscores
 	filters        []filter
-	single         bool // svc was one label and may be a namespace
+	single         bool // the name had one label, so svc may also name a namespace
 }
 
 // A filter selects instances by tag or locality zone.
@@ -47,8 +47,9 @@ type filter struct {
 	value string
 }
 
-// cutOf returns the last label of rel if that child of Z has its own SOA, and "" otherwise. A
-// resolver that delegates only svc.Z rejects negative answers that carry the SOA of Z.
+// cutOf returns the last label of rel, a name relative to the zone, if that subdomain has its own
+// SOA. Otherwise it returns "". A resolver that delegates only svc.Z rejects negative answers that
+// carry the SOA of Z.
 func cutOf(rel string) string {
 	label := rel[strings.LastIndexByte(rel, '.')+1:]
 	switch label {

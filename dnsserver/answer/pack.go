@@ -47,7 +47,9 @@ func (a *Answer) Pack(buf []byte, q Question, pick []int32, limit int) (Packed, 
 	put := func(rr dns.RR) bool {
 		n, err := dns.PackRR(rr, buf, off, names, true)
 		if err != nil {
-			return false // full; names may now point past the end, so nothing may follow
+			// The buffer is full. The compression map may now point past the end, so no further
+			// record may be written.
+			return false
 		}
 		off = n
 		return true
@@ -70,7 +72,8 @@ func (a *Answer) Pack(buf []byte, q Question, pick []int32, limit int) (Packed, 
 				return true
 			}
 			p.Authority++
-			p.Serial = off - 20 // serial and four more numbers end the SOA
+			// the SOA ends with five 32-bit numbers, of which the serial is the first
+			p.Serial = off - 20
 		}
 		return false
 	}()

@@ -17,7 +17,7 @@ import (
 const maxTXTString = 255
 
 // addAddresses adds the addresses of the serving instances. If none has an IP address, it adds a
-// CNAME to one of their host names or to external, the service's external name, if not empty.
+// CNAME instead. The target is one of their host names or the service's external name.
 func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, external string) {
 	type weighted struct {
 		ip     netip.Addr
@@ -65,7 +65,7 @@ func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []
 		// Several instances behind one address share a record and add their weights.
 		rr := address(name, b.q.Type, ttl, w.ip)
 		switch {
-		case rr == nil: // the other family
+		case rr == nil: // the address belongs to the other IP family
 		case k > 0 && ips[k-1].ip == w.ip:
 			b.a.Weights[len(b.a.Weights)-1] += w.weight
 		default:
@@ -116,7 +116,7 @@ func (b *builder) addSRV(name string, v *catalog.ServiceView, instances []*catal
 	seen := make(map[dns.SRV]bool, len(offers))
 	for _, o := range offers {
 		if seen[*o.rr] {
-			continue // two endpoints at one host name and port
+			continue // skip a duplicate: two endpoints have the same host name and port
 		}
 		seen[*o.rr] = true
 		n := len(b.a.Records)

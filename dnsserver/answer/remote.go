@@ -35,7 +35,8 @@ func (b *builder) suffix() string {
 	return "." + b.dc + ".dc" + b.z.suffix
 }
 
-// parseName parses name and enters its data centre, if any: X.eu.dc, X.service.eu or X.node.eu.
+// parseName parses name. If the name includes a data centre, as in X.eu.dc, X.service.eu or
+// X.node.eu, it changes the builder's scope to that data centre.
 func (b *builder) parseName(name string) parsedName {
 	b.scope = scope{snap: b.root, basis: &b.a.Basis}
 	rel := strings.TrimSuffix(name, b.z.suffix)
@@ -135,9 +136,10 @@ func (b *builder) enter(dc string) error {
 	return nil
 }
 
-// failover returns the service that answers for v, and enters its data centre. The local policy
-// still applies to the answer. failover returns nil if only a replica could answer and the replicas
-// are not loaded yet, because resolvers would cache an empty answer.
+// failover applies v's failover policy. It returns the service in the chosen data centre and
+// changes the builder's scope to that data centre. The local policy still applies to the answer. If
+// the answer depends on replicas that are not loaded yet, failover returns nil, because resolvers
+// would cache an empty answer.
 func (b *builder) failover(v *catalog.ServiceView, p parsedName) *catalog.ServiceView {
 	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance {
 		return v
@@ -170,7 +172,8 @@ func (b *builder) failover(v *catalog.ServiceView, p parsedName) *catalog.Servic
 type routeInput struct {
 	service       *catalog.ServiceView
 	linked, stale bool
-	// last contact of a stale replica in Unix nanoseconds; 0 before the first sync
+	// heard is when a stale replica was last current, in Unix nanoseconds. It is 0 if the replica
+	// is current or has never been synced.
 	heard int64
 }
 
@@ -189,8 +192,8 @@ func routeInputOf(s *catalog.Snapshot, dc string, v *catalog.ServiceView) routeI
 	return now
 }
 
-// target returns host as an absolute name. If a remote record names a service or node in the zone,
-// the result refers to that record's data centre.
+// target returns host as an absolute name. If host comes from another data centre and names a
+// service or node in the zone, target adds that data centre to the name.
 func (b *builder) target(host string) string {
 	host = strings.ToLower(dns.Fqdn(host))
 	rel, inZone := strings.CutSuffix(host, b.z.suffix)

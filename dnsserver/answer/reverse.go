@@ -85,7 +85,7 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 		return nil
 	}
 	b := z.newBuilder(snap, q, &Answer{Basis: Basis{pinned: -1}})
-	b.table() // a stored PTR record would take precedence
+	b.table() // record a dependency, because a stored PTR record would take precedence
 	var refs []discovery.Ref
 	if r.whole {
 		refs = b.refsAt(r)

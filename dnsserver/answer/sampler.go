@@ -18,10 +18,10 @@ type Sampler struct {
 	n, max int
 	tiers  []int // end indices of the groups, which are exhausted in order; the last is n
 	order  []int32
-	// For unequal weights:
+	// These fields are set only if the weights are unequal.
 	weights []uint32
 	sums    []uint64 // sums[i] = weights[0] + … + weights[i]
-	drawn   []uint32 // == round where the record has been drawn in this round
+	drawn   []uint32 // drawn[i] == round if record i has been drawn in this round
 	round   uint32
 }
 
@@ -66,7 +66,7 @@ func (s *Sampler) Draw(dst []int32, limit int, rnd *rand.Rand) []int32 {
 			break
 		}
 		k := min(left, end-start)
-		// A whole tier needs no weights: only its order is random.
+		// If the whole tier is drawn, weights are ignored and the tier is only shuffled.
 		if s.sums == nil || k == end-start {
 			dst = s.shuffle(dst, start, end, k, rnd)
 		} else {

@@ -10,10 +10,10 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 )
 
-// skyZone is SkyDNS's default zone. It needs no name server record to be a zone.
+// skyZone is SkyDNS's default zone. It counts as a zone even without a name server record.
 const skyZone = "skydns.local."
 
-// table returns the stored records, which may be nil, and records the dependency.
+// table returns the stored records, which may be nil, and notes that the answer depends on them.
 func (b *builder) table() *records.Table {
 	b.a.Basis.stored, b.a.Basis.readStored = b.q.Stored, true
 	return b.q.Stored
@@ -54,8 +54,9 @@ func (b *builder) authority(name string) *dns.SOA {
 func (b *builder) answerStored(name string) {
 	switch zone := storedZone(b.table(), name); {
 	case zone == "":
-		// The name is in an external zone, which answers for the types that are not stored. A
-		// stored address of one family denies the other family.
+		// The name is in an external zone, so queries for types that are not stored are forwarded.
+		// However, if only an IPv4 or only an IPv6 address is stored, the other family gets an
+		// empty answer.
 		owned, chain := b.table().Owned(name), len(b.a.Chain)
 		b.fromStored(name, owned)
 		denied := (b.q.Type == dns.TypeA || b.q.Type == dns.TypeAAAA) && slices.ContainsFunc(owned, hasAddr)
@@ -119,8 +120,8 @@ func (b *builder) recordTarget(r *records.Record) string {
 }
 
 // storedOverAlias reports whether stored records take precedence over an alias whose policy changed
-// at revision rev. Records from [records.Set] always do, and those from other programs do if they
-// are older. Records of subdomains are ignored.
+// at revision rev. Records written by [records.Set] always take precedence. Records written by
+// other programs do so only if they are older than rev. Records of subdomains are ignored.
 func (b *builder) storedOverAlias(alias string, rev int64) bool {
 	t := b.table()
 	if t == nil || b.dc != "" {
@@ -193,7 +194,8 @@ func (b *builder) collect(found []*records.Record, convert func(*records.Record,
 		}
 		own, host := cmp.Or(r.TTL, b.z.cfg.TTL), b.recordTarget(r)
 		ttl = min(ttl, own)
-		// A shortened target gets no glue: the record's writer may have no right to that name.
+		// Add no glue for a target shortened by TargetStrip, because the record's writer may not
+		// have permission for the shorter name.
 		addr := cmp.Or(address(host, dns.TypeA, own, r.Addr()), address(host, dns.TypeAAAA, own, r.Addr()))
 		if addr != nil && !seen[host+r.Host] && (r.TargetStrip < 2 || host == r.Owner()) {
 			glue[host], seen[host+r.Host] = append(glue[host], addr), true

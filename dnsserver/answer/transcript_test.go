@@ -82,8 +82,8 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-// checkBasis checks that a Basis holds in its own state, and in no later state whose answer
-// differs.
+// checkBasis checks that an answer's Basis is valid in the state that it was built from, and
+// invalid in every later state with a different answer.
 func checkBasis(t *testing.T, z *Zone, q Question, worlds []world) {
 	answers, texts := make([]*Answer, len(worlds)), make([]string, len(worlds))
 	for i, w := range worlds {

@@ -19,7 +19,7 @@ const (
 	DefaultMaxSRV     = 64
 	// MaxChain bounds the CNAMEs followed for one question.
 	MaxChain = 8
-	// schemaVersion is the version of Kubernetes' DNS schema that dns-version.Z states.
+	// schemaVersion is the version of the Kubernetes DNS schema, served at dns-version.<zone>.
 	schemaVersion = "1.1.0"
 )
 

@@ -90,9 +90,9 @@ func (f *Forwarder) Known(q Question) *Reply {
 	return specialReply(q, now)
 }
 
-// Go resolves q in a new goroutine and passes the reply to then. If too many questions are in
+// Go resolves q in a new goroutine and passes the reply to done. If too many questions are in
 // flight, it does nothing and returns false.
-func (f *Forwarder) Go(q Question, then func(*Reply)) bool {
+func (f *Forwarder) Go(q Question, done func(*Reply)) bool {
 	select {
 	case f.waiting <- struct{}{}:
 	default:
@@ -100,7 +100,7 @@ func (f *Forwarder) Go(q Question, then func(*Reply)) bool {
 	}
 	f.wg.Go(func() {
 		defer func() { <-f.waiting }()
-		then(f.Ask(q))
+		done(f.Ask(q))
 	})
 	return true
 }

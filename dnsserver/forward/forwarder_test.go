@@ -136,7 +136,7 @@ func TestAnswerIsCachedWithDecreasingTTL(t *testing.T) {
 		t.Errorf("after 150 s the answer is %v", m.Answer)
 	}
 	if n := u.asked.Load(); n != 1 {
-		t.Errorf("the upstream was asked %d times, want once", n)
+		t.Errorf("the upstream was queried %d times, want once", n)
 	}
 	if now = now.Add(50 * time.Second); f.Known(q) != nil {
 		t.Error("still cached after its TTL")
@@ -184,7 +184,7 @@ func TestFailoverToNextUpstream(t *testing.T) {
 		}
 	}
 	if n := bad.asked.Load(); n != 1 {
-		t.Errorf("the upstream that fails was asked %d times, want once", n)
+		t.Errorf("the failing upstream was queried %d times, want once", n)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestSpecialNamesAreNotForwarded(t *testing.T) {
 		}
 	}
 	if n := u.asked.Load(); n != 0 {
-		t.Errorf("the upstream was asked %d times", n)
+		t.Errorf("the upstream was queried %d times", n)
 	}
 }
 

@@ -17,7 +17,7 @@ type Conn struct {
 	raw syscall.RawConn
 	// wildcard is set if the socket has a wildcard address, so replies must specify their source.
 	wildcard bool
-	// dialled sockets send to their peer and need no address.
+	// dialled is set if the socket is connected, so datagrams need no destination address.
 	dialled bool
 	// gso is set if the kernel supports UDP segmentation offload; see coalesce.
 	gso atomic.Bool

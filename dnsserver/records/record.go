@@ -38,7 +38,8 @@ type Record struct {
 	// TargetStrip is the number of trailing key segments to omit from the name of an SRV or MX
 	// target. At most one is omitted from the owner name.
 	TargetStrip uint8 `json:"targetstrip,omitempty"`
-	// Group hides deeper records of other groups.
+	// Group names the record's group. If the topmost records of a name share a group, deeper
+	// records of other groups are left out of answers.
 	Group string `json:"group,omitempty"`
 	// CreateRevision is the revision at which the key was created. Only a [Follower] sets it.
 	CreateRevision int64 `json:"-"`
@@ -81,9 +82,9 @@ func (r *Record) Addr() netip.Addr {
 	return addr.Unmap()
 }
 
-// Owner returns the absolute name that the record belongs to. It derives from the key or, with
-// TargetStrip, from the key's directory, so a value cannot move a record outside the prefix that
-// its writer was granted.
+// Owner returns the absolute name that the record belongs to. The name is derived from the key or,
+// with TargetStrip, from the key's directory. A value therefore cannot move a record outside the
+// prefix that its writer may modify.
 func (r *Record) Owner() string {
 	labels := strings.Split(strings.TrimPrefix(r.Key, Prefix), "/")
 	labels = labels[:max(1, len(labels)-min(1, int(r.TargetStrip)))]

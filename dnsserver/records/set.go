@@ -27,7 +27,8 @@ var examples = map[string]string{
 	"MX": "'10 mail.example.org'", "SRV": "'10 100 5432 db.example.org'", "NS": "10.0.0.1, the address of a Muster DNS server",
 }
 
-// A set identifies the records of one name and type. Each key is its prefix plus two digits.
+// A set identifies the records of one name and type. Their keys consist of set.prefix and a
+// two-digit index.
 type set struct{ owner, rrtype string }
 
 func newSet(name, rrtype string) (set, error) {

@@ -13,8 +13,8 @@ const maxLookup = 2000
 // A Table is an immutable snapshot of all records. Callers must not modify its records.
 type Table struct {
 	byKey   *btree.Map[string, *Record]
-	byOwner *btree.Map[string, *Record] // keyed by "owner key"
-	byZone  *btree.Map[string, *Record] // name servers, keyed by "zone key"
+	byOwner *btree.Map[string, *Record] // keyed by owner name, a space and the record's key
+	byZone  *btree.Map[string, *Record] // name servers, keyed by zone, a space and the record's key
 }
 
 func newTable() *Table {
@@ -56,9 +56,10 @@ func (t *Table) Owned(name string) []*Record { return scan(t.byOwner, name+" ") 
 // NameServers returns the name servers of a zone. A name without name servers is not a zone.
 func (t *Table) NameServers(zone string) []*Record { return scan(t.byZone, zone+" ") }
 
-// Lookup returns the records of a name inside a zone. These are the records that [Set] stored for
-// it and, as in SkyDNS, all untyped records below it or, if there are none, the record at its key.
-// A name without records exists if there are names below it.
+// Lookup returns the records of a name inside a zone. The result has the records that [Set] stored
+// for the name and, as in SkyDNS, all untyped records below the name. If there are no untyped
+// records below it, the record at the name's own key is used. A name without records exists if
+// there are names below it.
 func (t *Table) Lookup(name string) (found []*Record, exists bool) {
 	below := scan(t.byKey, keyOf(name)+"/")
 	exists = len(below) > 0

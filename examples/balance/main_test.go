@@ -40,7 +40,7 @@ func TestNoRequestFailsWhenOneOfThreeServersIsKilled(t *testing.T) {
 	const all, less, done = 0, 1, 10
 	state := all
 	err = load(ctx, cluster.Client(), 100*time.Millisecond, func(answers map[string]int, failed int) {
-		if failed > 0 && state > all { // until then, no server may be registered yet
+		if failed > 0 && state > all { // ignore failures before all servers have registered
 			t.Errorf("%d requests failed after one was killed; %v", failed, answers)
 		}
 		switch {

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// settings is the configuration. For settings in a single key, cache.OpenValue is shorter.
+// settings is the configuration. If all settings are in a single key, use cache.OpenValue instead.
 type settings struct {
 	Greeting string
 	Limit    int
@@ -76,7 +76,8 @@ func follow(ctx context.Context, c *sdk.Client, prefix string, apply func(settin
 		return err
 	}
 	defer keys.Close()
-	if _, err := keys.Wait(ctx, 0); err != nil { // such as a wrong password
+	// fails on permanent errors, such as a wrong password
+	if _, err := keys.Wait(ctx, 0); err != nil {
 		return err
 	}
 	for v := range keys.Views(ctx) {

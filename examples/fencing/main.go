@@ -83,8 +83,8 @@ func resource() http.Handler {
 // client writes the text under the lock and sends the lock's token with it.
 func client(ctx context.Context, c *sdk.Client, url, text string, think time.Duration) error {
 	var result error
-	// A careful client works under the context that Do passes. This one ignores it, to show that
-	// the resource is safe anyway.
+	// A real client should use the context that Do passes, which ends when the lock is lost. This
+	// client ignores it, to show that the resource is safe anyway.
 	err := lock.Do(ctx, c, "examples/fencing", func(_ context.Context, l *lock.Lock) error {
 		log.Printf("holding the lock with token %v", l.Token())
 		select {
@@ -96,7 +96,7 @@ func client(ctx context.Context, c *sdk.Client, url, text string, think time.Dur
 		return result
 	})
 	if errors.Is(err, lock.ErrNotHeld) {
-		return result // the resource has decided whether the write counts
+		return result // the resource has accepted or rejected the write, so report that result
 	}
 	return err
 }

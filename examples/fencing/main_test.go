@@ -12,7 +12,7 @@ import (
 func TestResourceRejectsFormerHolder(t *testing.T) {
 	server := httptest.NewServer(resource())
 	defer server.Close()
-	early := sdk.Token{Revision: 1} // before any lock of this store
+	early := sdk.Token{Revision: 1} // older than any token that this store issues
 	if err := put(t.Context(), server.URL, "early", early); err != nil {
 		t.Fatal(err)
 	}

@@ -3,7 +3,7 @@
 #
 # Usage: worker.sh URL [NAME:PASSWORD]
 #
-# It ends when the queue is empty, and waits through outages. Leases of 30 s hold the item and the lock; longer work would have to
+# It exits when the queue is empty, and retries during outages. The item and the lock have leases of 30 s; longer work would have to
 # renew them. An item can be delivered twice, so the file "added" lists those that are done.
 set -eu
 url=$1 login=${2:-}
@@ -17,7 +17,7 @@ call() {
     case $response in
     *2??) printf %s "$body" && return ;;
     *000 | *429 | *503 | *504) sleep 1 ;;
-    *404) case $2 in *lease=*) return ;; esac && echo "$body" >&2 && return 1 ;; # the hold has ended already
+    *404) case $2 in *lease=*) return ;; esac && echo "$body" >&2 && return 1 ;; # the lease has already ended
     *) echo "$body" >&2 && return 1 ;;
     esac
   done

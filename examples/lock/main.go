@@ -54,7 +54,7 @@ func run(ctx context.Context, c *sdk.Client, name string, rounds int) error {
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
 		defer cancel()
-		_, _ = c.Delete(ctx, progress) // harmless if it stays
+		_, _ = c.Delete(ctx, progress) // a leftover key is harmless
 	}()
 	for done := 0; done < rounds; {
 		err := lock.Do(ctx, c, name, func(ctx context.Context, l *lock.Lock) (err error) {

@@ -44,7 +44,8 @@ func main() {
 	}
 }
 
-// run reports changes of the group until ctx ends. Unless join is empty, it is a member meanwhile.
+// run reports changes to the group until ctx ends. If join is not empty, it also joins the group
+// under that name.
 func run(ctx context.Context, c *sdk.Client, name, join string, logf func(format string, args ...any)) error {
 	g := group.New(c, name)
 	ctx, stop := context.WithCancelCause(ctx)

@@ -1,5 +1,6 @@
 // Command rolling restarts a service on at most two hosts at a time. Run it on all hosts at once. A
-// host releases its permit only when the service is healthy again, so a bad restart stops at two.
+// host releases its permit only when the service is healthy again, so a bad restart affects at most
+// two hosts.
 //
 //	go run ./examples/rolling --healthy http://127.0.0.1:8080/health -- systemctl restart web
 package main

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// rejectionTTL is how long a rejection is repeated without another survey.
+// rejectionTTL is how long the rejection of an endpoint is cached before all endpoints are probed
+// again.
 const rejectionTTL = time.Second
 
 // Config configures a Binding. The zero value is what an SDK client uses by default.
@@ -21,7 +22,8 @@ type Config struct {
 	// File, if set, keeps the binding across restarts.
 	File   string
 	Logger *slog.Logger
-	// Origin, if set, is called once if File names no cluster.
+	// Origin, if set, provides the initial cluster. It is called once, and only if File names no
+	// cluster.
 	Origin func() Origin
 }
 
@@ -30,15 +32,17 @@ type Binding struct {
 	cfg       Config
 	epoch     atomic.Pointer[Epoch]                  // written under mu
 	recognize func(context.Context, string) Evidence // see Origin
-	surveying chan struct{}                          // held during a survey and its decision
+	// a lock, held while the endpoints are probed and the result is applied
+	surveying chan struct{}
 
 	mu struct {
 		sync.Mutex
 		known        map[string]bool // endpoints where the bound cluster was seen
-		configured   []string        // all endpoints when it was last seen, sorted
+		configured   []string        // all endpoints, sorted, when the bound cluster was last seen
 		rejections   map[string]rejection
-		missingSince time.Time // since when only another cluster has answered
-		// provisional is set while the first choice rests on a minority of the endpoints.
+		missingSince time.Time // when another cluster began to respond in place of the bound one
+		// provisional is set while the first cluster chosen has been seen at only a minority of the
+		// endpoints.
 		provisional bool
 
 		saved             []byte // the file's content
@@ -99,7 +103,7 @@ func (b *Binding) Current() *Epoch {
 	if e := b.epoch.Load(); e.ctx.Err() == nil {
 		return e
 	}
-	b.mu.Lock() // wait for the adoption in progress
+	b.mu.Lock() // wait until adoptLocked has published the next epoch
 	defer b.mu.Unlock()
 	return b.epoch.Load()
 }
@@ -123,7 +127,7 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 	if e, err := b.checkWithoutSurvey(endpoints, endpoint, seen); e != nil || err != nil {
 		return e, err
 	}
-	// A survey that is cut short would miss members of the bound cluster.
+	// Ignore cancellation, because an interrupted survey would miss members of the bound cluster.
 	first := !b.Current().Known()
 	s := takeSurvey(context.WithoutCancel(ctx), c, endpoints, func(s survey) bool { return first && b.recognize == nil && s.hasMajority(s.largest()) })
 	if a := s.answers[endpoint]; a.Conflicts(seen) {
@@ -163,7 +167,8 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 	return b.epoch.Load(), nil
 }
 
-// checkWithoutSurvey returns neither an epoch nor an error if the decision needs a survey.
+// checkWithoutSurvey is the fast path of Check. It returns nil, nil if the decision requires
+// probing all endpoints.
 func (b *Binding) checkWithoutSurvey(endpoints []string, endpoint string, seen Identity) (*Epoch, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -193,7 +198,8 @@ func (b *Binding) learnLocked(seen Identity) {
 	e := *b.epoch.Load()
 	if id := e.completedBy(seen); id != e.Identity {
 		if id.History != e.History {
-			clear(b.mu.known) // from now on, only an endpoint that reports the history is known
+			// from now on, an endpoint counts as known only if it reports the history ID
+			clear(b.mu.known)
 		}
 		e.Identity, e.ID = id, id.History.String()
 		b.epoch.Store(&e)
@@ -221,8 +227,8 @@ func (b *Binding) recordLocked(s survey) {
 			working = working || a.HasLeader
 		}
 	}
-	// A cluster that runs beside the working bound cluster is not its successor. It must not be
-	// adopted later because of the address that it took over.
+	// A cluster that runs while the bound cluster still has a leader is not its successor. Forget
+	// its endpoints, so that it is not adopted later merely for having taken over a known address.
 	for endpoint, a := range s.answers {
 		if working && a.Conflicts(b.epoch.Load().Identity) {
 			delete(b.mu.known, endpoint)

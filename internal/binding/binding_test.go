@@ -14,21 +14,22 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// clusters are named by a letter in the tests. All but x and y have the same cluster ID.
+// clusters maps the letters used in the tests to identities. All except 'x' and 'y' have the same
+// cluster ID.
 var clusters = map[rune]Identity{
 	'o': {1, historyid.ID{Lineage: 1, History: 1}}, // the original
-	'r': {1, historyid.ID{Lineage: 1, History: 2}}, // a restore of it
+	'r': {1, historyid.ID{Lineage: 1, History: 2}}, // a restore of the original
 	'n': {1, historyid.ID{Lineage: 2, History: 3}}, // a new bootstrap
 	'p': {1, historyid.ID{Lineage: 3, History: 4}}, // a restore of a backup without a lineage
-	'u': {Cluster: 1},                              // a member that reports no history
-	// a member that has caught up and has no history
+	'u': {Cluster: 1},                              // a member that reports no history ID
+	// 'e' is a member that has caught up and still has no history ID.
 	'e': {Cluster: 1},
 	'g': {Cluster: 1}, // an agent of an earlier release
 	'x': {Cluster: 2}, // clusters of an older release
 	'y': {Cluster: 3},
 }
 
-// network is a Conn whose endpoints are a, b, c and so on.
+// network is a fake Conn whose endpoints are named "a", "b", "c" and so on.
 type network struct {
 	b *Binding
 
@@ -154,7 +155,7 @@ func TestStrictDecisions(t *testing.T) {
 						n.set(layout)
 						before = n.b.Current()
 						n.callAll(t)
-						time.Sleep(2 * SuccessorDelay) // waiting changes nothing
+						time.Sleep(2 * SuccessorDelay) // the decision must not change with time
 						n.callAll(t)
 					}
 					got := n.b.Current().Identity

@@ -6,8 +6,8 @@
 // [Policy] prescribes. Adoption ends the current [Epoch], and with it all sessions and watches.
 //
 // Missing identifiers never conflict with known ones. A binding that learns them, as it does when
-// the members are upgraded, ends nothing. However, a member that has reported the history and
-// later has none belongs to another cluster: see [Binding.MissesHistory].
+// the members are upgraded, ends nothing. However, a member that has reported a history ID and
+// later reports none belongs to another cluster: see [Binding.MissesHistory].
 //
 // All methods are safe for concurrent use.
 package binding

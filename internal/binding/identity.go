@@ -15,7 +15,8 @@ var (
 	ErrSessionLost  = errors.New("sdk: session lost; its lease may have expired")
 )
 
-// Identity identifies one history of one cluster. A zero field is unknown.
+// Identity identifies a cluster by its cluster ID and its history ID, which changes when the
+// cluster is restored or replaced. A zero field is unknown.
 type Identity struct {
 	Cluster uint64       `json:"cluster,omitzero,string"`
 	History historyid.ID `json:"history,omitzero"`
@@ -24,7 +25,7 @@ type Identity struct {
 // Known reports whether any field of id is known.
 func (id Identity) Known() bool { return id != Identity{} }
 
-// Conflicts reports whether a field that both identities know differs.
+// Conflicts reports whether id and other differ in a field that is known in both.
 func (id Identity) Conflicts(other Identity) bool {
 	return id.History.Conflicts(other.History) || id.Cluster != 0 && other.Cluster != 0 && id.Cluster != other.Cluster
 }
@@ -41,8 +42,8 @@ func (id Identity) completedBy(other Identity) Identity {
 	return id
 }
 
-// proves reports whether a member that reports id certainly serves bound. A member that has not
-// loaded its history yet proves nothing.
+// proves reports whether a member that reports id certainly belongs to the cluster bound. It
+// returns false for a member that has not loaded its history ID yet.
 func (id Identity) proves(bound Identity) bool {
 	return id.Known() && !id.Conflicts(bound) && (id.History.Known() || !bound.History.Known())
 }
@@ -57,8 +58,8 @@ func (id Identity) String() string {
 	return fmt.Sprintf("cluster %x (history %s)", id.Cluster, id.History)
 }
 
-// Epoch is the period for which a binding keeps one cluster. It is immutable: when the binding
-// learns a missing identifier, it makes a new Epoch with the same context.
+// An Epoch is the period during which a binding stays with one cluster. It is immutable: when the
+// binding learns a missing identifier, it makes a new Epoch with the same context.
 type Epoch struct {
 	Identity
 	// ID is History as a string.

@@ -18,7 +18,7 @@ const (
 type Endpoints struct {
 	// Known are the endpoints that led to the cluster.
 	Known []string `json:"known_endpoints"`
-	// Configured are all endpoints at that time, sorted.
+	// Configured lists, sorted, all endpoints that were configured when the cluster was last seen.
 	Configured []string `json:"endpoints"`
 }
 
@@ -27,9 +27,9 @@ type Endpoints struct {
 type Origin struct {
 	Identity  Identity
 	Endpoints Endpoints
-	// Recognize is for data that names no cluster. It compares the data with the cluster at an
-	// endpoint. A Strict binding then first binds to a cluster that matches, otherwise to one at a
-	// majority of all endpoints, otherwise to one that is plausible.
+	// Recognize compares the stored data with the cluster at an endpoint. It is used if the data
+	// does not name its cluster. A Strict binding then prefers a cluster that matches the data,
+	// then one at a majority of all endpoints, and then one that is Plausible.
 	Recognize func(ctx context.Context, endpoint string) Evidence
 }
 
@@ -37,7 +37,7 @@ type Origin struct {
 type Evidence int
 
 const (
-	// NoMatch means that the data is of another cluster, or that the comparison failed.
+	// NoMatch means that the data came from another cluster, or that the comparison failed.
 	NoMatch Evidence = iota
 	// Plausible means that the data neither identifies the cluster nor rules it out.
 	Plausible

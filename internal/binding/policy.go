@@ -7,28 +7,31 @@ import (
 	"time"
 )
 
-// Policy decides when another cluster replaces the bound one. Except under Any, or after a
-// provisional choice, a binding never leaves a cluster that still answers at one of the endpoints.
+// Policy decides when another cluster replaces the bound one. A binding never leaves a cluster that
+// still responds at one of the endpoints, unless the policy is [Any] or the choice was provisional.
 type Policy int
 
 const (
-	// Default adopts a cluster at an endpoint where the bound one was seen at once, and a cluster
-	// at any other endpoint after [SuccessorDelay].
+	// Default adopts another cluster immediately if it appears at an endpoint where the bound
+	// cluster was seen. At any other endpoint, it adopts the cluster after [SuccessorDelay].
 	Default Policy = iota
 	// Any adopts whichever cluster answers.
 	Any
-	// Strict first binds to the cluster that most endpoints lead to. It adopts only a restore of
-	// the bound cluster at a known endpoint, a cluster at a majority of the known endpoints, or,
-	// after the endpoints were changed, a cluster at a majority of all endpoints. A first choice by
-	// a minority of the endpoints is provisional: a cluster at a majority replaces it.
+	// Strict first binds to the cluster that most endpoints lead to. If those are a minority of all
+	// endpoints, the choice is provisional, and a cluster at a majority replaces it. Otherwise
+	// Strict adopts only:
+	//   - a restore of the bound cluster at a known endpoint;
+	//   - a cluster at a majority of the known endpoints;
+	//   - a cluster at a majority of all endpoints, after the endpoints were changed.
 	Strict
 )
 
 // SuccessorDelay is how long the Default policy waits for the bound cluster to return.
 const SuccessorDelay = 30 * time.Second
 
-// restoredRevision separates restores from new bootstraps. A restore takes its revision from the
-// clock, which has exceeded this value since April 2026, and a bootstrap starts at 1.
+// restoredRevision distinguishes restored clusters from newly bootstrapped ones. A restore derives
+// its revision from the clock, which gives larger values since April 2026. A new cluster starts at
+// revision 1.
 const restoredRevision = 1e12
 
 // Provisional explains [Status.Provisional] to an operator.
@@ -36,9 +39,9 @@ const Provisional = "the choice of cluster is provisional: it has answered only 
 
 const replaced = "the earlier cluster was restored or bootstrapped again, and its sessions and watches have ended"
 
-// Succeeds reports whether a Strict binding to bound, last seen at the endpoints in last, would
-// adopt the cluster at an endpoint. answers has an entry for each endpoint, which is zero if the
-// endpoint did not answer.
+// Succeeds reports whether a Strict binding would replace the cluster bound with the cluster at
+// endpoint. The argument last says where the bound cluster was last seen. answers has an entry for
+// each endpoint, which is zero if the endpoint did not respond.
 func Succeeds(bound Identity, last Endpoints, answers map[string]Answer, endpoint string) bool {
 	b := New(Config{Policy: Strict, Origin: func() Origin { return Origin{Identity: bound, Endpoints: last} }})
 	s := survey{slices.Collect(maps.Keys(answers)), answers}
@@ -54,7 +57,8 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 	if b.mu.provisional && s.hasMajority(seen) {
 		return true, "the earlier choice was provisional, and this cluster answers at a majority of the endpoints"
 	}
-	known, taken := 0, 0 // known endpoints, and those of them that lead to the other cluster
+	// count the known endpoints, and how many of them now lead to the new cluster
+	known, taken := 0, 0
 	for _, e := range s.endpoints {
 		a := s.answers[e]
 		if a.Known() && !a.Conflicts(bound) && a.Conflicts(seen) {
@@ -76,7 +80,8 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 		}
 		return true, replaced
 	}
-	// A backup that an earlier release took has no lineage, so only the revision shows its restore.
+	// Backups made by earlier releases have no lineage, so only the revision shows that a cluster
+	// was restored from one.
 	restored := bound.History.Known() && bound.History.Lineage == seen.History.Lineage ||
 		seen.History.Known() && s.answers[endpoint].Revision > restoredRevision
 	switch {

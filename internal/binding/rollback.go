@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-const historyLost = "it no longer reports a history, so an earlier release has restored or bootstrapped it"
+const historyLost = "it no longer reports a history ID, so an earlier release has restored or bootstrapped it"
 
-// MissesHistory reports whether seen lacks the history that the endpoint has reported before. A
-// cluster cannot lose its history, so the member is still starting, in another cluster, or behind a
-// proxy that drops the history. Only a [Strict] binding, whose endpoints are normally members,
-// tries to tell these apart. Endpoints that never reported a history are not affected.
+// MissesHistory reports whether seen has no history ID although the endpoint has reported one
+// before. A cluster cannot lose its history ID, so the member is still starting, belongs to another
+// cluster, or is behind a proxy that drops the ID. Only a [Strict] binding, whose endpoints are
+// normally members, distinguishes these cases.
 func (b *Binding) MissesHistory(endpoint string, seen Identity) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -23,8 +23,9 @@ func (b *Binding) missesHistoryLocked(endpoint string, seen Identity) bool {
 		seen.Known() && !seen.History.Known() && !seen.Conflicts(bound)
 }
 
-// checkMissingHistory is Check for a report that misses the history. A member that has caught up
-// and still has none is treated like a member of a new bootstrap.
+// checkMissingHistory implements Check for a member that no longer reports a history ID. If the
+// member has caught up with its leader and still reports none, it is treated as a member of a newly
+// bootstrapped cluster.
 func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint string, seen Identity) (*Epoch, error) {
 	probing, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -32,7 +33,7 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 	if a.History.Known() {
 		return b.Check(ctx, c, endpoint, a.Identity)
 	}
-	if a.Proxy { // it says nothing about the history of the cluster behind it
+	if a.Proxy { // a proxy may drop the history ID of the cluster behind it
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		delete(b.mu.known, endpoint)
@@ -41,7 +42,8 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 		return b.epoch.Load(), nil
 	}
 	if !a.NoHistory {
-		return b.Current(), nil // a member that is starting checks the history of each call itself
+		// the member is starting, and checks the history ID of each call itself
+		return b.Current(), nil
 	}
 	select {
 	case b.surveying <- struct{}{}:

@@ -24,7 +24,8 @@ const (
 type Answer struct {
 	Identity
 	HasLeader bool
-	// NoHistory is set if the member reports no history although it has caught up with its leader.
+	// NoHistory is set if the member reports no history ID although it has caught up with its
+	// leader.
 	NoHistory bool
 	// Proxy is set instead of NoHistory if an agent or its gRPC proxy answers.
 	Proxy bool
@@ -38,7 +39,8 @@ type survey struct {
 	answers   map[string]Answer
 }
 
-// takeSurvey probes the endpoints concurrently. It stops early if enough is set and returns true.
+// takeSurvey probes the endpoints concurrently. If the function enough is not nil, the survey ends
+// as soon as that function returns true.
 func takeSurvey(ctx context.Context, c Conn, endpoints []string, enough func(survey) bool) survey {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -84,11 +86,11 @@ func (s survey) largest() (id Identity) {
 }
 
 // Monitor probes c's endpoints until ctx ends. A client talks to one member at a time, so without
-// it the binding would know few endpoints and notice other clusters late. It sends nothing until
-// the binding has a cluster, and it retries a failed write of the file.
+// Monitor the binding would know few endpoints and notice other clusters late. Monitor sends no
+// probes until the binding has a cluster. It also retries failed writes of Config.File.
 func (b *Binding) Monitor(ctx context.Context, c Conn) {
 	if b.cfg.Policy == Any {
-		return // probes would move it from one cluster to the other
+		return // probes would make the binding switch back and forth between clusters
 	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -140,8 +142,8 @@ func (b *Binding) probeInterval(endpoint string, answered bool) time.Duration {
 	return unknownInterval
 }
 
-// Accept binds to the cluster at an endpoint on an operator's order, whatever the policy says. It
-// returns the identities before and after: see [Identity.Extends].
+// Accept binds to the cluster at an endpoint at an operator's request, regardless of the policy. It
+// returns the bound identities before and after the call; see [Identity.Extends].
 func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, after Identity, err error) {
 	endpoints := c.Endpoints()
 	if !slices.Contains(endpoints, endpoint) {

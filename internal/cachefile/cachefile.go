@@ -45,7 +45,8 @@ type Head struct {
 	Revision int64     `json:"revision"`
 	Time     time.Time `json:"time"` // when the keys were last known to be current
 	Keys     int       `json:"keys"`
-	// Identity is the cluster and history of Revision. Earlier releases omit and ignore it.
+	// Identity identifies the cluster that Revision belongs to. Earlier releases omit and ignore
+	// it.
 	binding.Identity
 }
 

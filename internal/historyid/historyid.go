@@ -1,14 +1,15 @@
-// Package historyid identifies one sequence of revisions of a cluster.
+// Package historyid defines the history ID, which identifies one unbroken sequence of a cluster's
+// revisions.
 //
-// A revision is meaningful only within the history that produced it. A restore, a recovery or a
-// new bootstrap starts another history, possibly with the same cluster ID and the same revision
-// numbers. Code that stores a revision stores the [ID] beside it.
+// A restore, a recovery or a new bootstrap starts a new sequence, possibly with the same cluster ID
+// and the same revision numbers. A revision is therefore meaningful only together with its history
+// ID, and code that stores a revision also stores the [ID].
 //
 // # Protocol
 //
 // A client sends the gRPC metadata [Key] with the ID that it expects, or with [Query]. A member
 // that receives the key returns its own ID in the response header of the same name. If the client
-// expects another history, the member executes nothing and fails the call with FailedPrecondition;
+// expects a different ID, the member executes nothing and fails the call with FailedPrecondition;
 // its own ID is then in the trailer. Calls without the key are unaffected.
 //
 // etcd, earlier releases and clusters below feature level 3 return no ID.
@@ -27,7 +28,7 @@ const (
 	Query = "?"
 )
 
-// ID identifies a history. The zero ID means unknown.
+// ID is a history ID. The zero ID means unknown.
 type ID struct {
 	// Lineage is chosen when a cluster is bootstrapped. Backups and restores preserve it.
 	Lineage uint64
@@ -35,10 +36,10 @@ type ID struct {
 	History uint64
 }
 
-// Known reports whether id identifies a history.
+// Known reports whether id is set.
 func (id ID) Known() bool { return id.History != 0 }
 
-// Conflicts reports whether id and other are both known and identify different histories.
+// Conflicts reports whether id and other are both known and differ.
 func (id ID) Conflicts(other ID) bool { return id.Known() && other.Known() && id != other }
 
 // String returns the form that [Parse] reads, or "" if id is unknown.

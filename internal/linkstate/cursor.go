@@ -16,35 +16,36 @@ import (
 )
 
 const (
-	// Heartbeat is how often a replicator confirms that its copy is current.
+	// Heartbeat is how often a replicator confirms that its replica is current.
 	Heartbeat = 15 * time.Second
-	// StaleAfter is how long a copy counts as current after the last confirmation.
+	// StaleAfter is how long a replica counts as current after the last confirmation.
 	StaleAfter = 3 * Heartbeat
-	// HoldDeletes is how long a registry copy keeps records that a replaced source lacks, so that
-	// registrars can register them again.
+	// HoldDeletes is how long a registry replica keeps the records that its source lost in a
+	// restore or replacement. The delay gives registrars time to register them again.
 	HoldDeletes = 10 * time.Minute
 
 	version = 1
 )
 
-// A Cursor records the progress of a copy. The replicator writes it in each transaction that
-// changes the copy.
+// A Cursor records the progress of replication. The replicator writes it in each transaction that
+// changes the replica.
 type Cursor struct {
 	Version int `json:"v"`
-	// From and To are the prefixes of a copy of plain keys, and empty for the registry. Leased says
-	// that keys with leases are copied.
+	// From and To are the source and destination prefixes when plain keys are replicated. They are
+	// empty for the registry. Leased is set if keys with leases are replicated.
 	From   string `json:"from,omitempty"`
 	To     string `json:"to,omitempty"`
 	Leased bool   `json:"leased,omitempty"`
-	// Source is the cluster that is copied. The copy has every change up to Source.Revision.
+	// Source is the cluster that is replicated. The replica has every change up to Source.Revision.
 	Source Identity `json:"source,omitzero"`
-	// Witness is the last change under the copied prefix up to that revision.
+	// Witness is the last change under the replicated prefix as of Source.Revision. It is used to
+	// detect that the source was replaced.
 	Witness Witness `json:"witness,omitzero"`
 	// Relist is set if the source must be listed before it is watched again.
 	Relist bool `json:"relist,omitempty"`
-	// Count is the number of instances, or of plain keys, in the copy.
+	// Count is the number of instances, or of plain keys, in the replica.
 	Count int `json:"count"`
-	// Heard is when the copy was last known to be current. It is zero until the first listing is
+	// Heard is when the replica was last known to be current. It is zero until the first listing is
 	// complete.
 	Heard time.Time `json:"heard,omitzero"`
 	// Replaced is when a restore or new bootstrap of the source was detected. Deletes are delayed
@@ -55,29 +56,30 @@ type Cursor struct {
 
 	// The fields below are missing from the cursors of earlier releases, which ignore them.
 
-	// Sum is a checksum of the copy as the replicator wrote it, too short to give a value away.
+	// Sum is a checksum of the replica as the replicator wrote it. It is too short to reveal any
+	// value.
 	Sum *uint16 `json:"sum,omitempty"`
 	// Skipped counts the keys that this cluster rejected. SkipReasons explains the first few.
 	Skipped     int      `json:"skipped,omitempty"`
 	SkipReasons []string `json:"skip_reasons,omitempty"`
 	// Outdated counts the records that are known to differ from the source: instances or plain keys
-	// whose delete is held back, and skipped keys whose previous value could not be removed.
+	// whose delete is delayed, and skipped keys whose previous value could not be removed.
 	Outdated int `json:"outdated,omitempty"`
 	// Endpoints says where the replicator last saw Source. It decides which cluster may replace
 	// Source.
 	Endpoints binding.Endpoints `json:"endpoints,omitzero"`
-	// Warnings are faults that don't affect the copy yet.
+	// Warnings lists faults that do not affect replication yet.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// A Witness is one change in the source's history. A source that lacks it has a different history,
-// even if its IDs match.
+// A Witness describes one past change in the source. If the source no longer has that change, it
+// was restored or replaced, even if its IDs are unchanged.
 type Witness struct {
-	// Key is empty if it is too long to be stored with each write.
+	// Key is the changed key, or empty if the key is too long to store with each write.
 	Key      []byte `json:"key"`
 	Revision int64  `json:"revision"`
 	Deleted  bool   `json:"deleted,omitempty"`
-	// Sum is a checksum of the value, too short to give the value away.
+	// Sum is a checksum of the value. It is too short to reveal the value.
 	Sum uint16 `json:"sum"`
 }
 
@@ -108,19 +110,20 @@ func DecodeCursor(value []byte) (Cursor, error) {
 	return c, nil
 }
 
-// Copy is one copy of another data centre's registry or keys.
+// A Copy describes one replica of another data centre's registry or keys.
 type Copy struct {
 	DC string
 	Cursor
 }
 
-// Copies reads the cursors of all copies, sorted by data centre, the registry first.
+// Copies reads the cursors of all replicas. They are sorted by data centre, and each data centre's
+// registry comes before its key prefixes.
 func Copies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, error) {
 	copies, _, err := KeyCopies(ctx, c, opts...)
 	if err != nil {
 		return nil, err
 	}
-	// The cursor is the first key of each data centre, so one key of each is read.
+	// The cursor is the first key under each data centre's prefix, so read one key per data centre.
 	for from := Prefix; ; {
 		r, err := c.Get(ctx, from, append([]sdk.Option{sdk.WithRange(sdk.PrefixEnd(Prefix)), sdk.WithLimit(1)}, opts...)...)
 		if err != nil {
@@ -133,7 +136,7 @@ func Copies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, err
 		from = kv.Key + "\x00"
 		if dc, _, ok := Split(kv.Key); ok && kv.Key >= CursorKey(dc) {
 			from = sdk.PrefixEnd(Root(dc))
-			cursor, _ := DecodeCursor(kv.Value) // the cursor carries the error
+			cursor, _ := DecodeCursor(kv.Value) // on error, cursor.Error is set
 			cursor.To = ""
 			copies = append(copies, Copy{dc, cursor})
 		}
@@ -142,7 +145,7 @@ func Copies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, err
 	return copies, nil
 }
 
-// KeyCopies reads the cursors of all copies of plain keys, and returns the revision at which it
+// KeyCopies reads the cursors of all replicated key prefixes, and returns the revision at which it
 // read them.
 func KeyCopies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, int64, error) {
 	r, err := c.Get(ctx, StatePrefix, append([]sdk.Option{sdk.WithPrefix()}, opts...)...)
@@ -153,7 +156,7 @@ func KeyCopies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, 
 			continue
 		}
 		if to, err := url.PathUnescape(path[2]); err == nil && to != "" && kv.Key == KeysState(path[0], to)+"cursor" {
-			cursor, _ := DecodeCursor(kv.Value) // the cursor carries the error
+			cursor, _ := DecodeCursor(kv.Value) // on error, cursor.Error is set
 			cursor.To = to
 			copies = append(copies, Copy{path[0], cursor})
 		}

@@ -34,20 +34,20 @@ const (
 	IDKey          = IdentityPrefix + "id"
 )
 
-// Root returns the prefix of a data centre's registry copy and its cursor.
+// Root returns the prefix of a data centre's registry replica and its cursor.
 func Root(dc string) string { return Prefix + dc + "/" }
 
 // StateRoot returns the prefix of the replicators' state for a data centre.
 func StateRoot(dc string) string { return StatePrefix + dc + "/" }
 
-// CursorKey returns the key of the cursor of a data centre's registry copy.
+// CursorKey returns the cursor key for a data centre's registry replica.
 func CursorKey(dc string) string { return Root(dc) + "cursor" }
 
-// KeysState returns the prefix of the cursor and lock for the plain keys that are copied to the
-// prefix to.
-func KeysState(dc, to string) string { return StateRoot(dc) + "keys/" + url.PathEscape(to) + "/" }
+// KeysState returns the prefix of the cursor and lock for the keys that are replicated from dc to
+// the local prefix dest.
+func KeysState(dc, dest string) string { return StateRoot(dc) + "keys/" + url.PathEscape(dest) + "/" }
 
-// Key maps a key or prefix of a data centre's registry to its place in the copy.
+// Key maps a key or prefix of a data centre's registry to its key in the local replica.
 func Key(dc, original string) string { return Root(dc) + strings.TrimPrefix(original, Reserved) }
 
 // Split is the inverse of Key.
@@ -67,17 +67,20 @@ type Identity struct {
 	Cluster  uint64 `json:"cluster,string"`
 	ID       string `json:"id,omitempty"`
 	Revision int64  `json:"revision"`
-	// History is unknown for members of earlier releases, and in their cursors.
+	// History is the history ID. Members of earlier releases report none, and cursors written by
+	// those releases have none.
 	History historyid.ID `json:"history,omitzero"`
 }
 
-// Continues reports whether i may be a later state of the same history as earlier.
+// Continues reports whether i may be a later state of the cluster identified by earlier, with no
+// restore or replacement in between.
 func (i Identity) Continues(earlier Identity) bool {
 	return i.Cluster == earlier.Cluster && (earlier.ID == "" || i.ID == earlier.ID) &&
 		!i.History.Conflicts(earlier.History) && i.Revision >= earlier.Revision
 }
 
-// IdentityOf returns the identity, without Name and ID, in a response that c has just received.
+// IdentityOf returns the cluster's identity, without Name and ID, from the header of a response
+// that c has just received.
 func IdentityOf(c *sdk.Client, h sdk.Header) Identity {
 	history, _ := historyid.Parse(c.History()) // the client returns a valid ID or none
 	return Identity{Cluster: h.ClusterID, Revision: h.Revision, History: history}

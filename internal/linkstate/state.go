@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// The states of a copy, from worst to best.
+// The states of a replica, from worst to best.
 const (
 	StateNew     = "new"     // the first listing is not complete
 	StateStale   = "stale"   // unconfirmed for StaleAfter
 	StateStuck   = "stuck"   // the replicator reports an error
 	StatePartial = "partial" // some keys could not be copied
-	StateHolding = "holding" // it retains records that a replaced source lacks
+	StateHolding = "holding" // the replica retains records that a replaced source lacks
 	StateCurrent = "current"
 )
 
-// State returns the worst state that applies to the copy.
+// State returns the worst state that applies to the replica.
 func (c Cursor) State(now time.Time) string {
 	switch {
 	case c.Heard.IsZero():
@@ -33,11 +33,12 @@ func (c Cursor) State(now time.Time) string {
 	return StateCurrent
 }
 
-// Diverges reports whether the copy may hold records that differ from the source. Earlier releases
-// write neither Sum nor Outdated, and record only that deletes are held back.
+// Diverges reports whether the replica may have records that differ from the source. Earlier
+// releases write neither Sum nor Outdated, so for their cursors it reports whether deletes are
+// delayed.
 func (c Cursor) Diverges() bool { return c.Outdated > 0 || c.Sum == nil && !c.Replaced.IsZero() }
 
-// Stale reports whether the copy has gone unconfirmed for too long, or was never complete.
+// Stale reports whether the replica has gone unconfirmed for too long, or was never complete.
 func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfter }
 
 // Holding describes the condition that delayed deletes wait for, or returns "" if none are delayed.
@@ -52,7 +53,7 @@ func (c Cursor) Holding() string {
 	return replaced + "for muster link --accept-source"
 }
 
-// Problems returns one line for everything that the replicator reports about the copy.
+// Problems returns one line for each problem that the replicator reports.
 func (c Cursor) Problems() []string {
 	lines := slices.Concat([]string{c.Error}, c.SkipReasons)
 	if more := c.Skipped - len(c.SkipReasons); more > 0 {

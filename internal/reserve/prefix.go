@@ -15,7 +15,7 @@ const (
 // A change of state fits; new metadata is an ordinary write.
 const maxRecordGrowth = 1 << 10
 
-// Margin returns how far a write of class c may take the use of a prefix above base.
+// Margin returns how far a write of class c may raise a prefix's usage above base.
 func (c Class) Margin(base, minMargin int64) int64 {
 	quarter := max(2*base, minMargin) / 4
 	switch c {
@@ -32,7 +32,7 @@ type Growth struct {
 	Key   []byte
 	Bytes int64 // the growth of key and value
 	New   bool  // the key does not exist
-	Token bool  // it will have a lease and an empty value
+	Token bool  // the key will have a lease and an empty value
 }
 
 // Class returns the class of the put for prefix quotas; exists reports whether a key exists before
@@ -57,7 +57,8 @@ func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
 		return c, false
 	case g.Token && containsAny(g.Key, "/marks/", "/present/", "/waiting/", "/keepers/"):
 		return Operator, false
-	case containsAny(g.Key, "/held/work/"): // claims rank above the reasons of failed attempts
+	case containsAny(g.Key, "/held/work/"):
+		// Claims of queue items get a higher class than the records of failed attempts.
 		return Operator, g.New
 	case containsAny(g.Key, "/ready/", "/held/", "/dead/"):
 		return Status, g.New
@@ -65,12 +66,12 @@ func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
 	return None, false
 }
 
-// instanceOf returns the key of the instance that a path in the registry describes, if it is one of
-// the keys that accompany an instance.
+// instanceOf returns the instance key that a health, override, note or lease marker key belongs to.
+// path is relative to the registry's prefix. ok is false for any other key.
 func instanceOf(path []byte) (key []byte, ok bool) {
 	kind, ref, _ := bytes.Cut(path, []byte("/"))
 	switch string(kind) {
-	case "held": // ends with a lease ID
+	case "held": // the path ends with a lease ID
 		ref = ref[:max(0, bytes.LastIndexByte(ref, '/'))]
 	case "health", "ovr", "note":
 	default:

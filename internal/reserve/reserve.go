@@ -1,5 +1,5 @@
-// Package reserve defines which writes may use the room that members keep above the quota, so that
-// failures and drains reach the registry while the store is full.
+// Package reserve defines which writes may use the reserve, which is the space that members allow
+// above the quota. The reserve lets failures and drains reach the registry while the store is full.
 //
 // Members apply these rules to the replicated log from feature level 3 on. Changing a rule changes
 // the result of old log entries, and therefore needs a new feature level.
@@ -13,15 +13,16 @@ type Class uint8
 const (
 	// None is the class of ordinary writes, which stop at the quota.
 	None Class = iota
-	// Status is the class of health reports, of changes to registered instances, and of the cursors
-	// and locks of links. They may use three quarters of the reserve, so that flapping checks leave
-	// room for operators.
+	// Status is the class of health reports, changes to registered instances, and links' cursors
+	// and locks. They may use three quarters of the reserve, so that flapping checks leave space
+	// for operators' writes.
 	Status
-	// Operator is the class of overrides, their notes and their leases. They may use all of it.
+	// Operator is the class of overrides, their notes and their leases. They may use the whole
+	// reserve.
 	Operator
 )
 
-// MaxPut is the largest key and value, together, that the reserve admits.
+// MaxPut is the maximum combined size of key and value for a put that uses the reserve.
 const MaxPut = 64 << 10
 
 // Size returns the size of the reserve above a quota.
@@ -66,7 +67,8 @@ func OfKey(key []byte) (c Class, overwriteOnly bool) {
 	return None, false
 }
 
-// ofCursor is OfKey for a path that is a link's cursor if it is DIR/cursor, DIR having depth parts.
+// ofCursor implements OfKey for the keys of links. It recognizes a cursor by a path that has depth
+// segments followed by "/cursor".
 func ofCursor(path []byte, depth int) (c Class, overwriteOnly bool) {
 	if bytes.Count(path, []byte("/")) == depth && bytes.HasSuffix(path, []byte("/cursor")) {
 		return Status, true
@@ -74,14 +76,14 @@ func ofCursor(path []byte, depth int) (c Class, overwriteOnly bool) {
 	return None, false
 }
 
-// leaseTag is the upper half of the lease IDs that are granted from the reserve. A grant names no
-// key, so its ID is the only way to tell an override's lease from any other.
+// leaseTag is the upper 32 bits of the lease IDs that may be granted from the reserve. A grant
+// names no key, so only its ID can distinguish an override's lease from any other.
 const leaseTag = 0x6d757374
 
 // LeaseID returns the nth lease ID that may be granted from the reserve.
 func LeaseID(n uint32) int64 { return leaseTag<<32 | int64(n) }
 
-// OfLease returns the class of the grant of a lease.
+// OfLease returns the class of a request that grants the lease id.
 func OfLease(id int64) Class {
 	if id>>32 == leaseTag {
 		return Operator

@@ -21,13 +21,13 @@ import (
 // dumpLinks formats the remote replicas in a snapshot.
 func dumpLinks(s *Snapshot) (out string) {
 	if _, err := s.In("none"); len(s.Links()) == 0 {
-		return fmt.Sprintf("%q has no links: %.36s\n", s.DC(), err)
+		return fmt.Sprintf("%q has no links: %.39s\n", s.DC(), err)
 	}
 	for _, l := range s.Links() {
 		out += fmt.Sprintf("%s→%s at %d stale=%t expired=%t %.20q", s.DC(), l.Name, l.SourceRev, l.Stale, l.Expired, l.Error)
 		there, err := s.In(l.Name)
 		if err != nil {
-			out += fmt.Sprintf(" %.57s\n", err)
+			out += fmt.Sprintf(" %.60s\n", err)
 			continue
 		}
 		for v := range there.Services("") {
@@ -53,11 +53,11 @@ func TestLinksTranscript(t *testing.T) {
 			}
 		}
 		var mu sync.Mutex // guards the recorded changes
-		var told, shown string
+		var reported, shown string
 		cfg := Config{Client: membertest.Open(t).Client(t), MaxAge: time.Minute, File: filepath.Join(t.TempDir(), "registry"), OnChange: func(ch Change) {
 			mu.Lock()
 			defer mu.Unlock()
-			told += fmt.Sprintln("told of", ch.Services, "and far", slices.SortedFunc(slices.Values(ch.Far), func(a, b ServiceName) int { return strings.Compare(a.Name, b.Name) }))
+			reported += fmt.Sprintln("changed:", ch.Services, "and far", slices.SortedFunc(slices.Values(ch.Far), func(a, b ServiceName) int { return strings.Compare(a.Name, b.Name) }))
 		}}
 		c, err := Open(t.Context(), cfg)
 		must(err)
@@ -93,8 +93,8 @@ func TestLinksTranscript(t *testing.T) {
 			synctest.Wait()
 			mu.Lock()
 			defer mu.Unlock()
-			out := told
-			if told = ""; dumpLinks(c.Snapshot()) != shown {
+			out := reported
+			if reported = ""; dumpLinks(c.Snapshot()) != shown {
 				shown = dumpLinks(c.Snapshot())
 				out += shown
 			}

@@ -27,15 +27,16 @@
 //
 // # Other data centres
 //
-// With ?dc=, a read is served from the replica of a linked data centre and needs permission for
-// the replica's keys. Without ?dc=, a lookup follows the service's failover policy.
+// With ?dc=, a read is served from the replica of a linked data centre and needs permission for the
+// replica's keys. Without ?dc=, a lookup follows the service's failover policy.
 //
 // # Streams
 //
 // A stream sends a snapshot followed by changes. An event ID is a revision, optionally combined
-// with a hash of the cluster's history ID. A client that resumes on any member gets the changes since then, or a snapshot
-// marked reset if they cannot be determined. A change wakes only the streams of its service. Events
-// are not queued: a slow client gets the difference between its last state and the current one.
+// with a hash of the cluster's history ID. A client that resumes on any member gets the changes
+// since then, or a snapshot marked reset if they cannot be determined. A change wakes only the
+// streams of its service. Events are not queued: a slow client gets the difference between its last
+// state and the current one.
 //
 // # Permissions
 //

@@ -63,7 +63,8 @@ func (a *authenticator) forget() {
 	a.drop(t)
 }
 
-// token returns the token for a call. If necessary, it logs in at m, or through f if m is nil.
+// token returns the token for a call. If a login is needed, it logs in at member m, or at any
+// member if m is nil.
 func (a *authenticator) token(ctx context.Context, f *failover, m *member) (string, error) {
 	cfg := &f.cfg
 	if cfg.Tokens != nil {
@@ -112,7 +113,7 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 	switch {
 	case err == nil:
 		return token, nil
-	case signin.IsRefusal(err): // callers share it, so each gets a copy
+	case signin.IsRefusal(err): // the error is shared between callers, so give each its own Error
 		refusal := &Error{Method: method, Endpoint: endpoint, Status: status.Convert(err), kinds: []error{ErrUnauthenticated}}
 		if described {
 			refusal.Endpoint, refusal.subject = e.Endpoint, e.subject

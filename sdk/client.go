@@ -42,7 +42,8 @@ type Config struct {
 	DialTimeout time.Duration
 	// Timeout limits a unary call whose context has no deadline. The default is 5 s.
 	Timeout time.Duration
-	// Logger receives reconnects and lost sessions. If it is nil, nothing is logged.
+	// Logger receives log messages about reconnects and lost sessions. If it is nil, nothing is
+	// logged.
 	Logger *slog.Logger
 	// Dial, if set, opens connections, for example to an in-process server. addr is the endpoint
 	// without its scheme.

@@ -12,8 +12,9 @@ import (
 // maxNamedRanges limits the keys and ranges that an error names.
 const maxNamedRanges = 6
 
-// explainDenial adds the user and the request's keys to an authentication or permission error.
-// Members name neither. It returns err, which must not be shared yet.
+// explainDenial adds the user and the request's keys to an authentication or permission error,
+// because the member's message includes neither. It modifies and returns err, which must not be
+// shared yet.
 func (f *failover) explainDenial(err error, request any) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.subject != "" {

@@ -131,8 +131,9 @@ func (e *Error) GRPCStatus() *status.Status { return e.Status }
 // Unwrap returns the status error and the sentinel and context errors that e matches.
 func (e *Error) Unwrap() []error { return append([]error{e.Status.Err()}, e.kinds...) }
 
-// orBetter returns the more informative error of two failed attempts, and next in a tie. A member's
-// response ranks above a connection failure, which ranks above a timeout.
+// orBetter returns the more informative of the errors of two failed attempts. If they rank equally,
+// it returns the newer one. A member's response ranks above a connection failure, which ranks above
+// a timeout.
 func (e *Error) orBetter(next *Error) *Error {
 	if e == nil || next.rank() >= e.rank() {
 		return next

@@ -27,7 +27,7 @@ const (
 
 // failover chooses a member for each call. It is the grpc.ClientConnInterface behind Client.
 //
-// Locks: mu guards what is grouped with it and is never held across a call.
+// The mutex mu guards the fields of its struct and is never held during a call.
 type failover struct {
 	cfg      Config
 	tlsCreds credentials.TransportCredentials // for TLS endpoints
@@ -93,8 +93,8 @@ func (f *failover) Endpoints() []string {
 	return out
 }
 
-// setEndpoints replaces the members. It prefers a random one, so that clients with the same
-// configuration spread over the cluster.
+// setEndpoints replaces the members. It makes a random member the preferred one, so that clients
+// with the same configuration spread over the cluster.
 func (f *failover) setEndpoints(names []string) error {
 	names, err := expandEndpoints(names)
 	if err != nil {
@@ -118,7 +118,7 @@ func (f *failover) setEndpoints(names []string) error {
 	return err
 }
 
-// swap installs the members and returns those to close.
+// swap replaces the member list and returns the members that the caller must close.
 func (f *failover) swap(parsed []endpoint) (removed []*member, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -277,7 +277,7 @@ func (f *failover) backoff(ctx context.Context, attempt int) bool {
 	if d == 0 || closed { // the next attempt reports a closed client
 		return ctx.Err() == nil
 	}
-	// A connection that flaps must not turn the wait into a spin.
+	// Always sleep briefly, so that a flapping connection cannot cause a busy loop.
 	floor := min(d, 10*time.Millisecond)
 	return retry.Sleep(ctx, floor) && wait(ctx, d-floor, changed) == nil
 }

@@ -25,7 +25,7 @@ type Fence struct {
 	mu struct {
 		sync.Mutex
 		greatest Token
-		running  map[*fencedCall]struct{} // all have the same token
+		running  map[*fencedCall]struct{} // the running calls, which all have the same token
 		holder   Token                    // the token of the running calls
 		idle     chan struct{}            // closed when running becomes empty
 	}

@@ -18,21 +18,22 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// ErrOtherCluster reports that another cluster, or another history of the same cluster, answers. A
-// call fails with it while the endpoints seem to mix two clusters. Sessions and watches end with it
-// when their cluster was restored or bootstrapped again and the client continues with the new one.
+// ErrOtherCluster reports a response from a different cluster, or from the same cluster after a
+// restore. A call fails with it while the endpoints seem to belong to two clusters. Sessions and
+// watches end with it when their cluster was restored or bootstrapped again and the client
+// continues with the new one.
 var ErrOtherCluster = binding.ErrOtherCluster
 
-// History returns the ID of the history that the client is bound to, or "" while it is unknown.
-// A restore, a recovery or a new bootstrap starts another history, in which earlier revisions and
-// lease IDs mean nothing. A program that stores a revision should store this ID beside it and
-// compare the two later. etcd and older members report no history.
+// History returns the history ID of the client's cluster, or "" while it is unknown. The ID changes
+// with each restore, recovery or new bootstrap, after which earlier revisions and lease IDs are
+// meaningless. A program that stores a revision should store the ID with it, and later compare the
+// stored ID with the current one. etcd and older members report no history ID.
 func (c *Client) History() string { return c.conn.binding.Current().ID }
 
 // historyContext returns a context that ends when the client adopts another cluster.
 func (c *Client) historyContext() context.Context { return c.conn.binding.Current().Context() }
 
-// newBinding returns the binding that ctx carries, or one for this client alone.
+// newBinding returns the cluster binding that ctx carries, or else a new binding for this client.
 func newBinding(ctx context.Context, cfg *Config) *binding.Binding {
 	if cfg.AnyCluster {
 		return binding.New(binding.Config{Policy: binding.Any, Logger: cfg.Logger})
@@ -53,17 +54,18 @@ func (e *otherCluster) GRPCStatus() *status.Status {
 // memberIdentity is the identity that a member last reported on its current connection.
 type memberIdentity struct {
 	binding.Identity
-	epoch *binding.Epoch // in which the member was accepted; nil if it was rejected
+	epoch *binding.Epoch // epoch in which the member was accepted; nil if it was rejected
 }
 
-// withHistory asks the member to execute the call only in the epoch's history.
+// withHistory adds metadata that makes the member reject the call unless its history ID matches
+// that of e.
 func withHistory(ctx context.Context, e *binding.Epoch) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, historyid.Key, cmp.Or(e.ID, historyid.Query))
 }
 
 func historyIn(md metadata.MD) (id historyid.ID) {
 	if values := md[historyid.Key]; len(values) > 0 {
-		id, _ = historyid.Parse(values[0]) // an invalid ID is unknown
+		id, _ = historyid.Parse(values[0]) // an invalid ID is treated as unknown
 	}
 	return id
 }
@@ -87,7 +89,8 @@ func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, se
 	if replaced := e.Replaced(); replaced != nil {
 		current := f.binding.Current()
 		if seen.Conflicts(current.Identity) || seen.History.Known() && seen.History == e.History && !current.History.Known() {
-			return &otherCluster{replaced} // a late response must not revive the old cluster
+			// a late response must not switch the client back to the old cluster
+			return &otherCluster{replaced}
 		}
 	}
 	if s := m.identity.Load(); s != nil && s.epoch != nil && s.epoch.Replaced() == nil && !s.Conflicts(seen) && !seen.History.Known() {
@@ -105,8 +108,8 @@ func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, se
 	return err
 }
 
-// rejectedHistory returns an error if a call failed with err because the member has another
-// history than e. The member has executed nothing then.
+// rejectedHistory returns an error if the member rejected a call because its history ID differs
+// from that of e. Such a call was not executed. For any other err, it returns nil.
 func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Epoch, err error, trailer metadata.MD) error {
 	if status.Code(err) != codes.FailedPrecondition {
 		return nil
@@ -122,7 +125,7 @@ func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Ep
 }
 
 // verifyMember checks a member's identity once per connection, before the member gets a call.
-// Members that report no history would otherwise execute a call meant for another cluster.
+// Members that report no history ID would otherwise execute a call meant for another cluster.
 func (f *failover) verifyMember(ctx context.Context, m *member, token string) error {
 	e := f.binding.Current()
 	if s := m.identity.Load(); s != nil && s.epoch == e || !e.Known() && !f.strict() {
@@ -159,7 +162,8 @@ func (m *member) probe(ctx context.Context, token string) (binding.Answer, error
 	if code := status.Code(err); code != codes.Unauthenticated && code != codes.PermissionDenied && code != codes.InvalidArgument {
 		return answer(st, st.GetLeader() != 0), err
 	}
-	// Status requires a user of that cluster. AuthStatus does not.
+	// Status requires valid credentials for the member's cluster, so fall back to AuthStatus, which
+	// does not.
 	auth := pb.NewAuthClient(m.cc)
 	r, err := auth.AuthStatus(withRequireLeader(ctx), &pb.AuthStatusRequest{}, grpc.Header(&header))
 	if !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
@@ -174,8 +178,8 @@ const (
 	agentRejection = "muster: the agent does not serve "
 )
 
-// awaitHistory completes an answer that has no history. Unlike Status, AuthStatus makes a member
-// catch up before it reports its history.
+// awaitHistory fills in the history ID of a probe answer that lacks one. It calls AuthStatus which,
+// unlike Status, makes a member catch up before it reports the ID.
 func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answer) binding.Answer {
 	ctx = withRequireLeader(metadata.NewOutgoingContext(ctx, metadata.Pairs(historyid.Key, historyid.Query)))
 	auth := pb.NewAuthClient(m.cc)
@@ -188,8 +192,8 @@ func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answe
 	if err != nil || a.History.Known() {
 		return a
 	}
-	// Agents of earlier releases relay responses unchanged but drop the history. They differ from
-	// members only in how they reject an unknown method.
+	// Agents of earlier releases relay responses unchanged but drop the history ID. They differ
+	// from members only in how they reject an unknown method.
 	err = m.cc.Invoke(ctx, unknownMethod, &pb.StatusRequest{}, &pb.StatusResponse{})
 	if s := status.Convert(err); s.Code() == codes.Unimplemented {
 		a.Proxy = strings.HasPrefix(s.Message(), agentRejection)
@@ -228,7 +232,8 @@ func (f *failover) Probe(ctx context.Context, endpoint string) binding.Answer {
 		return a
 	}
 	if s := m.identity.Load(); s != nil && status.Code(err) == codes.DeadlineExceeded {
-		return binding.Answer{Identity: s.Identity} // slow, but still connected
+		// the member is slow but still connected, so its identity is unchanged
+		return binding.Answer{Identity: s.Identity}
 	}
 	return binding.Answer{}
 }

@@ -88,7 +88,7 @@ const (
 // SortOrder is the direction of a sort.
 type SortOrder int32
 
-// The directions. Unsorted is the order of keys.
+// The sort directions. Unsorted returns the keys in key order.
 const (
 	Unsorted   = SortOrder(pb.RangeRequest_NONE)
 	Ascending  = SortOrder(pb.RangeRequest_ASCEND)
@@ -145,7 +145,7 @@ func WithKeysOnly() Option {
 	return Option{"WithKeysOnly", onGet, func(r *request) { r.keysOnly = true }}
 }
 
-// WithCountOnly returns only Count.
+// WithCountOnly makes the result contain only the number of keys, in GetResult.Count.
 func WithCountOnly() Option {
 	return Option{"WithCountOnly", onGet, func(r *request) { r.countOnly = true }}
 }
@@ -199,8 +199,8 @@ func WithProgressNotify() Option {
 }
 
 // WithProgressOn requests a progress batch, as for [WithProgressNotify], each time a value is
-// received from ask. The batch arrives once the watch has caught up with its member, which may lag
-// behind the cluster.
+// received from the given channel. The batch arrives once the watch has caught up with its member,
+// which may lag behind the cluster.
 func WithProgressOn(ask <-chan struct{}) Option {
 	return Option{"WithProgressOn", onWatch, func(r *request) { r.progressOn = ask }}
 }

@@ -89,12 +89,13 @@ type relayedCall struct {
 	m     *member
 	ctx   context.Context
 	epoch *binding.Epoch // nil if any cluster may answer
-	// callersHistory is set if the caller named a history. It then gets the member's rejection.
+	// callersHistory is set if the caller sent a history ID. A member's rejection of that ID is
+	// then passed on to the caller.
 	callersHistory bool
 }
 
-// prepare keeps a call away from other clusters if the client has a strict binding, as the agent's
-// clients do. connecting bounds the check.
+// prepare sets up one attempt on m. If the client has a strict binding, as the agent's clients do,
+// it first checks that m belongs to the client's cluster. The context connecting bounds that check.
 func (r relay) prepare(ctx, connecting context.Context, m *member) (*relayedCall, error) {
 	call := &relayedCall{relay: r, m: m, ctx: ctx}
 	if !r.f.strict() {
@@ -113,8 +114,8 @@ func (r relay) prepare(ctx, connecting context.Context, m *member) (*relayedCall
 	return call, nil
 }
 
-// rejected returns the error for the caller if the member refused the call for having another
-// history than the client, and nil otherwise.
+// rejected returns the error for the caller if the member refused the call because its history ID
+// differs from the client's. Otherwise it returns nil.
 func (c *relayedCall) rejected(err error, trailer metadata.MD) error {
 	if c.epoch == nil {
 		return nil
@@ -126,8 +127,8 @@ func (c *relayedCall) rejected(err error, trailer metadata.MD) error {
 	return unavailable(c.ctx, c.m, rejected)
 }
 
-// unavailable turns a rejection of a member's cluster into the error after which etcd's clients
-// try again.
+// unavailable converts an ErrOtherCluster to the status Unavailable, which makes etcd's clients
+// retry.
 func unavailable(ctx context.Context, m *member, err error) error {
 	switch {
 	case ctx.Err() != nil:

@@ -24,8 +24,8 @@ const (
 	unknown                       // a write that may have been executed
 )
 
-// classify returns the verdict for a failed attempt. sent reports whether the request may have
-// reached a member, and read whether it is safe to execute twice.
+// classify returns the verdict for a failed attempt. If sent is true, the request may have reached
+// a member. If read is true, the request is safe to execute twice.
 func classify(err error, sent, read bool) verdict {
 	if o := (*otherCluster)(nil); errors.As(err, &o) {
 		if read || !sent {
@@ -90,7 +90,7 @@ func (f *failover) canReopen(ctx context.Context, err error) bool {
 	}
 	switch s.Code() {
 	case codes.Internal, codes.Unknown, codes.Aborted:
-		return true // a proxy or transport that broke the stream
+		return true // a proxy or the transport broke the stream
 	case codes.ResourceExhausted:
 		return strings.HasPrefix(s.Message(), "etcdserver: ")
 	}

@@ -12,16 +12,17 @@ import (
 const (
 	// revokeInterval is the delay between failed background revocations.
 	revokeInterval = 250 * time.Millisecond
-	// lateGrant is how long a grant without a reply is given to commit after a revocation missed
-	// it.
+	// lateGrant is the delay before revoking a lease again when its grant got no reply and the
+	// first revocation found no lease. The grant may still commit during that time.
 	lateGrant = 7 * time.Second
 )
 
-// revocation is a lease that its owner has given up.
+// revocation is a pending request to revoke an abandoned lease.
 type revocation struct {
 	id  int64
-	due time.Time // not revoked before this
-	// history, if set, ends when the ID may have come to mean another lease.
+	due time.Time // earliest time to revoke the lease
+	// history, if set, ends when the cluster is restored or replaced. The ID may then belong to a
+	// different lease.
 	history context.Context
 	// unconfirmed is set if the lease's grant may still be in flight.
 	unconfirmed bool
@@ -84,8 +85,9 @@ func (r *revoker) signal() {
 	}
 }
 
-// close waits for the goroutine and drops the pending revocations. It first makes a last attempt,
-// for a second at most, at those of unconfirmed grants, whose owners never had a lease to revoke.
+// close waits for the goroutine and drops the pending revocations. It first tries once more, for at
+// most a second, to revoke the leases whose grants got no reply, because their callers never
+// learned the lease IDs.
 func (r *revoker) close() {
 	r.mu.Lock()
 	r.cancel()
@@ -101,7 +103,7 @@ func (r *revoker) close() {
 	var last sync.WaitGroup
 	for _, v := range pending {
 		if v.unconfirmed {
-			last.Go(func() { _ = r.revoke(ctx, v.id) }) // the lease expires otherwise
+			last.Go(func() { _ = r.revoke(ctx, v.id) }) // on failure, the lease expires
 		}
 	}
 	last.Wait()
@@ -110,8 +112,8 @@ func (r *revoker) close() {
 // maxRevocations is the number of revocations that are sent concurrently.
 const maxRevocations = 32
 
-// next returns revocations that are due, or else the time until one is. ok is false if none is
-// pending, in which case the goroutine must end.
+// next returns the revocations that are due or, if there are none, the time until the next one is
+// due. ok is false if none is pending, in which case the goroutine must end.
 func (r *revoker) next() (due []*revocation, delay time.Duration, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -21,7 +21,7 @@ func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Durati
 	if err != nil || s.now()-sent <= l.TTL/3 {
 		return sent, l, err
 	}
-	// The call waited, so an unknown part of the TTL is left.
+	// The call was slow, so it is unknown how much of the TTL is left. Renew the lease.
 	id := l.ID
 	sent = s.now()
 	if l, err = s.leases.KeepAliveOnce(ctx, id); err != nil && cfg.lease == 0 {
@@ -60,8 +60,9 @@ func (s *Session) revokeLater(v revocation) {
 	}
 }
 
-// abandon schedules the revocation of a lost session's lease. The holder keeps the safety margin
-// to stop its work. A lease that was taken over may have other holders and is left alone.
+// abandon schedules the revocation of a lost session's lease. The revocation is delayed by the
+// safety margin, so that the holder has time to stop its work. An adopted lease may have other
+// holders and is not revoked.
 func (s *Session) abandon() {
 	if s.adoptedIn != nil || errors.Is(context.Cause(s.ctx), ErrSessionClosed) {
 		return
@@ -105,8 +106,8 @@ func (s *Session) Close(ctx context.Context) error {
 	}
 }
 
-// revoke repeats until the outcome is known or the TTL has passed. The client's revoker takes over
-// then.
+// revoke retries revoking the lease until the outcome is known or the TTL has passed. After the
+// TTL, it hands the lease to the client's background revoker.
 func (s *Session) revoke(ctx context.Context) error {
 	for {
 		err := s.leases.Revoke(ctx, s.id)
@@ -141,7 +142,7 @@ func (s *Session) Orphan() {
 	}
 }
 
-// end waits for the session's goroutines.
+// end cancels the session and waits for its goroutines.
 func (s *Session) end() {
 	s.cancel(fmt.Errorf("%w: lease %x", ErrSessionClosed, s.id))
 	s.workers.Wait()

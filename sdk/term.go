@@ -42,9 +42,9 @@ func (t *term) failed(now time.Duration) {
 
 func (t *term) expired(now time.Duration) bool { return now >= t.deadline }
 
-// attempt returns the timeout of a renewal sent now: half of the TTL, which leaves time to try
-// another member, but not beyond the deadline. It schedules a concurrent renewal after a sixth of
-// the TTL.
+// attempt returns the timeout of a renewal sent now. The timeout is half of the TTL, which leaves
+// time to try another member, but does not extend beyond the deadline. attempt also schedules a
+// concurrent renewal after a sixth of the TTL.
 func (t *term) attempt(now time.Duration) time.Duration {
 	t.next = now + t.ttl/6
 	return max(0, min(t.ttl/2, t.deadline-now))

@@ -120,6 +120,6 @@ func (c *Client) RenewTLS() {
 		return
 	}
 	for _, conn := range r.conns.Range {
-		_ = conn.(net.Conn).Close() // it may be closed already
+		_ = conn.(net.Conn).Close() // the connection may be closed already
 	}
 }

@@ -19,7 +19,7 @@ func IsTransient(err error) bool {
 	case is(ErrUnavailable), is(ErrNoLeader), is(ErrUnknownOutcome), is(ErrTooManyRequests):
 		return true
 	}
-	e, ok := errors.AsType[*Error](err) // a broken stream has no sentinel
+	e, ok := errors.AsType[*Error](err) // the error of a broken stream matches no sentinel error
 	if !ok {
 		return false
 	}

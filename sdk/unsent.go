@@ -11,11 +11,12 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// unsentDetail is the status detail by which a proxy reports that it sent a write to no member.
+// unsentDetail is the status detail with which a proxy reports that it did not send a write to any
+// member.
 const unsentDetail = "muster: not sent"
 
-// markUnsent adds unsentDetail to an Unavailable status. Refusals of members stay unchanged:
-// clients compare them exactly, and know that they precede execution.
+// markUnsent adds unsentDetail to an Unavailable status. Errors returned by members stay unchanged,
+// because clients compare them exactly and already know that the write was not executed.
 func markUnsent(err error) error {
 	s := status.Convert(err)
 	if s.Code() != codes.Unavailable || strings.HasPrefix(s.Message(), "etcdserver: ") || isUnsent(s) {

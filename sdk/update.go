@@ -48,8 +48,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		if !ok {
 			return revision, err
 		}
-		// A request that ctx interrupts fails like one in an outage, even if the cluster is
-		// healthy.
+		// A request that is interrupted by ctx fails with the same error as during an outage, even
+		// if the cluster is healthy. Avoid reporting that as an outage.
 		switch {
 		case ctx.Err() != nil && u.rev != 0 && !errors.Is(again.reason, errConflict):
 			last = &notApplied{ctx.Err()} // the cluster has just answered the read
@@ -58,8 +58,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		case ctx.Err() == nil || u.rev != 0 || last == nil:
 			last = again
 		}
-		// Contenders must spread over several round trips, or their claims keep displacing each
-		// other.
+		// The backoff must span several round trips, or concurrent Updates keep overwriting each
+		// other's claims.
 		backoff.Raise(2 * min(time.Since(began), 100*time.Millisecond))
 		if !backoff.Wait(ctx) {
 			return 0, last.giveUp(ctx)
@@ -75,13 +75,14 @@ func canceledInFlight(err error) bool {
 
 var errConflict = errors.New("the keys were changed concurrently")
 
-// notApplied ends an attempt whose change was not applied and never will be. Update starts over.
+// notApplied is the error of an attempt whose change was not applied and never will be. Update then
+// starts over.
 type notApplied struct{ reason error }
 
 func (e *notApplied) Error() string { return e.reason.Error() }
 
-// giveUp returns the error of an Update whose context has ended. It does not wrap the reason, which
-// may be the unknown outcome of a mere claim.
+// giveUp returns the error of an Update whose context has ended. It does not wrap e.reason, which
+// may be an ErrUnknownOutcome from the claim step even though the change itself was not applied.
 func (e *notApplied) giveUp(ctx context.Context) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); !errors.Is(cause, err) {
@@ -107,20 +108,21 @@ type update struct {
 	caller context.Context
 
 	before  map[string]KV // the existing keys as of rev
-	rev     int64         // of the read, then of the claim
+	rev     int64         // revision of the read, and later of the claim
 	puts    map[string][]byte
 	deletes []string
-	// witness is an existing key that the commit changes, or "" if it only creates keys. The commit
-	// can only be the first change of the witness after rev.
-	witness string
+	// probeKey is an existing key that the commit changes, or "" if the commit only creates keys.
+	// It shows the outcome after a lost response: if the commit was applied, it is the first change
+	// of this key after rev.
+	probeKey string
 }
 
 func (u *update) attempt(change func(map[string][]byte) error) (int64, error) {
 	if u.caller.Err() != nil {
 		return 0, &notApplied{u.caller.Err()}
 	}
-	// Revisions mean nothing in another history, so no request may follow the client there. The
-	// context has no deadline, which bounds each request by Config.Timeout.
+	// Revisions are meaningless after a restore, so cancel all requests if the client switches to a
+	// new cluster. The context has no deadline, so Config.Timeout applies to each request.
 	ctx, cancel := context.WithCancelCause(mergedContext{u.client.historyContext(), context.WithoutCancel(u.caller)})
 	defer cancel(nil)
 	defer context.AfterFunc(u.caller, func() { cancel(context.Cause(u.caller)) })()
@@ -148,7 +150,8 @@ func (u *update) attempt(change func(map[string][]byte) error) (int64, error) {
 	return 0, startOver(ctx, err)
 }
 
-// startOver wraps the error of a step that applied nothing, unless the error is permanent.
+// startOver wraps err in a notApplied, so that Update retries. A permanent error is returned
+// unchanged.
 func startOver(ctx context.Context, err error) error {
 	if errors.Is(err, errConflict) || IsTransient(err) || ctx.Err() != nil {
 		return &notApplied{err}
@@ -197,7 +200,7 @@ func (u *update) plan(change func(map[string][]byte) error) error {
 			continue
 		}
 		if existed {
-			u.witness = key
+			u.probeKey = key
 		}
 	}
 	return nil
@@ -205,7 +208,7 @@ func (u *update) plan(change func(map[string][]byte) error) error {
 
 // guarded runs ops if no key has changed, and returns errConflict otherwise.
 func (u *update) guarded(ctx context.Context, ops []Op) (int64, error) {
-	if u.caller.Err() != nil { // ctx ends a moment later
+	if u.caller.Err() != nil { // ctx is canceled asynchronously, so check the caller's context
 		return 0, errConflict
 	}
 	t := Txn{Then: ops}
@@ -222,10 +225,11 @@ func (u *update) guarded(ctx context.Context, ops []Op) (int64, error) {
 // opTouch advances a key's revision and changes nothing else.
 func opTouch(key string) Op { return OpPut(key, nil, WithIgnoreValue(), WithIgnoreLease()) }
 
-// claim touches the existing keys that the commit will change. Every other Update must claim them
-// too before it puts a value, so a new value directly after this claim cannot be another Update's.
+// claim rewrites, without changing their values, the existing keys that the commit will change.
+// Every other Update must also claim the keys before it writes a value. A new value that directly
+// follows this claim therefore cannot come from another Update.
 func (u *update) claim(ctx context.Context) error {
-	if u.witness == "" || len(u.puts) == 0 {
+	if u.probeKey == "" || len(u.puts) == 0 {
 		return nil
 	}
 	var claimed []KV

@@ -10,11 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// resolve determines the outcome of a commit that failed with lost and may still be in flight. It
-// returns the commit's revision, a [notApplied], or an [ErrUnknownOutcome].
+// resolve determines the outcome of a commit that failed with the given error and may still be in
+// flight. It returns the commit's revision, a [notApplied], or an [ErrUnknownOutcome].
 func (u *update) resolve(ctx context.Context, lost error) (int64, error) {
-	if u.witness == "" {
-		// The guards hold again once the keys are deleted, so a repetition could apply twice.
+	if u.probeKey == "" {
+		// If the new keys were created and deleted again, the guards would hold again, so a retry
+		// could apply the change twice.
 		return 0, fmt.Errorf("sdk: update that only creates keys: %w", unknownOutcome(lost))
 	}
 	backoff := retry.Jittered(20*time.Millisecond, time.Second)
@@ -40,16 +41,16 @@ func unknownOutcome(err error) error {
 
 // decide returns the revision at which the commit was applied, or errConflict if it never will be.
 func (u *update) decide(ctx context.Context) (int64, error) {
-	// At most one copy of the commit succeeds, because it changes the witness.
+	// Retrying is safe: the commit changes u.probeKey, so at most one attempt can succeed.
 	rev, err := u.commit(ctx)
 	if !errors.Is(err, errConflict) {
 		return rev, err
 	}
-	// If only another key has changed, its guard may hold again later: a key can be created and
-	// deleted. Touching the witness permanently blocks delayed copies.
+	// If only another key has changed, its guard may hold again later, because a key can be created
+	// and deleted. Rewriting u.probeKey permanently blocks delayed attempts.
 	fence, err := u.client.Txn(ctx, Txn{
-		If:   []Cmp{CmpMod(u.witness, "=", u.before[u.witness].ModRevision)},
-		Then: []Op{opTouch(u.witness)},
+		If:   []Cmp{CmpMod(u.probeKey, "=", u.before[u.probeKey].ModRevision)},
+		Then: []Op{opTouch(u.probeKey)},
 	})
 	if err != nil {
 		return 0, err
@@ -63,15 +64,15 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 	return rev, err
 }
 
-// findCommit returns the revision of the witness's next change if that is the commit, and
-// errConflict if it is not.
+// findCommit checks whether the next change of u.probeKey was the commit. It returns the revision
+// of that change if so, and errConflict if not.
 func (u *update) findCommit(ctx context.Context) (int64, error) {
 	// If there has been no later write, the current state decides, even after a compaction.
 	kvs, _, err := u.read(ctx, 0)
 	if err != nil {
 		return 0, err
 	}
-	now, was := kvs[u.witness], u.before[u.witness]
+	now, was := kvs[u.probeKey], u.before[u.probeKey]
 	if len(u.deletes) == 0 && now.CreateRevision == was.CreateRevision && now.Version == was.Version+1 && u.isCommit(kvs, now.ModRevision) {
 		return now.ModRevision, nil
 	}
@@ -83,7 +84,7 @@ func (u *update) findCommit(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if prior[u.witness].ModRevision != was.ModRevision {
+	if prior[u.probeKey].ModRevision != was.ModRevision {
 		return 0, ErrCompacted // the watch missed a deletion at the compacted revision
 	}
 	for _, key := range u.keys {
@@ -100,14 +101,15 @@ func (u *update) findCommit(ctx context.Context) (int64, error) {
 	return rev, nil
 }
 
-// nextChange returns the revision of the witness's first change after u.rev. There must be one.
+// nextChange returns the revision of the first change of u.probeKey after u.rev. The key must have
+// changed.
 func (u *update) nextChange(ctx context.Context) (int64, error) {
-	if _, err := u.client.Get(ctx, u.witness, WithRev(u.rev), WithCountOnly()); err != nil {
-		return 0, err // compacted, for example
+	if _, err := u.client.Get(ctx, u.probeKey, WithRev(u.rev), WithCountOnly()); err != nil {
+		return 0, err // for example, u.rev was compacted
 	}
 	ctx, cancel := u.client.conn.withDefaultTimeout(ctx)
 	defer cancel()
-	for batch, err := range u.client.Watch(ctx, u.witness, WithRev(u.rev+1)) {
+	for batch, err := range u.client.Watch(ctx, u.probeKey, WithRev(u.rev+1)) {
 		if errors.Is(err, context.DeadlineExceeded) {
 			break
 		}
@@ -118,7 +120,7 @@ func (u *update) nextChange(ctx context.Context) (int64, error) {
 			return batch.Events[0].KV.ModRevision, nil
 		}
 	}
-	return 0, fmt.Errorf("%w: the history of %q did not arrive in time", ErrUnavailable, u.witness)
+	return 0, fmt.Errorf("%w: the history of %q did not arrive in time", ErrUnavailable, u.probeKey)
 }
 
 // isCommit reports whether kvs shows all of the commit's changes, with the puts made at rev.

@@ -117,7 +117,7 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 type watcher struct {
 	req      *request
 	next     int64
-	epoch    *binding.Epoch // to which next belongs
+	epoch    *binding.Epoch // the epoch that the revision in next belongs to
 	yield    func(WatchBatch, error) bool
 	stopped  bool    // the consumer has left the loop
 	notified bool    // the Created batch has been yielded
@@ -159,7 +159,7 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 	if err := s.Send(w.req.watch(w.next)); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	var sending sync.Mutex // a stream takes one message at a time
+	var sending sync.Mutex // gRPC does not allow concurrent sends on a stream
 	send := func(r *pb.WatchRequest) {
 		sending.Lock()
 		defer sending.Unlock()
@@ -190,7 +190,8 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		if err != nil {
 			return err
 		}
-		// A member that lags behind the watch's earlier progress is not treated as merely idle.
+		// Allow the invalid request only while the member has not reached the start revision. It
+		// must not hide a member that lags behind a resumed watch.
 		rev := resp.GetHeader().GetRevision()
 		beforeStart.Store(rev == start-1 || rev < start && start == w.req.rev)
 		if created && resp.GetCreated() && resp.GetCanceled() {
@@ -248,7 +249,8 @@ func (w *watcher) accept(resp *pb.WatchResponse) (WatchBatch, bool) {
 		return b, b.Created
 	case len(resp.GetEvents()) == 0 && !resp.GetFragment():
 		if len(w.parts) > 0 {
-			return b, false // progress between fragments does not cover them
+			// a progress notification between fragments does not cover the unfinished batch
+			return b, false
 		}
 		w.next = max(w.next, b.Header.Revision+1)
 		b.Progress = true
@@ -276,7 +278,7 @@ func eventFrom(e *mvccpb.Event) Event {
 	return out
 }
 
-// onRequest calls send for each value from requests, until that is closed or ctx ends.
+// onRequest calls send for each value from requests, until the channel is closed or ctx ends.
 func onRequest(ctx context.Context, requests <-chan struct{}, send func()) {
 	for {
 		select {
@@ -326,8 +328,8 @@ const (
 	// response also advances the resume revision, so that compaction does not overtake an idle
 	// watch.
 	watchIdleTime = 30 * time.Second
-	// progressTimeout is how long the response may take before another member is tried. It is long
-	// because members do not respond while they catch up. Health checks detect frozen members
-	// sooner.
+	// progressTimeout is how long to wait for a progress response before another member is tried.
+	// It is long because members do not respond while they catch up. Health checks detect frozen
+	// members sooner.
 	progressTimeout = 20 * time.Second
 )

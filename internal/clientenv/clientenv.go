@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// Prefixes are the prefixes of the variables that stand for flags of `muster ctl`, in order of
-// precedence.
+// Prefixes lists, in order of precedence, the prefixes of the environment variables that set flags
+// of `muster ctl`.
 var Prefixes = [...]string{"MUSTERCTL_", "ETCDCTL_"}
 
-// Variables that name members for all commands.
+// These environment variables list the member endpoints for all commands.
 const (
 	MusterEndpoints = "MUSTER_ENDPOINTS"
 	EtcdEndpoints   = "ETCDCTL_ENDPOINTS"
@@ -35,7 +35,8 @@ func Lookup(getenv func(string) string, flag string) (name, value string) {
 	return "", ""
 }
 
-// Endpoints returns the members for a daemon whose flags and file name none, or "".
+// Endpoints returns the endpoints from the environment, or "" if there are none. A daemon uses them
+// if neither its flags nor its configuration file set any.
 func Endpoints(getenv func(string) string) string {
 	if list := getenv(MusterEndpoints); strings.TrimSpace(list) != "" {
 		return list
@@ -61,7 +62,7 @@ func CheckEndpoints(getenv func(string) string, secure bool, parse func(...strin
 	normalize := func(list string) []string {
 		endpoints, err := parse(list)
 		if err != nil {
-			return []string{list} // reported when it is used
+			return []string{list} // the error is reported when the list is used
 		}
 		for i, e := range endpoints {
 			endpoints[i] = canonical(e, secure)

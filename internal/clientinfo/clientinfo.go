@@ -23,9 +23,9 @@ type Conn interface {
 	CallTimeout() time.Duration
 }
 
-// Allowed reports whether a call with ctx may share a request, a stream or a lease with other calls
-// for which it is true. It is false if the context may select the user: through a token source, or
-// through metadata, as for a member's calls on behalf of its clients.
+// Allowed reports whether a call with ctx may share a request, a stream or a lease with other such
+// calls. Sharing is not allowed if the context may select the user, either through a token source
+// or through gRPC metadata. A member uses metadata when it makes calls on behalf of its clients.
 func Allowed(ctx context.Context, conn grpc.ClientConnInterface) bool {
 	if c, ok := conn.(Conn); !ok || !c.OneUser() {
 		return false

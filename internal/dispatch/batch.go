@@ -7,12 +7,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// batchLen is the number of requests at which a transaction is full. Each needs up to two
-// operations and conditions, and members take 128 unless set otherwise.
+// batchLen is the number of requests at which a transaction is full. Each request needs up to two
+// operations and two conditions, and members allow 128 by default.
 const batchLen = 60
 
-// batch is one transaction and the calls that it serves. It writes the keys that the comment of
-// package recipes/queue describes. All conditions must hold, or all calls are declined.
+// batch is one transaction and the calls that it serves. The keys that it writes are documented in
+// package recipes/queue. If any condition fails, all calls are declined.
 type batch struct {
 	prefix string
 	calls  []*call
@@ -61,7 +61,8 @@ func (b *batch) ack(c *call) {
 	b.txn.Then = append(b.txn.Then, sdk.OpDelete(claim), sdk.OpDelete(b.prefix+"items/"+c.ID))
 }
 
-// commit runs the transaction and answers the calls. It returns zero counts if it has none.
+// commit runs the transaction and answers the calls. It returns the key counts if they were
+// requested and the transaction succeeded, and zero counts otherwise.
 func (b *batch) commit(store *sdk.Client) (c counts) {
 	writes := len(b.txn.Then)
 	if b.count {

@@ -25,12 +25,12 @@ var errNoReply = fmt.Errorf("%w: the member did not answer a write to the queue"
 const (
 	// busyCalls is the number of calls within a second at which a client opens a stream.
 	busyCalls = 16
-	// quietTime is how long a stream may be unused, or leave its requests unanswered.
+	// quietTime is how long a stream may be idle or receive no replies before it is closed.
 	quietTime = 5 * time.Second
 	// cancelGrace is how long a call whose context has ended still waits for its reply.
 	cancelGrace = 200 * time.Millisecond
-	// A client uses no stream for failurePause after a failure, and for absencePause after a
-	// server did not have the service or denied it.
+	// After a failure, a client opens no stream for failurePause. If the server lacks the service
+	// or denies access to it, the client waits for absencePause instead.
 	failurePause = 5 * time.Second
 	absencePause = time.Minute
 )
@@ -45,21 +45,23 @@ type Client struct {
 	mu        sync.Mutex // guards the fields below and those of the streams
 	current   *stream    // accepts requests; nil if none does
 	running   bool       // a stream is being opened or served
-	calls     int        // since counted
+	calls     int        // number of calls since the time in counted
 	counted   time.Time
 	notBefore time.Time // when the next stream may be opened
 }
 
 // stream is the client's end of a stream.
 type stream struct {
-	history string        // of the cluster that it leads to
-	timeout time.Duration // of a request whose context has no deadline
+	history string        // history ID of the cluster when the stream was opened
+	timeout time.Duration // timeout of a request whose context has no deadline
 	wake    chan struct{}
 
 	unsent     []byte
-	last, sent uint64 // sequence numbers
+	last, sent uint64 // sequence numbers of the last queued and last sent requests
 	waiting    map[uint64]waiter
-	active     bool // since the last check, a reply arrived or a request was made on an idle stream
+	// active is set if, since the last check, a reply arrived or a request was made on an idle
+	// stream.
+	active bool
 }
 
 type waiter struct {
@@ -116,7 +118,8 @@ func (c *Client) pause(d time.Duration) {
 	}
 }
 
-// enqueue adds r to the current stream. It returns nil if there is none or it has no room.
+// enqueue adds r to the current stream. It returns nil if there is no usable stream or the stream
+// has too many unanswered requests.
 func (c *Client) enqueue(ctx context.Context, r *Request) <-chan reply {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -190,7 +193,7 @@ func (c *Client) run(ctx context.Context) error {
 	for err == nil {
 		if err = conn.RecvMsg(&m); err == nil {
 			err = c.deliver(s, m.GetValue())
-		} else if !errors.Is(err, sdk.ErrOtherCluster) { // which leaves the stream open
+		} else if !errors.Is(err, sdk.ErrOtherCluster) { // ErrOtherCluster leaves the stream open
 			c.declineListed(s, conn.Trailer())
 		}
 	}

@@ -10,9 +10,11 @@ import (
 )
 
 const (
-	// holdTime is how long a wait is kept in memory for a put before its waiter key is written.
+	// holdTime is how long a Wait request is kept in memory, in case a put arrives, before its
+	// waiter key is written.
 	holdTime = 50 * time.Millisecond
-	// The queue is counted every countInterval while puts arrive. The result is used for countTime.
+	// While puts arrive, the ready items and waiter keys are counted every countInterval. A count
+	// stays valid for countTime.
 	countInterval = 5 * time.Millisecond
 	countTime     = 50 * time.Millisecond
 	// One in shareEvery items goes to ready/ if waiter keys exist. Otherwise consumers without a
@@ -36,13 +38,13 @@ type group struct {
 	writes []*call // puts and acks, oldest first
 	waits  []*call // oldest first
 
-	// Only run uses these.
+	// Only the run goroutine uses the fields below.
 	counts    counts
 	requested time.Time // when counts were last requested
-	paired    int       // items since one was last left to the dispatcher
+	paired    int       // items paired with waits since the last put to ready/
 }
 
-// counts is the numbers of keys under ready/ and waiting/ at a revision.
+// counts holds the number of keys under ready/ and under waiting/ at one revision.
 type counts struct {
 	ready, waiters, rev int64
 	received            time.Time
@@ -122,8 +124,8 @@ func (g *group) full() bool {
 	return len(g.writes) >= batchLen
 }
 
-// plan removes the calls for the next transaction. If waits remain, due is the time until the first
-// of them needs a waiter key.
+// plan dequeues the calls for the next transaction and returns them as a batch. If Wait requests
+// remain queued, due is the time until the oldest one needs a waiter key.
 func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 // These limits bound the memory of the service. Clients beyond them send their own transactions.
 const (
 	maxStreams = 2048
-	maxPending = 4096     // requests of all streams
+	maxPending = 4096     // unanswered requests across all streams
 	maxUnsent  = 64 << 10 // bytes of replies on one stream
 )
 
@@ -32,7 +32,8 @@ var (
 
 // Config connects the service to its member.
 type Config struct {
-	// Client returns a client whose calls are made for the caller in their context.
+	// Client returns a client that makes each call on behalf of the caller identified by the call's
+	// context.
 	Client func(context.Context) (*sdk.Client, error)
 	// Caller returns a comparable value that identifies the caller of a stream. Streams with equal
 	// values share transactions, so they must have the same permissions.
@@ -64,12 +65,12 @@ type groupKey struct {
 type peer struct {
 	server   *server
 	ctx      context.Context // ends with the stream
-	detached context.Context // has the caller of ctx, but does not end
+	detached context.Context // carries the caller's identity from ctx, but is never canceled
 	wake     chan struct{}
 
 	mu       sync.Mutex
 	replies  []byte // not sent yet
-	answered int    // the number of those replies
+	answered int    // number of encoded replies in the replies field
 	open     int    // requests whose replies have not been sent
 	last     uint64 // the highest sequence number that was admitted
 	closed   bool   // no more requests are admitted
@@ -89,7 +90,7 @@ func (s *server) serve(conn grpc.ServerStream) error {
 	defer cancel()
 	p := &peer{server: s, ctx: ctx, detached: context.WithoutCancel(ctx), wake: make(chan struct{}, 1)}
 	failed := make(chan error, 1)
-	go func() { failed <- s.receive(p, conn) }() // the return of serve interrupts it
+	go func() { failed <- s.receive(p, conn) }() // receive is interrupted when serve returns
 	for {
 		select {
 		case <-ctx.Done():
@@ -127,7 +128,7 @@ func (s *server) receive(p *peer, conn grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	// Only a caller that may read the queue gets one of the streams.
+	// Check that the caller may read the queue before it counts against maxStreams.
 	if _, err := store.Get(p.ctx, key.prefix+"ready/", sdk.WithPrefix(), sdk.WithCountOnly()); err != nil {
 		if known, ok := errors.AsType[*sdk.Error](err); ok {
 			return known.GRPCStatus().Err()
@@ -162,7 +163,7 @@ func (s *server) receive(p *peer, conn grpc.ServerStream) error {
 	}
 }
 
-// join returns the group for key, and starts it if the stream is its first.
+// join adds a stream to the group for key and returns the group. It starts the group if necessary.
 func (s *server) join(key groupKey, store *sdk.Client) *group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -176,7 +177,7 @@ func (s *server) join(key groupKey, store *sdk.Client) *group {
 	return g
 }
 
-// leave stops the group if the stream was its last.
+// leave removes a stream from the group, and stops the group if no streams remain.
 func (s *server) leave(key groupKey, g *group) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -6,9 +6,10 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// A member sends no more messages to a caller whose login is no longer valid. The trailer then says
-// which requests were not executed. Its value is a sequence of varints: the last sequence number
-// that the member accepted, and those up to it that were declined but not answered.
+// trailerKey names the trailer that reports which requests were not executed. It is needed because
+// a member sends no more messages to a caller whose login is no longer valid. The value is a
+// sequence of varints. The first is the last sequence number that the member accepted. The rest are
+// the sequence numbers of declined requests whose replies were not sent.
 const trailerKey = "muster-declined-bin"
 
 // drainTime bounds how long a failed stream waits for the outcomes of its requests.
@@ -56,7 +57,7 @@ func (c *Client) declineListed(s *stream, trailer metadata.MD) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.current, s.unsent, s.sent = nil, nil, min(s.sent, n[0])
-	s.last = s.sent // keeps send from raising it again
+	s.last = s.sent // keeps send from raising s.sent again
 	for b, ok = next(b, n[:], nil); ok; b, ok = next(b, n[:], nil) {
 		if w, found := s.waiting[n[0]]; found {
 			w.replies <- reply{outcome: declined}

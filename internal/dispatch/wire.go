@@ -17,9 +17,9 @@ var streamDesc = grpc.StreamDesc{StreamName: "Dispatch", ClientStreams: true, Se
 
 // Limits of the protocol. A member ends the stream of a client that exceeds them.
 const (
-	maxUnanswered = 256     // requests on a stream
+	maxUnanswered = 256     // unanswered requests per stream
 	maxName       = 512     // bytes of a prefix, an ID or an owner
-	maxValue      = 2 << 10 // bytes
+	maxValue      = 2 << 10 // bytes of a value
 )
 
 // Kind is the type of a request.
@@ -27,13 +27,15 @@ type Kind uint8
 
 // The kinds of requests.
 const (
-	// Put adds the item ID with the state Value, unless items/ID exists.
+	// Put adds the item Request.ID with the encoded state Request.Value, unless the key items/ID
+	// exists.
 	Put Kind = iota + 1
-	// Ack deletes the item ID and its claim held/Owner, if the claim has the mod revision Rev.
+	// Ack deletes the item Request.ID and its claim key held/OWNER, if that key's mod revision is
+	// Request.Rev.
 	Ack
-	// Wait either claims a new item as held/Owner/=ID+ITEM, or creates the waiter key ID under
-	// Lease. The lease marker Owner must have the create revision Rev, and must not have been
-	// written after Seen.
+	// Wait either claims a new item by writing the key held/OWNER/=ID+ITEM, or creates the waiter
+	// key for Request.ID on Request.Lease. The lease marker Request.Owner must have the create
+	// revision Request.Rev, and must not have been written after the revision Request.Seen.
 	Wait
 )
 
@@ -49,13 +51,13 @@ type Request struct {
 // Result describes an executed request.
 type Result struct {
 	Rev int64
-	// ID and Value are the item that a Wait has claimed and its state. ID is empty if there is
-	// none.
+	// ID and Value are the ID and encoded state of the item that a Wait request claimed. ID is
+	// empty if no item was claimed.
 	ID    string
 	Value []byte
 }
 
-// A state begins with its version and its number of attempts.
+// An item's encoded state begins with the format version and the number of attempts.
 const (
 	unclaimed   = "1 0 "
 	claimedOnce = "1 1 "

@@ -12,11 +12,13 @@ import (
 	"strings"
 )
 
-// MaxParked is the largest key and value, together, that a full store moves back to its owner.
+// MaxParked is the maximum combined size of a waiter's key and value for which a full store still
+// allows the key to move back to its owner's lease.
 const MaxParked = 64 << 10
 
-// Owner returns the lease in the name of a waiter's key, NAME/LEASE or NAME/LEASE-NONCE, or zero.
-// A key that waits on another lease may move to this one even while the store is full.
+// Owner returns the lease ID in a waiter's key, which has the form NAME/LEASE or NAME/LEASE-NONCE.
+// It returns zero for other keys. A key that is attached to another lease may move to the returned
+// lease even while the store is full.
 func Owner(key string) int64 {
 	slash := strings.LastIndexByte(key, '/')
 	name, _, _ := strings.Cut(key[slash+1:], "-")
@@ -27,15 +29,17 @@ func Owner(key string) int64 {
 	return int64(lease)
 }
 
-// MarksPrefix begins the marks, which are named PREFIX/CREATE-REVISION/KEY/NAME. A mark shows that
-// a member waits on KEY for a caller, and its removal lets members delete KEY. Writing a mark
-// therefore takes permission to write KEY, whatever the user may do under the prefix, and a
-// mark counts against the prefix quota of KEY.
+// MarksPrefix is the prefix of all marks. A mark is a key, named PREFIX/CREATE-REVISION/KEY/NAME,
+// that records that a member is waiting on KEY on behalf of a caller. When the mark is removed,
+// members may delete KEY. Writing a mark therefore requires permission to write KEY, regardless of
+// the user's permissions under MarksPrefix. A mark counts against the prefix quota of KEY.
 //
-// It has no leading slash, so that grants on / or /muster/ do not show the names of locks.
+// The prefix has no leading slash, so that grants on / or /muster/ do not reveal the names of
+// locks.
 const MarksPrefix = "_muster/waiting/v1/"
 
-// Bounds of the parts of a mark. A key that exceeds one is an ordinary key.
+// Size limits for the components of a mark's key. A key that exceeds a limit is not treated as a
+// mark.
 const (
 	// MaxMarked is the length of the longest key that can have a mark.
 	MaxMarked       = 4096
@@ -46,7 +50,7 @@ const (
 // Mark is the parsed key of a mark.
 type Mark struct {
 	Key      string
-	Revision int64 // at which Key was created
+	Revision int64 // create revision of Key
 	Name     string
 }
 
@@ -65,13 +69,15 @@ func Marked(mark string) (m Mark, ok bool) {
 	return Mark{Key: rest[:slash], Revision: rev, Name: rest[slash+1:]}, true
 }
 
-// Signature returns the suffix of the name of a user's mark. It includes the history ID, which was
-// not yet known when earlier releases let other users write such a mark.
+// Signature returns the suffix that identifies the user in a mark's name. Earlier releases let any
+// user write any mark. The suffix includes the history ID, which did not exist in those releases,
+// so it cannot have been forged then.
 func Signature(history, user string) string {
 	return "." + hex.EncodeToString([]byte(history+" "+user))
 }
 
-// Signer returns the parts of the mark's [Signature], which are empty if it is malformed.
+// Signer returns the history ID and the user from the mark's [Signature]. Both are empty if the
+// signature is malformed.
 func (m Mark) Signer() (history, user string, signed bool) {
 	_, encoded, signed := strings.Cut(m.Name, ".")
 	if text, err := hex.DecodeString(encoded); err == nil {
@@ -82,8 +88,9 @@ func (m Mark) Signer() (history, user string, signed bool) {
 
 type privateKey struct{}
 
-// WithPrivateSession returns a context for a call whose session has no other use and is closed when
-// the call fails or its key is given up. No other call can then share the key NAME/LEASE.
+// WithPrivateSession returns a context that declares the call's session private: the session is
+// used only for this call, and is closed when the call fails or its key is released. No other call
+// can then share the key NAME/LEASE.
 func WithPrivateSession(ctx context.Context) context.Context {
 	return context.WithValue(ctx, privateKey{}, true)
 }

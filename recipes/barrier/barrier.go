@@ -20,7 +20,7 @@ var (
 
 var errorSet = waitqueue.ErrorSet{Recipe: "barrier", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
 
-// Values of a barrier's key. A missing key means lowered.
+// Values of a barrier's key. If the key is missing, the barrier is lowered.
 const (
 	raised  = "raised"
 	lowered = "lowered"
@@ -30,7 +30,7 @@ const (
 type Barrier struct {
 	client *sdk.Client
 	name   string
-	prefix string // of the holders' keys
+	prefix string // prefix of the holders' keys
 }
 
 // New returns the barrier with the given name. It sends no request. A trailing slash in name is
@@ -68,8 +68,8 @@ func (b *Barrier) set(ctx context.Context, to string) error {
 		if err != nil {
 			return errorSet.Describe(b.name, err)
 		}
-		// After a lost response, the change may be this call's. Writing again could undo a later
-		// one.
+		// After a lost response, this call may have made the change itself. Writing again could
+		// undo a later change by another client.
 		if t.Succeeded || doubt {
 			return nil
 		}
@@ -87,8 +87,8 @@ func (b *Barrier) Hold(ctx context.Context, s *sdk.Session) (*Hold, error) {
 	return &Hold{h}, nil
 }
 
-// Wait blocks until the barrier is neither raised nor held at one revision. It waits through
-// outages, and returns an error if ctx ends or the failure is permanent.
+// Wait blocks until a single read shows that the barrier is neither raised nor held. It waits
+// through outages, and returns an error if ctx ends or the failure is permanent.
 func (b *Barrier) Wait(ctx context.Context) error {
 	for {
 		r, _, err := outcome.WaitTxn(ctx, b.client, sdk.Txn{Then: []sdk.Op{

@@ -26,7 +26,7 @@ var (
 type Double struct {
 	session *sdk.Session
 	name    string // the key of the round's state
-	prefix  string // of the participants' keys
+	prefix  string // prefix of the participants' keys
 	n       int
 }
 
@@ -53,7 +53,7 @@ const (
 type round struct {
 	state string
 	last  int64 // create revision of the last participant inside
-	mod   int64 // of the key NAME
+	mod   int64 // mod revision of the key NAME
 	rev   int64
 	all   []sdk.KV // the participants' keys, in order of arrival
 }
@@ -85,9 +85,9 @@ func (d *Double) setState(ctx context.Context, p round, state string, last int64
 	return err
 }
 
-// Enter blocks until n participants are waiting and the previous round has left. If ctx or the
-// session ends first, it withdraws and returns the cause. It returns [ErrSize] if other waiters
-// expect a different n.
+// Enter blocks until n participants are waiting and all participants of the previous round have
+// left. If ctx or the session ends first, it withdraws and returns the cause. It returns [ErrSize]
+// if other waiters expect a different n.
 func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	if d.n < 1 {
 		return nil, fmt.Errorf("%w: %s: %d; at least one participant is required", ErrSize, d.name, d.n)
@@ -107,8 +107,8 @@ func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	return &Inside{held: h, barrier: d, last: last}, nil
 }
 
-// wait blocks until own is admitted, and returns the create revision of the round's last
-// participant.
+// wait blocks until the caller's waiter is admitted, and returns the create revision of the round's
+// last participant.
 func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, err error) {
 	for {
 		p, err := d.readRound(ctx)
@@ -123,7 +123,8 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, e
 			return 0, ErrBroken // the round ended without this participant
 		}
 		arrived := p.all[slices.IndexFunc(p.all, func(kv sdk.KV) bool { return kv.CreateRevision > p.last }):]
-		// Only the previous round and the next one can keep the barrier closed.
+		// Check only the keys of the previous round and the next round. Later keys cannot block the
+		// barrier.
 		for _, kv := range p.all[:len(p.all)-max(len(arrived)-d.n, 0)] {
 			if err := waitqueue.CheckLeased(kv); err != nil {
 				return 0, err
@@ -145,8 +146,8 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, e
 	}
 }
 
-// admit opens the barrier for the participants. If it finds a parked key whose session has ended,
-// it deletes that key instead.
+// admit opens the barrier for the participants. If a participant's session has ended but its key is
+// still parked on a short lease, admit deletes that key instead.
 func (d *Double) admit(ctx context.Context, p round, participants []sdk.KV) error {
 	c := d.session.Client()
 	for _, kv := range participants {
@@ -166,9 +167,10 @@ func (d *Double) admit(ctx context.Context, p round, participants []sdk.KV) erro
 	return d.setState(ctx, p, open, participants[len(participants)-1].CreateRevision)
 }
 
-// wakeFilter returns an event filter that tracks arrivals and departures. It fires when the state
-// changes, when own is deleted, or when own is first and enough participants are waiting. Other
-// waiters stay asleep to avoid duplicate work; the last to arrive checks the state itself.
+// wakeFilter returns an event filter that tracks arrivals and departures. It fires when the round's
+// state changes, when the caller's key is deleted, or when that key is first and enough
+// participants are waiting. Other waiters stay asleep to avoid duplicate work; the last to arrive
+// checks the state itself.
 func (d *Double) wakeFilter(p round, own *waitqueue.Waiter) func(sdk.Event) bool {
 	waiting := make(map[string]int64, len(p.all))
 	for _, kv := range p.all {
@@ -186,7 +188,7 @@ func (d *Double) wakeFilter(p round, own *waitqueue.Waiter) func(sdk.Event) bool
 			waiting[e.KV.Key] = e.KV.CreateRevision
 		}
 		if waiting[own.Key] == 0 {
-			return true // own was deleted
+			return true // the caller's key was deleted
 		}
 		for _, rev := range waiting {
 			if rev < own.Rev {
@@ -225,9 +227,9 @@ func (i *Inside) Guard() []sdk.Cmp { return i.held.Guard() }
 // so, ErrNotHeld or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (i *Inside) Verify(ctx context.Context) error { return i.held.Verify(ctx) }
 
-// Leave marks this participant as done and blocks until all others are. It returns [ErrBroken] if a
-// participant was lost. If ctx ends first, the others are not held up, and Leave may be called
-// again to get the result.
+// Leave marks this participant as done and blocks until all participants are done. It returns
+// [ErrBroken] if a participant was lost. If ctx ends first, the other participants are not delayed,
+// and Leave may be called again to get the result.
 func (i *Inside) Leave(ctx context.Context) error {
 	return i.leaving.Do(ctx, i.barrier.session.Done(), i.leave)
 }

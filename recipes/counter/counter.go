@@ -21,7 +21,7 @@ type Counter struct {
 	session *sdk.Session
 	name    string
 	note    string        // the key that records this Counter's last addition
-	turn    chan struct{} // held during Add; guards the fields below
+	turn    chan struct{} // mutex held during Add; guards the fields below
 
 	additions uint64
 	value     int64 // the sum as last seen
@@ -40,8 +40,8 @@ func New(s *sdk.Session, name string) *Counter {
 	return c.(*Counter)
 }
 
-// counters maps an identity to its *Counter until the session ends. Each Counter keeps a key in the
-// store, so a program that calls New for every addition must get the same one.
+// counters caches the *Counter for each session and name until the session ends. Each Counter keeps
+// a key in the store, so a program that calls New for every addition must get the same Counter.
 var counters sync.Map
 
 type identity struct {
@@ -77,7 +77,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()
 	maybe := false                       // an earlier attempt may have been applied
-	for fresh := false; ; fresh = true { // fresh: c.value was read by this call
+	for fresh := false; ; fresh = true { // fresh is true once this call has read c.value
 		sum := c.value + delta
 		if delta != 0 && (delta > 0) != (sum > c.value) {
 			if fresh {
@@ -108,9 +108,9 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 		if err := c.recordValue(r); err != nil {
 			return 0, c.wrapError(err)
 		}
-		// The value has changed, so no delayed copy of the attempt can be executed. The note shows
-		// whether the attempt made that change. A missing note proves nothing, because it expires
-		// with the lease.
+		// The value has changed, so a delayed duplicate of the attempt can no longer succeed. The
+		// key c.note records whether this attempt made the change. If that key is missing, the
+		// outcome is unknown, because the key expires with the lease.
 		note, noted := r.Results[1].Get.First()
 		if which, sum, _ := strings.Cut(string(note.Value), " "); doubt && which == strconv.FormatUint(c.additions, 10) {
 			return strconv.ParseInt(sum, 10, 64)

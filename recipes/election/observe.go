@@ -120,7 +120,8 @@ func (s summary) looksLike(other summary) bool {
 	return s.created == other.created && s.value == other.value
 }
 
-// follow yields the leader's proclamations after rev until its key is deleted, and updates last.
+// follow yields each change of the leader's value after rev until the leader's key is deleted. It
+// keeps last up to date.
 func (o *Observer) follow(ctx context.Context, last *summary, rev int64, yield func(Event, error) bool) (left bool, err error) {
 	for b, err := range o.client.Watch(ctx, last.key, sdk.WithRev(rev+1)) {
 		if err != nil {
@@ -130,10 +131,11 @@ func (o *Observer) follow(ctx context.Context, last *summary, rev int64, yield f
 			if e.Type == sdk.Delete || e.KV.CreateRevision != last.created {
 				return false, nil
 			}
-			b.Events[i] = sdk.Event{} // the consumer may drop the value before it blocks
+			b.Events[i] = sdk.Event{} // do not retain the value while the consumer blocks
 			before := *last
 			*last = summarize(e.KV)
-			// A server moves an HTTP candidate's key back to its own lease when it is elected.
+			// When an HTTP candidate is elected, the server moves its key back to the candidate's
+			// lease. That write is not reported as a change.
 			moved := last.lease != before.lease && last.looksLike(before)
 			if l := o.leader(e.KV, e.KV.ModRevision); !moved && !yield(Event{Leader: l, Revision: l.Revision}, nil) {
 				return true, nil

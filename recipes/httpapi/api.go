@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// callTimeout bounds the requests and steps that wait for the store only.
+	// callTimeout bounds operations that wait only for the store, not for other clients.
 	callTimeout = 10 * time.Second
 	// closeTimeout bounds how long Close waits for clients that neither send nor read.
 	closeTimeout = 2 * time.Second
@@ -42,10 +42,10 @@ type Config struct {
 // API serves the recipes. See the package comment.
 type API struct {
 	cfg Config
-	// shared, so that publishers of one topic do not compete
+	// topics caches Topic values, so that requests that publish to the same topic do not compete.
 	topics  *lru.Cache[topicKey, *topic.Topic]
-	joins   *fairshare.Gate // by queue; see join
-	waiters *budget.Turns   // see awaitTurn
+	joins   *fairshare.Gate // limits concurrent joins per queue; see call.join
+	waiters *budget.Turns   // limits the requests that wait in the store; see call.awaitTurn
 
 	server   context.Context
 	life     context.Context
@@ -63,8 +63,8 @@ func New(ctx context.Context, cfg Config) *API {
 }
 
 // Close ends all requests and waits up to 2 s for them. Call it before the HTTP server closes its
-// connections. Their holds then remain until their leases expire, instead of passing to other
-// clients while the holders may still be working.
+// connections. Locks and other resources held by those connections then stay held until their
+// leases expire, instead of passing to other clients while the holders may still be working.
 func (a *API) Close() {
 	a.entering.Lock()
 	a.stop()
@@ -95,7 +95,8 @@ func (a *API) Mount(handle func(pattern string, h http.Handler) error) (err erro
 	})
 	slices.Sort(trees)
 	for _, tree := range slices.Compact(trees) {
-		// Writes is not set, because a release must succeed while writes are rejected.
+		// Route.Writes is not set, because releasing a lock must succeed even while writes are
+		// rejected.
 		route := httpx.Route{Handler: mounted{mux}, Access: httpx.Delegated, Body: httpx.SmallBody}
 		if tree == "/v1/queues/" || tree == "/v1/topics/" {
 			route.Body = httpx.MessageBody
@@ -113,7 +114,7 @@ func (mounted) Refuse(w http.ResponseWriter, q *http.Request, code int, err erro
 }
 
 // stopping reports whether the API is shutting down. It also checks the server's context, whose
-// cancellation may reach a request before it reaches life.
+// cancellation may reach a request before it reaches a.life.
 func (a *API) stopping() bool { return a.server.Err() != nil || a.life.Err() != nil }
 
 func (a *API) enter() bool {
@@ -186,7 +187,7 @@ var statuses = []httpstatus.Rule{
 func explain(err error) error {
 	if e, ok := errors.AsType[*httpx.Error](err); ok {
 		if errors.Is(err, errBusy) {
-			return err // its text may name the blocking key
+			return err // the wrapping error may name the blocking key
 		}
 		return e
 	}

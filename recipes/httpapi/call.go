@@ -19,7 +19,8 @@ import (
 
 const (
 	maxText = 1024
-	// maxValue leaves room for keys within a member's default request size limit.
+	// maxValue is small enough that a value and its keys fit within a member's default request size
+	// limit.
 	maxValue = 1 << 20
 )
 

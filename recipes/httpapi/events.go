@@ -9,11 +9,11 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// heartbeat is the longest silence on a stream.
+// heartbeat is the maximum time between two writes to an event stream.
 const heartbeat = 10 * time.Second
 
-// awaitEncoding waits for a turn to encode a large value, which JSON's escapes can make six times
-// as long. The turn ends with the next write.
+// awaitEncoding waits for a concurrency slot before a large value is encoded, because JSON escaping
+// can make the value six times as long. The next write releases the slot.
 func awaitEncoding(ctx context.Context, value []byte) {
 	if len(value) > budget.Small {
 		budget.Convert(ctx)
@@ -26,8 +26,8 @@ func follow[T any](ctx context.Context, c *call, source func(context.Context) it
 	var reading sync.WaitGroup
 	defer reading.Wait()
 	defer cancel(nil)
-	// The source stays at an item until it is sent, because its next call releases the item's
-	// bytes.
+	// The source does not advance until the current item has been sent, because advancing releases
+	// the item's memory.
 	items, sent := make(chan T), make(chan struct{}, 1)
 	defer close(sent)
 	reading.Go(func() {

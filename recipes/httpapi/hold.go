@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// retryDelay separates the attempts of a waiting request during an outage.
+// retryDelay is the delay between the attempts of a waiting request during an outage.
 const retryDelay = 200 * time.Millisecond
 
 // hold is the response to a successful acquisition or renewal.
@@ -40,7 +40,8 @@ type acquired struct {
 }
 
 // grant runs acquire under a new lease, which then lasts while the client renews it or stays
-// connected. During an outage it starts over until the request's wait has passed.
+// connected. During an outage it retries until the time given by the request's wait parameter has
+// passed.
 func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
 	for {
 		err := c.grantOnce(ctx, acquire)
@@ -69,14 +70,14 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 	defer func() {
 		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 		defer cancel()
-		_ = s.Close(ctx) // continues in the background
+		_ = s.Close(ctx) // on failure, the revocation continues in the background
 	}()
 	got, err := acquire(s)
 	if err != nil {
 		return err
 	}
 	endTurn()
-	// The wait has used part of the TTL, but the response promises all of it.
+	// Renew the lease: waiting has used part of the TTL, but the response promises the full TTL.
 	if _, err := c.cfg.Client.KeepAliveOnce(ctx, s.Lease()); err != nil {
 		return err
 	}
@@ -119,8 +120,8 @@ func (c *call) holdWhileConnected(ctx context.Context, s *sdk.Session, got acqui
 	return err
 }
 
-// await calls try according to the request's wait parameter. If wait is false, try returns errBusy
-// instead of blocking.
+// await calls try, and blocks for as long as the request's wait parameter allows. When try is
+// called with wait set to false, it must return errBusy instead of blocking.
 func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wait bool) (T, error)) (T, error) {
 	ctx = waitqueue.WithParking(ctx)
 	deadline, limited := c.waitDeadline()

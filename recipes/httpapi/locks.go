@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// lock serves locks and elections: a leader holds a lock whose key has a value.
+// lock serves both lock and election requests, because a leader is just the holder of a lock whose
+// key has a value.
 func (c *call) lock(ctx context.Context) error {
 	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
 		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Waiter, error) {
@@ -38,7 +39,8 @@ func (c *call) lock(ctx context.Context) error {
 // waiterName matches what follows the prefix in the key of a holder or waiter.
 var waiterName = regexp.MustCompile(`^[0-9a-f]{1,16}(-[0-9a-f]{16})?$`)
 
-// busyIf returns errBusy if err is busy. It names a blocking key that no client of the recipe made.
+// busyIf returns errBusy if err matches the sentinel error busy, and err otherwise. If the blocking
+// key does not belong to a holder or waiter, the returned error names that key.
 func (c *call) busyIf(err, busy error) error {
 	if !errors.Is(err, busy) || errors.Is(err, waitqueue.ErrUnrelated) {
 		return err

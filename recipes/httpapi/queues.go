@@ -29,7 +29,8 @@ type queueStats struct {
 
 func (c *call) queue() *queue.Queue {
 	opts := []queue.Option{queue.WithMaxDepth(int(c.numbers[maxDepth]))}
-	if c.query.Has(maxAttempts.name) { // otherwise a nack keeps the limit of its claim
+	// without the parameter, a nack uses the limit set by the claim
+	if c.query.Has(maxAttempts.name) {
 		opts = append(opts, queue.WithMaxAttempts(int(c.numbers[maxAttempts])))
 	}
 	return queue.New(c.cfg.Client, c.name, opts...)
@@ -50,11 +51,11 @@ func (c *call) put(ctx context.Context) error {
 	return c.respond(queuedItem{ids[0]}, nil)
 }
 
-// joinsAtOnce bounds the consumers that are joining a queue.
+// joinsAtOnce limits how many consumers may be joining one queue at the same time.
 const joinsAtOnce = 16
 
-// join waits for a turn and joins q. In a burst, every consumer would find few others present, and
-// search all their keys for orphaned items.
+// join waits for a concurrency slot and joins q. Without the limit, every consumer in a burst would
+// see few other consumers, and would scan all their keys for orphaned items.
 func (c *call) join(ctx context.Context, q *queue.Queue, s *sdk.Session) (*queue.Consumer, error) {
 	if err := c.joins.Enter(ctx, c.name); err != nil {
 		return nil, err
@@ -92,7 +93,7 @@ func (c *call) claim(ctx context.Context) error {
 			}
 		}
 		value := payloadOf(item.Value)
-		item.Value = nil // the item stays for as long as the claim
+		item.Value = nil // free the value; item is retained for as long as the claim lasts
 		return acquired{claimedItem{item.ID, value, item.Attempt, holdOf(item.Token(), leaseOf(s), "")}, item.Verify}, nil
 	})
 	if errors.Is(err, errBusy) {
@@ -133,7 +134,7 @@ func (c *call) nack(ctx context.Context) error {
 
 func (c *call) finishItem(ctx context.Context, s *sdk.Session, err error) error {
 	if err == nil {
-		_ = s.Close(ctx) // the lease has no keys left and expires on failure
+		_ = s.Close(ctx) // if Close fails, the lease expires; it has no keys left
 	}
 	return c.respond(nil, err)
 }

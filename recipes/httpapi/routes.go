@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/recipes/queue"
 )
 
-// route is one operation. The server and the OpenAPI document are both built from these.
+// route is one API operation. Both the server and the OpenAPI document are built from the routes.
 type route struct {
 	method, path string
 	id, summary  string
@@ -43,23 +43,23 @@ var (
 		name: "ttl", doc: "How long the hold lasts without a renewal, as 30 or 30s; 30 s if left out.",
 		kind: duration, minimum: int64(time.Second), maximum: day, fallback: int64(30 * time.Second),
 	}
-	wait    = &param{name: "wait", doc: "How long to wait; 0 doesn't wait. Without it, there is no limit.", kind: duration, maximum: day, fallback: -1}
+	wait    = &param{name: "wait", doc: "The maximum time to wait; 0 means do not wait. By default there is no limit.", kind: duration, maximum: day, fallback: -1}
 	lease   = &param{name: "lease", doc: "The lease from the response that granted the hold.", kind: leaseID, required: true}
 	limit   = &param{name: "limit", doc: "The total number of permits. The first client must specify it.", kind: number, minimum: 1, maximum: 1 << 20}
 	permits = &param{name: "permits", doc: "The number of permits to acquire; 1 by default.", kind: number, minimum: 1, maximum: 1 << 20, fallback: 1}
 
 	priority    = &param{name: "priority", doc: "Items with a higher priority are delivered first.", kind: number, minimum: math.MinInt8, maximum: math.MaxInt8}
 	delay       = &param{name: "delay", doc: "The time until the item can be claimed.", kind: duration, maximum: year}
-	dedupID     = &param{name: "dedup_id", doc: "Puts nothing if an item with this id was put in the last five minutes."}
-	maxDepth    = &param{name: "max_depth", doc: "Answers 429 if the queue has this many items already.", kind: number, maximum: math.MaxInt32}
-	reason      = &param{name: "reason", doc: "Why the work failed; a dead letter keeps it."}
+	dedupID     = &param{name: "dedup_id", doc: "A deduplication ID. The item is not added if one with the same ID was added in the last five minutes."}
+	maxDepth    = &param{name: "max_depth", doc: "The request fails with status 429 if the queue already has this many items.", kind: number, maximum: math.MaxInt32}
+	reason      = &param{name: "reason", doc: "The reason for the failure. It is stored with the item if that becomes a dead letter."}
 	maxAttempts = &param{
-		name: "max_attempts", doc: "Claims until an item is a dead letter; 0 for no limit. If left out: 10 for a claim, and the claim's limit for a nack.",
+		name: "max_attempts", doc: "The number of attempts after which an item becomes a dead letter; 0 means no limit. The default is 10 for a claim; a nack uses the limit of its claim.",
 		kind: number, maximum: math.MaxInt32, fallback: queue.DefaultMaxAttempts,
 	}
 
-	maxCount = &param{name: "max_count", doc: "Keeps this many messages.", kind: number, maximum: 1 << 50}
-	maxBytes = &param{name: "max_bytes", doc: "Keeps this many bytes of messages.", kind: number, maximum: 1 << 50}
+	maxCount = &param{name: "max_count", doc: "The maximum number of messages to keep.", kind: number, maximum: 1 << 50}
+	maxBytes = &param{name: "max_bytes", doc: "The maximum total size of the messages to keep, in bytes.", kind: number, maximum: 1 << 50}
 	maxAge   = &param{name: "max_age", doc: "How long to keep this message.", kind: duration, maximum: year}
 	from     = &param{name: "from", doc: "now (the default), oldest, or the id of the last event seen. The header Last-Event-ID overrides it."}
 )
@@ -71,8 +71,8 @@ func routes() []route {
 		queues, item, topics         = "/v1/queues/{name}", "/v1/queues/{name}/items/{id}", "/v1/topics/{name}"
 
 		done      = "Done."
-		holding   = "The hold lasts while the connection is open. The event acquired has the JSON response as data; the event ended reports why the hold was lost."
-		observing = "The events holder and vacant give the present state, and then each change."
+		holding   = "The hold lasts while the connection is open. The data of the `acquired` event is the JSON response. The `ended` event reports why the hold was lost."
+		observing = "The `holder` and `vacant` events report the current state, and then each change."
 	)
 	taking, held := []*param{ttl, wait}, []*param{lease}
 	return []route{
@@ -119,7 +119,7 @@ func routes() []route {
 		},
 		{
 			method: get, path: topics, id: "subscribe", summary: "Subscribe to a topic", query: []*param{from},
-			events: "The event subscribed comes first. The events message and gap have a TopicMessage as data.", serve: (*call).subscribe,
+			events: "The `subscribed` event comes first. The data of `message` and `gap` events is a TopicMessage.", serve: (*call).subscribe,
 		},
 	}
 }

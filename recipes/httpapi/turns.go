@@ -12,9 +12,9 @@ import (
 // to leave. Further requests wait here, in order, at almost no cost.
 const waitersAtOnce = 256
 
-// awaitTurn waits until the request may join the waiters in the store. When the request's wait has
-// passed, it returns without a turn, so that a free resource can still be acquired. The returned
-// function ends the turn, and may be called more than once.
+// awaitTurn waits for a concurrency slot that lets the request wait in the store. If the request's
+// wait time passes first, it returns without a slot, so that a free resource can still be acquired.
+// The returned function releases the slot, and may be called more than once.
 func (c *call) awaitTurn(ctx context.Context) (end func()) {
 	if deadline, limited := c.waitDeadline(); limited {
 		var cancel context.CancelFunc

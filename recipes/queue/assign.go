@@ -18,14 +18,16 @@ const (
 	maxKnown = 128
 )
 
-// dispatcher assigns ready items to waiting consumers. It tracks both through a watch, and reads
-// them only after a conflict or when it has used up the known ones.
+// dispatcher assigns ready items to waiting consumers. It tracks items and wait slots through a
+// watch, and reads them from the store only after a conflict or when it has assigned all that it
+// knows of.
 type dispatcher struct {
 	*Queue
-	// isSubstitute makes it stop when it loses an item to another dispatcher.
+	// isSubstitute is set when a waiting consumer stands in for the elected dispatcher. A
+	// substitute stops as soon as another dispatcher assigns an item first.
 	isSubstitute bool
 
-	rev       int64    // of the last read
+	rev       int64    // revision of the last read
 	items     []sdk.KV // all ready items up to lastItem
 	lastItem  string   // items after this key are unknown; "" if all are known
 	slots     []sdk.KV
@@ -117,7 +119,8 @@ func (d *dispatcher) dispatch(ctx context.Context) error {
 // batchLimit returns how many assignments the members are known to accept in one transaction.
 func (d *dispatcher) batchLimit() int { return max(dispatchLen>>d.dispatchHalvings.Load(), 1) }
 
-// send runs t. If that is too large for the member, it lowers the limit and returns errRetry.
+// send runs t. If the member rejects t as too large, send lowers the batch limit and returns
+// errRetry.
 func (d *dispatcher) send(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	r, err := d.client.Txn(ctx, t)
 	if outcome.TooLarge(err) && d.batchLimit() > 1 {
@@ -127,8 +130,9 @@ func (d *dispatcher) send(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error)
 	return r, err
 }
 
-// plan removes pairs of items and wait slots, and returns the transaction that assigns them. If
-// together is set, all assignments succeed or fail as one, which is cheaper for the member.
+// plan pairs known items with known wait slots, removes them from d, and returns the transaction
+// that assigns them. If together is set, all assignments succeed or fail as one, which is cheaper
+// for the member.
 func (d *dispatcher) plan(together bool) (t sdk.Txn, err error) {
 	slices.SortFunc(d.items, byKey)
 	for n, size := 0, 0; n < d.batchLimit() && len(d.items) > 0 && len(d.slots) > 0; n, d.items = n+1, d.items[1:] {
@@ -179,9 +183,9 @@ func (q *Queue) firstSince(rev int64, kv sdk.KV) sdk.Cmp {
 	return sdk.CmpMod(q.key(ready), "<", rev+1).WithRange(kv.Key + "\x00")
 }
 
-// substitute dispatches in place of a stalled dispatcher if the item first is still at the front.
-// It reports whether the caller should check again later. One goroutine of a Queue does so at a
-// time.
+// substitute dispatches in place of a stalled dispatcher if the given item is still at the front of
+// the queue. It reports whether the caller should check again later. Only one goroutine per Queue
+// substitutes at a time.
 func (q *Queue) substitute(ctx context.Context, first *sdk.KV) (again bool) {
 	if !q.substituting.CompareAndSwap(false, true) {
 		return true
@@ -193,7 +197,7 @@ func (q *Queue) substitute(ctx context.Context, first *sdk.KV) (again bool) {
 	case err != nil || !ok:
 		return err != nil
 	case now.Key == first.Key && now.ModRevision == first.ModRevision:
-		// the next check shows a failure
+		// Ignore the error: the next check finds the item still unassigned.
 		_ = (&dispatcher{Queue: q, isSubstitute: true}).dispatch(ctx)
 	}
 	*first = now

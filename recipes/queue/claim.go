@@ -15,8 +15,9 @@ import (
 
 const (
 	windowLen = 128
-	// A window is used only briefly, so that new urgent items come first. Under contention it is
-	// used longer, because reads then dominate the cost and the order is loose anyway.
+	// The cached window of ready items is used only briefly, so that new urgent items come first.
+	// Under contention it is used longer, because reads then dominate the cost and the order is
+	// approximate anyway.
 	windowTime     = 10 * time.Millisecond
 	windowTimeBusy = 100 * time.Millisecond
 	crowdedTime    = 250 * time.Millisecond
@@ -25,7 +26,7 @@ const (
 	choices = 3
 )
 
-// window caches the front of the ready items.
+// window caches the first ready items of the queue.
 type window struct {
 	mu        sync.Mutex
 	kvs       []sdk.KV
@@ -35,8 +36,8 @@ type window struct {
 	contended time.Time // when other waiters were last seen
 }
 
-// expect notes whether a new waiter found ready items, and other waiters. At first there seem to be
-// more items than consumers.
+// expect records whether a new waiter saw ready items and whether it saw other waiters. Until the
+// first call, the window assumes that there are more items than consumers.
 func (w *window) expect(items, others bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -58,14 +59,14 @@ func (w *window) hasPlenty() bool {
 	return !w.scarce
 }
 
-// pick holds the candidates for a claim: one lane of alternatives per wanted item.
+// pick holds the candidates for a claim. Each lane is a list of alternatives for one wanted item.
 type pick struct {
 	lanes  [][]sdk.KV
 	readAt time.Time // when the window was read
 }
 
-// take picks candidates for n items from fresh or, if that is nil, from the cached window while it
-// is recent.
+// take picks candidates for n items. If fresh is not nil, it replaces the cached window. Otherwise
+// the cached window is used if it is recent.
 func (w *window) take(n int, fresh []sdk.KV) pick {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -77,7 +78,7 @@ func (w *window) take(n int, fresh []sdk.KV) pick {
 		w.kvs = nil
 	}
 	want := min(n*choices, len(w.kvs))
-	// sample uniformly from this many keys, keeping their order
+	// Sample uniformly from this many leading keys, keeping their order.
 	from := min(want+w.spread, len(w.kvs))
 	var rest []sdk.KV
 	p := pick{readAt: w.read}
@@ -172,7 +173,7 @@ func (c *Consumer) claimPick(ctx context.Context, p pick, rev int64) ([]*Item, e
 	marker := c.q.key(marks, c.marker)
 	seen, _ := c.q.lastRevision()
 	t := sdk.Txn{
-		// see fence
+		// The marker conditions let Consumer.fence block this request if it is delayed.
 		If:   []sdk.Cmp{sdk.CmpCreate(marker, "=", c.rev), sdk.CmpMod(marker, "<", seen+1)},
 		Else: []sdk.Op{sdk.OpGet(marker)},
 	}
@@ -270,7 +271,7 @@ func (c *Consumer) resolveClaim(ctx context.Context, lanes [][]sdk.KV) ([]*Item,
 		case <-ctx.Done():
 			for _, item := range some {
 				item.end(ErrSettled)
-				_ = item.releaseWithRetry(c.ctx) // otherwise Close releases it
+				_ = item.releaseWithRetry(c.ctx) // on failure, Close releases the item
 			}
 		}
 	}) {
@@ -284,8 +285,8 @@ func (c *Consumer) resolveClaim(ctx context.Context, lanes [][]sdk.KV) ([]*Item,
 	}
 }
 
-// findClaimed returns the candidates that were claimed. It rewrites the others, so that a delayed
-// copy of the claim cannot take them without the consumer's knowledge.
+// findClaimed returns the candidates that were claimed. It rewrites the other candidates, so that a
+// delayed claim request cannot take them without the consumer's knowledge.
 func (c *Consumer) findClaimed(lanes [][]sdk.KV) (some []*Item) {
 	for _, lane := range lanes {
 		for _, kv := range lane {

@@ -21,7 +21,7 @@ type Consumer struct {
 	session *sdk.Session
 	marker  string // name of the lease marker, which exists until the session or the consumer ends
 	rev     int64  // the marker's create revision
-	limit   int    // of attempts
+	limit   int    // maximum number of attempts per item
 	window  window
 
 	presence   atomic.Pointer[presence]
@@ -82,7 +82,7 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 
 // discard deletes the lease marker of a Join that failed with an unknown outcome.
 func (q *Queue) discard(s *sdk.Session, key string) {
-	// otherwise it expires with the session
+	// If the deletion fails, the marker expires with the session.
 	_, _, _ = outcome.WaitTxn(s.Context(), q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(key)}})
 }
 
@@ -113,8 +113,8 @@ func (c *Consumer) beginWork() (over func()) {
 const closeTime = 5 * time.Second
 
 // Close releases the items that are claimed and not acked, without counting the attempt. It waits
-// for 5 s at most; during an outage the rest continues in the background until the session ends. It
-// may be called again.
+// for at most 5 s. During an outage, the cleanup continues in the background until the session
+// ends. Close may be called more than once.
 //
 //nolint:contextcheck // the cleanup lasts as long as the session
 func (c *Consumer) Close() {
@@ -146,14 +146,15 @@ func (c *Consumer) Close() {
 	}
 }
 
-// leave releases all claims except kept, and deletes the consumer's keys. It waits through an
-// outage.
+// leave releases all claims except the one whose key is kept, and deletes the consumer's keys. It
+// waits through an outage.
 func (c *Consumer) leave(ctx context.Context, kept string) {
 	// Read the claims from the store, since some may not have reached the consumer yet.
 	slots := sdk.OpDelete(c.q.key(waiting, c.marker, "/"), sdk.WithPrefix())
 	claims := c.q.key(held, c.marker, "/")
 	t := sdk.Txn{Then: []sdk.Op{slots, sdk.OpGet(claims, sdk.WithPrefix())}}
-	// If the marker stays, only a fence stops a claim that is still in flight.
+	// While the lease marker exists, a claim that is still in flight can succeed. Block it with a
+	// fence.
 	if c.dispatched.Load() || kept != "" && c.unanswered.Load() > 0 {
 		t.Then = append(t.Then, c.fence())
 	}
@@ -162,8 +163,8 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 	if kept != "" {
 		return
 	}
-	// A canceled request may have claimed more since. The dispatcher would count that attempt, so
-	// the marker is deleted only while nothing is held.
+	// A canceled request may have claimed more items since the read. The dispatcher would count
+	// that as an attempt, so delete the marker only if no item is held.
 	remove := []sdk.Op{sdk.OpDelete(c.q.key(marks, c.marker)), slots}
 	t = sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(claims, "=", 0).WithPrefix()}, Then: remove, Else: t.Then[:2]}
 	for released {
@@ -172,11 +173,12 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 		}
 		released = err == nil && c.releaseAll(ctx, r.Results[1].Get.KVs, "")
 	}
-	// the dispatcher requeues the rest
+	// The dispatcher requeues any items that could not be released.
 	_, _, _ = outcome.WaitTxn(ctx, c.q.client, sdk.Txn{Then: remove})
 }
 
-// releaseAll releases the claims other than kept, and reports whether it succeeded.
+// releaseAll releases all claims except the one whose key is kept, and reports whether it
+// succeeded.
 func (c *Consumer) releaseAll(ctx context.Context, claims []sdk.KV, kept string) bool {
 	var releasing sync.WaitGroup
 	var failed atomic.Bool
@@ -254,7 +256,7 @@ func (c *Consumer) TryClaim(ctx context.Context, n int) ([]*Item, error) {
 	n = max(1, min(n, batchLen))
 	some, err := c.claimReady(ctx, n)
 	if err == nil && len(some) == 0 {
-		// No dispatcher may be running.
+		// Requeue abandoned items here, because there may be no dispatcher running.
 		if _, err = c.q.requeueOrphans(ctx, anyMarker); err == nil {
 			some, err = c.claimReady(ctx, n)
 		}

@@ -16,8 +16,8 @@ import (
 type Entry struct {
 	ID       string
 	Value    []byte
-	Attempts int       // so far
-	Put      time.Time // by its producer's clock
+	Attempts int       // number of delivery attempts so far
+	Put      time.Time // when the item was put, by the producer's clock
 	Reason   string    // the reason of the last failure
 }
 
@@ -28,8 +28,8 @@ func (q *Queue) Peek(ctx context.Context) iter.Seq2[Entry, error] { return q.lis
 // Dead yields the dead letters. It ends after the first error.
 func (q *Queue) Dead(ctx context.Context) iter.Seq2[Entry, error] { return q.list(ctx, dead) }
 
-// list yields the items under the prefix place, including those that the dispatcher has yet to move
-// there.
+// list yields the items under the given prefix (ready/ or dead/), including items that the
+// dispatcher has yet to move there.
 func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		var orphans []sdk.KV
@@ -68,7 +68,8 @@ func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] 
 
 func byKey(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) }
 
-// pendingFor returns the keys that the dispatcher would add under place at revision rev, in order.
+// pendingFor returns, in order, the keys that the dispatcher would add under the given prefix at
+// revision rev.
 func (q *Queue) pendingFor(ctx context.Context, place string, rev int64) (kvs []sdk.KV, err error) {
 	err = q.eachOrphan(ctx, rev, func(kv sdk.KV, next string, s state) {
 		if next == place {
@@ -115,10 +116,10 @@ func (q *Queue) Drop(ctx context.Context, ids ...string) (int, error) {
 	return q.removeDead(ctx, ids, func(id string, _ state) sdk.Op { return sdk.OpDelete(q.key(items, id)) })
 }
 
-// removeDead deletes keys under dead/, each in one transaction with the operation that then
-// returns.
+// removeDead deletes keys under dead/. Each deletion shares a transaction with the operation that
+// the callback returns for the item.
 func (q *Queue) removeDead(ctx context.Context, ids []string, then func(string, state) sdk.Op) (n int, err error) {
-	// dead letters may still be under held/
+	// Some dead letters may still be under held/, so move them first.
 	if _, err := q.requeueOrphans(ctx, q.knowsLimit); err != nil {
 		return 0, q.describe(err)
 	}

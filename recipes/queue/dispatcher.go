@@ -47,8 +47,9 @@ func (q *Queue) runDispatcher(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// requeueOrphans scans the selected lease markers under held/ and requeues the items of missing
-// ones. It has handled all markers that were deleted before the returned revision.
+// requeueOrphans scans held/ and requeues the items whose lease marker no longer exists, for the
+// markers that selected accepts. On success, all markers deleted before the returned revision have
+// been handled.
 func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string) bool) (rev int64, err error) {
 	all := q.key(held)
 	for from := all; ; {
@@ -77,8 +78,8 @@ func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string)
 	}
 }
 
-// returnOrphans requeues the items of the selected markers that had lost their owner at revision
-// rev, and reports whether there were any. If it fails, it leaves the rest to the dispatcher.
+// returnOrphans requeues the items that had no owner at revision rev, for the markers that selected
+// accepts. It reports whether there were any. If it fails, it leaves the rest to the dispatcher.
 func (q *Queue) returnOrphans(ctx context.Context, rev int64, selected func(marker string) bool) bool {
 	owners := map[string]bool{}
 	if q.eachOrphan(ctx, rev, func(kv sdk.KV, _ string, _ state) { owners[q.markerOf(kv.Key)] = true }) != nil {
@@ -93,8 +94,8 @@ func (q *Queue) returnOrphans(ctx context.Context, rev int64, selected func(mark
 	return len(owners) > 0
 }
 
-// requeueMarker requeues the items of a lease marker if the marker is gone. No item can be held
-// under it afterwards.
+// requeueMarker requeues the items held under a lease marker if the marker no longer exists. Once a
+// marker is deleted, no more items can be claimed under it.
 func (q *Queue) requeueMarker(ctx context.Context, marker string) error {
 	return q.reclaim(ctx, q.key(held, marker, "/"), q.key(marks, marker))
 }
@@ -104,7 +105,7 @@ func (q *Queue) withdrawOffers(ctx context.Context, marker string) error {
 	return q.reclaim(ctx, q.offers(marker), q.key(present, marker))
 }
 
-// reclaim requeues the held items under prefix, provided that the key owner does not exist.
+// reclaim requeues the held items under prefix, provided that the given owner key does not exist.
 func (q *Queue) reclaim(ctx context.Context, prefix, owner string) error {
 	gone := sdk.CmpCreate(owner, "=", 0)
 	for {
@@ -132,14 +133,15 @@ func (q *Queue) reclaim(ctx context.Context, prefix, owner string) error {
 	}
 }
 
-// orphaned returns the next place and state of a held item whose owner is gone.
+// orphaned returns the prefix to which a held item moves when its owner is gone, and the item's new
+// state.
 func (q *Queue) orphaned(kv sdk.KV) (place string, s state, err error) {
 	s, err = decode(kv)
 	marker := q.markerOf(kv.Key)
 	switch {
 	case err != nil || !strings.HasPrefix(marker, working):
 		return ready, s, err
-	case strings.HasPrefix(kv.Key, q.offers(marker)): // no worker has seen it
+	case strings.HasPrefix(kv.Key, q.offers(marker)): // no worker has seen an offered item
 		s.attempts--
 		return ready, s, nil
 	}

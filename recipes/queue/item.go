@@ -24,8 +24,8 @@ type Item struct {
 
 	c         *Consumer
 	state     state
-	key       string // the claim
-	rev       int64  // its revision
+	key       string // key of the claim
+	rev       int64  // mod revision of the claim
 	duplicate bool   // the consumer already has an Item for this claim
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
@@ -34,7 +34,7 @@ type Item struct {
 	acking, nacking outcome.Finalizer
 
 	ackMu        sync.Mutex // held during an attempt to ack
-	acked, doubt bool       // an attempt succeeded, or may have
+	acked, doubt bool       // whether an ack succeeded, and whether one may have succeeded
 }
 
 type claimID struct {
@@ -44,11 +44,11 @@ type claimID struct {
 
 func (i *Item) claim() claimID { return claimID{i.key, i.rev} }
 
-// appendClaimed appends the item that was claimed from the key place. far holds its value if that
-// is stored under items/. After a lost response, two calls of one consumer may find the same claim;
-// only the first gets the item.
+// appendClaimed appends the item that was claimed from the given ready/ key. If the item's value is
+// stored under items/, far is the result of reading it. After a lost response, two calls of one
+// consumer may find the same claim; only the first gets the item.
 func (c *Consumer) appendClaimed(some []*Item, place sdk.KV, far *sdk.GetResult, rev int64) []*Item {
-	s, _ := decode(place) // it was decoded before it was claimed
+	s, _ := decode(place) // cannot fail: the key was decoded before it was claimed
 	s.attempts++
 	item := c.newItem(s, sdk.KV{Key: c.q.key(held, c.marker, "/", base(place.Key)), ModRevision: rev})
 	if item.duplicate {
@@ -106,8 +106,8 @@ func (i *Item) Verify(ctx context.Context) error {
 	if i.ctx.Err() != nil {
 		return fmt.Errorf("%w: %s: %w", ErrNotHeld, i.ID, context.Cause(i.ctx))
 	}
-	// The read makes the transaction linearizable. A stale member could answer one without
-	// operations.
+	// The read makes the transaction linearizable. A stale member could answer a transaction that
+	// has no operations.
 	r, err := i.c.q.client.Txn(ctx, sdk.Txn{If: i.Guard(), Then: []sdk.Op{sdk.OpGet(i.key, sdk.WithKeysOnly())}})
 	if err != nil {
 		return i.c.q.describe(err)
@@ -189,7 +189,7 @@ func (i *Item) settle(ctx context.Context, d *outcome.Finalizer, how func(contex
 		ctx, cancel := context.WithTimeout(ctx, closeTime)
 		defer cancel()
 		err := how(ctx)
-		// retry once so that the outcome is known
+		// Retry once to learn the outcome.
 		if unresolved(err) && !sdk.IsTransient(err) && ctx.Err() == nil {
 			err = how(ctx)
 		}
@@ -222,7 +222,7 @@ func (i *Item) ack(ctx context.Context) error {
 		return nil
 	}
 	if gone := r.Results[0].Get.Count == 0; gone && i.doubt {
-		// the claim's lease has ended, so another consumer may have had the item
+		// If the claim's lease has ended, another consumer may have claimed and acked the item.
 		if r.Results[1].Get.Count == 0 {
 			return outcome.Permanent(fmt.Errorf("%w: %s is done, by this consumer or another", sdk.ErrUnknownOutcome, i.ID))
 		}

@@ -33,14 +33,16 @@ const (
 
 func (q *Queue) key(parts ...string) string { return q.prefix + strings.Join(parts, "") }
 
-// handed encloses the wait slot in the key of an assigned item, held/MARKER/+SLOT+ID. A direct
-// claim is held/MARKER/ID. The consumer watches only the former.
+// handed is the separator around the wait slot in the key of an assigned item,
+// held/MARKER/+SLOT+ID. The key of a direct claim is held/MARKER/ID. The consumer watches only the
+// keys of assigned items.
 const handed = "+"
 
-// standby begins the name of a wait slot whose consumer may have died. An item assigned to it is
-// only an offer, held/MARKER/+?SLOT+ID, which the consumer accepts by renaming it to
-// held/MARKER/=SLOT+ID. In strict order the name is held/MARKER/@REVISION+ID, with the revision of
-// the offer, which remains the item's token. The member names its claims like accepted offers.
+// standby is the prefix of a wait slot whose consumer may have died. An item assigned to such a
+// slot is only an offer, with the key held/MARKER/+?SLOT+ID. The consumer accepts the offer by
+// renaming the key to held/MARKER/=SLOT+ID. With strict ordering the new key is
+// held/MARKER/@REVISION+ID, so that the offer's revision remains the item's token. Claims that a
+// member writes for a consumer have the same form as accepted offers.
 const (
 	standby    = "?"
 	accepted   = "="
@@ -54,8 +56,9 @@ func (q *Queue) markerOf(key string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(dir(key), q.key(held)), "/")
 }
 
-// limitTag precedes the consumer's limit of attempts at the end of its marker, so that the limit
-// applies no matter which client requeues its claims. The markers of earlier releases have none.
+// limitTag precedes the consumer's attempt limit at the end of its marker's name, so that the limit
+// applies no matter which client requeues the consumer's claims. Markers from earlier releases have
+// no tag.
 const limitTag = "-max"
 
 func (q *Queue) limitOf(marker string) int {
@@ -66,13 +69,15 @@ func (q *Queue) limitOf(marker string) int {
 	return q.maxAttempts
 }
 
-// knowsLimit reports whether a client that is not a consumer can tell where the items under a
-// marker go next. If it cannot, it leaves them to a consumer and counts them as ready.
+// knowsLimit reports whether the attempt limit for the items under a marker is known. If it is not,
+// a client that is not a consumer cannot tell whether the items are dead letters. It then counts
+// them as ready and leaves them for a consumer to move.
 func (q *Queue) knowsLimit(marker string) bool {
 	return q.hasMaxAttempts || !strings.HasPrefix(marker, working) || strings.Contains(marker, limitTag)
 }
 
-// anyMarker selects all markers. Consumers use it: their own limit applies where a marker has none.
+// anyMarker selects all markers. Consumers use it because they apply their own attempt limit to
+// markers that have none.
 func anyMarker(string) bool { return true }
 
 // base returns the item ID at the end of key.
@@ -80,7 +85,7 @@ func base(key string) string { return key[strings.LastIndexAny(key, "/"+handed)+
 
 func dir(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
 
-// priorityLen is the length of an ID's first part.
+// priorityLen is the length of the priority at the start of an item ID.
 const priorityLen = 2
 
 // newID returns the n-th ID of a Put. IDs sort by descending priority, then by the store's revision

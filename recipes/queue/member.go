@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// putPlain runs the transaction of a batch that has one short item and writes only its keys. It
-// asks the member first.
+// putPlain commits a batch that has one short item and writes only that item's keys. It tries the
+// member's dispatch stream first, and falls back to a transaction.
 func (q *Queue) putPlain(ctx context.Context, b *batch) (sdk.TxnResult, error) {
 	if !q.strict {
 		r, err := q.member.Do(ctx, dispatch.Request{Kind: dispatch.Put, ID: b.ids[0], Value: b.state})
@@ -40,8 +40,9 @@ func (i *Item) ackAtMember(ctx context.Context) bool {
 	return i.acked
 }
 
-// waitAtMember asks the member for an item or, failing that, to write the key of a wait slot. It
-// reports whether the member accepted the request. An item reaches the waiter through the slot.
+// waitAtMember sends a Wait request to the member, which either claims an item or writes the wait
+// slot's key. It reports whether the member accepted the request. In both cases the item is
+// delivered through the slot.
 //
 //nolint:contextcheck // a lost reply is resolved for as long as the consumer lasts
 func (c *Consumer) waitAtMember(ctx context.Context, slot string, lease int64) bool {
@@ -55,7 +56,7 @@ func (c *Consumer) waitAtMember(ctx context.Context, slot string, lease int64) b
 	case errors.Is(err, dispatch.ErrDeclined):
 		return false
 	case err != nil:
-		// otherwise Close releases the item
+		// If the consumer is already closed, Close releases the item.
 		c.spawn(func() { c.deliver(slot, c.resolveWait(slot)) })
 		return true
 	}

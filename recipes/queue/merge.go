@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// mergeLen is how many transactions are sent as one. Each has up to three operations.
+	// mergeLen is the maximum number of transactions merged into one. Each has up to three
+	// operations.
 	mergeLen = 40
 	// mergeGrace is how long a caller whose context has ended waits before it cancels a
 	// transaction that others share.
@@ -49,13 +50,14 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	}
 	b, i := m.add(ctx, t)
 	if i == 0 {
-		runtime.Gosched() // lets the goroutines that are runnable add theirs
+		runtime.Gosched() // let other runnable goroutines add their transactions
 		if m.seal(b) == 1 {
 			return m.client.Txn(ctx, t)
 		}
 	}
 	if ctx.Done() != nil {
-		// The error of the canceled request shows every caller whether it was sent.
+		// Cancel the shared request instead of returning early, because its error tells every
+		// caller whether the request was sent.
 		defer context.AfterFunc(ctx, b.cancelSoon)()
 	}
 	if i == 0 {

@@ -34,8 +34,8 @@ const (
 )
 
 // Put adds messages to the queue and returns their IDs. For a duplicate DedupID it returns the ID
-// of the earlier message. It does not wait for room: it returns [ErrFull] if [WithMaxDepth] would
-// be exceeded. After sdk.ErrUnknownOutcome the messages may have been added.
+// of the earlier message. It does not wait for capacity: it returns [ErrFull] if [WithMaxDepth]
+// would be exceeded. After sdk.ErrUnknownOutcome the messages may have been added.
 //
 // Up to 30 messages with a total of 1 MiB are added atomically. A larger call is split, and after
 // an error the returned IDs are those of the messages that were added.
@@ -61,15 +61,15 @@ type batch struct {
 	ids   []string
 	rev   int64  // the store's revision before the put
 	first string // key of the first new item
-	state []byte // of the last new item
-	keyed []int  // messages with a DedupID, in the order of Else
+	state []byte // encoded state of the last new item
+	keyed []int  // indexes of the messages with a DedupID, in the order of txn.Else
 }
 
 func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 	ids := make([]string, len(ms))
 	for slices.Contains(ids, "") {
 		b, err := q.prepare(ctx, ms, ids)
-		if errors.Is(err, ErrFull) { // a duplicate needs no room
+		if errors.Is(err, ErrFull) { // a duplicate does not count against the maximum depth
 			found, err := q.findDuplicates(ctx, ms, ids)
 			if err != nil {
 				return nil, err
@@ -82,7 +82,7 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 			return nil, err
 		}
 		var r sdk.TxnResult
-		// it writes only its own keys
+		// A single short item that writes only its own two keys can share a transaction.
 		if len(ms) == 1 && len(b.txn.Then) == 2 && len(ms[0].Value) <= maxInlineLen {
 			r, err = q.putPlain(ctx, b)
 		} else {
@@ -210,7 +210,7 @@ func (q *Queue) delay(ctx context.Context, d time.Duration) (marker string, op s
 	return marker, sdk.OpPut(q.key(marks, marker), nil, sdk.WithLease(lease)), nil
 }
 
-// newItems counts the messages that have no ID yet, those that share a DedupID as one.
+// newItems counts the messages that have no ID yet. Messages that share a DedupID count as one.
 func newItems(ms []Message, ids []string) (n int) {
 	for i, m := range ms {
 		if ids[i] == "" && (m.DedupID == "" || !slices.ContainsFunc(ms[:i], func(o Message) bool { return o.DedupID == m.DedupID })) {
@@ -237,7 +237,8 @@ func (q *Queue) reserve(ctx context.Context, b *batch, missing int) error {
 		return nil
 	}
 	if depth := r.Results[1].Get.Count + r.Results[2].Get.Count; depth+int64(missing) > int64(q.maxDepth) {
-		// Items whose last attempt has expired are dead letters, and take no room.
+		// Items whose last attempt has expired are dead letters and do not count against the
+		// maximum depth.
 		if r.Results[2].Get.Count > 0 && q.returnOrphans(ctx, b.rev, q.knowsLimit) {
 			return q.reserve(ctx, b, missing)
 		}
@@ -251,7 +252,7 @@ func (q *Queue) reserve(ctx context.Context, b *batch, missing int) error {
 
 func count(prefix string) sdk.Op { return sdk.OpGet(prefix, sdk.WithPrefix(), sdk.WithCountOnly()) }
 
-// tombstoneTime is how long a tombstone blocks a delayed copy of a Put.
+// tombstoneTime is how long a tombstone blocks a delayed Put request.
 const tombstoneTime = time.Hour
 
 // resolvePut reports whether a Put whose response was lost was executed. It first blocks a delayed

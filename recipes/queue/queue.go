@@ -60,7 +60,7 @@ type Queue struct {
 	merger merger
 	member *dispatch.Client
 
-	dispatchHalvings atomic.Int32 // how often a member has rejected a dispatch as too large
+	dispatchHalvings atomic.Int32 // how many times the batch limit was halved after a rejection
 	substituting     atomic.Bool  // a waiter is standing in for the dispatcher
 
 	maxAttempts, maxDepth int
@@ -72,7 +72,7 @@ type Queue struct {
 		sync.Mutex
 		rev     int64 // the newest revision of the store that was seen
 		seen    time.Time
-		history string // that rev belongs to
+		history string // history ID that rev belongs to
 	}
 }
 
@@ -103,7 +103,7 @@ func unresolved(err error) bool {
 func (q *Queue) observeRevision(rev int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	// a new history may have lower revisions
+	// Start over if the cluster was restored or replaced, because its revisions may be lower.
 	if history := q.client.History(); history != q.mu.history {
 		q.mu.rev, q.mu.history = 0, history
 	}

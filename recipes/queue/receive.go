@@ -42,15 +42,15 @@ func (c *Consumer) releaseClaim(claim sdk.KV) {
 
 func (c *Consumer) releaseAsync(item *Item) {
 	item.end(ErrSettled)
-	c.spawn(func() { // otherwise Close releases it
+	c.spawn(func() { // if the consumer is already closed, Close releases the item
 		if item.releaseWithRetry(c.ctx) != nil && c.ctx.Err() == nil {
 			c.dropPresence()
 		}
 	})
 }
 
-// listen routes the claims that are assigned after revision heard. It runs from the first wait
-// until Close.
+// listen watches for claims that are assigned after the given revision, and routes them to their
+// waiters. It runs from the consumer's first wait until Close.
 func (c *Consumer) listen(heard int64) {
 	from := c.q.key(held, c.marker, "/", handed)
 	for {
@@ -96,7 +96,8 @@ func (c *Consumer) routeClaim(claim sdk.KV) {
 	c.mu.slots.served = time.Now()
 	c.mu.Unlock()
 	if awaited && strings.HasPrefix(slot, standby) {
-		c.spawn(func() { c.deliver(slot, c.accept(slot, claim)) }) // otherwise Close releases it
+		// if the consumer is already closed, Close releases the item
+		c.spawn(func() { c.deliver(slot, c.accept(slot, claim)) })
 	} else {
 		c.deliver(slot, assignment{claim: claim})
 	}
@@ -124,7 +125,8 @@ func (c *Consumer) accept(slot string, offer sdk.KV) assignment {
 		Then: []sdk.Op{sdk.OpPut(key, offer.Value), sdk.OpDelete(offer.Key)},
 		Else: []sdk.Op{sdk.OpGet(key)},
 	}
-	// Close must find the item under its final name
+	// Finish the rename even if the consumer closes, so that Close finds the item under its final
+	// key.
 	ctx, cancel := ctxutil.Context(c.ctx, ctxutil.Grace)
 	defer cancel()
 	r, err := outcome.Retry(ctx, func() (sdk.TxnResult, error) { return c.q.merger.txn(ctx, t) })

@@ -77,7 +77,7 @@ func (q *Queue) stats(ctx context.Context) (Stats, error) {
 	}
 }
 
-// span is the keys from start up to, but not including, end.
+// span is the range of keys from start up to, but not including, end.
 type span struct{ start, end string }
 
 // eachOrphan visits the items that the dispatcher would move out of held/ at revision rev, with

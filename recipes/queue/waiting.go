@@ -29,14 +29,14 @@ type assignment struct {
 }
 
 const (
-	// takeoverDelay is how long a waiter that finds ready items leaves them to the dispatcher. It
-	// waits up to takeoverDelayPerSlot longer for each slot, so that the waiters do not all take
-	// over at once.
+	// takeoverDelay is how long a waiter that sees ready items waits for the dispatcher before it
+	// assigns them itself. It adds a random delay of up to takeoverDelayPerSlot per wait slot, so
+	// that the waiters do not all take over at once.
 	takeoverDelay        = time.Second
 	takeoverDelayPerSlot = 20 * time.Millisecond
-	// busyTime is how long a consumer counts as alive after it has received an item, and how long
-	// it then waits at a regular slot instead of a standby slot. That saves accepting each item
-	// while the queue is busy.
+	// busyTime is how long a consumer is assumed to be alive after it has received an item. During
+	// that time it waits at a regular slot instead of a standby slot, so a busy consumer need not
+	// accept each item with an extra write.
 	busyTime = time.Second
 )
 
@@ -45,11 +45,12 @@ type wait struct {
 	result   <-chan assignment
 	presence *sdk.Session
 	front    sdk.KV // the first ready item, if there was one
-	slots    int64  // of all consumers
+	slots    int64  // number of wait slots across all consumers
 }
 
-// await blocks until an item is assigned. It returns no item and no error if the wait should
-// continue at another slot. Only the first slot of a claim can be a regular one.
+// await blocks until an item is assigned. It returns no item and no error if the caller should wait
+// again at a new slot. Only the first wait of a Claim call can use a regular slot; later ones use
+// standby slots.
 func (c *Consumer) await(ctx context.Context, n int, first bool) ([]*Item, error) {
 	w, err := c.beginWait(ctx, first)
 	if err != nil {
@@ -65,7 +66,7 @@ func (c *Consumer) await(ctx context.Context, n int, first bool) ([]*Item, error
 	}
 	some := []*Item{item}
 	if n > 1 {
-		more, _ := c.claimReady(ctx, n-1) // a lasting error recurs in the next claim
+		more, _ := c.claimReady(ctx, n-1) // a persistent error is reported by the next claim
 		some = append(some, more...)
 	}
 	return some, nil
@@ -115,7 +116,8 @@ func (c *Consumer) beginWait(ctx context.Context, first bool) (w wait, err error
 }
 
 // awaitAssignment waits for an item. If ready items stay unassigned, the dispatcher may have
-// stalled, so it dispatches them itself. It returns an empty claim when a regular slot times out.
+// stalled, so awaitAssignment assigns them itself. It returns an empty claim when a regular slot
+// times out.
 func (c *Consumer) awaitAssignment(ctx context.Context, w wait) (sdk.KV, error) {
 	if len(w.result) > 0 { // the member's reply had the item, so no timer is needed
 		return c.collect(w, <-w.result)
@@ -210,7 +212,7 @@ func (c *Consumer) cancelWait(w wait) {
 //
 //nolint:contextcheck // it lasts as long as the consumer
 func (c *Consumer) deleteSlotKey(w wait) {
-	c.spawn(func() { // otherwise Close deletes it
+	c.spawn(func() { // if the consumer is already closed, Close deletes the key
 		ctx, cancel := waitqueue.Join(c.ctx, w.presence)
 		defer cancel()
 		t := sdk.Txn{Then: []sdk.Op{sdk.OpDelete(c.q.key(waiting, c.marker, "/", w.slot))}}

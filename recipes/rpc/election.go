@@ -92,7 +92,7 @@ func (s *electionServer) Leader(ctx context.Context, r *v3electionpb.LeaderReque
 		return nil, toGRPCError(err)
 	}
 	if ok {
-		l.Value = nil // as in Observe
+		l.Value = nil // free the value; describe reads it again
 		return describe(ctx, c, l)
 	}
 	return nil, errNoLeader
@@ -111,7 +111,7 @@ func (s *electionServer) Observe(r *v3electionpb.LeaderRequest, to grpc.ServerSt
 		if e.Leader == nil {
 			continue // etcd does not report vacancies
 		}
-		e.Leader.Value = nil // describe reads it again, once there is room for it
+		e.Leader.Value = nil // free the value; describe reads it again within the memory budget
 		l, err := describe(ctx, c, *e.Leader)
 		if errors.Is(err, errNoLeader) {
 			continue

@@ -28,8 +28,8 @@ const defaultTTL = 60 * time.Second
 // releaseTime is how long a release continues after its client has disconnected.
 const releaseTime = 5 * time.Second
 
-// Register adds the lock and election services to r. They call client for each request, so the
-// client need not exist when the server starts.
+// Register adds the lock and election services to r. The services call the client function for each
+// request, so the client need not exist when the server starts.
 func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client, error)) {
 	v3lockpb.RegisterLockServer(r, &lockServer{client: client})
 	v3electionpb.RegisterElectionServer(r, &electionServer{client: client})
@@ -40,7 +40,7 @@ func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client
 func enter(
 	ctx context.Context, c *sdk.Client, grants *waitqueue.Grants, name []byte, lease int64, value []byte, campaign bool,
 ) (*waitqueue.Waiter, int64, error) {
-	if lease == 0 { // no other call knows the new lease, so the key can wait on a short one
+	if lease == 0 { // no other call knows the new lease, so the key can be parked on a short lease
 		ctx = waitqueue.WithParking(waitkey.WithPrivateSession(ctx))
 	}
 	for {
@@ -56,13 +56,13 @@ func enter(
 			Session: s, Prefix: strings.TrimSuffix(string(name), "/") + "/", Value: value,
 			Shared: true, Borrowed: lease != 0, Strict: true, Grants: grants,
 		})
-		// an earlier call created the key
+		// If an earlier call created the key with another value, update the value.
 		if err == nil && campaign && !bytes.Equal(p.Value, value) {
 			err = p.Update(ctx, value)
 		}
 		if err != nil && lease == 0 {
 			closing, cancel := context.WithTimeout(ctx, releaseTime)
-			_ = s.Close(closing) // continues in the background
+			_ = s.Close(closing) // on failure, the revocation continues in the background
 			cancel()
 		} else {
 			s.Orphan()

@@ -44,7 +44,7 @@ func New(s *sdk.Session, name string, opts ...Option) *Mutex {
 	return m
 }
 
-// The two lanes of the wait queue. A writer waits for both.
+// The sub-prefixes of the wait queue. A writer waits for older keys under both.
 const (
 	readers = "read/"
 	writers = "write/"

@@ -29,7 +29,7 @@ var errorSet = waitqueue.ErrorSet{Recipe: "semaphore", Lost: ErrNotHeld, Left: E
 type Semaphore struct {
 	session *sdk.Session
 	name    string // the key of the limit
-	prefix  string // of the wait queue
+	prefix  string // prefix of the wait queue
 	limit   int
 }
 
@@ -88,7 +88,7 @@ func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte,
 		case v.served && first && v.last:
 			return nil
 		case v.served:
-			// Rewrite the key to wake a successor that saw this key waiting.
+			// Rewrite the key to wake the next waiter, which may be watching it.
 			return p.Update(ctx, value)
 		case !block:
 			return waitqueue.ErrTaken
@@ -112,11 +112,11 @@ func (s *Semaphore) mayFreePermits(e sdk.Event) bool {
 // view is the state of a waiter at one revision.
 type view struct {
 	limit   int
-	served  bool   // it holds its permits
-	next    bool   // all earlier keys are served, or may have been under an earlier limit
-	last    bool   // it has no successor
-	resized bool   // the limit was changed after it entered
-	ahead   string // its predecessor's key
+	served  bool   // the waiter holds its permits
+	next    bool   // all earlier keys hold permits, or may have under an earlier limit
+	last    bool   // the waiter has no successor
+	resized bool   // the limit was changed after the waiter joined
+	ahead   string // key of the waiter's predecessor
 	rev     int64
 }
 
@@ -152,7 +152,8 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 			return view{}, waitqueue.ErrGone
 		}
 		if ahead, ok := r.Results[3].Get.First(); ok {
-			// A key without a lease has no owner to rewrite it when it is served.
+			// A predecessor without a lease has no owner that would rewrite it when it gets its
+			// permits, so do not wait for that write.
 			v.ahead, v.next = ahead.Key, ahead.CreateRevision < stored.ModRevision || ahead.Lease == 0
 		}
 		front := r.Results[2].Get
@@ -161,9 +162,9 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 	}
 }
 
-// serve assigns permits in order of arrival to determine whether own is served. A key without a
-// lease, such as the limit of a nested semaphore, counts as a permanent holder. It is an error only
-// if such keys leave too few permits for this request.
+// serve assigns permits in order of arrival to determine whether the caller's key gets its permits.
+// A key without a lease, such as the limit of a nested semaphore, counts as a permanent holder.
+// Such keys cause an error only if they leave too few permits for this request.
 func (v *view) serve(front []sdk.KV, own string, want int) error {
 	left, attainable := v.limit, v.limit
 	for _, kv := range front {

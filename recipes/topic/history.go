@@ -9,16 +9,18 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// errNewHistory means that a subscription's position belongs to another history of the store.
+// errNewHistory means that a subscription's position is from before the store was restored or
+// replaced.
 var errNewHistory = errors.New("the store was restored or replaced")
 
-// isForeign reports whether history is known to differ from the client's.
+// isForeign reports whether the given history ID is known to differ from the client's current one.
 func (t *Topic) isForeign(history string) bool {
 	current := t.client.History()
 	return history != "" && current != "" && history != current
 }
 
-// checkHistory must follow each response, before the response is used.
+// checkHistory returns errNewHistory if the store was restored or replaced. It must be called after
+// each response, before the response is used.
 func (s *subscription) checkHistory() error {
 	if s.history == "" {
 		s.history = s.client.History()
@@ -29,14 +31,17 @@ func (s *subscription) checkHistory() error {
 	return nil
 }
 
-// minRestoredRevision is a lower bound for the revisions after a default restore. They start above
-// 10^12, or 10^9 above the backup's if the leader's clock is unusable.
+// minRestoredRevision is a lower bound for the revisions after a default restore. Those revisions
+// start above 10^12, or 10^9 above the backup's revision if the leader's clock is unusable.
 const minRestoredRevision = 1_000_000_000
 
-// checkNumbering detects a restore when the position carries no history. It returns errNewHistory
-// if the last delivered number belongs to a later message, or if trimming has removed the evidence,
-// the revisions suggest a restore and no other gap will be reported. The tail has the number last,
-// was written at revision tailRev and was read at rev.
+// checkNumbering detects a restore when the subscription's position has no history ID. It returns
+// errNewHistory if the last delivered sequence number now belongs to a newer message. If that
+// message was trimmed, it returns errNewHistory if the revisions suggest a restore and no other gap
+// will be reported.
+//
+// last is the tail's sequence number, tailRev is the tail's mod revision, and rev is the revision
+// at which the tail was read.
 func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev int64) error {
 	if s.seq <= 0 {
 		return nil
@@ -60,9 +65,10 @@ func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev in
 	return nil
 }
 
-// rejoin moves the subscription into the store's current history. Message numbers of two histories
-// are not comparable, so it yields a gap of unknown size and continues with the messages of later
-// revisions. If the revisions are not comparable either, it continues with the oldest message.
+// rejoin resumes the subscription after the store was restored or replaced. Sequence numbers from
+// before and after are not comparable, so it yields a gap of unknown size and continues with the
+// messages of later revisions. If the revisions are not comparable either, it continues with the
+// oldest message.
 func (s *subscription) rejoin(ctx context.Context) error {
 	history := s.client.History()
 	r, err := outcome.Get(ctx, s.client, s.prefix+"tail")
@@ -95,7 +101,7 @@ func (s *subscription) rejoin(ctx context.Context) error {
 	return s.gap(seq, -1, rev)
 }
 
-// sameLineage reports whether two histories may stem from the same bootstrap.
+// sameLineage reports whether two history IDs may descend from the same bootstrap of the cluster.
 func sameLineage(a, b string) bool {
 	first, _ := historyid.Parse(a) // an invalid ID counts as unknown
 	second, _ := historyid.Parse(b)

@@ -26,37 +26,39 @@ const (
 	maxEntryValues = 30
 	maxEntryBytes  = 16 << 10
 
-	// crowdedTime is how long a publisher uses the inbox after it last met another one.
+	// crowdedTime is how long a publisher keeps using the inbox after it last saw another
+	// publisher.
 	crowdedTime = time.Second
 	// entryTTL bounds how long the entry of a publisher that has died stays in the store.
 	entryTTL = 10 * time.Second
-	// takeoverDelay is how long a publisher leaves its entry to others. It waits
-	// takeoverDelayPerEntry longer for each entry in the inbox, so that the publishers do not all
-	// take over at once.
+	// takeoverDelay is how long a publisher waits for another publisher to append its entry before
+	// it does so itself. It waits takeoverDelayPerEntry longer for each entry in the inbox, so that
+	// the publishers do not all take over at once.
 	takeoverDelay         = 250 * time.Millisecond
 	takeoverDelayPerEntry = 20 * time.Millisecond
 	// withdrawTime bounds the time spent on determining an entry's outcome.
 	withdrawTime = 10 * time.Second
 )
 
-// The value of a receipt is the number of the entry's last message, or one of these.
+// The value of a receipt is the sequence number of the entry's last message, or one of these
+// constants.
 const (
 	yourTurn  = "turn"
 	withdrawn = "withdrawn"
 )
 
-// entryVersion is the format of an entry.
+// entryVersion is the version of the entry format.
 const entryVersion = 1
 
-// entry is a publication that waits for its numbers.
+// entry is a batch of messages that have no sequence numbers yet.
 type entry struct {
 	Version  int      `json:"version"`
 	Values   [][]byte `json:"values"`
-	Lease    int64    `json:"lease,omitempty"` // of the messages
+	Lease    int64    `json:"lease,omitempty"` // lease of the messages
 	MaxCount int64    `json:"max_count,omitempty"`
 	MaxBytes int64    `json:"max_bytes,omitempty"`
 
-	direct bool // a member has refused it as too large for the inbox
+	direct bool // a member rejected the entry as too large for the inbox
 }
 
 func (e entry) size() (n int64) {
@@ -132,8 +134,8 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	return 0, err
 }
 
-// awaitReceipt returns the number in the receipt of the entry id. entries is the size of the inbox
-// after the entry was put. It returns 0 if the outcome is unknown.
+// awaitReceipt waits for the receipt of the entry with the given ID and returns its sequence
+// number, or 0 if the outcome is unknown. entries is the size of the inbox after the entry was put.
 func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, entryTTL/2)
 	var watching sync.WaitGroup
@@ -181,27 +183,27 @@ func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq
 	}
 }
 
-// withdraw makes sure that the entry id is not published from now on, and returns its number if it
-// has been published after the revision since.
+// withdraw ensures that the entry with the given ID is not published from now on. If it was already
+// published after the given revision, withdraw returns the sequence number of its last message.
 func (t *Topic) withdraw(ctx context.Context, id string, since int64) (int64, error) {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	ctx, cancel = context.WithTimeout(ctx, withdrawTime)
 	defer cancel()
-	// Without its lease the entry is deleted, and a request that is still under way fails.
+	// Revoking the lease deletes the entry, and makes any request that is still in flight fail.
 	lease := t.lease
 	t.lease = 0
 	_, err := outcome.Retry(ctx, func() (struct{}, error) { return struct{}{}, t.client.Revoke(ctx, lease) })
 	if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
 		return 0, err
 	}
-	// A last value of the receipt marks how far its history must be read.
+	// Write a final value to the receipt, so that the watch below knows where to stop reading.
 	if lease, err = t.entryLease(ctx); err != nil {
 		return 0, err
 	}
 	defer func() {
 		t.lease = 0
-		_ = t.client.Revoke(ctx, lease) // otherwise it expires
+		_ = t.client.Revoke(ctx, lease) // on failure, the lease expires
 	}()
 	end := sdk.OpPut(t.receipt(id), []byte(withdrawn), sdk.WithLease(lease))
 	if _, _, err := outcome.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{end}}); err != nil {

@@ -23,7 +23,8 @@ type tail struct {
 	Seq int64 `json:"seq"`
 	// Bytes is the total size of all messages ever published.
 	Bytes int64 `json:"bytes"`
-	// Cut is the first message that remains after trimming by count and size.
+	// Cut is the sequence number of the first message that remains after trimming by count and
+	// size.
 	Cut int64 `json:"cut"`
 	// Marks records the byte offsets of some messages, so that trimming by size needs no reads.
 	Marks []mark `json:"marks,omitempty"`
@@ -41,7 +42,7 @@ func parseTail(kv sdk.KV) (l tail, err error) {
 	return l, nil
 }
 
-// marksPerBound is the number of marks within the size limit.
+// marksPerBound is how many byte offsets tail.Marks records per maxBytes of messages.
 const marksPerBound = 8
 
 // add returns the tail after n more messages with a total of size bytes.
@@ -111,13 +112,13 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 
 func (t *Topic) tailUnchanged() []sdk.Cmp {
 	same := []sdk.Cmp{sdk.CmpMod(t.prefix+"tail", "=", t.mod)}
-	if t.raw != nil { // another history of the store may have another tail at the same revision
+	if t.raw != nil { // after a restore, a different tail may have the same revision
 		same = append(same, sdk.CmpValue(t.prefix+"tail", "=", t.raw))
 	}
 	return same
 }
 
-// advance returns the operations that store the next tail and trim the log to it.
+// advance returns the operations that store the new tail and delete the messages before next.Cut.
 func (t *Topic) advance(next tail, record []byte) []sdk.Op {
 	ops := []sdk.Op{sdk.OpPut(t.prefix+"tail", record)}
 	if next.Cut > max(t.tail.Cut, 1) {
@@ -138,7 +139,7 @@ func (t *Topic) recordTail(kv sdk.KV, rev int64) (err error) {
 	return nil
 }
 
-// append tries to publish behind the tail as it is known, and returns the number of the last
+// append tries to publish after the last known tail, and returns the sequence number of the last
 // message. It returns 0 if the tail has moved or other publishers are waiting in the inbox.
 func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 	before, nonce := t.tail.Seq, rand.Uint32()
@@ -156,7 +157,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 			sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithCountOnly()),
 		},
 	}
-	if e.fitsInbox() { // a publisher that keeps overtaking the inbox would starve it
+	if e.fitsInbox() { // yield to the inbox, or its entries could starve
 		txn.If = append(txn.If, sdk.CmpCreate(t.inbox(), "=", 0).WithPrefix())
 	}
 	for i, v := range e.Values {
@@ -177,7 +178,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 	first, there := r.Results[1].Get.First()
 	switch {
 	case !doubt:
-	case there && first.Key == t.key(before+1, nonce): // an earlier try was executed
+	case there && first.Key == t.key(before+1, nonce): // an earlier attempt was executed
 		return next.Seq, nil
 	case !there && t.tail.Seq > before:
 		return 0, fmt.Errorf("%w: the messages at that position have already been trimmed", sdk.ErrUnknownOutcome)

@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	// maxOps is how many operations for entries fit in a transaction, beside those for the tail.
+	// maxOps is the maximum number of operations for entries in a transaction, not counting those
+	// for the tail.
 	maxOps = 120
-	// maxEntries is how many entries that is at most: each needs a message, a receipt and a
-	// deletion.
+	// maxEntries is the maximum number of entries in a transaction. Each needs at least three
+	// operations: a message, a receipt and a deletion.
 	maxEntries = maxOps / 3
 )
 
@@ -28,12 +29,13 @@ type round struct {
 	txn      sdk.Txn
 	tail     tail
 	record   []byte   // the stored form of tail
-	receipts []string // their keys
+	receipts []string // keys of the receipts
 	own      int64    // the number of the caller's last message; 0 if its entry is not included
 }
 
-// sequence appends the entries at the front of the inbox until that includes the entry id, and
-// returns the number of its last message. gone means that the entry has left the inbox otherwise.
+// sequence moves entries from the front of the inbox to the log until it has moved the entry with
+// the given ID. It returns the sequence number of that entry's last message. gone reports that the
+// entry had already left the inbox.
 func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, err error) {
 	look := []sdk.Op{
 		sdk.OpGet(t.prefix + "tail"),
@@ -83,8 +85,8 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 	return 0, false, err
 }
 
-// plan returns the round for as many of the waiting entries as fit. It skips those that it cannot
-// read, which their publishers append themselves.
+// plan builds the transaction for as many of the waiting entries as fit. It skips entries that it
+// cannot decode; their publishers append those themselves.
 func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 	r.tail, r.txn.If = t.tail, t.tailUnchanged()
 	nonce := rand.Uint32()
@@ -118,8 +120,8 @@ func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 	return r, nil
 }
 
-// finish deletes the receipts of a round, which their publishers read from the store's history,
-// and tells the publisher of the first remaining entry to take over.
+// finish deletes the receipts of a round; their publishers still see them through their watches. It
+// also signals the publisher of the first remaining entry to take over.
 func (t *Topic) finish(ctx context.Context, receipts []string, successor []sdk.KV) {
 	if len(receipts)+len(successor) > 1 {
 		t.crowded = time.Now()
@@ -136,6 +138,6 @@ func (t *Topic) finish(ctx context.Context, receipts []string, successor []sdk.K
 	}
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
-	// on failure the receipts expire and the successor takes over after its delay
+	// On failure, the receipts expire and the successor takes over after its delay.
 	_, _ = t.client.Txn(ctx, txn)
 }

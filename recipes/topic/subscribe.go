@@ -15,9 +15,9 @@ import (
 type Start struct {
 	oldest  bool
 	rev     int64
-	seq     int64 // the last message seen at rev; 0 if all were seen
+	seq     int64 // sequence number of the last message seen at rev; 0 if all were seen
 	cursor  string
-	history string // of rev; "" if unknown
+	history string // history ID that rev belongs to; "" if unknown
 }
 
 // FromNow starts with the first message that is published after the loop begins.
@@ -45,20 +45,20 @@ func FromCursor(name string) Start { return Start{cursor: name} }
 type subscription struct {
 	*Topic
 	yield   func(Message, error) bool
-	seq     int64  // -1 until a number is known
-	rev     int64  // of message seq
-	next    int64  // 0: from now on
-	history string // that these numbers belong to; "" if unknown
-	// unproven is set while the position is one that was given without a history.
+	seq     int64  // last sequence number yielded; -1 until one is known
+	rev     int64  // revision of message seq
+	next    int64  // revision to watch from; 0 means the current revision
+	history string // history ID that the fields above belong to; "" if unknown
+	// unproven is set while the subscription is still at a start position that had no history ID.
 	unproven bool
 }
 
 // errStopped means that the consumer has left the loop.
 var errStopped = errors.New("left")
 
-// Subscribe yields the messages after from, and blocks while it waits for new ones. It waits
-// through outages, and ends by yielding an error when ctx ends or a failure is permanent, such as
-// [ErrAhead]. While the loop body runs, the member holds back further messages.
+// Subscribe yields the messages after the given start position, and blocks while it waits for new
+// ones. It waits through outages, and ends by yielding an error when ctx ends or a failure is
+// permanent, such as [ErrAhead]. While the loop body runs, the member holds back further messages.
 func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		s := &subscription{Topic: t, yield: yield, seq: -1, history: from.history}
@@ -129,7 +129,8 @@ func (s *subscription) watch(ctx context.Context) error {
 			return err
 		}
 		if s.next == 0 {
-			s.next = b.Header.Revision + 1 // this is "now"
+			// FromNow starts after the revision at which the watch was created
+			s.next = b.Header.Revision + 1
 		}
 		for _, e := range b.Events {
 			if err := s.deliver(e.KV); err != nil {
@@ -165,9 +166,10 @@ func (s *subscription) deliver(kv sdk.KV) error {
 	return nil
 }
 
-// wasRecreated reports whether the topic was deleted and created again, given the revision of a
-// message whose number is at most seq. Revision s.rev+1 is no evidence: a deletion needs a revision
-// of its own, and a gap that ends within a batch has the revision before the batch.
+// wasRecreated reports whether the topic was deleted and created again. rev is the revision of a
+// message whose sequence number is at most s.seq. A message at s.rev+1 does not show that, because
+// a deletion needs a revision of its own. It occurs when a gap ends within a batch, since s.rev is
+// then the revision before the batch.
 func (s *subscription) wasRecreated(rev int64) bool { return rev > s.rev+1 }
 
 func (s *subscription) gap(seq, missed, rev int64) error {
@@ -184,8 +186,8 @@ func (s *subscription) gap(seq, missed, rev int64) error {
 // pageSize is the number of messages per read.
 const pageSize = 32
 
-// read yields the retained messages at one revision, for when a watch cannot supply them, and sets
-// the watch to continue after that revision.
+// read yields the retained messages as of one revision. It is used when a watch cannot supply them.
+// The next watch continues after that revision.
 func (s *subscription) read(ctx context.Context, oldest bool) error {
 	r, err := outcome.Get(ctx, s.client, s.prefix+"tail")
 	if err != nil {
@@ -207,7 +209,7 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	if s.seq > 0 && s.wasRecreated(end.CreateRevision) {
 		s.seq = 0 // the topic was recreated
 	}
-	if last.Seq < s.seq { // the store was restored: report that, and repeat all that is kept
+	if last.Seq < s.seq { // the store was restored: report a gap, then replay all retained messages
 		if err := s.gap(0, -1, end.CreateRevision-1); err != nil {
 			return err
 		}

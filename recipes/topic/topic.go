@@ -51,13 +51,13 @@ type Topic struct {
 
 	turn chan struct{} // held during Publish; guards the fields below
 	tail tail          // as last seen
-	mod  int64         // its revision
-	raw  []byte        // its stored form, or nil if there is no tail
+	mod  int64         // mod revision of tail
+	raw  []byte        // stored form of tail, or nil if there is no tail
 	seen int64         // the store's revision in the last response
 
-	halvings int       // how often a member has refused a round as too large
+	halvings int       // how many times the transaction size was halved after a rejection
 	crowded  time.Time // when contention was last seen
-	lease    int64     // for the inbox; 0 if there is none
+	lease    int64     // lease for inbox entries; 0 if there is none
 	granted  time.Time
 }
 
@@ -88,8 +88,8 @@ type Message struct {
 	// Missed is the number of messages, ending with Seq, that were trimmed before they could be
 	// delivered. It is -1 if the number is unknown, as after a restore of the store.
 	Missed int64
-	// History identifies the history of the store that Seq and Revision belong to; see
-	// [sdk.Client.History]. A program that stores them for [FromMessage] should store it too.
+	// History is the history ID that Seq and Revision belong to; see [sdk.Client.History]. A
+	// program that stores Seq and Revision for [FromMessage] should store History too.
 	History string
 }
 
@@ -103,7 +103,8 @@ func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
 		return t.client.Put(ctx, t.cursor(cursor), fmt.Appendf(nil, "%d %d", m.Seq, m.Revision))
 	})
 	if err == nil && t.isForeign(m.History) {
-		// The write itself revealed the restore. Without a cursor the next start misses nothing.
+		// The response to the write revealed that the store was restored. Delete the cursor, so
+		// that the next subscription starts with the oldest message and misses nothing.
 		_, _, err = outcome.Do(ctx, func() (sdk.DeleteResult, error) { return t.client.Delete(ctx, t.cursor(cursor)) })
 	}
 	return t.describe(err)

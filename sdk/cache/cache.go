@@ -28,7 +28,7 @@ type View struct {
 // Rev returns the view's revision.
 func (v *View) Rev() int64 { return v.rev }
 
-// History returns the ID of the history that Rev belongs to, or "" if it is unknown: see
+// History returns the history ID that the view's revision belongs to, or "" if it is unknown. See
 // [sdk.Client.History].
 func (v *View) History() string { return v.identity.History.String() }
 
@@ -50,10 +50,10 @@ type Cache struct {
 	feed *Feed
 
 	// keys is the current state, used only by the feed's goroutine. Each view has a copy-on-write
-	// copy.
+	// snapshot of it.
 	keys     *btree.Map[string, sdk.KV]
-	changed  bool             // since the last view
-	identity binding.Identity // of the last listing
+	changed  bool             // keys has changed since the last view was published
+	identity binding.Identity // cluster identity at the last listing
 
 	mu struct {
 		sync.Mutex
@@ -161,7 +161,7 @@ func (c *Cache) Views(ctx context.Context) iter.Seq[*View] {
 		var last *View
 		for {
 			v, next := c.state()
-			// Views between which no key changed share their keys.
+			// If no key changed between two views, they share the same map.
 			if v != nil && (last == nil || v.keys != last.keys) {
 				last = v
 				if !yield(v) {

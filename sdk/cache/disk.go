@@ -31,7 +31,7 @@ type diskCache struct {
 	maxAge        time.Duration
 	log           *slog.Logger
 	lastConfirmed func() time.Time
-	keys          *Cache // without a feed of its own
+	keys          *Cache // the keys to save; this Cache runs no feed
 
 	readErr  error                 // why the file was moved aside at the start
 	writeErr atomic.Pointer[error] // why the last write failed
@@ -116,7 +116,7 @@ func (k *diskCache) read() (cachefile.Head, []sdk.KV, bool) {
 		return head, nil, false
 	case err != nil:
 		k.log.Warn("cannot read the cache file", "file", k.path, "error", err)
-		k.writeErr.Store(&err) // until a write replaces it
+		k.writeErr.Store(&err) // report the error until a write replaces the file
 		return head, nil, false
 	case now.Sub(head.Time) > k.maxAge:
 		k.log.Warn("the cache file is too old to be used", "file", k.path, "time", head.Time, "limit", k.maxAge)
@@ -129,7 +129,8 @@ func (k *diskCache) read() (cachefile.Head, []sdk.KV, bool) {
 	return head, keys, true
 }
 
-// save writes the file if it is outdated. The rate limit does not apply if end is set.
+// save writes the file if it is outdated. If end is true, the feed is closing, and the rate limit
+// does not apply.
 func (k *diskCache) save(end bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -84,20 +84,21 @@ type Mirror interface {
 // A Rememberer is a Mirror that distinguishes data loaded from Config.File from live data.
 type Rememberer interface {
 	// Remember is called instead of Commit for the content of Config.File, which was current at the
-	// given time. It is called before Follow returns. The first listing replaces this state and may
-	// belong to another history, whose revisions are unrelated.
+	// given time. It is called before Follow returns. The first listing replaces this state. If the
+	// cluster was restored or replaced meanwhile, the listing's revision is unrelated to rev.
 	Remember(rev int64, at time.Time)
 }
 
-// HistoryObserver is a Mirror that needs to know which history its revisions belong to.
+// A HistoryObserver is a Mirror that needs to know the history ID of its revisions; see
+// [sdk.Client.History].
 type HistoryObserver interface {
 	// ObserveHistory is called before the Commit of each listing and before Remember. id is the
-	// history's ID, or "" if it is unknown. replaced reports that the previous state came from
-	// another history or cluster, so that its revisions mean nothing now.
+	// history ID, or "" if it is unknown. If replaced is true, the cluster was restored or replaced
+	// since the previous state, so that state's revisions are now meaningless.
 	ObserveHistory(id string, replaced bool)
 }
 
-// Optional is a Mirror that can work without access to its prefix.
+// Optional is implemented by a Mirror that can work without access to its prefix.
 type Optional interface {
 	// Refused is called when the user may not read the prefix. The feed logs that once and keeps
 	// retrying.
@@ -110,17 +111,20 @@ type Feed struct {
 	mirror Mirror
 	file   *diskCache // nil without a file
 
-	binding  *binding.Binding // the client's; with Config.Source, one that never changes
-	observer HistoryObserver  // nil if the mirror does not implement it
-	keys     *Cache           // the mirror or the file's keys; nil if neither is a Cache
-	identity binding.Identity // of the mirror's state; used by the goroutine that feeds it
+	// the client's cluster binding; with Config.Source, a binding that never changes
+	binding  *binding.Binding
+	observer HistoryObserver // nil if the mirror does not implement it
+	// the mirror if it is a Cache, or else the keys saved to the file; may be nil
+	keys *Cache
+	// cluster identity of the mirror's state; used only by the run goroutine
+	identity binding.Identity
 
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 	resync   chan struct{} // requests a full listing
 	progress chan struct{} // requests the watch's progress
 
-	mu struct { // the feed and the pinger write, Staleness reads
+	mu struct { // written by run and ping, read by Staleness
 		sync.Mutex
 		freshness
 	}
@@ -182,8 +186,8 @@ func (f *Feed) save(ctx context.Context) {
 	}
 }
 
-// FileError returns why [Config.File] cannot be written, or that it was found damaged, with a
-// remedy. It returns nil if there is no such problem.
+// FileError returns an error if [Config.File] cannot be written or was found damaged, and nil
+// otherwise. The error includes a remedy.
 func (f *Feed) FileError() error {
 	if f.file == nil {
 		return nil
@@ -218,7 +222,7 @@ func (f *Feed) setIdentity(id binding.Identity) {
 	}
 }
 
-// replaced reports whether the client has left the history id.
+// replaced reports whether the cluster identified by id has since been restored or replaced.
 func (f *Feed) replaced(id binding.Identity) bool { return f.binding.Current().Conflicts(id) }
 
 // run lists and watches until ctx ends.
@@ -243,7 +247,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		f.recordFailure(err)
 		switch {
 		case errors.Is(err, errResync):
-			continue // the ping interval limits the rate
+			continue // no backoff is needed: resyncs occur at most once per ping interval
 		case errors.Is(err, errReplaced), errors.Is(err, sdk.ErrCompacted) && errors.Is(err, sdk.ErrOtherCluster):
 			log.Info("the store has a new history; listing it again", "prefix", f.cfg.Prefix)
 			backoff.Reset()
@@ -263,16 +267,16 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 }
 
 var (
-	// errResync ends follow for a new listing.
+	// errResync makes follow return, so that the prefix is listed again.
 	errResync = errors.New("listing the prefix again")
-	// errReplaced ends a listing or a watch when the client adopts another history.
+	// errReplaced ends a listing or a watch when the client switches to a restored or new cluster.
 	errReplaced = errors.New("the store has a new history")
 )
 
 // list replaces the mirror's state and returns the epoch that the state belongs to.
 func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	select {
-	case <-f.resync: // this listing serves the request
+	case <-f.resync: // this listing satisfies any pending resync request
 	default:
 	}
 	start, before := time.Now(), f.binding.Current()
@@ -280,7 +284,7 @@ func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	rev, err := f.cfg.Source.List(ctx, func(kv sdk.KV) { f.mirror.Apply(sdk.Event{Type: sdk.Put, KV: kv}) })
 	epoch := f.binding.Current()
 	if before.Replaced() != nil {
-		return nil, errReplaced // the pages may be of two histories
+		return nil, errReplaced // the pages may be from before and after a restore
 	}
 	if err != nil {
 		return nil, err
@@ -298,7 +302,7 @@ type item struct {
 	err   error
 }
 
-// follow applies the watch from the last commit on.
+// follow watches for changes after the last committed revision and applies them to the mirror.
 func (f *Feed) follow(ctx context.Context, epoch *binding.Epoch) error {
 	ctx, cancel := context.WithCancel(ctx)
 	items := make(chan item, 64)
@@ -308,7 +312,7 @@ func (f *Feed) follow(ctx context.Context, epoch *binding.Epoch) error {
 		defer close(items)
 		for b, err := range f.cfg.Source.Watch(ctx, from, f.progress) {
 			if epoch.Replaced() != nil {
-				// the watch may have begun in the new history
+				// The batch may come from the restored or new cluster, so discard it.
 				b, err = sdk.WatchBatch{}, errReplaced
 			}
 			select {

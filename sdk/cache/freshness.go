@@ -22,16 +22,16 @@ var errBehind = errors.New("the watch is behind the store")
 
 // freshness tracks the age of a feed's mirror.
 type freshness struct {
-	rev      int64          // of the last commit
+	rev      int64          // revision of the last commit
 	advanced time.Time      // when rev last changed
-	epoch    *binding.Epoch // of the last listing; nil before the first
+	epoch    *binding.Epoch // epoch of the last listing; nil before the first
 
 	feedOK, pingOK   bool
 	feedErr, pingErr error
 	confirmed        time.Time // when the mirror was last known to be current
 
-	// A ping at targetAt reported the revision target, which the watch has not reached. target is
-	// 0 if it has. behind is set once the watch is overdue.
+	// target is the revision that a ping reported at targetAt, or 0 once the watch has reached it.
+	// behind is set if the watch takes too long to reach target.
 	target   int64
 	targetAt time.Time
 	behind   bool
@@ -41,7 +41,8 @@ func (s *freshness) ok() bool {
 	return s.feedOK && s.pingOK && !s.behind && s.epoch.Replaced() == nil
 }
 
-// confirm records that the mirror was current at a time, unless something is wrong.
+// confirm records that the mirror was current at the given time. It does nothing unless s.ok() is
+// true.
 func (s *freshness) confirm(at time.Time) {
 	if s.ok() && at.After(s.confirmed) {
 		s.confirmed = at
@@ -64,10 +65,10 @@ func (s *freshness) advance(rev int64) {
 	}
 }
 
-// Staleness returns 0 while the mirror is known to be current, and otherwise how long ago it last
-// was. It is not current while the store is unreachable, has a new history that has not been
-// listed yet, or is ahead of a watch that does not catch up. A feed notices these within two ping
-// intervals.
+// Staleness returns 0 while the mirror is known to be current. Otherwise it returns the time since
+// the mirror was last known to be current. The mirror is not current while the store is
+// unreachable, between a restore and the next listing, or while the watch fails to catch up. A feed
+// notices these conditions within two ping intervals.
 func (f *Feed) Staleness() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -99,8 +100,8 @@ func (f *Feed) lastConfirmed() time.Time {
 	return f.mu.confirmed
 }
 
-// recordResponse records a response of the watch. While the watch is catching up, that proves
-// nothing.
+// recordResponse records that the watch has responded. That confirms that the mirror is current,
+// unless the watch is still catching up.
 func (f *Feed) recordResponse() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -121,7 +122,8 @@ func (f *Feed) rev() int64 {
 	return f.mu.rev
 }
 
-// ping asks the store for its revision at intervals. A watch alone cannot tell silence from loss.
+// ping reads the store's revision at intervals. A watch alone cannot distinguish an idle store from
+// an unreachable one.
 func (f *Feed) ping(ctx context.Context) {
 	tick := time.NewTicker(f.cfg.PingInterval)
 	defer tick.Stop()
@@ -145,7 +147,8 @@ func (f *Feed) ping(ctx context.Context) {
 	}
 }
 
-// recordPing records the result of a ping that began at start, when the state was before.
+// recordPing records the result of a ping that began at start. The parameter before holds the
+// feed's state at that time.
 func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err error) {
 	log := f.cfg.Logger
 	f.mu.Lock()
@@ -163,9 +166,9 @@ func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err err
 	_, reportsProgress := f.cfg.Source.(clientSource)
 	switch {
 	case rev < before.rev && rev < s.rev:
-		// A linearizable read returned an older revision than an earlier one, so the store was
-		// rolled back without a new history. The watch would miss changes until the store reached
-		// its old revision.
+		// A linearizable read returned an older revision than an earlier read, so the store was
+		// rolled back without a new history ID. The watch would miss changes until the store
+		// reached its old revision.
 		log.Warn("the store's revision has decreased; listing the prefix again", "prefix", f.cfg.Prefix, "had_revision", before.rev, "revision", rev)
 		s.feedOK = false
 		signal(f.resync)

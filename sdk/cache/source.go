@@ -23,7 +23,7 @@ type Source interface {
 type clientSource struct {
 	client *sdk.Client
 	prefix string
-	single bool // only the key that equals prefix
+	single bool // select only the key that equals prefix
 }
 
 func (s clientSource) options(opts ...sdk.Option) []sdk.Option {

@@ -31,7 +31,8 @@ type ValueConfig[T any] struct {
 	Validate func(T) error
 	// Default, if set, is the value while the key does not exist.
 	Default *T
-	// Logger receives invalid values and outages; none if nil.
+	// Logger receives log messages about invalid values and outages. If it is nil, nothing is
+	// logged.
 	Logger *slog.Logger
 }
 
@@ -50,15 +51,16 @@ type Value[T any] struct {
 
 // valueState is an immutable state of a Value.
 type valueState[T any] struct {
-	value         T
-	valid, listed bool          // whether there has been a valid value, and a listing
+	value T
+	// whether a valid value has been seen, and whether the key has been read
+	valid, listed bool
 	err           error         // why the stored value is not in use
 	next          chan struct{} // closed when the state is replaced
 }
 
 // OpenValue reads the key and follows it until Close. It waits through an outage until ctx ends,
 // and fails at once with [ErrNoValue], [ErrInvalidValue], [sdk.ErrUnauthenticated] or
-// [sdk.ErrPermissionDenied]. ctx bounds nothing after OpenValue has returned.
+// [sdk.ErrPermissionDenied]. ctx has no effect after OpenValue returns.
 func OpenValue[T any](ctx context.Context, cfg ValueConfig[T]) (*Value[T], error) {
 	switch {
 	case cfg.Client == nil:
@@ -103,8 +105,8 @@ func (v *Value[T]) Get() T { return v.state().value }
 // error that keeps the store from being read. It returns nil otherwise.
 func (v *Value[T]) Err() error { return errors.Join(v.state().err, v.feed.Err()) }
 
-// Staleness returns 0 while the value is known to be current, and otherwise how long ago it last
-// was.
+// Staleness returns 0 while the value is known to be current. Otherwise it returns the time since
+// the value was last known to be current.
 func (v *Value[T]) Staleness() time.Duration { return v.feed.Staleness() }
 
 // Changes yields the current value, and then the newest one after each change of the key. If the
@@ -130,14 +132,14 @@ func (v *Value[T]) Close() {
 	v.feed.Close()
 }
 
-// valueMirror feeds a Value. It sees every version of the key, so that a valid one is not lost when
-// an invalid one follows at once.
+// valueMirror is the Mirror that updates a Value. It sees every version of the key, so that a valid
+// version is not lost when an invalid one follows at once.
 type valueMirror[T any] struct {
 	*Value[T]
 	cfg     ValueConfig[T]
 	listing bool
 	pending []sdk.Event
-	last    sdk.Event // the last one that was committed
+	last    sdk.Event // the last event that was committed
 }
 
 func (m *valueMirror[T]) Begin(reset bool)   { m.listing, m.pending = reset, nil }

@@ -1,5 +1,5 @@
-// Package expiry provides leases that are never renewed, as timers. The server deletes their keys
-// on time, independently of the clients' clocks and of whether any client is running.
+// Package expiry provides leases that are never renewed and so act as timers. The server deletes
+// their keys on time, independently of the clients' clocks and of whether any client is running.
 package expiry
 
 import (
@@ -28,7 +28,7 @@ type Leases struct {
 // time the server confirms.
 type slot struct {
 	grain time.Duration
-	end   time.Duration // since begun
+	end   time.Duration // offset from Leases.begun
 }
 
 // New returns an empty set of leases.
@@ -55,7 +55,7 @@ func (l *Leases) Lease(ctx context.Context, d, grain time.Duration) (int64, erro
 			return 0, err
 		}
 	}
-	// If a response is lost, that lease expires unused.
+	// If a response is lost, the lease that it granted expires unused.
 	granted, _, err := outcome.Do(ctx, func() (sdk.Lease, error) { return l.client.Grant(ctx, s.end-now) })
 	if err != nil {
 		return 0, err

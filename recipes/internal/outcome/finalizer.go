@@ -31,10 +31,10 @@ type work struct {
 	err  error
 }
 
-// Do calls try at least once, and retries until it succeeds, fails permanently, or over is closed.
-// If ctx ends first, Do returns its error, but not within the first second. The operation then
-// continues in the background, and a later call waits for the same operation. try gets a context
-// that never ends and must limit its own time.
+// Do calls try at least once, and retries until it succeeds, fails permanently, or the channel over
+// is closed. If ctx ends first, Do returns the context's error, but waits at least one second. The
+// operation then continues in the background, and a later call waits for the same operation. The
+// context passed to try is never canceled, so try must set its own timeout.
 func (d *Finalizer) Do(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
 	waiting, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()

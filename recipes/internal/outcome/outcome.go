@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Do retries call while its outcome is unknown or the member is overloaded, until ctx ends. doubt
-// reports that an earlier attempt may have been executed. The result may then be that of a
-// repetition, and any error also matches sdk.ErrUnknownOutcome.
+// Do retries call while its outcome is unknown or the member is overloaded, until ctx ends. If
+// doubt is true, an earlier attempt may have been executed. The result may then come from a
+// duplicate request, and any error also matches sdk.ErrUnknownOutcome.
 func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, err error) {
 	backoff := newBackoff(10 * time.Millisecond)
 	for {

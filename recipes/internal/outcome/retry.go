@@ -51,7 +51,7 @@ func Get(ctx context.Context, c *sdk.Client, key string, opts ...sdk.Option) (sd
 }
 
 // WaitTxn is like [Txn], but waits through an outage until ctx ends. If doubt is true, an earlier
-// attempt may have been executed, and the result may be that of a repetition.
+// attempt may have been executed, and the result may come from a duplicate request.
 func WaitTxn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
 	r, err = Retry(ctx, func() (sdk.TxnResult, error) {
 		r, err := c.Txn(ctx, t)

@@ -31,7 +31,7 @@ import (
 // KEY", "Watch KEY" or "LeaseGrant".
 type Wire struct {
 	member *grpc.ClientConn
-	// NoHistory makes the member report no history, as earlier releases do.
+	// NoHistory makes the member report no history ID, as earlier releases do.
 	NoHistory atomic.Bool
 
 	mu struct {
@@ -63,7 +63,8 @@ func LoseResponse(send func() error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-// Hold reports a timeout and passes late a function that executes the call.
+// Hold reports a timeout without executing the call. It sends a function on the channel late, with
+// which the test can execute the call afterwards.
 func Hold(late chan<- func() error) Fault {
 	return func(send func() error) error {
 		late <- send
@@ -80,7 +81,7 @@ func Deny(func() error) error { return rpctypes.ErrGRPCPermissionDenied }
 // LeaseGone refuses a call as if its lease had just ended.
 func LeaseGone(func() error) error { return rpctypes.ErrGRPCLeaseNotFound }
 
-// Before calls do before the request is forwarded.
+// Before returns a Fault that runs the function do before the request is forwarded.
 func Before(do func()) Fault {
 	return func(send func() error) error {
 		do()
@@ -88,7 +89,8 @@ func Before(do func()) Fault {
 	}
 }
 
-// After calls do after f, before the client gets the response.
+// After returns a Fault that applies f and then runs the function do, before the client gets the
+// response.
 func After(f Fault, do func()) Fault {
 	return func(send func() error) error {
 		defer do()
@@ -178,7 +180,8 @@ func (w *Wire) fault(call string) Fault {
 	return s[0].fault
 }
 
-// serve forwards a call. An Empty preserves any message as unknown fields.
+// serve forwards a call to the member. Messages of other types are decoded as emptypb.Empty, which
+// preserves their content as unknown fields.
 func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(client)
 	var request any = new(emptypb.Empty)

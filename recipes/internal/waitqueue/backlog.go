@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/waitkey"
 )
 
-// Bounds of one user's part of a backlog.
+// Per-user limits of a backlog.
 const (
 	maxBacklogBytes = 8 << 20
 	// maxSweeps is the number of marks that are handled at once. Their requests share commits.
@@ -16,8 +16,9 @@ const (
 	markOverhead = 128
 )
 
-// backlog queues deleted marks by user, so that one user's marks neither delay another's nor take
-// unbounded memory. It drops marks that do not fit. Their keys stay until their own leases end.
+// backlog queues deleted marks (see [waitkey.MarksPrefix]) for cleanup. Each user has a separate,
+// bounded queue, so that one user cannot delay another or use unbounded memory. If a mark does not
+// fit, it is dropped, and the waiter's key stays until its lease ends.
 type backlog struct {
 	handle  func(waitkey.Mark)
 	workers sync.WaitGroup

@@ -44,7 +44,8 @@ func Busy(sentinel error, name string, err error) error {
 	return fmt.Errorf("%w: %s: %w", sentinel, name, err)
 }
 
-// GrantsFor names the grants of a recipe that keeps state in the key name, and how to give them.
+// GrantsFor returns a message that lists the permissions needed by a recipe that keeps its state in
+// the key name, and the commands that grant them.
 func GrantsFor(name string) string {
 	const grant = "muster ctl role grant-permission ROLE readwrite"
 	return fmt.Sprintf("the user needs the key %[2]q and the prefix %[3]q: %[1]s %[2]q; %[1]s %[3]q --prefix", grant, name, name+"/")

@@ -16,11 +16,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// fenceTime is how long a fence stays. It is short, because a finished call must leave no key.
+// fenceTime is how long a fence key, which blocks delayed requests, stays in the store. It is
+// short, because a finished call must leave no key behind.
 const fenceTime = 4 * time.Second
 
-// narrowGrants remembers the clients and prefixes for which a fence was denied. Forgetting one
-// costs a denied request.
+// narrowGrants caches the clients and prefixes whose permissions do not cover a fence key. An
+// evicted entry costs only one more denied request.
 var narrowGrants [1024]atomic.Pointer[queueUser]
 
 // queueUser identifies a client of one wait queue. The weak pointer differs from that of a later
@@ -35,7 +36,7 @@ func narrowSlot(c Config) (*atomic.Pointer[queueUser], queueUser) {
 	return &narrowGrants[maphash.Comparable(grantSeed, user)%uint64(len(narrowGrants))], user
 }
 
-// hasNarrowGrant reports whether a fence is known to be denied.
+// hasNarrowGrant reports whether the client is known to lack permission for the queue's fence keys.
 func hasNarrowGrant(c Config) bool {
 	slot, user := narrowSlot(c)
 	known := slot.Load()
@@ -48,8 +49,9 @@ func siblingKey(prefix, suffix string) string {
 	return strings.TrimSuffix(prefix, "/") + "\x00" + suffix
 }
 
-// fenceKey returns the fence for the key with this name. It returns "" if the user may not read
-// it, or if the revocation of the session's lease will stop late requests anyway.
+// fenceKey returns the key that blocks delayed creations of the named waiter key. It returns "" if
+// the user may not read the fence key, or if revoking the session's lease will block delayed
+// requests anyway.
 func fenceKey(ctx context.Context, c Config, name string) string {
 	if hasNarrowGrant(c) || isRemote(ctx) || waitkey.HasPrivateSession(ctx) {
 		return ""
@@ -57,8 +59,9 @@ func fenceKey(ctx context.Context, c Config, name string) string {
 	return siblingKey(c.Prefix, name)
 }
 
-// writeFenced sends a creation once, on the condition that the fence does not exist. If the user's
-// grants do not cover the fence, it sends the creation without that condition.
+// writeFenced sends the transaction that creates the waiter's key, on the condition that the fence
+// key does not exist. If the user's permissions do not cover the fence key, it sends the
+// transaction without that condition.
 func (p *Waiter) writeFenced(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	if p.fence == "" {
 		return p.write(ctx, t)
@@ -82,7 +85,8 @@ func (p *Waiter) writeFenced(ctx context.Context, t sdk.Txn) (sdk.TxnResult, err
 func (p *Waiter) removeInDoubt(ctx context.Context, first bool) error {
 	s := p.cfg.Session
 	plain := sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(p.Key, ">", 0)}, Then: []sdk.Op{sdk.OpDelete(p.Key)}}
-	// If the only creation in doubt turns out to have been executed, none is left.
+	// If only one request had an unknown outcome and the key exists, that request was executed, and
+	// no delayed request remains.
 	lastDoubt := p.Rev == 0 && p.doubts == 1
 	t, fenced := plain, p.fence != ""
 	if fenced {
@@ -106,8 +110,8 @@ func (p *Waiter) removeInDoubt(ctx context.Context, first bool) error {
 	return nil
 }
 
-// removeLateCopies deletes the fence after fenceTime. From then on, it deletes the key whenever a
-// delayed request has created it after a revision.
+// removeLateCopies deletes the fence key after fenceTime. From then on, it deletes the waiter's key
+// whenever a delayed request creates it after the given revision.
 func (p *Waiter) removeLateCopies(ctx context.Context, after int64, fenced bool) {
 	ctx, cancel := context.WithTimeout(ctx, lateTime)
 	defer cancel()

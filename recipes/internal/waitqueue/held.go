@@ -31,7 +31,8 @@ func (w ErrorSet) Describe(name string, err error) error {
 	return fmt.Errorf("%s: %s: %w", w.Recipe, name, err)
 }
 
-// Held is a waiter that has been served. It is safe for concurrent use.
+// Held is a waiter whose wait has ended, so that it holds the lock or other resource. It is safe
+// for concurrent use.
 type Held struct {
 	errs   ErrorSet
 	name   string

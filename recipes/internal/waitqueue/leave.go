@@ -16,7 +16,8 @@ const (
 	cleanupTime = 5 * time.Second
 	// writeGrace is how long a call that has ended still waits for the response to a write.
 	writeGrace = 250 * time.Millisecond
-	// lateTime bounds the watch for a late copy of a creation, and the cleanup of a borrowed lease.
+	// lateTime limits how long to watch for a delayed request that recreates a key, and how long to
+	// retry deleting a key on a borrowed lease.
 	lateTime = 10 * time.Minute
 )
 

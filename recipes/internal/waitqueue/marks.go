@@ -16,14 +16,14 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// sweepRetry separates the attempts of a server that may not read or write marks.
+// sweepRetry is the delay before a server that may not read or write marks tries again.
 const sweepRetry = time.Minute
 
 // sweepers maps the client of each running [SweepFor] to its *sweeper.
 var sweepers sync.Map
 
-// Users lets a server keep marks with the permissions of its callers. The zero value uses the
-// server's own.
+// Users lets a server write and delete marks with the permissions of its callers. With the zero
+// value, the server uses its own permissions.
 type Users struct {
 	// Of returns the user who makes a call, or "" without authentication.
 	Of func(context.Context) string
@@ -51,7 +51,8 @@ func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
 	defer s.backlog.workers.Wait()
 	defer sweepers.Delete(c)
 	for {
-		sweepers.Store(c, s) // calls need marks even while the watch is being established
+		// store it first, so that calls write marks while the watch is being established
+		sweepers.Store(c, s)
 		delay := renewInterval
 		if err := s.sweep(ctx, c); !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrCompacted) {
 			sweepers.Delete(c)
@@ -88,13 +89,14 @@ func asRoot(ctx context.Context, c *sdk.Client) (context.Context, bool) {
 
 func (p *Waiter) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
 
-// signer returns a context of the user who wrote a mark, or ctx if the mark has no signature.
+// signer returns a context that acts as the user who wrote the mark, or ctx if the mark has no
+// signature.
 func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (context.Context, error) {
 	history, user, signed := m.Signer()
 	if !signed || s.users.As == nil {
 		return ctx, nil
 	}
-	if c.History() == "" { // an idle client learns of a new history with its next response
+	if c.History() == "" { // an idle client learns the history ID only from its next response
 		if _, err := c.Get(ctx, waitkey.MarksPrefix); err != nil {
 			return nil, err
 		}
@@ -105,8 +107,8 @@ func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (co
 	return s.users.As(ctx, user), nil
 }
 
-// removeUnmarked deletes the key that a deleted mark names, unless it has another mark or is first
-// in its queue, where it may be held.
+// removeUnmarked deletes the waiter key that the deleted mark m refers to. It keeps the key if
+// another mark refers to it, or if the key is first in its queue and so may be held.
 func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.Mark) (bool, error) {
 	key := m.Key
 	p := &Waiter{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: m.Revision}
@@ -118,7 +120,8 @@ func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.M
 		return false, err
 	}
 	abandoned := sdk.Txn{If: append(p.Guard(), sdk.CmpCreate(p.marks(), "=", 0).WithPrefix())}
-	// Most marks are deleted because the key's turn has come, which a read shows more cheaply.
+	// Most marks are deleted because the key has reached the front of its queue. Check for that
+	// with a read, which is cheaper than a write.
 	abandoned.Then = []sdk.Op{sdk.OpGet(key, sdk.WithKeysOnly())}
 	r, err := c.Txn(ctx, p.unlessFirst(abandoned))
 	if err != nil || r.Succeeded || !r.Results[0].Txn.Succeeded {
@@ -132,12 +135,12 @@ func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.M
 type marking struct {
 	key    string
 	lease  *shortLease
-	leases []int64 // that the mark may have been attached to
+	leases []int64 // all leases that the mark may have been attached to
 	set    bool    // the mark is attached to lease
 }
 
-// mark makes one attempt to attach the call's mark to a short lease that is being renewed. It
-// returns that lease, or nil if the key gets no mark.
+// mark makes one attempt to write the mark that shows that this call is still waiting, attached to
+// a short lease. It returns that lease, or nil if the key gets no mark.
 func (p *Waiter) mark(ctx context.Context) (*shortLease, error) {
 	c, m := p.cfg.Session.Client(), &p.marking
 	running, ok := sweepers.Load(c)
@@ -192,7 +195,8 @@ func (p *Waiter) writeMark(ctx context.Context, user string) error {
 		}
 	}
 	if p.found && len(m.leases) == 0 {
-		// The creator of a key without a mark may still be waiting, so the key must not be swept.
+		// If the key has no mark yet, its creator may still be waiting without one. Adding a mark
+		// could get the key swept, so require an existing mark.
 		t.If = append(t.If, sdk.CmpCreate(p.marks(), ">", 0).WithPrefix())
 	}
 	t.Then = []sdk.Op{sdk.OpPut(m.key, nil, sdk.WithLease(m.lease.id))}

@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// parkDelay is how long a key waits before it is parked. Shorter waits cost no additional writes.
+// parkDelay is how long a key waits before it is parked, that is, moved to a short lease. Shorter
+// waits cost no additional writes.
 const parkDelay = 20 * time.Millisecond
 
 // errExpired means that a waiter lost its place because its short lease was not renewed in time.
@@ -24,9 +25,9 @@ var errExpired = errors.New("the waiting key expired")
 type remoteKey struct{}
 
 // WithParking returns a context for a server that waits on behalf of a remote caller. [Enter] then
-// parks the key as with Config.Park, but on a lease of its own, because the server's client acts
-// for many users. The server must have granted the session's lease for this one request, and must
-// revoke it if the request fails.
+// parks the key as with Config.Park, but on an unshared short lease, because the server's client
+// acts for many users. The server must have granted the session's lease for this one request, and
+// must revoke that lease if the request fails.
 func WithParking(ctx context.Context) context.Context {
 	return context.WithValue(ctx, remoteKey{}, true)
 }
@@ -35,16 +36,17 @@ func isRemote(ctx context.Context) bool { return ctx.Value(remoteKey{}) != nil }
 
 // parking is the state of a key that waits on a short lease.
 type parking struct {
-	due     time.Time       // when the key is parked or marked
+	due     time.Time       // when to park or mark the key
 	lease   *shortLease     // in use until unpark
 	revoked <-chan struct{} // closed when the revocation that unpark started is done
-	// suspects are the short leases that the key may be attached to. While there is one, the key
-	// must be rewritten before it is held, so that a delayed request cannot park it again.
+	// suspects lists the short leases that the key may be attached to. Unless the list is empty,
+	// the key must be rewritten before it is held, so that a delayed request cannot park it again.
 	suspects []int64
 }
 
-// Block calls watch, which returns when the queue should be read again. Meanwhile it parks or marks
-// the key. It returns nil early if that has to be repeated.
+// Block calls watch, which returns when the queue should be read again. While watch runs, Block
+// moves the key to a short lease or writes a mark for it. If that write must be retried, Block
+// returns nil early.
 func (p *Waiter) Block(ctx context.Context, watch func(context.Context) error) error {
 	if p.cfg.Session.TTL() <= ParkTTL || !p.cfg.Park && !p.cfg.Borrowed && !isRemote(ctx) {
 		return watch(ctx)
@@ -95,8 +97,8 @@ func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	if p.cfg.Shared {
 		return p.mark(ctx)
 	}
-	// A key is parked only if it can move back in a full store. Members that allow that are those
-	// that report a history.
+	// Park a key only if it can move back to the session's lease while the store is full. Exactly
+	// the members that report a history ID allow that.
 	if p.cfg.Session.Client().History() == "" || len(p.Key)+len(p.Value) > waitkey.MaxParked {
 		return nil, nil
 	}
@@ -104,7 +106,8 @@ func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	return p.parking.lease, err
 }
 
-// checkSession notices the revocation of a long lease, which does not delete a parked key.
+// checkSession renews the session's lease frequently in order to notice its revocation. Revoking
+// that lease does not delete a parked key, so the watch would not notice.
 func checkSession(ctx context.Context, s *sdk.Session) {
 	for retry.Sleep(ctx, ParkTTL) {
 		_, err := s.Client().KeepAliveOnce(ctx, s.Lease())
@@ -186,7 +189,7 @@ func (p *Waiter) claimFront(ctx context.Context) (bool, error) {
 	}
 	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
 	if errors.Is(err, sdk.ErrNoSpace) {
-		return false, nil // the key is not as expected; attach finds out why
+		return false, nil // the condition failed; attach determines the cause
 	}
 	if err != nil || !r.Succeeded {
 		return false, err
@@ -195,7 +198,8 @@ func (p *Waiter) claimFront(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// expired reports whether a short lease of the missing key has ended.
+// expired reports whether any short lease used by the waiter has ended, which explains why its key
+// is missing.
 func (p *Waiter) expired(ctx context.Context) bool {
 	return slices.ContainsFunc(slices.Concat(p.parking.suspects, p.marking.leases), func(id int64) bool {
 		_, err := outcome.Retry(ctx, func() (sdk.LeaseInfo, error) { return p.cfg.Session.Client().TimeToLive(ctx, id, false) })
@@ -212,7 +216,7 @@ var sessionKey = regexp.MustCompile(`/([0-9a-f]{10,16})$`)
 // SessionLease returns the lease of the session that owns kv, even while the key is parked.
 func SessionLease(kv sdk.KV) int64 {
 	m := nonceKey.FindStringSubmatch(kv.Key)
-	if m == nil && kv.Version > 1 { // parking is a write
+	if m == nil && kv.Version > 1 { // a parked key has been written at least twice
 		m = sessionKey.FindStringSubmatch(kv.Key)
 	}
 	if m != nil && kv.Lease != 0 {

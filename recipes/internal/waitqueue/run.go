@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// retryDelay separates attempts that each need a new session.
+// retryDelay is the delay between attempts, each of which needs a new session.
 const retryDelay = 100 * time.Millisecond
 
 // Task is a function that runs while a key is held, on a session of its own.
@@ -20,7 +20,7 @@ type Task struct {
 	Client   *sdk.Client
 	ErrorSet ErrorSet
 	Name     string
-	TTL      time.Duration // of the session; zero means the SDK's default
+	TTL      time.Duration // TTL of the session; zero means the SDK's default
 	// Acquire waits until the key is held.
 	Acquire func(context.Context, *sdk.Session) (*Held, error)
 	// Work is called with a context that ends when the caller's context does or the key is lost.
@@ -91,9 +91,10 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 	return true, h.release(ctx), err
 }
 
-// release deletes the key, and returns an error if it was already gone: the watch of a held key
-// starts late and may lag. It makes one attempt, because a retry could not tell which request
-// deleted the key. If that attempt fails, the key goes with the session.
+// release deletes the key, and returns an error if the key was already gone. The watch of a held
+// key may miss that, because it starts late and may lag. release makes one attempt, because a retry
+// could not tell which request deleted the key. If the attempt fails, the key is deleted when the
+// session ends.
 func (h *Held) release(ctx context.Context) error {
 	h.End()
 	defer h.waiter.awaitRevocation()

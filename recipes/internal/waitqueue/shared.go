@@ -18,18 +18,19 @@ import (
 // its place, but never deletes a key that is held.
 
 const (
-	// turnWindow is how long after giving up a call may delete a key that waited and is now first.
+	// turnWindow is how long after giving up a call may still delete its key if the key has reached
+	// the front of the queue.
 	turnWindow = time.Second
 	// pulseInterval and stallTime detect that the process was suspended.
 	pulseInterval = 500 * time.Millisecond
 	stallTime     = pulseInterval + 750*time.Millisecond
 )
 
-// stallDetector notices when the process has not run for a while. A retry may have adopted the key
-// then.
+// stallDetector detects that the process was suspended. During a suspension, the caller may have
+// retried on another server and adopted the key.
 type stallDetector struct {
 	begun   time.Time
-	last    atomic.Int64 // time of the last beat, since begun
+	last    atomic.Int64 // time of the last beat, as an offset from begun
 	resumed atomic.Int64 // time of the last beat that was late, or zero
 	stopped atomic.Bool
 }
@@ -68,20 +69,21 @@ func (p *Waiter) join(ctx context.Context) error {
 	if !p.cfg.Borrowed || !p.found || p.front {
 		return nil
 	}
-	// The mark comes first: once this call is counted, the other may leave and delete its own.
+	// Write the mark first: once this call is counted, the key's creator may leave and delete its
+	// own mark.
 	if p.cfg.Session.TTL() > ParkTTL {
-		_, _ = p.mark(ctx) // Block tries again
+		_, _ = p.mark(ctx) // on failure, Block tries again
 	}
 	err := p.attach(ctx)
 	p.joined = err == nil
 	return err
 }
 
-// withdrawal gives up a failed call's share of a shared key.
+// withdrawal removes a failed call from a shared key, and deletes the key if no other call uses it.
 type withdrawal struct {
 	place   *Waiter
 	begun   time.Time
-	counted int64 // the key's last revision before this call's departure was sent, or zero
+	counted int64 // the key's mod revision before the write that uncounts this call, or zero
 }
 
 // try makes one attempt. It returns nil if the withdrawal is complete.
@@ -120,7 +122,7 @@ func (w *withdrawal) withdraw(ctx context.Context, evenFirst bool) error {
 		case p.cfg.Borrowed && kv.Version%2 == 0:
 			w.counted, t.Then = kv.ModRevision, []sdk.Op{p.moveTo(kv.Lease)}
 			if r, err = c.Txn(ctx, t); errors.Is(err, sdk.ErrNoSpace) && !evenFirst {
-				// No sweep can act for a user without permission, so delete the key now.
+				// The sweeper cannot act for a user who has lost permission, so delete the key now.
 				t.Then = []sdk.Op{sdk.OpDelete(p.Key)}
 				_, err = c.Txn(ctx, p.unlessFirst(t))
 				return err

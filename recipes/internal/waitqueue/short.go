@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// ParkTTL is the TTL of the short lease that shows a waiter to be alive.
+	// ParkTTL is the TTL of the short lease whose renewal shows that a waiter is alive.
 	ParkTTL = 5 * time.Second
-	// renewInterval separates the renewals of a short lease.
+	// renewInterval is the time between renewals of a short lease.
 	renewInterval = ParkTTL / 5
 )
 
@@ -24,7 +24,7 @@ type shortLease struct {
 	ready chan struct{}   // closed when id or err is set
 	id    int64
 	err   error
-	// life ends when the lease is no longer renewed. Its users must then move to another.
+	// life ends when the lease is no longer renewed. Its users must then move to another lease.
 	life context.Context
 	end  context.CancelFunc
 
@@ -70,9 +70,10 @@ func useShortLease(ctx context.Context, u leaseUser, private bool) (*shortLease,
 	}
 }
 
-// replaceIfDenied calls attach, which puts a key on *lease. A lease refuses all keys while it has
-// one that the user may no longer write, so a denial is repeated with a new, private lease. If that
-// helps, the old lease is retired, and its other users move as well.
+// replaceIfDenied calls attach, which attaches a key to *lease. A member refuses to attach keys to
+// a lease that has a key that the user may no longer write. After a denial, attach is therefore
+// retried with a new, private lease. If the retry is not denied, the old lease is retired, so that
+// its other users also move to a new lease.
 func replaceIfDenied(ctx context.Context, lease **shortLease, attach func() error) error {
 	err := attach()
 	if !errors.Is(err, sdk.ErrPermissionDenied) {
@@ -117,7 +118,8 @@ func (l *shortLease) renew() {
 	}
 }
 
-// retire lets the lease expire, together with any key that its owner could not delete.
+// retire stops renewing the lease, so that it expires together with any keys that could not be
+// deleted.
 func (l *shortLease) retire() {
 	shortLeases.Lock()
 	defer shortLeases.Unlock()
@@ -131,9 +133,9 @@ func (l *shortLease) retireLocked() {
 	l.end()
 }
 
-// release ends one use. After the last, it revokes the lease in the background and returns a
-// channel that is closed when that is done. A retired lease is left to expire, because keys may
-// still be moving away from it.
+// release ends one use of the lease. After the last use, it revokes the lease in the background and
+// returns a channel that is closed when the revocation is done. A retired lease is left to expire
+// instead, because its keys may still be moving to other leases.
 func (l *shortLease) release() <-chan struct{} {
 	shortLeases.Lock()
 	defer shortLeases.Unlock()
@@ -145,7 +147,7 @@ func (l *shortLease) release() <-chan struct{} {
 	go func() {
 		defer close(revoked)
 		if <-l.ready; l.err == nil {
-			_ = l.client.Revoke(l.base, l.id) // it expires otherwise
+			_ = l.client.Revoke(l.base, l.id) // on failure, the lease expires
 		}
 	}()
 	return revoked

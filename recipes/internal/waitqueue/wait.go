@@ -54,8 +54,8 @@ func (p *Waiter) wait(ctx context.Context) error {
 	}
 }
 
-// AwaitRelease returns nil once the blocking key kv may have been deleted after a revision. Its
-// errors name the key.
+// AwaitRelease waits until the blocking key kv may have been deleted after the given revision, and
+// then returns nil. Its errors name the key.
 func AwaitRelease(ctx context.Context, c *sdk.Client, kv sdk.KV, after int64) error {
 	if err := AwaitEvent(ctx, c, kv.Key, after, nil, sdk.WithFilterPut()); err != nil {
 		return &Blocked{Key: kv.Key, Err: err}
@@ -63,8 +63,9 @@ func AwaitRelease(ctx context.Context, c *sdk.Client, kv sdk.KV, after int64) er
 	return nil
 }
 
-// AwaitDeletion returns ErrGone once the key that was created at revision created no longer exists.
-// It waits through outages, and returns any other error only if it is permanent or ctx has ended.
+// AwaitDeletion waits until the key with the given create revision no longer exists, and then
+// returns ErrGone. It waits through outages, and returns any other error only if it is permanent or
+// ctx has ended.
 func AwaitDeletion(ctx context.Context, c *sdk.Client, key string, created int64) error {
 	for {
 		r, err := outcome.Get(ctx, c, key, sdk.WithKeysOnly())
@@ -103,9 +104,9 @@ func AwaitEvent(ctx context.Context, c *sdk.Client, key string, after int64, mat
 	return context.Cause(ctx)
 }
 
-// AwaitNamedEvent is like AwaitEvent for any change of the key name and for matching events under
-// name/. It uses two watches, because one range would include, and need permission for, keys such
-// as name-2.
+// AwaitNamedEvent is like AwaitEvent, but waits for any change of the key NAME or for a matching
+// event under the prefix NAME/. It uses two watches, because a single range would include keys such
+// as NAME-2 and would need permission for them.
 func AwaitNamedEvent(ctx context.Context, c *sdk.Client, name string, after int64, matches func(sdk.Event) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var watches sync.WaitGroup

@@ -24,10 +24,10 @@ type Config struct {
 	Session *sdk.Session
 	Prefix  string // ends in a slash
 	Value   []byte
-	// Lane is the sub-prefix that holds the key. WaitsFor is the sub-prefix whose earlier keys
-	// block it. Each ends in a slash, or is empty for the whole queue.
+	// Lane is the sub-prefix in which the key is created. WaitsFor is the sub-prefix whose older
+	// keys block the key. Each ends in a slash, or is empty to mean the whole queue.
 	Lane, WaitsFor string
-	// Wait, if set, replaces the wait until the key is first.
+	// Wait, if set, is called instead of waiting until the key is first in the queue.
 	Wait func(context.Context, *Waiter) error
 	// Shared makes all acquisitions of one session use the same key, as etcd's clients do.
 	Shared bool
@@ -40,8 +40,9 @@ type Config struct {
 	Strict bool
 	// NoWait makes Enter fail during an outage instead of waiting for its end.
 	NoWait bool
-	// Park moves a key that has to wait to a short lease until its turn comes. A waiter that is cut
-	// off or loses its permission then blocks others for ParkTTL instead of its session's TTL.
+	// Park moves a key that has to wait to a short lease until it reaches the front. A waiter that
+	// is disconnected or loses its permission then blocks others for ParkTTL instead of its
+	// session's TTL.
 	Park bool
 }
 
@@ -62,11 +63,11 @@ type Waiter struct {
 	head    sdk.KV         // the first key in the queue, if the creation's condition failed
 	front   bool           // no key was ahead when this one was created
 	found   bool           // the shared key was created by an earlier call
-	doubts  int            // creations of unknown outcome that may still be executed
-	fence   string         // a key whose existence stops those creations; empty if there is none
-	joined  bool           // this call is counted in the version of a shared key that it found
-	parking parking        // of a unique key that has to wait
-	marking marking        // of a shared key that has to wait
+	doubts  int            // create requests with an unknown outcome that may still be executed
+	fence   string         // a key whose existence blocks those requests; empty if there is none
+	joined  bool           // this call joined an existing shared key and is counted in its version
+	parking parking        // used if the key is not shared and has to wait
+	marking marking        // used if the key is shared and has to wait
 	stalls  *stallDetector // runs while a shared key may have to be withdrawn
 
 	removals atomic.Int32 // attempts to delete the key
@@ -77,7 +78,8 @@ func newWaiter(ctx context.Context, c Config) *Waiter {
 	p := &Waiter{cfg: c, lease: c.Session.Lease()}
 	if c.Shared {
 		p.Key = fmt.Sprintf("%s%s%x", c.Prefix, c.Lane, p.lease)
-		p.cfg.Shared = !waitkey.HasPrivateSession(ctx) // only the name is that of a shared key then
+		// with a private session, no other call shares the key
+		p.cfg.Shared = !waitkey.HasPrivateSession(ctx)
 		return p
 	}
 	name := Nonce(c.Session)
@@ -85,15 +87,15 @@ func newWaiter(ctx context.Context, c Config) *Waiter {
 	return p
 }
 
-// nonces counts the names that this process has made, from a random start. Consecutive keys are
-// neighbours in the store's index, which makes them cheaper to write than random ones.
+// nonces is a counter for unique key names, with a random start. Consecutive keys are neighbours in
+// the store's index, which makes them cheaper to write than random ones.
 var nonces = func() *atomic.Uint64 {
 	n := new(atomic.Uint64)
 	n.Store(rand.Uint64())
 	return n
 }()
 
-// Nonce returns a name that is used once: the session's lease and a number.
+// Nonce returns a unique name made of the session's lease ID and a counter value.
 func Nonce(s *sdk.Session) string {
 	var number [8]byte
 	binary.BigEndian.PutUint64(number[:], nonces.Add(1))
@@ -125,7 +127,8 @@ func Enter(ctx context.Context, c Config) (*Waiter, error) {
 		if !errors.Is(err, errExpired) {
 			return served, err
 		}
-		if c.Shared && !p.cfg.Shared { // a delayed deletion of the expired key could hit a new one
+		// do not reuse the name: a delayed deletion of the expired key could delete the new key
+		if c.Shared && !p.cfg.Shared {
 			return nil, fmt.Errorf("%w: %w", sdk.ErrSessionLost, err)
 		}
 	}
@@ -150,8 +153,9 @@ func (p *Waiter) enter(ctx context.Context) error {
 	return p.adopt(ctx)
 }
 
-// adopt makes a shared key that another call created safe to hold. That call may have failed, and
-// its cleanup may arrive at any time. The cleanup deletes only a key that was never rewritten.
+// adopt makes it safe to hold a shared key that another call created. That call may have failed,
+// and its cleanup may arrive at any time. The cleanup deletes only a key that was never rewritten,
+// so adopt rewrites the key.
 func (p *Waiter) adopt(ctx context.Context) error {
 	if !p.found || p.Mod != p.Rev || p.cfg.Grants.contains(p) {
 		return nil
@@ -159,7 +163,7 @@ func (p *Waiter) adopt(ctx context.Context) error {
 	if len(p.cfg.Value) == 0 {
 		return p.attach(ctx)
 	}
-	p.Value = p.cfg.Value // saves a campaign a second write
+	p.Value = p.cfg.Value // set the value now, so that a campaign needs no second write
 	return p.Update(ctx, p.Value)
 }
 
@@ -235,8 +239,8 @@ func JoinContext(ctx, other context.Context) (context.Context, context.CancelFun
 // first. It is idempotent.
 func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 	s := p.cfg.Session
-	// A new key is the youngest, so a count shows whether it is first. Sorting would visit every
-	// key that the queue has had since the last compaction.
+	// A new key has the highest create revision, so it is first only if no other key exists.
+	// Sorting would visit every key that the queue has had since the last compaction.
 	count := sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
 	t := sdk.Txn{
 		If:   []sdk.Cmp{when},
@@ -244,7 +248,8 @@ func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 		Else: []sdk.Op{sdk.OpGet(p.Key), p.getHead()},
 	}
 	if p.cfg.WaitsFor != "" {
-		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0)) // when may not cover the waiter's key
+		// the caller's condition may not cover the waiter's key
+		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0))
 	}
 	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) {
 		r, err := p.writeFenced(ctx, t)
@@ -266,7 +271,7 @@ func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 	if kv, ok := r.Results[0].Get.First(); ok {
 		p.Rev, p.Mod, p.lease, p.found = kv.CreateRevision, kv.ModRevision, kv.Lease, p.cfg.Shared
 		p.Value = kv.Value
-		p.doubts = max(p.doubts-1, 0) // one of them has been executed
+		p.doubts = max(p.doubts-1, 0) // one request with an unknown outcome was executed
 	}
 	head, ok := r.Results[1].Get.First()
 	p.head, p.front = head, p.Rev != 0 && (!ok || head.CreateRevision >= p.Rev)
@@ -293,13 +298,13 @@ func (p *Waiter) Read(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	return p.repeat(ctx, func() (sdk.TxnResult, error) { return p.cfg.Session.Client().Txn(ctx, t) })
 }
 
-// write sends t once. It waits a little for the response even if ctx ends, because cleaning up
-// after a known outcome is cheaper and, for a shared key, the only safe way.
+// write sends t once. It waits briefly for the response even if ctx ends. Cleanup is cheaper when
+// the outcome is known, and for a shared key it is safe only then.
 func (p *Waiter) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	grace := writeGrace
 	deadline, bounded := ctx.Deadline()
 	switch {
-	case p.cfg.Borrowed: // the caller has gone and is not kept waiting
+	case p.cfg.Borrowed: // a long grace period delays no one: the remote caller has disconnected
 		grace, deadline, bounded = 30*time.Second, time.Now(), true
 	case p.cfg.Shared:
 		grace = ctxutil.Grace
@@ -318,8 +323,8 @@ func (p *Waiter) Guard() []sdk.Cmp { return []sdk.Cmp{sdk.CmpCreate(p.Key, "=", 
 
 // Verify checks with a linearizable read that the key exists, and returns ErrGone if not.
 func (p *Waiter) Verify(ctx context.Context) error {
-	// The read makes the transaction linearizable. A stale member could answer one without
-	// operations.
+	// The read makes the transaction linearizable. A stale member could answer a transaction that
+	// has no operations.
 	r, err := p.cfg.Session.Client().Txn(ctx, sdk.Txn{If: p.Guard(), Then: []sdk.Op{sdk.OpGet(p.Key, sdk.WithKeysOnly())}})
 	if err != nil {
 		return err
@@ -365,8 +370,8 @@ func (p *Waiter) rewrite(put sdk.Op) sdk.Txn {
 // isFirst returns the condition that no key in the queue is older than this one.
 func (p *Waiter) isFirst() sdk.Cmp { return sdk.CmpCreate(p.cfg.Prefix, ">", p.Rev-1).WithPrefix() }
 
-// change applies put to the key until it succeeds or done reports that it has taken effect. Either
-// way, the key must then be on the session's lease.
+// change retries put until it succeeds, or until the function done reports that an earlier attempt
+// has taken effect. In both cases the key must end up on the session's lease.
 func (p *Waiter) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) error {
 	if err := context.Cause(ctx); err != nil {
 		return err

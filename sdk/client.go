@@ -64,11 +64,11 @@ func (cfg Config) Validate() error {
 	}
 	switch {
 	case cfg.Timeout < 0:
-		return fmt.Errorf("%w: Config.Timeout is %v; use zero for 5 s", ErrInvalid, cfg.Timeout)
+		return fmt.Errorf("%w: Config.Timeout is %v; use zero for the default of 5 s", ErrInvalid, cfg.Timeout)
 	case cfg.DialTimeout < 0:
-		return fmt.Errorf("%w: Config.DialTimeout is %v; use zero not to wait", ErrInvalid, cfg.DialTimeout)
+		return fmt.Errorf("%w: Config.DialTimeout is %v; use zero to skip waiting", ErrInvalid, cfg.DialTimeout)
 	case cfg.MaxMsgSize < 0:
-		return fmt.Errorf("%w: Config.MaxMsgSize is %d; use zero for no bound", ErrInvalid, cfg.MaxMsgSize)
+		return fmt.Errorf("%w: Config.MaxMsgSize is %d; use zero for no limit", ErrInvalid, cfg.MaxMsgSize)
 	case cfg.TLS != nil && cfg.TLSFrom != nil:
 		return fmt.Errorf("%w: Config.TLS and TLSFrom are both set; use one", ErrInvalid)
 	case cfg.Tokens != nil && cfg.Username != "":

@@ -28,9 +28,9 @@
 // # Cluster identity
 //
 // A client binds to the first cluster that responds: to its cluster ID and, if the members report
-// one, to its history ([Client.History]). Such members reject a call that is meant for another
-// history. The client also checks a member's identity before it writes or opens a stream on a new
-// connection. A different cluster can respond for two reasons:
+// one, to its history ID ([Client.History]). Such members reject a call that carries another
+// history ID. The client also checks a member's identity before it writes or opens a stream on a
+// new connection. A different cluster can respond for two reasons:
 //
 //   - The cluster was restored from a backup or bootstrapped again at the same addresses. The
 //     client continues with the new cluster. Sessions, their locks, and watches end with

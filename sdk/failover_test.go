@@ -60,7 +60,7 @@ func TestWritesFailOverFromMemberWithoutLeader(t *testing.T) {
 			}
 		}
 		if n := lost.calls.Load(); n != 1 {
-			t.Errorf("member without leader was asked %d times; want once, then the other", n)
+			t.Errorf("the member without a leader got %d requests; want 1", n)
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestCallsFailOverFromLearnersOrFailWithoutVoter(t *testing.T) {
 			}
 		}
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("two learners: answered after %v; they don't become voters by waiting", took)
+			t.Errorf("two learners: returned after %v; want an immediate error", took)
 		}
 	})
 }
@@ -151,10 +151,10 @@ func TestTimeoutErrorIncludesEarlierMemberError(t *testing.T) {
 		c := openFake(t, Config{Timeout: 2 * time.Second}, m)
 		_, err := c.Get(t.Context(), "k")
 		if !errors.Is(err, ErrUnavailable) || !errors.Is(err, ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v; want ErrUnavailable, the deadline's and ErrNoLeader", err)
+			t.Errorf("got %v; want ErrUnavailable, DeadlineExceeded and ErrNoLeader", err)
 		}
 		if n := asked.Load(); n < 2 {
-			t.Errorf("asked %d times: the test misses its point", n)
+			t.Errorf("only %d requests were made; the test did not exercise the case", n)
 		}
 	})
 }
@@ -189,7 +189,7 @@ func TestCallWithoutMembersReportsCauseAtDeadline(t *testing.T) {
 		start := time.Now()
 		_, err := c.Put(t.Context(), "k", nil)
 		if !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got error %v; want ErrUnavailable and the deadline's, not ErrUnknownOutcome", err)
+			t.Errorf("got error %v; want ErrUnavailable and DeadlineExceeded, not ErrUnknownOutcome", err)
 		}
 		if !strings.Contains(err.Error(), "connection refused by test") {
 			t.Errorf("error %q doesn't include the connection's error", err)
@@ -373,7 +373,7 @@ func TestTokenIsFetchedOnceAndAgainWhenRefused(t *testing.T) {
 		logins.Store(0)
 		byCertificate := openFake(t, Config{Username: "cert", Password: "pw"}, m)
 		if _, err := byCertificate.Put(t.Context(), "k", nil); err == nil || errors.Is(err, ErrUnavailable) || logins.Load() != 1 {
-			t.Errorf("a login refused for a reason of its own, after %d tries: %v", logins.Load(), err)
+			t.Errorf("login refused for an unrelated reason, after %d attempts: %v", logins.Load(), err)
 		}
 		anonymous := openFake(t, Config{}, m)
 		if _, err := anonymous.Put(t.Context(), "k", nil); !errors.Is(err, ErrUnauthenticated) {

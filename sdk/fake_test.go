@@ -90,7 +90,7 @@ func (m *fakeMember) start() {
 	go func() { _ = s.Serve(l) }()
 }
 
-// stop breaks all connections; dialing is refused until start.
+// stop breaks all connections. Dialing fails until start is called.
 func (m *fakeMember) stop() {
 	m.mu.Lock()
 	s := m.mu.server

@@ -91,8 +91,8 @@ func connect(t *testing.T, dial func(context.Context, string) (net.Conn, error),
 	return c
 }
 
-// interceptor decides the fate of a Txn or LeaseGrant request. It may call execute now, later or
-// never. If it returns an error, the client gets that instead of the reply.
+// interceptor controls how a proxy handles a Txn or LeaseGrant request. It may call execute now,
+// later or never. If it returns an error, the client gets that error instead of the reply.
 type interceptor func(request any, execute func()) error
 
 // intercepted returns a client whose calls reach the member through a proxy.
@@ -103,7 +103,8 @@ func intercepted(t *testing.T, m *membertest.Member, intercept interceptor) *sdk
 	return proxied(t, up, intercept)
 }
 
-// proxied returns a client of a proxy for up. Messages pass as the unknown fields of an Empty.
+// proxied returns a client of a proxy that forwards to the given connection. Messages are forwarded
+// as the unknown fields of an emptypb.Empty.
 func proxied(t *testing.T, up grpc.ClientConnInterface, intercept interceptor) *sdk.Client {
 	t.Helper()
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
@@ -123,7 +124,7 @@ func proxied(t *testing.T, up grpc.ClientConnInterface, intercept interceptor) *
 		if intercept == nil {
 			hook = func(_ any, execute func()) error { execute(); return nil }
 		} else {
-			ctx = context.WithoutCancel(ctx) // it may be executed late
+			ctx = context.WithoutCancel(ctx) // the request may be executed after the call has ended
 		}
 		if err := s.RecvMsg(request); err != nil {
 			return err

@@ -52,7 +52,7 @@ func TestFenceRejectsAndCancelsStaleHolders(t *testing.T) {
 	}
 	if err := f.Do(t.Context(), sdk.Token{Revision: 7}, func(context.Context) error {
 		if ended.Load() != 2 {
-			t.Error("the later holder works beside the earlier one")
+			t.Error("the later holder runs concurrently with the earlier one")
 		}
 		return nil
 	}); err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// Behind a proxy the history changes while the connection stays.
+// Behind a proxy, the history ID can change while the connection stays open.
 func TestHistoryAppearsAndChangesOnOneConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, history, writes := uint64(0xa1), "", 0

@@ -41,7 +41,7 @@ func TestNewHistoryWithTheSameClusterIDEndsSessionsAndWatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n membertest.Network
 		old, fresh := membertest.Open(t), membertest.Open(t)
-		for range 10 { // the new history has passed the old one
+		for range 10 { // advance the new cluster beyond the old cluster's revision
 			if _, err := fresh.Client(t).Put(t.Context(), "k", nil); err != nil {
 				t.Fatal(err)
 			}
@@ -73,14 +73,14 @@ func TestNewHistoryWithTheSameClusterIDEndsSessionsAndWatches(t *testing.T) {
 		}
 		for _, err := range []error{<-running, first(late)} {
 			if !errors.Is(err, sdk.ErrOtherCluster) || !errors.Is(err, sdk.ErrCompacted) {
-				t.Errorf("a watch of the old history got %v", err)
+				t.Errorf("a watch from before the restore got %v", err)
 			}
 		}
 		if !errors.Is(s.Err(), sdk.ErrOtherCluster) || c.History() != fresh.View().History.String() {
 			t.Errorf("session: %v; history %q", s.Err(), c.History())
 		}
 		if _, err := c.Put(t.Context(), "next", nil); err != nil || !hasKey(t, fresh, "next") {
-			t.Errorf("a write to the new history: %v", err)
+			t.Errorf("write to the new cluster: %v", err)
 		}
 	})
 }
@@ -114,10 +114,10 @@ func TestStrictClientAndRelayAvoidOtherCluster(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		expecting := metadata.AppendToOutgoingContext(ctx, historyid.Key, stranger.View().History.String())
 		if _, err := relay.Put(expecting, put); status.Code(err) != codes.FailedPrecondition || hasKey(t, own, "k") {
-			t.Errorf("relayed put for another history: got %v", err)
+			t.Errorf("relayed put with another history ID: got %v", err)
 		}
 		if _, err := relay.Put(ctx, put); err != nil || !hasKey(t, own, "k") || hasKey(t, stranger, "k") {
-			t.Errorf("relayed put with the cluster back: got %v; at the stranger: %v", err, hasKey(t, stranger, "k"))
+			t.Errorf("relayed put after the cluster returned: got %v; written to the other cluster: %v", err, hasKey(t, stranger, "k"))
 		}
 	})
 }

@@ -121,7 +121,7 @@ func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Ep
 	if err := f.identify(ctx, m, e, seen); err != nil {
 		return err
 	}
-	return &otherCluster{&binding.Mismatch{Bound: e.Identity, Seen: seen, Reason: "the client has adopted the new one"}}
+	return &otherCluster{&binding.Mismatch{Bound: e.Identity, Seen: seen, Reason: "the client has switched to the new cluster"}}
 }
 
 // verifyMember checks a member's identity once per connection, before the member gets a call.

@@ -36,7 +36,7 @@ func TestRestoreEndsSessionsButNotClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := uint64(0xa1), uint64(0xa1)
 		for _, members := range [][]*fakeMember{{memberOf(&a)}, {memberOf(&a), memberOf(&b)}} {
-			synctest.Wait() // the handlers of the last round read a and b
+			synctest.Wait() // let the previous round's handlers finish reading a and b
 			a, b = 0xa1, 0xa1
 			c := openFake(t, Config{}, members...)
 			if _, err := c.Get(t.Context(), "k"); err != nil {
@@ -69,14 +69,14 @@ func TestRestoreEndsSessionsButNotClient(t *testing.T) {
 				t.Errorf("watch from a revision of the lost cluster: got %v; want ErrOtherCluster and ErrCompacted", err)
 			}
 			if err := context.Cause(life); !errors.Is(err, ErrSessionLost) || !errors.Is(err, ErrOtherCluster) {
-				t.Errorf("what is held ends with %v; want ErrSessionLost because of ErrOtherCluster", err)
+				t.Errorf("the derived context ended with %v; want ErrSessionLost because of ErrOtherCluster", err)
 			}
 		}
 	})
 }
 
-// If the endpoints name two clusters, the client binds to the first that responds. The other gets
-// no writes, even while the first is briefly unavailable.
+// If the endpoints name two clusters, the client binds to the first that responds. The second
+// cluster gets no writes, even while the first is briefly unavailable.
 func TestMixedClusterEndpointsFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := uint64(0xa1), uint64(0xb2)
@@ -107,7 +107,7 @@ func TestMixedClusterEndpointsFail(t *testing.T) {
 		_, _ = c.Get(t.Context(), "k")
 		time.Sleep(binding.SuccessorDelay)
 		if r, err := c.Put(t.Context(), "k", nil); err != nil || r.Header.ClusterID != 0xb2 {
-			t.Errorf("with the first cluster gone for good: %+v, %v", r.Header, err)
+			t.Errorf("after the first cluster is permanently gone: %+v, %v", r.Header, err)
 		}
 	})
 }
@@ -124,7 +124,7 @@ func TestClientStaysWithSurvivingCluster(t *testing.T) {
 		}
 		a = 0xb2
 		if _, err := any.Put(t.Context(), "k", nil); err != nil {
-			t.Errorf("a client of any cluster: %v", err)
+			t.Errorf("client with AnyCluster: %v", err)
 		}
 		if r, err := c.Get(t.Context(), "k"); err != nil || r.Header.ClusterID != 0xa1 {
 			t.Errorf("got %+v, %v; want the answer of the other member", r.Header, err)

@@ -73,7 +73,7 @@ func putGetDelete(t *testing.T, c *sdk.Client) {
 		t.Errorf("old revision, key only: %+v, %v", r, err)
 	}
 	if _, err := c.Put(ctx, "none", nil, sdk.WithIgnoreValue()); !errors.Is(err, sdk.ErrKeyNotFound) {
-		t.Errorf("put ignoring the value of no key: %v", err)
+		t.Errorf("put with WithIgnoreValue on a missing key: %v", err)
 	}
 	d, err := c.Delete(ctx, "kv/", sdk.WithPrefix(), sdk.WithPrevKV())
 	if err != nil || d.Deleted != 5 || len(d.Prev) != 5 || string(d.Prev[0].Value) != "z" {
@@ -198,7 +198,7 @@ func watchTxn(t *testing.T, c *sdk.Client) {
 			continue
 		}
 		if e := b.Events[0]; e.KV.Key != "w/a" || e.Prev == nil || string(e.Prev.Value) != "1" {
-			t.Errorf("got %+v; want the delete with what was there", e)
+			t.Errorf("got %+v; want the delete with the previous value", e)
 		}
 		break
 	}
@@ -224,7 +224,7 @@ func watchBig(t *testing.T, c *sdk.Client) {
 		for i := range parts {
 			ops = append(ops, sdk.OpPut(fmt.Sprintf("big/%d", i), make([]byte, size)))
 		}
-		for range 2 { // the second time each event carries the old value, too
+		for range 2 { // in the second round each event also carries the old value
 			if _, err := c.Txn(ctx, sdk.Txn{Then: ops}); err != nil {
 				t.Fatal(err)
 			}
@@ -261,8 +261,8 @@ func members(t *testing.T, c *sdk.Client) {
 	}
 }
 
-// TestWatchAndSessionOutliveMembers kills each member of a cluster in turn, under a writer, a watch
-// and a session.
+// TestWatchAndSessionOutliveMembers kills each member of a cluster in turn while a writer, a watch
+// and a session are running.
 func TestWatchAndSessionOutliveMembers(t *testing.T) {
 	cluster := mustertest.Start(t, 3)
 	c := cluster.Client()

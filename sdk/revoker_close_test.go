@@ -27,6 +27,6 @@ func TestCloseRevokesAGrantThatCommittedAfterItsRevocation(t *testing.T) {
 		if granted.Load() {
 			t.Error("the lease is left behind")
 		}
-		r.close() // may be repeated
+		r.close() // a second close is harmless
 	})
 }

@@ -20,14 +20,14 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// reportingMember reports one history in Status, and another in calls for which a member catches
-// up.
+// reportingMember reports one history ID in Status, and a different one in calls that make a member
+// catch up first.
 type reportingMember struct {
 	pb.UnimplementedMaintenanceServer
 	pb.UnimplementedAuthServer
 	pb.UnimplementedKVServer
 	applied, caughtUp string
-	agent             bool // it rejects unknown methods as an agent does
+	agent             bool // reject unknown methods as an agent does
 }
 
 func reportHistory(ctx context.Context, history string) (*pb.ResponseHeader, error) {
@@ -56,7 +56,8 @@ func TestMissingHistoryCountsOnlyAfterCatchUp(t *testing.T) {
 	t.Run("plain client", func(t *testing.T) { testLostHistory(t, binding.Default, &reportingMember{}, id, id) })
 }
 
-// testLostHistory replaces a member that has history id with last, and checks the client's history.
+// testLostHistory replaces a member that reports the history ID id with the member last, and checks
+// which history ID the client then reports.
 func testLostHistory(t *testing.T, policy binding.Policy, last *reportingMember, id, want string) {
 	synctest.Test(t, func(t *testing.T) {
 		var listener atomic.Pointer[bufconn.Listener]

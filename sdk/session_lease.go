@@ -102,7 +102,7 @@ func (s *Session) Close(ctx context.Context) error {
 	case err := <-outcome:
 		return err
 	case <-least.C:
-		return fmt.Errorf("sdk: revoke lease %x: %w; it is still being tried", s.id, context.Cause(ctx))
+		return fmt.Errorf("sdk: revoke lease %x: %w; still retrying in the background", s.id, context.Cause(ctx))
 	}
 }
 

@@ -22,7 +22,7 @@ func TestDeadlineCountsFromRenewalSendTime(t *testing.T) {
 		t.Errorf("deadline %v; want %v: send time + TTL − margin", tm.deadline, want)
 	}
 	if tm.next <= 103*time.Second || tm.next >= 104*time.Second {
-		t.Errorf("next renewal at %v; want a third of the TTL on", tm.next)
+		t.Errorf("next renewal at %v; want it after a third of the TTL", tm.next)
 	}
 	tm.renewed(90*time.Second, 10*time.Second)
 	if want := 109 * time.Second; tm.deadline != want {
@@ -41,19 +41,19 @@ func TestFailedRenewalsAreRetriedUntilDeadline(t *testing.T) {
 	for _, want := range []time.Duration{50, 100, 200, 400, 800, 1000, 1000} {
 		tm.failed(now)
 		if got := tm.next - now; got != want*time.Millisecond {
-			t.Errorf("after %d failures the next comes in %v; want %v", tm.failures, got, want*time.Millisecond)
+			t.Errorf("delay after %d failures = %v; want %v", tm.failures, got, want*time.Millisecond)
 		}
 		now = tm.next
 	}
 	now = tm.deadline - 3*time.Second
 	if got := tm.attempt(now); got != 3*time.Second || tm.next != now+time.Second {
-		t.Errorf("a renewal may take %v, and the next comes %v later; want 3s, half the TTL, and 1s", got, tm.next-now)
+		t.Errorf("renewal timeout = %v, next renewal after %v; want 3s (half the TTL) and 1s", got, tm.next-now)
 	}
 	if got := tm.attempt(tm.deadline - time.Millisecond); got != time.Millisecond {
-		t.Errorf("a renewal just before the deadline may take %v; want what is left, 1ms", got)
+		t.Errorf("timeout of a renewal just before the deadline = %v; want the remaining 1ms", got)
 	}
 	if got := tm.attempt(tm.deadline + time.Second); got != 0 {
-		t.Errorf("a renewal after the deadline may take %v; want 0", got)
+		t.Errorf("timeout of a renewal after the deadline = %v; want 0", got)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestMarginIsATenthWithinBounds(t *testing.T) {
 	}
 }
 
-// fakeLeases grants one lease, and calls answer to decide the result of each renewal.
+// fakeLeases grants one lease, and calls its answer function to decide the result of each renewal.
 type fakeLeases struct {
 	mu      sync.Mutex
 	grants  []error
@@ -184,7 +184,8 @@ func TestSlowRenewalCountsFromSendTime(t *testing.T) {
 		var first atomic.Bool
 		k := &fakeLeases{answer: func(ctx context.Context) error {
 			if first.CompareAndSwap(false, true) {
-				return wait(ctx, 2*time.Second, nil) // sent at 10/3 s
+				// this renewal was sent after a third of the 10 s TTL
+				return wait(ctx, 2*time.Second, nil)
 			}
 			<-ctx.Done()
 			return ctx.Err()
@@ -192,7 +193,7 @@ func TestSlowRenewalCountsFromSendTime(t *testing.T) {
 		s := openSession(t, k, since(start), WithTTL(10*time.Second))
 		<-s.Done()
 		if took := time.Since(start).Round(time.Millisecond); took != 12333*time.Millisecond {
-			t.Errorf("context ended after %v; want 12.333s, 9s from the sending", took)
+			t.Errorf("context ended after %v; want 12.333s, which is 9s after the renewal was sent", took)
 		}
 	})
 }
@@ -279,7 +280,7 @@ func TestSessionContextsCheckClock(t *testing.T) {
 			}
 			jump.Store(int64(time.Minute))
 			if name == "used by call" {
-				// has no member to send to
+				// This failover has no members, so the call must fail before it picks one.
 				err := (&failover{}).Invoke(ctx, pb.KV_Put_FullMethodName, nil, nil)
 				if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrSessionLost) || errors.Is(err, ErrUnknownOutcome) {
 					t.Errorf("call: %v; want it canceled for the lost session", err)
@@ -336,7 +337,7 @@ func TestSessionSurvivesRenewalsTakingHalfTTL(t *testing.T) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if n := len(k.renewed); n > 46 {
-			t.Errorf("%d renewals in a minute; want no flood: two or three beside each other", n)
+			t.Errorf("%d renewals in a minute; want at most two or three concurrent ones", n)
 		}
 	})
 }

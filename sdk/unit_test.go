@@ -78,7 +78,7 @@ func TestParseEndpointsAcceptsCommonForms(t *testing.T) {
 
 // Config.Endpoints accepts unprocessed values from a variable or a file.
 func TestOpenAcceptsEndpointLists(t *testing.T) {
-	// connects to none of them
+	// Open does not connect to the endpoints.
 	c, err := Open(t.Context(), Config{Endpoints: []string{" a:1", "HTTP://b:2, c:3,", "", "unix:///run/a,b"}})
 	if err != nil {
 		t.Fatal(err)
@@ -191,7 +191,7 @@ func TestClassifyRetriesOnlySafeCalls(t *testing.T) {
 		{rpctypes.ErrGRPCNoSpace, true, false, final},
 		{rpctypes.ErrGRPCNoLeader, true, false, tryNext},
 		{rpctypes.ErrGRPCNotSupportedForLearner, true, false, tryNext},
-		// a membership change that was not proposed
+		// The leader rejected a membership change before proposing it.
 		{rpctypes.ErrGRPCUnhealthy, true, false, final},
 		{rpctypes.ErrGRPCLeaderChanged, true, false, unknown},
 		{rpctypes.ErrGRPCTimeout, true, false, unknown},
@@ -201,7 +201,7 @@ func TestClassifyRetriesOnlySafeCalls(t *testing.T) {
 		{rpctypes.ErrGRPCCompacted, true, true, final},
 	} {
 		if got := classify(tc.err, tc.sent, tc.read); got != tc.want {
-			t.Errorf("judge(%v, sent %v, read %v) = %d; want %d", tc.err, tc.sent, tc.read, got, tc.want)
+			t.Errorf("classify(%v, sent %v, read %v) = %d; want %d", tc.err, tc.sent, tc.read, got, tc.want)
 		}
 	}
 }

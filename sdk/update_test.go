@@ -46,7 +46,8 @@ func writes(request any) (write, commit bool) {
 
 func TestUpdateAppliesEachTransferOnceDespiteLostMessages(t *testing.T) {
 	const workers, transfers = 5, 15
-	accounts := []string{"a", "b", "c"} // few, so that concurrent transfers are often identical
+	// few accounts, so that concurrent transfers are often identical
+	accounts := []string{"a", "b", "c"}
 	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {
 			m := membertest.Open(t)
@@ -98,7 +99,7 @@ func TestUpdateAppliesEachTransferOnceDespiteLostMessages(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			time.Sleep(time.Second) // delayed requests arrive
+			time.Sleep(time.Second) // let delayed requests arrive
 			for _, key := range accounts {
 				if got := valueOf(t, direct, key); got != strconv.Itoa(want[key]) {
 					t.Errorf("seed %d: %s = %s; want %d", seed, key, got, want[key])
@@ -129,8 +130,8 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		change  func(map[string][]byte) error
-		during  func(scene) // in place of the first commit
-		want    string      // n/new; n starts as 1
+		during  func(scene) // runs instead of the first commit
+		want    string      // values of the keys "n" and "new", as N/NEW; "n" starts as 1
 		unknown bool
 	}{
 		"request lost":          {increment, func(scene) {}, "2/", false},
@@ -241,13 +242,13 @@ func TestUpdateDoesNotBlameAHealthyClusterForItsDeadline(t *testing.T) {
 			return nil
 		})
 		must(c.Put(t.Context(), "n", []byte("0")))
-		// in the read, in the claim
+		// The first deadline passes during the read, and the second during the claim.
 		for _, limit := range []time.Duration{time.Second / 2, 3 * time.Second / 2} {
 			_, err := sdk.Update(timeout(t, limit), c, []string{"n"}, increment)
 			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrUnknownOutcome) {
 				t.Errorf("after %v: got %v; want only the deadline", limit, err)
 			}
 		}
-		time.Sleep(time.Second) // for the delayed reply
+		time.Sleep(time.Second) // let the delayed reply arrive
 	})
 }

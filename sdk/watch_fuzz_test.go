@@ -10,17 +10,17 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// FuzzWatchStreams delivers one history in every way that members may: starting at or before the
-// requested revision, in arbitrary fragments, with interleaved progress, from lagging members, and
-// over streams that break. The watch must yield every event once, in complete revisions, and never
-// report progress beyond the events that it has yielded.
+// FuzzWatchStreams delivers one sequence of events in every way that members may: starting at or
+// before the requested revision, in arbitrary fragments, with interleaved progress, from lagging
+// members, and over streams that break. The watch must yield every event once, in complete
+// revisions, and never report progress beyond the events that it has yielded.
 func FuzzWatchStreams(f *testing.F) {
 	const created, events, fragment, last, progress, cut = 0, 1, 2, 3, 4, 5
 	f.Add(int64(0), []byte{created, 3, events, 9, progress, 0, cut, 0, created, 9, events, 40})
 	f.Add(int64(2), []byte{created, 0, fragment, 2, progress, 0, fragment, 1, last, 30, cut, 3, created, 1, events, 200})
 	f.Add(int64(5), []byte{created, 9, fragment, 3, cut, 0, created, 9, last, 3, events, 1, events, 1, progress, 0})
 	f.Fuzz(func(t *testing.T, start int64, script []byte) {
-		// The history: two revisions of one event, one of three, and so on.
+		// Build the events. Some revisions have one event and others have three.
 		var history []*mvccpb.Event
 		const first, lastRev = 2, 40
 		for rev := int64(first); rev <= lastRev; rev++ {
@@ -36,11 +36,12 @@ func FuzzWatchStreams(f *testing.F) {
 			return i
 		}
 		start = max(start%lastRev, 0)
-		var yielded []byte // keys, which number the events
+		var yielded []byte // keys of the yielded events; each key is the event's index
 		d := fuzzrand.ScriptOf(script, 400)
 		w := &watcher{req: &request{progress: true, fragment: true}, next: start}
-		begun := -1       // the first event that is wanted
-		at, open := -1, 0 // the next event to send, and the start of its fragments
+		begun := -1 // index of the first event that the watch must yield
+		// indexes of the next event to send and of the unfinished batch's first event
+		at, open := -1, 0
 		send := func(r *pb.WatchResponse, rev int64) {
 			r.Header = &pb.ResponseHeader{Revision: rev}
 			b, ok := w.accept(r)
@@ -51,11 +52,11 @@ func FuzzWatchStreams(f *testing.F) {
 				yielded = append(yielded, e.KV.Key...)
 			}
 			if b.Progress && begun >= 0 && begun+len(yielded) < from(b.Header.Revision+1) {
-				t.Fatalf("progress to %d promised after %d events from %d on", b.Header.Revision, len(yielded), begun)
+				t.Fatalf("progress to revision %d was reported after only %d events starting at %d", b.Header.Revision, len(yielded), begun)
 			}
 			if n := len(b.Events); n > 0 {
 				if end := from(b.Events[n-1].KV.ModRevision + 1); begun+len(yielded) != end {
-					t.Fatalf("a revision was taken apart: %d events from %d on, it ends at %d", len(yielded), begun, end)
+					t.Fatalf("a revision was split: %d events starting at %d, but the revision ends at %d", len(yielded), begun, end)
 				}
 			}
 		}
@@ -95,7 +96,8 @@ func FuzzWatchStreams(f *testing.F) {
 				send(&pb.WatchResponse{Events: history[at:to]}, history[to-1].Kv.ModRevision)
 				at, open = to, to
 			case fragment:
-				to := min(at+int(arg%4), len(history)-1) // one is left for the end
+				// keep the last event for the final delivery
+				to := min(at+int(arg%4), len(history)-1)
 				if to < at {
 					continue
 				}
@@ -106,7 +108,7 @@ func FuzzWatchStreams(f *testing.F) {
 				if at < len(history) {
 					rev = history[at].Kv.ModRevision - 1
 				}
-				// progress between fragments does not cover them
+				// A progress notification between fragments does not cover the unfinished batch.
 				if !fragmented || len(w.parts) > 0 {
 					send(&pb.WatchResponse{}, rev)
 				}
@@ -116,7 +118,7 @@ func FuzzWatchStreams(f *testing.F) {
 		}
 		for i, key := range yielded {
 			if int(key) != begun+i {
-				t.Fatalf("event %d is number %d of the history, want %d", i, key, begun+i)
+				t.Fatalf("event %d has index %d, want %d", i, key, begun+i)
 			}
 		}
 		if begun < 0 {
@@ -128,7 +130,7 @@ func FuzzWatchStreams(f *testing.F) {
 			send(&pb.WatchResponse{Events: history[i:]}, lastRev)
 		}
 		if begun+len(yielded) != len(history) {
-			t.Fatalf("%d events of %d from %d on", len(yielded), len(history), begun)
+			t.Fatalf("got %d of %d events, starting at %d", len(yielded), len(history), begun)
 		}
 	})
 }

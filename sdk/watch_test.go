@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// scripted serves the n-th watch stream with the n-th script; each gets the create request, already
-// answered.
+// scripted returns a member that serves the n-th watch stream with the n-th script. Each script
+// gets the stream's create request, which has already been answered.
 func scripted(created int64, scripts ...func(*pb.WatchCreateRequest, pb.Watch_WatchServer) error) *fakeMember {
 	var n atomic.Int64
 	return &fakeMember{watch: func(s pb.Watch_WatchServer) error {
@@ -218,10 +218,10 @@ func TestSilentWatchIsProbedThenMoved(t *testing.T) {
 			break
 		}
 		if took := time.Since(begun); asked.Load() != 2 || took < 2*watchIdleTime+progressTimeout || took > 2*watchIdleTime+progressTimeout+time.Second {
-			t.Errorf("asked %d times, moved after %v; want 2 and %v", asked.Load(), took, 2*watchIdleTime+progressTimeout)
+			t.Errorf("got %d progress requests and moved after %v; want 2 and %v", asked.Load(), took, 2*watchIdleTime+progressTimeout)
 		}
 		if start != 9 {
-			t.Errorf("resumed at %d; want 9, after the progress it had", start)
+			t.Errorf("resumed at %d; want 9, after the last progress notification", start)
 		}
 	})
 }
@@ -240,7 +240,8 @@ func TestSlowConsumerIsNotTakenForASilentMember(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(10 * (watchIdleTime + progressTimeout)) // virtual: the consumer is busy
+			// simulate a busy consumer (virtual time)
+			time.Sleep(10 * (watchIdleTime + progressTimeout))
 			if b.Events[0].KV.ModRevision == 6 {
 				break
 			}

@@ -25,9 +25,9 @@ type rig struct {
 	*testing.T
 	member *membertest.Member
 	store  *sdk.Client
-	caller atomic.Int32 // of the next stream
+	caller atomic.Int32 // caller identity of the next stream
 	wait   Request
-	result Result // of the wait
+	result Result // result of the Wait request
 	puts   int
 }
 
@@ -77,7 +77,7 @@ func (r *rig) put(c *Client) error {
 	return err
 }
 
-// hold makes the member count the given number of ready items, and then sends a wait.
+// hold makes the member see the given number of ready items, and then sends a Wait request.
 func (r *rig) hold(producer, consumer *Client, ready int) <-chan error {
 	for i := range ready - 1 {
 		_, err := r.store.Put(r.Context(), fmt.Sprint("q/ready/old", i), nil)

@@ -106,8 +106,8 @@ func dies(t *testing.T, c *sdk.Client) {
 	}
 }
 
-// rounds uses more participants than fit in a round, so that the next round gathers while one is
-// inside.
+// rounds uses more participants than fit in one round, so that some wait for the next round while
+// the current one runs.
 func rounds(t *testing.T, c *sdk.Client) {
 	const n, participants, times = 3, 6, 4
 	var inside, left atomic.Int32
@@ -122,7 +122,7 @@ func rounds(t *testing.T, c *sdk.Client) {
 					return
 				}
 				if now := inside.Add(1); now > n {
-					t.Errorf("%d are inside; want %d at most", now, n)
+					t.Errorf("%d participants are inside; want at most %d", now, n)
 				}
 				if err := in.Verify(t.Context()); err != nil {
 					t.Error(err)
@@ -133,7 +133,7 @@ func rounds(t *testing.T, c *sdk.Client) {
 					t.Error(err)
 				}
 				if got := left.Load(); got < n {
-					t.Errorf("left before the others: %d were done", got)
+					t.Errorf("Leave returned when only %d participants were done", got)
 				}
 			}
 		})
@@ -171,7 +171,7 @@ func replaced(t *testing.T, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "replaced", 2)
 	select {
 	case e := <-first:
-		t.Errorf("two were enough for three: %v", e.err)
+		t.Errorf("a barrier for three opened with two participants: %v", e.err)
 	default:
 	}
 	third := enter(t.Context(), d)
@@ -221,7 +221,7 @@ func overtaken(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(e.err, l.err)
 	}
 	leaving := make(chan error, 1)
-	// the watch that it starts after marking itself done
+	// Disconnect the client at the watch that it starts after marking itself done.
 	cut.AtRequest("overtaken/\x12\x0aovertaken0\x18")
 	go func() { leaving <- l.in.Leave(t.Context()) }()
 	cut.Await()
@@ -229,7 +229,7 @@ func overtaken(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(err)
 	}
 	if err := e.in.Leave(t.Context()); !errors.Is(err, barrier.ErrBroken) {
-		t.Errorf("who was left: %v; want ErrBroken", err)
+		t.Errorf("remaining participant: %v; want ErrBroken", err)
 	}
 	next := []<-chan entered{enter(t.Context(), party), enter(t.Context(), party)}
 	var wg sync.WaitGroup

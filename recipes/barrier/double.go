@@ -19,7 +19,7 @@ var (
 	ErrBroken = errors.New("barrier: a participant was lost")
 	// ErrSize reports that the number of participants is below 1 or differs from that of other
 	// waiters.
-	ErrSize = errors.New("barrier: others wait for another number")
+	ErrSize = errors.New("barrier: wrong number of participants")
 )
 
 // A Double is a named barrier that its participants enter together and leave together.
@@ -131,7 +131,7 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, e
 			}
 		}
 		if size := string(arrived[0].Value); size != strconv.Itoa(d.n) {
-			return 0, fmt.Errorf("%w: it is %s and not %d", ErrSize, size, d.n)
+			return 0, fmt.Errorf("%w: other waiters expect %s, not %d", ErrSize, size, d.n)
 		}
 		if len(arrived) == len(p.all) && len(arrived) >= d.n {
 			err = d.admit(ctx, p, arrived[:d.n])

@@ -23,7 +23,7 @@ func TestCounter(t *testing.T) {
 		c := cluster.Client()
 		t.Run("each addition returns a unique sum", func(t *testing.T) { sums(t, c) })
 		t.Run("a failed addition changes nothing", func(t *testing.T) { refusals(t, c) })
-		t.Run("a lost answer doesn't count twice", func(t *testing.T) { lostAnswers(t, cluster, c) })
+		t.Run("a lost response does not apply an addition twice", func(t *testing.T) { lostAnswers(t, cluster, c) })
 		t.Run("a lost session adds nothing", func(t *testing.T) { lostSession(t, c) })
 		t.Run("the outcome is unknown if the session is lost before the response", func(t *testing.T) { inDoubt(t, cluster, c) })
 	})
@@ -65,7 +65,7 @@ func refusals(t *testing.T, c *sdk.Client) {
 	if _, err := n.Add(t.Context(), 1); !errors.Is(err, counter.ErrOverflow) {
 		t.Errorf("got %v; want ErrOverflow", err)
 	}
-	// Values written by other clients count, including for overflow.
+	// Add uses values written by other clients, also when it checks for overflow.
 	put := func(value string) {
 		t.Helper()
 		if _, err := c.Put(t.Context(), "refusals", []byte(value)); err != nil {
@@ -110,7 +110,7 @@ func lostSession(t *testing.T, c *sdk.Client) {
 		t.Fatal(err)
 	}
 	if _, err := n.Add(t.Context(), 1); !errors.Is(err, sdk.ErrLeaseNotFound) || errors.Is(err, sdk.ErrUnknownOutcome) {
-		t.Errorf("got %v; want ErrLeaseNotFound, and no doubt", err)
+		t.Errorf("got %v; want ErrLeaseNotFound without ErrUnknownOutcome", err)
 	}
 	if got, err := n.Get(t.Context()); got != 0 || err != nil {
 		t.Errorf("the sum is %d, %v", got, err)
@@ -136,6 +136,6 @@ func inDoubt(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Errorf("got %v; want ErrUnknownOutcome", err)
 	}
 	if got, err := n.Get(t.Context()); got != 1 || err != nil {
-		t.Errorf("the sum is %d, %v: the test is broken, it loses the request", got, err)
+		t.Errorf("the sum is %d, %v: the test dropped the request instead of the response", got, err)
 	}
 }

@@ -121,7 +121,7 @@ func phantom(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	if first.err != nil {
 		t.Fatal(first.err)
 	}
-	// no renewal is due, so only the key check detects the loss
+	// With this TTL no renewal is due, so only the check of the key can detect the loss.
 	s := recipetest.Session(t, c, sdk.WithTTL(time.Hour))
 	second := campaign(t.Context(), election.New(s, "phantom"), "b")
 	recipetest.AwaitKeys(t, c, "phantom", 2)
@@ -150,7 +150,8 @@ func proclaim(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 			t.Errorf("leader %+v, %v; want value %s under the same token", l, err, v)
 		}
 	}
-	// Proclaim overwrites another client's change instead of mistaking it for its own.
+	// Proclaim must overwrite another client's change, and not mistake that change for its own
+	// write.
 	if _, err := c.Put(t.Context(), w.l.Key(), []byte("x"), sdk.WithIgnoreLease()); err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +220,7 @@ func observeCompacted(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 			t.Fatal(err)
 		}
 		if ev.Leader == nil {
-			// Compact the history that the observer would watch next.
+			// Compact the revisions that the observer would watch next.
 			if w := <-campaign(t.Context(), election.New(recipetest.Session(t, c), "compacted"), "a"); w.err != nil {
 				t.Fatal(w.err)
 			}

@@ -22,10 +22,10 @@ const retryDelay = 200 * time.Millisecond
 // hold is the response to a successful acquisition or renewal.
 type hold struct {
 	Token    string `json:"token" doc:"The fencing token, as EPOCH.REVISION."`
-	Revision int64  `json:"revision" doc:"The token as a number: a later holder has a greater one."`
-	Lease    string `json:"lease" doc:"Names this hold in later requests."`
+	Revision int64  `json:"revision" doc:"The fencing token as a number. It increases with each holder."`
+	Lease    string `json:"lease" doc:"The lease ID, which identifies this hold in later requests."`
 	TTL      int64  `json:"ttl" doc:"Seconds until the hold ends unless it is renewed."`
-	Key      string `json:"key,omitempty" doc:"The holder's key. Its create revision is revision, for guarding transactions."`
+	Key      string `json:"key,omitempty" doc:"The holder's key. To guard a transaction, compare the key's create revision with the revision field."`
 }
 
 func holdOf(token sdk.Token, lease sdk.Lease, key string) hold {

@@ -153,7 +153,7 @@ func TestCompetingWorkersAckEachItemOnce(t *testing.T) {
 	for i := range 5 {
 		workers.Go(func() {
 			for left.Load() > 0 && !t.Failed() {
-				// Short waits end while items are being handed over.
+				// Use short waits, so that some of them time out while an item is being assigned.
 				got := must(r.send(fmt.Sprintf("POST queues/q/claim?max_attempts=0&wait=%dms", 1+i*i*10), ""))
 				var a answer
 				if json.NewDecoder(got.Body).Decode(&a); got.StatusCode != 200 {
@@ -173,7 +173,7 @@ func TestCompetingWorkersAckEachItemOnce(t *testing.T) {
 	for i := range items {
 		r.want(200, fmt.Sprint("POST queues/q/items job-", i))
 		for i%4 == 0 && left.Load() >= int64(items-i) && !t.Failed() {
-			<-time.After(5 * time.Millisecond) // the workers run out of items
+			<-time.After(5 * time.Millisecond) // let the workers run out of items
 		}
 	}
 	workers.Wait()
@@ -235,7 +235,7 @@ func TestLongRequestsFollowTheCallersPermissions(t *testing.T) {
 		r.want(401, request)
 	}
 	alice.want(204, "DELETE locks/app?lease="+held.Lease)
-	<-waiter // another user's change has not ended the wait
+	<-waiter // the wait survived the change to another user's permissions
 
 	connected := alice.stream("POST locks/app2?ttl=4")
 	connected.next("acquired")

@@ -16,7 +16,7 @@ type queuedItem struct {
 type claimedItem struct {
 	ID string `json:"id"`
 	payload
-	Attempt int `json:"attempt" doc:"Counts the claims of this item from 1."`
+	Attempt int `json:"attempt" doc:"The number of this delivery attempt, starting at 1."`
 	hold
 }
 

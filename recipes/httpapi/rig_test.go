@@ -22,7 +22,7 @@ type rig struct {
 	*testing.T
 	ctx       context.Context
 	url, user string
-	client    *sdk.Client // root's
+	client    *sdk.Client // logged in as root
 	api       *httpapi.API
 }
 
@@ -65,7 +65,7 @@ type answer struct {
 	eventID                                              string
 }
 
-// send takes a request as "METHOD PATH BODY", with the path below /v1/.
+// send sends a request given as "METHOD PATH BODY", where PATH is relative to /v1/.
 func (r rig) send(request, accept string) (*http.Response, error) {
 	part := append(strings.SplitN(request, " ", 3), "")
 	q := must(http.NewRequestWithContext(r.ctx, part[0], r.url+"/v1/"+part[1], strings.NewReader(part[2])))
@@ -86,7 +86,7 @@ func (r rig) want(code int, request string) (a answer) {
 	return a
 }
 
-// later makes a request that waits.
+// later sends a blocking request in the background and returns a channel for its response.
 func (r rig) later(code int, request string) <-chan answer {
 	done := make(chan answer, 1)
 	go func() { done <- r.want(code, request) }()

@@ -27,7 +27,7 @@ func TestLastEventIDOverridesFromAndNamesItsHistory(t *testing.T) {
 	id := s.next("message").eventID
 	equal(t, "after the ID", r.resume("topics/t?from=oldest", id).next("message").Value, "b")
 
-	must(r.client.Get(r.ctx, "any")) // the client learns its history from a response
+	must(r.client.Get(r.ctx, "any")) // the client learns the history ID from a response
 	position, history, _ := strings.Cut(id, ".")
 	equal(t, "the ID's history", history, r.client.History())
 	equal(t, "after an ID of an earlier release", r.resume("topics/t", position).next("message").Value, "b")

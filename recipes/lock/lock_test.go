@@ -193,7 +193,8 @@ func TestWaiterKeepsWaitingWhenPredecessorCancels(t *testing.T) {
 				_, err := lock.NewMutex(s, "middle").Lock(ctx)
 				done <- err
 			}()
-			<-time.After(time.Second) // virtual time: it now watches its predecessor
+			// let the waiter start watching its predecessor (virtual time)
+			<-time.After(time.Second)
 			return done
 		}
 		ctx, giveUp := context.WithCancel(t.Context())
@@ -334,7 +335,7 @@ func unlockTwice(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		t.Errorf("second unlock: %v", err)
 	}
 	if err := second.Verify(t.Context()); err != nil {
-		t.Errorf("unlocking the first again harmed the second: %v", err)
+		t.Errorf("unlocking the first lock again affected the second: %v", err)
 	}
 }
 
@@ -347,7 +348,7 @@ func sessionKey(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	}
 	b, err := m.Lock(t.Context())
 	if err != nil || a.Token() != b.Token() || a.Token().Epoch != 3 || b.Key() != fmt.Sprintf("shared/%x", s.Lease()) {
-		t.Errorf("second lock: token %v, key %s, error %v; want the first's", b.Token(), b.Key(), err)
+		t.Errorf("second lock: token %v, key %s, error %v; want those of the first lock", b.Token(), b.Key(), err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -355,7 +356,7 @@ func sessionKey(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		t.Errorf("canceled: %v", err)
 	}
 	if err := a.Verify(t.Context()); err != nil {
-		t.Errorf("a canceled lock took the held one away: %v", err)
+		t.Errorf("a canceled Lock call released the held lock: %v", err)
 	}
 }
 

@@ -21,7 +21,7 @@ import (
 
 // This file tests lost responses and delayed requests.
 
-// cutter loses selected responses: the request gets through, and then the connection breaks.
+// cutter is a connection that drops selected responses: it delivers the request and then breaks.
 type cutter struct {
 	net.Conn
 	armed *atomic.Int32
@@ -36,7 +36,7 @@ func (c *cutter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// through opens a client whose connections are wrapped.
+// through opens a client whose connections are passed through wrap.
 func through(cluster *mustertest.Cluster, wrap func(net.Conn) net.Conn) *sdk.Client {
 	return cluster.Open(sdk.Config{Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 		var d net.Dialer
@@ -48,7 +48,7 @@ func through(cluster *mustertest.Cluster, wrap func(net.Conn) net.Conn) *sdk.Cli
 	}})
 }
 
-// cuttable returns a mutex and the number of its responses that are still to be lost.
+// cuttable returns a mutex, and a counter that sets how many of its responses are dropped.
 func cuttable(t *testing.T, cluster *mustertest.Cluster) (*lock.Mutex, *atomic.Int32) {
 	armed := new(atomic.Int32)
 	armed.Store(-1 << 20)
@@ -66,7 +66,7 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	}
 	recipetest.AwaitKeys(t, c, "cut", 1)
 	if n := armed.Load(); n > 0 {
-		t.Errorf("%d answers were not lost", n)
+		t.Errorf("%d responses that should have been dropped were not", n)
 	}
 	if err := l.Verify(t.Context()); err != nil {
 		t.Error(err)
@@ -119,7 +119,7 @@ func noSpace(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 type delayingConn struct {
 	net.Conn
 	armed *atomic.Bool
-	held  chan *delayingConn // gets the connection that was parked
+	held  chan *delayingConn // receives the connection when it starts to buffer a request
 
 	mu     sync.Mutex
 	parked bool
@@ -217,7 +217,7 @@ func lateCopy(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 				t.Fatal("no request was held back")
 			}
 			if r, err := c.Get(t.Context(), "late/", sdk.WithPrefix()); err != nil || r.Count != 0 {
-				t.Errorf("the line holds %v, %v; want nothing", r.KVs, err)
+				t.Errorf("the wait queue holds %v, %v; want no keys", r.KVs, err)
 			}
 			if s.Err() != nil {
 				t.Errorf("the session has ended meanwhile: %v", s.Err())

@@ -20,7 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// contextTokens is a token source, and the context key of its tokens.
+// contextTokens is a token source that reads the token from the context. It is also the context
+// key.
 type contextTokens struct{}
 
 func (k contextTokens) Token(ctx context.Context) (string, error) {
@@ -45,7 +46,7 @@ func TestCallsOfDifferentUsersShareNothing(t *testing.T) {
 			r.is(err, nil)
 			defer c.Close()
 			q, granted, stranger := queue.New(c, "q"), as("a"), as("b")
-			for range 20 { // the first rounds could be merged, and the later ones dispatched
+			for range 20 { // early rounds exercise merging, and later rounds the dispatch stream
 				var wg sync.WaitGroup
 				for range 3 {
 					wg.Go(func() {
@@ -88,7 +89,7 @@ func TestBusyProducerReportsRevokedLogin(t *testing.T) {
 }
 
 // runAuthenticated runs test with the users "a", who may use the queue, and "b", who may not. The
-// dispatch service writes as "a", and the rig's store is root's.
+// dispatch service writes as "a", and the rig's store client is logged in as root.
 func runAuthenticated(t *testing.T, name string, test func(*rig, *membertest.Member)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {

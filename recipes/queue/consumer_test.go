@@ -29,7 +29,7 @@ func TestAConsumer(t *testing.T) {
 	run(t, "that closes releases all its items and leaves no key", func(r *rig) {
 		w, item := r.holding()
 		twin := join(r.T, r.other, w.session)
-		pass(moment) // it becomes the dispatcher
+		pass(moment) // let the consumer become the dispatcher
 		r.put("b")
 		twins := claim(r.T, twin)
 		w.Close()
@@ -45,7 +45,7 @@ func TestAConsumer(t *testing.T) {
 		r.wait(w, 1)
 		r.put("c")
 		r.ready("")
-		// leaves time to assign an item to a remaining slot
+		// Delay the deletion, so that there is time to assign an item to any remaining wait slot.
 		r.At("del q/marks/", recipetest.Before(func() { <-time.After(moment) }))
 		w.Close()
 		twin.Close()
@@ -133,7 +133,8 @@ func TestADetachedItemIsResumedUnderItsLease(t *testing.T) {
 }
 
 func TestAClaimThatCommitsDuringCloseUsesNoAttempt(t *testing.T) {
-	// claimSlowly starts a claim of "b", which reaches the member when the result is called.
+	// claimSlowly starts a claim of "b", and holds the request back until the returned function is
+	// called.
 	claimSlowly := func(r *rig, w *worker) (arrive func()) {
 		r.put("b")
 		pass(moment)

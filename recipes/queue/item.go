@@ -224,7 +224,7 @@ func (i *Item) ack(ctx context.Context) error {
 	if gone := r.Results[0].Get.Count == 0; gone && i.doubt {
 		// If the claim's lease has ended, another consumer may have claimed and acked the item.
 		if r.Results[1].Get.Count == 0 {
-			return outcome.Permanent(fmt.Errorf("%w: %s is done, by this consumer or another", sdk.ErrUnknownOutcome, i.ID))
+			return outcome.Permanent(fmt.Errorf("%w: item %s was acked, but possibly by another consumer", sdk.ErrUnknownOutcome, i.ID))
 		}
 		i.acked = true
 		return nil

@@ -20,14 +20,14 @@ import (
 // pairing matches a transaction in which the member writes a new item as a claim.
 const pairing = `put q/items/\S+ put q/held/`
 
-// busy is a rig whose member has the dispatch service. The wire carries that service's
-// transactions.
+// busy is a rig whose member has the dispatch service. That service's transactions pass through the
+// fault-injecting proxy.
 type busy struct {
 	*rig
 	member *membertest.Member
 
 	mu      sync.Mutex
-	handled map[string]int // by value
+	handled map[string]int // how many times each value was handled
 	puts    int
 }
 

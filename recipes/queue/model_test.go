@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Delays and work times end early in a step, so the model is exact at each step's end although
-// leases end up to 2 s late.
+// Delays and work times end early in a step, so the model is exact at the end of each step even
+// though leases expire up to 2 s late.
 const (
 	stepTime    = 10 * time.Second
 	delayTime   = 12 * time.Second
@@ -35,11 +35,11 @@ type job struct {
 	id, value string
 	priority  int8
 	attempts  int
-	put       time.Time // up to a moment early
+	put       time.Time // time of the put; may be slightly early
 	reason    string
-	place     string    // ready, delayed, working, dead or gone
+	place     string    // "ready", "delayed", "working", "dead" or "gone"
 	until     time.Time // the end of its delay or work time
-	claim     *claimed  // the latest
+	claim     *claimed  // the latest claim
 }
 
 // claimed is one claim of a job. It may have ended.
@@ -54,7 +54,7 @@ func (c *claimed) holds() bool { return c.job.place == "working" && c.job.claim 
 type worker struct {
 	*queue.Consumer
 	session *sdk.Session
-	waiting chan *queue.Item // set while it waits in Claim
+	waiting chan *queue.Item // set while the worker is blocked in Claim
 	giveUp  context.CancelFunc
 }
 
@@ -69,11 +69,11 @@ type model struct {
 	h       *modeltest.History
 	client  *sdk.Client
 	wire    *recipetest.Wire
-	queue   *queue.Queue // behind the wire
+	queue   *queue.Queue // accessed through the fault-injecting proxy
 	seen    *queue.Queue // an operator's view, without faults
 	strict  bool
 	jobs    []*job     // in the order of their puts
-	claims  []*claimed // neither acked nor nacked
+	claims  []*claimed // claims that were neither acked nor nacked
 	dedup   map[string]firstPut
 	workers [3]*worker
 }
@@ -113,7 +113,7 @@ func (m *model) put(s modeltest.Step) error {
 	age := time.Since(first.at)
 	full := len(m.in("ready", "delayed", "working")) >= maxDepth
 	if age >= 5*time.Minute && age < 5*time.Minute+35*time.Second {
-		return nil // the ID may or may not be remembered
+		return nil // the DedupID may or may not have expired
 	}
 	m.h.Logf("put %.3s: priority %d, delay %v, dedup ID %q", j.value, j.priority, msg.Delay, msg.DedupID)
 	ids, err := m.queue.Put(m.t.Context(), msg)
@@ -171,7 +171,8 @@ func (m *model) settle(s modeltest.Step) error {
 	if c.holds() {
 		j, want = c.job, nil
 	} else {
-		m.wire.ClearFaults() // after a lost response it could not tell its ack from another's
+		// after a lost response, the consumer could not tell who acked the item
+		m.wire.ClearFaults()
 	}
 	if s[2]%5 == 0 {
 		m.h.Logf("attempt %d at %.3s is extended", c.Attempt, c.Value)
@@ -394,10 +395,10 @@ func TestARepeatedPutNeedsNoRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, msg := queue.New(membertest.Open(t).Client(t), "jobs", queue.WithMaxDepth(1)), queue.Message{DedupID: "a"}
 		if first, again := put(t, q, msg, msg), put(t, q, msg); again[0] != first[0] {
-			t.Errorf("it was put as %s and as %s", first, again)
+			t.Errorf("the message was put twice, as %s and as %s", first, again)
 		}
 		if _, err := q.Put(t.Context(), msg, queue.Message{DedupID: "b"}); !errors.Is(err, queue.ErrFull) {
-			t.Errorf("a new message beside it: %v", err)
+			t.Errorf("put of an additional new message: %v", err)
 		}
 	})
 }

@@ -20,7 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// waitingWorker joins with a session of an hour, and waits for an item until the test ends.
+// waitingWorker joins the queue with a one-hour session TTL, and waits for an item until the test
+// ends.
 func waitingWorker(t *testing.T, c *sdk.Client) <-chan error {
 	s, err := sdk.NewSession(t.Context(), c, sdk.WithTTL(time.Hour))
 	if err != nil {
@@ -80,7 +81,8 @@ func TestAnAbsentConsumerDelaysOthersOnlyBriefly(t *testing.T) {
 				}
 				t.Cleanup(func() {
 					dying.Close()
-					pass(time.Minute) // its attempts to revoke leases end after their backoff
+					// let the client's attempts to revoke leases finish their backoff
+					pass(time.Minute)
 				})
 				waitingWorker(t, dying)
 				dead.Store(true)

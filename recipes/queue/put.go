@@ -242,7 +242,7 @@ func (q *Queue) reserve(ctx context.Context, b *batch, missing int) error {
 		if r.Results[2].Get.Count > 0 && q.returnOrphans(ctx, b.rev, q.knowsLimit) {
 			return q.reserve(ctx, b, missing)
 		}
-		return fmt.Errorf("%w: it has %d items of at most %d; put more when some are done", ErrFull, depth, q.maxDepth)
+		return fmt.Errorf("%w: the queue has %d items and the limit is %d; retry after some are acked", ErrFull, depth, q.maxDepth)
 	}
 	kv, _ := r.Results[0].Get.First()
 	b.txn.If = append(b.txn.If, sdk.CmpMod(q.key(last), "=", kv.ModRevision))

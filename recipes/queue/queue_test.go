@@ -23,7 +23,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestQueue(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
-		var together sync.WaitGroup // each has a queue of its own, and some wait for leases
+		// run in parallel: each subtest has its own queue, and some wait for leases
+		var together sync.WaitGroup
 		defer together.Wait()
 		for _, tc := range []struct {
 			name string
@@ -44,7 +45,7 @@ func TestQueue(t *testing.T) {
 			together.Go(func() { t.Run(tc.name, func(t *testing.T) { tc.test(t, c) }) })
 		}
 		t.Run("an ack with an unknown outcome does not report success", func(t *testing.T) { inDoubt(t, cluster, c) })
-		t.Run("nothing is lost, doubled or done again while sessions die and answers are lost", func(t *testing.T) { randomized(t, cluster) })
+		t.Run("no item is lost, duplicated or redelivered after its ack despite faults", func(t *testing.T) { randomized(t, cluster) })
 	})
 }
 
@@ -91,7 +92,7 @@ func ack(t *testing.T, item *queue.Item) {
 func empty(t *testing.T, q *queue.Queue) {
 	t.Helper()
 	if s, err := q.Stats(t.Context()); err != nil || s.Ready+s.Working+s.Delayed+s.Dead != 0 {
-		t.Errorf("there is something left: %+v, %v", s, err)
+		t.Errorf("keys remain: %+v, %v", s, err)
 	}
 }
 
@@ -108,7 +109,7 @@ func inTurn(t *testing.T, c *sdk.Client) {
 	for i := range n {
 		item := claim(t, w)
 		if want := fmt.Sprintf("%03d", i); string(item.Value) != want {
-			t.Fatalf("%s came in place of %s", item.Value, want)
+			t.Fatalf("got %s; want %s", item.Value, want)
 		}
 		ack(t, item)
 	}
@@ -238,7 +239,7 @@ func deduplicated(t *testing.T, c *sdk.Client) {
 		ack(t, claim(t, w))
 	}
 	if late := put(t, other, m); late[0] != first[0] {
-		t.Error("put again after it was done")
+		t.Error("the message was put again after it was acked")
 	}
 	empty(t, q)
 }
@@ -262,12 +263,12 @@ func bound(t *testing.T, c *sdk.Client) {
 	wg.Wait()
 	q := queue.New(c, "bound", queue.WithMaxDepth(most))
 	if s, err := q.Stats(t.Context()); err != nil || s.Ready != most {
-		t.Errorf("it took %d items, %v; want %d", s.Ready, err, most)
+		t.Errorf("claimed %d items, %v; want %d", s.Ready, err, most)
 	}
 	w := join(t, q, recipetest.Session(t, c))
 	item := claim(t, w)
 	if _, err := q.Put(t.Context(), text("x")); !errors.Is(err, queue.ErrFull) {
-		t.Errorf("with one in work: %v; want ErrFull", err)
+		t.Errorf("put while one item is claimed: %v; want ErrFull", err)
 	}
 	ack(t, item)
 	put(t, q, text("x"))
@@ -323,13 +324,13 @@ func lost(t *testing.T, c *sdk.Client) {
 		t.Errorf("got %s, attempt %d, token %v after %v", item.ID, item.Attempt, item.Token(), held.Token())
 	}
 	if err := held.Verify(t.Context()); !errors.Is(err, queue.ErrNotHeld) {
-		t.Errorf("the dead one's claim: %v; want ErrNotHeld", err)
+		t.Errorf("claim of the dead consumer: %v; want ErrNotHeld", err)
 	}
 	if err := held.Ack(t.Context()); !errors.Is(err, queue.ErrNotHeld) {
-		t.Errorf("the dead one's ack: %v; want ErrNotHeld", err)
+		t.Errorf("ack by the dead consumer: %v; want ErrNotHeld", err)
 	}
 	if r, err := c.Txn(t.Context(), sdk.Txn{If: held.Guard(), Then: []sdk.Op{sdk.OpPut("x", nil)}}); err != nil || r.Succeeded {
-		t.Errorf("the dead one's guarded write: %+v, %v", r, err)
+		t.Errorf("guarded write by the dead consumer: %+v, %v", r, err)
 	}
 	if r, err := c.Txn(t.Context(), sdk.Txn{If: item.Guard(), Then: []sdk.Op{sdk.OpPut("x", nil)}}); err != nil || !r.Succeeded {
 		t.Errorf("the holder's guarded write: %+v, %v", r, err)
@@ -375,7 +376,7 @@ func overdue(t *testing.T, c *sdk.Client) {
 		t.Errorf("cause %v; want ErrOverdue", cause)
 	}
 	if again := claim(t, w); again.ID != item.ID || again.Attempt != 3 {
-		t.Errorf("then came %s, attempt %d", again.ID, again.Attempt)
+		t.Errorf("the next item is %s, attempt %d", again.ID, again.Attempt)
 	}
 }
 

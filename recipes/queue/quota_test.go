@@ -32,7 +32,8 @@ func TestAQueueOverItsPrefixQuotaCanBeDrained(t *testing.T) {
 		if _, err := q.Put(t.Context(), queue.Message{Value: []byte("letter")}); !errors.Is(err, sdk.ErrQuotaExceeded) {
 			t.Errorf("Put: %v", err)
 		}
-		// Each item fails once, so that it is delayed with a reason and handed to a waiting worker.
+		// Each item fails once, so that it is stored with a delay and a failure reason, and later
+		// assigned to a waiting worker.
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		var done atomic.Int64

@@ -36,7 +36,7 @@ func (l lossy) Read(p []byte) (int, error) {
 type ledger struct {
 	t  *testing.T
 	mu sync.Mutex
-	// put holds the values whose Put succeeded, and done those whose Ack succeeded.
+	// put holds the values whose Put succeeded. done holds the values whose Ack succeeded.
 	put, done map[string]bool
 	claims    int
 }
@@ -102,14 +102,15 @@ func randomized(t *testing.T, cluster *mustertest.Cluster) {
 	consuming.Wait()
 	for value := range l.put {
 		if !l.done[value] {
-			t.Errorf("%s was put and never done", value)
+			t.Errorf("%s was put but never acked", value)
 		}
 	}
 	empty(t, q)
-	t.Logf("%d of %d puts known to be in, %d done, %d claims", len(l.put), producers*each, len(l.done), l.claims)
+	t.Logf("%d of %d puts confirmed, %d items acked, %d claims", len(l.put), producers*each, len(l.done), l.claims)
 }
 
-// consume works for a while on one session, which then ends one way or another.
+// consume processes items on one session for a while, and then closes the session or simulates a
+// crash.
 func (l *ledger) consume(ctx context.Context, c *sdk.Client) {
 	s, err := sdk.NewSession(ctx, c, sdk.WithTTL(5*time.Second))
 	if err != nil {
@@ -153,13 +154,13 @@ func (l *ledger) work(item *queue.Item) {
 		if err := item.Nack(l.t.Context(), 0, "again"); err != nil && !errors.Is(err, sdk.ErrUnavailable) {
 			l.t.Errorf("nack: %v", err)
 		}
-	case 1: // left unsettled, so it is requeued when the consumer ends
+	case 1: // neither ack nor nack, so that the item is requeued when the consumer ends
 	default:
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		switch err := item.Ack(l.t.Context()); {
 		case err == nil && l.done[value]:
-			l.t.Errorf("%s (%s) was done twice", value, item.ID)
+			l.t.Errorf("%s (%s) was acked twice", value, item.ID)
 		case err == nil:
 			l.done[value] = true
 		case !errors.Is(err, queue.ErrNotHeld) && !errors.Is(err, sdk.ErrUnavailable):

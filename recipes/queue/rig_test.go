@@ -23,11 +23,11 @@ const (
 	sitting  = "put q/waiting/"
 	handing  = `del q/ready/\S+ del q/waiting/`
 	acking   = "del q/items/"
-	freeing  = `del q/held/\S+ put` // by the dispatcher, or by a consumer that releases an item
+	freeing  = `del q/held/\S+ put` // a requeue by the dispatcher, or a release by a consumer
 )
 
-// rig is the queue "q" on a member in a synctest bubble. It has two clients, one of which is behind
-// a fault-injecting wire.
+// rig is the queue "q" on a member in a synctest bubble. It has two clients, one of which goes
+// through a fault-injecting proxy.
 type rig struct {
 	*testing.T
 	*recipetest.Wire
@@ -113,7 +113,7 @@ func (r *rig) join(q *queue.Queue) *worker {
 // revoke revokes a worker's lease without notifying its session.
 func (r *rig) revoke(w *worker) { r.is(r.store.Revoke(r.Context(), w.session.Lease()), nil) }
 
-// put uses the other client to put a message for each letter. An upper-case letter gets a value too
+// put puts a message for each letter, bypassing the proxy. An upper-case letter gets a value too
 // long to be stored inline.
 func (r *rig) put(letters string) []string {
 	var ms []queue.Message
@@ -146,7 +146,7 @@ func (r *rig) takes(w *worker, n int, want string) []*queue.Item {
 	return items
 }
 
-// holding puts the item "a" and claims it with a new worker behind the wire.
+// holding puts the item "a" and claims it with a new worker that goes through the proxy.
 func (r *rig) holding() (*worker, *queue.Item) {
 	w := r.join(r.mine)
 	r.put("a")
@@ -172,7 +172,7 @@ func (r *rig) ready(want string) {
 	r.lists(r.other.Stored(r.Context()), want)
 }
 
-// waiter is a call of ClaimUpTo.
+// waiter is a running call of ClaimUpTo.
 type waiter struct {
 	giveUp context.CancelFunc
 	done   chan struct{}
@@ -191,7 +191,7 @@ func (r *rig) wait(w *worker, n int) *waiter {
 	return call
 }
 
-// ends checks that a wait ends within a moment with the given result.
+// ends checks that a wait ends promptly with the given result.
 func (r *rig) ends(w *waiter, items string, err error) {
 	r.Helper()
 	pass(moment)

@@ -13,7 +13,8 @@ import (
 )
 
 func TestAWaiter(t *testing.T) {
-	// kept runs a test with a worker behind the wire, while another worker is the dispatcher.
+	// kept runs a test with a worker that goes through the proxy, while another worker is the
+	// dispatcher.
 	kept := func(name string, test func(*rig, *worker)) {
 		run(t, name, func(r *rig) {
 			r.compact()
@@ -127,7 +128,7 @@ func TestAWaiter(t *testing.T) {
 			r.ends(call, "", sdk.ErrPermissionDenied)
 		}
 		r.equal(len(r.keys("q/waiting/")), 0)
-		put(r.T, r.mine, queue.Message{Delay: time.Hour}) // it sees a later revision
+		put(r.T, r.mine, queue.Message{Delay: time.Hour}) // make the queue observe a later revision
 		r.ends(r.wait(w, 1), "b1", nil)
 		ack(r.T, first.items[0])
 	})
@@ -153,7 +154,7 @@ func TestAWaiter(t *testing.T) {
 		pass(moment)
 		r.ends(first, "a1", nil)
 		r.ends(second, "a1", nil)
-		r.wait(w, 1) // another was waiting, so it doesn't compete
+		r.wait(w, 1) // the worker saw another waiter, so it does not claim directly
 		r.ready("b0")
 	})
 }

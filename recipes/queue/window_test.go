@@ -73,6 +73,6 @@ func TestWindowSpreadsUnderContention(t *testing.T) {
 	}
 	want := []string{"ace bdf gh", "ace bdg fh", "acf bdg eh", "acf beg dh", "adf beg ch", "adf ceg bh", "bdf ceg ah"}
 	if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, want) {
-		t.Errorf("picked and left %q, want %q", got, want)
+		t.Errorf("picked and remaining items = %q, want %q", got, want)
 	}
 }

@@ -28,7 +28,7 @@ func TestServices(t *testing.T) {
 		c := cluster.Client()
 		t.Run("a lock shares its queue with package lock", func(t *testing.T) { locks(t, c) })
 		t.Run("a disconnected waiter leaves the queue", func(t *testing.T) { goneWaiter(t, c) })
-		t.Run("an election is the same as the recipe's", func(t *testing.T) { elections(t, c) })
+		t.Run("an election shares its queue with package election", func(t *testing.T) { elections(t, c) })
 		t.Run("refusals have etcd's texts", func(t *testing.T) { refusals(t, c) })
 	})
 }
@@ -105,7 +105,7 @@ func goneWaiter(t *testing.T, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "gone", 2)
 	cancel()
 	if err := <-failed; err == nil {
-		t.Error("got the lock beside its holder")
+		t.Error("acquired the lock while another client holds it")
 	}
 	recipetest.AwaitKeys(t, c, "gone", 1)
 }

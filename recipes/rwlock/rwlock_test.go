@@ -25,17 +25,17 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestRWLock(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
-		t.Run("a writer excludes all and readers share", func(t *testing.T) { exclusion(t, c) })
+		t.Run("a writer is exclusive and readers share the lock", func(t *testing.T) { exclusion(t, c) })
 		t.Run("a waiting writer holds up later readers", func(t *testing.T) { order(t, c) })
 		t.Run("a lost session is reported and releases the lock", func(t *testing.T) { lost(t, c) })
-		t.Run("a lost answer leaves no reader behind", func(t *testing.T) { lostAnswers(t, cluster, c) })
+		t.Run("a lost response leaves no reader key behind", func(t *testing.T) { lostAnswers(t, cluster, c) })
 		t.Run("etcd's RWMutex shares the queue", func(t *testing.T) { interop(t, cluster, c) })
 	})
 }
 
 func exclusion(t *testing.T, c *sdk.Client) {
 	var readers, writers, together atomic.Int32
-	var greatest atomic.Int64 // token of a writer
+	var greatest atomic.Int64 // the greatest token of any writer
 	var wg sync.WaitGroup
 	for range 3 {
 		m := rwlock.New(recipetest.Session(t, c), "exclusion")
@@ -114,7 +114,7 @@ func order(t *testing.T, c *sdk.Client) {
 		t.Errorf("TryRLock behind a waiting writer: %v; want ErrLocked", err)
 	}
 	if _, err := m.TryLock(t.Context()); !errors.Is(err, rwlock.ErrLocked) {
-		t.Errorf("TryLock beside a reader: %v; want ErrLocked", err)
+		t.Errorf("TryLock while a reader holds the lock: %v; want ErrLocked", err)
 	}
 	if err := first.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
@@ -187,7 +187,7 @@ func interop(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	}
 	r, err := ours.TryRLock(t.Context())
 	if err != nil {
-		t.Fatalf("reading beside a reader of etcd's: %v", err)
+		t.Fatalf("read lock while an etcd client holds a read lock: %v", err)
 	}
 	if err := r.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
@@ -211,7 +211,7 @@ func interop(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(err)
 	}
 	if _, err := ours.TryRLock(t.Context()); !errors.Is(err, rwlock.ErrLocked) {
-		t.Errorf("reading beside a writer of etcd's: %v; want ErrLocked", err)
+		t.Errorf("read lock while an etcd client holds the write lock: %v; want ErrLocked", err)
 	}
 	if err := theirs.Unlock(); err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ func TestChangesBeforeFirstReadAreNoticed(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
 		// pausing starts to acquire one of two permits, and blocks the first matching call until
-		// resume.
+		// the returned function is called.
 		pausing := func(t *testing.T, name, call string) (_ <-chan *semaphore.Permit, resume func()) {
 			t.Helper()
 			wired, wire := recipetest.Wired(t, func(ctx context.Context, _ string) (net.Conn, error) {
@@ -40,7 +40,7 @@ func TestChangesBeforeFirstReadAreNoticed(t *testing.T) {
 			resume()
 			release(t, <-permit)
 		})
-		t.Run("a release, while the next in line already waits", func(t *testing.T) {
+		t.Run("release while the next waiter is already waiting", func(t *testing.T) {
 			both := take(t, semaphore.New(recipetest.Session(t, c), "freed", 2), 2)
 			first, look := pausing(t, "freed", "^Txn get freed ")
 			second, watch := pausing(t, "freed", "^Watch")

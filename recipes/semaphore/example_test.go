@@ -22,7 +22,7 @@ func Example() {
 	}
 	defer s.Close(ctx)
 
-	p, err := semaphore.New(s, "restarts", 2).Acquire(ctx, 1) // two hosts at most
+	p, err := semaphore.New(s, "restarts", 2).Acquire(ctx, 1) // at most two hosts at a time
 	if err != nil {
 		log.Fatal(err)
 	}

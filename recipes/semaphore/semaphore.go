@@ -56,7 +56,7 @@ func (s *Semaphore) TryAcquire(ctx context.Context, n int) (*Permit, error) {
 
 func (s *Semaphore) enter(ctx context.Context, n int, block bool) (*Permit, error) {
 	if n < 1 || s.limit < 0 {
-		return nil, fmt.Errorf("%w: %s: %d of %d permits; request at least one", ErrLimit, s.name, n, s.limit)
+		return nil, fmt.Errorf("%w: %s: cannot request %d permits with a limit of %d; request at least one", ErrLimit, s.name, n, s.limit)
 	}
 	value := []byte(strconv.Itoa(n))
 	p, err := waitqueue.Enter(ctx, waitqueue.Config{
@@ -80,7 +80,7 @@ func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte,
 			return err
 		}
 		if first && s.limit != 0 && v.limit != s.limit && !v.resized {
-			return fmt.Errorf("%w: it is %d and not %d; use the same limit in all clients, or change the key %q", ErrLimit, v.limit, s.limit, s.name)
+			return fmt.Errorf("%w: the stored limit is %d and not %d; use the same limit in all clients, or change the key %q", ErrLimit, v.limit, s.limit, s.name)
 		}
 		switch {
 		case n > v.limit:

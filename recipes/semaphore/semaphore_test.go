@@ -70,7 +70,7 @@ func bound(t *testing.T, c *sdk.Client) {
 	}
 	wg.Wait()
 	if most.Load() < 2 {
-		t.Errorf("at most %d permits were out at once: that is a lock", most.Load())
+		t.Errorf("at most %d permits were held at once; want concurrent holders", most.Load())
 	}
 	recipetest.AwaitKeys(t, c, "bound", 0)
 }
@@ -122,9 +122,9 @@ func order(t *testing.T, c *sdk.Client) {
 	p := <-all
 	select {
 	case <-one:
-		t.Error("one more than there are")
+		t.Error("more permits were granted than the limit allows")
 	case <-another:
-		t.Error("one more than there are")
+		t.Error("more permits were granted than the limit allows")
 	default:
 	}
 	release(t, p)
@@ -142,13 +142,13 @@ func order(t *testing.T, c *sdk.Client) {
 func limits(t *testing.T, c *sdk.Client) {
 	session := recipetest.Session(t, c)
 	if _, err := semaphore.New(session, "limits", 0).Acquire(t.Context(), 1); !errors.Is(err, semaphore.ErrLimit) {
-		t.Errorf("no limit anywhere: %v; want ErrLimit", err)
+		t.Errorf("no limit given or stored: %v; want ErrLimit", err)
 	}
 	release(t, take(t, semaphore.New(session, "limits", 2), 2))
 	release(t, take(t, semaphore.New(session, "limits", 0), 2))
 	for _, wrong := range [][2]int{{3, 1}, {2, 3}, {0, 3}, {2, 0}} {
 		if _, err := semaphore.New(session, "limits", wrong[0]).Acquire(t.Context(), wrong[1]); !errors.Is(err, semaphore.ErrLimit) {
-			t.Errorf("%d of %d where there are 2: %v; want ErrLimit", wrong[1], wrong[0], err)
+			t.Errorf("acquiring %d permits with limit %d when the stored limit is 2: %v; want ErrLimit", wrong[1], wrong[0], err)
 		}
 	}
 	recipetest.AwaitKeys(t, c, "limits", 0)

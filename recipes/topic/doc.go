@@ -45,7 +45,7 @@
 //   - If a member or the connection is lost, a subscription continues on another member without
 //     gaps or duplicates.
 //   - If the store is restored or replaced, a running subscription, or one that starts with
-//     [FromMessage], yields a gap of unknown size and continues in the new history. Numbers, and
+//     [FromMessage], yields a gap of unknown size and continues in the new store. Numbers, and
 //     possibly messages, repeat after that gap. Cursors are restored together with the messages;
 //     one that is ahead of the store fails with [ErrAhead].
 //

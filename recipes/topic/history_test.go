@@ -90,7 +90,8 @@ func TestAPositionFromBeforeARestoreIsNotSaved(t *testing.T) {
 		m.Replace(t, backup, restore.Options{})
 		fresh := topic.New(m.Client(t), "t")
 		publish(t, fresh, "x")
-		for _, saver := range []*topic.Topic{prices, fresh} { // only fresh knows of the restore
+		// only the second Topic has seen the restore
+		for _, saver := range []*topic.Topic{prices, fresh} {
 			if err := saver.Save(t.Context(), "c", old); err != nil {
 				t.Fatal(err)
 			}
@@ -142,7 +143,7 @@ func TestAStoredCursorMissesNothingAfterARestore(t *testing.T) {
 }
 
 func TestAPositionWithoutAHistoryGetsAGapAfterARestore(t *testing.T) {
-	// the topic is shorter, or trimmed up to the position
+	// After the restore, the topic is either shorter or trimmed up to the saved position.
 	for _, since := range []string{"", "xyz"} {
 		synctest.Test(t, func(t *testing.T) {
 			m := membertest.Open(t)

@@ -21,7 +21,7 @@ const (
 	finishing  = "del t/receipts/"
 )
 
-// abandon leaves the entry of a publisher that has died in the inbox.
+// abandon puts an entry in the inbox, as if its publisher had died.
 func (r *rig) abandon(value string) {
 	l, err := r.store.Grant(r.Context(), time.Minute)
 	r.is(err, nil)
@@ -38,7 +38,8 @@ func (r *rig) count(prefix string) int64 {
 func TestCompetingPublishersGetTheNumbersOfTheirMessages(t *testing.T) {
 	for _, kept := range []int64{0, 3} {
 		run(t, fmt.Sprint("keeping ", kept), func(r *rig) {
-			r.abandon("unreadable") // sends all publishers through the inbox
+			// an entry that stays in the inbox forces all publishers to use the inbox
+			r.abandon("unreadable")
 			var publishers sync.WaitGroup
 			want := make([]string, 100)
 			for p := range 20 {

@@ -24,7 +24,7 @@ const kept = 4
 type feed struct {
 	client *sdk.Client
 	topic  *topic.Topic
-	revs   []int64 // of each message, from number 1 on
+	revs   []int64 // revision of each message, starting with message 1
 	saved  topic.Message
 	all    [4]*subscriber
 }
@@ -120,7 +120,7 @@ func (f *feed) publish(t *testing.T, h *modeltest.History, n int) error {
 	h.Logf("publish %d to %s", f.last()+1, values[n-1])
 	seq, err := f.topic.Publish(t.Context(), values...)
 	if err != nil || seq != f.last()+int64(n) {
-		return fmt.Errorf("publish: %d, %w", seq, errors.Join(err, errors.New("it has another number")))
+		return fmt.Errorf("publish: %d, %w", seq, errors.Join(err, errors.New("unexpected sequence number")))
 	}
 	rev, err := f.rev(t)
 	for range n {
@@ -163,7 +163,7 @@ func (f *feed) join(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 }
 
 func (f *feed) step(t *testing.T, h *modeltest.History, s modeltest.Step) error {
-	who := f.all[s[1]%4]
+	sub := f.all[s[1]%4]
 	switch op := s[0] % 8; {
 	case op < 3:
 		return f.publish(t, h, int(s[1]%3)+1+int(s[2]/208)*kept)
@@ -177,24 +177,24 @@ func (f *feed) step(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 			err = nil
 		}
 		return err
-	case op < 6 || who == nil:
+	case op < 6 || sub == nil:
 		return f.join(t, h, s)
-	case op == 6 && who.last > 0 && who.last >= f.oldest():
+	case op == 6 && sub.last > 0 && sub.last >= f.oldest():
 		// Save the last message handled, or its predecessor in the same batch.
-		f.saved = topic.Message{Seq: who.last, Revision: f.revs[who.last-1]}
-		if before := who.last - 1; before > 0 && f.revs[before-1] == f.saved.Revision {
+		f.saved = topic.Message{Seq: sub.last, Revision: f.revs[sub.last-1]}
+		if before := sub.last - 1; before > 0 && f.revs[before-1] == f.saved.Revision {
 			f.saved.Seq = before
 		}
 		h.Logf("%d is saved", f.saved.Seq)
 		return f.topic.Save(t.Context(), "c", f.saved)
-	case who.slow:
+	case sub.slow:
 		h.Logf("subscriber %d goes on", s[1]%4)
-		who.slow = false
-		who.turn <- struct{}{}
+		sub.slow = false
+		sub.turn <- struct{}{}
 	default:
 		h.Logf("subscriber %d is busy with the next message", s[1]%4)
-		who.slow = true
-		<-who.turn
+		sub.slow = true
+		<-sub.turn
 	}
 	return nil
 }
@@ -210,12 +210,12 @@ func playTopic(t *testing.T, h *modeltest.History) (err error) {
 			}
 			<-time.After(time.Second)
 			synctest.Wait()
-			for i, who := range f.all {
-				if who == nil {
+			for i, sub := range f.all {
+				if sub == nil {
 					continue
 				}
-				if err = f.check(who); err != nil {
-					err = fmt.Errorf("subscriber %d, from %s: %w", i, who.from, err)
+				if err = f.check(sub); err != nil {
+					err = fmt.Errorf("subscriber %d, from %s: %w", i, sub.from, err)
 					return
 				}
 			}

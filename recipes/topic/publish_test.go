@@ -104,8 +104,8 @@ func TestTighterLimitDecidesRetention(t *testing.T) {
 	for _, tc := range []struct {
 		name         string
 		count, bytes int64
-		batches      [][]int // of sizes
-		kept         []int64 // after each
+		batches      [][]int // message sizes in each batch
+		kept         []int64 // number of messages retained after each batch
 	}{
 		{"one message", 1, 0, [][]int{{1}, {1}, {1, 1, 1}, {1}}, []int64{1, 1, 3, 1}},
 		{"bytes to the last one", 0, 80, [][]int{{10}, {10}, {60}, {1}, {9}, {1}}, []int64{1, 2, 3, 3, 4, 4}},

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig is the topic "t" on a member in a synctest bubble. It has two clients, one of which is behind
-// a fault-injecting wire.
+// rig is the topic "t" on a member in a synctest bubble. It has two clients, one of which goes
+// through a fault-injecting proxy.
 type rig struct {
 	*testing.T
 	*recipetest.Wire
@@ -53,7 +53,7 @@ func (r *rig) is(got, want error) {
 	}
 }
 
-// publish uses the other client to publish each word as a batch with one message per letter. It
+// publish publishes each word as a batch with one message per letter, bypassing the proxy. It
 // returns the last message.
 func (r *rig) publish(words string) (m topic.Message) {
 	for word := range strings.FieldsSeq(words) {
@@ -73,7 +73,7 @@ func (r *rig) remove(prefix string) {
 	r.is(err, nil)
 }
 
-// compact compacts all of the topic's history.
+// compact compacts all past revisions.
 func (r *rig) compact() {
 	r.set("x", "")
 	r.set("x", "")
@@ -105,8 +105,8 @@ func (r *rig) expect(from topic.Start, want string) []topic.Message {
 	return all
 }
 
-// whileDisconnected calls do after a second, while watches are blocked, and then compacts the
-// history.
+// whileDisconnected waits a second, runs the given function while watches are blocked, and then
+// compacts the store.
 func (r *rig) whileDisconnected(do func()) {
 	time.AfterFunc(time.Second, func() {
 		defer r.BlockWatches()()

@@ -98,7 +98,7 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 			s.next++
 		}
 		if s.rev > r.Header.Revision {
-			return fmt.Errorf("%w: %s is at revision %d of %d, so the store was restored to an earlier state; delete key %q to begin with the oldest message",
+			return fmt.Errorf("%w: %s is at revision %d but the store is at %d, so the store was restored to an earlier state; delete key %q to begin with the oldest message",
 				ErrAhead, from.cursor, s.rev, r.Header.Revision, kv.Key)
 		}
 		return nil

@@ -121,7 +121,7 @@ func TestASubscription(t *testing.T) {
 	})
 	run(t, "begins again with a topic that is shorter than it was", func(r *rig) {
 		seen := r.publish("a")
-		seen.Seq++ // as after a restore
+		seen.Seq++ // a position beyond the tail, as after a restore
 		r.compact()
 		r.expect(topic.FromMessage(seen), "0:--1 1:a")
 	})

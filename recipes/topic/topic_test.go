@@ -36,7 +36,7 @@ func TestTopic(t *testing.T) {
 		} {
 			t.Run(tc.name, func(t *testing.T) { tc.test(t, c) })
 		}
-		t.Run("a lost answer changes neither the log nor the number", func(t *testing.T) { lostAnswers(t, cluster) })
+		t.Run("a lost response changes neither the log nor the sequence number", func(t *testing.T) { lostAnswers(t, cluster) })
 	})
 }
 
@@ -125,7 +125,7 @@ func totalOrder(t *testing.T, c *sdk.Client) {
 		}
 	}
 	if !strings.HasPrefix(seen[0], "1:") || !strings.Contains(seen[0], fmt.Sprintf(" %d:", publishers*each)) {
-		t.Errorf("numbers have holes: %s", seen[0])
+		t.Errorf("sequence numbers have gaps: %s", seen[0])
 	}
 }
 
@@ -163,13 +163,13 @@ func trimming(t *testing.T, c *sdk.Client) {
 		publish(t, count, fmt.Sprint(i))
 		publish(t, size, strings.Repeat("x", 20))
 		if n := kept("count"); n != min(int64(i)+1, 5) {
-			t.Fatalf("%d messages of at most 5 are kept after %d", n, i+1)
+			t.Fatalf("%d messages are retained after %d were published; want at most 5", n, i+1)
 		}
 	}
 	for range 50 {
 		publish(t, size, strings.Repeat("x", 20))
 		if n := kept("size") * 20; n > 800 || n < 700 {
-			t.Fatalf("%d bytes of at most 800 are kept", n)
+			t.Fatalf("%d bytes are retained; want at most 800", n)
 		}
 	}
 	if got := read(t, count, topic.FromOldest(), 2); got != "36:35 37:36" {
@@ -187,7 +187,7 @@ func gaps(t *testing.T, c *sdk.Client) {
 	for i := range 8 {
 		publish(t, to, fmt.Sprint(i+3))
 	}
-	// The history still has them all.
+	// The trimmed messages are still available from uncompacted revisions.
 	if got := read(t, to, topic.FromCursor("slow"), 9); !strings.HasPrefix(got, "2:b 3:3 4:4") {
 		t.Errorf("before compaction: %s", got)
 	}
@@ -271,7 +271,7 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster) {
 	for i := range 12 {
 		lose.Store(int32(i % 2))
 		if got := publish(t, mine, "a", "b"); got != last+2 {
-			t.Fatalf("two messages after %d end at %d", last, got)
+			t.Fatalf("publishing two messages after number %d returned number %d", last, got)
 		}
 		last += 2
 		if i%3 == 2 {

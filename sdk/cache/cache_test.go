@@ -75,15 +75,15 @@ func TestCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := fmt.Sprint(keys(wait(t, c, r.Header.Revision), "")); got != "[own/b/1=x]" {
-			t.Errorf("after the delete there are %s", got)
+			t.Errorf("keys after the delete: %s", got)
 		}
 	})
 
-	t.Run("ReachesRevisionsThatChangedNothingOfIts", func(t *testing.T) {
+	t.Run("ReachesRevisionsOfWritesOutsideThePrefix", func(t *testing.T) {
 		c := open(t, cache.Config{Client: client, Prefix: "still/"})
 		wait(t, c, 0)
 		rev := put(t, client, "elsewhere", "x")
-		// an idle watch requests progress only after 30 s
+		// Use a deadline below 30 s, after which an idle watch would request progress anyway.
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		if v, err := c.Wait(ctx, rev); err != nil || v.Len() != 0 {
@@ -92,11 +92,11 @@ func TestCache(t *testing.T) {
 		short, stop := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer stop()
 		if _, err := c.Wait(short, rev+1_000_000); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a revision of the future: %v", err)
+			t.Errorf("future revision: %v", err)
 		}
 	})
 
-	t.Run("ViewsHoldWholeTransactionsAndTheLastOfThemComes", func(t *testing.T) {
+	t.Run("ViewsHoldWholeTransactionsAndEndWithTheLatest", func(t *testing.T) {
 		const rounds = 300
 		c := open(t, cache.Config{Client: client, Prefix: "pair/"})
 		var wg sync.WaitGroup
@@ -140,7 +140,7 @@ func TestCache(t *testing.T) {
 		}
 	})
 
-	t.Run("SurvivesTheStoresAbsenceAndCompaction", func(t *testing.T) {
+	t.Run("SurvivesOutageAndCompaction", func(t *testing.T) {
 		c := open(t, cache.Config{Client: client, Prefix: "away/", PingInterval: 100 * time.Millisecond})
 		v := wait(t, c, put(t, client, "away/a", "1"))
 		cluster.Kill(0)
@@ -156,7 +156,7 @@ func TestCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := fmt.Sprint(keys(wait(t, c, rev), "")); got != "[away/a=2]" {
-			t.Errorf("afterwards there are %s", got)
+			t.Errorf("keys after the outage: %s", got)
 		}
 		for c.Staleness() != 0 {
 			<-time.After(10 * time.Millisecond)

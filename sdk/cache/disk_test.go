@@ -154,7 +154,7 @@ func TestFullDiskKeepsPreviousFile(t *testing.T) {
 	var log bytes.Buffer
 	c := open(t, cache.Config{Source: &script{rev: 200, value: "new"}, File: file, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	if got := value(wait(t, c, 200)); got != "new" {
-		t.Errorf("the copy in memory has %q", got)
+		t.Errorf("the in-memory cache has %q", got)
 	}
 	c.Close()
 	if !strings.Contains(log.String(), "no space left") {

@@ -27,8 +27,8 @@
 //
 // The cache lists the prefix in pages at one revision and watches it from the next. While a broken
 // watch is being resumed, the data stays readable and Staleness grows. The cache lists the prefix
-// again if the watch's revision has been compacted, if the store has a new history after a restore
-// or bootstrap, or if the watch stalls while the store advances.
+// again if the watch's revision has been compacted, if the cluster was restored or
+// replaced, or if the watch stalls while the store advances.
 //
 // # Starting without the store
 //

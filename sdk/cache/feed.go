@@ -249,7 +249,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		case errors.Is(err, errResync):
 			continue // no backoff is needed: resyncs occur at most once per ping interval
 		case errors.Is(err, errReplaced), errors.Is(err, sdk.ErrCompacted) && errors.Is(err, sdk.ErrOtherCluster):
-			log.Info("the store has a new history; listing it again", "prefix", f.cfg.Prefix)
+			log.Info("the cluster was restored or replaced; listing the prefix again", "prefix", f.cfg.Prefix)
 			backoff.Reset()
 		case optional != nil && errors.Is(err, sdk.ErrPermissionDenied):
 			if !refused {
@@ -270,7 +270,7 @@ var (
 	// errResync makes follow return, so that the prefix is listed again.
 	errResync = errors.New("listing the prefix again")
 	// errReplaced ends a listing or a watch when the client switches to a restored or new cluster.
-	errReplaced = errors.New("the store has a new history")
+	errReplaced = errors.New("the cluster was restored or replaced")
 )
 
 // list replaces the mirror's state and returns the epoch that the state belongs to.

@@ -54,7 +54,7 @@ func TestNewHistoryIsListedAndSaved(t *testing.T) {
 		n.Set("a:1", fresh)
 		put(t, client, "other", "")
 		if stale := c.Staleness(); stale == 0 && value(c.View()) == "old" {
-			t.Error("the copy of the old history counts as current")
+			t.Error("data from before the restore is reported as current")
 		}
 		if v := wait(t, c, 1); value(v) != "new" {
 			t.Errorf("Wait returned %q", value(v))
@@ -124,7 +124,8 @@ func TestWritesOutsidePrefixKeepCacheCurrent(t *testing.T) {
 	})
 }
 
-// ageAfterCrash returns the age that a program would find if file's owner were killed now.
+// ageAfterCrash returns the age and content that a restarted program would read from the file if
+// its writer were killed now.
 func ageAfterCrash(t *testing.T, file string) (age time.Duration, content string) {
 	t.Helper()
 	data, err := os.ReadFile(file)

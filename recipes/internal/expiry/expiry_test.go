@@ -45,7 +45,7 @@ func TestALeaseIsSharedWhileItCoversTheTime(t *testing.T) {
 		wire.At("LeaseTimeToLive", recipetest.Before(func() { <-time.After(2 * time.Second) }))
 		wire.At("LeaseGrant", recipetest.LoseResponse)
 		if lease(16, 10, 17) == second {
-			t.Error("a lease is shared that ends too early")
+			t.Error("a lease that expires too early was reused")
 		}
 		for _, d := range []time.Duration{10 * time.Second, time.Hour} {
 			wire.At("Lease", recipetest.Deny)

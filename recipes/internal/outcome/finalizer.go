@@ -54,7 +54,7 @@ func (d *Finalizer) Detach(ctx context.Context, over <-chan struct{}, try func(c
 }
 
 func stillTrying(ctx context.Context) error {
-	return fmt.Errorf("%w; it is still being tried", context.Cause(ctx))
+	return fmt.Errorf("%w; still retrying in the background", context.Cause(ctx))
 }
 
 func (d *Finalizer) begin(ctx context.Context, over <-chan struct{}, try func(context.Context) error) *work {

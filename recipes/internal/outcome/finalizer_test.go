@@ -32,7 +32,7 @@ func TestFinalizerRetriesUntilDone(t *testing.T) {
 				return errors.Join(err, ctx.Err())
 			})
 			if !errors.Is(err, context.Canceled) || time.Since(began) != time.Second {
-				t.Errorf("the caller that has left: %v after %v", err, time.Since(began))
+				t.Errorf("the canceled caller got %v after %v", err, time.Since(began))
 			}
 			if err := d.Do(t.Context(), nil, nil); !errors.Is(err, last) || time.Since(began) != 3260*time.Millisecond {
 				t.Errorf("the next caller: %v after %v; want %v", err, time.Since(began), last)

@@ -12,9 +12,9 @@ import (
 
 func TestRetry(t *testing.T) {
 	for name, c := range map[string]struct {
-		results []error // the last one repeats
+		results []error // errors of successive attempts; the last one repeats
 		want    []error
-		took    time.Duration // at least
+		took    time.Duration // minimum duration
 	}{
 		"outage ends":        {results: []error{sdk.ErrUnavailable, sdk.ErrNoLeader, sdk.ErrUnknownOutcome, nil}},
 		"outage lasts":       {[]error{sdk.ErrUnavailable}, []error{sdk.ErrUnavailable, context.DeadlineExceeded}, time.Minute},

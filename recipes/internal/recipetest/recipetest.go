@@ -19,7 +19,7 @@ func OnEach(t *testing.T, test func(*testing.T, *mustertest.Cluster)) {
 	t.Run("etcd", func(t *testing.T) {
 		etcd := filepath.Join(root(t), "bin", "bench-etcd-server")
 		if _, err := os.Stat(etcd); err != nil {
-			t.Skip("no etcd here: make bench-etcd builds one")
+			t.Skip("etcd is not available; build it with make bench-etcd")
 		}
 		t.Setenv("MUSTER_TEST_SERVER", etcd)
 		test(t, mustertest.Start(t, 1))

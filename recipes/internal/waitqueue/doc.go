@@ -32,9 +32,9 @@
 // are not parked on members without that rule. A Shared key is parked only if its session is
 // private. Otherwise a server marks it, and [SweepFor] deletes it when the mark expires.
 //
-// After a creation with an unknown outcome, a delayed copy of the request may still arrive. Leaving
-// therefore sets a fence, the key NAME\x00NONCE, which makes that copy fail. The fence is deleted
-// after 4 s, and is skipped if the user's grants do not cover it. For ten minutes, a copy that
-// meets no fence is deleted as soon as it appears; if the client has exited, it stays until its
-// lease ends. A Shared key has neither protection, because its name is reused.
+// After a creation with an unknown outcome, a delayed request may still arrive. Leaving therefore
+// sets a fence, the key NAME\x00NONCE, which makes that request fail. The fence is deleted after 4
+// s, and is skipped if the user's grants do not cover it. For ten minutes, a key that such a
+// request creates anyway is deleted as soon as it appears; if the client has exited, it stays until
+// its lease ends. A Shared key has neither protection, because its name is reused.
 package waitqueue

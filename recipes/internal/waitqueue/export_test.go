@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// DelayCreation records a creation of unknown outcome. The returned function sends it, and reports
-// whether it created the key.
+// DelayCreation simulates a delayed request that creates the waiter's key. The returned function
+// sends the request, and reports whether it created the key.
 func (p *Waiter) DelayCreation() func(context.Context) (bool, error) {
 	p.doubts++
 	late := newWaiter(context.Background(), p.cfg)

@@ -28,11 +28,11 @@ type holder interface {
 	Key() string
 }
 
-// recipe acquires the name "job" with a blocking call.
+// recipe describes how one recipe acquires the name "job" with a blocking call.
 type recipe struct {
 	acquire  func(context.Context, *sdk.Session) (holder, error)
 	lost     error
-	waits    bool // for keys that are ahead
+	waits    bool // the call waits for older keys
 	usesName bool // stores state in the key "job"
 }
 
@@ -60,7 +60,7 @@ func forEachRecipe(t *testing.T, test func(*testing.T, *membertest.Member, recip
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				test(t, membertest.Open(t), r)
-				synctest.Wait() // for the revocation of a short lease
+				synctest.Wait() // wait until the short lease is revoked
 			})
 		})
 	}
@@ -209,7 +209,7 @@ func TestAParkedWaiterDiesWithItsServerOrGetsItsLeaseBack(t *testing.T) {
 			t.Errorf("the holder's key is %+v; want it on the session's lease", kv)
 		}
 		if leases := must(c.Leases(t.Context()))(t); len(leases) != 3 {
-			t.Errorf("got the leases %x; want only the three sessions'", leases)
+			t.Errorf("got the leases %x; want only the three session leases", leases)
 		}
 	})
 }
@@ -231,7 +231,7 @@ func TestAnUncontendedLockTakesTwoCalls(t *testing.T) {
 
 func TestNestedSemaphoreFailsOnlyUnsatisfiableRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		defer synctest.Wait() // for the revocation of a short lease
+		defer synctest.Wait() // wait until the short lease is revoked
 		c := membertest.Open(t).Client(t)
 		db := semaphore.New(recipetest.Session(t, c), "db", 3)
 		held := must(db.Acquire(t.Context(), 2))(t)

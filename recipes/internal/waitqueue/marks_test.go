@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// asApp suits a server whose client is logged in as its only user.
+// asApp is the Users value for a server whose client is already logged in as its only user.
 var asApp = waitqueue.Users{
 	Of: func(context.Context) string { return "app" },
 	As: func(ctx context.Context, _ string) context.Context { return ctx },

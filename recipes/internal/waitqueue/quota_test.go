@@ -28,9 +28,10 @@ func TestAWaiterGetsItsTurnWhenItsQuotaHasNoRoomForAMark(t *testing.T) {
 		}
 		holder := must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
 		call := enterLater(ctx, borrowed(t, c, longSession(t, c).Lease()))
-		wantKeys(t, c, waitkey.MarksPrefix, 1) // within the margin
+		wantKeys(t, c, waitkey.MarksPrefix, 1) // the mark fits in the quota's extra margin
 
-		// The next waiter finds room for its key, but other marks have taken the margin by then.
+		// The next waiter's key fits in the quota, but by then other marks have used up the extra
+		// margin.
 		if err := errors.Join(holder.Leave(ctx), <-call); err != nil {
 			t.Fatal(err)
 		}

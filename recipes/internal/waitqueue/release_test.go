@@ -79,7 +79,7 @@ func TestReleaseSucceedsWithEndedContext(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			release, under := hold(t, ctx)
 			if r := must(client.Get(t.Context(), under, sdk.WithPrefix()))(t); r.Count == 0 {
-				t.Fatalf("nothing stands under %s", under)
+				t.Fatalf("no keys exist under %s", under)
 			}
 			cancel()
 			if err := release(ctx); err != nil {
@@ -95,7 +95,7 @@ func TestReleaseSucceedsWithEndedContext(t *testing.T) {
 		})
 	}
 	if err := session.Err(); err != nil {
-		t.Errorf("the session was to live on: %v", err)
+		t.Errorf("the session ended unexpectedly: %v", err)
 	}
 
 	b := barrier.New(client, "raised")

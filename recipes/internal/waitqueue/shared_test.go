@@ -18,7 +18,8 @@ func TestCancelDuringCreationDeletesSharedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
 		cfg := waitqueue.Config{Session: recipetest.Session(t, c), Prefix: "l/", Shared: true}
-		for stood := range int64(2) { // the second time the key is another call's, and stays
+		// in the second round the key belongs to another call and must remain
+		for stood := range int64(2) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			wire.At("put l/", recipetest.After(recipetest.Pass, func() {
 				cancel()
@@ -28,7 +29,7 @@ func TestCancelDuringCreationDeletesSharedKey(t *testing.T) {
 				t.Errorf("got %v; want context.Canceled", err)
 			}
 			if r, err := c.Get(t.Context(), "l/", sdk.WithPrefix()); err != nil || r.Count != stood {
-				t.Fatalf("%d keys stand, %v; want %d", r.Count, err, stood)
+				t.Fatalf("got %d keys, %v; want %d", r.Count, err, stood)
 			}
 			if _, err := waitqueue.Enter(t.Context(), cfg); err != nil {
 				t.Fatal(err)
@@ -64,7 +65,7 @@ func TestACallGetsASharedKeyAfterAnotherGaveUp(t *testing.T) {
 			cancel()
 			<-calls[quitter]
 			if err := errors.Join(holder.Leave(t.Context()), <-calls[1-quitter]); err != nil || countKeys(t, c, "job") != 1 {
-				t.Errorf("call %d gave up: the other got %v, or holds no key", quitter, err)
+				t.Errorf("after call %d was canceled, the other call failed with %v or holds no key", quitter, err)
 			}
 		})
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// expiry is the time within which a key on a short lease is gone.
+// expiry is the maximum time until a key on a short lease is deleted.
 const expiry = waitqueue.ParkTTL + 3*time.Second
 
 func longSession(t *testing.T, c *sdk.Client) *sdk.Session {
@@ -160,7 +160,7 @@ func TestALateCreationIsFencedOrDeleted(t *testing.T) {
 				t.Fatal(err)
 			}
 			if created := must(create(t.Context()))(t); created != (grant == "job/") {
-				t.Errorf("grant on %q: the late copy created the key: %v", grant, created)
+				t.Errorf("grant on %q: the delayed request created the key: %v", grant, created)
 			}
 			<-time.After(15 * time.Second)
 			wantKeys(t, root, "job", 0)
@@ -198,7 +198,8 @@ func TestADenialNamesTheGrantOnTheName(t *testing.T) {
 	})
 }
 
-// borrowed returns the configuration with which a server on c waits for the owner of a lease.
+// borrowed returns the configuration of a server that uses c to wait on behalf of the lease's
+// owner.
 func borrowed(t *testing.T, c *sdk.Client, lease int64) waitqueue.Config {
 	s := must(sdk.NewSession(t.Context(), c, sdk.WithSessionLease(lease)))(t)
 	t.Cleanup(s.Orphan)

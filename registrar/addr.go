@@ -40,7 +40,7 @@ func checkAddrSpec(s string) error {
 // A resolver resolves address specifications to addresses of this host.
 type resolver struct {
 	reach discovery.Reach
-	// addrs lists the addresses of iface, or of all interfaces if it is empty. Tests replace it.
+	// addrs lists the addresses of iface, or of all interfaces if iface is empty. Tests replace it.
 	addrs func(iface string) ([]netip.Prefix, error)
 }
 

@@ -25,7 +25,7 @@ type agent struct {
 	ttl    time.Duration
 	owner  string
 	epoch  uint64
-	// reports whether a source may still call Set for the first time
+	// awaits reports whether a source may still call Set for the first time.
 	awaits func(source string) bool
 	// nodeAddr returns this host's address.
 	nodeAddr func() (string, error)
@@ -35,12 +35,12 @@ type agent struct {
 	stranded       []int64
 	removedEarlier atomic.Bool // a drain has removed a record of another lease
 
-	history      historyid.ID // the history in which the lease was granted
+	history      historyid.ID // the cluster's history ID at the time of the grant
 	inherited    bool         // the lease comes from the lease file
 	rebooted     bool         // the lease was reclaimed after a reboot
-	leaseChecked bool         // the lease was renewed in this pass after a denial
+	leaseChecked bool         // this pass has renewed the lease after a permission error
 	former       formerLease
-	shared       int64 // a lease left to a cloned host; 0 once it has ended
+	shared       int64 // the lease that was left to a clone of this host; 0 once it has ended
 	draining     bool  // as saved in the lease file
 	saveErr      error // result of the last write of the lease file
 	rejected     map[discovery.Ref]*rejection
@@ -51,7 +51,8 @@ type agent struct {
 	stored     map[discovery.Ref]storedRecord
 	synced     bool // stored matches the store; if false, the next pass rereads all records
 	resyncAt   time.Time
-	// instances held by another registrar, with the state that was attempted
+	// conflicts maps each instance that another registrar holds to the state that this agent tried
+	// to write.
 	conflicts map[discovery.Ref]discovery.State
 	logged    map[discovery.Ref]string // conflicts that were already logged
 	adopted   map[discovery.Ref]bool
@@ -76,7 +77,8 @@ func (a *agent) call(ctx context.Context, fn func(context.Context) error) error 
 	return a.callBatch(ctx, 0, fn)
 }
 
-// callBatch is like call, but extends the timeout for n instances, which take one transaction per 50.
+// callBatch is like call, but extends the timeout for a batch of n instances. A batch takes one
+// transaction per 50 instances.
 func (a *agent) callBatch(ctx context.Context, n int, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout()+time.Duration(n/50)*100*time.Millisecond)
 	defer cancel()
@@ -106,8 +108,9 @@ func (a *agent) backoff(failures int) time.Duration {
 }
 
 // step does the work that is due and returns when it should be called next. done reports whether
-// the store no longer misdirects traffic. The desired state is read after the lease is confirmed.
-// After a failure, step does nothing until the backoff has passed.
+// the stored records are current enough that they send no traffic to the wrong place. The desired
+// state is read after the lease is confirmed. After a failure, step does nothing until the backoff
+// has passed.
 func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (next time.Time, done bool) {
 	if a.file.unverified != nil && len(desired()) == 0 {
 		_ = a.reclaim(ctx, nil) // the next step retries
@@ -276,7 +279,8 @@ func (a *agent) remove(ctx context.Context, refs []discovery.Ref) error {
 	return nil
 }
 
-// read fetches the records of all desired instances and of all others that the lease holds.
+// read fetches the records of the desired instances, and of any other instances attached to the
+// lease.
 func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) (map[discovery.Ref]discovery.Record, error) {
 	keys, err := a.leaseKeys(ctx)
 	if err != nil {
@@ -304,7 +308,7 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 			return err
 		})
 	}, func(discovery.Ref, error) {}); err != nil {
-		// the write of an unreadable instance reports the cause
+		// A rejected read is ignored here. The later write of that instance reports the cause.
 		return nil, err
 	}
 	for _, rec := range records {

@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// probeAlias runs an alias check. Services that its registrant may not read count as absent. Any
-// user can choose any ID, so another user's ID matches only if no service has that name.
+// probeAlias runs an alias check. Services that the check's registrant may not read count as
+// absent. Any user can choose any ID, so the ID of another user's service matches the target only
+// if no service has the target as its name.
 func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Result {
 	user := fairshare.User(ctx)
 	var matches, others []definition
@@ -83,7 +84,7 @@ func (r *Registrar) bestOf(target string, defs []definition) probe.Result {
 	return res
 }
 
-// targetMatches reports whether target, of the form SERVICE[.NAMESPACE][/ID], includes an instance.
+// targetMatches reports whether target, of the form SERVICE[.NAMESPACE][/ID], selects the instance.
 func targetMatches(target string, in *discovery.Instance) bool {
 	service, id, one := strings.Cut(strings.ToLower(target), "/")
 	named := service == in.Svc+"."+in.NS || service == in.Svc && in.NS == discovery.DefaultNamespace

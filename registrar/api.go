@@ -100,7 +100,8 @@ func (r *Registrar) findCheck(name string) (probe.Key, error) {
 			found = append(found, k)
 		}
 	}
-	// Prefer the host's own checks, so that users cannot make their names ambiguous.
+	// Prefer the checks that have no registrant, so that a user cannot make the name of such a
+	// check ambiguous.
 	if own := slices.DeleteFunc(slices.Clone(found), func(k probe.Key) bool { return r.registrantOf(k) != "" }); len(own) > 0 {
 		found = own
 	}

@@ -37,7 +37,8 @@ type CheckConfig struct {
 	GRPC string `yaml:"grpc"`
 	// Exec is a program and its arguments. The service must have TrustRoot.
 	Exec *[]string `yaml:"exec"`
-	// Container is the name or id of a container whose own health the check follows.
+	// Container is the name or ID of a container. The check follows the health that the container
+	// engine reports for it.
 	Container string `yaml:"container"`
 	// Alias is a service (db, db.shop) or an instance (db/h1-db) whose health the check follows.
 	// The original name or id of a service on this host works too.
@@ -48,7 +49,7 @@ type CheckConfig struct {
 	// Initial is the status before the first result: passing, warning or critical (the default).
 	Initial string `yaml:"initial"`
 
-	// See discovery.CheckOptions for these.
+	// The following fields are documented in discovery.CheckOptions.
 	Method    string              `yaml:"method"`
 	Headers   *map[string]string  `yaml:"headers"`
 	Send      string              `yaml:"send"`
@@ -161,7 +162,8 @@ func (c *CheckConfig) target(in *discovery.Instance) (string, error) {
 	return cmp.Or(c.HTTP, c.Container, c.Alias), nil
 }
 
-// portAddress returns host:port for a port name. A protocol name also selects the only port.
+// portAddress returns host:port for a port name. If the instance has only one port, a protocol name
+// such as "http" also selects that port.
 func portAddress(in *discovery.Instance, name, proto string) (string, error) {
 	if strings.Contains(name, ":") {
 		return name, nil

@@ -15,8 +15,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// ErrConfig matches every configuration error with [errors.Is]. Its text is not part of their
-// messages, which begin with the line or field so that the caller can prefix the file name.
+// ErrConfig matches every configuration error with [errors.Is]. The messages of those errors do not
+// include the text of ErrConfig. They begin with the line or field, so that the caller can prefix
+// the file name.
 var ErrConfig = errors.New("invalid registrar configuration")
 
 type configError struct{ error }
@@ -65,8 +66,8 @@ type TLSConfig struct {
 
 // NodeConfig describes the host on which the services run.
 type NodeConfig struct {
-	// Name is the node's name, and the owner of the registrations. The default is the host name's
-	// first label, or in Kubernetes the pod's whole name.
+	// Name is the node's name, which is also stored as the owner of the registrations. The default
+	// is the first label of the host name. In Kubernetes, the default is the pod's whole name.
 	Name string `yaml:"name"`
 	// Addr is the default address of services: an IP address, a host name, iface:NAME or
 	// cidr:PREFIX. If it is empty, the local address of the route to the store is used.
@@ -122,7 +123,8 @@ type ServiceConfig struct {
 	Weight     uint32            `yaml:"weight"`
 	WarnWeight uint32            `yaml:"warn_weight"`
 	Priority   uint32            `yaml:"priority"`
-	// Zero marks an explicit 0 in Weight, WarnWeight or Priority. Otherwise 0 selects the default.
+	// Zero records which of Weight, WarnWeight and Priority were explicitly set to 0. A 0 that is
+	// not recorded here selects the default.
 	Zero   discovery.Zeros `yaml:"-"`
 	Checks []CheckConfig   `yaml:"checks"`
 	// TaggedAddrs are other addresses of the instance by name, such as "wan".
@@ -131,16 +133,16 @@ type ServiceConfig struct {
 	// long. The instance is registered again when it recovers.
 	DeregisterAfter time.Duration `yaml:"deregister_after"`
 
-	// Foreign gives Name and ID the meaning that they have in Consul: both are free text, and ID,
-	// which defaults to Name, is unique on this host only.
+	// Foreign gives Name and ID the meaning that they have in Consul. Both are free text. ID
+	// defaults to Name and needs to be unique only on this host.
 	Foreign bool `yaml:"-"`
 	// Draining keeps the instance registered but out of traffic.
 	Draining bool `yaml:"-"`
 	// Trust limits the targets and kinds of the service's checks.
 	Trust Trust `yaml:"-"`
-	// Registrant is the user who registered the service through an API, if known. Users get equal
-	// shares of a source's services and of the probes. Their alias checks see only the services
-	// that [Options.MayFollow] allows.
+	// Registrant is the user who registered the service through an API, if known. The limits on a
+	// source's services and on concurrent probes are shared equally among users. A user's alias
+	// checks see only the services that [Options.MayFollow] allows.
 	Registrant string `yaml:"-" json:",omitempty"`
 }
 

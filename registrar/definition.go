@@ -168,7 +168,7 @@ func (s *ServiceConfig) ref(node string) discovery.Ref {
 	return ref
 }
 
-// validate makes the checks that Instance.Validate does not cover.
+// validate checks the fields that Instance.Validate does not cover.
 func (s *ServiceConfig) validate() error {
 	if err := rejectExec(s); err != nil {
 		return err

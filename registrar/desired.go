@@ -17,12 +17,13 @@ type desiredRecord struct {
 	instance discovery.Instance
 	health   *discovery.Health // nil if the instance has no checks
 	// pending is set while the desired state is unknown: the address is unresolved, or the instance
-	// was adopted and its checks have not decided. An existing record is left unchanged.
+	// was adopted and its checks have no verdict yet. An existing record is left unchanged.
 	pending bool
 	failed  bool // the checks have decided that the instance is unhealthy
-	// undecided is set for an adopted instance whose checks have not decided.
+	// undecided is set for an adopted instance whose checks have no verdict yet.
 	undecided bool
-	// unreported and probing are set while a ttl check or a probed check has no result.
+	// unreported is set while a ttl check has no verdict, and probing is set while any other check
+	// has none.
 	unreported, probing bool
 }
 
@@ -31,9 +32,11 @@ func (w desiredRecord) same(other desiredRecord) bool {
 	return bytes.Equal(w.instance.Encode(), other.instance.Encode()) && w.health.SameStatus(other.health)
 }
 
-// A healthTracker holds the health history of an instance, which its check states do not include.
+// A healthTracker records how an instance's health has changed over time. The check states do not
+// include this information.
 type healthTracker struct {
-	// the checks have passed once; until then the instance is registered as starting
+	// passedOnce is set once the checks have passed. Until then the instance is registered as
+	// starting.
 	passedOnce  bool
 	wasHealthy  bool // the instance has been healthy, if only through its checks' initial status
 	status      discovery.Status
@@ -88,10 +91,10 @@ func computeDesired(
 type checkSummary struct {
 	health          discovery.Health
 	failing, output string // the first non-passing check and the first line of its output
-	decided         bool   // all checks have decided, or one has failed
+	decided         bool   // all checks have a verdict, or one has failed
 	lapsed          bool
-	unreported      bool // a ttl check has not decided
-	probing         bool // a probed check has not decided
+	unreported      bool // a ttl check has no verdict yet
+	probing         bool // a probed check has no verdict yet
 }
 
 func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, now time.Time) checkSummary {
@@ -132,7 +135,8 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 	w.pending = w.undecided && w.instance.State != discovery.StateDraining
 	w.failed = v.decided && !h.Status.Serving()
 	if !open {
-		// even during a drain, because it never received traffic
+		// The instance has never received traffic, so it stays in the starting state even during a
+		// drain.
 		w.instance.State = discovery.StateStarting
 		reason = startingReason(v.failing, v.output, len(h.Checks) > 1)
 	} else if v.failing != "" {
@@ -149,7 +153,8 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 }
 
 // overAdopted returns the record to store in place of the adopted record h while the checks of w
-// are undecided. A ttl check may take hours to decide, and reboots and drains do not wait for it.
+// have no verdict. A ttl check may go hours without a report, so the write does not wait for one
+// after a reboot or during a drain.
 func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord {
 	switch {
 	case rebooted && w.unreported:

@@ -34,13 +34,13 @@ func (r *Registrar) Drain(ctx context.Context) error {
 		r.mu.drained = make(chan struct{})
 	}
 	r.mu.draining = true
-	drained, served := r.mu.drained, len(r.mu.status.Registered) > 0
+	drained, hadInstances := r.mu.drained, len(r.mu.status.Registered) > 0
 	r.mu.Unlock()
 	r.wakeAgent()
 	if err := r.awaitDrained(ctx, drained, timeout); err != nil {
 		return err
 	}
-	if !served && len(r.Status().Registered) == 0 && !r.agent.removedEarlier.Swap(false) {
+	if !hadInstances && len(r.Status().Registered) == 0 && !r.agent.removedEarlier.Swap(false) {
 		return nil // no instance received traffic
 	}
 	if !retry.Sleep(ctx, delay) {
@@ -49,7 +49,7 @@ func (r *Registrar) Drain(ctx context.Context) error {
 	return nil
 }
 
-// Undrain cancels a drain. The instances receive traffic again if their checks allow it.
+// Undrain cancels a drain. The instances receive traffic again if their checks pass.
 func (r *Registrar) Undrain() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

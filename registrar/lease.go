@@ -17,19 +17,22 @@ import (
 var (
 	errNewHistory  = errors.New("the cluster was restored or replaced")
 	errLeaseShared = errors.New("another registrar writes under this lease")
-	// Renewing a lease, or attaching a key to it, requires write permission for all of its keys.
+	// errLeaseDenied arises because renewing a lease, or attaching a key to it, requires write
+	// permission for all of the lease's keys.
 	errLeaseDenied = errors.New("the lease holds a key for which this user has lost permission")
 )
 
 // formerLease is a lease that the agent has replaced and has yet to clean up.
 type formerLease struct {
 	id   int64
-	refs []discovery.Ref // the instances that it was known to hold
-	// revoke is false for a lease of another history, where the ID may belong to another client.
+	refs []discovery.Ref // the instances known to be attached to the lease
+	// revoke is false if the cluster was restored or replaced after the grant, because the lease ID
+	// may now belong to another client.
 	revoke bool
 }
 
-// adoptLease takes over the lease from the lease file. It is tried before a new one is granted.
+// adoptLease takes over the lease named in the lease file. The agent tries to renew that lease
+// before it requests a new one.
 func (a *agent) adoptLease(m leaseState) {
 	if id := m.id(); id != 0 {
 		a.lease, a.grantedTTL, a.history, a.inherited = id, a.ttl, m.History, true
@@ -45,7 +48,7 @@ func (a *agent) adoptLease(m leaseState) {
 // historyReporter is implemented by the Store that NewStore returns.
 type historyReporter interface{ History() string }
 
-// storeHistory returns the history that the store's client is bound to, if it is known.
+// storeHistory returns the history ID that the store's client is bound to, if it is known.
 func (a *agent) storeHistory() historyid.ID {
 	s, ok := a.store.(historyReporter)
 	if !ok {
@@ -55,7 +58,7 @@ func (a *agent) storeHistory() historyid.ID {
 	return id
 }
 
-// historyChanged reports whether the store's history has changed since the lease was granted.
+// historyChanged reports whether the cluster was restored or replaced after the lease was granted.
 func (a *agent) historyChanged() bool { return a.lease != 0 && a.history.Conflicts(a.storeHistory()) }
 
 // ensureLease grants a lease if there is none, or renews it if it is due.
@@ -187,8 +190,9 @@ func (a *agent) dropLease() { a.lease, a.stored = 0, map[discovery.Ref]storedRec
 // hasOldTTL reports whether the lease was adopted from a process with another TTL setting.
 func (a *agent) hasOldTTL() bool { return a.inherited && (a.grantedTTL-a.ttl).Abs() >= time.Second }
 
-// replaceLease takes a new lease. It copies the instances whose state is not known yet, and leaves
-// the others to reconcile. If the grant fails, the old lease stays.
+// replaceLease obtains a new lease. It moves the instances whose desired state is not known yet to
+// that lease, and leaves the other instances for reconcile to move. If the grant fails, the agent
+// keeps the old lease.
 func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	old, stored := a.lease, a.stored
 	if err := a.grant(ctx, now); err != nil {
@@ -249,7 +253,7 @@ func (a *agent) leave(ctx context.Context) error {
 	}
 	defer a.save()
 	if len(a.stored) > 0 {
-		// Readers can distinguish a deregistration from an expiry, but not a revocation.
+		// Deregister first, because readers cannot distinguish a revoked lease from an expired one.
 		_ = a.store.Deregister(ctx, a.lease, sortedRefs(a.stored)...)
 	}
 	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
@@ -259,7 +263,8 @@ func (a *agent) leave(ctx context.Context) error {
 	return nil
 }
 
-// save writes the lease file. A failure is reported and retried, and delays nothing.
+// save writes the lease file. A failure is reported and retried later, and does not delay
+// registration.
 func (a *agent) save() {
 	m := leaseState{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Inode: a.file.inode, Draining: a.draining}
 	if a.lease != 0 {

@@ -27,9 +27,9 @@ type leaseState struct {
 	// Epoch and Owner identify the registrar that wrote the file.
 	Epoch uint64 `json:"epoch"`
 	Owner string `json:"owner"`
-	// History is the history in which Lease was granted.
+	// History is the cluster's history ID at the time when Lease was granted.
 	History historyid.ID `json:"history,omitzero"`
-	// Host is the leaseFile.host of the writer.
+	// Host is the fingerprint of the host that wrote the file; see hostFingerprint.
 	Host string `json:"host,omitempty"`
 	// Inode is the inode of the writer's lock file. Unlike Host, it survives a reboot.
 	Inode uint64 `json:"inode,omitempty"`
@@ -54,16 +54,19 @@ var ErrLeaseFile = errors.New("lease file")
 type leaseFile struct {
 	path string
 	lock *os.File
-	// host changes when the file is copied to another directory or machine, and at each boot.
+	// host is a fingerprint that changes when the file is copied to another directory or machine,
+	// and at each boot.
 	host  string
 	inode uint64
-	// unverified is set if the file was damaged (a zero leaseState) or written before a reboot. The
-	// previous process's lease may then be reclaimed.
+	// unverified holds the file's content if the file was written before a reboot, and a zero
+	// leaseState if the file was damaged. In both cases the agent may reclaim the previous
+	// process's lease.
 	unverified *leaseState
 }
 
-// openLeaseFile locks the file against a second registrar and reads it. The state is zero if the
-// file is absent, damaged or has another owner, and has only the epoch if the file was copied.
+// openLeaseFile locks the file against a second registrar and reads it. The returned state is zero
+// if the file is absent, is damaged or has another owner. If the file was copied from elsewhere,
+// the state has no lease.
 func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState, error) {
 	f := &leaseFile{path: path}
 	if path == "" {

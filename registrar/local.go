@@ -30,7 +30,8 @@ type ServiceCheck struct {
 	State probe.State
 }
 
-// Status returns StatusDraining or the worst status of the checks. A held-back service is critical.
+// Status returns StatusDraining or the worst status of the checks. A service that
+// [Registrar.HoldBack] keeps unregistered is critical.
 func (s *Service) Status() discovery.Status {
 	if s.Instance.State == discovery.StateDraining {
 		return discovery.StatusDraining
@@ -85,7 +86,8 @@ func (r *Registrar) Provide(kind discovery.CheckKind, fn func(context.Context, d
 
 type probeFunc = func(context.Context, discovery.Check) probe.Result
 
-// withLocalProbes returns a probe that runs alias and container checks, and delegates the others.
+// withLocalProbes returns a probe that runs alias and container checks itself, and passes all other
+// checks to the network probe.
 func (r *Registrar) withLocalProbes(network probeFunc) probeFunc {
 	if network == nil {
 		network = new(probe.Prober).Probe

@@ -58,7 +58,7 @@ func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	return c, c.Validate()
 }
 
-// UnmarshalYAML decodes a service and sets Zero.
+// UnmarshalYAML decodes a service and records explicit zeros in s.Zero.
 func (s *ServiceConfig) UnmarshalYAML(read func(any) error) error {
 	type plain ServiceConfig
 	if err := read((*plain)(s)); err != nil {

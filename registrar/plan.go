@@ -10,13 +10,13 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// A storedRecord is the agent's copy of an instance that is stored under its lease.
+// A storedRecord is the agent's cached version of an instance that is stored under its lease.
 type storedRecord struct {
 	encoded string // the result of Instance.EncodeKnown
 	state   discovery.State
 	source  string
 	health  *discovery.Health
-	wrote   time.Time // when this process last wrote the health alone
+	wrote   time.Time // time of this process's last health-only write
 }
 
 // misleads reports whether leaving the stored record in place of w could misdirect traffic.
@@ -32,8 +32,9 @@ func (h storedRecord) misleads(w desiredRecord) bool {
 	return !status.Serving() && status != discovery.Effective(&in, h.health, nil, false)
 }
 
-// outdated reports whether an adopted record must not wait for the checks of d to decide: d has
-// other endpoints, and a check needs more than its first probe.
+// outdated reports whether an adopted record must be replaced before the checks of d have a
+// verdict. That is the case if the addresses have changed and some check needs more than its first
+// probe.
 func (h storedRecord) outdated(d definition, states map[probe.Key]probe.State) bool {
 	ref, slow := d.instance.Ref(), false
 	for id, c := range d.checks {
@@ -59,9 +60,9 @@ type plan struct {
 // healthGap is the minimum time between health writes for one instance.
 const healthGap = time.Second
 
-// diff returns the plan that turns stored into desired. conflicts lists the instances that another
-// registrar holds, with the state that was attempted. That state is not attempted again until all
-// records are reread.
+// diff returns the plan that turns stored into desired. conflicts maps each instance that another
+// registrar holds to the state that this agent tried to write. That write is not tried again until
+// all records are reread.
 func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]storedRecord, conflicts map[discovery.Ref]discovery.State, now time.Time) plan {
 	var p plan
 	for _, ref := range sortedRefs(desired) {
@@ -96,7 +97,8 @@ func sortedRefs[V any](m map[discovery.Ref]V) []discovery.Ref {
 	})
 }
 
-// fromRecord converts a record from the store. It returns false unless the record is under lease.
+// fromRecord converts a record from the store. It returns false unless the record is attached to
+// the given lease.
 func fromRecord(rec discovery.Record, lease int64) (storedRecord, bool) {
 	if rec.Rev == 0 || rec.Lease != lease {
 		return storedRecord{}, false

@@ -26,7 +26,7 @@ func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRe
 	if err != nil {
 		for _, w := range desired {
 			if !w.pending {
-				return nil // an instance with its own address does not wait for the host's
+				return nil // an instance with its own address need not wait for the host's address
 			}
 		}
 		return err
@@ -55,8 +55,8 @@ func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRe
 	return nil
 }
 
-// earlierRecord returns the record of ref, if it may be read and an earlier registrar of this node
-// holds it under another lease.
+// earlierRecord returns the record of ref. ok reports whether the record is readable and an earlier
+// registrar of this node holds it under another lease.
 func (a *agent) earlierRecord(ctx context.Context, ref discovery.Ref) (rec discovery.Record, ok bool, err error) {
 	err = a.call(ctx, func(ctx context.Context) error {
 		records, err := a.store.Fetch(ctx, ref)
@@ -73,8 +73,9 @@ func sameAddresses(x, y *discovery.Instance) bool {
 	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
 }
 
-// removeEarlier removes the records of failed or drained instances under other leases, and returns
-// those instances. It keeps records with other endpoints, which belong to a clone or predecessor.
+// removeEarlier removes the records that earlier leases hold for failed or drained instances, and
+// returns those instances. It keeps a record with different endpoints, because that record belongs
+// to a clone or predecessor of this host.
 func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]desiredRecord) (removed []discovery.Ref, err error) {
 	if a.file.path == "" {
 		return nil, nil // without the file lock, the earlier registrar may still be running

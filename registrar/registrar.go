@@ -71,7 +71,8 @@ type Registrar struct {
 		addrs   map[string]string // the last address found for each specification
 		// holds stores the arguments of HoldBack by source.
 		holds map[string]map[string]string
-		// batches counts the open calls of Batch; leaving has the definitions removed during them.
+		// batches counts the open calls of Batch. leaving holds the definitions that were removed
+		// while a batch was open.
 		batches int
 		leaving map[discovery.Ref]definition
 	}
@@ -80,7 +81,8 @@ type Registrar struct {
 		sync.Mutex
 		cfg  Config
 		defs map[discovery.Ref]definition
-		// registrants is replaced before the checks of new definitions start.
+		// registrants maps each check to the user who defined it. The map is replaced before new
+		// checks start.
 		registrants map[probe.Key]string
 		provided    map[discovery.CheckKind]probeFunc
 		draining    bool
@@ -193,13 +195,16 @@ func (r *Registrar) run(ctx context.Context) {
 }
 
 const (
-	// historyPoll is how often an idle registrar checks its client for a new history.
+	// historyPoll is how often an idle registrar checks whether the cluster was restored or
+	// replaced.
 	historyPoll = time.Second
-	// historyJitter spreads out the hosts' registrations after a history change.
+	// historyJitter spreads out the hosts' new registrations after the cluster was restored or
+	// replaced.
 	historyJitter = time.Second
 )
 
-// wait returns at next, when the agent is woken, or shortly after the history has changed.
+// wait returns at the time next, when the agent is woken, or shortly after the cluster's history ID
+// has changed.
 func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	a := r.agent
 	timer := time.NewTimer(time.Until(next))
@@ -249,7 +254,7 @@ func checksOf(defs map[discovery.Ref]definition) map[probe.Key]discovery.Check {
 // Checks returns the state of all checks.
 func (r *Registrar) Checks() map[probe.Key]probe.State { return r.runner.States() }
 
-// startsHealthy reports whether a check's initial status gives its instance traffic.
+// startsHealthy reports whether a check's initial status lets its instance receive traffic.
 func (r *Registrar) startsHealthy(k probe.Key) bool {
 	return r.definitions()[k.Instance].checks[k.Check].Initial.Serving()
 }

@@ -22,7 +22,7 @@ const noSpaceRemedy = "compact the store or raise --quota-backend-bytes; 'muster
 type rejection struct {
 	overQuota bool          // the cause is the quota on a prefix
 	problem   string        // names the instance, the cause and the remedy
-	offered   desiredRecord // the rejected record; a different one is tried immediately
+	offered   desiredRecord // the rejected record; a changed record is tried without backoff
 	noSpace   bool
 	failures  int
 	retryAt   time.Time
@@ -82,7 +82,8 @@ func (a *agent) isolate(
 	if err == nil || !isRejection(err) {
 		return err
 	}
-	// A renewal reveals whether the lease caused the denial. A long search must also renew it.
+	// Renew the lease to find out whether it caused the permission error. Also renew it if the
+	// renewal has become due during a long bisection.
 	if errors.Is(err, sdk.ErrPermissionDenied) && !a.leaseChecked || !now().Before(a.renewAt) {
 		a.leaseChecked = true
 		renewAt := a.renewAt
@@ -90,7 +91,7 @@ func (a *agent) isolate(
 			return err
 		}
 		if now().Before(renewAt) {
-			a.renewAt = renewAt // frequent denials must not postpone verify
+			a.renewAt = renewAt // frequent permission errors must not postpone a.verify
 		}
 	}
 	if len(refs) == 1 {
@@ -106,9 +107,9 @@ func (a *agent) isolate(
 // retryBudget bounds the time that one pass spends on instances that were rejected before.
 const retryBudget = 250 * time.Millisecond
 
-// write calls do for refs, and records the instances that the store rejects. A previously rejected
-// instance is retried last and alone once its backoff has passed, or with the others if its desired
-// state has changed.
+// write calls the function do for refs, and records the instances that the store rejects. A
+// previously rejected instance is retried in a separate call after all others, once its backoff has
+// passed. If its desired state has changed, it is written together with the others.
 func (a *agent) write(
 	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, now func() time.Time, do func([]discovery.Ref) error,
 ) error {
@@ -152,8 +153,8 @@ func (a *agent) reject(ref discovery.Ref, w desiredRecord, err error, now time.T
 	r.retryAt = now.Add(a.backoff(r.failures))
 }
 
-// noteStatusStored updates a.stored after Register has failed with err. If a quota rejected only
-// the new record, the stored record has still received the state and health of w.
+// noteStatusStored updates a.stored after Register has failed with err. When a quota rejects a
+// changed record, Register still writes the state and health of w to the existing record.
 func (a *agent) noteStatusStored(ref discovery.Ref, w desiredRecord, err error) {
 	h, stored := a.stored[ref]
 	if !stored || !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, discovery.ErrRemoved) {
@@ -192,8 +193,9 @@ func (a *agent) misleading(desired map[discovery.Ref]desiredRecord) (refs []disc
 	return refs
 }
 
-// withdraw deregisters the instances whose failure, drain or new address was rejected. A full store
-// still accepts deletes. The instances are registered again once the store accepts them.
+// withdraw deregisters the instances for which the store rejected a failing status, a drain or a
+// new address. A full store still accepts deletes. The instances are registered again once the
+// store accepts their records.
 func (a *agent) withdraw(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	return a.isolate(ctx, a.misleading(desired), now, func(refs []discovery.Ref) error {
 		if err := a.remove(ctx, refs); err != nil {
@@ -203,5 +205,5 @@ func (a *agent) withdraw(ctx context.Context, desired map[discovery.Ref]desiredR
 			a.logger.Warn("deregistered, because its new state cannot be stored", "instance", ref.String())
 		}
 		return nil
-	}, func(discovery.Ref, error) {}) // each was already reported, and is retried with its write
+	}, func(discovery.Ref, error) {}) // these instances were already reported as rejected and will be retried
 }

@@ -33,7 +33,7 @@ type savedCheck struct {
 	At       int64  `json:"at,omitempty"`
 	Since    int64  `json:"since"`
 	Deadline int64  `json:"deadline"`
-	// Host is the leaseFile.host of the process that had the ttl check.
+	// Host is the fingerprint of the host on which the ttl check ran; see hostFingerprint.
 	Host string `json:"host,omitempty"`
 }
 
@@ -70,8 +70,8 @@ func (c savedCheck) state() probe.State {
 	return s
 }
 
-// reportFile keeps the status and deadline of ttl checks, and the failures of probed checks that
-// start as healthy, across restarts.
+// A reportFile preserves check states across restarts. It saves the status and deadline of each ttl
+// check, and the failure of each probed check whose initial status is healthy.
 type reportFile struct {
 	table  statefile.Table[savedCheck]
 	logger *slog.Logger
@@ -82,8 +82,8 @@ type reportFile struct {
 	changed func()
 	problem atomic.Pointer[string]
 
-	// unclaimed holds the loaded checks that no source has defined yet. The runner takes this lock
-	// while it holds its own.
+	// unclaimed holds the loaded checks that no source has defined yet. The probe runner takes this
+	// lock while it holds its own lock.
 	unclaimed struct {
 		sync.Mutex
 		checks map[string]savedCheck
@@ -111,7 +111,8 @@ func openReportFile(lease *leaseFile, log *slog.Logger, states func() map[probe.
 	return f
 }
 
-// resume returns the state that a check had in the previous process, at most once.
+// resume returns the state that a check had in the previous process. It returns each state only
+// once.
 func (f *reportFile) resume(key probe.Key) (probe.State, bool) {
 	f.unclaimed.Lock()
 	defer f.unclaimed.Unlock()
@@ -171,7 +172,8 @@ func (f *reportFile) writeLocked(checks map[string]savedCheck) {
 	if len(checks) > 0 {
 		err = f.table.Save(checks)
 	}
-	// an outdated file could revive a check that has failed since
+	// Remove the file after a failed write, because an outdated file could restore a failed check
+	// as passing.
 	if len(checks) == 0 || err != nil {
 		if removeErr := os.Remove(f.table.Path); err == nil && !errors.Is(removeErr, fs.ErrNotExist) {
 			err = removeErr
@@ -184,7 +186,7 @@ func (f *reportFile) writeLocked(checks map[string]savedCheck) {
 		}
 		return
 	}
-	problem := fmt.Sprintf("reports to ttl checks will not survive a restart: %v: make room on the disk, or correct the directory's permissions", err)
+	problem := fmt.Sprintf("reports to ttl checks will not survive a restart: %v: free some disk space, or correct the directory's permissions", err)
 	if f.problem.Swap(&problem) == nil {
 		f.logger.Error("ttl checks cannot be saved", "error", err)
 		f.changed()

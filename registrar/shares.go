@@ -5,8 +5,9 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// maxSharedServices limits the services of a source that has several registrants. Services are
-// never evicted, so a new user of a full source needs room beyond maxServices.
+// maxSharedServices limits the services of a source that has several registrants. It exceeds
+// maxServices so that a new user can still register when others have filled the source, because
+// services are never evicted.
 const maxSharedServices = 4 * maxServices
 
 // checkCount enforces the hard limits on the number of services in a source.

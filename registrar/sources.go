@@ -75,7 +75,8 @@ func (r *Registrar) Batch() (done func()) {
 	})
 }
 
-// withLeaving returns defs and the definitions that a batch keeps. The caller holds r.defining.
+// withLeaving returns defs plus the definitions whose removal a batch has postponed. The caller
+// holds r.defining.
 func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery.Ref]definition {
 	if len(r.defining.leaving) == 0 {
 		return defs
@@ -85,9 +86,10 @@ func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery
 	return all
 }
 
-// HoldBack keeps services of the configuration and of other sources unregistered, because source
-// has a check for them that cannot run. reasons maps a service's ID, as Consul's service_id gives
-// it, to the cause and the remedy. It replaces the source's earlier reasons.
+// HoldBack keeps services unregistered because source defines a check for them that cannot run. It
+// applies to services of the configuration and of other sources. reasons maps a service's ID, in
+// the form of Consul's service_id, to the cause and the remedy. Each call replaces the source's
+// earlier reasons.
 func (r *Registrar) HoldBack(source string, reasons map[string]string) error {
 	r.defining.Lock()
 	defer r.defining.Unlock()
@@ -148,8 +150,9 @@ func (r *Registrar) definitions() map[discovery.Ref]definition {
 	return r.mu.defs
 }
 
-// rebuildDefinitions merges the configuration and the sources, and updates the running checks. If a
-// reload has made them overlap, the configuration wins. The caller holds r.defining.
+// rebuildDefinitions merges the configuration and the sources, and updates the running checks. If
+// both define an instance, which can happen after a reload, the configuration wins. The caller
+// holds r.defining.
 func (r *Registrar) rebuildDefinitions() error {
 	cfg := r.Config()
 	defs := map[discovery.Ref]definition{}
@@ -185,8 +188,8 @@ func (r *Registrar) rebuildDefinitions() error {
 	return errors.Join(errs...)
 }
 
-// defineService returns the definition of s, using the addresses resolved so far. Until its address
-// is known, only its ttl checks run.
+// defineService returns the definition of s, using the addresses resolved so far. Until the
+// service's address is known, only its ttl checks run.
 func (r *Registrar) defineService(cfg *Config, source string, s ServiceConfig) (definition, error) {
 	known := true
 	d, err := cfg.definition(&s, func(spec string) (addr string, err error) {
@@ -267,7 +270,7 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 			continue
 		}
 		in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
-		in.State = discovery.StateDraining // written only by a drain
+		in.State = discovery.StateDraining // this record is written only during a drain
 		out[ref] = desiredRecord{instance: in, health: h.health, pending: err != nil || !draining || h.state == discovery.StateStarting}
 	}
 	return out

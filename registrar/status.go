@@ -13,20 +13,22 @@ import (
 type Status struct {
 	// Lease is 0 if none is held.
 	Lease int64 `json:"lease"`
-	// Registered lists the instances that were put into traffic, Pending those waiting for their
-	// first pass or an address, and Blocked those that another registrar holds.
+	// Registered lists the instances that were put into traffic. Pending lists those that are
+	// waiting for an address or for their checks to pass for the first time. Blocked lists those
+	// that another registrar holds.
 	Registered []string `json:"registered"`
 	Pending    []string `json:"pending"`
 	Blocked    []string `json:"blocked"`
 	// Rejected lists the instances whose last write the store rejected. Problems gives the causes.
 	Rejected []string `json:"rejected,omitempty"`
 	Draining bool     `json:"draining"`
-	// Ready reports that all instances are registered and pass or warn, and all state is saved.
+	// Ready reports that all instances are registered, their checks are passing or warning, and all
+	// state is saved.
 	Ready bool `json:"ready"`
 	// Error is the last error that stopped all writes, empty if there is none.
 	Error string `json:"error,omitempty"`
-	// Problems describes each rejected instance, state file that is damaged or cannot be written,
-	// and cloned host, with the remedy.
+	// Problems describes each problem and its remedy: rejected instances, state files that are
+	// damaged or cannot be written, and clones of this host.
 	Problems []string `json:"problems,omitempty"`
 }
 
@@ -64,7 +66,7 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 	}
 	if a.saveErr != nil {
 		s.Problems = append(s.Problems, fmt.Sprintf(
-			"a restart will not adopt the lease: %v: make room on the disk, or correct the directory's permissions", a.saveErr))
+			"a restart will not adopt the lease: %v: free some disk space, or correct the directory's permissions", a.saveErr))
 	}
 	if problem := r.reports.problem.Load(); problem != nil {
 		s.Problems = append(s.Problems, *problem)

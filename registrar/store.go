@@ -70,7 +70,7 @@ func (s clientStore) Members(ctx context.Context) (urls []string, err error) {
 	return discovery.Whereabouts(members)
 }
 
-// History returns the ID of the history that the client is bound to, or "" while it is unknown.
+// History returns the history ID that the client is bound to, or "" while it is unknown.
 func (s clientStore) History() string { return s.client.History() }
 
 func (s clientStore) Revoke(ctx context.Context, lease int64) error {

@@ -31,7 +31,8 @@ const (
 // ErrForbidden means that a check exceeds its service's Trust.
 var ErrForbidden = errors.New("not allowed")
 
-// rejectExec rejects command checks without TrustRoot. Its error precedes all other errors.
+// rejectExec rejects the command checks of a service that lacks TrustRoot. It runs before any other
+// validation.
 func rejectExec(s *ServiceConfig) error {
 	k := slices.IndexFunc(s.Checks, func(c CheckConfig) bool { return c.Exec != nil })
 	if k < 0 || s.Trust == TrustRoot {
@@ -43,7 +44,7 @@ func rejectExec(s *ServiceConfig) error {
 // maxChecks bounds the checks of a service from an API or a label.
 const maxChecks = 32
 
-// confine rejects the checks that a service with TrustNone may not have. d is its definition.
+// confine rejects the checks that a service with TrustNone may not have. d is the definition of s.
 func (c *Config) confine(s *ServiceConfig, d definition) error {
 	if len(s.Checks) > maxChecks {
 		return fmt.Errorf("checks: has %d entries: use at most %d", len(s.Checks), maxChecks)
@@ -86,7 +87,7 @@ func sameHost(a, b string) bool {
 }
 
 // isLocalHost reports whether an address or name refers to this host. It does not resolve names,
-// because their owners could change the result later.
+// because the owner of a name could later point it elsewhere.
 func (c *Config) isLocalHost(host string) bool {
 	if name, _ := os.Hostname(); sameHost(host, "localhost") || sameHost(host, name) || sameHost(host, c.Node.Addr) {
 		return true

@@ -27,7 +27,7 @@ import (
 const apiVersion = "1.15.0"
 
 func (a *API) self(r *request) error {
-	// clients cache the data centre's name forever
+	// Wait for the catalog, because clients cache the data centre's name forever.
 	if err := a.ready(r.Context(), false); err != nil {
 		return err
 	}
@@ -126,14 +126,15 @@ func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error)
 	return ref, a.mayChange(r, ref)
 }
 
-// edit replaces the registration for id with the result of change. Nil means no registration, both
-// as argument and as result. The caller needs permission for the old and the new registration,
-// because they may belong to different services.
+// edit replaces the registration for id with the result of calling change. A nil argument or result
+// of change means no registration. The caller needs permission for both the old and the new
+// registration, because they may belong to different services.
 func (a *API) edit(r *request, ns, id string, defined definitions, change func(old *registration) (*registration, error)) error {
 	key := tableKey(ns, id)
 	own := (*a.registrations.table.Load())[key]
 	for _, s := range a.cfg.Registrar.Services() {
-		// Another source's service that later got the same ID must not block this one.
+		// A service of another source that took the same ID later must not block changes to this
+		// registration.
 		if keyOf(&s) == key && s.Source != Source && (own == nil || discovery.Label(own.Service.Name) == s.Instance.Svc) {
 			return cmp.Or(a.mayChange(r, s.Instance.Ref()), errOtherSource(id, s.Source))
 		}
@@ -177,7 +178,8 @@ type definitions struct {
 	checks  []string // by CheckID
 }
 
-// claim attributes the defined parts of next to the caller. All other parts keep their users.
+// claim records the caller as the author of the parts of next that the request defines. All other
+// parts keep their previous authors.
 func (a *API) claim(r *request, old, next *registration, defined definitions) error {
 	user := fairshare.User(r.Context())
 	if defined.service {
@@ -190,7 +192,7 @@ func (a *API) claim(r *request, old, next *registration, defined definitions) er
 		if old != nil && !slices.Contains(defined.checks, c.CheckID) {
 			definer = cmp.Or(old.Definers[c.CheckID], old.Registrant)
 		} else if user == "" && !unchanged {
-			// the probes cannot check an unknown user's permissions
+			// Check the permission now, because the probes cannot check it for an unknown user.
 			if err := aliases.Permit(r.Context(), a.cfg.MayRead, c.AliasService); err != nil {
 				return err
 			}
@@ -280,7 +282,7 @@ func (a *API) register(r *request) error {
 func (a *API) editKnown(r *request, id string, defined definitions, change func(registration) *registration) error {
 	return a.edit(r, r.namespace(), id, defined, func(old *registration) (*registration, error) {
 		if old == nil {
-			return nil, a.notFound(r, "Unknown service ID %q: give the ID, not the name, and ask the agent that it was registered with", id)
+			return nil, a.notFound(r, "Unknown service ID %q: give the ID, not the name, and send the request to the agent that registered the service", id)
 		}
 		return change(*old), nil
 	})

@@ -34,7 +34,8 @@ type Config struct {
 	// Identify returns the request's context with the caller's identity added. token is the Consul
 	// token, or empty if the request has none.
 	Identify func(q *http.Request, token string) context.Context
-	// Client must act as the caller in each context. MayRead and MayWrite check its permissions.
+	// Client must send each request with the identity that Identify added to its context. MayRead
+	// and MayWrite check the permissions of that identity.
 	Client   *sdk.Client
 	MayRead  func(ctx context.Context, prefix string) error
 	MayWrite func(ctx context.Context, key string) error
@@ -55,7 +56,8 @@ type API struct {
 	indexes   indexes
 	bodies    bodyCache
 	retention retention
-	// separate from indexes.numbers, because the two clients change history at different times
+	// keyNumbers maps the revisions of keys to indexes. It is separate from indexes.numbers,
+	// because Client and Catalog notice a restored cluster at different times.
 	keyNumbers numbering
 	freeSlots  atomic.Int64 // maxRequests minus the requests in flight
 	users      userRequests
@@ -97,7 +99,8 @@ func (a *API) Close() {
 
 // Changed wakes the affected blocking queries. Call it from catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
-	if ch.Old == nil { // a snapshot from disk shows which indexes an earlier process returned
+	// a snapshot loaded from disk bounds the indexes that an earlier process returned
+	if ch.Old == nil {
 		a.keyNumbers.observe(ch.New.History(), ch.New.Rev())
 	}
 	a.indexes.advance(ch)
@@ -143,8 +146,8 @@ func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
 	return serve(a, r)
 }
 
-// rejectWebPages rejects requests that a web page made a browser send, and requests for unknown
-// host names, which could be DNS rebinding attacks.
+// rejectWebPages rejects requests that a browser sends on behalf of a web page. It also rejects
+// requests for unknown host names, which could be DNS rebinding attacks.
 func (a *API) rejectWebPages(q *http.Request) error {
 	if httpx.NoPages.Check(q) != nil {
 		return errWebPage

@@ -17,7 +17,7 @@ import (
 type bodyCache struct {
 	mu    sync.Mutex // guards the fields below
 	known map[string]*body
-	bytes int // encoded since known was last emptied
+	bytes int // total size encoded since the map was last emptied
 }
 
 const maxBodyBytes = 8 << 20
@@ -41,7 +41,7 @@ type result struct {
 	version  version
 	shared   bool // an equal request may use the same body
 	redacted bool
-	costly   bool // building it must wait for budget.Build
+	costly   bool // the body must not be built until budget.Build returns
 	build    func() (any, error)
 }
 

@@ -46,12 +46,13 @@ func (a *API) localChecks(r *request) error {
 		for _, running := range s.Checks {
 			c, given := e.Check(running.Check.ID, running.State.Status, running.State.Output), reg.definition(running.Check.ID)
 			c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(given.CheckID, c.CheckID), cmp.Or(given.Name, c.Name), given.Notes, running.Check.Kind.String()
-			// a client may have named the check after its URL
+			// Redact the check for other users, because a client may have named it after a URL that
+			// contains credentials.
 			if cmp.Or(reg.Definers[given.CheckID], s.Registrant) != user {
 				c.CheckID, c.Name, c.Notes = redact.Text(c.CheckID), redact.Text(c.Name), redact.Text(c.Notes)
 			}
 			if s.Source != Source {
-				c.Output = "" // a command's output is for the agent's administrator
+				c.Output = "" // only the agent's administrator may see a command's output
 			}
 			checks = append(checks, c)
 		}
@@ -64,8 +65,9 @@ func (a *API) localChecks(r *request) error {
 	}
 	out := map[string]consulview.Check{}
 	for _, c := range checks {
-		// If two services use one ID, the service that it derives from, or else the first, keeps
-		// it.
+		// If two services use the same check ID, one of them is listed under a qualified ID. The
+		// service from whose ID the check ID derives keeps the plain ID. If there is no such
+		// service, the first one keeps it.
 		if other, taken := out[c.CheckID]; taken {
 			if isDefaultID(c.ServiceID, c.CheckID) {
 				out[c.CheckID], c = c, other
@@ -81,10 +83,11 @@ func (a *API) localChecks(r *request) error {
 type match struct {
 	service *registrar.Service
 	check   registrar.ServiceCheck
-	exact   bool // it was registered with exactly that ID
+	exact   bool // the check was registered with exactly the requested ID
 }
 
-// matches returns the checks with the ID in the path, as registered or as shown by /v1/health.
+// matches returns the checks that have the ID in the request path. It accepts the ID as registered,
+// and as shown by /v1/health.
 func (a *API) matches(r *request) (found []match) {
 	for _, s := range a.local(r) {
 		id := consulview.ServiceID(&s.Instance)
@@ -99,7 +102,8 @@ func (a *API) matches(r *request) (found []match) {
 }
 
 // findCheck returns the check that the path names, among those whose health the caller may write.
-// It prefers the caller's checks and then the host's, so that another user cannot capture an ID.
+// It prefers the caller's checks and then checks without a registrant, so that another user cannot
+// hijack an ID.
 func (a *API) findCheck(r *request) (service *registrar.Service, check registrar.ServiceCheck, err error) {
 	found := a.matches(r)
 	if len(found) == 0 {
@@ -131,7 +135,7 @@ func (a *API) findCheck(r *request) (service *registrar.Service, check registrar
 	return found[0].service, found[0].check, nil
 }
 
-// prefer returns the matches that are wanted, or all if none is.
+// prefer returns the matches that satisfy wanted. If there are none, it returns all matches.
 func prefer(all []match, wanted func(match) bool) []match {
 	if !slices.ContainsFunc(all, wanted) {
 		return all

@@ -60,13 +60,13 @@ const (
 	checksField = `\bChecks\.[A-Z]\w*`
 )
 
-// checksClause matches a comparison with a field of Checks. It also matches other strings whole, so
-// that nothing inside them is rewritten.
+// checksClause matches a comparison with a field of Checks. It also matches any other quoted string
+// as a whole, so that the text inside quotes is not rewritten.
 var checksClause = regexp.MustCompile(`(` + checksField + `\s*(?:==|!=|(?:not\s+)?(?:contains|matches)|is(?:\s+not)?)\s*` + operand +
 	`|` + operand + `\s+(?:not\s+)?in\s+` + checksField + `)|` + quoted)
 
 // expandChecksClauses rewrites comparisons such as Checks.Status == warning to explicit "any"
-// expressions, because in Consul they hold if they hold for any check.
+// expressions, because in Consul such a comparison is true if it is true for at least one check.
 func expandChecksClauses(expression string) string {
 	return checksClause.ReplaceAllStringFunc(expression, func(clause string) string {
 		if checksClause.FindStringSubmatch(clause)[1] == "" {

@@ -15,7 +15,8 @@ const (
 	stepsPerItem = 1000
 	// maxPatternSize bounds the instructions of all regular expressions in a filter.
 	maxPatternSize = 10_000
-	// matchesPerStep is how many pairs of a byte and an instruction count as a step.
+	// matchesPerStep is how many regular expression operations count as one step. An operation
+	// applies one instruction to one byte.
 	matchesPerStep = 1024
 )
 
@@ -33,7 +34,7 @@ type filterStopped struct{ err error }
 func (m *filterMeter) visit(v reflect.Value) reflect.Value {
 	m.left--
 	switch v.Kind() {
-	case reflect.Map: // a loop over a map's keys makes no further calls
+	case reflect.Map: // charge for all keys now, because iterating over them does not call visit
 		m.left -= v.Len() * (1 + m.patternSize/64)
 	case reflect.String:
 		m.left -= v.Len() * (1 + m.patternSize) / matchesPerStep

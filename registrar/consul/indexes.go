@@ -32,7 +32,7 @@ type state struct {
 	index int64
 	// offset is the difference between an index and its revision: see numbering.
 	offset int64
-	// rewinds counts how often the revision fell although no new history was reported.
+	// rewinds counts how often the revision decreased without a change of the history ID.
 	rewinds int
 }
 
@@ -48,10 +48,10 @@ type indexes struct {
 	snap    *catalog.Snapshot
 	offset  int64
 	rewinds int
-	// last holds indexes by kind of topic. For oneService it is the last removal of a service,
-	// which is the index of all absent ones.
+	// last holds the index of each kind of topic. The entry for oneService is the index of the last
+	// removal of a service, and is used for all services that do not exist.
 	last [linked + 1]int64
-	// raised holds the indexes of existing services that are higher than their revisions.
+	// raised holds the index of each existing service whose index is higher than its revision.
 	raised  map[topic]int64
 	waiting map[topic]map[chan struct{}]bool
 }
@@ -152,7 +152,7 @@ func (x *indexes) advance(ch catalog.Change) {
 	}
 }
 
-// applyLocked raises the indexes of the topics that a change within one history affects.
+// applyLocked raises the indexes of the topics that ch affects. ch must not change the history ID.
 func (x *indexes) applyLocked(ch catalog.Change) {
 	relinked := ch.Old.LinksKnown() != ch.New.LinksKnown()
 	before := map[topic]int64{}

@@ -17,14 +17,15 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// flagsPrefix + key stores a key's flags, so that etcd clients see unmodified values. The flags are
-// valid only if they were written at the same revision as the value, so a write without flags needs
-// no permission for this prefix.
+// flagsPrefix is prepended to a key to form the key that stores its Consul flags. The flags are
+// stored separately so that etcd clients see unmodified values. They are valid only if they were
+// written at the same revision as the value, so a write without flags needs no permission for this
+// prefix.
 const flagsPrefix = "/muster/consul/flags/"
 
 // A keyRange is one key or, if prefix is set, all keys that begin with it. Consul's keys never
-// begin with a slash, while the registry's and Kubernetes' keys do, so listing or deleting all keys
-// does not touch those.
+// begin with a slash. The keys of the registry and of Kubernetes do, so listing or deleting all
+// Consul keys does not touch them.
 type keyRange struct {
 	key    string
 	prefix bool
@@ -49,7 +50,7 @@ func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
 func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option) []sdk.Op {
 	with := func(o sdk.Option) []sdk.Option { return append([]sdk.Option{o}, opts...) }
 	switch {
-	case k.key == "": // '0' follows '/'
+	case k.key == "": // skip the keys that begin with '/'; the next byte is '0'
 		return []sdk.Op{op("\x00", with(sdk.WithRange("/"))...), op("0", with(sdk.WithFromKey())...), op(flagsPrefix, with(sdk.WithPrefix())...)}
 	case k.prefix:
 		opts = with(sdk.WithPrefix())
@@ -66,7 +67,8 @@ func (a *API) txn(ctx context.Context, conditions []sdk.Cmp, ops []sdk.Op) (sdk.
 	return res, err
 }
 
-// read runs a read-only transaction. A large result waits for room in the agent's memory budget.
+// read runs a read-only transaction. If the result is large, read waits until the agent's memory
+// budget allows it.
 func (a *API) read(ctx context.Context, ops []sdk.Op) (res sdk.TxnResult, err error) {
 	err = relaylimit.ReadForClient(ctx, func(ctx context.Context) error {
 		res, err = a.txn(ctx, nil, ops)
@@ -83,8 +85,8 @@ type pair struct {
 	CreateIndex, ModifyIndex int64
 }
 
-// A listing is the content of a range at one revision. rev, index and the pairs' indexes are Consul
-// indexes: revisions plus offset.
+// A listing is the content of a range at one revision. The fields rev and index, and the indexes in
+// pairs, are Consul indexes, which are revisions plus the offset.
 type listing struct {
 	pairs      []pair
 	rev, index int64
@@ -114,7 +116,8 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 	}
 	history := a.cfg.Client.History()
 	res, err := a.read(ctx, k.ops(sdk.OpGet, opts...))
-	if now := a.cfg.Client.History(); now != history { // the result could belong to either history
+	// the cluster was restored or replaced during the read
+	if now := a.cfg.Client.History(); now != history {
 		history = now
 		res, err = a.read(ctx, k.ops(sdk.OpGet, opts...))
 	}
@@ -153,7 +156,7 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	if err != nil || otherHistory || slices.ContainsFunc(l.pairs, func(p pair) bool { return p.ModifyIndex > b.index }) {
 		return l, err
 	}
-	from := b.index // only the history shows deletions
+	from := b.index // watch from the client's index, because a listing does not show deletions
 	if !k.prefix && l.index == b.index {
 		from = l.rev // the key's own revision may be compacted
 	}
@@ -178,7 +181,7 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	case changed:
 		return a.list(ctx, k, keysOnly, false)
 	case wasStale || a.cfg.Catalog.Staleness() > 0:
-		// a silent watch proves nothing during an outage
+		// During an outage, a watch without events does not prove that nothing has changed.
 		return a.list(ctx, k, keysOnly, b.stale)
 	case dropped:
 		if l, err = a.list(ctx, k, keysOnly, b.stale); err != nil || l.offset >= b.index {
@@ -195,7 +198,8 @@ func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, err
 	if k.prefix {
 		opts = append(opts, sdk.WithPrefix())
 	}
-	// An oversized event proves a change without being read, and many queries may wait for it.
+	// Reject large events without reading them, because many queries may be waiting for the same
+	// event. The rejection is enough to show that the range changed.
 	for batch, err := range a.cfg.Client.Watch(relaylimit.SmallOnly(ctx), k.key, opts...) {
 		switch {
 		case ctx.Err() != nil:
@@ -209,7 +213,8 @@ func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, err
 	return false, nil
 }
 
-// awaitStaleness waits until the catalog's staleness equals stale, or ctx is done.
+// awaitStaleness waits until ctx is done or the catalog is in the given state: stale if stale is
+// true, and current otherwise.
 func (a *API) awaitStaleness(ctx context.Context, stale bool) {
 	woken, leave := a.indexes.subscribe(topic{kind: keys})
 	defer leave()
@@ -275,7 +280,8 @@ func (r *request) number(name string) (uint64, error) {
 	return n, nil
 }
 
-// conditions translates ?cas. A missing key has index 0.
+// conditions translates the "cas" query parameter to transaction conditions. A missing key has
+// index 0.
 func (a *API) conditions(r *request, key string) ([]sdk.Cmp, error) {
 	if !r.query.Has("cas") {
 		return nil, nil
@@ -295,7 +301,7 @@ func (a *API) conditions(r *request, key string) ([]sdk.Cmp, error) {
 	}
 	rev := int64(min(number, math.MaxInt64)) - offset
 	if rev <= 0 {
-		rev = math.MaxInt64 // an index of an earlier history matches nothing
+		rev = math.MaxInt64 // an index from before a restore matches nothing
 	}
 	return []sdk.Cmp{sdk.CmpMod(key, "=", rev)}, nil
 }

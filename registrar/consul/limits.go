@@ -7,7 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/fairshare"
 )
 
-// reservedRequests is how many requests a known user may have in flight despite maxRequests.
+// reservedRequests is how many requests a known user may have in flight even when maxRequests is
+// reached.
 const reservedRequests = 256
 
 // userRequests counts each known user's requests in flight.

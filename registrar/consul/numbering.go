@@ -8,9 +8,10 @@ import (
 
 // numbering maps revisions to Consul's indexes.
 //
-// Consul's clients send nothing but an index, and many ignore a result whose index they already
-// hold. A new history can repeat revision numbers, so its revisions are offset past every index of
-// the old one. The offset is 0 until that happens, and it lasts until the process ends.
+// Consul's clients send nothing but an index, and many ignore a result whose index they have
+// already seen. A restored or replaced cluster can repeat revision numbers, so an offset moves its
+// indexes past all earlier ones. The offset is 0 until that happens, and it lasts until the process
+// ends.
 type numbering struct {
 	mu      sync.Mutex // guards the fields below
 	history historyid.ID
@@ -18,13 +19,14 @@ type numbering struct {
 	highest int64 // no client holds a higher index
 }
 
-// observe records that the store has reached a revision of a history, and returns the offset to
-// add to that history's revisions.
+// observe records that the store has reached rev under the given history ID. It returns the offset
+// to add to revisions with that history ID.
 func (n *numbering) observe(history string, rev int64) (offset int64) {
 	id, _ := historyid.Parse(history) // an invalid ID counts as unknown
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	// A restore normally continues above the old revisions, and its older keys keep their indexes.
+	// A restored cluster normally continues above the old revisions. It then needs no new offset,
+	// and its older keys keep their indexes.
 	if n.history.Conflicts(id) && (id.Lineage != n.history.Lineage || rev+n.offset <= n.highest) {
 		n.offset = n.highest
 	}
@@ -35,14 +37,14 @@ func (n *numbering) observe(history string, rev int64) (offset int64) {
 	return n.offset
 }
 
-// reserve records an index that is higher than its revision.
+// reserve records that clients may have seen index, which can be higher than any revision.
 func (n *numbering) reserve(index int64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.highest = max(n.highest, index)
 }
 
-// current returns the offset, and whether it is valid for a history.
+// current returns the offset, and reports whether it is valid for the given history ID.
 func (n *numbering) current(history string) (offset int64, valid bool) {
 	id, _ := historyid.Parse(history) // an invalid ID counts as unknown
 	n.mu.Lock()

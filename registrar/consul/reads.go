@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// narrow applies the parameters tag and node-meta.
+// narrow filters entries by the query parameters "tag" and "node-meta".
 func (s selection) narrow(entries []consulview.Entry) []consulview.Entry {
 	return slices.DeleteFunc(entries, func(e consulview.Entry) bool {
 		return slices.ContainsFunc(s.request.query["tag"], func(tag string) bool { return !consulview.HasTag(e.Service.Tags, tag) }) ||
@@ -42,7 +42,7 @@ func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.
 }
 
 // zoneFirst returns the entries in zone followed by the others. It shuffles both groups, because
-// clients that request near instances use only the first few.
+// clients that send the "near" parameter use only the first few entries.
 func zoneFirst(entries []consulview.Entry, zone string) []consulview.Entry {
 	var near, far []consulview.Entry
 	for _, i := range rand.Perm(len(entries)) {
@@ -73,7 +73,7 @@ func (a *API) healthOfService(r *request) error {
 	})
 }
 
-// checksOf lists the checks that match, and each node's own check once.
+// checksOf returns the checks that match. It lists each node-level check only once.
 func checksOf(entries []consulview.Entry, match func(consulview.Check) bool) (out []consulview.Check) {
 	nodes := map[string]bool{}
 	for _, e := range entries {

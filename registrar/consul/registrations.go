@@ -200,7 +200,7 @@ func (g *registrations) swap(key string, old, next *registration) error {
 			for _, c := range next.Service.Checks {
 				// Another user cannot block a service by taking its default check IDs.
 				entitled := other.Registrant != next.Registrant && isDefaultID(next.Service.ID, c.CheckID) && !isDefaultID(other.Service.ID, c.CheckID)
-				kept := old != nil && old.Service.Has(c.CheckID) // nor by taking them later
+				kept := old != nil && old.Service.Has(c.CheckID) // or by taking the IDs later
 				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) && !entitled && !kept {
 					return badRequest("CheckID %q belongs to another service of this agent: give each check its own ID", c.CheckID)
 				}
@@ -211,15 +211,16 @@ func (g *registrations) swap(key string, old, next *registration) error {
 	})
 }
 
-// isDefaultID reports whether a check's ID is derived from its service's.
+// isDefaultID reports whether checkID is derived from serviceID.
 func isDefaultID(serviceID, checkID string) bool {
 	return strings.HasPrefix(checkID+":", "service:"+serviceID+":")
 }
 
 const reapEvery = 5 * time.Second
 
-// reap deletes the registrations that DeregisterCriticalServiceAfter has removed. Otherwise the
-// registrar would register one again as soon as another program listened on its port.
+// reap deletes the registrations of services that DeregisterCriticalServiceAfter has deregistered.
+// Without this, the registrar would register such a service again as soon as another program
+// listened on its port.
 func (g *registrations) reap(ctx context.Context) {
 	for retry.Sleep(ctx, reapEvery) {
 		err := g.change(func(t table) error {

@@ -15,7 +15,8 @@ type route struct {
 	method, path string
 	serve        handler
 	filters      bool // the route accepts ?filter
-	// alsoGET is for writes that clients of Consul before 1.0, such as python-consul, send as GET.
+	// alsoGET accepts GET for this write route. Clients written for Consul before 1.0, such as
+	// python-consul, send these writes as GET.
 	alsoGET bool
 }
 
@@ -91,7 +92,8 @@ func (a *API) route(r *request) (handler, error) {
 		case r.Method != route.method && !asGET:
 			allowed = append(allowed, route.method)
 		case asGET && strings.HasPrefix(r.UserAgent(), "Mozilla/"):
-			// an image or link request may have no other sign of a web page
+			// When a web page loads an image or follows a link, the user agent may be the only sign
+			// of a browser.
 			return nil, errWebPage
 		case named && name == "" && route.path != "kv/":
 			return nil, badRequest("a name is missing after %s", r.URL.Path)

@@ -37,7 +37,8 @@ type APIConfig struct {
 	MayRead, MayWrite func(ctx context.Context, key string) error
 }
 
-// API registers services below /v1/agent/services. Its router must reject requests from web pages.
+// API serves the routes below /v1/agent/services, through which clients register services. The
+// router on which it is mounted must reject requests from web pages.
 type API struct {
 	cfg  APIConfig
 	file statefile.Table[string] // request bodies by ID
@@ -127,7 +128,7 @@ func (a *API) forget(id string) error {
 }
 
 // Run periodically removes the services whose deregister_after has passed, until ctx is done.
-// Otherwise programs that crash would fill the file.
+// Without this, the registrations of crashed programs would fill the file.
 func (a *API) Run(ctx context.Context) error {
 	tick := time.NewTicker(sweepEvery)
 	defer tick.Stop()

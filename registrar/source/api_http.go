@@ -121,7 +121,7 @@ func (a *API) register(q *http.Request, body []byte) (any, error) {
 		return nil, httpx.Errorf(http.StatusBadRequest, `the body is empty: send the service, such as {"ports": {"http": 8080}}`)
 	}
 	e, err := a.parse(q.PathValue("id"), string(body))
-	// a duplicate error would reveal that the instance exists
+	// Check permissions first, because ErrDuplicate would reveal that the instance exists.
 	if err == nil || errors.Is(err, registrar.ErrDuplicate) {
 		err = cmp.Or(a.permit(q, e.ref), err)
 	}
@@ -134,8 +134,8 @@ func (a *API) register(q *http.Request, body []byte) (any, error) {
 	return serviceInfo{ID: e.service.ID, Service: e.ref.Svc, Namespace: e.ref.NS, Instance: e.ref.ID, Source: APIName}, err
 }
 
-// claim makes the caller the registrant of e. It rejects an ID that another source uses for a
-// service that the caller may not change.
+// claim makes the caller the registrant of e. It fails if another source has a service with the
+// same ID and the caller may not change that service.
 func (a *API) claim(q *http.Request, e *entry) error {
 	services := a.cfg.Registrar.Services()
 	isNew := !slices.ContainsFunc(services, func(s registrar.Service) bool { return s.Source == APIName && s.Instance.Ref() == e.ref })
@@ -221,13 +221,14 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 	if len(found) == 0 {
 		return nil, a.notFound(q, "this host has no service %.80q: register it again", id)
 	}
-	// Sources may use the same ID. Another user's service must not shadow the caller's.
+	// Several sources may use the same ID. Another user's service must not shadow the caller's
+	// service.
 	found = slices.DeleteFunc(found, func(s registrar.Service) bool { //nolint:contextcheck // uses the request's context
 		err = a.cfg.MayWrite(q.Context(), s.Instance.Ref().HealthKey())
 		return err != nil
 	})
 	if len(found) > 1 {
-		// prefer the caller's services, then the host's
+		// Prefer the caller's services, and then the services that have no registrant.
 		for _, user := range []string{fairshare.User(q.Context()), ""} {
 			if own := slices.DeleteFunc(slices.Clone(found), func(s registrar.Service) bool { return s.Registrant != user }); len(own) > 0 {
 				found = own

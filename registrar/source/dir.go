@@ -26,8 +26,9 @@ import (
 const DirName = "files"
 
 const (
-	pollEvery   = time.Second
-	rereadEvery = time.Minute // detects changes that times and sizes miss, such as a new owner
+	pollEvery = time.Second
+	// catches changes that keep a file's size and time, such as a new owner
+	rereadEvery = time.Minute
 )
 
 // Dir registers the services defined by the files in a directory. If a file becomes invalid, the
@@ -41,7 +42,7 @@ type Dir struct {
 	mu struct { // held while the directory is read
 		sync.Mutex
 		good     map[string]serviceFile // by path
-		unsaved  bool                   // good differs from the state file
+		unsaved  bool                   // the good map differs from the state file
 		problems []string
 	}
 }
@@ -51,8 +52,8 @@ func OpenDir(path string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 	return ResumeDir(path, "", reg, log)
 }
 
-// ResumeDir is like OpenDir, but saves the last good version of each file, and which file owns each
-// instance, in stateFile, so that both survive a restart.
+// ResumeDir is like OpenDir, but keeps state in stateFile across restarts: the last good version of
+// each file, and which file owns each instance.
 func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 	d := &Dir{path: path, reg: reg, log: log, state: statefile.Table[serviceFile]{Path: stateFile, Field: "files", Version: 1}}
 	saved := d.state.Load(log)
@@ -92,7 +93,8 @@ func (d *Dir) Run(ctx context.Context) error {
 	}
 }
 
-// conflictStamp returns a string that changes with the instances of conflicting sources.
+// conflictStamp returns a string that changes whenever a source that conflicts with a file adds or
+// removes an instance.
 func (d *Dir) conflictStamp() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -127,7 +129,8 @@ func (d *Dir) Check() error {
 		_, more := d.merge(files)
 		errs = append(errs, more...)
 	}
-	// A service may be moving here from the configuration file in the same reload.
+	// Ignore duplicates, because the same reload may be moving a service from the configuration
+	// file to this directory.
 	return errors.Join(slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, registrar.ErrDuplicate) })...)
 }
 
@@ -154,7 +157,7 @@ func (d *Dir) Reload() {
 		}
 		err := d.state.Save(byName)
 		if d.mu.unsaved = err != nil; err != nil {
-			errs = append(errs, fmt.Errorf("a restart will forget the last good version of each file: %w: make room on the disk", err))
+			errs = append(errs, fmt.Errorf("a restart will forget the last good version of each file: %w: free some disk space", err))
 		}
 	}
 	var problems []string
@@ -177,11 +180,13 @@ func (d *Dir) Problems() []string {
 // dirContents is the result of reading all files.
 type dirContents struct {
 	good map[string]serviceFile // by path
-	// unloaded maps a service ID to a file that has a check for it and could not be loaded.
+	// unloaded maps a service ID to a file that defines a check for that service but could not be
+	// loaded.
 	unloaded map[string]string
 	// refused holds the service IDs in file versions that were rejected.
 	refused map[string]bool
-	// neverGood holds the rejected files that have no last good version, keyed by error index.
+	// neverGood holds the paths of the rejected files that have no last good version. The key is
+	// the index of the file's error in the errors that readLocked returns.
 	neverGood map[int]string
 }
 
@@ -222,7 +227,7 @@ func (d *Dir) readLocked() (files *dirContents, errs []error) {
 	for _, path := range paths {
 		file := files.good[path]
 		if i := slices.IndexFunc(file.checks, func(c consuljson.ExternalCheck) bool { return !files.defines(c.ServiceID) }); i >= 0 {
-			keepPrevious(path, file, fmt.Errorf("check %q: no file of this folder defines the service ID %q: correct service_id",
+			keepPrevious(path, file, fmt.Errorf("check %q: no file in this directory defines the service ID %q: correct service_id",
 				file.checks[i].Check.ID, file.checks[i].ServiceID))
 		}
 	}
@@ -248,8 +253,8 @@ func (d *Dir) readLocked() (files *dirContents, errs []error) {
 	return files, errs
 }
 
-// vetChecksLocked adds the checks from the files in paths to s, which is defined in the file home.
-// If that makes s invalid, it returns the changed file that causes the error.
+// vetChecksLocked adds the checks from the files in paths to s, which is defined in the file at the
+// path home. If the checks make s invalid, it returns the changed file that causes the error.
 func (d *Dir) vetChecksLocked(files *dirContents, s registrar.ServiceConfig, home string, paths []string) (culprit string, err error) {
 	changed := func(path string) bool {
 		now, before := files.good[path], d.mu.good[path]
@@ -275,7 +280,8 @@ func (d *Dir) vetChecksLocked(files *dirContents, s registrar.ServiceConfig, hom
 	return "", nil
 }
 
-// readFile returns a file's data even if it is invalid.
+// readFile reads and validates a service file. It returns the file's data even if the file is
+// invalid.
 func (d *Dir) readFile(path string) (serviceFile, error) {
 	read, err := trustedexec.ReadFile(path)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
-// maxServices is the most that Registrar.Set accepts from one source.
+// maxServices is the maximum number of services that Registrar.Set accepts from one source.
 const maxServices = 1000
 
 // consulID returns the ID by which a Consul check names a service.
@@ -49,7 +49,7 @@ func (f *dirContents) noteUnloaded(path string, refused serviceFile) {
 	}
 }
 
-// supplies reports whether a good file has a check with the ID and the service of c.
+// supplies reports whether a valid file already defines a check with the same ID and service as c.
 func (f *dirContents) supplies(c consuljson.ExternalCheck) bool {
 	sameID := func(other registrar.CheckConfig) bool { return other.ID != "" && other.ID == c.Check.ID }
 	for _, file := range f.good {
@@ -63,7 +63,8 @@ func (f *dirContents) supplies(c consuljson.ExternalCheck) bool {
 	return false
 }
 
-// addChecks adds the checks that paths define for s. The result has the lowest trust of its files.
+// addChecks adds to s the checks that the files in paths define for it. The result has the lowest
+// trust level of all files that contributed to it.
 func (f *dirContents) addChecks(s registrar.ServiceConfig, paths []string) (registrar.ServiceConfig, error) {
 	if path, ok := f.unloaded[consulID(s)]; ok {
 		return s, fmt.Errorf("service %q is held back, because its check in %s could not be loaded: correct or remove that file", s.Name, path)
@@ -99,14 +100,14 @@ func (f *dirContents) strayChecks() map[string]string {
 	}
 	for id, path := range paths {
 		if !f.defines(id) && !f.refused[id] {
-			reasons[id] = fmt.Sprintf("its check in %s runs only for a service of that folder: define both in one place, or remove that file", path)
+			reasons[id] = fmt.Sprintf("its check in %s runs only for a service in that directory: define both in one place, or remove that file", path)
 		}
 	}
 	return reasons
 }
 
 // merge returns the services of all files, and updates which instances each file owns. An instance
-// stays with its current file, so that a copy of a file cannot take it over.
+// stays with the file that owns it, so that a duplicate of that file cannot take it over.
 func (d *Dir) merge(files *dirContents) (services []registrar.ServiceConfig, errs []error) {
 	type claim struct {
 		path, ref string
@@ -143,7 +144,7 @@ func (d *Dir) merge(files *dirContents) (services []registrar.ServiceConfig, err
 			files.good[c.path], owners[c.ref], services = file, c.path, append(services, c.service)
 		case !excess[c.path]:
 			excess[c.path] = true
-			errs = append(errs, fmt.Errorf("%s: %s and later services are left out: at most %d are allowed in a folder", c.path, c.ref, maxServices))
+			errs = append(errs, fmt.Errorf("%s: %s and later services are left out: at most %d are allowed in a directory", c.path, c.ref, maxServices))
 		}
 	}
 	return services, errs

@@ -22,7 +22,8 @@ func ParseFlag(text string) (registrar.ServiceConfig, error) {
 		return s, err
 	}
 	name, rest, hasPort := strings.Cut(text, ":")
-	if strings.ContainsAny(name, "=,/ ") { // otherwise a typo would register an oddly named worker
+	// without this check, a typo would register an oddly named worker
+	if strings.ContainsAny(name, "=,/ ") {
 		return s, errors.New("write NAME:PORT, NAME:PORT/PATH, NAME or {name: NAME, …}")
 	}
 	s.Name, s.NS, _ = strings.Cut(name, ".")

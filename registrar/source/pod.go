@@ -23,7 +23,8 @@ func Pod(annotations []byte, getenv func(string) string) ([]registrar.ServiceCon
 		return nil, errors.New("POD_NAME, POD_NAMESPACE and POD_IP are needed: set them from metadata.name, metadata.namespace and status.podIP")
 	}
 	w := labels.Workload{
-		// the node is named after the pod, but that name is unique only in its namespace
+		// The instance ID starts with the pod's name, which is unique only within the namespace, so
+		// add the namespace.
 		ID: namespace, Labels: map[string]string{},
 		Locate: func(p registrar.Port) (string, registrar.Port, error) { return ip.String(), p, nil },
 	}

@@ -35,17 +35,19 @@ type File struct {
 	Command Command `yaml:"command"`
 	// Timeout limits each command. Zero means 30 seconds.
 	Timeout time.Duration `yaml:"timeout"`
-	// Wait delays rendering until nothing has changed for Min (200 ms if 0), but no longer than Max
-	// (four times Min if 0).
+	// Wait delays rendering until nothing has changed for Min, but for no longer than Max. Min
+	// defaults to 200 ms, and Max to four times Min.
 	Wait struct {
 		Min time.Duration `yaml:"min"`
 		Max time.Duration `yaml:"max"`
 	} `yaml:"wait"`
-	// OnEmpty selects the list that the template sees after a service's last instances have expired
-	// or failed: those instances for "keep" (the default), or an empty list for "render".
+	// OnEmpty selects what the template sees after a service's last instances have expired or
+	// failed. With "keep" (the default) it still sees those instances. With "render" it sees an
+	// empty list.
 	OnEmpty string `yaml:"on_empty"`
-	// Failover makes the service function follow a service's failover policy, as DNS does, unless
-	// the query names a data centre or asks for instances that get no traffic.
+	// Failover makes the template function "service" follow a service's failover policy, as DNS
+	// does. It has no effect on a query that names a data centre or selects instances that get no
+	// traffic.
 	Failover bool `yaml:"failover"`
 }
 
@@ -73,7 +75,8 @@ type job struct {
 	parsed   *template.Template
 	mode     fs.FileMode // 0 keeps the existing mode
 	uid, gid int         // -1 keeps the existing owner or group
-	// loadErr is the error from loading the template or its owner. If it is set, parsed is nil.
+	// loadErr is the error from loading the template or looking up its user and group. If it is
+	// set, parsed is nil.
 	loadErr error
 }
 
@@ -84,7 +87,7 @@ func Validate(files []File) error {
 }
 
 // ValidateSettings is like [Validate], but ignores the problems that [Renderer.Update] tolerates:
-// those of a template's text, user and group.
+// an invalid template text, and an unknown user or group.
 func ValidateSettings(files []File) error {
 	_, err := prepareAll(files)
 	return err
@@ -189,7 +192,8 @@ func (j *job) readSource() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The template controls the file that the commands load, and such a file can run programs.
+	// The commands load the rendered file, and such a file can make them run programs, so the
+	// template must be trusted.
 	if source.Untrusted != nil && len(j.Check)+len(j.Command) > 0 {
 		return nil, fmt.Errorf("%w: a template with a check or a command must be writable by root alone", source.Untrusted)
 	}

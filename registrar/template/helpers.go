@@ -148,7 +148,8 @@ func anyItem(list any, match func(any) bool) bool {
 	return false
 }
 
-// in reports whether list contains item. If list is a string, item is a substring.
+// in reports whether list contains item. If list is a string, it reports whether item is a
+// substring.
 func in(list, item any) bool {
 	if s, ok := list.(string); ok {
 		part, ok := item.(string)
@@ -209,7 +210,7 @@ func explode(pairs []pair) (map[string]any, error) {
 			}
 			var ok bool
 			if at, ok = at[part].(map[string]any); !ok {
-				return nil, fmt.Errorf("%q in %q is both a key and a folder", part, p.Path)
+				return nil, fmt.Errorf("%q in %q is both a key and a prefix of other keys", part, p.Path)
 			}
 		}
 		at[parts[len(parts)-1]] = p.Value
@@ -219,7 +220,8 @@ func explode(pairs []pair) (map[string]any, error) {
 
 const maxLoop = 1 << 20
 
-// loop counts from 0, or from its first argument, up to but not including its last.
+// loop returns the integers from start up to but not including end. Its arguments are (end) or
+// (start, end); start defaults to 0.
 func loop(args ...any) ([]int64, error) {
 	if len(args) == 1 {
 		args = []any{0, args[0]}

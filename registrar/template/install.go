@@ -19,9 +19,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// install atomically replaces the destination with data, unless it already has that content and the
-// configured mode and owner. It calls before after the check has passed and before the rename.
-func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, before func()) (changed bool, err error) {
+// install atomically replaces the destination with data, unless the file already has that content
+// and the configured mode and owner. It calls beforeRename once the check has passed.
+func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, beforeRename func()) (changed bool, err error) {
 	mode, uid, gid := cmp.Or(j.mode, 0o644), j.uid, j.gid
 	switch info, err := os.Lstat(j.Dest); {
 	case errors.Is(err, fs.ErrNotExist):
@@ -57,7 +57,7 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 		},
 		BeforeRename: func() error {
 			if checkErr = j.Check.run(ctx, j.Timeout, temp, redactor{j.parsed, read, data}); checkErr == nil {
-				before()
+				beforeRename()
 			}
 			return checkErr
 		},

@@ -17,13 +17,14 @@ type span struct {
 	prefix bool
 }
 
-// keys caches and watches a template's keys, all at one revision. Any change invalidates all.
+// keys caches and watches a template's keys, all at one revision. A change to any key invalidates
+// the whole cache.
 type keys struct {
 	client *sdk.Client
 	notify func()
 
 	rev      int64
-	history  string // the history that rev belongs to
+	history  string // the history ID that rev belongs to
 	read     map[span][]sdk.KV
 	cancels  []context.CancelFunc
 	watching sync.WaitGroup
@@ -46,8 +47,8 @@ func (k *keys) reset() {
 	k.outdated.Store(false)
 }
 
-// errReadAgain restarts a rendering that needs a key that is not cached, because the cached
-// revision may be very old by now.
+// errReadAgain restarts a rendering with an empty cache when it needs an uncached key. That key
+// cannot be read at the cached revision, which may be very old by now.
 var errReadAgain = errors.New("keys must be read again")
 
 func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
@@ -71,7 +72,7 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 	k.read[s], k.cancels = res.KVs, append(k.cancels, cancel)
 	changes := k.client.Watch(ctx, s.key, append(at(k.rev+1), sdk.WithRequireLeader())...)
 	k.watching.Go(func() {
-		// Later changes are reported too, so that the worker can wait until they pause.
+		// Keep reporting changes after the first one, so that the worker can wait until they pause.
 		for batch, err := range changes {
 			if ctx.Err() == nil && (err != nil || len(batch.Events) > 0) {
 				k.outdated.Store(true)
@@ -132,13 +133,15 @@ func (p *pass) keyOrDefault(key, fallback string) (string, error) {
 	return string(kvs[0].Value), nil
 }
 
-// pair is a key as ls and tree list it. Key is relative to the folder.
+// A pair is an item of the template functions "ls" and "tree". Key is relative to the listed
+// prefix.
 type pair struct {
 	Path, Key, Value         string
 	CreateIndex, ModifyIndex int64
 }
 
-// lister returns the function ls, or tree if deep is set. If safe is set, it waits for a key.
+// lister returns the template function "ls", or "tree" if deep is set. If safe is set, an empty
+// listing postpones the rendering until a key exists.
 func (p *pass) lister(deep, safe bool) func(string) ([]pair, error) {
 	return func(folder string) ([]pair, error) {
 		if folder != "" {

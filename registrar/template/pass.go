@@ -29,9 +29,9 @@ type pass struct {
 	stale      []string
 
 	followed     bool  // some service query was answered from a usable registry
-	missing      error // why some query has neither a current nor an earlier result
-	loading      bool  // such a query needs a replica that is not loaded yet
-	causeUnknown bool  // the cause of some removal could not be read
+	missing      error // the cause if a query has neither a current nor an earlier result
+	loading      bool  // a query without a result needs a replica that is not loaded yet
+	causeUnknown bool  // the reason for an instance's removal could not be read
 }
 
 func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {

@@ -24,7 +24,8 @@ func hideInput[T any](want string, parse func(string) (T, error)) func(string) (
 	}
 }
 
-// quotesValue matches the errors of text/template that print an operand, up to the operand.
+// quotesValue matches the errors of text/template that print an operand. Its first group is the
+// text before the operand.
 var quotesValue = regexp.MustCompile(`(?s)(range can't iterate over|can't use|non-comparable types?|index out of range:|invalid slice index:) .*`)
 
 const hidden = "[value]"
@@ -44,8 +45,8 @@ type redactor struct {
 	output []byte
 }
 
-// secrets returns the words of the values and, if there are values, of the output, except those of
-// the template's own text.
+// secrets returns the words to hide. These are the words in the values that were read and, if there
+// are any, the words in the output. Words that appear in the template's own text are not secret.
 func (r redactor) secrets() map[string]bool {
 	words := map[string]bool{}
 	add := func(text []byte) {
@@ -67,7 +68,7 @@ func (r redactor) secrets() map[string]bool {
 	return words
 }
 
-// source returns the names and the text of the template and of those that it defines.
+// source returns the names and the text of the template and of all templates that it defines.
 func (r redactor) source() string {
 	var b strings.Builder
 	if r.template != nil {
@@ -80,7 +81,7 @@ func (r redactor) source() string {
 	return b.String()
 }
 
-// renderError returns an error of the rendering without the values that it quotes.
+// renderError returns the rendering error err with any quoted values hidden.
 func (r redactor) renderError(err error) error {
 	unknown, waiting := errors.AsType[unknownError](err)
 	if _, failed := errors.AsType[template.ExecError](err); !failed && !waiting {
@@ -92,8 +93,9 @@ func (r redactor) renderError(err error) error {
 	return errors.New(r.hideQuoted(quotesValue.ReplaceAllString(err.Error(), "$1 "+hidden)))
 }
 
-// hideQuoted hides the quoted strings of a message if values were read. A function can have changed
-// a value in any way, so only text of the template itself is safe.
+// hideQuoted hides the quoted strings of a message if the template has read any values. A template
+// function may have transformed a value in any way, so only strings that appear in the template's
+// text are left visible.
 func (r redactor) hideQuoted(message string) string {
 	readValues := false
 	for _, kvs := range r.read {

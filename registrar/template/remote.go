@@ -11,7 +11,8 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// loadGrace is how long a file waits for a replica to load before it is rendered without it.
+// loadGrace is how long a rendering waits for a replica to load. After that, the file is rendered
+// without the replica.
 const loadGrace = 5 * time.Second
 
 // noteStale records that the rendering uses input that may be outdated.
@@ -19,15 +20,16 @@ func (p *pass) noteStale(format string, args ...any) {
 	p.stale = append(p.stale, fmt.Sprintf(format, args...))
 }
 
-// noteLink records that the replica of dc is stale, if it is.
+// noteLink adds a note to the status if the replica of dc is stale.
 func (p *pass) noteLink(dc string) {
 	if link, _ := p.snap.Link(dc); link.Stale {
-		p.noteStale("the copy of data centre %s is stale: see 'muster ctl dc list'", dc)
+		p.noteStale("the replica of data centre %s is stale: see 'muster ctl dc list'", dc)
 	}
 }
 
-// computeOrLast returns the result of compute, which needs the data centre of q. Without a usable
-// replica, it returns the result that the installed file was rendered with, or the zero value.
+// computeOrLast returns the result of calling compute, which reads the data centre that q names. If
+// that data centre has no usable replica, it returns the result that the installed file was
+// rendered with, or the zero value.
 func computeOrLast[T any](p *pass, key string, q query, compute func() T) (result T, err error) {
 	if q.unavailable == nil {
 		if result = compute(); q.remote {
@@ -38,7 +40,8 @@ func computeOrLast[T any](p *pass, key string, q query, compute func() T) (resul
 	}
 	link, _ := p.snap.Link(q.dc)
 	loading := !link.Expired && !errors.Is(q.unavailable, catalog.ErrUnknownDC)
-	// The key of the services function is the prefix of its lists.
+	// Carry over the saved lists. For the template function "services", key is a prefix that is
+	// shared by one list per service.
 	for k, list := range p.w.state.Lists {
 		if k == key || strings.HasSuffix(key, " ") && strings.HasPrefix(k, key) {
 			p.lists[k] = list
@@ -68,8 +71,8 @@ func (p *pass) noteMissing(cause error, loading bool) {
 	p.noteStale("%v; the file lists nothing from there", cause)
 }
 
-// awaitReplicas returns an error if a rendering with missing results must not be installed yet,
-// because it has no other service to follow or the missing replica may load soon.
+// awaitReplicas returns an error if a rendering with missing results must not be installed yet.
+// That is the case if no service query was answered, or if the missing replica may load soon.
 func (w *worker) awaitReplicas(p *pass) error {
 	if !p.loading {
 		w.loadingSince = time.Time{}

@@ -30,9 +30,13 @@ type Config struct {
 // Status describes the state of one file.
 type Status struct {
 	Dest string `json:"dest"`
-	// State is "current", "stale" (the file is updated, but some of its input may be outdated),
-	// "kept" (the file lists instances that expired or fail), "waiting" (an answer is unknown) or
-	// "failed".
+	// State is one of:
+	//
+	//   - "current": the file is up to date.
+	//   - "stale": the file is updated, but some of its input may be outdated.
+	//   - "kept": the file still lists instances that have expired or are failing.
+	//   - "waiting": some input of the template is not known yet.
+	//   - "failed": the template, its check or its command failed.
 	State string `json:"state"`
 	// Reason explains any state other than "current".
 	Reason string `json:"reason,omitempty"`
@@ -76,10 +80,11 @@ func (r *Renderer) Set(ctx context.Context, files []File) error {
 	return r.start(ctx, jobs)
 }
 
-// Update is like [Renderer.Set], but a template that is missing, empty or invalid, or whose user or
-// group is unknown, affects only its own destination. That destination keeps its previous template
-// and settings, if any, and has the state "failed" until it can be loaded. skipped describes these
-// files. If err is not nil, nothing has changed.
+// Update is like [Renderer.Set], but tolerates a template that is missing, empty or invalid, or
+// whose user or group is unknown. Such a template affects only its own destination. The destination
+// keeps its previous template and settings, if any, and has the state "failed" until the new
+// template can be loaded. skipped describes these templates. If err is not nil, nothing has
+// changed.
 func (r *Renderer) Update(ctx context.Context, files []File) (skipped, err error) {
 	jobs, err := prepareAll(files)
 	if err != nil {
@@ -117,7 +122,8 @@ func (r *Renderer) start(ctx context.Context, jobs []job) error {
 	return nil
 }
 
-// Close stops rendering and leaves the files. A running reload command has a few seconds to finish.
+// Close stops rendering and leaves the files in place. A running reload command has a few seconds
+// to finish.
 func (r *Renderer) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

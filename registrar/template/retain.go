@@ -69,12 +69,13 @@ func (p *pass) mayFailOver(q query, name catalog.ServiceName, dc string) bool {
 	return p.w.Failover && s != nil && slices.Contains(s.Policy.Failover, dc)
 }
 
-// lastRemovalWasDeliberate reports whether the last removal since the installed file was rendered
-// was a deregistration. A lease that ends while its instance is draining also counts as one.
+// lastRemovalWasDeliberate reports whether the service's most recently removed instance was
+// deregistered. It considers only removals after the installed file was rendered. A lease that ends
+// while its instance is draining also counts as a deregistration.
 func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliberate bool, err error) {
 	from := p.w.state.Rev + 1
 	if otherHistory(p.w.state.History, p.snap.History()) {
-		from = 1 // the entire new history is newer than the file
+		from = 1 // after a restore or new bootstrap, any revision may be newer than the file
 	}
 	err = forEachDeletion(p.ctx, p.w.cfg.Client, service.InstanceKey(), from, p.snap.Rev(), func(e *mvccpb.Event) {
 		_, ref, _ := discovery.ParseKey(string(e.GetKv().GetKey()))
@@ -112,7 +113,7 @@ func forEachDeletion(ctx context.Context, c *sdk.Client, prefix string, from, to
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
-	// A plain call renews an expired token, which a bare stream would not.
+	// Make a unary call first, because it renews an expired token and opening a stream does not.
 	if _, err := c.Get(ctx, prefix, sdk.WithCountOnly()); err != nil {
 		return err
 	}
@@ -120,7 +121,8 @@ func forEachDeletion(ctx context.Context, c *sdk.Client, prefix string, from, to
 	if err != nil {
 		return err
 	}
-	// Ends with ctx. A member answers a progress request only once the watch has caught up.
+	// Create the watch, and then request progress until ctx is done. A member answers a progress
+	// request only once the watch has caught up.
 	go func() {
 		next := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 			Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix)), StartRevision: from, PrevKv: true,

@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
-// instance is an item of the service function, with consul-template's fields and then Muster's own.
+// An instance is an item of the template function "service". It has consul-template's fields,
+// followed by fields that are specific to Muster.
 type instance struct {
 	Node, NodeID, NodeAddress                  string
 	NodeTaggedAddresses, NodeMeta, ServiceMeta map[string]string
@@ -29,11 +30,11 @@ type instance struct {
 
 	Instance, Version string // Instance is the stored id, which is unique in the cluster
 	Ports             map[string]int
-	// the data centre that the service has failed over to
+	// DC is the data centre that the service has failed over to, if any.
 	DC string `json:",omitempty" yaml:",omitempty"`
 }
 
-// summary is an item of the services function.
+// A summary is an item of the template function "services".
 type summary struct {
 	Name string
 	Tags []string
@@ -62,7 +63,7 @@ func instanceOf(v consulview.View, i *catalog.InstanceView) instance {
 type query struct {
 	tag, name, ns string
 	statuses      []string
-	dc            string // empty unless the query names one
+	dc            string // empty unless the query names a data centre
 	view          consulview.View
 	remote        bool  // view is a replica of another data centre
 	unavailable   error // why there is no view
@@ -133,7 +134,7 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 	p.noteLink(site.DC)
 	p.noteRetained(site.Service)
 	if !route.UnheardSince.IsZero() {
-		p.noteStale("%s can't fail over to a stale copy without healthy instances: see 'muster ctl dc list'", q.name)
+		p.noteStale("%s can't fail over to a stale replica without healthy instances: see 'muster ctl dc list'", q.name)
 	}
 	for _, i := range consulview.Instances(site.Service) {
 		if item := instanceOf(view, i); q.tagged(&i.Instance) && q.wants(item.Status) {
@@ -151,15 +152,16 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 	return list
 }
 
-// noteRetained records that a service, which may be nil, has instances of the previous history.
+// noteRetained adds a note to the status if s still has instances from before the cluster was
+// restored or replaced. s may be nil.
 func (p *pass) noteRetained(s *catalog.ServiceView) {
 	if s != nil && !s.RetainedSince.IsZero() {
 		p.noteStale("the cluster was restored or bootstrapped again, and the instances of %s have not registered since", s.Name)
 	}
 }
 
-// services implements the template function. It lists a service whose instances have expired for as
-// long as the service function retains them.
+// services implements the template function "services". A service whose instances have expired
+// stays listed for as long as the function "service" would retain those instances.
 func (p *pass) services(args ...string) ([]summary, error) {
 	q, err := p.query(args)
 	if err != nil {
@@ -170,7 +172,8 @@ func (p *pass) services(args ...string) ([]summary, error) {
 	return computeOrLast(p, prefix, q, func() []summary { return p.summarize(prefix, q) })
 }
 
-// summarize lists the services of a namespace. It retains each one's instances under prefix.
+// summarize lists the services of a namespace. It retains the instances of each service under a key
+// that starts with prefix.
 func (p *pass) summarize(prefix string, q query) []summary {
 	p.followed = true
 	lists := map[string][]instance{}
@@ -201,7 +204,7 @@ func (p *pass) summarize(prefix string, q query) []summary {
 	return out
 }
 
-// host is the result of the node function.
+// A host is the result of the template function "node".
 type host struct {
 	Node     *consulview.Node
 	Services []consulview.Service

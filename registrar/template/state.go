@@ -36,7 +36,7 @@ type record struct {
 	// Lists are the instances that the file was rendered with, by query, at revision Rev.
 	Lists map[string][]instance `json:"lists"`
 	Rev   int64                 `json:"rev"`
-	// History is the ID of the history that Rev belongs to, empty if unknown.
+	// History is the history ID that Rev belongs to, or empty if it is unknown.
 	History string `json:"history,omitempty"`
 	// Remote has the results from other data centres that the file was rendered with, by query.
 	Remote map[string]json.RawMessage `json:"remote,omitempty"`

@@ -1,4 +1,4 @@
-// Package aliases relates the target of an alias check to the permissions that it needs.
+// Package aliases determines which permissions are needed to follow the target of an alias check.
 package aliases
 
 import (

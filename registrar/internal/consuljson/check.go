@@ -37,7 +37,7 @@ func (c Check) OwnID() string { return cmp.Or(c.CheckID, c.ID, c.Name) }
 // DefaultCheck is the stored id of the check that Consul calls service:ID.
 const DefaultCheck = "service"
 
-// StoredID maps Consul's id of a service's check to Muster's.
+// StoredID converts Consul's ID of a service's check to the ID that Muster stores.
 func StoredID(serviceID, checkID string) string {
 	if checkID == "service:"+serviceID {
 		return DefaultCheck
@@ -50,7 +50,7 @@ func StoredID(serviceID, checkID string) string {
 	return discovery.Label(id)
 }
 
-// CheckID maps a stored id back to one that is unique on its node.
+// CheckID converts a stored check ID to a Consul check ID that is unique on the node.
 func CheckID(serviceID, stored string) string {
 	if stored == DefaultCheck {
 		return "service:" + serviceID
@@ -58,8 +58,8 @@ func CheckID(serviceID, stored string) string {
 	return "service:" + serviceID + ":" + stored
 }
 
-// config translates the check. It keeps Consul's defaults where Muster's differ: one result changes
-// the status, and redirects are followed.
+// config translates the check. Where the defaults of Consul and Muster differ, it uses Consul's: a
+// single result changes the status, and redirects are followed.
 func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 	out := registrar.CheckConfig{
 		ID: StoredID(serviceID, c.CheckID), Initial: c.Status, Rise: max(1, int(c.SuccessBeforePassing)), Fall: max(1, int(c.FailuresBeforeCritical)),

@@ -23,15 +23,15 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// ExternalCheck is a check for a service that its own file does not define.
+// ExternalCheck is a check that is defined in a different file than its service.
 type ExternalCheck struct {
 	ServiceID       string
 	Check           registrar.CheckConfig
 	DeregisterAfter time.Duration
 }
 
-// ParseFile reads the keys service, services, check and checks of a configuration file. Its other
-// keys configure Consul's agent and are skipped.
+// ParseFile reads the keys "service", "services", "check" and "checks" of a configuration file. It
+// skips all other keys, which configure Consul's agent.
 func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) {
 	var file struct {
 		Service, Services many[Service]
@@ -68,13 +68,13 @@ func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) 
 
 const quoted = `"(?:[^"\\\n]|\\.)*"`
 
-// freeText matches a block of metadata or headers, or a comment. It also matches any other string,
-// as its first group, so that nothing inside one is taken for a comment.
+// freeText matches a block of metadata or headers, or a comment. Its first group matches any other
+// quoted string, so that text inside quotes is not mistaken for a comment.
 var freeText = regexp.MustCompile(`(?im)"?\b(?:meta|node_meta|header)"?\s*[:=]?\s*\{(?:` + quoted + `|[^{}"])*\}` +
 	`|(?:^|\s)(?:#|//).*|(?s:/\*.*?\*/)|(` + quoted + `)`)
 
-// CheckedServices returns the service IDs that the checks of a file name. It also works on HCL and
-// on invalid JSON. It skips comments and metadata.
+// CheckedServices returns the IDs of the services to which a file's checks refer. It also works on
+// HCL and on invalid JSON. It skips comments and metadata.
 func CheckedServices(data []byte) (ids []string) {
 	if text, err := textfile.Unmark(data); err == nil {
 		data = text
@@ -141,8 +141,8 @@ func decodeFields(data []byte, into any, skip ...string) error {
 	return nil
 }
 
-// isEmpty reports whether a JSON value is zero. An object that contains an object is not, because
-// {"sidecar_service": {}} requests a proxy.
+// isEmpty reports whether a JSON value is empty or zero. An object that contains an object is never
+// empty, because {"sidecar_service": {}} requests a proxy.
 func isEmpty(v any) bool {
 	switch v := v.(type) {
 	case map[string]any:

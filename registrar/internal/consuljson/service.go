@@ -16,7 +16,7 @@ import (
 )
 
 // Service is a service definition. After decoding it has an ID, and all its checks are in Checks
-// with their CheckID set. It survives encoding and decoding.
+// with their CheckID set. A round trip through JSON leaves it unchanged.
 type Service struct {
 	ID, Name, Namespace, Address string             `json:",omitempty"`
 	Port                         uint16             `json:",omitempty"`
@@ -41,7 +41,8 @@ type address struct {
 
 type weights struct{ Passing, Warning uint16 }
 
-// PortSuffix ends the key that holds a tagged address's port, if it is not the service's port.
+// PortSuffix is appended to the name of a tagged address to form the key that holds its port. The
+// key exists only if that port differs from the service's port.
 const PortSuffix = ":port"
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -119,7 +120,7 @@ func (s Service) Config() (registrar.ServiceConfig, error) {
 		}
 		out.Checks = append(out.Checks, check)
 		if c.DeregisterCriticalServiceAfter > 0 {
-			// Consul's minimum
+			// One minute is Consul's minimum.
 			after := max(time.Duration(c.DeregisterCriticalServiceAfter), time.Minute)
 			out.DeregisterAfter = min(after, cmp.Or(out.DeregisterAfter, after))
 		}

@@ -17,7 +17,8 @@ import (
 type View struct {
 	Snapshot *catalog.Snapshot
 	DC       string
-	// Redacted omits why an instance gets no traffic, for callers that may not read its health.
+	// Redacted hides the reason why an instance gets no traffic. It is set for callers that may not
+	// read the instance's health.
 	Redacted bool
 }
 
@@ -67,10 +68,10 @@ func (v View) append(entries []Entry, s *catalog.ServiceView) []Entry {
 	return entries
 }
 
-// Route applies a service's failover policy for a reader that lists only the instances that match
-// and whose status it accepts. It selects the same site as DNS, unless the reader would find
-// nothing there: the policy is then applied to the acceptable instances alone. v must be the view
-// of the local data centre.
+// Route applies a service's failover policy for a reader that lists only the instances that satisfy
+// both match and accept. It normally selects the same site as DNS. If the reader would find no
+// instance at that site, Route applies the policy again to the accepted instances alone. v must be
+// the view of the local data centre.
 func (v View) Route(n catalog.ServiceName, match, accept func(*catalog.InstanceView) bool) catalog.Route {
 	listed := func(i *catalog.InstanceView) bool { return match(i) && accept(i) }
 	route := v.Snapshot.Route(n.NS, n.Name, match)
@@ -86,7 +87,7 @@ func (v View) At(site catalog.Site) []Entry {
 	return v.append(nil, site.Service)
 }
 
-// All lists the instances of a namespace, or of all if ns is empty.
+// All lists the instances of a namespace, or of all namespaces if ns is empty.
 func (v View) All(ns string) (entries []Entry) {
 	for s := range v.Snapshot.Services(ns) {
 		entries = v.append(entries, s)
@@ -94,7 +95,8 @@ func (v View) All(ns string) (entries []Entry) {
 	return entries
 }
 
-// Node returns the node with the given name or ID, or nil, and its services in a namespace.
+// Node returns the node with the given name or ID, and its services in the namespace ns. The node
+// is nil if there is no match.
 func (v View) Node(ns, name string) (node *Node, services []Service) {
 	for _, e := range v.All("") {
 		if strings.EqualFold(e.Node.Node, name) || e.Node.ID == name {

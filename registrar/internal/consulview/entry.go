@@ -135,7 +135,7 @@ func (v View) Entry(i *catalog.InstanceView) Entry {
 	if !v.Redacted {
 		e.addChecks(i)
 	}
-	// Fabio skips an instance that has no check of its own.
+	// The Fabio load balancer skips an instance that has no service-level check.
 	if len(e.Checks) == 1 && i.Serving {
 		e.Checks = append(e.Checks, e.Check(consuljson.DefaultCheck, discovery.StatusPassing, ""))
 	}

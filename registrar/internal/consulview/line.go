@@ -11,7 +11,8 @@ import (
 
 // SingleLine returns an instance whose names, addresses and tags have no line breaks or other
 // control characters. Templates write these fields into configuration files, and a record that was
-// stored with a plain put has passed no validation. The values of Meta are free text and stay.
+// stored with a plain put has not been validated. The values of Meta are free text and are not
+// changed.
 //
 // It returns i itself if there is nothing to change.
 func SingleLine(i *catalog.InstanceView) *catalog.InstanceView {

@@ -26,7 +26,8 @@ func SetAside(path string, cause error, log *slog.Logger) {
 	log.Error("damaged state file was set aside", "file", path, "kept_as", path+damagedSuffix, "cause", cause)
 }
 
-// Problems returns one line if a damaged version of path exists. consequence describes the loss.
+// Problems returns a one-line message if SetAside has left a damaged version of path. consequence
+// describes what may have been lost.
 func Problems(path, consequence string) []string {
 	if path == "" {
 		return nil
@@ -37,7 +38,8 @@ func Problems(path, consequence string) []string {
 	return []string{fmt.Sprintf("%s was damaged and set aside, so %s: delete %s to clear this message", path, consequence, path+damagedSuffix)}
 }
 
-// Table is a file {"version": Version, Field: {KEY: VALUE, ...}}. An empty Path disables it.
+// A Table is a JSON file of the form {"version": Version, Field: {KEY: VALUE, ...}}. If Path is
+// empty, nothing is loaded or saved.
 type Table[V any] struct {
 	Path    string
 	Field   string

@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/registrar/source/internal/labels"
 )
 
-// stopGrace is how long past its stop timeout a container that ignores the signal stays drained.
+// stopGrace is how long a container that ignores its stop signal stays drained after its stop
+// timeout has passed.
 const stopGrace = 2 * time.Minute
 
 // A runningContainer holds the relevant state of a running container.
@@ -59,7 +60,7 @@ func (cfg *Config) describe(in *container.InspectResponse, node string) (running
 		return runningContainer{}, false
 	}
 	c := runningContainer{id: in.ID, name: strings.TrimPrefix(in.Name, "/"), draining: draining, stopSignal: signalName(cmp.Or(in.Config.StopSignal, "TERM"))}
-	// on error, signals of any age count
+	// If the start time cannot be parsed, it is zero, so all earlier stop signals count.
 	started, _ := time.Parse(time.RFC3339Nano, in.State.StartedAt)
 	c.started = started.UTC()
 	if t := in.Config.StopTimeout; t != nil {
@@ -93,7 +94,7 @@ func portOf(p network.Port) registrar.Port {
 	return registrar.Port{Number: uint32(p.Num()), Proto: string(p.Proto())}
 }
 
-// setPorts sets the ports of w and the function that maps them to client addresses.
+// setPorts sets w.Ports, and sets w.Locate to map those ports to the addresses that clients use.
 func (cfg *Config) setPorts(in *container.InspectResponse, w *labels.Workload) {
 	settings := cmp.Or(in.NetworkSettings, new(container.NetworkSettings))
 	onHost := in.HostConfig != nil && in.HostConfig.NetworkMode == "host"

@@ -52,7 +52,7 @@ func (s *Source) publishLocked() {
 // isUnknownLocked reports whether a container's state has been unavailable for engineGrace.
 func (s *Source) isUnknownLocked(id string) bool {
 	expired := func(since time.Time) bool { return !since.IsZero() && time.Since(since) > engineGrace }
-	return expired(s.mu.awaySince) || expired(s.mu.failed[id].since)
+	return expired(s.mu.unreachableSince) || expired(s.mu.failed[id].since)
 }
 
 func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []string) {
@@ -90,8 +90,8 @@ func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []
 	return services, problems
 }
 
-// health is the snapshot that container checks read. They must not take Source.mu, because
-// Registrar.Set is called with it held and waits for them.
+// health is the snapshot that container checks read. The checks must not take Source.mu, because
+// Registrar.Set is called with that lock held and waits for running checks.
 type health struct {
 	known  map[string]probe.Result // by id, short id and name
 	absent probe.Result
@@ -105,8 +105,8 @@ func (s *Source) healthLocked() *health {
 		h.absent.Output, h.absent.Undecided = "the container engine has not answered", !unknown
 	}
 	for id, c := range s.mu.running {
-		// Labelled services look up the full ID. While the engine is unreachable, their other check
-		// decides their health.
+		// The checks of labelled services look up the full ID, so keep that entry. While the engine
+		// is unreachable, the health of such a service depends on its other check.
 		if h.known[id] = c.health; !s.isUnknownLocked(id) {
 			h.known[id[:min(12, len(id))]], h.known[c.name] = c.health, c.health
 		}

@@ -1,5 +1,5 @@
 // Package labels converts container labels or pod annotations to services. It reads Muster's labels
-// (muster.*) and registrator's (SERVICE_*), and does no I/O.
+// (muster.*) and the labels of the Registrator tool (SERVICE_*), and does no I/O.
 //
 // Labels can come from images, so they are not trusted: they cannot set an address, and their
 // checks can name only paths and the service's own ports.
@@ -32,13 +32,15 @@ type Workload struct {
 	// empty address means the host's address.
 	Locate func(registrar.Port) (string, registrar.Port, error)
 
-	// Host, Image and Env are for registrator's rules. All registers Ports even without labels.
+	// Host, Image and Env are the inputs of Registrator's naming rules. If All is set, Ports are
+	// registered even if the workload has no labels.
 	Host, Image string
 	Env         []string
 	All         bool
 }
 
-// fields lists the words that may follow "muster.". Any other word names one of several services.
+// fields lists the service fields that may follow "muster." in a label. Any other word in that
+// position is the name of one of the workload's services.
 var fields = []string{
 	"enable", "name", "id", "ns", "version", "port", "ports", "tags", "meta", "weight", "warn_weight", "priority", "deregister_after", "check",
 }
@@ -186,7 +188,7 @@ func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
 	}
 	for kind, port := range map[string]*string{"tcp": &c.TCP, "udp": &c.UDP, "grpc": &c.GRPC} {
 		if yes, _ := parse.Bool(*port); yes {
-			*port = kind // the port of that name, or the only one
+			*port = kind // selects the port named after the protocol, or the only port
 		}
 	}
 	return c, nil

@@ -98,13 +98,15 @@ func translate(attrs map[string]string) map[string]string {
 		keys["check.http"] = attrs["check_https"]
 		keys["check.tls.skip_verify"] = cmp.Or(attrs["check_tls_skip_verify"], "false")
 	}
-	// Settings for all ports may not apply to a port with a ttl check or without a check.
+	// Drop the check settings that do not apply. They may have been given for all ports, and this
+	// port has a ttl check or no check.
 	if keys["check.http"]+keys["check.tcp"]+keys["check.grpc"]+keys["check.exec"] == "" {
 		ttl := keys["check.ttl"] != ""
 		maps.DeleteFunc(keys, func(key, _ string) bool {
 			return strings.HasPrefix(key, "check.") && !(ttl && (key == "check.ttl" || key == "check.initial"))
 		})
-		// Report an unknown kind of check as an unknown key, rather than serve without it.
+		// Report an unknown kind of check as an unknown key, so that the service is not registered
+		// without its check.
 		for name := range attrs {
 			if _, known := attributes[name]; !ttl && !known && strings.HasPrefix(name, "check_") {
 				keys[cmp.Or(attrs[unknownCheck], "SERVICE_"+strings.ToUpper(name))] = ""

@@ -28,9 +28,10 @@
 // (reject.go). If the rejected write was a failure, a drain or a new address, the instance is
 // deregistered instead.
 //
-// A restarted registrar adopts the lease in lease.file, unless the file was copied or the
-// cluster has since been restored or replaced (lease.go). An adopted instance is left unchanged until its source has called Set
-// and its checks have decided. TTL checks keep their reports and deadlines (reports.go).
+// A restarted registrar adopts the lease in lease.file, unless the file was copied or the cluster
+// has since been restored or replaced (lease.go). An adopted instance is left unchanged until its
+// source has called Set and its checks have decided. TTL checks keep their reports and deadlines
+// (reports.go).
 //
 // If two registrars have the same node name, the newer one takes over each instance once its own
 // checks pass. The older one logs this and checks every few seconds whether the instances are free
@@ -48,8 +49,8 @@
 //
 // # Concurrency
 //
-// A Registrar is safe for concurrent use. Registrar.defining is locked before Registrar.mu and is held while
-// checks stop, so a probe must never wait for a call of Set, Vet or Reload.
+// A Registrar is safe for concurrent use. Registrar.defining is locked before Registrar.mu and is
+// held while checks stop, so a probe must never wait for a call of Set, Vet or Reload.
 //
 // # Limits
 //

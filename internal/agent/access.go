@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// loginTimeout is shorter than a confirmation's timeout, to leave time for a call without a
-	// login.
+	// loginTimeout is shorter than the timeout for confirming the auth epoch, which leaves
+	// authStatus time for a second call that needs no login.
 	loginTimeout = 3 * time.Second
 	// refusedAfter is how many consecutive logins must time out to count as a refusal.
 	refusedAfter = 3
@@ -32,7 +32,9 @@ const (
 // credentialState is the state of the agent's own credentials.
 type credentialState struct {
 	failures atomic.Int64 // consecutive logins that failed although the cluster was reachable
-	tlsFiles string       // tlsDigest at the start or the last reload; guarded by agent.reloading
+	// tlsFiles is the result of tlsDigest at startup or at the last reload. It is guarded by
+	// agent.reloading.
+	tlsFiles string
 }
 
 // tlsDigest returns a value that changes with the contents of the client's TLS files.
@@ -78,17 +80,19 @@ func (c *callerConfig) checkPasswordFile() error {
 	return nil
 }
 
-// history returns the history that the agent is bound to. It is safe for concurrent use.
+// history returns the history ID that the agent is bound to. It is safe for concurrent use.
 func (a *agent) history() historyid.ID {
 	id, _ := historyid.Parse(a.client.History()) // the client returns only valid IDs
 	return id
 }
 
-// authEpoch returns the cluster's version of users and roles. It first tries the connection that
-// feeds the cache, so that after an outage the cache cannot recover before the permissions do.
+// authEpoch returns the current version of the cluster's users and roles. It first tries the
+// connection that updates the registry cache, so that after an outage the permissions are confirmed
+// as soon as the cache receives new data.
 func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
 	epoch, _, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) { return a.authStatus(ctx) })
-	if status.Code(err) == codes.Unimplemented { // the release has no authentication
+	// the member's release does not support authentication
+	if status.Code(err) == codes.Unimplemented {
 		return authcache.Epoch{}, nil
 	}
 	return epoch, err
@@ -107,8 +111,9 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	if refused {
 		a.credentials.failures.Store(refusedAfter)
 	}
-	// AuthStatus needs no login. If it succeeds without one, the login caused the failure: after a
-	// wrong password, members delay a user's logins until they time out.
+	// Try again without logging in, which AuthStatus allows. If that succeeds, the login caused the
+	// first failure. This detects a wrong password even when members delay the user's logins until
+	// they time out.
 	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if err == nil && !refused && r.Enabled && a.cfg.access.User != "" {
 		a.credentials.failures.Add(1)
@@ -144,7 +149,8 @@ func (a *agent) accessStatus() partStatus {
 		}
 		s.addProblem(true, "the cluster refuses the login of user %q, so services expire and answers go stale: %s", user, remedy)
 	}
-	// An open connection outlives its certificate, so bad files matter only once it is lost.
+	// An open connection keeps working after its certificate expires, so invalid files make the
+	// agent unready only once the connection is lost.
 	for _, problem := range own.Problems(time.Now()) {
 		s.addProblem(cluster.ConfirmErr != nil, "%s", problem)
 	}
@@ -163,7 +169,7 @@ func (a *agent) permissionStatus() partStatus {
 		s.addProblem(true, "the cluster has not confirmed its users and roles: HTTP lookups fail until it answers")
 	case cache.ConfirmErr != nil:
 		s.Summary = "stale"
-		s.addProblem(false, "users and roles cannot be confirmed: stored verdicts apply, and new callers get 503")
+		s.addProblem(false, "users and roles cannot be confirmed: cached permissions apply, and new callers get 503")
 	}
 	if cache.DefaultRefused {
 		s.addProblem(true, "the cluster refuses the login of --default-user %q: write the current password to %s", a.cfg.callers.user, a.cfg.callers.passwordFile)
@@ -172,7 +178,7 @@ func (a *agent) permissionStatus() partStatus {
 		s.addProblem(false, "%v; the previous password stays in use until a restart", err)
 	}
 	if cache.SaveErr != nil {
-		s.addProblem(false, "verdicts cannot be saved, so HTTP lookups need the cluster after a restart: %v", cache.SaveErr)
+		s.addProblem(false, "cached permissions cannot be saved, so HTTP lookups need the cluster after a restart: %v", cache.SaveErr)
 	}
 	return s
 }

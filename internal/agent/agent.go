@@ -27,8 +27,8 @@ type agent struct {
 	log     *slog.Logger
 	metrics *prometheus.Registry
 	budget  *budget.Budget // shared by all listeners
-	// client acts as the agent's own user. It must never carry out a caller's request:
-	// callers.client does that.
+	// client acts as the agent's own user. It must never be used for a caller's request; use
+	// callers.client for that.
 	client  *sdk.Client
 	callers *callers
 	// Parts may change registrarOptions in prepare. registrar is set once registrarPart has
@@ -50,8 +50,10 @@ type agent struct {
 	stops       []func() error
 	failed      chan error
 	reloading   sync.Mutex
-	unapplied   error                      // of the reload in progress; guarded by reloading
-	reloaded    atomic.Pointer[partStatus] // nil unless the last reload failed
+	// unapplied collects the errors of the reload in progress. It is guarded by the mutex
+	// a.reloading.
+	unapplied error
+	reloaded  atomic.Pointer[partStatus] // nil unless the last reload failed
 }
 
 // open starts the parts of a validated configuration. The agent runs until close is called, even if

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// bindingFile holds the identity of the agent's cluster, in the data directory.
+// bindingFile is the name of the file in the data directory that identifies the agent's cluster.
 const bindingFile = "cluster"
 
 // newBinding returns the binding that all of the agent's clients share.
@@ -26,7 +26,7 @@ func (a *agent) newBinding(store sdk.Config) *binding.Binding {
 	})
 }
 
-// monitorBinding probes the endpoints, reports those of other clusters, and serves
+// monitorBinding probes the endpoints and reports any that lead to another cluster. It also serves
 // `muster agent accept-cluster`.
 func (a *agent) monitorBinding(ctx context.Context) {
 	conn := a.client.Conn().(binding.Conn)
@@ -92,7 +92,7 @@ func acceptClusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "accept-cluster ENDPOINT",
 		Short: "Move the running agent to the cluster at one of its endpoints",
-		Long: `The agent stays with its cluster when another one answers at an endpoint, unless that is clearly its successor.
+		Long: `If a different cluster answers at one of its endpoints, the agent ignores that cluster unless it is clearly a successor.
 'muster agent status' names such endpoints. This command moves the agent to the other cluster: it registers its services
 there, and all locks, leases and watches that were held through it end.`,
 		Example: "  muster agent accept-cluster 10.0.0.2:2379",

@@ -116,10 +116,10 @@ func TestStatusReportsCopiesOfOtherDataCentres(t *testing.T) {
 	f.ok(os.Remove(f.path("data/registry.copy.far.unusable")))
 	setCursor := func(c linkstate.Cursor) { f.done(f.root.Put(f.ctx, linkstate.CursorKey("eu"), c.Encode())) }
 	for want, cursor := range map[string]linkstate.Cursor{
-		"first copy of data centre eu is not complete": {},
-		"copy of data centre eu is stale":              {Heard: time.Now().Add(-time.Minute)},
-		"more than --max-stale, and is not used":       {Heard: time.Now().Add(-2 * time.Hour)},
-		"no route to host":                             {Heard: time.Now(), Error: "no route to host"},
+		"first replica of data centre eu is not complete": {},
+		"replica of data centre eu is stale":              {Heard: time.Now().Add(-time.Minute)},
+		"more than --max-stale, and is not used":          {Heard: time.Now().Add(-2 * time.Hour)},
+		"no route to host":                                {Heard: time.Now(), Error: "no route to host"},
 	} {
 		setCursor(cursor)
 		f.awaitProblem("copy", want)

@@ -15,12 +15,14 @@ import (
 // budgetSize is the memory that all listeners together may hold for large requests and answers.
 const budgetSize = 24 << 20
 
-// openBudget returns a context for opening clients whose replies count against the budget.
+// openBudget creates the memory budget. Clients that are opened with the returned context charge
+// their replies to it.
 func (a *agent) openBudget(ctx context.Context) context.Context {
 	a.budget = budget.New(budgetSize)
 	a.budget.LimitOversize()
 	a.metrics.MustRegister(a.budget)
-	// The meter comes second, so that it charges a reply before its reservation ends.
+	// The ReplyMeter options must come second, so that a reply is charged before its reservation is
+	// released.
 	return dialopt.With(ctx, append(relaylimit.DialOptions(a.budget), grpcbudget.ReplyMeter{}.DialOptions()...)...)
 }
 
@@ -31,7 +33,8 @@ func (a *agent) withAccount(ctx context.Context, q *http.Request) context.Contex
 	return relaylimit.ForClient(access.With(ctx, access.Caller{User: user}), a.budget, budget.Account(user, q.RemoteAddr))
 }
 
-// identified is a handler with a function that identifies the caller of each request.
+// An identified is an HTTP handler paired with a function that identifies the caller of each
+// request.
 type identified struct {
 	http.Handler
 	identify func(*http.Request) context.Context
@@ -49,12 +52,11 @@ func (a *agent) withinBudget(h http.Handler) http.Handler {
 			q = q.WithContext(a.withAccount(h.identify(q), q))                      //nolint:contextcheck // it derives from the request's context
 			p.Account = budget.Account(access.From(q.Context()).User, q.RemoteAddr) //nolint:contextcheck // it derives from the request's context
 		} else {
-			// as on a router's public routes
+			// Use the same account as access.Router uses for public routes.
 			p.Account = budget.Account("", q.RemoteAddr) + "\x00public"
 		}
 		if q.ContentLength != 0 {
-			// net/http reads the rest of a body that the handler has left, and sets no deadline for
-			// that.
+			// Set a read deadline, because net/http drains the unread part of the body without one.
 			defer func() { _ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(budget.StallTime)) }()
 		}
 		a.budget.Serve(w, q, p, h)

@@ -29,8 +29,8 @@ type registryCache struct {
 	listeners []func(catalog.Change)
 }
 
-// catalog returns the cached registry, opening it on the first call. A part must not answer from it
-// once its Staleness exceeds settings.maxStale.
+// catalog returns the cached registry, opening it on the first call. A part must not answer from
+// the cache once the cache's Staleness exceeds settings.maxStale.
 func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	if c := a.cache.catalog.Load(); c != nil {
 		return c, nil
@@ -110,7 +110,7 @@ func (c *registryCache) status() partStatus {
 	case snapshot == nil:
 		s.addProblem(false, "the registry has not been read: check --endpoints and --user%s", cause)
 	case age > c.maxStale:
-		s.addProblem(false, "the copy is %v old, more than --max-stale: lookups fail%s", age.Round(time.Second), cause)
+		s.addProblem(false, "the cached registry is %v old, more than --max-stale: lookups fail%s", age.Round(time.Second), cause)
 	case age > 0:
 		s.addProblem(false, "the cluster can't be read: answers are %v old%s", age.Round(time.Second), cause)
 	}
@@ -134,7 +134,8 @@ func (c *registryCache) status() partStatus {
 	return s
 }
 
-// retainedServices returns the sorted names of the services with instances of an earlier history.
+// retainedServices returns the sorted names of the services that still have instances from before
+// the cluster was restored or replaced.
 func retainedServices(snapshot *catalog.Snapshot) (names []string) {
 	for v := range snapshot.Services("") {
 		if !v.RetainedSince.IsZero() {
@@ -150,11 +151,11 @@ func addLinkProblems(s *partStatus, snapshot *catalog.Snapshot, unreachable bool
 	for _, l := range snapshot.Links() {
 		switch age := time.Since(l.Heard).Round(time.Second); {
 		case l.Heard.IsZero():
-			s.addProblem(false, "the first copy of data centre %s is not complete: %s", l.Name, remedy)
+			s.addProblem(false, "the first replica of data centre %s is not complete: %s", l.Name, remedy)
 		case l.Expired:
-			s.addProblem(false, "the copy of data centre %s is %v old, more than --max-stale, and is not used: %s", l.Name, age, remedy)
+			s.addProblem(false, "the replica of data centre %s is %v old, more than --max-stale, and is not used: %s", l.Name, age, remedy)
 		case l.Stale:
-			s.addProblem(false, "the copy of data centre %s is stale, last confirmed %v ago: %s", l.Name, age, remedy)
+			s.addProblem(false, "the replica of data centre %s is stale, last confirmed %v ago: %s", l.Name, age, remedy)
 		}
 		for _, problem := range l.Problems() {
 			s.addProblem(false, "the link to data centre %s reports: %s", l.Name, problem)
@@ -166,7 +167,7 @@ func addLinkProblems(s *partStatus, snapshot *catalog.Snapshot, unreachable bool
 		}
 	}
 	if !snapshot.LinksKnown() && !unreachable {
-		s.addProblem(false, "the copies of other data centres have not been read, so lookups cannot fail over: the agent's user needs read permission for %s", linkstate.Prefix)
+		s.addProblem(false, "the replicas of other data centres have not been read, so lookups cannot fail over: the agent's user needs read permission for %s", linkstate.Prefix)
 	}
 }
 

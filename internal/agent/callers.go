@@ -29,11 +29,12 @@ import (
 )
 
 const (
-	// noToken is sent for an anonymous caller. A call without any token would count as the user of
-	// the agent's client certificate.
+	// noToken is sent for an anonymous caller. Without any token, a member would authenticate the
+	// call as the user of the agent's client certificate.
 	noToken   = "anonymous"
 	maxLogins = 256
-	// maxCredentials is more than any token or password needs, and less than a member accepts.
+	// maxCredentials limits the size of a caller's credentials in bytes. It is larger than any real
+	// token or password, and smaller than the members' limit.
 	maxCredentials = 16 << 10
 )
 
@@ -67,12 +68,14 @@ type callers struct {
 	client    *sdk.Client
 	authCache *authcache.Cache
 	fallback  *caller // for requests without credentials
-	// logins holds the credentials that the cluster has accepted, and attempts holds all others.
+	// logins holds the credentials that the cluster has accepted. attempts holds all other
+	// credentials.
 	logins   *fairshare.Table[loginKey, *caller]
 	attempts *lru.Cache[loginKey, *caller]
-	// registrants maps each user to the caller with which it last changed a registration.
+	// registrants maps each user to the credentials that the user presented when last changing a
+	// registration.
 	registrants *fairshare.Table[string, *caller]
-	gate        *signin.Gate // for the logins of all ports
+	gate        *signin.Gate // limits the logins on all ports
 }
 
 // loginKey is the hash of NAME:PASSWORD.
@@ -81,16 +84,16 @@ type loginKey [sha256.Size]byte
 type caller struct {
 	authcache.Caller
 	session atomic.Pointer[string] // the token that the password was exchanged for
-	account *signin.Account        // nil without a name
+	account *signin.Account        // nil if the caller has no user name
 	key     loginKey               // zero for the default user
-	// The default user's password is read from passwordFile for each login. account guards
-	// password, the last one that could be read.
+	// The default user's password is read from passwordFile for each login. The password field
+	// holds the last value that could be read, and is guarded by the account field.
 	passwordFile, password string
 }
 
 type callerKey struct{}
 
-// callerOf returns nil for a context that belongs to no request.
+// callerOf returns the caller of a request's context, or nil if the context belongs to no request.
 func callerOf(ctx context.Context) *caller {
 	cl, _ := ctx.Value(callerKey{}).(*caller)
 	return cl
@@ -110,7 +113,8 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		}
 		cfg.Default, cfg.Usual = &c.fallback.Caller, authcache.Question{Key: discovery.Prefix}
 	}
-	// The agent's own logins bypass the gate, so callers get no shortcut for guessing its password.
+	// The gate treats only the default user specially. The agent's own logins bypass the gate, so
+	// that callers have no faster way to guess the agent's password.
 	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
 	c.gate = signin.NewGate(fallback.matches)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
@@ -122,7 +126,8 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 	return c, nil
 }
 
-// configuredUser is a user of the agent's configuration, with its password at the start.
+// A configuredUser is a user named in the agent's configuration, with the password that was read at
+// startup.
 type configuredUser struct{ name, password, passwordFile string }
 
 // matches reports whether a name and password are the user's current ones.
@@ -148,7 +153,8 @@ func (c *callers) newCaller(credentials authcache.Caller) *caller {
 	}
 	cl.Ask = func(ctx context.Context, q authcache.Question) (err error) {
 		ctx = context.WithValue(ctx, callerKey{}, cl)
-		if q.Write { // the branch never runs, but the cluster checks its permission
+		// the Else branch never runs, but the cluster still checks the permission for it
+		if q.Write {
 			_, err = c.client.Txn(ctx, sdk.Txn{Else: []sdk.Op{sdk.OpDelete(q.Key)}})
 		} else {
 			_, err = c.client.Get(ctx, q.Key, sdk.WithPrefix(), sdk.WithCountOnly())
@@ -206,8 +212,8 @@ func (c *callers) withPassword(key loginKey, name, password string) *caller {
 	return cl
 }
 
-// markVerified moves a caller with a verified password to logins, where other users' attempts
-// cannot evict it.
+// markVerified moves a caller with a verified password to c.logins, where other users' login
+// attempts cannot evict it.
 func (c *callers) markVerified(cl *caller) {
 	if cl.key != (loginKey{}) && !c.logins.Contains(cl.key) {
 		c.logins.Add(cl.Name, cl.key, cl)
@@ -216,7 +222,7 @@ func (c *callers) markVerified(cl *caller) {
 	}
 }
 
-// verifiedUser returns the user of a context's caller, or "" while the credentials are unproven.
+// verifiedUser returns the user of a context's caller, or "" while the credentials are unverified.
 func (c *callers) verifiedUser(ctx context.Context) string {
 	cl := callerOf(ctx)
 	if cl == nil || cl.key != (loginKey{}) && !c.logins.Contains(cl.key) {
@@ -282,7 +288,7 @@ func (c *callers) logIn(ctx context.Context, cl *caller) (string, error) {
 
 func (cl *caller) currentPassword() string {
 	if cl.passwordFile != "" {
-		// the status reports a failure
+		// On error, keep the last password. The agent's status reports the unreadable file.
 		if password, err := connect.ReadPassword(cl.passwordFile); err == nil {
 			cl.password = password
 		}

@@ -17,7 +17,7 @@ func Command() *cobra.Command {
 addresses. It caches the registry on disk, so lookups keep working without the cluster, even after a reboot.
 
 Every flag can also be set as an environment variable or in the configuration file: --dns-listen, MUSTER_DNS_LISTEN, dns-listen.
-Flags override variables, and variables override the file. Services are listed in the file.
+Flags override environment variables, which override the file. Services are listed in the file.
 
 SIGTERM leaves the services registered, and the next process takes them over. Run 'muster agent drain --wait' before the host
 shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server'.`,
@@ -45,8 +45,8 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 	return cmd
 }
 
-// recorded wraps a flag value to record its command-line arguments, which each reload applies
-// again.
+// recorded wraps a flag value and records the flag's command-line arguments, so that each reload
+// can apply them again.
 type recorded struct {
 	pflag.Value
 	name string

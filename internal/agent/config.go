@@ -21,20 +21,21 @@ import (
 
 const systemDataDir = "/var/lib/muster-agent"
 
-// settings holds the shared settings and the parts, each of which has its own settings.
+// settings holds the agent's shared settings and its parts. Each part holds its own settings.
 type settings struct {
 	file     string // empty if there is no configuration file
-	dataDir  string // empty in single-part commands, which store nothing
+	dataDir  string // empty in standalone commands such as `muster dns`, which store nothing
 	log      config.Log
 	zone     string
 	maxStale time.Duration
 	access   connect.Access
-	store    registrar.StoreConfig // alternative to access, in the registrar's format
+	store    registrar.StoreConfig // the file's "store" section, an alternative to the access flags
 	callers  callerConfig
 	parts    []part
 	schema   *schema
 
-	// why the file may not run commands; nil if only root can edit it
+	// untrusted is the reason why the configuration file may not define commands. It is nil if only
+	// root can edit the file.
 	untrusted error
 	level     slog.LevelVar             // the current log level
 	load      func() (*settings, error) // reads the configuration again
@@ -108,7 +109,8 @@ func (c *settings) readFile(name string) (assignments, error) {
 	return c.schema.readFile(name, file)
 }
 
-// useStore fills in the access settings that no flag has set from the store section of the file.
+// useStore copies the access settings from the "store" section of the configuration file, except
+// those that a flag has set.
 func (c *settings) useStore(s registrar.StoreConfig) {
 	a := &c.access
 	if len(a.Endpoints) == 0 {

@@ -51,8 +51,9 @@ func (p *consulPart) declare(s *schema) {
 
 func (p *consulPart) validate(*settings) error { return checkLocal("consul-listen", p.listen...) }
 
-// prepare subscribes to changes before any part opens the catalog. The API must see the cache
-// loaded from disk, to detect a cluster history that began while the agent was down.
+// prepare subscribes to changes before any part opens the catalog. The API must see the snapshot
+// loaded from disk, to detect that the cluster was restored or replaced while the agent was
+// stopped.
 func (p *consulPart) prepare(_ context.Context, a *agent) error {
 	if len(p.listen) > 0 {
 		a.onChange(p.changes.add)

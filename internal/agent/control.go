@@ -18,8 +18,9 @@ import (
 
 const controlSocket = "agent.sock"
 
-// controlPart serves the subcommands of `muster agent` on a socket in the data directory. They act
-// as the agent's own user, so only the agent's account and root can open the socket.
+// controlPart serves the subcommands of `muster agent` on a socket in the data directory. The
+// subcommands act as the agent's cluster user, so only root and the system account that runs the
+// agent can open the socket.
 type controlPart struct{ agent *agent }
 
 type agentStatus struct {
@@ -153,7 +154,7 @@ func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ 
 		err = httpx.Errorf(http.StatusBadRequest, "unknown action %.80q: use on or off", q.Action)
 	}
 	if errors.Is(err, discovery.ErrRemoved) {
-		return node + ": deregistered, because the store is too full to record maintenance: it gets traffic again once there is room, so repeat the command then", nil
+		return node + ": deregistered, because the store is too full to record maintenance: the node gets traffic again once the store has free space, so repeat the command then", nil
 	}
 	if err != nil {
 		return "", err

@@ -31,8 +31,8 @@ type controlClient struct {
 
 func (r *controlClient) addFlags(cmd *cobra.Command, timeout time.Duration) {
 	f := cmd.Flags()
-	f.StringVar(&r.dataDir, "data-dir", "", "the running agent's data directory; also from MUSTER_DATA_DIR (default the agent's default, then "+systemDataDir+")")
-	f.StringVar(&r.file, "config", "", "take the data directory from this configuration file; also from MUSTER_CONFIG")
+	f.StringVar(&r.dataDir, "data-dir", "", "the running agent's data directory, also set by MUSTER_DATA_DIR (default: the same as for 'muster agent', or "+systemDataDir+" if no agent runs there)")
+	f.StringVar(&r.file, "config", "", "take the data directory from this configuration file, also set by MUSTER_CONFIG")
 	f.DurationVar(&r.timeout, "timeout", timeout, "how long to wait for the agent")
 }
 

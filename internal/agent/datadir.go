@@ -18,8 +18,8 @@ const lockFile = "lock"
 // stateFiles are patterns for the regular files in the data directory.
 var stateFiles = []string{"permits", "etcd-accounts", "*.copy", "*.copy.far", "lease.json", "*-services.json"}
 
-// openDataDir creates and locks the data directory, and moves aside entries of the wrong type that
-// have the name of a state file.
+// openDataDir creates and locks the data directory. If an entry has the name of a state file but
+// the wrong file type, openDataDir renames it.
 func (a *agent) openDataDir() error {
 	if err := vfs.EnsureDir(vfs.OS(), a.cfg.dataDir); err != nil {
 		return err
@@ -66,7 +66,7 @@ func (a *agent) setAsideUnless(want fs.FileMode, name string) {
 }
 
 // diskProbe tests whether the data directory accepts writes. State files are written only when they
-// change, so their own errors would show a full disk late.
+// change, so a full disk could otherwise go unnoticed for a long time.
 type diskProbe struct {
 	dir string
 	mu  sync.Mutex // held while the probe's file exists
@@ -84,8 +84,8 @@ func (p *diskProbe) status() partStatus {
 	}
 	entries, _ := os.ReadDir(p.dir) // the probe reports an unusable directory
 	for _, e := range entries {
-		// A regular file was set aside because of its contents, and the part that owns it reports
-		// that.
+		// Skip regular files. They were set aside because of their contents, and the parts that own
+		// them report that.
 		if name, _, ok := strings.Cut(e.Name(), ".unusable"); ok && (!e.Type().IsRegular() || name == controlSocket) {
 			s.addProblem(false, "%s had the wrong file type and was set aside, so any state in it is lost: delete %s to clear this message",
 				name, filepath.Join(p.dir, e.Name()))

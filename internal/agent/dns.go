@@ -23,7 +23,8 @@ const hostCacheBytes = 4 << 20
 
 // dnsPart serves DNS from the cached registry.
 type dnsPart struct {
-	// `muster dns`: always on, sized for many hosts, flags without prefix
+	// standalone is set for `muster dns`. The server is then always enabled and sized for many
+	// hosts, and its flags have no "dns-" prefix.
 	standalone                   bool
 	server                       dnsserver.Config
 	advertise, forward, networks []string
@@ -125,7 +126,7 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 func (a *agent) listenDNS(address string) (*net.TCPListener, *net.UDPConn, error) {
 	family := ""
 	if at, _ := netip.ParseAddrPort(address); at.Addr().Is4() {
-		family = "4" // otherwise 0.0.0.0 would also bind IPv6
+		family = "4" // without this, 0.0.0.0 would also bind IPv6
 	}
 	tcp, err := a.sockets.Listen("dns", "tcp"+family, address, 0)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 )
 
-// storedRecords reports the state of the agent's copy of the stored DNS records.
+// storedRecords reports the state of the agent's cache of the stored DNS records.
 type storedRecords struct {
 	follower *records.Follower
 	// feedAge and registryAge return the staleness of the records' feed and of the catalog.
@@ -15,8 +15,8 @@ type storedRecords struct {
 	maxStale             time.Duration
 }
 
-// age returns the age of the records while they are stale. A user without permission for them
-// runs without stored records, which is a supported setup and never becomes stale.
+// age returns the age of the records while they are stale. If the agent's user may not read the
+// records and none are cached, age returns 0, because running without stored records is supported.
 func (s storedRecords) age() time.Duration {
 	if t := s.follower.Table(); s.follower.Denied() && (t == nil || t.Len() == 0) {
 		return 0

@@ -10,10 +10,11 @@
 //
 // # Settings
 //
-// The flag --dns-listen is also the variable MUSTER_DNS_LISTEN, and the file key dns-listen,
-// dns_listen or dns: {listen: …}. Flags override variables, and variables override the file
-// (schema.go). A reload builds and validates a complete second configuration before it changes
-// anything.
+// Every flag can also be set in the environment or in the configuration file. For example,
+// --dns-listen corresponds to the environment variable MUSTER_DNS_LISTEN, and to the key
+// dns-listen, dns_listen or dns: {listen: …} in the file. Flags override the environment, which
+// overrides the file (schema.go). A reload builds and validates a complete second configuration
+// before it changes anything.
 //
 // # Status
 //
@@ -29,7 +30,7 @@
 // # Restarts
 //
 // A stopping agent leaves its services registered under its lease, which the next process finds in
-// the data directory. Under systemd the listening sockets stay open in between (see
+// the data directory. Under systemd the listening sockets stay open across a restart (see
 // internal/systemd).
 //
 // # Other commands

@@ -93,7 +93,7 @@ func sameSocket(address, endpoint string) bool {
 func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	if a.cfg.dataDir != "" {
 		if err := etcdproxy.RemoveUnused(a.cfg.dataDir, p.prefixes); err != nil {
-			a.log.Warn("copies of prefixes that are no longer configured cannot be removed", "error", err)
+			a.log.Warn("cannot remove the cache files of prefixes that are no longer configured", "error", err)
 		}
 	}
 	if len(p.listen) == 0 {
@@ -142,8 +142,8 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// ports groups the addresses by socket. With a certificate, only http:// addresses accept plain
-// text.
+// ports groups the addresses by socket. If a certificate is configured, only http:// addresses
+// accept plain text.
 func (p *etcdPart) ports(secure *tls.Config) map[string]etcdproxy.Port {
 	ports := map[string]etcdproxy.Port{}
 	for _, address := range p.listen {
@@ -174,7 +174,8 @@ func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
 	secure.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		t, err := current(hello)
 		if err == nil && t.ClientAuth == tls.NoClientCert {
-			// so that the error for certificate authentication can name the user
+			// Request a certificate, so that the error that rejects certificate authentication can
+			// name its user.
 			t.ClientAuth = tls.RequestClientCert
 		}
 		return t, err
@@ -214,18 +215,18 @@ func etcdStatus(s etcdproxy.Status, maxStale time.Duration) partStatus {
 		cause := strings.TrimSuffix(": "+c.Error, ": ")
 		switch {
 		case c.Forbidden:
-			out.addProblem(false, "the agent's user may not read prefix %q, so its copy is not kept current: grant read permission, or remove it from --etcd-prefixes", c.Prefix)
+			out.addProblem(false, "the agent's user may not read prefix %q, so its cache is not updated: grant read permission, or remove it from --etcd-prefixes", c.Prefix)
 		case c.Revision == 0:
 			out.addProblem(false, "prefix %q has not been read yet%s", c.Prefix, cause)
 		case c.Obsolete:
-			out.addProblem(false, "the copy of prefix %q is from before the cluster was restored or replaced, and is not used until it has been read again", c.Prefix)
+			out.addProblem(false, "the cache of prefix %q is from before the cluster was restored or replaced, and is not used until it has been read again", c.Prefix)
 		case c.AgeSeconds > maxStale.Seconds():
-			out.addProblem(true, "the copy of prefix %q is %.0fs old, more than --max-stale: reads need the cluster", c.Prefix, c.AgeSeconds)
+			out.addProblem(true, "the cache of prefix %q is %.0fs old, more than --max-stale: reads need the cluster", c.Prefix, c.AgeSeconds)
 		case c.AgeSeconds > 0:
-			out.addProblem(false, "the copy of prefix %q is %.0fs old%s", c.Prefix, c.AgeSeconds, cause)
+			out.addProblem(false, "the cache of prefix %q is %.0fs old%s", c.Prefix, c.AgeSeconds, cause)
 		}
 		if c.SaveError != "" {
-			out.addProblem(false, "the file with the copy of prefix %q: %s", c.Prefix, c.SaveError)
+			out.addProblem(false, "the cache file of prefix %q: %s", c.Prefix, c.SaveError)
 		}
 	}
 	if s.SaveError != "" {

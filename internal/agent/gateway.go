@@ -19,7 +19,7 @@ import (
 // gatewayPart proxies TCP connections to the members. TLS terminates at the members, so client
 // certificates work through it.
 type gatewayPart struct {
-	standalone     bool // in `muster gateway start`: always on
+	standalone     bool // set for `muster gateway start`, where the part is always enabled
 	listen         string
 	retry          time.Duration
 	domain, suffix string
@@ -32,7 +32,7 @@ func (p *gatewayPart) declare(s *schema) {
 }
 
 func (p *gatewayPart) addFlags(f *pflag.FlagSet, prefix string) {
-	f.DurationVar(&p.retry, prefix+"retry-delay", time.Minute, "how long an unreachable member is tried only after all others")
+	f.DurationVar(&p.retry, prefix+"retry-delay", time.Minute, "how long to prefer other members after a member was unreachable")
 	f.StringVar(&p.domain, prefix+"discovery-srv", "", "domain whose _etcd-client-ssl._tcp SRV records list the members; replaces --endpoints")
 	f.StringVar(&p.suffix, prefix+"discovery-srv-name", "", "suffix for the SRV service name; x selects _etcd-client-ssl-x._tcp")
 	f.BoolVar(&p.insecure, prefix+"insecure-discovery", false, "also use members without TLS, from _etcd-client._tcp records")

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// unsupportedProxyFlags maps the flags of etcd's proxy that change client-visible behaviour to an
-// alternative.
+// unsupportedProxyFlags maps each unsupported flag of etcd's proxy to a suggested alternative.
+// These flags change client-visible behaviour, so they cannot be ignored.
 var unsupportedProxyFlags = map[string]string{
 	"namespace":                          "put the prefix in the clients, as with etcd's package client/v3/namespace",
 	"resolver-prefix":                    "register the proxy as a service with 'muster agent'",

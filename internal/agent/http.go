@@ -56,9 +56,9 @@ func (a *agent) mayLookUp(ctx context.Context, prefix string) error {
 	return a.callers.mayRead(ctx, prefix)
 }
 
-// registryClient acts as the request's caller. The API also reads without a caller, for revisions
-// that the cache lacks, and filters those results by the caller's permissions. Such reads use the
-// agent's own user.
+// registryClient acts as the request's caller. The API also makes reads that have no caller, to
+// fetch revisions that the cache lacks. Those reads use the agent's own user, and the API filters
+// their results by each caller's permissions.
 type registryClient struct {
 	*sdk.Client
 	own      *sdk.Client
@@ -75,7 +75,8 @@ func (c registryClient) Get(ctx context.Context, key string, opts ...sdk.Option)
 	return c.own.Get(ctx, key, opts...)
 }
 
-// History returns the history that the reads without a caller belong to.
+// History returns the history ID of the agent's own client, which makes the reads that have no
+// caller.
 func (c registryClient) History() string { return c.own.History() }
 
 // noHistoryError counts as a compaction, so that a stream resumed during an outage begins with a
@@ -83,7 +84,7 @@ func (c registryClient) History() string { return c.own.History() }
 type noHistoryError struct{}
 
 func (noHistoryError) Error() string {
-	return "the agent's copy doesn't have that revision, and the cluster is unreachable"
+	return "the agent's cache does not have that revision, and the cluster is unreachable"
 }
 
 func (noHistoryError) Is(target error) bool { return target == sdk.ErrCompacted }

@@ -39,7 +39,8 @@ func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
 	s.Server = http.Server{
 		Handler: a.withinBudget(h), ConnState: s.track, BaseContext: func(net.Listener) context.Context { return ctx },
 		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes,
-		// for answers outside the budget, which sets its own deadlines
+		// This applies to responses that are not charged to the memory budget. The budget sets its
+		// own deadlines.
 		WriteTimeout: budget.StallTime,
 		ErrorLog:     slog.NewLogLogger(a.log.Handler(), slog.LevelWarn),
 	}

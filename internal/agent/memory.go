@@ -14,15 +14,16 @@ const (
 	// thriftyGCPercent lets the heap grow by a quarter between collections. Go's default lets it
 	// double.
 	thriftyGCPercent = 25
-	// maxHeadroom is the most garbage that is allowed beyond that quarter.
+	// maxHeadroom limits how much garbage may accumulate when GOGC is above thriftyGCPercent.
 	maxHeadroom = 12 << 20
-	// minMemoryLimit is the size from which the runtime returns free memory at once.
+	// minMemoryLimit is the lowest soft memory limit. Above the limit, the runtime returns free
+	// memory to the operating system immediately.
 	minMemoryLimit = 96 << 20
 )
 
-// tuneGC trades CPU time for memory, unless GOGC is set. Single-part commands may serve a whole
-// network, and calls to an etcd endpoint create much garbage, so both keep Go's default while their
-// heap is small.
+// tuneGC trades CPU time for memory, unless GOGC is set. Standalone commands such as `muster dns`
+// may serve a whole network, and an etcd endpoint creates much garbage. In those two cases, Go's
+// default is kept while the heap is small.
 func tuneGC(c *settings) {
 	proxies := slices.ContainsFunc(c.parts, func(p part) bool {
 		etcd, ok := p.(*etcdPart)
@@ -51,8 +52,9 @@ func limitMemory(b *budget.Budget, limit int64) {
 	runtime.AddCleanup(new([16]byte), func(limit int64) { limitMemory(b, limit) }, limit)
 }
 
-// memoryLimit returns the soft limit for a live heap and the memory that no collection frees. While
-// clients hold much memory, it allows less garbage.
+// memoryLimit returns the soft memory limit, given the size of the live heap and of the fixed
+// memory that no collection frees. It allows less garbage if pressed is set, which means that
+// clients are using much of the memory budget.
 func memoryLimit(live, fixed int64, pressed bool) int64 {
 	const step, runtimeOwn = 2 << 20, 12 << 20
 	garbage := live / 4
@@ -74,7 +76,8 @@ func limitHeadroom(percent int) {
 	runtime.AddCleanup(new([16]byte), limitHeadroom, percent)
 }
 
-// gcPercent returns GOGC for a live size. It moves in steps, because each change stops the world.
+// gcPercent returns the GOGC value for a live heap size. The value changes in coarse steps, because
+// each change stops the world.
 func gcPercent(live uint64) int {
 	const step = 5
 	return max(thriftyGCPercent, int(min(100, maxHeadroom*100/max(live, 1)))/step*step)

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// metricsPart serves metrics and health on the HTTP API's port, and on a port of its own that other
+// metricsPart serves metrics and health on the HTTP API's port, and on a separate port that other
 // hosts may reach.
 type metricsPart struct{ listen string }
 

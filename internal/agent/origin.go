@@ -19,20 +19,20 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// sampleSize is the number of a copy's keys that are compared with a cluster's.
+// sampleSize is the number of cached keys that are compared with the cluster's keys.
 const sampleSize = 8
 
-// storedData holds the evidence that identifies the cluster of a data directory without a usable
-// binding file.
+// storedData holds the evidence from which the agent identifies its cluster when the data directory
+// has no usable binding file.
 type storedData struct {
 	identity binding.Identity // zero for the files of earlier releases
 	lease    int64
-	revision int64    // of the copy with the most keys
-	sample   []sdk.KV // that copy's oldest keys, which are the most likely to still exist
+	revision int64    // the revision of the cache file with the most keys
+	sample   []sdk.KV // that file's oldest keys, which are the most likely to still exist
 }
 
-// readStoredData reads the cache files and the lease file. It skips unusable files, which the parts
-// that own them report.
+// readStoredData reads the cache files and the lease file. It skips unusable files; the parts that
+// own those files report them.
 func readStoredData(dir string) (d storedData) {
 	if dir == "" {
 		return d
@@ -84,14 +84,15 @@ func (d storedData) origin(store sdk.Config) binding.Origin {
 		defer client.Close()
 		doubtful := binding.Plausible
 		if len(store.Endpoints) == 2 {
-			doubtful = binding.NoMatch // no majority could correct the choice
+			// with two endpoints, no majority could correct a wrong choice
+			doubtful = binding.NoMatch
 		}
 		return d.compare(ctx, client, doubtful)
 	}}
 }
 
-// compare looks for the stored lease and the keys of the stored copy in the client's cluster. It
-// returns doubtful if the keys were compacted away, or if only some of them match.
+// compare looks for the stored lease and the sample of cached keys in the client's cluster. It
+// returns the argument doubtful if the keys were compacted away, or if only some of them match.
 func (d storedData) compare(ctx context.Context, client *sdk.Client, doubtful binding.Evidence) binding.Evidence {
 	if d.lease != 0 {
 		if _, err := client.TimeToLive(ctx, d.lease, false); err == nil {

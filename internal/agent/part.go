@@ -7,8 +7,9 @@ import "context"
 type part interface {
 	// declare binds the part's fields to flags and to sections of the file.
 	declare(s *schema)
-	// start runs the part if its settings turn it on. It must not wait for the cluster. ctx ends
-	// after all parts have stopped; the part stops through agent.onStop or agent.spawn.
+	// start runs the part if its settings enable it. It must not wait for the cluster. ctx is
+	// cancelled only after all parts have stopped, so a part must arrange its shutdown with
+	// agent.onStop or agent.spawn.
 	start(ctx context.Context, a *agent) error
 }
 

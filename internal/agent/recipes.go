@@ -17,7 +17,8 @@ func (*recipesPart) start(ctx context.Context, a *agent) error {
 		return nil
 	}
 	api := httpapi.New(ctx, httpapi.Config{Client: a.callers.client})
-	// Added after the HTTP server's own step, so that the API stops before the connections close.
+	// This shutdown step is added after the HTTP server's step. Steps run in reverse order, so the
+	// API stops before the connections close.
 	a.serving = append(a.serving, func() { a.onStop(func() error { api.Close(); return nil }) })
 	return api.Mount(a.router.Mount)
 }

@@ -37,7 +37,7 @@ func (c *callers) registrant(ctx context.Context) string {
 	return user
 }
 
-// mayFollow returns nil if a user may read the service that one of its alias checks follows.
+// mayFollow returns nil if a user may read the target service of one of the user's alias checks.
 func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Ref) error {
 	cl := &authcache.Caller{Name: user, Registrant: true, Ask: func(ctx context.Context, q authcache.Question) error {
 		return a.checkRegistrant(ctx, user, q)

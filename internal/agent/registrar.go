@@ -16,17 +16,17 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// deregisterTimeout bounds the last write of a drained agent.
+// deregisterTimeout limits how long a drained agent tries to deregister its services when it stops.
 const deregisterTimeout = 5 * time.Second
 
-// registrarPart keeps the host's services registered. Its sections are those of the registrar's own
-// file.
+// registrarPart keeps the host's services registered. It uses the same configuration sections as
+// `muster registrar`.
 type registrarPart struct {
 	cfg   registrar.Config
 	agent *agent
 	clash clashDetector
-	// before, if set, runs once the API listens and before anything is registered.
-	before func(apiURL string) error
+	// beforeOpen, if set, runs once the API listens and before anything is registered.
+	beforeOpen func(apiURL string) error
 }
 
 func (p *registrarPart) declare(s *schema) {
@@ -49,7 +49,8 @@ func (p *registrarPart) validate(c *settings) error {
 	}
 	p.cfg.Store.Endpoints = c.access.Endpoints
 	p.cfg.Lease.File = cmp.Or(p.cfg.Lease.File, c.path("lease.json"))
-	if isSidecar(c) { // the host name may be truncated or be the Kubernetes node's
+	// a pod's host name may be truncated, or may be the name of the Kubernetes node
+	if isSidecar(c) {
 		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, podNodeName(os.Getenv("POD_NAME")))
 	}
 	if err := p.cfg.Normalize(); err != nil {
@@ -76,15 +77,16 @@ func TrustFile(cfg *registrar.Config, untrusted error) {
 func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	listeners, url, err := p.listen()
-	if err == nil && p.before != nil {
-		err = p.before(url)
+	if err == nil && p.beforeOpen != nil {
+		err = p.beforeOpen(url)
 	}
 	if err != nil {
 		return err
 	}
 	options := a.registrarOptions
 	options.MayFollow = a.mayFollow
-	options.ResumeDrain = a.cfg.dataDir != "" // without a control socket, nothing could cancel it
+	// without a control socket, nothing could cancel the drain
+	options.ResumeDrain = a.cfg.dataDir != ""
 	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
 		return err
 	}
@@ -103,7 +105,7 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// listen opens the listeners for ttl checks, and returns the URL of the one on loopback.
+// listen opens the listeners for ttl checks, and returns the URL of the loopback listener.
 func (p *registrarPart) listen() (listeners []net.Listener, url string, err error) {
 	if p.cfg.API.HTTP != "" {
 		l, err := p.agent.listen("api-http", p.cfg.API.HTTP)
@@ -177,7 +179,8 @@ func (p *registrarPart) reload(next part) (func(), error) {
 	if cfg.Services == nil && len(running.Config().Services) > 0 { // the file may be half written
 		return nil, errors.New("the file names no services: write services: [] to deregister all")
 	}
-	// the agent's client decides which of these changes it accepts
+	// Keep the store settings, so that the registrar does not reject a change that the agent
+	// handles.
 	cfg.Store = running.Config().Store
 	return func() {
 		if err := running.Reload(cfg); err != nil {
@@ -190,7 +193,7 @@ func (p *registrarPart) reload(next part) (func(), error) {
 // does its own signal handling. cfg must be valid. before runs once the API is listening and before
 // anything is registered.
 func OpenRegistrar(ctx context.Context, cfg registrar.Config, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
-	p := &registrarPart{before: before}
+	p := &registrarPart{beforeOpen: before}
 	c := newConfig(p)
 	p.cfg = cfg
 	c.useStore(cfg.Store)

@@ -25,8 +25,8 @@ const (
 )
 
 // clashDetector finds another host that registers services under this agent's node name. It looks
-// for a lease that is being renewed and whose instances are all at addresses of other hosts,
-// because several registrars on one host may share the name.
+// for a lease that is being renewed and has no instance at an address of this host. The address
+// matters because several registrars on one host may share the node name.
 type clashDetector struct {
 	registrar *registrar.Registrar
 	client    *sdk.Client
@@ -70,7 +70,7 @@ func (d *clashDetector) check(ctx context.Context) {
 	remote := d.remoteLeases(records)
 	for _, lease := range slices.Sorted(maps.Keys(remote)) {
 		s := d.suspects[lease]
-		if !s.renewed { // the lease of this host's previous process is not renewed
+		if !s.renewed { // require a renewal, to rule out the lease of this host's previous process
 			info, err := d.client.TimeToLive(ctx, lease, false)
 			if errors.Is(err, sdk.ErrLeaseNotFound) {
 				continue
@@ -127,7 +127,7 @@ func (d *clashDetector) remoteLeases(records []discovery.Record) map[int64]strin
 	for _, s := range d.registrar.Services() {
 		local[addressOf(&s.Instance)] = true
 	}
-	interfaces, _ := net.InterfaceAddrs() // without them, the services' addresses remain
+	interfaces, _ := net.InterfaceAddrs() // on error, only the services' addresses count as local
 	for _, addr := range interfaces {
 		if network, ok := addr.(*net.IPNet); ok {
 			local[network.IP.String()] = true

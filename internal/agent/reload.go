@@ -77,8 +77,8 @@ func (a *agent) reload(next *settings) error {
 	return nil
 }
 
-// checkRemovals refuses to remove a service from the configuration while it may be moving to a file
-// of the services folder that cannot be loaded.
+// checkRemovals refuses to remove a service from the configuration while a new file in
+// --services-dir is invalid, because the service may be moving to that file.
 func (a *agent) checkRemovals(next *settings) error {
 	var dir *dirPart
 	var services *registrarPart

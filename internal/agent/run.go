@@ -64,8 +64,8 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 	}
 }
 
-// runStandalone runs a single-part command. Only its logging flags have environment variables.
-// verbose overrides the log level.
+// runStandalone runs a command that enables only one feature of the agent, such as `muster dns`.
+// Only its logging flags have environment variables. verbose overrides the log level.
 func runStandalone(cmd *cobra.Command, c *settings, verbose bool) error {
 	if err := config.BindLog(cmd.Flags()); err != nil {
 		return err

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
-// schema lists the settings. Every flag is also a variable and a key of the file; sections exist
-// only in the file.
+// schema lists the settings. Every flag can also be set by an environment variable or by a key in
+// the configuration file. Sections exist only in the file.
 type schema struct {
 	flags    *pflag.FlagSet
 	sections map[string]*section
@@ -33,9 +33,9 @@ func newSchema() *schema {
 	return &schema{flags: pflag.NewFlagSet("agent", pflag.ContinueOnError), sections: map[string]*section{}, live: map[string]bool{}}
 }
 
-// section decodes the file's top-level key name into a value with yaml tags, or copies it to a
-// *yamlfile.Value. Keys of the section that spell a flag (listen in consul, for --consul-listen) go
-// to that flag instead.
+// section declares a top-level key of the configuration file. The key's value is decoded into the
+// argument into, which is a value with yaml tags or a *yamlfile.Value. A nested key that matches a
+// flag sets that flag instead; for example, "listen" under "consul" sets --consul-listen.
 func (s *schema) section(name string, into any) {
 	s.sections[name] = &section{into: into, owner: s.owner}
 }

@@ -83,16 +83,16 @@ func (p *flagsPart) reload(part) (func(), error) {
 	}, nil
 }
 
-// dirPart registers the services of a folder.
+// dirPart registers the services defined by the files in a directory.
 type dirPart struct {
 	path  string
 	dir   *source.Dir
 	agent *agent
-	// knownBad has the files that had never loaded at the start or at the last applied reload.
+	// knownBad lists the files that had no good version at startup or at the last applied reload.
 	knownBad []*fs.PathError
 }
 
-// neverLoaded returns, from an error of Dir.Check, the files without a last good version.
+// neverLoaded returns the files that have no last good version, given an error from Dir.Check.
 func neverLoaded(err error) (files []*fs.PathError) {
 	var joined interface{ Unwrap() []error }
 	if !errors.As(err, &joined) {
@@ -107,7 +107,7 @@ func neverLoaded(err error) (files []*fs.PathError) {
 }
 
 func (p *dirPart) declare(s *schema) {
-	s.flags.StringVar(&p.path, "services-dir", "", "register the services in this folder's *.yaml and Consul *.json files, such as /etc/muster/conf.d")
+	s.flags.StringVar(&p.path, "services-dir", "", "register the services in this directory's *.yaml and Consul *.json files, such as /etc/muster/conf.d")
 }
 
 func (p *dirPart) validate(*settings) error {
@@ -124,7 +124,8 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	p.dir = source.ResumeDir(p.path, a.cfg.path("services-dir.json"), a.registrar, a.log)
 	p.knownBad = neverLoaded(p.dir.Check())
-	// The second reload takes over the instances that later sources no longer claim.
+	// Reload once more after all parts have started, to take over the instances that the sources
+	// started later no longer define.
 	a.serving = append(a.serving, p.dir.Reload, a.registrar.Batch())
 	a.spawn(ctx, p.dir.Run)
 	a.reportSource(source.DirName, p.path, p.dir.Problems)
@@ -202,8 +203,8 @@ func (p *podPart) start(_ context.Context, a *agent) error {
 	return nil
 }
 
-// register registers the valid services of from. It returns their number, and the errors of the
-// others.
+// register registers the valid services of the part from. It returns the number of valid services,
+// and the errors of the invalid ones.
 func (p *podPart) register(from *podPart) (accepted int, err error) {
 	var services []registrar.ServiceConfig
 	seen, err := map[discovery.Ref]bool{}, from.invalid

@@ -28,7 +28,8 @@ func (s *partStatus) addProblem(unready bool, format string, args ...any) {
 	}
 }
 
-// report adds an entry to `muster agent status`. Any goroutine may call status.
+// report adds an entry to `muster agent status`. The function status must be safe for concurrent
+// use.
 func (a *agent) report(status func() partStatus) { a.reporters = append(a.reporters, status) }
 
 // partStatuses returns the current entries. Any goroutine may call it once the parts have started.

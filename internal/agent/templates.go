@@ -33,7 +33,8 @@ func (p *templatePart) validate(c *settings) error {
 			}
 		}
 	}
-	// a broken template or an unknown owner fails only its own file
+	// A broken template or an unknown owner affects only that template's destination, so it is not
+	// an error here.
 	return template.ValidateSettings(p.files)
 }
 
@@ -69,7 +70,7 @@ func (p *templatePart) reload(next part) (func(), error) {
 		return func() { p.replace(files) }, nil
 	}
 	if len(files) > 0 {
-		return nil, errors.New("a reload cannot add the section templates: restart the agent, which keeps its services in traffic")
+		return nil, errors.New("a reload cannot add the templates section: restart the agent, which keeps its services in traffic")
 	}
 	return nil, nil
 }

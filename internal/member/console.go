@@ -47,7 +47,7 @@ func (c *consolePart) serveRoot(w http.ResponseWriter, q *http.Request) {
 		http.NotFound(w, q)
 		return
 	}
-	// relative, for proxies that serve the member below a path
+	// The redirect is relative, so that it works behind a proxy that adds a path prefix.
 	w.Header().Set("Location", "."+console.Path)
 	w.WriteHeader(http.StatusFound)
 }

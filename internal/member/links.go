@@ -11,8 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// linkMetrics reports the state of the replicas of other data centres. Members export these
-// metrics, not the link processes, so that a replica is reported even if no link is running.
+// linkMetrics reports the state of the replicas of other data centres. These metrics are exported
+// by members rather than by link processes, so that a replica is reported even if no link is
+// running.
 type linkMetrics struct {
 	read              func() []linkstate.Copy
 	age, count, held  *prometheus.Desc
@@ -34,11 +35,11 @@ func newLinkMetrics(ctx context.Context, client *sdk.Client, index *lazyCatalog)
 			copies, _ := linkstate.Copies(ctx, client, sdk.WithSerializable())
 			return copies
 		},
-		age:   prometheus.NewDesc("muster_link_age_seconds", "Time since the copy of another data centre was last known to be current; +Inf if never.", labels, nil),
-		count: prometheus.NewDesc("muster_link_records", "Instances, or plain keys, in the copy of another data centre.", labels, nil),
+		age:   prometheus.NewDesc("muster_link_age_seconds", "Time since the replica of another data centre was last known to be current; +Inf if never.", labels, nil),
+		count: prometheus.NewDesc("muster_link_records", "Instances, or plain keys, in the replica of another data centre.", labels, nil),
 		held:  prometheus.NewDesc("muster_link_deletes_held", "1 while deletes wait because the source was restored or bootstrapped again.", labels, nil),
 
-		problems: prometheus.NewDesc("muster_link_problems", "Problems of the copy of another data centre, which 'muster ctl dc list' explains.", labels, nil),
+		problems: prometheus.NewDesc("muster_link_problems", "Problems of the replica of another data centre, which 'muster ctl dc list' explains.", labels, nil),
 		skipped:  prometheus.NewDesc("muster_link_skipped_keys", "Keys of another data centre that this cluster rejected.", labels, nil),
 	}
 }
@@ -72,7 +73,7 @@ func (m linkMetrics) Collect(out chan<- prometheus.Metric) {
 		for desc, value := range map[*prometheus.Desc]float64{
 			m.age: age, m.count: float64(c.Count), m.held: held, m.problems: float64(problems), m.skipped: float64(c.Skipped),
 		} {
-			// keys need not be UTF-8
+			// Skip the metric if its label, which contains a key prefix, is not valid UTF-8.
 			if metric, err := prometheus.NewConstMetric(desc, prometheus.GaugeValue, value, c.DC, name); err == nil {
 				out <- metric
 			}

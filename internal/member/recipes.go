@@ -24,7 +24,7 @@ import (
 // the member's own services with the identity of their caller.
 func mountRecipes(cfg *server.Config) {
 	ready := make(chan struct{})
-	var ( // set before ready is closed
+	var ( // set before the ready channel is closed
 		client *sdk.Client
 		member server.InProcess
 	)

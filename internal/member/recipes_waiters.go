@@ -19,7 +19,7 @@ const withdrawTimeout = 2 * time.Second
 
 // waiters tracks the Lock and Campaign calls of a member, so that it can end them before it stops.
 type waiters struct {
-	// lasting returns a context whose credentials survive changes of users and roles.
+	// lasting returns a context whose credentials stay valid when other users or roles change.
 	lasting func(context.Context) (context.Context, error)
 
 	ctx    context.Context
@@ -72,8 +72,8 @@ func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
 	}
 }
 
-// withLasting returns an interceptor that runs next to identify the caller, and then runs the
-// handler with a context that survives changes of users and roles.
+// withLasting returns an interceptor that first runs the interceptor next, which identifies the
+// caller. It then runs the handler with a context from w.lasting.
 func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		return next(ctx, req, info, func(ctx context.Context, req any) (any, error) {
@@ -107,7 +107,7 @@ func (w *waiters) begin(ctx context.Context) (context.Context, error) {
 	return ctx, status.FromContextError(err).Err()
 }
 
-// observe wraps the handler of a stream, so that it too survives changes of users and roles.
+// observe wraps the handler of a stream, so that the stream runs with a context from w.lasting.
 func (w *waiters) observe(handler grpc.StreamHandler) grpc.StreamHandler {
 	return func(srv any, stream grpc.ServerStream) error {
 		ctx, err := w.begin(stream.Context())

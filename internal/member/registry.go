@@ -52,8 +52,8 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 }
 
 // suspectConfig returns the policy for mass expiry: leases are kept if more than 15% of the
-// registrations, and at least 20, would expire at once. The loss of a single host with all its
-// services does not count.
+// registrations, and at least 20, would expire at once. The loss of a single host never triggers
+// the policy, however many services the host has.
 func suspectConfig(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
 		Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: keep,
@@ -71,9 +71,9 @@ func watchBacklog(local server.InProcess) func(string) []httpapi.Debt {
 	}
 }
 
-// legacyReaders returns a function that lists the clients of release 0.1.0, whose DNS server and
-// SDK catalog ignore operator overrides. Those clients probe the store every 5 s by reading a key
-// that no later release reads.
+// legacyReaders returns a function that lists the connected clients of release 0.1.0. The DNS
+// server and SDK catalog of that release ignore operator overrides. Such clients can be recognized
+// because every 5 s they read a key that no later release reads.
 func legacyReaders(local server.InProcess) func() []string {
 	const window = 12 * time.Second
 	return func() (clients []string) {
@@ -107,8 +107,9 @@ type lazyCatalog struct {
 	dns    atomic.Pointer[dnsserver.Server] // nil while DNS is not served
 }
 
-// follow maintains the catalog until ctx is done. It waits for the member to be ready, because an
-// earlier read would fail without a leader and the retry backoff would delay the first sync.
+// follow maintains the catalog until ctx is done. It first waits for the member to be ready. An
+// earlier read would fail for lack of a leader, and the retry backoff would then delay the first
+// sync.
 func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, cfg catalog.Config) error {
 	if local.WaitReady(ctx) != nil { // the member is stopping and logs the cause
 		<-ctx.Done()

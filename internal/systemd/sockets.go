@@ -43,8 +43,8 @@ func Inherit(log *slog.Logger) Store {
 // Keeps reports whether sockets may outlive the process.
 func (s *Store) Keeps() bool { return s.notify != "" }
 
-// Listen returns a "tcp" or "unix" listener for a purpose, such as a flag's name. A socket file
-// gets the given mode.
+// Listen returns a "tcp" or "unix" listener. purpose, such as a flag's name, identifies the socket
+// across restarts. A socket file gets the given mode.
 func (s *Store) Listen(purpose, network, address string, mode fs.FileMode) (net.Listener, error) {
 	if network != "unix" {
 		return open(s, purpose+" tcp "+address, net.FileListener, func() (net.Listener, error) { return net.Listen(network, address) })
@@ -64,7 +64,8 @@ func (s *Store) ListenPacket(purpose, network, address string) (net.PacketConn, 
 }
 
 func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind func() (T, error)) (T, error) {
-	name := fmt.Sprintf("%.12x", sha256.Sum256([]byte(key))) // systemd allows no colons
+	// hashed, because systemd allows no colons in names
+	name := fmt.Sprintf("%.12x", sha256.Sum256([]byte(key)))
 	if f := s.inherited[name]; f != nil {
 		if socket, err := inherit(f); err == nil {
 			delete(s.inherited, name)
@@ -73,7 +74,8 @@ func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind f
 		s.release(name)
 	}
 	socket, err := bind()
-	for errors.Is(err, syscall.EADDRINUSE) { // perhaps by a socket of the previous configuration
+	// a socket inherited from the previous configuration may hold the address
+	for errors.Is(err, syscall.EADDRINUSE) {
 		if s.ReleaseUnused(); time.Since(s.released) > releaseTime {
 			break
 		}

@@ -21,13 +21,15 @@ const (
 // File is the content of a configuration file.
 type File struct {
 	Data []byte
-	// Untrusted is nil if only root can change the file. Otherwise it says why others can.
+	// Untrusted is nil if only root can change the file. Otherwise it explains why other users can
+	// change it.
 	Untrusted error
 }
 
 // ReadFile reads a file of at most 4 MiB.
 func ReadFile(path string) (File, error) {
-	// Check the path before opening it: if it passes, only root can change its target.
+	// Check the path before opening the file. If the check passes, only root can change what the
+	// path refers to in between.
 	untrusted := checkRootOwned(path)
 	f, err := os.Open(path)
 	if err != nil {
@@ -43,7 +45,7 @@ func ReadFile(path string) (File, error) {
 
 // Run runs a command and returns the first 4 KiB of its output. An exit code other than 0 is an
 // *exec.ExitError. When ctx ends, the command's process group is killed. The command doesn't
-// inherit Muster's own variables, which may hold a password.
+// inherit Muster's environment variables, which may hold a password.
 func Run(ctx context.Context, argv []string) (string, error) {
 	if len(argv) == 0 {
 		return "", errors.New("the command is empty")

@@ -43,7 +43,7 @@ func TestLocalBackendsAreFollowedWhateverHappensToACopy(t *testing.T) {
 		r.registerFar("web8")
 		r.expect("[web1][web8web9]", "current")
 		r.heard(time.Minute)
-		r.expect("[web1][web8web9]", "stale: the copy of data centre eu is stale")
+		r.expect("[web1][web8web9]", "stale: the replica of data centre eu is stale")
 
 		r.heard(2 * time.Hour)
 		r.register("web2", 0, up)
@@ -124,7 +124,7 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 		r.expect("[web1][web1][web1]", "current")
 		r.register("web1", 0, discovery.StateDraining)
 		r.heard(time.Minute)
-		r.expect("[web9eu][web1][]", "stale: the copy of data centre eu is stale")
+		r.expect("[web9eu][web1][]", "stale: the replica of data centre eu is stale")
 
 		r.openCatalog()
 		r.start()

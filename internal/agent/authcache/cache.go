@@ -64,13 +64,13 @@ type Config struct {
 	File string
 	// Epoch reads the current epoch from a quorum.
 	Epoch func(context.Context) (Epoch, error)
-	// Version returns a number that changes whenever the agent's copy changes.
+	// Version returns a number that changes whenever the agent's cached registry changes.
 	Version func() int64
-	// History, if set, returns the history that the agent is bound to. Verdicts from another
-	// history never apply.
+	// History, if set, returns the history ID that the agent is bound to. Verdicts that were stored
+	// under another history ID never apply.
 	History func() historyid.ID
-	// Default, if set, is the default user. The cache checks the permission Usual for it ahead of
-	// its first request.
+	// Default, if set, is the default user. The cache checks the permission in Usual for this user
+	// in advance, before the user's first request.
 	Default *Caller
 	Usual   Question
 	Logger  *slog.Logger
@@ -91,7 +91,7 @@ type Cache struct {
 	callers     *fairshare.Table[string, *record] // by ID
 	round       chan struct{}                     // closed when the next confirmation has finished
 	confirmedAt time.Time                         // start of the last confirmation
-	version     position                          // state of the copy at that time
+	version     position                          // version of the cached registry at that time
 	cluster     reachability                      // result of the last confirmation
 	status      Status
 }
@@ -132,7 +132,7 @@ func New(cfg Config) *Cache {
 
 // Status describes the health of a Cache.
 type Status struct {
-	// Usable reports whether the cache has an epoch of the current history. Without one, every
+	// Usable reports whether the cache has an epoch with the current history ID. Without one, every
 	// Check fails.
 	Usable bool
 	// UsersOn reports whether authentication is enabled in that epoch.
@@ -161,7 +161,7 @@ func (c *Cache) Status() Status {
 func (c *Cache) RecheckDefault() { wake(c.invalidated) }
 
 // Check returns nil if the caller has the permission. Call it after reading the response's data
-// from the copy, so that the confirmed epoch is at least as new as the data.
+// from the cached registry, so that the confirmed epoch is at least as new as the data.
 func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
 	epoch, cluster := c.currentEpoch(ctx)
 	switch {
@@ -224,8 +224,9 @@ func (c *Cache) lookup(id string, caller *Caller, q Question) (verdict, bool) {
 	return verdict{}, false
 }
 
-// fetchVerdict queries the cluster and stores the verdict under the epoch from before the query,
-// which is never newer than the verdict. id is empty for a password that has not been hashed yet.
+// fetchVerdict queries the cluster and stores the verdict. It labels the verdict with the epoch
+// from before the query, so that a concurrent change invalidates the verdict. id is empty for a
+// password that has not been hashed yet.
 func (c *Cache) fetchVerdict(ctx context.Context, timeout time.Duration, id string, caller *Caller, q Question) error {
 	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -300,9 +301,9 @@ func (c *Cache) storeLocked(id, user string, caller *Caller, q Question, v verdi
 	}
 }
 
-// addLocked adds a record or moves it to its user's share. If the table is full, that evicts the
-// least recently used record of the largest share. The default user is alone in its share, so
-// marking it as used first protects it.
+// addLocked adds a record, or moves it to its user's share of the table. If the table is full, the
+// least recently used record of the largest share is evicted. To protect the default user, which is
+// alone in its share, addLocked marks that user's record as used first.
 func (c *Cache) addLocked(id string, r *record) {
 	if c.cfg.Default != nil {
 		c.callers.Get(configuredCallerID(c.cfg.Default.Name))
@@ -310,8 +311,8 @@ func (c *Cache) addLocked(id string, r *record) {
 	c.callers.Add(shareOf(id, r), id, r)
 }
 
-// shareOf returns the name under which a record competes for room and for refreshes. A user's
-// tokens and passwords have separate shares.
+// shareOf returns the name of the share to which a record belongs. Table capacity and refreshes are
+// divided equally among shares. A user's tokens and passwords have separate shares.
 func shareOf(id string, r *record) string { return kindOf(id) + r.user }
 
 // evictIfFull deletes the entry that sorts first if m has reached limit.

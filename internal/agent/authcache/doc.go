@@ -1,5 +1,5 @@
 // Package authcache caches the cluster's authorization decisions, so that the agent can answer from
-// its local copy without showing a caller more than a member would.
+// its local cache without showing a caller more than a member would.
 //
 // [Cache] serves the HTTP APIs. The etcd endpoint caches each user's key ranges instead of single
 // decisions. Both are built on [Epoch] for invalidation, [Hasher] for passwords and [File] for
@@ -12,7 +12,7 @@
 // The epoch includes the cluster's history ID, so verdicts from before a restore do not apply after
 // it, even while the cluster is unreachable.
 //
-// Check first confirms the epoch if the copy has changed since the last confirmation, or if that
+// Check first confirms the epoch if the data has changed since the last confirmation, or if that
 // confirmation is a second old. A caller that has lost a permission therefore sees nothing that was
 // written afterwards. Concurrent checks share one confirmation.
 //
@@ -22,9 +22,10 @@
 //
 // # Users
 //
-// The number of cached callers is bounded. The user with the most entries loses one first, so a
-// user's new tokens displace only that user's old ones. Tokens whose user is unknown count as one
-// user. Rejected credentials are neither stored nor hashed, and users take turns at hashing.
+// The number of cached callers is bounded. Entries are evicted from the user that has the most, so
+// a user's new tokens displace only that user's old ones. Tokens whose user is unknown count as one
+// user. Rejected credentials are neither stored nor hashed, and password hashing is scheduled
+// fairly among users.
 //
 // # Persistence
 //

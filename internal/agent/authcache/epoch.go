@@ -23,8 +23,9 @@ type Epoch struct {
 	History historyid.ID `json:"history,omitzero"`
 }
 
-// ReadEpoch calls authStatus and returns the epoch and header of its response. If the result of
-// history changes during the call, the response may belong to either history, so ReadEpoch retries.
+// ReadEpoch calls authStatus and returns the epoch and header of its response. The function history
+// returns the current history ID. If that ID changes during the call, ReadEpoch retries, because
+// the response may come from either the old or the new cluster.
 func ReadEpoch(history func() historyid.ID, authStatus func() (*pb.AuthStatusResponse, error)) (Epoch, *pb.ResponseHeader, error) {
 	for {
 		before := history()
@@ -47,7 +48,8 @@ const (
 	unreachable
 )
 
-// position identifies a state of the copy. Revisions can repeat in a new history.
+// position identifies a version of the agent's cached registry. It includes the history ID, because
+// revisions can repeat after the cluster is restored or replaced.
 type position struct {
 	history  historyid.ID
 	revision int64
@@ -55,7 +57,7 @@ type position struct {
 
 func (c *Cache) position() position { return position{c.cfg.History(), c.cfg.Version()} }
 
-// epochLocked returns the epoch, or nil if there is none or it belongs to another history.
+// epochLocked returns the epoch, or nil if there is none or it has a different history ID.
 func (c *Cache) epochLocked(history historyid.ID) *Epoch {
 	if c.epoch == nil || c.epoch.History.Conflicts(history) {
 		return nil
@@ -164,7 +166,7 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 	}
 }
 
-// refreshLoop fetches again the verdicts that a new epoch has invalidated. Otherwise any change to
+// refreshLoop refetches the verdicts that a new epoch has invalidated. Without this, any change to
 // a role would leave all idle callers without verdicts in the next outage.
 func (c *Cache) refreshLoop(ctx context.Context) {
 	var retryTimer <-chan time.Time
@@ -205,8 +207,8 @@ type staleVerdict struct {
 	q  Question
 }
 
-// refresh fetches the stale verdicts again, one per user in turn, until the epoch changes. It skips
-// the remaining verdicts of a user whose request fails.
+// refresh refetches the stale verdicts in round-robin order of their users, until the epoch
+// changes. If a user's request fails, it skips that user's remaining verdicts.
 func (c *Cache) refresh(ctx context.Context) {
 	for users := c.staleVerdicts(); len(users) > 0; {
 		for user, left := range users {

@@ -32,8 +32,8 @@ func NewFile(path, format string, log *slog.Logger) *File {
 
 func (f *File) header(body []byte) string { return fmt.Sprintf("%s %x", f.format, sha256.Sum256(body)) }
 
-// Load decodes the file into v and reports whether it succeeded. Otherwise v may be partly filled
-// and must not be used.
+// Load decodes the file into v and reports whether it succeeded. After a failure, v may be partly
+// filled and must not be used.
 func (f *File) Load(v any) bool {
 	data, err := os.ReadFile(f.path)
 	if f.path == "" || errors.Is(err, fs.ErrNotExist) {

@@ -11,17 +11,19 @@ import (
 	"github.com/musterhq/muster/internal/fairshare"
 )
 
-// hashRounds slows down guessing, both against the file and against an agent in an outage.
+// hashRounds is the number of PBKDF2 iterations. It slows down password guessing, both against the
+// saved file and against an agent during an outage.
 const hashRounds = 600_000
 
 // A Hasher runs slow password hashes one at a time, which bounds the CPU time and the rate of
-// guesses. Users take turns. A Hasher is safe for concurrent use.
+// guesses. Waiting users are served fairly. A Hasher is safe for concurrent use.
 type Hasher struct{ gate *fairshare.Gate }
 
 // NewHasher returns an idle Hasher.
 func NewHasher() *Hasher { return &Hasher{fairshare.NewGate(1)} }
 
-// Do calls hash in the user's turn. It returns the error of hash or of ctx.
+// Do waits until the user may use the Hasher, and then calls hash. It returns the error of hash or
+// of ctx.
 func (h *Hasher) Do(ctx context.Context, user string, hash func() error) error {
 	if err := h.gate.Enter(ctx, user); err != nil {
 		return err

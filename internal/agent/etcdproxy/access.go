@@ -32,14 +32,15 @@ const (
 var errUnconfirmed = status.Error(codes.Unavailable,
 	"muster: the cluster is unreachable, and the agent has no confirmed permissions for this user")
 
-// accessCache decides which callers may read the local copies. It fetches each user's permissions
-// with that user's own token, and trusts them only in the epoch in which they were read.
+// accessCache decides which callers may read the cached prefixes. It fetches each user's
+// permissions with that user's own token, and trusts them only in the epoch in which they were
+// read.
 type accessCache struct {
 	auth    pb.AuthClient
 	binding *binding.Binding
 	logins  *logins
-	spans   []interval.Range // key ranges of the copies
-	file    *authcache.File  // written only while writing is held
+	spans   []interval.Range // key ranges of the cached prefixes
+	file    *authcache.File  // written only with the mutex a.writing held
 	hasher  *authcache.Hasher
 	log     *slog.Logger
 
@@ -53,7 +54,7 @@ type accessCache struct {
 // accessState is immutable once published.
 type accessState struct {
 	version authcache.Epoch
-	// from the response that reported the version; nil if nothing is known
+	// header comes from the response that reported the version. It is nil if nothing is known yet.
 	header      *pb.ResponseHeader
 	confirmedAt time.Time          // zero if the state was loaded from the file
 	accounts    map[string]account // by user
@@ -101,7 +102,8 @@ func (a *accessCache) refresh(ctx context.Context) (*accessState, error) {
 			return
 		}
 		if s.version.History.Conflicts(epoch.History) {
-			// a token may still be valid in the new history although its password is not
+			// Forget the accounts, because a token may still be valid after a restore although the
+			// password that it was issued for is not.
 			clear(s.accounts)
 		}
 		s.version, s.header, s.confirmedAt = epoch, header, start
@@ -110,7 +112,7 @@ func (a *accessCache) refresh(ctx context.Context) (*accessState, error) {
 
 func (a *accessCache) history() historyid.ID { return a.binding.Current().History }
 
-// isUsable reports whether s has been confirmed and belongs to the agent's history.
+// isUsable reports whether s has been confirmed and has the agent's current history ID.
 func (a *accessCache) isUsable(s *accessState) bool {
 	return s.header != nil && !s.version.History.Conflicts(a.history())
 }
@@ -119,8 +121,8 @@ func (a *accessCache) isRecent(unixNano int64) bool {
 	return unixNano > a.lastAuthCall.Load() && time.Since(time.Unix(0, unixNano)).Abs() < confirmationTTL
 }
 
-// confirm ensures that the data that authorize uses for a caller is recent and no older than the
-// store revision rev. It reports whether it succeeded.
+// confirm refreshes the permissions that authorize uses for a caller, unless they are recent and at
+// least as new as the store revision rev. It reports whether the permissions are now current.
 func (a *accessCache) confirm(ctx context.Context, c caller, rev int64) bool {
 	s := a.state.Load()
 	if !a.isUsable(s) || s.header.GetRevision() < rev || !a.isRecent(s.confirmedAt.UnixNano()) {
@@ -171,15 +173,16 @@ func (a *accessCache) authorize(c caller, r *pb.RangeRequest) error {
 }
 
 // fetchAccount verifies a token at the cluster and stores the user's account with its current
-// permissions. Changing a password invalidates its tokens, so this also confirms the password. The
-// account is stored under the epoch from before the requests, so a concurrent change leaves it
-// outdated.
+// permissions. Changing a password invalidates the user's tokens, so this also confirms the
+// password. The account is labelled with the epoch from before the requests, so that a concurrent
+// change invalidates it.
 func (a *accessCache) fetchAccount(ctx context.Context, user, token string, known account) bool {
 	ctx, cancel := context.WithTimeout(caller{token: token}.outgoing(ctx), clusterTimeout)
 	defer cancel()
 	version := a.state.Load().version
 	u, err := a.auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: user})
-	// loaded accounts may cover other prefixes
+	// An account without a token was loaded from the file, and its permissions may be for other
+	// prefixes.
 	if err == nil && (known.version != version || known.token == "") {
 		known.Reads, err = a.fetchReadPermissions(ctx, u.Roles)
 	}
@@ -198,7 +201,7 @@ func (a *accessCache) fetchAccount(ctx context.Context, user, token string, know
 	return true
 }
 
-// fetchReadPermissions returns the roles' read permissions that overlap the copies.
+// fetchReadPermissions returns the roles' read permissions that overlap the cached prefixes.
 func (a *accessCache) fetchReadPermissions(ctx context.Context, roles []string) (reads []*authpb.Permission, _ error) {
 	if slices.Contains(roles, auth.Root) {
 		return []*authpb.Permission{{Key: []byte{0}, RangeEnd: []byte{0}}}, nil

@@ -18,7 +18,7 @@ import (
 // The name and format of the file that holds savedAccounts.
 const accountsFile, accountsFormat = "etcd-accounts", "muster etcd accounts 1"
 
-// deadlineSlack is how much earlier than the agent a member may see a deadline expire.
+// deadlineSlack allows for a member seeing a deadline expire slightly earlier than the agent does.
 const deadlineSlack = 20 * time.Millisecond
 
 // account is a user that has logged in through this proxy.
@@ -62,19 +62,20 @@ func (a *accessCache) enroll(ctx context.Context, token string, in *login, passw
 		}
 		hash, err := authcache.NewVerifier(password)
 		if err == nil {
-			// Keep the hash even if the client has canceled. Otherwise each retry would compute it
-			// again.
+			// Store the hash even if the client has canceled, so that a retry does not have to
+			// compute it again.
 			a.fetchAccount(context.WithoutCancel(ctx), in.user, token, account{Hash: hash, identity: in.identity})
 		}
 		return err
 	})
 }
 
-// logInOffline handles a login during an outage. The token is valid only for the local copies: a
-// member rejects it, and the client then logs in again.
+// logInOffline handles a login during an outage. The returned token is valid only for reading the
+// cached prefixes. A member rejects it, and the client then logs in again.
 func (a *accessCache) logInOffline(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < deadlineSlack {
-		// a throttled login is not an outage
+		// The client's deadline has expired, probably because the login was throttled. That is not
+		// an outage.
 		return nil, status.FromContextError(context.DeadlineExceeded).Err()
 	}
 	a.down.Store(true)

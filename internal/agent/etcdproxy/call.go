@@ -18,13 +18,13 @@ import (
 // jsonCopies is the number of copies of a reply that the JSON gateway holds while converting it.
 const jsonCopies = 4
 
-// Limits on the large requests and the feeds that wait for room in the budget. The limit for feeds
-// is lower because a feed can be restarted.
+// Limits on how many large requests and how many feeds may wait for the memory budget. The limit
+// for feeds is lower because a feed can be restarted.
 const waitingRequests, waitingFeeds = 256, 32
 
 var errExhausted = status.Errorf(codes.ResourceExhausted, "muster: %v", budget.ErrExhausted)
 
-// call is a client's stream whose messages count against the budget.
+// A call is a client's stream whose messages count against the memory budget.
 type call struct {
 	grpc.ServerStream
 	proxy   *Proxy
@@ -79,7 +79,8 @@ func fromGateway(ctx context.Context) bool {
 	return !direct
 }
 
-// reserve waits for room for n bytes of replies. The reservation lasts until the call ends.
+// reserve waits until the memory budget grants n bytes for replies. The reservation lasts until the
+// call ends.
 func (c *call) reserve(ctx context.Context, n int) error {
 	if fromGateway(c.Context()) { //nolint:contextcheck // the stream's context names the client
 		// The goroutine stacks of a waiting JSON request take as much memory as a flow-control
@@ -114,8 +115,9 @@ func (c *call) RecvMsg(m any) error {
 // wait returns once the transport has written all but a few small messages.
 func (c *call) wait() error { return budgetStatus(c.Context(), c.sender.Wait(c.Context())) }
 
-// events is an encoded part of a batch. SendMsg does not wait before sending it: only the
-// transport's queue is charged, so the sender waits before it takes the batch.
+// events is an encoded part of a batch. SendMsg sends it without waiting for the transport. Only
+// queued messages are charged to the budget, so the sender must wait before it takes the batch from
+// the feed.
 type events struct {
 	data   mem.BufferSlice
 	shared int // bytes that are charged to another call

@@ -53,7 +53,8 @@ type caller struct {
 	certificate string // common name; unverified and used only in an error message
 	needsLeader bool
 	metadata    []string // alternating keys and values
-	// the value of historyid.Key; empty if the client does not use that protocol
+	// history is the value of the metadata key historyid.Key. It is empty if the client does not
+	// send history IDs.
 	history         string
 	expectedHistory historyid.ID
 	call            *call // nil for the proxy's own calls
@@ -108,7 +109,7 @@ func (c caller) translateError(err error) error {
 		return err
 	case c.certificate != "":
 		return status.Errorf(codes.Unauthenticated,
-			"muster: the user of client certificate %q cannot pass a proxy: log in with a password, or connect to a member", c.certificate)
+			"muster: client certificate %q cannot authenticate a user through a proxy: log in with a password, or connect to a member", c.certificate)
 	}
 	return rpctypes.ErrGRPCUserEmpty
 }
@@ -119,22 +120,22 @@ func isBadToken(text string) bool {
 	return text == rpctypes.ErrGRPCInvalidAuthToken.Error() || text == rpctypes.ErrGRPCAuthOldRevision.Error()
 }
 
-// identity is equal for callers that may share a stream. It covers the password as well as the
-// name, so that a client with an old password cannot keep using another client's stream after the
-// password has changed.
+// An identity is equal for callers that may share a stream. It depends on the password as well as
+// the name, so that a client with an old password cannot keep using another client's stream after
+// the password has changed.
 type identity string
 
 // login describes a token that was issued through this proxy.
 type login struct {
 	user     string
 	identity identity
-	// used is when the token last served a call, and confirmed is when the cluster last verified
-	// it, in Unix nanoseconds.
+	// used is when the token last served a call. confirmed is when the cluster last verified the
+	// token. Both are in Unix nanoseconds.
 	used, confirmed atomic.Int64
 }
 
-// maxLogins bounds the cached tokens. The user with the most tokens loses one first. An evicted
-// token still works, but no longer shares streams with other tokens.
+// maxLogins bounds the cached tokens. Tokens are evicted from the user that has the most. An
+// evicted token still works, but no longer shares streams with other tokens.
 const maxLogins = 1 << 14
 
 type logins struct {

@@ -15,7 +15,8 @@ import (
 // raw is a message that is passed through without decoding.
 type raw []byte
 
-// relayed is a reply that stays in the buffers in which it arrived. Sending it frees them.
+// A relayed is a reply that stays in the buffers in which it arrived. Sending the reply frees the
+// buffers.
 type relayed struct{ data mem.BufferSlice }
 
 // head returns the first bytes of the reply, which contain its header.
@@ -53,7 +54,8 @@ func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 		*m = data.Materialize()
 		return nil
 	case *relayed:
-		if data.Len() <= budget.Small { // copy it, because its buffers may be much larger
+		// copy a small reply, because its buffers may be much larger
+		if data.Len() <= budget.Small {
 			m.data = mem.BufferSlice{mem.SliceBuffer(data.Materialize())}
 			return nil
 		}

@@ -20,12 +20,14 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// catchUpTimeout is how long a read waits for the copy before it is forwarded to the cluster.
+// catchUpTimeout is how long a read waits for the local cache to catch up before the read is
+// forwarded to the cluster.
 const catchUpTimeout = 250 * time.Millisecond
 
 type keyTree = btree.Map[string, *mvccpb.KeyValue]
 
-// prefixCopy is a cache.Mirror that keeps one prefix in the form of etcd's replies.
+// A prefixCopy is the local cache of one prefix. It implements cache.Mirror, and stores keys in the
+// form that etcd's replies use.
 type prefixCopy struct {
 	prefix  string
 	span    interval.Range
@@ -43,10 +45,10 @@ type prefixCopy struct {
 	origin origin
 }
 
-// origin is the history that a listing was read from.
+// An origin identifies the cluster from which the keys were listed.
 type origin struct {
 	id  historyid.ID
-	ctx context.Context // see Proxy.history; it also covers members without history IDs
+	ctx context.Context // from Proxy.history; it works even if members send no history ID
 }
 
 // view is an immutable snapshot of a prefix at one revision.
@@ -96,7 +98,7 @@ func (c *prefixCopy) ObserveHistory(history string, _ bool) {
 // Refused implements cache.Optional.
 func (c *prefixCopy) Refused() { c.forbidden.Store(true) }
 
-// isObsolete reports whether v belongs to a history other than the agent's.
+// isObsolete reports whether v was read before the cluster was restored or replaced.
 func (c *prefixCopy) isObsolete(v *view) bool {
 	return v.origin.ctx != nil && v.origin.ctx.Err() != nil || v.origin.id.Conflicts(c.binding.Current().History)
 }

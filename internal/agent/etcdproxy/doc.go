@@ -9,14 +9,14 @@
 //     revision (feed.go, watch.go).
 //   - The first renewal of a keep-alive stream is sent on its own upstream stream. Later renewals
 //     share one stream per user (keepalive.go).
-//   - Serializable reads under the configured prefixes are served from a local copy (copy.go,
+//   - Serializable reads under the configured prefixes are served from a local cache (copy.go,
 //     read.go), using the permissions that the cluster last confirmed (access.go, accounts.go).
 //
 // # Memory
 //
-// Requests and replies count against the agent's budget (call.go). A large reply is received only
-// once there is room for it (replies.go). A feed that no client reads releases its stream and its
-// events (feedmemory.go).
+// Requests and replies count against the agent's memory budget (call.go). A large reply is received
+// only once memory is reserved for it (replies.go). A feed that no client reads releases its stream
+// and its events (feedmemory.go).
 //
 // # Invariants
 //
@@ -26,15 +26,15 @@
 //     proxy with the same name and password.
 //   - A watcher gets each event once and in order, however often it changes feeds. A slow client
 //     does not delay other clients.
-//   - While the cluster is reachable, the copy never returns a value that was written after the
+//   - While the cluster is reachable, the cache never returns a value that was written after the
 //     caller lost its permission.
-//   - Once the agent has adopted a new history, it serves no copy, account or watch of the old one
-//     (history.go).
+//   - Once the agent has noticed that the cluster was restored or replaced, it serves no cached
+//     key, account or watch from before that event (history.go).
 //   - Passwords and tokens are never written to disk.
 //
 // # Concurrency
 //
 // A Proxy is safe for concurrent use. Each stream to the cluster has one goroutine that reads it.
-// Only the budget's lock is taken while another is held, and no lock is held across a call to the
-// cluster.
+// Only the budget's lock is taken while another lock is held, and no lock is held across a call to
+// the cluster.
 package etcdproxy

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// A feed stops reading when its fastest watcher has readAhead unread bytes. It keeps up to
-	// backlog bytes for slower watchers.
+	// A feed stops reading when its fastest watcher has readAhead unread bytes. For slower
+	// watchers, it keeps up to backlog bytes of older events.
 	readAhead = 64 << 10
 	backlog   = 1 << 20
 	// batchOverhead is the memory that a batch uses in addition to its bytes.
@@ -45,12 +45,14 @@ type watchHub struct {
 	budget         *budget.Budget
 	waitlist       *grpcbudget.Waitlist
 
-	// guards feeds, and the marked fields of every feed, watcher and watchStream
+	// mu guards the feeds map, and the fields of feed, watcher and watchStream that are documented
+	// as guarded by it.
 	mu    sync.Mutex
 	feeds map[topic][]*feed // oldest first; watchers only move to older feeds
 }
 
-// topic is equal for watches that receive the same events and may share a feed.
+// A topic is the key under which watches share a feed. Watches with equal topics receive the same
+// events.
 type topic struct {
 	identity                          identity
 	history                           context.Context // see Proxy.history
@@ -78,10 +80,10 @@ type feed struct {
 	stream  grpc.ClientStream // nil after dropStream
 	sending sync.Mutex
 	stop    context.CancelCauseFunc
-	room    chan struct{} // wakes a paused reader
+	resume  chan struct{} // wakes a paused reader
 	account string
-	// reserved is the reservation for announced events, or for the first events of a feed that
-	// starts in the past.
+	// reserved is the memory reserved for events whose size a member has announced, or for the
+	// first events of a feed that starts at a past revision.
 	reserved *budget.Hold
 
 	// Guarded by hub.mu.
@@ -90,7 +92,8 @@ type feed struct {
 	header     *pb.ResponseHeader // the header with the highest revision
 	watchers   map[*watcher]struct{}
 	waiting    map[*watcher]struct{} // watchers on other feeds that wait for this one to catch up
-	// whether the feed is in hub.feeds, which requires that its start revision is not compacted
+	// listed reports whether the feed is in hub.feeds. A feed is listed only once its start
+	// revision is known not to be compacted.
 	listed  bool
 	paused  bool
 	hold    *budget.Hold
@@ -117,7 +120,8 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 	}
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.creating.Enter(ctx, account); err != nil {
-		return nil, new(pb.WatchResponse), errNoResponse // as if ctx had ended during the call
+		// the same error as if ctx had ended during the call
+		return nil, new(pb.WatchResponse), errNoResponse
 	}
 	defer p.creating.Leave(account)
 	streamCtx, stop := context.WithCancelCause(grpcbudget.AskForSizes(c.outgoingShared(parent)))
@@ -134,7 +138,7 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 		return nil, first, sharedStreamError(err)
 	}
 	f := &feed{
-		hub: &p.watches, topic: t, start: start, stream: stream, stop: stop, room: make(chan struct{}, 1), base: start, header: first.Header,
+		hub: &p.watches, topic: t, start: start, stream: stream, stop: stop, resume: make(chan struct{}, 1), base: start, header: first.Header,
 		watchers: map[*watcher]struct{}{}, waiting: map[*watcher]struct{}{}, account: account,
 	}
 	if start == 0 {
@@ -175,8 +179,9 @@ func (p *Proxy) startFeed(f *feed, w *watcher) {
 	})
 }
 
-// dropStream releases the unread data of a stream that has ended. Watchers keep referring to the
-// feed until there is room for a new one.
+// dropStream releases the unread data of a stream that has ended. This cannot be left to the
+// garbage collector, because watchers keep referring to the feed until memory is available for a
+// new one.
 func (f *feed) dropStream() {
 	f.sending.Lock()
 	defer f.sending.Unlock()
@@ -223,7 +228,7 @@ func (f *feed) read(copies *local) error {
 		b = new(batch)
 		paused := f.trim()
 		for f.endReservation(); paused; paused = f.trim() {
-			f.awaitRoom()
+			f.awaitResume()
 		}
 	}
 }
@@ -308,8 +313,9 @@ func (f *feed) advanceToLocked(rev int64) {
 }
 
 // startRoundLocked starts a progress round, unless one is running. A member ignores a progress
-// request while the watch is catching up or starts in the future. The request is therefore followed
-// by an invalid watch, whose rejection always arrives, in order and with the current revision.
+// request while the watch is catching up or starts in the future. The round therefore also requests
+// an invalid watch. The member always rejects that watch, in order and with the current revision,
+// and the rejection ends the round.
 func (f *feed) startRoundLocked(delay time.Duration) {
 	if f.roundsStarted > f.roundsDone || f.err != nil {
 		return
@@ -342,7 +348,7 @@ func (f *feed) endLocked(err error) {
 	}
 	f.err, f.listed = err, false
 	f.stop(nil)
-	signal(f.room)
+	signal(f.resume)
 	if others := slices.DeleteFunc(f.hub.feeds[f.topic], func(o *feed) bool { return o == f }); len(others) > 0 {
 		f.hub.feeds[f.topic] = others
 	} else {

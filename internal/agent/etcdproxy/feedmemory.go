@@ -19,13 +19,14 @@ const (
 	// feedUnit is the granularity at which a feed's log is charged, so that most events do not take
 	// the budget's lock.
 	feedUnit = 16 << 10
-	// maxPause is the longest that a feed leaves its stream unread. The member holds memory for
-	// that stream, on a connection that all callers share.
+	// maxPause is the longest that a feed leaves its stream unread. An unread stream makes the
+	// member buffer data on a connection that all callers share.
 	maxPause = time.Second
-	// maxConcurrentProbes bounds the batches that members build only so that the proxy can learn
-	// their size.
+	// maxConcurrentProbes bounds the concurrent calls of hasLargeBacklog. Each makes a member build
+	// a batch of events only so that the proxy can learn its size.
 	maxConcurrentProbes = 4
-	// catchUpCost is reserved for the first events of a watch that starts in the past.
+	// catchUpCost is the number of bytes reserved for the first events of a watch that starts at a
+	// past revision.
 	catchUpCost = 2 << 20
 )
 
@@ -57,11 +58,11 @@ func (f *feed) evict() {
 	}
 }
 
-// awaitRoom waits until a watcher has taken events, and ends the feed if that takes longer than
+// awaitResume waits until a watcher has taken events, and ends the feed if that takes longer than
 // maxPause.
-func (f *feed) awaitRoom() {
+func (f *feed) awaitResume() {
 	select {
-	case <-f.room:
+	case <-f.resume:
 	case <-time.After(maxPause):
 		f.hub.mu.Lock()
 		defer f.hub.mu.Unlock()
@@ -69,8 +70,8 @@ func (f *feed) awaitRoom() {
 	}
 }
 
-// reserveCatchUp waits for room for the events since revision start. It returns a nil hold if they
-// need no reservation.
+// reserveCatchUp waits until it can reserve memory for the events since revision start. It returns
+// nil if the events need no reservation.
 func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) (*budget.Hold, error) {
 	if start <= 0 || s.watches.budget == nil {
 		return nil, nil
@@ -107,8 +108,8 @@ func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) 
 	}
 }
 
-// reserveAnnounced waits briefly for room for the events that a member has announced. If it fails,
-// the feed must end; its watchers then catch up on new feeds.
+// reserveAnnounced waits briefly to reserve memory for the events whose size a member has
+// announced. If it fails, the feed must end; its watchers then catch up on new feeds.
 func (f *feed) reserveAnnounced(notice *pb.WatchResponse) error {
 	if f.reserved != nil {
 		return nil
@@ -142,7 +143,7 @@ func (s *watchStream) hasLargeBacklog(ctx context.Context, t topic, start int64)
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	f, _, _ := s.openFeed(ctx, relaylimit.SmallOnly(ctx), s.caller, t, start)
-	if f == nil { // the real attempt reports the error
+	if f == nil { // opening the actual watch will report the error
 		return false
 	}
 	defer f.stop(nil)

@@ -39,7 +39,8 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	err := p.dispatchInHistory(s, c)
 	if c.call.unary && method != pb.KV_Range_FullMethodName &&
 		c.needsLeader && errors.Is(err, errNoResponse) {
-		return rpctypes.ErrGRPCNoLeader // the history check failed, so nothing was executed
+		// the call failed while checking the history ID, so nothing was executed
+		return rpctypes.ErrGRPCNoLeader
 	}
 	return c.translateError(err)
 }
@@ -101,7 +102,7 @@ func serveUnary[Request any](s grpc.ServerStream, serve func(*Request) (any, err
 // forward makes a unary call to the cluster and leaves the reply encoded.
 func (p *Proxy) forward(ctx context.Context, c caller, method string, request any) (*relayed, error) {
 	reply := new(relayed)
-	err := p.invokeWithRoom(ctx, c, method, request, reply)
+	err := p.invokeWithBudget(ctx, c, method, request, reply)
 	if p.local != nil {
 		p.local.observe(c, method, reply.head(), err)
 	}
@@ -122,8 +123,8 @@ func isUnavailable(err error) bool {
 	return status.Code(err) == codes.Unavailable || errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner)
 }
 
-// retry calls try until it succeeds, fails with an error that is not transient, or clusterTimeout
-// would be exceeded.
+// retry calls the function try until it succeeds or fails with an error that is not transient. It
+// gives up if the next attempt would start after clusterTimeout.
 func (c caller) retry(ctx context.Context, isTransient func(error) bool, try func() error) error {
 	start := time.Now()
 	backoff := retry.Backoff{First: 25 * time.Millisecond, Max: clusterTimeout / 4}
@@ -135,7 +136,8 @@ func (c caller) retry(ctx context.Context, isTransient func(error) bool, try fun
 	}
 }
 
-// streamCosts is the memory that bulk streams need for one reply and for reading ahead.
+// streamCosts holds, for each bulk streaming method, the bytes needed for one reply and for reading
+// ahead.
 var streamCosts = map[string]int{pb.KV_RangeStream_FullMethodName: 2 << 20, pb.Maintenance_Snapshot_FullMethodName: 512 << 10}
 
 // forwardStream forwards a call that has one request and any number of replies.

@@ -20,11 +20,12 @@ import (
 
 var errOtherCluster = status.Error(codes.Unavailable, "muster: the cluster behind the agent was restored or replaced")
 
-// history returns a context that is canceled when the agent adopts another history or cluster. Two
-// results are equal if no adoption happened between the calls.
+// history returns a context that is canceled when the agent switches to a restored or replaced
+// cluster. Two calls return the same context if no such switch happened between them.
 func (p *Proxy) history() context.Context { return p.binding.Current().Context() }
 
-// ping makes a call that needs a quorum but no credentials. It lets the agent notice a new history.
+// ping makes a call that needs a quorum but no credentials. The response lets the agent notice a
+// new history ID.
 func (p *Proxy) ping(ctx context.Context) (*pb.ResponseHeader, error) {
 	ctx, cancel := context.WithTimeout(caller{}.outgoing(ctx), clusterTimeout)
 	defer cancel()
@@ -32,7 +33,8 @@ func (p *Proxy) ping(ctx context.Context) (*pb.ResponseHeader, error) {
 	return r.GetHeader(), err
 }
 
-// dispatchInHistory serves a client that uses the protocol of package historyid, as a member would.
+// dispatchInHistory serves a client that sends a history ID with its call. It checks and reports
+// the ID as a member would; see package historyid.
 func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	ctx := s.Context()
 	if c.history != historyid.Query {
@@ -41,8 +43,8 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 		}
 	}
 	if c.expectedHistory.Conflicts(p.binding.Current().History) {
-		// The client may have seen the new history before the agent. Rejecting it now would send it
-		// back to the old one.
+		// The client may have seen a new history ID before the agent has. Contact the cluster
+		// first, because a rejection now would send the client back to the old ID.
 		if _, err := p.ping(ctx); err != nil {
 			return errNoResponse
 		}
@@ -60,7 +62,7 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	}
 	err = p.dispatch(ctx, tagged, c)
 	if c.expectedHistory.Known() && isHistoryMismatch(err) {
-		_, _ = p.ping(ctx) // called only so that the agent adopts the new history
+		_, _ = p.ping(ctx) // called only so that the agent learns the new history ID
 		if err := p.checkHistory(s, c); err != nil {
 			return err
 		}
@@ -72,14 +74,15 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	return err
 }
 
-// historyMismatch is the prefix of the error with which members reject a client of another history.
+// historyMismatch is the prefix of the error with which members reject a client that expects
+// another history ID.
 const historyMismatch = "muster: the client expects history"
 
 func isHistoryMismatch(err error) bool {
 	return status.Code(err) == codes.FailedPrecondition && strings.Contains(err.Error(), historyMismatch)
 }
 
-// checkHistory returns the same error as a member if the caller expects another history.
+// checkHistory returns the same error as a member if the caller expects another history ID.
 func (p *Proxy) checkHistory(s grpc.ServerStream, c caller) error {
 	current := p.binding.Current().History
 	if !c.expectedHistory.Conflicts(current) {
@@ -91,13 +94,13 @@ func (p *Proxy) checkHistory(s grpc.ServerStream, c caller) error {
 	return status.Errorf(codes.FailedPrecondition, "%s %v, but the cluster has %v: it was restored or replaced", historyMismatch, c.expectedHistory, current)
 }
 
-// historyStream adds the agent's history ID to the response header, and stops sending if the
-// history changes.
+// historyStream adds the agent's history ID to the response header, and stops sending if that ID
+// changes.
 type historyStream struct {
 	grpc.ServerStream
 	proxy   *Proxy
 	expects historyid.ID
-	history context.Context // history at the start of the stream; nil for a unary call
+	history context.Context // Proxy.history at the start of the stream; nil for a unary call
 	tagged  bool
 }
 
@@ -117,11 +120,11 @@ func (s *historyStream) setHeader() {
 	s.tagged = true
 }
 
-// leaveHistory cancels all watchers as compacted, because their revisions mean nothing in the new
-// history. The stream continues in that history.
+// leaveHistory handles a restored or replaced cluster. It cancels all watchers as compacted,
+// because their revisions are no longer meaningful. The stream stays open for new watches.
 func (s *watchStream) leaveHistory(ctx context.Context) error {
 	if s.caller.history != "" {
-		return errOtherCluster // the client learns of the new history when it reconnects
+		return errOtherCluster // the client learns the new history ID when it reconnects
 	}
 	s.history = s.Proxy.history()
 	header, _ := s.ping(ctx) // on failure, the watches are canceled without a header
@@ -134,8 +137,8 @@ func (s *watchStream) leaveHistory(ctx context.Context) error {
 	return nil
 }
 
-// lostHistory returns the cancellation for a watch of a lost history, given a header of the new
-// one.
+// lostHistory returns the response that cancels a watch from before the cluster was restored or
+// replaced. h is a header from the new cluster.
 func lostHistory(h *pb.ResponseHeader) *pb.WatchResponse {
 	rev := max(1, h.GetRevision())
 	return &pb.WatchResponse{Header: headerAt(h, rev), CompactRevision: rev}
@@ -144,9 +147,9 @@ func lostHistory(h *pb.ResponseHeader) *pb.WatchResponse {
 // Limits of droppedWatches.
 const maxDroppedRanges, maxDroppedPerRange = 1024, 256
 
-// droppedWatches records the watches whose streams ended in an outage. etcd's clients resume them
-// by revision alone, and would not notice that the cluster has come back with another history. A
-// false match only makes a client list its keys again.
+// droppedWatches records the watches whose streams ended in an outage. etcd's clients resume a
+// watch by revision alone, and would not notice that the cluster was restored or replaced in the
+// meantime. If a new watch is mistaken for a dropped one, its client merely lists its keys again.
 type droppedWatches struct {
 	mu      sync.Mutex
 	byRange *lru.Cache[[2]string, []droppedWatch]
@@ -173,7 +176,7 @@ func (d *droppedWatches) add(w *watcher) {
 }
 
 // resumesLostHistory removes the dropped watch that w resumes, if any, and reports whether that
-// watch belonged to another history.
+// watch began before the cluster was restored or replaced.
 func (d *droppedWatches) resumesLostHistory(w *watcher) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// maxPendingRenewals bounds the unanswered renewals of one client stream, and upstreamDepth
-	// those of one upstream.
+	// maxPendingRenewals bounds the unanswered renewals of one client stream. upstreamDepth bounds
+	// the unanswered renewals of one stream to a member.
 	maxPendingRenewals = 256
 	upstreamDepth      = 1024
 	// maxOpeningUpstreams bounds the upstreams that are being opened for a single renewal.
 	maxOpeningUpstreams = 128
-	// renewalTimeout is how long a member may take before another is tried. Retries wait longer, in
-	// case the cluster is overloaded.
+	// renewalTimeout is how long a member may take to answer a renewal before another member is
+	// tried. Retries wait longer, in case the cluster is overloaded.
 	renewalTimeout = 1500 * time.Millisecond
 )
 
@@ -170,8 +170,9 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 	}
 }
 
-// receive reads a client's requests until the handler returns, and queues the result of keep for
-// each. It closes the channel when the client closes its side of the stream.
+// receive reads a client's requests until the handler returns. It passes each request to the
+// function keep, and sends the result on the returned channel. It closes the channel when the
+// client closes its side of the stream.
 func receive[Request, T any](ctx context.Context, s grpc.ServerStream, ahead int, keep func(*Request) T, fail func(error)) <-chan T {
 	requests := make(chan T, ahead)
 	go func() {
@@ -264,8 +265,9 @@ func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err e
 	return reply, err
 }
 
-// batchLimit returns how many more renewals a client may submit together with its first. Without
-// it, a group with many clients would queue far more renewals than its upstream can hold.
+// batchLimit returns how many additional renewals a client may submit in one batch with its first
+// renewal. Without this limit, a group with many clients would queue far more renewals than its
+// upstream can hold.
 func (h *renewalHub) batchLimit(g *renewalGroup) int {
 	const atLeast = 7
 	h.mu.Lock()

@@ -27,11 +27,12 @@ import (
 type Config struct {
 	// Client connects to the cluster. Its own credentials are used only to read the Prefixes.
 	Client *sdk.Client
-	// Prefixes are kept in local copies that serve serializable reads.
+	// Prefixes are cached locally to serve serializable reads.
 	Prefixes []string
-	// Dir is where the copies and their permissions are saved. If it is empty, both stay in memory.
+	// Dir is where the cached keys and permissions are saved. If it is empty, they are kept only in
+	// memory.
 	Dir string
-	// MaxStale is how long a copy serves reads while the cluster is unreachable.
+	// MaxStale is how long the cache serves reads while the cluster is unreachable.
 	MaxStale time.Duration
 	// AdvertiseURL, if set, replaces the client URLs in member lists.
 	AdvertiseURL    string
@@ -64,11 +65,11 @@ type Proxy struct {
 	renewals renewalHub
 	local    *local // nil without prefixes
 
-	writing, receiving *fairshare.Gate // see writeWithRoom
+	writing, receiving *fairshare.Gate // see writeWithBudget
 	probing            *fairshare.Gate // see hasLargeBacklog
 	creating           *fairshare.Gate // see openFeed
 	opening            *fairshare.Gate // see renewAlone
-	sizing             *budget.Turns   // see invokeWithRoom
+	sizing             *budget.Turns   // see invokeWithBudget
 
 	forwarded, answered prometheus.Counter
 
@@ -101,7 +102,8 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p.grpc = grpc.NewServer(
 		grpc.ForceServerCodecV2(codec{}), grpc.UnknownServiceHandler(p.handle),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes), grpc.MaxHeaderListSize(64<<10), grpc.MaxConcurrentStreams(1<<14),
-		// Workers keep their grown stacks, and static windows save a ping for each round trip.
+		// Stream workers reuse their grown stacks. Static windows avoid the pings that gRPC sends
+		// to size a window.
 		grpc.NumStreamWorkers(64), grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(1<<20),
 		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(16<<10), grpc.WaitForHandlers(true), grpcbudget.ServerPool(),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
@@ -146,7 +148,7 @@ type Status struct {
 	SaveError string `json:"save_error,omitempty"`
 }
 
-// CopyStatus describes the copy of one prefix. Revision is 0 until the prefix has been read.
+// CopyStatus describes the local cache of one prefix. Revision is 0 until the prefix has been read.
 type CopyStatus struct {
 	Prefix     string  `json:"prefix"`
 	Keys       int     `json:"keys"`
@@ -154,11 +156,11 @@ type CopyStatus struct {
 	AgeSeconds float64 `json:"age_seconds"`
 	// Forbidden means that the agent's user may not read the prefix.
 	Forbidden bool `json:"forbidden,omitempty"`
-	// Obsolete means that the copy belongs to a history that has been replaced.
+	// Obsolete means that the keys were cached before the cluster was restored or replaced.
 	Obsolete bool `json:"obsolete,omitempty"`
-	// Error is the reason why the copy cannot be updated from the cluster.
+	// Error is the reason why the cache cannot be updated from the cluster.
 	Error string `json:"error,omitempty"`
-	// SaveError is the error from reading or writing the copy's file.
+	// SaveError is the error from reading or writing the cache file.
 	SaveError string `json:"save_error,omitempty"`
 }
 
@@ -192,13 +194,13 @@ func (p *Proxy) registerMetrics() {
 		in.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help, ConstLabels: labels}, value)
 	}
 	p.forwarded = in.NewCounter(prometheus.CounterOpts{Name: prefix + "forwarded_calls_total", Help: "Unary calls forwarded to the cluster."})
-	p.answered = in.NewCounter(prometheus.CounterOpts{Name: prefix + "local_reads_total", Help: "Reads answered from a copy."})
+	p.answered = in.NewCounter(prometheus.CounterOpts{Name: prefix + "local_reads_total", Help: "Reads answered from the local cache."})
 	gauge("watchers", "Open client watches on the etcd endpoint.", nil, func() float64 { return float64(p.watches.watchers.Load()) })
 	gauge("cluster_watches", "Open watches from the etcd endpoint to the cluster.", nil, func() float64 { return float64(p.watches.open.Load()) })
 	gauge("cluster_keepalive_streams", "Open keep-alive streams from the etcd endpoint to the cluster.", nil, func() float64 { return float64(p.renewals.open.Load()) })
 	if p.local != nil {
 		for _, c := range p.local.copies {
-			gauge("copy_age_seconds", "Age of a prefix's copy; 0 while the cluster is reachable.", prometheus.Labels{"prefix": c.prefix},
+			gauge("copy_age_seconds", "Age of a cached prefix; 0 while the cluster is reachable.", prometheus.Labels{"prefix": c.prefix},
 				func() float64 { return p.local.age(c).Seconds() })
 		}
 	}

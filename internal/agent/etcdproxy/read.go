@@ -29,7 +29,7 @@ import (
 // ageHeader is the response metadata key for the age of a stale response, in seconds.
 const ageHeader = "muster-age"
 
-// local serves reads from the copies.
+// local serves reads from the cached prefixes.
 type local struct {
 	copies []*prefixCopy
 	access *accessCache
@@ -70,8 +70,8 @@ func copyName(prefix string) string {
 	return fmt.Sprintf("etcd-%.8x.copy", sha256.Sum256([]byte(prefix)))
 }
 
-// RemoveUnused deletes the copies of all other prefixes from a data directory, and the accounts
-// file if there are no prefixes.
+// RemoveUnused deletes the cache files in dir that do not belong to one of prefixes. If prefixes is
+// empty, it also deletes the accounts file.
 func RemoveUnused(dir string, prefixes []string) error {
 	names, err := fs.Glob(os.DirFS(dir), "etcd-*.copy")
 	if len(prefixes) == 0 {
@@ -91,7 +91,8 @@ func (l *local) close() {
 	}
 }
 
-// poll checks for changes of users and roles, periodically and whenever a copy receives new values.
+// poll checks for changes of users and roles, periodically and whenever a cached prefix receives
+// new values.
 func (l *local) poll(ctx context.Context, changed <-chan struct{}) {
 	for {
 		minRevision := l.minRevision.Load()
@@ -133,8 +134,8 @@ func (l *local) observe(c caller, method string, reply raw, err error) {
 	}
 }
 
-// age returns 0 while the cluster is reachable, and otherwise the time since the copy was last
-// known to be current.
+// age returns 0 while the cluster is reachable, and otherwise the time since c was last known to be
+// current.
 func (l *local) age(c *prefixCopy) time.Duration {
 	age := c.feed.Staleness()
 	if s := l.access.state.Load(); age == 0 && l.access.down.Load() && !s.confirmedAt.IsZero() {
@@ -143,8 +144,8 @@ func (l *local) age(c *prefixCopy) time.Duration {
 	return age
 }
 
-// findCopy returns the freshest copy that can serve a request, or nil. Invalid requests are left to
-// a member.
+// findCopy returns the most recently updated cache that can serve a request, or nil. It returns nil
+// for an invalid request, so that a member reports the error.
 func (l *local) findCopy(r *pb.RangeRequest) (best *prefixCopy) {
 	if l == nil || !r.Serializable || r.Revision > 0 || len(r.Key) == 0 || orders[r.SortTarget] == nil || pb.RangeRequest_SortOrder_name[int32(r.SortOrder)] == "" {
 		return nil
@@ -171,13 +172,13 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 	if l.age(replica) == 0 {
 		if v := replica.waitForRevision(ctx, l.minRevision.Load()); v != nil && l.access.confirm(ctx, c, v.written) && l.access.authorize(c, r) == nil && !replica.isObsolete(v) {
 			p.answered.Inc()
-			return buildWithRoom(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, l.access.state.Load().header) })
+			return buildWithBudget(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, l.access.state.Load().header) })
 		}
 	}
 	if c.needsLeader {
 		return p.forward(ctx, c, pb.KV_Range_FullMethodName, r)
 	}
-	// Try a member first, unless the cluster is known to be down and the copy can serve the read.
+	// Try a member first, unless the cluster is known to be down and the cache can serve the read.
 	// Even a member without a quorum serves serializable reads.
 	if down, canServe := l.access.down.Load(), p.checkStaleRead(c, replica, r) == nil; !down || !canServe {
 		callCtx, cancel := withFallbackTimeout(ctx, down || canServe)
@@ -196,16 +197,16 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 		return nil, err
 	}
 	v := replica.view.Load()
-	return buildWithRoom(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, l.access.state.Load().header) })
+	return buildWithBudget(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, l.access.state.Load().header) })
 }
 
-// checkStaleRead returns an error if the copy must not serve a read during an outage.
+// checkStaleRead returns an error if the cache must not serve a read during an outage.
 func (p *Proxy) checkStaleRead(c caller, replica *prefixCopy, r *pb.RangeRequest) error {
 	if replica.isObsolete(replica.view.Load()) {
 		return errOtherCluster
 	}
 	if p.local.age(replica) > p.cfg.MaxStale {
-		return status.Errorf(codes.Unavailable, "muster: the cluster is unreachable, and the agent's copy is older than its --max-stale of %v", p.cfg.MaxStale)
+		return status.Errorf(codes.Unavailable, "muster: the cluster is unreachable, and the agent's cache is older than its --max-stale of %v", p.cfg.MaxStale)
 	}
 	return p.local.access.authorize(c, r)
 }

@@ -13,18 +13,18 @@ import (
 	"github.com/musterhq/muster/internal/relaylimit"
 )
 
-// This file reserves room in the budget for the replies to unary calls, whose size is unknown until
-// they arrive.
+// This file reserves memory in the budget for the replies to unary calls. The size of a reply is
+// unknown until it arrives.
 
 const (
 	// maxConcurrentWrites bounds the writes in flight that may return values. Each may have one
 	// flow-control window of its reply buffered.
 	maxConcurrentWrites = 128
-	// maxConcurrentReceives bounds how many of their replies are received at once.
+	// maxConcurrentReceives bounds how many replies to such writes are received at once.
 	maxConcurrentReceives = 2
-	// maxConcurrentSizings bounds one account's first attempts at transactions that read at least
-	// manyRanges ranges. A member builds each reply only so that the proxy can learn its size,
-	// which delays the calls that already have room.
+	// maxConcurrentSizings bounds, for each account, the concurrent first attempts at transactions
+	// that read at least manyRanges ranges. In a first attempt, a member may build a large reply
+	// only to report its size. That work delays the calls that have already reserved memory.
 	maxConcurrentSizings = 4
 	manyRanges           = 8
 )
@@ -95,14 +95,14 @@ func eachField(m []byte, visit func(pbwire.Field)) {
 	}
 }
 
-// invokeWithRoom makes a unary call, and reserves room for a large reply.
-func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
+// invokeWithBudget makes a unary call, and reserves memory for a large reply.
+func (p *Proxy) invokeWithBudget(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	e := effectsOf(method, request)
 	switch {
 	case !e.returnsValues:
 		return p.invoke(ctx, c, method, request, reply)
 	case e.writes:
-		return p.writeWithRoom(ctx, c, method, request, reply)
+		return p.writeWithBudget(ctx, c, method, request, reply)
 	}
 	reserve := func(n int) error { //nolint:contextcheck // ctx may bound only the wait for the cluster
 		return c.call.reserve(c.call.Context(), n) //nolint:contextcheck // ctx may bound only the wait for the cluster
@@ -110,7 +110,7 @@ func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, req
 	wide := readsManyRanges(method, request)
 	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error {
 		if wide {
-			// a retry has room, and must not wait behind first attempts
+			// A retry has already reserved memory, so it must not wait behind first attempts.
 			wide = false
 			leave, err := p.sizing.Enter(ctx, c.call.account()) //nolint:contextcheck // the stream's context names the client
 			if err != nil {
@@ -146,10 +146,10 @@ func readsManyRanges(method string, request any) bool {
 	return n >= manyRanges
 }
 
-// writeWithRoom reserves room for a large reply before the write is executed, while the write can
-// still be rejected.
-func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
-	err := p.writeWithoutRoom(ctx, c, method, request, reply)
+// writeWithBudget reserves memory for a large reply before the write is executed, because only then
+// can the write still be rejected.
+func (p *Proxy) writeWithBudget(ctx context.Context, c caller, method string, request any, reply *relayed) error {
+	err := p.writeUnreserved(ctx, c, method, request, reply)
 	size := grpcbudget.RoomNeeded(err)
 	if size == 0 {
 		return err
@@ -160,11 +160,12 @@ func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, requ
 	return p.invoke(ctx, c, method, request, reply)
 }
 
-// writeWithoutRoom sends a write that the member rejects if it expects a large reply. The reply can
-// still be large if the data has changed or the member runs an older release. If its size is
-// announced, the reply is received once there is room. Otherwise it is received while holding a
-// slot of p.receiving, which is kept until there is room.
-func (p *Proxy) writeWithoutRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
+// writeUnreserved sends a write without reserving memory. The member rejects the write if it
+// expects a large reply. The reply can still be large if the data has changed or the member runs an
+// older release. If the member announces the reply's size, memory is reserved before the reply is
+// received. If not, the call holds a slot of p.receiving from receiving the reply until memory is
+// reserved for it.
+func (p *Proxy) writeUnreserved(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.writing.Enter(ctx, account); err != nil {
 		return budgetStatus(ctx, err)
@@ -175,7 +176,7 @@ func (p *Proxy) writeWithoutRoom(ctx context.Context, c caller, method string, r
 		switch {
 		case hasSlot:
 		case size > 0:
-			return c.call.awaitRoom(ctx, size)
+			return c.call.reserveUntilGranted(ctx, size)
 		default:
 			hasSlot = p.receiving.Enter(ctx, account) == nil // if ctx has ended, the call fails too
 		}
@@ -188,12 +189,13 @@ func (p *Proxy) writeWithoutRoom(ctx context.Context, c caller, method string, r
 	if err != nil || !hasSlot || reply.data.Len() <= budget.Small {
 		return err
 	}
-	return c.call.awaitRoom(ctx, reply.data.Len())
+	return c.call.reserveUntilGranted(ctx, reply.data.Len())
 }
 
-// awaitRoom is like reserve for the reply to an executed write, which must not be rejected. The
-// wait is finite because the budget disconnects stalled clients.
-func (c *call) awaitRoom(ctx context.Context, size int) error {
+// reserveUntilGranted is like reserve, but keeps trying. It is used for the reply to an executed
+// write, which must not be rejected. The wait is finite because the budget disconnects stalled
+// clients.
+func (c *call) reserveUntilGranted(ctx context.Context, size int) error {
 	for {
 		if err := c.reserve(ctx, size); !errors.Is(err, errExhausted) {
 			return err
@@ -201,11 +203,11 @@ func (c *call) awaitRoom(ctx context.Context, size int) error {
 	}
 }
 
-// reserveForObserver reserves room for the first reply of an Observe call, which equals the reply
-// of Leader.
+// reserveForObserver reserves memory for the first reply of an Observe call. It learns the size by
+// calling Leader, which has the same reply.
 func (p *Proxy) reserveForObserver(ctx context.Context, c caller, request *raw) error {
 	var reply relayed
-	err := p.invokeWithRoom(ctx, c, leaderMethod, request, &reply)
+	err := p.invokeWithBudget(ctx, c, leaderMethod, request, &reply)
 	reply.data.Free()
 	if errors.Is(err, errExhausted) {
 		return err
@@ -213,9 +215,9 @@ func (p *Proxy) reserveForObserver(ctx context.Context, c caller, request *raw) 
 	return nil // the stream reports any other problem
 }
 
-// buildWithRoom builds the response to a read from a copy. A large response is discarded and built
-// again once there is room for it, so that a waiting caller holds no memory.
-func buildWithRoom(ctx context.Context, c caller, build func() *pb.RangeResponse) (*pb.RangeResponse, error) {
+// buildWithBudget builds the response to a read from the cache. A large response is discarded and
+// built again once memory is reserved for it, so that a waiting caller holds no memory.
+func buildWithBudget(ctx context.Context, c caller, build func() *pb.RangeResponse) (*pb.RangeResponse, error) {
 	answer := build()
 	size := proto.Size(answer)
 	if size <= budget.Small {

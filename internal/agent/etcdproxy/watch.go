@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// maxCompacted is how many IDs of compacted watches a stream keeps reserved until the client
-// cancels them, as a member does.
+// maxCompacted bounds the IDs of compacted watches that a stream remembers. Like a member, the
+// stream does not reuse such an ID until the client cancels the watch.
 const maxCompacted = 256
 
 // watchStream serves one client's Watch stream. One goroutine handles the requests and sends all
@@ -21,7 +21,7 @@ type watchStream struct {
 	client    grpc.ServerStream
 	caller    caller
 	identity  identity
-	history   context.Context // history of all watchers; see Proxy.history
+	history   context.Context // the result of Proxy.history for all of the stream's watchers
 	accepted  bool            // whether a member has accepted the caller's token
 	watchers  map[int64]*watcher
 	nextID    int64
@@ -128,8 +128,8 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 }
 
 // connect gives a watcher its own feed, unless the member rejects the watch, and returns the
-// member's first response. The response is nil if connect canceled the watcher because its history
-// was lost.
+// member's first response. The response is nil if connect canceled the watcher because the cluster
+// was restored or replaced.
 func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (first *pb.WatchResponse, err error) {
 	var f *feed
 	w.topic.history = s.history
@@ -343,7 +343,8 @@ func (s *watchStream) advanceProgress() (rev int64, answers int) {
 // so. The revision must be read from a member after the request arrived.
 func (s *watchStream) chooseRevisionLocked() bool {
 	p := &s.progress
-	// no round has started, or that feed no longer wakes this stream
+	// Start a round if none has started, or if the chosen watcher has left the feed that runs the
+	// round.
 	if p.feed == nil || p.behind[0].feed != p.feed {
 		for _, w := range s.watchers {
 			*p = progress{serving: p.serving + p.queued, feed: w.feed, round: w.feed.roundsStarted + 1, behind: []*watcher{w}}

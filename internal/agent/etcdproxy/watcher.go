@@ -25,7 +25,8 @@ type watcher struct {
 	// stranded is set while the watcher waits for a new feed. Only the stream's goroutine uses it.
 	stranded bool
 
-	// Guarded by watchHub.mu, and written only by the stream's goroutine, except for woken.
+	// The following fields are guarded by watchHub.mu. Except for woken, only the stream's
+	// goroutine writes them.
 	feed  *feed // nil once the watcher has ended
 	next  int64 // every event before this revision has been taken
 	ticks int   // value of feed.ticks that was last forwarded
@@ -124,7 +125,7 @@ func (w *watcher) takeLocked(limit int64) (d delivery) {
 		}
 	}
 	if f.paused {
-		signal(f.room)
+		signal(f.resume)
 	}
 	if w.next > f.upto {
 		if w.notify && w.ticks != f.ticks && w.start <= f.upto && f.upto <= limit {
@@ -140,8 +141,8 @@ func headerAt(h *pb.ResponseHeader, rev int64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: h.GetClusterId(), MemberId: h.GetMemberId(), RaftTerm: h.GetRaftTerm(), Revision: rev}
 }
 
-// messages returns the responses that carry the revisions from through to for a watcher. A whole
-// batch shares its bytes with all other watchers.
+// messages returns the responses that carry the revisions in the range [from, to] to a watcher. If
+// the range covers the whole batch, the responses share the batch's bytes with all other watchers.
 func (b *batch) messages(id, from, to int64) (out []any) {
 	if from <= b.first && b.last <= to {
 		const watchIDField = 2

@@ -19,7 +19,7 @@ const dialTimeout = 3 * time.Second
 // Proxy forwards each connection to one of the endpoints, in round-robin order.
 type Proxy struct {
 	Endpoints  []string      // host:port
-	RetryDelay time.Duration // how long an unreachable endpoint is tried last
+	RetryDelay time.Duration // how long an endpoint stays last in line after a failure
 	Logger     *slog.Logger
 
 	loops loopDetector

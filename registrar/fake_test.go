@@ -215,7 +215,7 @@ func (f *fake) Members(context.Context) ([]string, error) {
 	return f.members, nil
 }
 
-// set runs fn with the lock held, to change the store behind the registrar's back.
+// set runs fn with the lock held, to change the store without involving the registrar.
 func (f *fake) set(fn func(*fake)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// strictStore adds a member's permissions, quota and history to the fake.
+// strictStore extends the fake store with permissions, a quota and a history ID.
 type strictStore struct {
 	*fake
 
@@ -49,7 +49,8 @@ func (s *strictStore) History() (id string) {
 	return id
 }
 
-// admit returns the error for a request that involves refs, or a lease with a denied key.
+// admit returns the error, if any, with which the store rejects a request that involves refs and
+// lease.
 func (s *strictStore) admit(put bool, lease int64, refs ...discovery.Ref) error {
 	var attached []discovery.Ref
 	for ref, rec := range s.snapshot() {

@@ -234,7 +234,7 @@ func TestUndrainRestoresAnAdoptedInstanceWithoutAReport(t *testing.T) {
 		reportTo(t, r, "web", discovery.StatusPassing)
 		eventually(t, s.fake, shown("web PASSING"), time.Second)
 		r.Abandon()
-		noError(t, os.Remove(file+reportsSuffix)) // earlier releases wrote none
+		noError(t, os.Remove(file+reportsSuffix)) // earlier releases did not write this file
 		r = s.open(t, file, silentWeb)
 		noError(t, r.Drain(t.Context()))
 		eventually(t, s.fake, shown("web DRAINING"), 0)

@@ -83,14 +83,15 @@ func start(t *testing.T, f *fake, c *checks, cfg Config) *Registrar {
 	return r
 }
 
-// pass advances the synctest clock and waits until all goroutines block, so that the fake's fields
-// can be read.
+// pass advances the synctest clock and waits until all goroutines block, so that the test can read
+// the fake store's fields.
 func pass(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// eventually waits up to within for the store to show want, and returns the time taken.
+// eventually waits until the store shows want, and returns the time taken. It fails the test after
+// the duration within.
 func eventually(t *testing.T, f *fake, want string, within time.Duration) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -164,7 +165,7 @@ func TestStartingReasonIsStoredAndHealthIsWrittenOnlyOnTransitions(t *testing.T)
 			t.Fatalf("%d writes", f.writes)
 		}
 		c.set("10.0.0.1:8080", discovery.StatusCritical)
-		// interval × fall
+		// The check fails after its interval times its fall count.
 		eventually(t, f, "[default/web/h1-web CRITICAL]", 3*time.Second+100*time.Millisecond)
 		pass(time.Minute)
 		c.set("10.0.0.1:8080", discovery.StatusWarning)
@@ -347,7 +348,7 @@ func TestAnInstanceOfAnotherOwnerIsLeftAloneAndTheOthersAreRegistered(t *testing
 		}
 		pass(5 * time.Minute)
 		if f.snapshot()[web].Instance.Owner != "h9" {
-			t.Fatal("it was taken over")
+			t.Fatal("the other owner's instance was taken over")
 		}
 		f.set(func(f *fake) { delete(f.recs, web) })
 		pass(70 * time.Second)

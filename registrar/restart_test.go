@@ -22,7 +22,7 @@ func noError(t *testing.T, errs ...error) {
 	}
 }
 
-// crash stops r and leaves its files as they were before it could shut down.
+// crash simulates a crash: it stops r and restores its files to their state before the shutdown.
 func crash(t *testing.T, r *Registrar) {
 	t.Helper()
 	path := r.file.path + reportsSuffix
@@ -45,7 +45,7 @@ func TestTTLDeadlineSurvivesRestarts(t *testing.T) {
 			pass(reportGap)
 			crash(t, r)
 			pass(downtime)
-			s.open(t, file, "").Abandon() // its source never called Set
+			s.open(t, file, "").Abandon() // restart once without defining the service
 			set(t, s.open(t, file, ""), "a", job)
 			throughout(t, s.fake, shown("job WARNING"), time.Second)
 			pass(time.Until(deadline) - 100*time.Millisecond)
@@ -89,7 +89,7 @@ func TestAdoptedInstanceWithoutAResultReturnsAfterItsLeaseIsLost(t *testing.T) {
 		r := s.open(t, file, reportingWeb)
 		eventually(t, s.fake, shown("web PASSING"), 0)
 		r.Abandon()
-		noError(t, os.Remove(file+reportsSuffix)) // earlier releases wrote none
+		noError(t, os.Remove(file+reportsSuffix)) // earlier releases did not write this file
 		r = s.open(t, file, reportingWeb)
 		pass(time.Second)
 		noError(t, s.Revoke(t.Context(), r.Status().Lease))
@@ -163,10 +163,11 @@ func TestNewHistoryGetsANewLeasePromptly(t *testing.T) {
 		r := s.open(t, file, "{name: web}", hour)
 		set(t, r, "a", "{name: gone}")
 		pass(time.Second)
-		s.change(func() { s.history = "1-1" }) // an upgrade
+		// after an upgrade, the cluster starts to report a history ID
+		s.change(func() { s.history = "1-1" })
 		pass(historyPoll + historyJitter)
 		if s.grants != 1 {
-			t.Fatal("learning the history ended the lease")
+			t.Fatal("learning the history ID ended the lease")
 		}
 
 		backup := s.snapshot()
@@ -187,7 +188,7 @@ func TestNewHistoryGetsANewLeasePromptly(t *testing.T) {
 		r = s.open(t, file, "{name: web}", hour)
 		throughout(t, s.fake, shown("other PASSING", "web PASSING"), time.Second)
 		if r.Status().Lease == lease {
-			t.Fatal("adopted a lease of another history")
+			t.Fatal("adopted a lease from before the cluster was replaced")
 		}
 	})
 }
@@ -202,7 +203,7 @@ func TestCloneLeavesTheOriginalsServicesAlone(t *testing.T) {
 		s.open(t, copied, "{name: api}")
 		throughout(t, s.fake, shown("api PASSING", "web PASSING"), 2*DefaultTTL)
 		if s.logged("copied from elsewhere") != 1 {
-			t.Error("the copy was not logged")
+			t.Error("the copied lease file was not logged")
 		}
 	})
 }

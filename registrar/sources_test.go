@@ -32,7 +32,8 @@ func set(t *testing.T, r *Registrar, source, text string) {
 	}
 }
 
-// shown returns the expected view of the store for services of h1, each given as "web PASSING".
+// shown returns the expected view of the store for services on node h1. Each argument has the form
+// "web PASSING".
 func shown(all ...string) string {
 	for i, s := range all {
 		all[i] = "default/" + strings.Fields(s)[0] + "/h1-" + s
@@ -40,7 +41,7 @@ func shown(all ...string) string {
 	return fmt.Sprint(all)
 }
 
-// throughout fails the test unless the store shows want for all of d.
+// throughout fails the test unless the store shows want for the whole duration d.
 func throughout(t *testing.T, f *fake, want string, d time.Duration) {
 	t.Helper()
 	for range d / (50 * time.Millisecond) {

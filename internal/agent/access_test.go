@@ -52,7 +52,7 @@ func TestAChangedPasswordIsReportedAndThenReadFromItsFile(t *testing.T) {
 	f.wantFailure("the first line is empty", "reload")
 }
 
-// stalledLogin is a token source whose logins time out, as those that a member delays do.
+// stalledLogin is a token source whose logins time out, as they do when a member delays them.
 type stalledLogin struct{}
 
 func (stalledLogin) Token(context.Context) (string, error) { return "", context.DeadlineExceeded }
@@ -138,7 +138,7 @@ func TestAnAgentWithoutAUserReportsThatItNeedsOne(t *testing.T) {
 	f.enableAuth()
 	f.start(withService)
 	f.awaitProblem("access", "the agent has no user")
-	f.start("etcd-listen: 127.0.0.1:0\n") // a plain proxy needs none
+	f.start("etcd-listen: 127.0.0.1:0\n") // an agent that only proxies etcd calls needs no user
 	f.await("the agent knows of the users", func() bool { return f.agent.callers.authCache.Status().UsersOn })
 	f.awaitNoProblem("access")
 }

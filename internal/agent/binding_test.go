@@ -106,7 +106,7 @@ func TestStatusReportsDamagedFilesAndValues(t *testing.T) {
 	f.awaitNoProblem("copy")
 }
 
-func TestStatusReportsCopiesOfOtherDataCentres(t *testing.T) {
+func TestStatusReportsReplicasOfOtherDataCentres(t *testing.T) {
 	f := newFixture(t)
 	f.ok(os.Mkdir(f.path("data"), 0o700))
 	f.write("data/registry.copy.far", "garbage")

@@ -36,7 +36,8 @@ func TestOnlyADrainedAgentDeregistersWhenItStops(t *testing.T) {
 	f.wantFailure("no agent answers", "status")
 	f.start(settings)
 	f.awaitReady()
-	f.write("agent.yaml", "data-dir: "+f.path("data")+"\nmisspelled: x") // must not prevent a drain
+	// an unknown key must not prevent a drain
+	f.write("agent.yaml", "data-dir: "+f.path("data")+"\nmisspelled: x")
 	f.wantOutput("draining", "drain")
 	if f.stop(); strings.Contains(f.registry(), "/web/") {
 		t.Errorf("a drained agent left its service registered:\n%s", f.registry())
@@ -72,7 +73,7 @@ func TestAFailingCheckMakesTheStatusUnready(t *testing.T) {
 	}
 }
 
-func TestAnAgentWithoutACopyIsUnready(t *testing.T) {
+func TestAnAgentWithoutACacheIsUnready(t *testing.T) {
 	f := newFixture(t)
 	f.stopMember()
 	f.start("metrics-listen: 127.0.0.1:0\ndns-listen: 127.0.0.1:0\n")
@@ -81,7 +82,7 @@ func TestAnAgentWithoutACopyIsUnready(t *testing.T) {
 	}
 }
 
-func TestEachStateOfAPrefixCopyHasItsProblem(t *testing.T) {
+func TestEachStateOfAPrefixCacheHasItsProblem(t *testing.T) {
 	for _, c := range []struct {
 		copy    etcdproxy.CopyStatus
 		want    string
@@ -132,7 +133,8 @@ func TestAStoppingAgentFinishesItsRequests(t *testing.T) {
 	}
 }
 
-// closeSignal is a listener that accepts once started is closed, and reports its own Close.
+// closeSignal is a listener that accepts connections once its started channel is closed. It signals
+// when Close is called.
 type closeSignal struct {
 	net.Listener
 	started, closed chan struct{}

@@ -31,12 +31,13 @@ func TestDamagedStateFilesNeitherStopTheAgentNorGrantAccess(t *testing.T) {
 			const settings = asHostUser + withHTTP + withService + withEtcdCopies
 			f.write("host.pw", "host-1")
 			f.start(settings)
-			f.awaitCode(webPath, "", http.StatusOK) // the files now say that everybody may read
+			// the saved files now record that authentication is disabled
+			f.awaitCode(webPath, "", http.StatusOK)
 			f.awaitNoProblem("etcd")
 			f.stop()
 			copies, _ := filepath.Glob(f.path("data/*.copy"))
 			if len(copies) < 3 {
-				t.Fatalf("the copies are %q", copies)
+				t.Fatalf("the cache files are %q", copies)
 			}
 			for _, path := range append(copies, f.path("data/permits"), f.path("data/etcd-accounts"), f.path("data/lock"), f.path("data/agent.sock")) {
 				old, _ := os.ReadFile(path)
@@ -63,7 +64,7 @@ func TestOnlyOneAgentUsesADataDirectory(t *testing.T) {
 	if _, err := f.open(); err == nil || !strings.Contains(err.Error(), "another agent or a member is using") {
 		t.Errorf("starting a second agent returned %v", err)
 	}
-	f.status() // the first one still has its socket
+	f.status() // the first agent still has its socket
 }
 
 func TestAFailedStartReleasesTheDataDirectory(t *testing.T) {
@@ -86,7 +87,7 @@ func TestUnwritableStateIsReported(t *testing.T) {
 	f.enableAuth()
 	f.done(f.root.Put(f.ctx, "/muster/x", nil)) // makes the agent confirm its permissions
 	f.awaitProblem("data-dir", "state cannot be saved")
-	f.awaitProblem("permissions", "verdicts cannot be saved")
+	f.awaitProblem("permissions", "cached permissions cannot be saved")
 	f.awaitProblem("etcd", "the accounts cannot be saved")
 	for _, name := range []string{"permits", "etcd-accounts"} {
 		if pathExists(f.path("data/" + name)) {

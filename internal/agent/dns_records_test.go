@@ -41,7 +41,7 @@ func TestStatusOfStoredRecordsByAge(t *testing.T) {
 	})
 }
 
-func TestStatusReportsADamagedCopyOfTheRecords(t *testing.T) {
+func TestStatusReportsADamagedRecordsCache(t *testing.T) {
 	const settings = "dns-listen: 127.0.0.1:0\n"
 	f := newFixture(t)
 	f.start(settings)

@@ -80,8 +80,8 @@ func (f *fixture) stopMember() {
 	}
 }
 
-// enableAuth adds the users host, who may write /muster/, guest, who may read it, and nobody. The
-// password of NAME is NAME-1, and is in the file NAME.pw.
+// enableAuth adds three users: "host" may write /muster/, "guest" may read it, and "nobody" has no
+// permissions. The password of user NAME is NAME-1, and is stored in the file NAME.pw.
 func (f *fixture) enableAuth() {
 	for _, name := range []string{"root", "host", "guest", "nobody"} {
 		f.write(name+".pw", name+"-1\n")
@@ -227,7 +227,8 @@ func (f *fixture) awaitReady() {
 	f.await("the agent is ready", func() bool { _, err := f.command("status", "--ready"); return err == nil })
 }
 
-// awaitProblem waits until a part lists a problem that contains text, in the status and the metric.
+// awaitProblem waits until a part's status lists a problem that contains text, and the metric
+// counts a problem for that part.
 func (f *fixture) awaitProblem(part, text string) {
 	f.Helper()
 	f.await(fmt.Sprintf("%s has the problem %q", part, text), func() bool {

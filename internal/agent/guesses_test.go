@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-func TestGuessesDoNotLockOutProvenPasswords(t *testing.T) {
+func TestGuessesDoNotLockOutVerifiedPasswords(t *testing.T) {
 	f := newTenants(t)
 	f.start(withBothAPIs + asDefaultUser + "etcd-listen: 127.0.0.1:0\n")
 	f.awaitReady()
@@ -48,7 +48,7 @@ func TestGuessesDoNotLockOutProvenPasswords(t *testing.T) {
 			})
 		}
 		f.await("the member delays the guesses", func() bool { return answered.Load() >= 5 })
-		if name == "host" { // the agent logs its own user in directly
+		if name == "host" { // the agent's own user bypasses the login gate
 			f.done(pb.NewAuthClient(member).Authenticate(f.ctx, &pb.AuthenticateRequest{Name: name, Password: name + "-1"}))
 		} else {
 			f.ok(logIn(f.ctx, name, name+"-1"))

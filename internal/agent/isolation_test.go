@@ -101,7 +101,7 @@ func TestWrongCredentialsAreRefusedOnEveryPort(t *testing.T) {
 		}
 	}
 	f.call("http", "ann:ann-1", "DELETE /v1/agent/services/none", http.StatusNotFound)
-	f.setPassword("ann", "old") // the remembered refusal must end at once
+	f.setPassword("ann", "old") // a cached rejection of this password must end at once
 	f.call("http", "ann:old", "DELETE /v1/agent/services/none", http.StatusNotFound)
 }
 
@@ -144,7 +144,7 @@ func TestAnAliasCheckSeesOnlyWhatItsRegistrantMayRead(t *testing.T) {
 	both(denied)
 	f.awaitCheck("default/blog/h1-blog/2", denied)
 
-	f.start(settings) // which forgets bob's tokens
+	f.start(settings) // the restart drops bob's tokens
 	f.grantService("bob", authpb.Permission_READ, "pay")
 	both("passing: pay is PASSING")
 	f.done(f.auth.UserRevokeRole(f.ctx, &pb.AuthUserRevokeRoleRequest{Name: "bob", Role: "bob"}))
@@ -160,13 +160,13 @@ func TestUsersCannotTakeEachOthersIDs(t *testing.T) {
 	f.awaitCheck("default/pay/h1-from-file/beat", "critical")
 	f.call("consul", bob, `PUT /v1/agent/service/register {"Name": "blog", "Checks": [{"CheckID": "beat", "TTL": "1h"}, {"CheckID": "service:pay", "TTL": "1h"}]}`, http.StatusOK)
 	f.call("consul", ann, `PUT /v1/agent/service/register {"Name": "pay", "Check": {"TTL": "1h"}}`, http.StatusOK)
-	for _, step := range []struct{ who, id, check, note string }{
+	for _, step := range []struct{ credentials, id, check, note string }{
 		{ann, "beat", "default/pay/h1-from-file/beat", "one"},
 		{wide, "beat", "default/pay/h1-from-file/beat", "two"},
 		{bob, "beat", "default/blog/h1-blog/beat", "three"},
 		{ann, "service:pay", "default/pay/h1-pay/service", "four"},
 	} {
-		f.call("consul", step.who, "PUT /v1/agent/check/fail/"+step.id+"?note="+step.note, http.StatusOK)
+		f.call("consul", step.credentials, "PUT /v1/agent/check/fail/"+step.id+"?note="+step.note, http.StatusOK)
 		f.awaitCheck(step.check, step.note)
 	}
 	for _, id := range []string{"pay", "from-file"} {
@@ -182,7 +182,8 @@ func TestUsersCannotTakeEachOthersIDs(t *testing.T) {
 	if seen := f.call("consul", wide, "GET /v1/agent/checks", http.StatusOK); strings.Count(seen, `"CheckID"`) != 4 {
 		t.Errorf("a check hides another: %s", seen)
 	}
-	// Ann's later registration has the ID of one of bob's checks, and must not freeze his service.
+	// Ann's later registration has the ID of one of Bob's checks. It must not block changes to
+	// Bob's service.
 	f.call("consul", bob, "PUT /v1/agent/service/maintenance/blog?enable=true", http.StatusOK)
 }
 
@@ -205,10 +206,10 @@ func TestAnAliasCheckKeepsItsUserWhenAnotherChangesTheService(t *testing.T) {
 			}
 		}
 	}
-	// keeps the checks
+	// Registering again without checks keeps the existing checks.
 	f.call("consul", root, `PUT /v1/agent/service/register {"Name": "blog"}`, http.StatusOK)
 	f.call("consul", bob, `PUT /v1/agent/check/register {"Name": "second", "ServiceID": "blog", "AliasService": "pay"}`, http.StatusOK)
-	f.start(settings) // so that all results are new
+	f.start(settings) // restart, so that all checks run again
 	f.awaitCheck("default/blog/h1-blog/roots", "passing: pay is PASSING")
 	for _, id := range []string{"first", "second"} {
 		f.awaitCheck("default/blog/h1-blog/"+id, "critical: the user who registered this check may not read")

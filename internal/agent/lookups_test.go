@@ -66,7 +66,8 @@ func (f *fixture) wantReply(flag, line string, code int, text string, headers ..
 	return r.Header
 }
 
-// Loopback counts as a foreign network here. The queries come much faster than the default limit.
+// In this test, loopback is an untrusted network, and the queries far exceed the default rate
+// limit.
 func TestDNSRateLimitZeroMeansNoLimit(t *testing.T) {
 	f := newFixture(t)
 	for limit, want := range map[int]bool{0: false, 1: true} {
@@ -115,7 +116,7 @@ func TestATakenPortStopsTheStart(t *testing.T) {
 	}
 }
 
-func TestAllReadersServeTheCopyAsStaleUntilMaxStale(t *testing.T) {
+func TestAllReadersServeTheCacheAsStaleUntilMaxStale(t *testing.T) {
 	f := newFixture(t)
 	f.putInstance("web", "10.0.0.7")
 	f.ok(records.Set(f.ctx, f.root, "db.muster.internal", "A", 0, "10.0.0.9"))
@@ -132,10 +133,10 @@ func TestAllReadersServeTheCopyAsStaleUntilMaxStale(t *testing.T) {
 		}
 	}
 	if h := f.wantReply("http-listen", "GET /v1/services/web", 200, "10.0.0.7"); h.Get("Age") == "" {
-		t.Errorf("a lookup is not marked: %v", h)
+		t.Errorf("a lookup is not marked as stale: %v", h)
 	}
 	if h := f.wantReply("consul-listen", "GET /v1/health/service/web", 200, "10.0.0.7"); h.Get("X-Consul-KnownLeader") != "false" {
-		t.Errorf("a Consul lookup is not marked: %v", h)
+		t.Errorf("a Consul lookup is not marked as stale: %v", h)
 	}
 	f.wantReply("http-listen", "GET /v1/services/web?min_rev=999", 503, "the cluster is unreachable")
 	stream := f.send("http-listen", "GET /v1/watch?service=web&rev=1")
@@ -147,7 +148,8 @@ func TestAllReadersServeTheCopyAsStaleUntilMaxStale(t *testing.T) {
 	}
 	f.ok(stream.Body.Close())
 
-	// The copy is loaded within the limit, and passes it while the agent runs.
+	// The cache is younger than --max-stale when it is loaded, and exceeds that age while the agent
+	// runs.
 	services, err := f.agent.catalog(f.ctx)
 	f.ok(err)
 	f.start(withReaders + fmt.Sprintf("max-stale: %v\n", services.Staleness()+2*time.Second))
@@ -166,7 +168,7 @@ func TestReadersActAsTheirCallers(t *testing.T) {
 		f.wantReply("consul-listen", "GET /v1/health/service/web?consistent", code, "", "X-Consul-Token", token)
 		f.wantReply("consul-listen", register, 403, "", "X-Consul-Token", token)
 	}
-	// guest
+	// The header holds the credentials of the user "guest".
 	f.wantReply("consul-listen", "GET /v1/catalog/services", 200, "web", "Authorization", "Basic Z3Vlc3Q6Z3Vlc3QtMQ==")
 	f.grant("host", authpb.Permission_READWRITE, "app/")
 	f.wantReply("consul-listen", "PUT /v1/kv/app/a?token=guest:guest-1 1", 403, "Permission denied")
@@ -222,7 +224,7 @@ func TestConsulIndexesSurviveABootstrapWhileTheAgentIsDown(t *testing.T) {
 	f.awaitAnswer("web.svc.muster.internal.", "10.0.0.8")
 	for path, index := range indexes {
 		if f.wantReply("consul-listen", path+"&wait=20s&index="+index, 200, "10.0.0.8").Get("X-Consul-Index") == index {
-			t.Errorf("%s: the new history repeats the index %s", path, index)
+			t.Errorf("%s: the new cluster repeats the index %s", path, index)
 		}
 	}
 }

@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// awaitStored waits until the registry contains each text, and none that begins with "!".
+// awaitStored waits until the registry contains each of texts. A text that begins with "!" must be
+// absent instead.
 func (f *fixture) awaitStored(texts ...string) {
 	f.Helper()
 	f.await("the registry has "+strings.Join(texts, ", "), func() bool {
@@ -114,7 +115,7 @@ func TestReloadAppliesNodeAndDrainSettingsOrFails(t *testing.T) {
 	if delay := *f.agent.registrar.Config().Drain.Delay; delay != time.Second {
 		t.Errorf("drain.delay is %v", delay)
 	}
-	// invalid only for a service
+	// These tagged addresses are invalid only when a service uses them.
 	f.configure(flagged + "node: {addr: 10.0.0.2, tagged_addrs: {'': ''}}\nservices: []\n")
 	f.wantFailure(`service "db"`, "reload")
 }

@@ -111,7 +111,7 @@ func TestConfigurationOverridesAServiceFlagAlsoAtAStart(t *testing.T) {
 	wantSource(flagsSource)
 }
 
-func TestAReloadMovesAServiceToTheFolderDespiteABadFile(t *testing.T) {
+func TestAReloadMovesAServiceToTheDirectoryDespiteABadFile(t *testing.T) {
 	const web = "services: [{name: web, ports: {http: 80}, checks: [{ttl: 1h}]}]\n"
 	f, dir := newFixture(t), t.TempDir()
 	setting := "services-dir: '" + dir + "'\n"
@@ -128,7 +128,7 @@ func TestAReloadMovesAServiceToTheFolderDespiteABadFile(t *testing.T) {
 	f.wantFailure("only in part", "reload")
 	f.awaitProblem(reloadPart, "bad.yaml")
 	if s := r.Services(); len(s) != 1 || s[0].Source != source.DirName || s[0].Status() != discovery.StatusPassing {
-		t.Fatalf("got %+v, want a passing service from the folder", s)
+		t.Fatalf("got %+v, want a passing service from the directory", s)
 	}
 }
 

@@ -28,8 +28,8 @@ import (
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
-// testUsers lists the callers in the order of the letters in each row. alice may access /app and
-// the registry; bob has no permissions.
+// testUsers lists the callers in the order in which route.want gives their results. alice may
+// access /app and the registry; bob has no permissions.
 var testUsers = []string{"", "bob", "alice", "root"}
 
 // A route holds the expected result for each caller with authentication enabled: "-" for
@@ -54,7 +54,8 @@ func routes() map[string]route {
 		"/debug/pprof/symbol":  {"-xxo", "/debug/pprof/symbol", ""},
 		"/debug/pprof/trace":   {"-xxo", "/debug/pprof/trace?seconds=0.1", ""},
 
-		"/v3/":                  {"-xoo", "/v3/kv/range", `{"key": "L2FwcC9r"}`}, // /app/k
+		// the key is /app/k
+		"/v3/":                  {"-xoo", "/v3/kv/range", `{"key": "L2FwcC9r"}`},
 		"/v3/watch":             {"-xoo", "/v3/watch", `{"create_request": {"key": "L2FwcC9r"}}`},
 		"/v3/lease/keepalive":   {"-xxo", "/v3/lease/keepalive", `{"ID": 7}`},
 		"/v3alpha/":             {"-xoo", "/v3alpha/kv/range", `{"key": "L2FwcC9r"}`},

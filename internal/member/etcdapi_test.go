@@ -29,12 +29,12 @@ var rewrite = flag.Bool("write", false, "regenerate docs/reference/etcd-api.md")
 
 const (
 	apiPage = "../../docs/reference/etcd-api.md"
-	// etcdMetrics lists etcd's metric names. make differential-record writes it.
+	// etcdMetrics is the file that lists etcd's metric names. `make differential-record` writes it.
 	etcdMetrics = "testdata/etcd-3.7.3-metrics.txt"
 )
 
 // compared maps each difference that the differential tests allow to the affected call or field, or
-// to "" if it is general. The descriptions are in those tests' doc.go.
+// to "" if it is general. The differences are described in the doc.go file of those tests.
 func compared() map[string]string {
 	return map[string]string{
 		"text of malformed messages":          "",
@@ -150,20 +150,20 @@ func differences(t *testing.T) (differ map[string]string, general, uncompared []
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, told, _ := strings.Cut(string(doc), "# Known differences")
-	told, rest, _ := strings.Cut(told, "// Not compared")
+	_, text, _ := strings.Cut(string(doc), "# Known differences")
+	text, rest, _ := strings.Cut(text, "// Not compared")
 	inOneLine := func(s string) string { return regexp.MustCompile(`\n//\s+`).ReplaceAllString(s, " ") }
 
 	differ, of := apart(), compared()
-	for _, m := range regexp.MustCompile(`(?m)^//\t(\S.*?)  +(.*(?:\n//\t  .*)*)`).FindAllStringSubmatch(told, -1) {
-		name, why := m[1], inOneLine(m[2])
+	for _, m := range regexp.MustCompile(`(?m)^//\t(\S.*?)  +(.*(?:\n//\t  .*)*)`).FindAllStringSubmatch(text, -1) {
+		name, reason := m[1], inOneLine(m[2])
 		switch field, ok := of[name]; {
 		case !ok:
 			t.Errorf("%q is not on the page: add it to compared", name)
 		case field == "":
-			general = append(general, why)
+			general = append(general, reason)
 		default:
-			differ[field] = why
+			differ[field] = reason
 		}
 		delete(of, name)
 	}
@@ -227,7 +227,8 @@ func (w *testMember) serves(call protoreflect.MethodDescriptor) bool {
 	return status.Code(s.RecvMsg(new(emptypb.Empty))) != codes.Unimplemented
 }
 
-// metricNames returns etcd's metric names. It adds those that are missing or always zero to differ.
+// metricNames returns etcd's metric names. Metrics that Muster lacks or always reports as zero are
+// added to the map differ.
 func (w *testMember) metricNames(differ map[string]string) []string {
 	w.Helper()
 	recorded, err := os.ReadFile(etcdMetrics)
@@ -265,8 +266,8 @@ func list(page *strings.Builder, items []string) {
 	}
 }
 
-// section writes the table of names that are in differ and removes them from differ. It returns the
-// other names, grouped by service, message or metric prefix.
+// section writes a table of the names that are in the map differ, and removes them from the map. It
+// returns the other names, grouped by service, message or metric prefix.
 func section(page *strings.Builder, title string, all []string, differ map[string]string) (same groups) {
 	fmt.Fprintf(page, "\n## %s\n\n| Differs from etcd | Behaviour in Muster |\n|---|---|\n", title)
 	for _, name := range all {

@@ -59,7 +59,8 @@ func TestWaitingLockCalls(t *testing.T) {
 			<-time.After(5 * time.Millisecond)
 		}
 	}
-	// wait makes the user wait for the lock of the same name. It returns the holder's key.
+	// wait makes the user wait for the lock that is named after that user. It returns the key of
+	// the lock's holder.
 	wait := func(user string, withLease bool) (string, <-chan error) {
 		c, request := login(user), &v3lockpb.LockRequest{Name: []byte(user)}
 		held, err := v3lockpb.NewLockClient(root.ActiveConnection()).Lock(ctx, request)
@@ -78,8 +79,8 @@ func TestWaitingLockCalls(t *testing.T) {
 		return string(held.GetKey()), done
 	}
 
-	// A call without a lease waits on a short-lived lease, and holds the lock on the lease named in
-	// its key.
+	// A call without a lease uses a short-lived lease while it waits. Once it holds the lock, its
+	// key is attached to the lease that the key's name contains.
 	onOwnLease := func(r *clientv3.GetResponse) bool {
 		kv := r.Kvs[len(r.Kvs)-1]
 		return kv.Lease == waitkey.Owner(string(kv.Key))
@@ -110,8 +111,8 @@ func TestWaitingLockCalls(t *testing.T) {
 	check(nil, <-kept)
 	check(observer.Recv())
 
-	// Two calls that share a key also leave the queue when the store is too full to update their
-	// count.
+	// Two calls that share a key also leave the queue when the store is too full to update the
+	// key's count of waiters.
 	_, first := wait("retrying", true)
 	var shared int64
 	await("retrying/", func(r *clientv3.GetResponse) bool { shared = r.Kvs[1].Lease; return true })

@@ -155,7 +155,7 @@ func TestKeys(t *testing.T) {
 		index := r.do("GET kv/app/?recurse").index()
 		r.do("DELETE kv/app/sub/b").is(200, "=true")
 		r.do("PUT kv/-other")
-		for range 2 { // the deletion is detected from the history, and again after compaction
+		for range 2 { // the second round runs after the deletion was compacted
 			if r.do("GET kv/app/?recurse&index="+index).is(200, "!sub/b").index() == index {
 				r.Error("a deletion did not end the wait")
 			}

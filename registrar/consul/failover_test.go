@@ -11,7 +11,8 @@ const (
 	remoteAddr  = `"Address":"10.2.0.1"`
 )
 
-// link gives web one instance here and one in eu, and a policy that fails over.
+// link gives the service web a local instance, an instance in the data centre eu, and a failover
+// policy.
 func (r *rig) link() {
 	r.write("key dc/name us", "inst web/a 10.0.0.1:80", "inst eu:web/e 10.2.0.1:80 tags=x", "heard eu 0s", `svc web {"failover_dcs":["eu"]}`)
 }
@@ -106,7 +107,7 @@ func TestUnloadedReplicaIsNeverAnEmptyList(t *testing.T) {
 	})
 }
 
-func TestRemoteInstancesNeedPermissionForTheCopies(t *testing.T) {
+func TestRemoteInstancesNeedPermissionForTheReplicas(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.link()
 		r.do("GET "+failingOver+"token=/v1/").is(200, localAddr)
@@ -144,7 +145,7 @@ func TestABlockingQueryFollowsANamedDataCentre(t *testing.T) {
 }
 
 // The catalog reports no change for a replica without services.
-func TestAnEmptyResultBecomesStaleWithAnEmptyCopy(t *testing.T) {
+func TestAnEmptyResultBecomesStaleWithAnEmptyReplica(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.write("key dc/name us", `svc web {"failover_dcs":["eu"]}`, "heard eu 40s")
 		q := r.watch(failingOver)
@@ -153,7 +154,7 @@ func TestAnEmptyResultBecomesStaleWithAnEmptyCopy(t *testing.T) {
 	})
 }
 
-// A protect threshold applies only if no other data centre can take the traffic.
+// A service's protect threshold applies only if no other data centre can take the traffic.
 func TestCallersWithAndWithoutFailoverShareNoResult(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.link()

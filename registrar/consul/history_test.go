@@ -58,7 +58,8 @@ func TestAnIndexOfAnEarlierBootstrapNeverBlocks(t *testing.T) {
 				r.do("PUT kv/app/a?cas="+held["kv/app/a?raw&"].index()+" lost").is(200, "=false")
 				for path, want := range paths {
 					r.woken(open[path]).is(200)
-					r.do("GET "+path).is(200, want) // another client has seen the new history first
+					// another client reads from the new cluster first
+					r.do("GET "+path).is(200, want)
 					r.immediately("GET "+path+"index="+held[path].index()).is(200, want).after(held[path])
 					open[path] = r.watch(path)
 				}
@@ -107,12 +108,12 @@ func TestNumberingOffsetsOnlyRevisionsThatMayRepeat(t *testing.T) {
 		rev, want int64
 	}{
 		{"", 5, 0},
-		{id(1, 1), 10, 0},     // an upgrade supplies the ID
-		{"", 10, 0},           // an older member does not
+		{id(1, 1), 10, 0},     // an upgraded member reports a history ID
+		{"", 10, 0},           // an older member reports none
 		{id(1, 2), 100, 0},    // a restore that continues at a higher revision
 		{id(1, 3), 100, 100},  // a restore that repeats a revision
-		{id(1, 3), 110, 100},  // the same history
-		{id(2, 4), 1000, 210}, // a bootstrap, whose older keys may have any revision
+		{id(1, 3), 110, 100},  // the same history ID
+		{id(2, 4), 1000, 210}, // a new bootstrap, whose older keys may have any revision
 	} {
 		if got := n.observe(step.history, step.rev); got != step.want {
 			t.Errorf("step %d: offset %d, want %d", i, got, step.want)

@@ -36,7 +36,7 @@ func TestConditionalAndRecursiveDeletes(t *testing.T) {
 		}
 		index := r.do("GET kv/a").index()
 		r.do("DELETE kv/a?cas="+index).is(200, "=true")
-		r.do("DELETE kv/a?cas="+index).is(200, "=true") // it is gone already
+		r.do("DELETE kv/a?cas="+index).is(200, "=true") // the key is already deleted
 		r.do("DELETE kv/ab?cas="+index).is(200, "=false")
 		r.do("PUT kv/a?cas="+index+" 2").is(200, "=false")
 		r.do("PUT kv/ab?cas=18446744073709551615 2").is(200, "=false")

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/fairshare"
 )
 
-func TestOneUsersRequestsLeaveRoomForAnother(t *testing.T) {
+func TestOneUsersRequestsDoNotBlockAnotherUser(t *testing.T) {
 	a := new(API)
 	a.freeSlots.Store(maxRequests)
 	takeRoom := func(user string) bool {
@@ -16,7 +16,7 @@ func TestOneUsersRequestsLeaveRoomForAnother(t *testing.T) {
 	}
 	for i := range maxRequests {
 		if !takeRoom("heavy") {
-			t.Fatalf("request %d of a user who is alone was refused", i)
+			t.Fatalf("request %d of the only user was refused", i)
 		}
 	}
 	if heavy, unknown, light := takeRoom("heavy"), takeRoom(""), takeRoom("light"); heavy || unknown || !light {

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// noticed is the time that the catalog and the API need to detect the start or end of an outage.
+// noticed is how long the catalog and the API take to detect the start or end of an outage.
 const noticed = 15 * time.Second
 
 func TestBlockedLookupsReportAnOutageAndFailAtMaxStale(t *testing.T) {
@@ -72,7 +72,8 @@ func TestAStaleReadOfKeysHasTheAgeOfTheOutage(t *testing.T) {
 		r.do("GET kv/a").is(200).current()
 		r.blocked(r.watch("kv/a?"))
 		r.pass(time.Minute)
-		r.do("GET kv/a?stale").is(200).current() // beyond the limit, only a quorum may answer
+		// beyond MaxStale, even a stale read needs a quorum
+		r.do("GET kv/a?stale").is(200).current()
 	})
 }
 
@@ -115,7 +116,7 @@ func TestAWaitIsBounded(t *testing.T) {
 			}
 		}
 		if room := r.api.Load().freeSlots.Load(); room != maxRequests {
-			r.Errorf("room for %d requests is left, want %d", room, maxRequests)
+			r.Errorf("%d request slots are free, want %d", room, maxRequests)
 		}
 		r.do("GET health/service/web?filter="+strings.Repeat("x", maxFilter+1)).is(400, "longer than")
 	})

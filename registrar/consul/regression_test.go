@@ -29,7 +29,8 @@ func TestChangeWakesOnlyItsWatchersAndCheckOutputWakesNone(t *testing.T) {
 		r.woken(web).is(200, "!critical")
 		r.woken(state).is(200, "!critical")
 		r.blocked(db, absent, list)
-		r.register("web", `,"Meta":{"a":"b"}`) // Gloo requires the list's index to increase
+		// the Gloo gateway needs the index of the service list to increase
+		r.register("web", `,"Meta":{"a":"b"}`)
 		r.woken(list).is(200, `={"db":[],"web":[]}`)
 		r.do("PUT agent/service/deregister/db").is(200)
 		r.woken(db).is(200, "=[]")
@@ -106,7 +107,7 @@ func TestHeartbeatsWorkAfterRestartWithoutReregistering(t *testing.T) {
 		}
 		r.do("PUT agent/service/maintenance/db?enable=true&reason=disk").is(200)
 		r.do("PUT agent/service/deregister/gone").is(200)
-		// shorter and longer than the lease TTL
+		// Try one downtime that is shorter than the lease TTL, and one that is longer.
 		for _, down := range []time.Duration{0, time.Minute} {
 			r.stop()
 			r.pass(down)

@@ -129,7 +129,7 @@ func TestRoutesNameTheirAlternatives(t *testing.T) {
 		for _, line := range []string{"GET catalog/services?partition=a", "GET catalog/services?sameness-group=a", "PUT kv/a?release=s", "PUT catalog/deregister {}"} {
 			r.do(line).is(400)
 		}
-		// the parameter wins
+		// The query parameter takes precedence over the header.
 		r.do("GET catalog/services?token=/web/", "X-Consul-Token", "/muster/").is(403)
 	})
 }

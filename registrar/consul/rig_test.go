@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig runs the API on a real member, catalog and registrar under synctest. A token identifies a
-// user who may use the keys that contain the token.
+// rig runs the API on a real member, catalog and registrar under synctest. A caller may access the
+// keys that contain its token as a substring.
 type rig struct {
 	*testing.T
 	cfg     Config
@@ -174,8 +174,8 @@ func (a answer) is(code int, parts ...string) answer {
 
 func (a answer) index() string { return a.Header().Get("X-Consul-Index") }
 
-// aged checks that the headers report an age between least and most. Both are 0 for a current
-// result.
+// aged checks that the headers report an age in the range [least, most]. Both bounds are 0 for a
+// current result.
 func (a answer) aged(least, most time.Duration) answer {
 	a.rig.Helper()
 	ms, err := strconv.Atoi(a.Header().Get("X-Consul-LastContact"))
@@ -191,7 +191,7 @@ func (a answer) current() answer {
 	return a.aged(0, 0)
 }
 
-// after checks that the index is higher than that of an earlier response.
+// after checks that the response's index is higher than the index of an earlier response.
 func (a answer) after(earlier answer) answer {
 	a.rig.Helper()
 	if now, _ := strconv.Atoi(a.index()); now <= must(strconv.Atoi(earlier.index())) {

@@ -95,7 +95,8 @@ func (h *host) request(code int, method, id, body string) {
 	}
 }
 
-// has checks the services, each as NAME:PORT/CHECKS, and a substring of the problems ("" for none).
+// has checks the registered services and the reported problems. want lists each service as
+// NAME:PORT/CHECKS. problem is a substring of the problems, or "" if none is expected.
 func (h *host) has(want, problem string) {
 	h.Helper()
 	var got []string
@@ -108,7 +109,7 @@ func (h *host) has(want, problem string) {
 	}
 }
 
-// keeps calls has before and after a restart.
+// keeps calls h.has before and after a restart.
 func (h *host) keeps(want, problem string) {
 	h.Helper()
 	h.has(want, problem)
@@ -284,7 +285,7 @@ func TestServiceIDOutsideACheckHoldsNothingBack(t *testing.T) {
 	})
 }
 
-func TestRestartWithAnotherPathToTheFolderKeepsItsState(t *testing.T) {
+func TestRestartWithAnotherPathToTheDirectoryKeepsItsState(t *testing.T) {
 	onHost(t, func(h *host) {
 		h.write("db.yaml", "{name: db, ports: {http: 1}}")
 		h.write("web.yaml", "{name: web, ports: {http: 2}}")

@@ -93,7 +93,7 @@ func TestABrokenSourceAffectsOnlyItsOwnFile(t *testing.T) {
 				}
 				update()
 				r.register("web1", 0, up)
-				r.expect("[web1]", "failed: source: ") // from the previous template
+				r.expect("[web1]", "failed: source: ") // rendered from the previous template
 
 				r.stop()
 				r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.client, StateDir: r.dir})))
@@ -165,7 +165,8 @@ func TestTheStateOfAnEarlierReleaseOpens(t *testing.T) {
 	})
 }
 
-// Both restores begin at the same revision, so a watch could resume in the second.
+// Both restores begin at the same revision, so a watch could resume after the second restore
+// without noticing it.
 func TestKeysFollowEachRestore(t *testing.T) {
 	inBubble(t, `{{key "db"}}`, func(r *rig) {
 		r.put("db", "saved")

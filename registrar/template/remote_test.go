@@ -15,7 +15,8 @@ import (
 
 const listBoth = listWeb + `[{{range service "web@eu"}}{{.ID}}{{end}}]`
 
-// link names the cluster, and gives it a replica of eu with the instance web9.
+// link gives the cluster a data centre name, and a replica of the data centre eu that has the
+// instance web9.
 func (r *rig) link() {
 	r.put(linkstate.NameKey, "us")
 	r.registerFar("web9")
@@ -34,7 +35,7 @@ func (r *rig) registerFar(id string) {
 	r.put(linkstate.Key("eu", key), string(value))
 }
 
-func TestLocalBackendsAreFollowedWhateverHappensToACopy(t *testing.T) {
+func TestLocalBackendsAreFollowedWhateverHappensToAReplica(t *testing.T) {
 	inBubble(t, listBoth, func(r *rig) {
 		r.link()
 		r.register("web1", 0, up)
@@ -65,7 +66,7 @@ func TestLocalBackendsAreFollowedWhateverHappensToACopy(t *testing.T) {
 	})
 }
 
-func TestEveryFunctionKeepsItsLastResultFromALostCopy(t *testing.T) {
+func TestEveryFunctionKeepsItsLastResultFromALostReplica(t *testing.T) {
 	const text = `{{range services "@eu"}}{{.Name}}{{end}} {{len (nodes "@eu")}} {{(node "e1@eu").Node.Node}} {{len (service "web@eu|any")}} {{datacenters}}`
 	inBubble(t, text+listWeb, func(r *rig) {
 		r.link()
@@ -79,7 +80,7 @@ func TestEveryFunctionKeepsItsLastResultFromALostCopy(t *testing.T) {
 	})
 }
 
-func TestACopyThatIsNotLoadedYetIsAwaited(t *testing.T) {
+func TestAReplicaThatIsNotLoadedYetIsAwaited(t *testing.T) {
 	for text, later := range map[string][2]string{
 		`[{{range service "web@eu"}}{{.ID}}{{end}}]`: {"", "waiting"},
 		`{{datacenters}}`: {"", "waiting"},
@@ -98,7 +99,7 @@ func TestACopyThatIsNotLoadedYetIsAwaited(t *testing.T) {
 	}
 }
 
-func TestAnExpiredCopyDoesNotDelayTheFirstRendering(t *testing.T) {
+func TestAnExpiredReplicaDoesNotDelayTheFirstRendering(t *testing.T) {
 	inBubble(t, listBoth, func(r *rig) {
 		r.link()
 		r.heard(2 * time.Hour)

@@ -274,7 +274,7 @@ func TestFunctions(t *testing.T) {
 
 func TestAFileGetsItsOwnerAndKeepsIt(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root may give a file away")
+		t.Skip("only root may change a file's owner")
 	}
 	dest := filepath.Join(t.TempDir(), "out")
 	for _, f := range []File{{Contents: "1", Dest: dest, User: "7", Group: "8", Perms: "0640"}, {Contents: "2", Dest: dest}} {

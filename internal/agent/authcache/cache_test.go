@@ -26,8 +26,8 @@ type roles struct {
 	reads map[string]string
 }
 
-func (r roles) verdict(who, key string) error {
-	switch prefix, valid := r.reads[who]; {
+func (r roles) verdict(name, key string) error {
+	switch prefix, valid := r.reads[name]; {
 	case !r.Enabled:
 	case !valid:
 		return sdk.ErrUnauthenticated
@@ -47,7 +47,7 @@ type world struct {
 	roles        roles
 	disconnected bool
 	written      int64
-	bound        historyid.ID // the history that the agent has adopted
+	bound        historyid.ID // the history ID that the agent is bound to
 }
 
 func newWorld(t *testing.T) *world {
@@ -80,7 +80,7 @@ func (w *world) connect(ctx context.Context) (roles, error) {
 }
 
 func (w *world) caller(name string) *Caller {
-	who := &Caller{Token: name, Ask: func(ctx context.Context, q Question) error {
+	caller := &Caller{Token: name, Ask: func(ctx context.Context, q Question) error {
 		r, err := w.connect(ctx)
 		if err != nil {
 			return err
@@ -88,9 +88,9 @@ func (w *world) caller(name string) *Caller {
 		return r.verdict(name, q.Key)
 	}}
 	if name == "default" {
-		who.Token, who.Name, who.Configured = "", name, true
+		caller.Token, caller.Name, caller.Configured = "", name, true
 	}
-	return who
+	return caller
 }
 
 func (w *world) restart(t *testing.T) {
@@ -107,15 +107,16 @@ func (w *world) restart(t *testing.T) {
 	w.stop = func() { cancel(); wg.Wait() }
 }
 
-func (w *world) expect(t *testing.T, who, key string, want error) {
+func (w *world) expect(t *testing.T, name, key string, want error) {
 	t.Helper()
-	if got := w.Check(t.Context(), w.caller(who), Question{Key: key}); !errors.Is(got, want) {
-		t.Fatalf("%s reads %s: got %v, want %v", who, key, got, want)
+	if got := w.Check(t.Context(), w.caller(name), Question{Key: key}); !errors.Is(got, want) {
+		t.Fatalf("%s reads %s: got %v, want %v", name, key, got, want)
 	}
 }
 
-// While connected, every result equals the cluster's as of the last write. While disconnected, the
-// cache still grants everything that it granted under the last roles, and nothing that they deny.
+// While the cache is connected, every result must equal the cluster's decision as of the last
+// write. While it is disconnected, it must still allow everything that it allowed under the last
+// roles, and nothing that those roles deny.
 func TestVerdictsFollowTheModel(t *testing.T) {
 	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {
@@ -123,7 +124,7 @@ func TestVerdictsFollowTheModel(t *testing.T) {
 			pick := func(from ...string) string { return from[random.IntN(len(from))] }
 			given := map[string]bool{}
 			for step := range 150 {
-				who, key := pick("default", "t0", "t1"), pick("/", "/a", "/a/x", "/b")
+				name, key := pick("default", "t0", "t1"), pick("/", "/a", "/a/x", "/b")
 				switch n := random.IntN(20); {
 				case n == 0:
 					w.restart(t)
@@ -136,8 +137,8 @@ func TestVerdictsFollowTheModel(t *testing.T) {
 				case n < 6 && !w.disconnected:
 					w.do(func() {
 						w.roles = roles{Epoch{Enabled: random.IntN(6) > 0, Revision: w.roles.Revision + 1}, maps.Clone(w.roles.reads)}
-						if w.roles.reads[who] = pick("/", "/a", "/b"); n == 3 {
-							delete(w.roles.reads, who)
+						if w.roles.reads[name] = pick("/", "/a", "/b"); n == 3 {
+							delete(w.roles.reads, name)
 						}
 						w.written++
 					})
@@ -145,11 +146,11 @@ func TestVerdictsFollowTheModel(t *testing.T) {
 				case n == 6:
 					<-time.After(7 * time.Second)
 				}
-				got, want := w.Check(t.Context(), w.caller(who), Question{Key: key}), w.roles.verdict(who, key)
-				if !errors.Is(got, want) && (!w.disconnected || given[who+key] || !errors.Is(got, sdk.ErrUnavailable)) {
-					t.Fatalf("seed %d, step %d, cut %v: %s reads %s: got %v, want %v", seed, step, w.disconnected, who, key, got, want)
+				got, want := w.Check(t.Context(), w.caller(name), Question{Key: key}), w.roles.verdict(name, key)
+				if !errors.Is(got, want) && (!w.disconnected || given[name+key] || !errors.Is(got, sdk.ErrUnavailable)) {
+					t.Fatalf("seed %d, step %d, cut %v: %s reads %s: got %v, want %v", seed, step, w.disconnected, name, key, got, want)
 				}
-				given[who+key] = got == nil
+				given[name+key] = got == nil
 			}
 		})
 	}

@@ -20,7 +20,8 @@ func inWorld(t *testing.T, test func(*testing.T, *world)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newWorld(t)) })
 }
 
-// beginHistory starts a history in which t0 may read prefix. The revisions stay the same.
+// beginHistory simulates a restore: the history ID changes and the revisions stay the same.
+// Afterwards the token t0 may read prefix.
 func (w *world) beginHistory(n uint64, prefix string) {
 	w.bound = historyid.ID{Lineage: 1, History: n}
 	w.roles.History, w.roles.reads = w.bound, map[string]string{"default": "/", "t0": prefix}
@@ -190,11 +191,11 @@ func TestOnlyTheFirstCheckOfAnOutageWaits(t *testing.T) {
 func TestFailedRequestIsNotCached(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		var answer error
-		who := &Caller{Token: "t", Ask: func(context.Context, Question) error { return answer }}
+		caller := &Caller{Token: "t", Ask: func(context.Context, Question) error { return answer }}
 		check := func(key string, given, want error) {
 			t.Helper()
 			w.do(func() { answer = given })
-			if got := w.Check(t.Context(), who, Question{Key: key}); !errors.Is(got, want) {
+			if got := w.Check(t.Context(), caller, Question{Key: key}); !errors.Is(got, want) {
 				t.Fatalf("%s, with the answer %v: got %v; want %v", key, given, got, want)
 			}
 		}
@@ -214,9 +215,9 @@ func TestFailedRequestIsNotCached(t *testing.T) {
 func TestVerdictIsNotCachedIfRolesChangeDuringRequest(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		synctest.Wait()
-		asked := 0
-		who := &Caller{Token: "t", Ask: func(context.Context, Question) error {
-			if asked++; asked > 1 {
+		requests := 0
+		caller := &Caller{Token: "t", Ask: func(context.Context, Question) error {
+			if requests++; requests > 1 {
 				return sdk.ErrPermissionDenied
 			}
 			w.do(func() { w.roles.Revision++; w.written++ })
@@ -224,7 +225,7 @@ func TestVerdictIsNotCachedIfRolesChangeDuringRequest(t *testing.T) {
 			return nil
 		}}
 		for _, want := range []error{nil, sdk.ErrPermissionDenied} {
-			if got := w.Check(t.Context(), who, Question{Key: "/a"}); !errors.Is(got, want) {
+			if got := w.Check(t.Context(), caller, Question{Key: "/a"}); !errors.Is(got, want) {
 				t.Errorf("got %v; want %v", got, want)
 			}
 		}
@@ -235,8 +236,8 @@ func TestStoredVerdictsApplyOnlyToTheirCallerAndOperation(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		allow := func(context.Context, Question) error { return nil }
 		read, write := Question{Key: "/r"}, Question{Key: "/w", Write: true}
-		for _, who := range []*Caller{{Token: "s3cret-token", Ask: allow}, {Name: "ann", Password: "s3cret", Ask: allow}} {
-			if err := errors.Join(w.Check(t.Context(), who, read), w.Check(t.Context(), who, write)); err != nil {
+		for _, caller := range []*Caller{{Token: "s3cret-token", Ask: allow}, {Name: "ann", Password: "s3cret", Ask: allow}} {
+			if err := errors.Join(w.Check(t.Context(), caller, read), w.Check(t.Context(), caller, write)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -248,9 +249,9 @@ func TestStoredVerdictsApplyOnlyToTheirCallerAndOperation(t *testing.T) {
 		}
 		token := &Caller{Token: "s3cret-token"}
 		for i, c := range []struct {
-			who  *Caller
-			q    Question
-			want error
+			caller *Caller
+			q      Question
+			want   error
 		}{
 			{token, write, nil},
 			{token, Question{Key: "/r/x"}, nil},
@@ -263,7 +264,7 @@ func TestStoredVerdictsApplyOnlyToTheirCallerAndOperation(t *testing.T) {
 			{&Caller{Name: "ann", Password: "wrong"}, read, ErrUnknown},
 			{&Caller{Name: "ann", Configured: true}, read, ErrUnknown},
 		} {
-			if got := w.Check(t.Context(), c.who, c.q); !errors.Is(got, c.want) {
+			if got := w.Check(t.Context(), c.caller, c.q); !errors.Is(got, c.want) {
 				t.Errorf("case %d: got %v; want %v", i, got, c.want)
 			}
 		}

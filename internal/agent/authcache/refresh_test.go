@@ -31,17 +31,17 @@ func TestVerdictsFromTheFileAreRenewedOnlyForCallersThatReturned(t *testing.T) {
 
 func TestAnInterruptedRenewalContinuesAfterTheOutage(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		who, asked := w.caller("t0"), 0
-		ask := who.Ask
-		who.Ask = func(ctx context.Context, q Question) error {
+		caller, requests := w.caller("t0"), 0
+		ask := caller.Ask
+		caller.Ask = func(ctx context.Context, q Question) error {
 			w.state.Lock()
-			if asked++; asked == 2 {
+			if requests++; requests == 2 {
 				w.disconnected = true
 			}
 			w.state.Unlock()
 			return ask(ctx, q)
 		}
-		if err := w.Check(t.Context(), who, Question{Key: "/a"}); err != nil {
+		if err := w.Check(t.Context(), caller, Question{Key: "/a"}); err != nil {
 			t.Fatal(err)
 		}
 		w.do(func() { w.roles.Revision++ })
@@ -78,7 +78,7 @@ func TestAFailedConfirmationIsRepeatedEverySecond(t *testing.T) {
 		defer wg.Wait()
 		defer cancel()
 		if <-time.After(time.Minute); calls.Load() != 0 {
-			t.Fatal("a cache without a file asked before its first check")
+			t.Fatal("a cache without a file contacted the cluster before its first check")
 		}
 		if c.Check(ctx, &Caller{}, Question{}) == nil {
 			t.Error("a check without an epoch succeeded")

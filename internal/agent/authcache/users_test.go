@@ -12,9 +12,9 @@ import (
 func TestWrongPasswordsAreNotHashed(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		for _, answer := range []error{sdk.ErrUnauthenticated, sdk.ErrTooManyRequests} {
-			who := &Caller{Name: "ann", Password: "wrong", Ask: func(context.Context, Question) error { return answer }}
-			if err := w.Check(t.Context(), who, Question{Key: "/a"}); !errors.Is(err, answer) || w.knownID(who) != "" {
-				t.Errorf("got %v and the id %q; want %v and none", err, w.knownID(who), answer)
+			caller := &Caller{Name: "ann", Password: "wrong", Ask: func(context.Context, Question) error { return answer }}
+			if err := w.Check(t.Context(), caller, Question{Key: "/a"}); !errors.Is(err, answer) || w.knownID(caller) != "" {
+				t.Errorf("got %v and the id %q; want %v and none", err, w.knownID(caller), answer)
 			}
 		}
 	})
@@ -33,7 +33,7 @@ func TestTheUsersOfTokensSurviveARestart(t *testing.T) {
 			err = errors.Join(err, check("bob", n))
 		}
 		if user := w.User(&Caller{Token: "ann0"}); err != nil || user != "ann" || len(w.snapshot().Callers) != maxCallers {
-			t.Errorf("ann's token is of %q, among %d callers; error %v", user, len(w.snapshot().Callers), err)
+			t.Errorf("ann's token belongs to %q, among %d callers; error %v", user, len(w.snapshot().Callers), err)
 		}
 	})
 }
@@ -62,8 +62,8 @@ func TestKnownPasswordIsAcceptedWhileUserIsThrottled(t *testing.T) {
 			password     string
 			answer, want error
 		}{{"right", nil, nil}, {"right", sdk.ErrTooManyRequests, nil}, {"wrong", sdk.ErrTooManyRequests, sdk.ErrTooManyRequests}} {
-			who := &Caller{Name: "ann", Password: c.password, Ask: func(context.Context, Question) error { return c.answer }}
-			if err := w.Check(t.Context(), who, Question{Key: "/a"}); !errors.Is(err, c.want) {
+			caller := &Caller{Name: "ann", Password: c.password, Ask: func(context.Context, Question) error { return c.answer }}
+			if err := w.Check(t.Context(), caller, Question{Key: "/a"}); !errors.Is(err, c.want) {
 				t.Errorf("case %d: got %v; want %v", i, err, c.want)
 			}
 		}

@@ -156,13 +156,14 @@ func TestPausedWatchReleasesStreamAndMissesNoEvents(t *testing.T) {
 	r.awaitEmptyBudget()
 }
 
-func TestWatchesMissNothingWhenTheirFeedsLackRoom(t *testing.T) {
+func TestWatchesMissNothingWhenTheirFeedsLackMemory(t *testing.T) {
 	r := newRig(t)
-	r.proxy.watches.budget = budget.New(2 * testBudget) // the streams have room, so none is reset
+	// only the feeds lack memory, so no client stream is reset
+	r.proxy.watches.budget = budget.New(2 * testBudget)
 	r.compare(r.play(rand.New(rand.NewPCG(0, 1))))
 }
 
-func TestALargeEventWaitsForRoomAndReachesAllDistinctWatches(t *testing.T) {
+func TestALargeEventWaitsForMemoryAndReachesAllDistinctWatches(t *testing.T) {
 	r := newTightRig(t)
 	var watches []pb.Watch_WatchClient
 	for i := range 20 {
@@ -172,14 +173,14 @@ func TestALargeEventWaitsForRoomAndReachesAllDistinctWatches(t *testing.T) {
 		watches = append(watches, w)
 	}
 	r.put("other", "")
-	// must not cancel the idle watches
+	// The compaction must not cancel the idle watches.
 	must(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("other", "")}))
 	release := r.fillBudget()
 	value := strings.Repeat("v", 300<<10)
 	revisions := []int64{r.put("k", value), r.put("k", value)}
 	r.await("the feeds give up", func() bool { return r.proxy.Status().ClusterWatches == 0 })
 	if s := r.cfg.Budget.Stats(); s.Used > s.Limit {
-		t.Errorf("events were received without room: %+v", s)
+		t.Errorf("events were received without reserving memory: %+v", s)
 	}
 	release()
 	var wg sync.WaitGroup
@@ -198,7 +199,7 @@ func TestALargeEventWaitsForRoomAndReachesAllDistinctWatches(t *testing.T) {
 	wg.Wait()
 }
 
-func TestAWriteWithALargeReplyWaitsForRoomBeforeItIsExecuted(t *testing.T) {
+func TestAWriteWithALargeReplyWaitsForMemoryBeforeItIsExecuted(t *testing.T) {
 	r := newTightRig(t)
 	value := strings.Repeat("v", 100<<10)
 	for name, write := range map[string]func() (proto.Message, error){

@@ -105,7 +105,7 @@ func TestUnresponsiveUpstreamIsClosed(t *testing.T) {
 
 func TestAnUnusableAccountsFileAllowsNothing(t *testing.T) {
 	r := newRig(t, "app/")
-	r.awaitCopy(r.put("app/k", "v"))
+	r.awaitCache(r.put("app/k", "v"))
 	r.wantRefusal(r.ctx, "with the cluster", nil)
 	r.cutLink()
 	r.stop()
@@ -129,7 +129,7 @@ func TestAnUnusableAccountsFileAllowsNothing(t *testing.T) {
 
 func TestAFailedSaveRemovesTheAccountsAndIsRetried(t *testing.T) {
 	r := newRig(t, "app/")
-	r.awaitCopy(r.put("app/k", "v"))
+	r.awaitCache(r.put("app/k", "v"))
 	must(r.proxy.local.access.refresh(r.ctx))
 	file := r.cfg.path(accountsFile)
 	must(0, os.MkdirAll(filepath.Join(file+".tmp", "obstacle"), 0o700))
@@ -145,14 +145,14 @@ func TestAFailedSaveRemovesTheAccountsAndIsRetried(t *testing.T) {
 	}
 }
 
-func TestCopyEnforcesPermissionsDuringOutage(t *testing.T) {
+func TestCacheEnforcesPermissionsDuringOutage(t *testing.T) {
 	r := newRig(t, "app/")
 	r.enableUsers()
 	must(r.direct.RoleGrantPermission(r.root, &pb.AuthRoleGrantPermissionRequest{Name: "eve", Perm: &authpb.Permission{PermType: authpb.Permission_WRITE, Key: []byte("app/k")}}))
 	oldPassword := r.as("bob")
 	must(r.direct.UserChangePassword(r.root, &pb.AuthUserChangePasswordRequest{Name: "bob", Password: "new"}))
 	newPassword, alice, idle, eve, root := must(r.logIn(r.through, "bob", "new")), r.as("alice"), r.as("alice"), r.as("eve"), r.as("root")
-	r.awaitCopy(r.put("app/k", "v"))
+	r.awaitCache(r.put("app/k", "v"))
 	health := func() int {
 		w := httptest.NewRecorder()
 		r.proxy.Monitoring().ServeHTTP(w, httptest.NewRequestWithContext(r.ctx, http.MethodGet, "/health", nil))
@@ -175,8 +175,8 @@ func TestCopyEnforcesPermissionsDuringOutage(t *testing.T) {
 	_, _, err := r.get(metadata.AppendToOutgoingContext(alice, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader), "app/k")
 	r.wantCode("a read that requires a leader", err, codes.Unavailable)
 
-	// The agent has seen a change of roles, but lost the cluster before it could confirm the
-	// accounts.
+	// Simulate an agent that saw a change of roles, but lost its connection before it could confirm
+	// the accounts.
 	r.proxy.local.access.update(func(s *accessState) { s.version.Revision++ })
 	r.wantRefusal(alice, "an outdated account", errUnconfirmed)
 	_, err = r.logIn(r.through, "alice", "alice's")
@@ -190,7 +190,7 @@ func TestAChangeOfRolesThroughTheProxyAppliesAtOnce(t *testing.T) {
 	r := newRig(t, "app/")
 	r.enableUsers()
 	alice := r.as("alice")
-	r.awaitCopy(r.put("app/k", "v"))
+	r.awaitCache(r.put("app/k", "v"))
 	r.wantRefusal(alice, "with her role", nil)
 	must(r.through.UserRevokeRole(r.root, &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "alice"}))
 	r.wantRefusal(alice, "without her role", rpctypes.ErrGRPCPermissionDenied)
@@ -219,7 +219,7 @@ func TestLoginCanceledWhileHashingStillEnrollsUser(t *testing.T) {
 func TestAForbiddenPrefixDoesNotHideALongerOne(t *testing.T) {
 	r := newRig(t, "app/", "app/eve/")
 	r.enableUsers()
-	r.await("both prefixes are copied", func() bool {
+	r.await("both prefixes are cached", func() bool {
 		c := r.proxy.Status().Copies
 		return c[0].Revision > 0 && c[1].Revision > 0
 	})

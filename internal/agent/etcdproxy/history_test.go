@@ -29,7 +29,7 @@ func (r *rig) memberHistory() string {
 func (r *rig) awaitAdoption() {
 	r.Helper()
 	want := r.memberHistory()
-	r.await("the agent adopts the new history", func() bool { r.proxy.ping(r.ctx); return r.cfg.Client.History() == want })
+	r.await("the agent adopts the new history ID", func() bool { r.proxy.ping(r.ctx); return r.cfg.Client.History() == want })
 }
 
 func (r *rig) wantCompacted(s pb.Watch_WatchClient) {
@@ -41,7 +41,7 @@ func (r *rig) wantCompacted(s pb.Watch_WatchClient) {
 
 func TestTheProxySpeaksTheHistoryProtocolAsAMemberDoes(t *testing.T) {
 	r := newRig(t, "app/")
-	r.awaitCopy(r.put("app/k", "v"))
+	r.awaitCache(r.put("app/k", "v"))
 	own := r.memberHistory()
 	for name, call := range map[string]func(context.Context, stubs, ...grpc.CallOption) error{
 		"put": func(ctx context.Context, s stubs, opts ...grpc.CallOption) error {
@@ -52,7 +52,7 @@ func TestTheProxySpeaksTheHistoryProtocolAsAMemberDoes(t *testing.T) {
 			_, err := s.Authenticate(ctx, &pb.AuthenticateRequest{Name: "a"}, opts...)
 			return err
 		},
-		"read from the copy": func(ctx context.Context, s stubs, opts ...grpc.CallOption) error {
+		"read from the cache": func(ctx context.Context, s stubs, opts ...grpc.CallOption) error {
 			_, err := s.Range(ctx, &pb.RangeRequest{Key: []byte("app/k"), Serializable: true}, opts...)
 			return err
 		},
@@ -67,8 +67,9 @@ func TestTheProxySpeaksTheHistoryProtocolAsAMemberDoes(t *testing.T) {
 	} {
 		for _, ctx := range []context.Context{r.ctx, r.expecting(historyid.Query), r.expecting(own), r.expecting("1-2"), r.expecting("garbage")} {
 			type result struct {
-				code            codes.Code
-				header, trailer bool // whether each carries the member's history ID
+				code codes.Code
+				// whether the header and the trailer carry the member's history ID
+				header, trailer bool
 			}
 			try := func(s stubs) result {
 				var header, trailer metadata.MD
@@ -92,7 +93,7 @@ func TestAWriteForALostHistoryIsNotExecutedInTheNewOne(t *testing.T) {
 	r.awaitAdoption()
 	old := r.memberHistory()
 	r.bootstrap()
-	r.dropLink() // the agent learns of the new history from the call below
+	r.dropLink() // the agent learns the new history ID from the call below
 	var trailer metadata.MD
 	r.await("the write is refused", func() bool {
 		_, err := r.through.Put(r.expecting(old), &pb.PutRequest{Key: []byte("k")}, grpc.Trailer(&trailer))
@@ -108,7 +109,7 @@ func TestAWriteForALostHistoryIsNotExecutedInTheNewOne(t *testing.T) {
 
 func TestClientThatSeesNewHistoryFirstIsNotRejected(t *testing.T) {
 	r := newRig(t, "app/")
-	r.awaitCopy(r.put("app/k", "old"))
+	r.awaitCache(r.put("app/k", "old"))
 	r.wantRefusal(r.ctx, "before the bootstrap", nil)
 	r.cutLink()
 	r.bootstrap()
@@ -142,12 +143,12 @@ func TestWatchesOfALostHistoryEndAsCompacted(t *testing.T) {
 	r.wantCompacted(second)
 	_, err := aware.Recv()
 	if code := status.Code(err); code != codes.Unavailable && code != codes.FailedPrecondition {
-		t.Errorf("the watch of a client that names its history: %v", err)
+		t.Errorf("the watch of a client that sends a history ID: %v", err)
 	}
 	_, err = renewals.Recv()
 	r.wantError("a keep-alive stream", err, errOtherCluster)
 
-	// The stream continues in the new history, whose revisions are lower.
+	// The stream stays usable with the new cluster, whose revisions are lower.
 	first.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/k")}))
 	must(first.Recv())
 	rev := r.put("app/k", "new")
@@ -180,7 +181,7 @@ func TestAWatchResumedAfterAnOutageLearnsOfANewHistory(t *testing.T) {
 	r.wantCompacted(s)
 	for r.put("other", "") < next {
 	}
-	s, _ = r.watch(r.ctx, next) // the client has listed again
+	s, _ = r.watch(r.ctx, next) // as after the client has listed its keys again
 	rev := r.put("app/k", "")
 	r.wantEvents(s, rev, rev)
 }
@@ -210,11 +211,11 @@ func TestTheSDKNoticesANewHistoryThroughTheProxy(t *testing.T) {
 	}
 }
 
-func TestCopiesAndAccountsOfALostHistoryAreNotUsed(t *testing.T) {
+func TestCachesAndAccountsFromBeforeARestoreAreNotUsed(t *testing.T) {
 	r := newRig(t, "app/")
 	r.enableUsers()
 	r.as("alice")
-	r.awaitCopy(r.put("app/k", "old"))
+	r.awaitCache(r.put("app/k", "old"))
 	r.stop()
 	accounts, copied := r.cfg.path(accountsFile), r.cfg.path(copyName("app/"))
 	oldAccounts, oldCopy := must(os.ReadFile(accounts)), must(os.ReadFile(copied))
@@ -229,7 +230,7 @@ func TestCopiesAndAccountsOfALostHistoryAreNotUsed(t *testing.T) {
 	if got, _, err := r.get(bob, "app/k"); got != "new" {
 		t.Errorf("after the adoption: %q, %v", got, err)
 	}
-	r.awaitCopy(rev)
+	r.awaitCache(rev)
 	r.cutLink()
 	restart := func(file string, old []byte) {
 		r.stop()
@@ -243,13 +244,13 @@ func TestCopiesAndAccountsOfALostHistoryAreNotUsed(t *testing.T) {
 	r.wantError("a login that only the lost history accepted", err, errUnconfirmed)
 	r.wantStale(r.as("bob"), "app/k", "new")
 
-	// A crash can leave files of the old history next to the new binding file.
+	// A crash can leave the old cluster's cache files next to the new binding file.
 	restart(copied, oldCopy)
 	if got, _, err := r.get(r.as("bob"), "app/k"); status.Code(err) != codes.Unavailable {
-		t.Errorf("with the old copy: %q, %v", got, err)
+		t.Errorf("with the old cache: %q, %v", got, err)
 	}
 	if c := r.proxy.Status().Copies[0]; !c.Obsolete && c.Revision != 0 {
-		t.Errorf("the status of the old copy is %+v", c)
+		t.Errorf("the status of the old cache is %+v", c)
 	}
 	restart(accounts, oldAccounts)
 	_, err = r.logIn(r.through, "alice", "alice's")

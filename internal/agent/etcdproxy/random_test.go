@@ -25,14 +25,14 @@ type recorder struct {
 
 	mu           sync.Mutex
 	watches      []*recorded // indexed by watch ID - 1
-	progressRevs []int64     // for each open progress request, the store's revision before it
+	progressRevs []int64     // the store's revision just before each unanswered progress request
 	newest       int64       // the last revision with an event
 }
 
 type recorded struct {
 	request           *pb.WatchCreateRequest
 	before            int64 // the store's revision before the request
-	start, through    int64 // the proxy claims to have sent all of these revisions
+	start, through    int64 // the range of revisions that the proxy claims to have sent
 	created, canceled bool
 	events            []*mvccpb.Event
 }

@@ -22,14 +22,14 @@ func (r *rig) localReads() int {
 	return metric(r.proxy.cfg.Metrics, "muster_agent_etcd_local_reads_total")
 }
 
-func (r *rig) awaitCopy(rev int64) {
-	r.await("the copy is current", func() bool {
+func (r *rig) awaitCache(rev int64) {
+	r.await("the cache is current", func() bool {
 		c := r.proxy.Status().Copies[0]
 		return c.Revision >= rev && c.AgeSeconds == 0
 	})
 }
 
-// get reads a key serializably, and reports whether the answer has an age.
+// get reads a key serializably. stale reports whether the response has an age header.
 func (r *rig) get(ctx context.Context, key string) (value string, stale bool, err error) {
 	var header metadata.MD
 	got, err := r.through.Range(ctx, &pb.RangeRequest{Key: []byte(key), Serializable: true}, grpc.Header(&header))
@@ -39,10 +39,10 @@ func (r *rig) get(ctx context.Context, key string) (value string, stale bool, er
 	return value, len(header[ageHeader]) > 0, err
 }
 
-func (r *rig) wantRefusal(ctx context.Context, who string, want error) {
+func (r *rig) wantRefusal(ctx context.Context, what string, want error) {
 	r.Helper()
 	_, _, err := r.get(ctx, "app/k")
-	r.wantError(who, err, want)
+	r.wantError(what, err, want)
 }
 
 func (r *rig) wantStale(ctx context.Context, key, want string) {
@@ -52,9 +52,9 @@ func (r *rig) wantStale(ctx context.Context, key, want string) {
 	}
 }
 
-func TestCopyMatchesMemberAndReadsOwnWrites(t *testing.T) {
+func TestCacheMatchesMemberAndReadsOwnWrites(t *testing.T) {
 	r, rng := newRig(t, "k"), rand.New(rand.NewPCG(1, 1))
-	r.awaitCopy(1)
+	r.awaitCache(1)
 	key := func() []byte { return fmt.Appendf(nil, "%c%d", "kkkkkkkx"[rng.IntN(8)], rng.IntN(10)) }
 	for range 400 {
 		must(r.through.DeleteRange(r.ctx, &pb.DeleteRangeRequest{Key: key()}))
@@ -71,30 +71,30 @@ func TestCopyMatchesMemberAndReadsOwnWrites(t *testing.T) {
 			t.Fatalf("%v:\n got %v\nwant %v", q, got, want)
 		}
 		if !q.Serializable && r.localReads() != before {
-			t.Fatalf("the copy answered the linearizable %v", q)
+			t.Fatalf("the cache answered the linearizable %v", q)
 		}
 	}
 	if n := r.localReads(); n < 100 {
-		t.Errorf("the copy answered only %d reads", n)
+		t.Errorf("the cache answered only %d reads", n)
 	}
 }
 
-func TestTheCopyShowsNothingWrittenAfterARevocation(t *testing.T) {
+func TestTheCacheShowsNothingWrittenAfterARevocation(t *testing.T) {
 	r := newRig(t, "app/")
-	r.awaitCopy(r.put("app/k", "public"))
+	r.awaitCache(r.put("app/k", "public"))
 	r.wantRefusal(r.ctx, "anonymous while users are off", nil)
 	r.enableUsers()
-	r.awaitCopy(r.put("app/k", "for users"))
+	r.awaitCache(r.put("app/k", "for users"))
 	r.wantRefusal(r.ctx, "anonymous", rpctypes.ErrGRPCUserEmpty)
 	alice, bob, before := r.as("alice"), r.as("bob"), r.localReads()
 	r.wantRefusal(alice, "alice", nil)
 	r.wantRefusal(bob, "bob", nil)
 	if r.localReads() == before {
-		t.Error("the copy answered neither")
+		t.Error("the cache answered neither")
 	}
 	r.revoke("alice")
 	must(r.direct.UserChangePassword(r.root, &pb.AuthUserChangePasswordRequest{Name: "bob", Password: "new"}))
-	r.awaitCopy(r.put("app/k", "secret"))
+	r.awaitCache(r.put("app/k", "secret"))
 	r.wantRefusal(alice, "alice without her role", rpctypes.ErrGRPCPermissionDenied)
 	r.wantRefusal(must(r.logIn(r.through, "bob", "new")), "bob's new password", nil)
 	r.wantRefusal(bob, "bob's old password", rpctypes.ErrGRPCInvalidAuthToken)
@@ -107,7 +107,7 @@ func TestPermittedReadsSurviveOutageAndRestart(t *testing.T) {
 	r.as("eve")
 	r.revoke("bob")
 	r.put("app/eve/k", "eve's")
-	r.awaitCopy(r.put("app/k", "v"))
+	r.awaitCache(r.put("app/k", "v"))
 	r.await("all accounts are confirmed again", func() bool {
 		s := r.proxy.local.access.state.Load()
 		return len(s.accounts["bob"].Reads) == 0 && s.accounts["alice"].version == s.version && s.accounts["eve"].version == s.version
@@ -144,16 +144,16 @@ func TestPermittedReadsSurviveOutageAndRestart(t *testing.T) {
 	}
 
 	r.cut.Store(false)
-	r.awaitCopy(r.put("app/k", "new"))
+	r.awaitCache(r.put("app/k", "new"))
 	r.await("the agent's token is refused", func() bool { _, _, err := r.get(alice, "app/k"); return err != nil })
 	if got, stale, err := r.get(r.as("alice"), "app/k"); got != "new" || stale {
 		t.Errorf("with the cluster back: %q, with an age: %v, %v", got, stale, err)
 	}
 }
 
-func TestDamagedOrExpiredCopyServesNoReads(t *testing.T) {
+func TestDamagedOrExpiredCacheServesNoReads(t *testing.T) {
 	r := newRig(t, "app/")
-	r.awaitCopy(r.put("app/k", "v"))
+	r.awaitCache(r.put("app/k", "v"))
 	r.wantRefusal(r.ctx, "with the cluster", nil)
 	r.cutLink()
 	restart := func(meanwhile func()) { r.stop(); meanwhile(); r.start() }
@@ -164,7 +164,7 @@ func TestDamagedOrExpiredCopyServesNoReads(t *testing.T) {
 	restart(func() { os.WriteFile(file, bytes.Replace(whole, []byte("enabled"), []byte("enablex"), 1), 0o600) })
 	r.wantRefusal(r.ctx, "damaged permissions", errUnconfirmed)
 	restart(func() { os.WriteFile(file, whole, 0o600); r.cfg.MaxStale = 2 * time.Second })
-	r.await("the copy is too old", func() bool { _, _, err := r.get(r.ctx, "app/k"); return status.Code(err) == codes.Unavailable })
+	r.await("the cache is too old", func() bool { _, _, err := r.get(r.ctx, "app/k"); return status.Code(err) == codes.Unavailable })
 	r.stop()
 	if err := RemoveUnused(r.cfg.Dir, nil); err != nil || len(must(os.ReadDir(r.cfg.Dir))) > 0 {
 		t.Errorf("files are left: %v", err)

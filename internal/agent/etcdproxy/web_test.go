@@ -16,9 +16,9 @@ func TestJSONIsServedOnTheSamePortWithTheMembersGuards(t *testing.T) {
 	token := must(r.through.Authenticate(r.ctx, &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})).Token
 	for _, c := range []struct{ method, path, header, value, want string }{
 		{"POST", "/v3/kv/range", "Authorization", token, `"value":"dg=="`},
-		// bob:bob's
+		// The correct password, encoded from "bob:bob's".
 		{"POST", "/v3/kv/range", "Authorization", "Basic Ym9iOmJvYidz", `"value":"dg=="`},
-		// bob:bob
+		// A wrong password, encoded from "bob:bob".
 		{"POST", "/v3/kv/range", "Authorization", "Basic Ym9iOmJvYg==", "invalid auth token"},
 		{"POST", "/v3beta/kv/range", "Authorization", "Bearer " + token, `"value":"dg=="`},
 		{"POST", "/v3/kv/range", "Grpc-Metadata-Token", "", "user name is empty"},

@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// memoryEngine is a fake engine with one container and no events. It is unreachable while it holds
-// nil. It covers timeouts that are too long for the tests against Podman.
+// memoryEngine is a fake engine with one container and no events. It is unreachable while its
+// container is nil. It is used to test timeouts that are too long for the tests against Podman.
 type memoryEngine struct {
 	atomic.Pointer[container.InspectResponse]
 }

@@ -28,7 +28,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// box is a container of a faultyEngine.
+// A box is a container in a faultyEngine.
 type box struct {
 	*container.InspectResponse
 	unlisted bool
@@ -129,8 +129,8 @@ func (h *host) run() {
 	h.Cleanup(h.stop)
 }
 
-// change edits a container. If necessary, it first creates the container with one service of the
-// same name.
+// change edits the named container. If the container does not exist, change first creates it with
+// one service of the same name.
 func (h *host) change(name string, edit func(*box)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// The image's user. No distribution assigns this UID.
+// The user that the image runs as. No Linux distribution assigns this UID.
 const (
 	uid  = 65532
 	user = "65532:65532"
@@ -115,7 +115,8 @@ func (r *release) layer(stage string) ([]byte, error) {
 }
 
 // writeImages writes one multi-architecture archive. Docker's classic image store loads only the
-// first architecture from it, so each of the others also gets its own archive.
+// first architecture from that archive, so every other architecture also gets an archive of its
+// own.
 func writeImages(out string, images []platformImage) error {
 	name := filepath.Join(out, "muster-"+images[0].version+"-image")
 	err := writeArchive(name+".tar", images...)
@@ -139,7 +140,7 @@ func (i platformImage) dockerManifest() ([]byte, error) {
 	return json.Marshal(tarball.Manifest{entry})
 }
 
-// writeArchive writes images in the OCI layout, with a Docker manifest for the first.
+// writeArchive writes images in the OCI layout, with a Docker manifest for the first image.
 func writeArchive(name string, images ...platformImage) error {
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, i := range images {

@@ -28,8 +28,8 @@ type release struct {
 	os     string // linux, darwin or windows
 	arch   string
 	time   time.Time // modification time of all files
-	// version is 1.2.3, 1.2.3-rc1 or, between releases, 1.2.4-git20260102150405. All package
-	// formats sort these the same way.
+	// version has the form 1.2.3, 1.2.3-rc1 or, between releases, 1.2.4-git20260102150405. All
+	// package formats sort these forms in the same order.
 	version string
 }
 

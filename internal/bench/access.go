@@ -27,7 +27,7 @@ func (c *credentials) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.user, "user", "", "name:password; logs in once and sends the token with every call")
 }
 
-// access loads the TLS configuration and, if a user is given, logs in at addr.
+// access loads the TLS configuration and, if --user is set, logs in to the server at addr.
 func (c *credentials) access(ctx context.Context, addr string, secure bool) (a h2load.Access, err error) {
 	if secure || c.ca+c.cert+c.key != "" {
 		if a.TLS, err = sdk.LoadTLS(c.ca, c.cert, c.key); err != nil {

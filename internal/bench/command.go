@@ -56,18 +56,18 @@ type options struct {
 	access h2load.Access
 }
 
-// addFlags declares the shared flags. of names the operations in usage strings, such as "puts".
-func (o *options) addFlags(f *pflag.FlagSet, of string) {
+// addFlags declares the shared flags. The usage strings call the operations noun, such as "puts".
+func (o *options) addFlags(f *pflag.FlagSet, noun string) {
 	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
 	f.IntVar(&o.conns, "conns", 100, "number of connections")
 	o.credentials.addFlags(f)
 	f.IntVar(&o.clients, "clients", 1000, "total number of clients, each with one operation in flight")
-	o.addRunFlags(f, 100000, of)
+	o.addRunFlags(f, 100000, noun)
 }
 
-// addRunFlags declares the flags that every load has.
-func (o *options) addRunFlags(f *pflag.FlagSet, total int, of string) {
-	f.IntVar(&o.total, "total", total, "number of "+of+" (0: run for --duration)")
+// addRunFlags declares the flags that every load has. total is the default of --total.
+func (o *options) addRunFlags(f *pflag.FlagSet, total int, noun string) {
+	f.IntVar(&o.total, "total", total, "number of "+noun+" (0: run for --duration)")
 	f.DurationVar(&o.duration, "duration", 0, "how long to run; overrides the default of --total")
 	f.Uint64Var(&o.seed, "seed", 1, "random seed")
 	f.IntSliceVar(&o.serverPIDs, "server-pid", nil, "processes to measure (default: those that listen on local endpoints)")
@@ -87,7 +87,7 @@ func (o *options) resolve(cmd *cobra.Command) (err error) {
 		return usagef("set --total or --duration")
 	}
 	if f.Lookup("clients") != nil && (o.conns < 1 || o.clients < o.conns) {
-		return usagef("--clients %d on --conns %d: use at least one connection, and at least one client each", o.clients, o.conns)
+		return usagef("--clients %d on --conns %d: use at least one connection, and at least one client per connection", o.clients, o.conns)
 	}
 	if o.rate < 0 {
 		return usagef("--rate %v: use 0 for no limit", o.rate)

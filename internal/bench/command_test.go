@@ -263,7 +263,7 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 	var out, log bytes.Buffer
 	c := comparison{
 		binaries: map[string]string{kindEtcd: etcd, kindMuster: program}, generator: program, rounds: 1, dir: dir, output: "markdown",
-		size:  sizes{keys: 200, puts: 2000, reads: 2000, keepAlives: 1000, watchPuts: 5, million: 1000, objects: 1000, clients: 10, turn: 20 * time.Millisecond, idle: 20 * time.Millisecond},
+		size:  sizes{keys: 200, puts: 2000, reads: 2000, keepAlives: 1000, watchPuts: 5, million: 1000, objects: 1000, clients: 10, perLoad: 20 * time.Millisecond, idle: 20 * time.Millisecond},
 		parts: []string{partPlain, partSecured, partMillion, partLists, "light", "crowd", partThree, "idle", "footprint"}, cores: pin(), log: &log, results: measurements{},
 	}
 	cmd := compareCommand()

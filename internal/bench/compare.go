@@ -28,7 +28,7 @@ import (
 
 // A comparison holds the flags and results of `bench compare`.
 type comparison struct {
-	binaries  map[string]string // by kind of server
+	binaries  map[string]string // executable paths, by kind of server
 	generator string            // path of this executable
 	muster    string            // path of the Muster binary under test
 	rounds    int
@@ -48,20 +48,20 @@ type sizes struct {
 	keys, puts, reads, keepAlives, watchPuts int
 	million, objects                         int
 	clients                                  int // maximum number of grpc-go clients
-	settle, turn, idle                       time.Duration
+	settle, perLoad, idle                    time.Duration
 }
 
 func fullSize() sizes {
 	return sizes{
 		keys: 100000, puts: 200000, reads: 300000, keepAlives: 300000, watchPuts: 1000, million: 1000000, objects: 100000,
-		clients: 1000, settle: 30 * time.Second, turn: 5 * time.Second, idle: time.Minute,
+		clients: 1000, settle: 30 * time.Second, perLoad: 5 * time.Second, idle: time.Minute,
 	}
 }
 
 func quickSize() sizes {
 	return sizes{
 		keys: 10000, puts: 20000, reads: 30000, keepAlives: 30000, watchPuts: 200, million: 50000, objects: 10000,
-		clients: 1000, settle: 2 * time.Second, turn: 1500 * time.Millisecond, idle: 5 * time.Second,
+		clients: 1000, settle: 2 * time.Second, perLoad: 1500 * time.Millisecond, idle: 5 * time.Second,
 	}
 }
 
@@ -81,12 +81,12 @@ Three rounds of the default parts take about 25 minutes. Keep the machine otherw
 Parts with Muster's own generator:
   plain        put, range, keep-alive and watch from 1000 clients
   secured      put, range and keep-alive over TLS, as a user
-  million      a million keys: memory, restarts, a page
+  million      memory use, restart time and paged reads with a million keys
   lists        lists of Kubernetes objects
 Parts with ordinary grpc-go clients:
   light        one client, ten clients with pauses, 500 watches, 500 keep-alives
   crowd        put, range and keep-alive from 1000 clients
-  crowd-tls    the puts and reads of crowd over TLS, as a user with a role
+  crowd-tls    put and range from 1000 clients over TLS, as a user with a role
   three        puts and reads on three members, which share the servers' core
   idle         one idle member
   idle-three   three idle members
@@ -104,7 +104,7 @@ Parts with ordinary grpc-go clients:
 			if c.size = fullSize(); c.quick {
 				c.size = quickSize()
 			}
-			c.size.turn, c.size.idle = cmp.Or(turn, c.size.turn), cmp.Or(idle, c.size.idle)
+			c.size.perLoad, c.size.idle = cmp.Or(turn, c.size.perLoad), cmp.Or(idle, c.size.idle)
 			return c.run(cmd)
 		},
 	}
@@ -112,7 +112,7 @@ Parts with ordinary grpc-go clients:
 	f.StringVar(&etcd, "etcd", "", "path of the etcd binary, built from internal/bench/etcdserver")
 	c.addTo(f)
 	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "parts to run, from the lists above")
-	f.DurationVar(&turn, "turn", 0, "how long each load of grpc-go clients runs (default 5s)")
+	f.DurationVar(&turn, "turn", 0, "duration of each load with grpc-go clients (default 5s)")
 	f.DurationVar(&idle, "idle", 0, "how long idle members are measured (default 1m)")
 	f.BoolVar(&c.quick, "quick", false, "run a short smoke test, with unreliable results")
 	f.StringVar(&c.dir, "dir", "", "parent of the data directories, on a disk that honors fsync (default: the temporary directory)")
@@ -159,7 +159,7 @@ func (c *comparison) validate() error {
 	return nil
 }
 
-// The parts of a comparison.
+// The names of the parts of a comparison, as --parts accepts them.
 const (
 	partPlain, partSecured, partMillion, partLists = "plain", "secured", "million", "lists"
 	partThree, partIdleThree                       = "three", "idle-three"
@@ -217,15 +217,15 @@ func (c *comparison) environment() []string {
 	}
 	size := ""
 	if c.quick {
-		size = "; --quick: the figures mean little"
+		size = "; --quick: the results are unreliable"
 	}
 	return append(lines, fmt.Sprintf("%s; medians of %d rounds%s", where, c.rounds, size))
 }
 
-// A run is one part of one round, against one kind of server.
+// A run executes one part of a comparison, in one round, against one kind of server.
 type run struct {
 	*comparison
-	*serverProcess // members[0]
+	*serverProcess // the first member
 	members        []*serverProcess
 	round          int
 }
@@ -308,7 +308,7 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 	return &res, nil
 }
 
-// loadDNS sends total DNS queries to s, after an unmeasured warm-up of a tenth as many.
+// loadDNS measures total DNS queries to s. It first sends total/10 queries as a warm-up.
 func (c *comparison) loadDNS(ctx context.Context, s *serverProcess, name, qtype string, total int) (*result, error) {
 	args := []string{"dns", name, "--type", qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid()), "--total"}
 	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(total/10, 1)))...); err != nil {
@@ -337,8 +337,8 @@ func (c *comparison) measureRounds(cmd *cobra.Command, kinds []string, measure f
 	return nil
 }
 
-// warmUpSeed differs from the seed of every round, so that the warm-up does not prefetch the keys
-// that are measured.
+// warmUpSeed is the random seed of warm-ups. It differs from the seed of every round, so that the
+// warm-up does not prefetch the keys that are measured.
 const warmUpSeed = "1000000"
 
 // loadAfterWarmUp runs a load of n operations after an unmeasured warm-up of n/10.
@@ -382,7 +382,7 @@ func (r *run) runHotLoads(ctx context.Context, how string, commands ...string) e
 		{"linearizable range", "read", size.reads, 0.55, append([]string{"range"}, space...)},
 		{"serializable range", "read", size.reads, 0, append([]string{"range", "--consistency", "s"}, space...)},
 		{"lease keep-alive", "keep-alive", size.keepAlives, 0, []string{"lease"}},
-		{"watch, 1000 watchers of a key", "delivery", size.watchPuts, 0, []string{"watch"}},
+		{"watch, 1000 watchers on one key", "delivery", size.watchPuts, 0, []string{"watch"}},
 	} {
 		if !slices.Contains(commands, l.args[0]) {
 			continue
@@ -396,7 +396,7 @@ func (r *run) runHotLoads(ctx context.Context, how string, commands ...string) e
 		if res.ServerMicros == 0 {
 			return fmt.Errorf("%s: cannot measure the server's CPU time: %s", l.name, res.Note)
 		}
-		r.record(metric{name: l.name, what: "server CPU a " + l.unit, unit: "µs", target: l.target}, res.ServerMicros)
+		r.record(metric{name: l.name, what: "server CPU per " + l.unit, unit: "µs", target: l.target}, res.ServerMicros)
 		r.record(metric{name: l.name, what: "rate", unit: "/s"}, res.PerSecond)
 		r.record(metric{name: l.name, what: "p50", unit: "ms"}, res.Latency.P50)
 		r.record(metric{name: l.name, what: "p99", unit: "ms"}, res.Latency.P99)
@@ -405,10 +405,12 @@ func (r *run) runHotLoads(ctx context.Context, how string, commands ...string) e
 	return r.stop(syscall.SIGTERM)
 }
 
-// generatorCPU names the generator's own cost, which the report compares with the server's.
+// generatorCPU is the label of the load generator's CPU time, which the report compares with the
+// server's CPU time.
 const generatorCPU = "generator CPU"
 
-// millionKeys measures memory, restart time and the latency of one page with a large store.
+// millionKeys fills a large store and measures its memory use, its restart time and the latency of
+// reading one page of keys.
 func millionKeys(ctx context.Context, r *run) error {
 	size := r.size
 	name := fmt.Sprintf("%d keys × 100 B", size.million)
@@ -435,7 +437,8 @@ func millionKeys(ctx context.Context, r *run) error {
 	}
 	r.record(metric{name: name, what: "range limit=100, median", unit: "ms", target: 0.05}, res.Latency.P50)
 
-	// SIGKILL comes first, because the checkpoint of a clean shutdown would speed up that restart.
+	// Measure SIGKILL first. A clean shutdown writes a checkpoint, which would also speed up the
+	// restart after SIGKILL.
 	for _, end := range []struct {
 		sig  syscall.Signal
 		name string
@@ -450,8 +453,9 @@ func millionKeys(ctx context.Context, r *run) error {
 	return r.stop(syscall.SIGTERM)
 }
 
-// lists measures the list requests of the Kubernetes API server: paginated lists for its clients,
-// and the large pages or streamed list (in newer releases) that fill its watch cache.
+// lists measures the list requests that the Kubernetes API server makes. The API server reads small
+// pages for its clients. To fill its watch cache it reads large pages or, in newer releases, one
+// streamed list.
 func lists(ctx context.Context, r *run) error {
 	n := r.size.objects
 	all, name := strconv.Itoa(n), fmt.Sprintf("%d objects × 4 KB", n)
@@ -459,7 +463,7 @@ func lists(ctx context.Context, r *run) error {
 	if _, err := r.load(ctx, "put", "--sequential-keys", "--total", all, "--key-space-size", all, "--val-size", "4096"); err != nil {
 		return err
 	}
-	// Memory left from loading would hide the cost of the lists.
+	// Restart the server, because memory left over from loading would hide the cost of the lists.
 	if _, err := r.restart(ctx, syscall.SIGTERM); err != nil {
 		return err
 	}
@@ -468,9 +472,9 @@ func lists(ctx context.Context, r *run) error {
 		pages int
 		args  []string
 	}{
-		{"a list by pages of 500", n / 500, []string{"--limit", "500"}},
-		{"a watch cache's start, pages of 10000", max(n/10000, 1), []string{"--limit", "10000"}},
-		{"a list streamed", 1, []string{"", "--from-key", "--stream"}},
+		{"a list in pages of 500", n / 500, []string{"--limit", "500"}},
+		{"a watch cache fill in pages of 10000", max(n/10000, 1), []string{"--limit", "10000"}},
+		{"a streamed list", 1, []string{"", "--from-key", "--stream"}},
 	} {
 		r.logStep(l.what)
 		const times = 3
@@ -479,8 +483,8 @@ func lists(ctx context.Context, r *run) error {
 		if err != nil {
 			return err
 		}
-		r.record(metric{name: name, what: "server CPU of " + l.what, unit: "ms", target: 1}, res.ServerMicros*float64(l.pages)/1000)
-		r.record(metric{name: name, what: "memory of " + l.what, unit: "MiB"}, mebi(res.ServerAdded))
+		r.record(metric{name: name, what: "server CPU for " + l.what, unit: "ms", target: 1}, res.ServerMicros*float64(l.pages)/1000)
+		r.record(metric{name: name, what: "memory for " + l.what, unit: "MiB"}, mebi(res.ServerAdded))
 	}
 	return r.stop(syscall.SIGTERM)
 }

@@ -43,7 +43,8 @@ and the CPU time of both is counted.`,
 	return cmd
 }
 
-// consulServers prepares the processes of one side. The last one serves Consul's API.
+// consulServers prepares the processes that run Consul or Muster, depending on kind. The last
+// process serves Consul's API.
 func (c *registryComparison) consulServers(kind, dir string) ([]*serverProcess, error) {
 	if kind == kindConsul {
 		server, err := newConsul(c.binaries[kind], dir, c.cores.server)
@@ -67,7 +68,7 @@ func (c *registryComparison) measureBlocking(ctx context.Context, kind, dir stri
 	if err != nil {
 		return err
 	}
-	// Compression is disabled because the two sides enable it at different response sizes.
+	// Compression is disabled because Consul and Muster enable it at different response sizes.
 	transport := &http.Transport{MaxIdleConnsPerHost: c.watchers + 1, DisableCompression: true}
 	defer transport.CloseIdleConnections()
 	d := &registryServer{serverProcess: servers[len(servers)-1], client: &http.Client{Transport: transport}, consulAPI: true}
@@ -92,7 +93,7 @@ func (c *registryComparison) measureBlocking(ctx context.Context, kind, dir stri
 	}
 	after, err := processorTime(servers)
 	answers := c.watchers * (c.changes + 1)
-	c.results.add(metric{name: "one answer", what: "processor time", unit: "µs"}, kind, float64((after-before).Microseconds())/float64(answers))
+	c.results.add(metric{name: "blocking query", what: "CPU per response", unit: "µs"}, kind, float64((after-before).Microseconds())/float64(answers))
 	return err
 }
 

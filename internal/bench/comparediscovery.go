@@ -49,7 +49,7 @@ Each server runs alone on the first core, with its data on disk. The registry is
 			if min(c.rounds, c.instances, c.registrations, c.queries, c.watchers, c.changes) < 1 {
 				return usagef("--rounds, --instances, --registrations, --questions, --watchers and --changes must be at least 1")
 			}
-			return c.run(cmd, consul, fmt.Sprintf("beside %d instances", c.instances), c.measure)
+			return c.run(cmd, consul, fmt.Sprintf("with %d instances preloaded", c.instances), c.measure)
 		},
 	}
 	f := cmd.Flags()
@@ -82,7 +82,7 @@ func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, mea
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s; medians of %d rounds\n\n", heading, c.rounds)
-	t := newTable(&b, c.output, "what", "figure", "Consul", "Muster", "Muster / Consul")
+	t := newTable(&b, c.output, "load", "figure", "Consul", "Muster", "Muster / Consul")
 	for _, r := range c.results.rows(kindConsul) {
 		t.row(r.Load, r.Figure+", "+r.Unit, figure(r.Other), figure(r.Muster), fmt.Sprintf("%.3f", r.Ratio))
 	}
@@ -211,8 +211,8 @@ func (d *registryServer) register(ctx context.Context, svc, id string, port int)
 
 // fill registers the nth preloaded instance, as its host's agent would.
 func (d *registryServer) fill(ctx context.Context, n int) error {
-	const aService, aHost = 50, 50
-	svc, id, host, port := fmt.Sprintf("svc-%d", n/aService), fmt.Sprintf("i-%d", n), n/aHost, 1+n%65535
+	const perService, perHost = 50, 50
+	svc, id, host, port := fmt.Sprintf("svc-%d", n/perService), fmt.Sprintf("i-%d", n), n/perHost, 1+n%65535
 	ip := fmt.Sprintf("10.1.%d.%d", host/250, 1+host%250)
 	if d.consulAPI {
 		_, err := d.do(ctx, http.MethodPut, "/v1/catalog/register", map[string]any{
@@ -263,7 +263,7 @@ func (c *registryComparison) measureHeap(ctx context.Context, d *registryServer)
 	if err != nil {
 		return err
 	}
-	c.results.add(metric{name: "keep instances", what: "heap an instance", unit: "bytes"}, d.kind, (after-before)/float64(c.instances))
+	c.results.add(metric{name: "store instances", what: "heap per instance", unit: "bytes"}, d.kind, (after-before)/float64(c.instances))
 	return nil
 }
 
@@ -287,7 +287,7 @@ func (c *registryComparison) measureDNS(ctx context.Context, d *registryServer) 
 	if err != nil {
 		return err
 	}
-	c.results.add(metric{name: "ask DNS", what: "server CPU a question", unit: "µs"}, d.kind, res.ServerMicros)
+	c.results.add(metric{name: "DNS query", what: "server CPU per query", unit: "µs"}, d.kind, res.ServerMicros)
 	return nil
 }
 
@@ -310,7 +310,7 @@ func (c *registryComparison) measureRegistration(ctx context.Context, d *registr
 		}
 		h.Add(time.Since(began))
 	}
-	c.recordLatency("register until DNS answers", d.kind, &h)
+	c.recordLatency("registration to DNS answer", d.kind, &h)
 	return nil
 }
 
@@ -330,7 +330,7 @@ func (d *registryServer) awaitAnswer(ctx context.Context, svc string) error {
 	}
 }
 
-// An update is one change that all watchers wait for, identified by its port.
+// An update is one change to the watched service. Watchers recognize it by the new port number.
 type update struct {
 	port  string
 	began time.Time
@@ -392,12 +392,12 @@ func (c *registryComparison) measureFanOut(ctx context.Context, d *registryServe
 			return context.Cause(ctx)
 		}
 	}
-	c.recordLatency(fmt.Sprintf("tell %d that follow a service", c.watchers), d.kind, &h)
+	c.recordLatency(fmt.Sprintf("notify %d watchers of a service", c.watchers), d.kind, &h)
 	return nil
 }
 
-// watch calls saw with the service's initial state and after each change, until ctx is done.
-func (d *registryServer) watch(ctx context.Context, svc string, saw func([]byte)) error {
+// watch calls onUpdate with the service's initial state and after each change, until ctx is done.
+func (d *registryServer) watch(ctx context.Context, svc string, onUpdate func([]byte)) error {
 	path := "/v1/services/" + svc
 	for index := ""; ; {
 		if d.consulAPI {
@@ -407,7 +407,7 @@ func (d *registryServer) watch(ctx context.Context, svc string, saw func([]byte)
 		if err != nil {
 			return err
 		}
-		// Consul ignores this and responds once per request
+		// Consul ignores this header and responds once per request.
 		q.Header.Set("Accept", "text/event-stream")
 		r, err := d.client.Do(q)
 		if err != nil {
@@ -415,13 +415,13 @@ func (d *registryServer) watch(ctx context.Context, svc string, saw func([]byte)
 		}
 		if r.StatusCode != http.StatusOK {
 			r.Body.Close()
-			return fmt.Errorf("follow %s: %s", svc, r.Status)
+			return fmt.Errorf("watch %s: %s", svc, r.Status)
 		}
 		lines := bufio.NewScanner(r.Body)
 		lines.Buffer(nil, 1<<20)
 		for lines.Scan() {
 			if len(lines.Bytes()) > 0 {
-				saw(lines.Bytes())
+				onUpdate(lines.Bytes())
 			}
 		}
 		err = lines.Err()

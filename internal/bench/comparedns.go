@@ -35,12 +35,12 @@ const (
 
 var dnsServers = []string{coreDNSFile, coreDNSCache, musterDNS}
 
-// dnsTarget is the goal for Muster's CPU time per query, as a fraction of that of CoreDNS with its
-// cache.
+// dnsTarget is the goal for Muster's CPU time per query, as a fraction of the CPU time that CoreDNS
+// needs with its cache enabled.
 const dnsTarget = 0.15
 
 func compareDNSCommand() *cobra.Command {
-	// UDP may lose packets
+	// One percent of the queries may fail, because UDP can lose packets.
 	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, mayFail: 0.01}, costs: dnsCosts{}}
 	var coredns string
 	cmd := &cobra.Command{
@@ -76,7 +76,7 @@ Each server runs alone on the first core. The load generator runs on the second.
 	return cmd
 }
 
-// dnsCosts holds the CPU time per query of each round.
+// dnsCosts holds the CPU time per query, with one value for each round.
 type dnsCosts map[dnsCost][]float64
 
 type dnsCost struct {
@@ -85,9 +85,9 @@ type dnsCost struct {
 }
 
 // medians returns the median cost of each server, in the order of the table's columns.
-func (c dnsCosts) medians(question string, own bool) (all [3]float64) {
+func (c dnsCosts) medians(question string, userOnly bool) (all [3]float64) {
 	for i, kind := range dnsServers {
-		all[i] = median(c[dnsCost{question, kind, own}])
+		all[i] = median(c[dnsCost{question, kind, userOnly}])
 	}
 	return all
 }
@@ -104,12 +104,12 @@ func (c *dnsComparison) run(cmd *cobra.Command) error {
 		return err
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "server CPU a query, µs, and outside the kernel alone; medians of %d rounds\n\n", c.rounds)
-	t := newTable(&b, c.output, "question", coreDNSFile, coreDNSCache, musterDNS, "Muster / cache", "target", "")
+	fmt.Fprintf(&b, "server CPU per query in µs, in total and outside the kernel; medians of %d rounds\n\n", c.rounds)
+	t := newTable(&b, c.output, "query", coreDNSFile, coreDNSCache, musterDNS, "Muster / cache", "target", "")
 	for _, q := range questions {
-		all, own := c.costs.medians(q.name, false), c.costs.medians(q.name, true)
+		all, user := c.costs.medians(q.name, false), c.costs.medians(q.name, true)
 		t.row(q.qtype+" "+q.name, figure(all[0]), figure(all[1]), figure(all[2]), fmt.Sprintf("%.3f", all[2]/all[1]), fmt.Sprintf("≤ %.2f", dnsTarget), verdict(all[2] <= dnsTarget*all[1]))
-		t.row("… outside the kernel", figure(own[0]), figure(own[1]), figure(own[2]), fmt.Sprintf("%.3f", own[2]/own[1]), "", "")
+		t.row("… outside the kernel", figure(user[0]), figure(user[1]), figure(user[2]), fmt.Sprintf("%.3f", user[2]/user[1]), "", "")
 	}
 	t.end()
 	_, err := cmd.OutOrStdout().Write([]byte(b.String()))
@@ -144,8 +144,8 @@ func (c *dnsComparison) measure(ctx context.Context, kind, dir string) (err erro
 		if err != nil {
 			return err
 		}
-		for own, share := range map[bool]float64{false: 0, true: res.KernelShare} {
-			k := dnsCost{q.name, kind, own}
+		for userOnly, share := range map[bool]float64{false: 0, true: res.KernelShare} {
+			k := dnsCost{q.name, kind, userOnly}
 			c.costs[k] = append(c.costs[k], res.ServerMicros*(1-share))
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// A grpcLoad is a load from grpc-go clients. target is the goal for Muster's CPU time, as a
-// fraction of etcd's.
+// A grpcLoad is a load from grpc-go clients. Its target field is the goal for Muster's CPU time, as
+// a fraction of etcd's CPU time.
 type grpcLoad struct {
 	name, operation string
 	conns, clients  int
@@ -33,7 +33,7 @@ func lightLoads(ctx context.Context, r *run) error {
 		grpcLoad{"put, ten clients with pauses", "put", 10, 10, 100 * time.Millisecond, 0},
 		grpcLoad{"linearizable read, ten clients with pauses", "range", 10, 10, 100 * time.Millisecond, 0},
 		grpcLoad{"500 watches, a put and its event", "watch", 500, 500, 5 * time.Second, 0},
-		grpcLoad{"500 keep-alives on streams of their own", "keepalive", 500, 500, 3 * time.Second, 0.4})
+		grpcLoad{"500 keep-alives on separate streams", "keepalive", 500, 500, 3 * time.Second, 0.4})
 }
 
 func crowdLoads(ctx context.Context, r *run) error {
@@ -60,12 +60,12 @@ func threeLoads(ctx context.Context, r *run) error {
 }
 
 func (r *run) runGRPCLoads(ctx context.Context, loads ...grpcLoad) error {
-	if !retry.Sleep(ctx, r.size.turn) { // lets startup work finish
+	if !retry.Sleep(ctx, r.size.perLoad) { // let the server finish its startup work
 		return ctx.Err()
 	}
 	for _, l := range loads {
 		r.logStep(l.name)
-		res, err := r.load(ctx, l.args(r.size, r.size.turn)...)
+		res, err := r.load(ctx, l.args(r.size, r.size.perLoad)...)
 		if err != nil {
 			return err
 		}
@@ -73,7 +73,7 @@ func (r *run) runGRPCLoads(ctx context.Context, loads ...grpcLoad) error {
 			return fmt.Errorf("%s: cannot measure the server's CPU time: %s", l.name, res.Note)
 		}
 		r.record(metric{name: l.name, what: "server CPU", unit: "µs", target: l.target}, res.ServerMicros)
-		r.record(metric{name: l.name, what: "wake-ups", unit: "an operation"}, res.ServerWakeUps)
+		r.record(metric{name: l.name, what: "wake-ups", unit: "per operation"}, res.ServerWakeUps)
 		r.record(metric{name: l.name, what: "p50", unit: "ms"}, res.Latency.P50)
 		r.record(metric{name: l.name, what: "p99", unit: "ms"}, res.Latency.P99)
 	}
@@ -87,7 +87,7 @@ func idleLoad(ctx context.Context, r *run) error {
 		name = "three idle members"
 	}
 	r.logStep(name)
-	if !retry.Sleep(ctx, r.size.turn) {
+	if !retry.Sleep(ctx, r.size.perLoad) {
 		return ctx.Err()
 	}
 	res, err := r.load(ctx, grpcLoad{operation: "idle", conns: 1, clients: 1}.args(r.size, r.size.idle)...)
@@ -102,7 +102,7 @@ func idleLoad(ctx context.Context, r *run) error {
 // footprint measures the memory of connections, and of keys before and after a restart.
 func footprint(ctx context.Context, r *run) error {
 	r.logStep("idle connections")
-	res, err := r.load(ctx, grpcLoad{operation: "idle", conns: 1000, clients: 1000}.args(r.size, r.size.turn)...)
+	res, err := r.load(ctx, grpcLoad{operation: "idle", conns: 1000, clients: 1000}.args(r.size, r.size.perLoad)...)
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func footprint(ctx context.Context, r *run) error {
 	name := fmt.Sprintf("%d keys × 256 B", r.size.keys)
 	r.logStep(name)
 	resident := func(what string) error {
-		retry.Sleep(ctx, r.size.turn)
+		retry.Sleep(ctx, r.size.perLoad)
 		mem, err := process.MemoryOf(r.pid())
 		if err = errors.Join(ctx.Err(), err); err == nil {
 			r.record(metric{name: name, what: what, unit: "MiB", target: 0.7}, mebi(mem.Resident))

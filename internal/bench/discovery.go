@@ -87,7 +87,7 @@ func (l *registryLoad) run(cmd *cobra.Command) (err error) {
 		return err
 	}
 	if after > 0 && before > 0 {
-		answered.Note = fmt.Sprintf("beside %d instances, each of which takes %.0f bytes of the member's heap", l.instances, (after-before)/float64(l.instances))
+		answered.Note = fmt.Sprintf("with %d instances preloaded, each of which uses %.0f bytes of the member's heap", l.instances, (after-before)/float64(l.instances))
 	}
 	notified, err := l.measureWatchers(ctx, registry, store, lease.ID)
 	if err != nil {
@@ -120,7 +120,7 @@ func (l *registryLoad) heap(ctx context.Context) float64 {
 	return m[name]
 }
 
-// benchInstance returns a registration on one of 2,000 hosts.
+// benchInstance returns a registration for an instance on one of 2,000 hosts, chosen by n.
 func benchInstance(svc, id string, n int) discovery.Registration {
 	host := n % 2000
 	return discovery.Registration{Instance: discovery.Instance{
@@ -143,7 +143,7 @@ func (l *registryLoad) fill(ctx context.Context, registry *discovery.Registry, l
 	return nil
 }
 
-// measureDNS registers instances of new services and queries DNS for each until it appears.
+// measureDNS registers instances of new services, and queries DNS until each instance appears.
 func (l *registryLoad) measureDNS(ctx context.Context, registry *discovery.Registry, lease int64) (*result, error) {
 	client := dns.Client{Timeout: time.Second}
 	conn, err := client.DialContext(ctx, l.server)
@@ -212,7 +212,7 @@ func (l *registryLoad) measureWatchers(ctx context.Context, registry *discovery.
 						l.fail(watching, err)
 						break
 					}
-					if first { // the initial registration
+					if first { // the first event is the initial registration
 						first = false
 						ready.Done()
 						continue

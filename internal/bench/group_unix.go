@@ -4,5 +4,6 @@ package bench
 
 import "syscall"
 
-// ownGroup puts a child in its own process group, so that it receives no signals from the terminal.
+// ownGroup returns attributes that put a child process in its own process group, so that the child
+// receives no signals from the terminal.
 func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

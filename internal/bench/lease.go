@@ -45,7 +45,7 @@ func leaseCommand() *cobra.Command {
 
 // keepAlive grants one lease per client, renews the leases, and revokes them.
 func (o *options) keepAlive(cmd *cobra.Command, ttl int64) (err error) {
-	// A random base avoids collisions with other lease IDs.
+	// Start the lease IDs at a random number to avoid collisions with existing leases.
 	base := rand.Int64N(1<<62) + 1
 	ctx, stop := interruptible(cmd)
 	defer stop()

@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 )
 
-// A metric is a quantity that is measured on both servers.
+// A metric is a quantity that is measured on both Muster and the server that it is compared with.
 type metric struct {
 	name, what, unit string
 	target           float64 // maximum ratio of Muster to etcd, or 0 for none
@@ -75,7 +75,7 @@ func (f measurements) rows(other string) []row {
 	return rows
 }
 
-// A share is the generator's CPU time for one load, as a fraction of each server's.
+// A share is the generator's CPU time for one load, as a fraction of each server's CPU time.
 type share struct {
 	Load           string  `json:"load"`
 	Etcd           float64 `json:"of_etcds"`
@@ -83,7 +83,7 @@ type share struct {
 	ClearlyCheaper bool    `json:"clearly_cheaper"`
 }
 
-// shares compares the generator's cost with the servers' for each load.
+// shares compares the generator's CPU time with each server's CPU time, for every load.
 func shares(rows []row) []share {
 	var all []share
 	server := map[string]row{}
@@ -134,7 +134,7 @@ func (f measurements) write(w io.Writer, format string, environment []string) er
 		for _, s := range all {
 			note := "clearly cheaper than either server"
 			if !s.ClearlyCheaper {
-				note = "NOT clearly cheaper: these figures may be the generator's own"
+				note = "NOT clearly cheaper: the generator may be the bottleneck"
 			}
 			t.row(s.Load, fmt.Sprintf("%.2f", s.Etcd), fmt.Sprintf("%.2f", s.Muster), note)
 		}

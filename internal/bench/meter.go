@@ -45,7 +45,9 @@ func newMeter(o *options) (*meter, error) {
 		}
 		pid, err := process.Listener(port)
 		if err != nil {
-			return &meter{}, nil // another user's process, or no listener, which the dial reports
+			// Either another user owns the process, or nothing listens and the dial will fail
+			// later.
+			return &meter{}, nil
 		}
 		if !slices.Contains(m.pids, pid) {
 			m.pids = append(m.pids, pid)
@@ -78,7 +80,8 @@ func (m *meter) cpu() (server, self time.Duration) {
 		}
 		server += d
 	}
-	self, _ = process.CPU(os.Getpid()) // an error here also occurs for the servers
+	// An error here would also occur for the servers, where it is recorded.
+	self, _ = process.CPU(os.Getpid())
 	return server, self
 }
 

@@ -54,8 +54,9 @@ func (r *ranges) resolve(args []string) error {
 	return r.validate()
 }
 
-// requests returns an h2load.Config.Next function that reads the given range. Without one, it reads
-// random single keys or, if there is a limit, consecutive pages of the key space.
+// requests returns an h2load.Config.Next function that reads the range given in the arguments. If
+// no range was given, the function reads random single keys or, with --limit, consecutive pages of
+// the key space.
 func (r *ranges) requests(seed uint64) (func(conn int) func(client int, dst []byte) []byte, error) {
 	pages := !r.explicit && r.limit > 0
 	if pages {

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// A recipeLoad is a load that uses the SDK, as an application would. The generator then costs more
-// than the server, so its results are only compared with those of similar clients.
+// A recipeLoad is a load that uses the SDK, as an application would. Such a generator uses more CPU
+// than the server, so the results are only compared with those of similar clients.
 type recipeLoad struct {
 	o       options
 	clients []*sdk.Client
@@ -138,7 +138,7 @@ func (l *recipeLoad) measureProgram(ctx context.Context, name, program string, a
 func (l *recipeLoad) compare(ctx context.Context, cmd *cobra.Command, ours, theirs *result) error {
 	err := errors.Join(l.o.print(ctx, cmd, ours), l.o.print(ctx, cmd, theirs))
 	if err == nil && l.o.output == "simple" && theirs.PerSecond > 0 && theirs.ServerMicros > 0 {
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s has %.2f × the rate of %s, and costs the server %.2f × the processor time an operation\n",
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s has %.2f × the rate of %s, and uses %.2f × the server CPU per operation\n",
 			ours.Load, ours.PerSecond/theirs.PerSecond, theirs.Load, ours.ServerMicros/theirs.ServerMicros)
 	}
 	return err

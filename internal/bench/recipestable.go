@@ -51,9 +51,9 @@ func recipesCommand() *cobra.Command {
 		Short: "Measure queues, topics and locks against their goals",
 		Long: `Start a member in a temporary directory, and measure queues, topics and locks on it.
 
-Queues have 10 producers and are consumed with queue.Work. Their baseline is plain puts by 60 goroutines. The part "queue" gives
-each producer, each fiftieth of the workers and each goroutine of the baseline its own client; in "shared" all use one. The lock is
-compared with etcd's concurrency package by the program of --etcd-recipes, which 'make bench-recipes' builds.
+Queues have 10 producers and are consumed with queue.Work. Their baseline is plain puts by 60 goroutines. In the part "queue", each
+producer and baseline goroutine has its own client, and the workers share 50 clients. In "shared", all use one client. The lock is
+compared with etcd's concurrency package by the program given in --etcd-recipes, which 'make bench-recipes' builds.
 
 "Txn calls" counts the clients' calls, including those that write nothing. "Revisions" counts all writes, including the transactions
 in which the member batches the requests of a busy queue.`,
@@ -69,7 +69,7 @@ in which the member batches the requests of a busy queue.`,
 	f := cmd.Flags()
 	f.DurationVar(&t.duration, "duration", 3*time.Second, "how long each row is measured")
 	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic", "lock"}, "parts to run")
-	f.StringVar(&t.etcdProgram, "etcd-recipes", "", "program that compares the lock with etcd's; without it that row is left out")
+	f.StringVar(&t.etcdProgram, "etcd-recipes", "", "program that compares the lock with etcd's lock (default: skip that comparison)")
 	return cmd
 }
 
@@ -146,15 +146,16 @@ func (c *loadGroup) close() {
 	c.wg.Wait()
 }
 
-// run lets the load run for d, and returns its error if it ends earlier.
+// run lets the load run for d. If the load ends earlier, run returns the error that ended it.
 func (c *loadGroup) run(d time.Duration) error {
 	retry.Sleep(c.ctx, d)
 	return context.Cause(c.ctx)
 }
 
-// rates holds the results of a load: operations per second and, per operation, the clients' Txn
-// calls, revisions, watch events, and the combined CPU microseconds of the member and the clients.
-// Revisions include the transactions that the member runs on behalf of queue clients.
+// rates holds the results of a load. perSecond is the number of operations per second. The other
+// fields are per operation: the clients' Txn calls, revisions, watch events, and the combined CPU
+// time of the member and the clients in microseconds. Revisions include the transactions that the
+// member runs on behalf of queue clients.
 type rates struct{ perSecond, txns, revisions, events, cpu float64 }
 
 // sample measures a running load after a warm-up.
@@ -230,14 +231,15 @@ func (t *recipesTable) queues(ctx context.Context, label string, clients []*sdk.
 			t.print(load, few, fmt.Sprintf("%.2f × the put rate", few.perSecond/puts.perSecond), "≥ 0.25")
 			continue
 		}
-		const ratio = "%.2f × the rate with 50"
+		const ratio = "%.2f × the 50-worker rate"
 		t.print(load, steady, fmt.Sprintf(ratio, steady.perSecond/few.perSecond), "≥ 0.8")
 		t.print(fmt.Sprintf("%s, after a %v stall", load, tableStall), stalled, fmt.Sprintf(ratio, stalled.perSecond/few.perSecond), "≥ 0.8")
 	}
 	return nil
 }
 
-// queue measures one queue. If it has many workers, it is measured again after the member stalled.
+// queue measures one queue. With more than tableWorkers workers, it then stalls the member and
+// measures the queue again.
 func (t *recipesTable) queue(ctx context.Context, clients []*sdk.Client, workers int) (steady, stalled rates, err error) {
 	c := newLoadGroup(ctx)
 	defer c.close()
@@ -283,9 +285,9 @@ func (t *recipesTable) topic(ctx context.Context) error {
 	}
 	r, err := t.sample(ctx, c)
 	if err == nil {
-		// The member runs no transactions of its own for a topic, so the clients' calls are the
-		// total, including read-only and failed transactions.
-		t.print("topic, 50 publishers, separate clients", r, fmt.Sprintf("%.2f transactions a message", r.txns), "≤ 2")
+		// The member runs no transactions of its own for a topic, so the clients' Txn calls account
+		// for all transactions, including read-only and failed ones.
+		t.print("topic, 50 publishers, separate clients", r, fmt.Sprintf("%.2f Txn calls per message", r.txns), "≤ 2")
 	}
 	return err
 }
@@ -305,6 +307,6 @@ func (t *recipesTable) lock(ctx context.Context) error {
 		return fmt.Errorf("%s printed %q: %w", t.etcdProgram, out, err)
 	}
 	_, err = fmt.Fprintf(t.out, tableRow, "uncontended lock and unlock", fmt.Sprintf("%.0f", 1/median.Ours.Seconds()), "", "", "", "",
-		fmt.Sprintf("%.2f × the time of etcd's", float64(median.Ours)/float64(median.Theirs)), "≤ 1.1")
+		fmt.Sprintf("%.2f × etcd's latency", float64(median.Ours)/float64(median.Theirs)), "≤ 1.1")
 	return err
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/bench/histogram"
 )
 
-// A result is the report of a load. -w json prints its JSON encoding.
+// A result is the report of a load. With -w json, the command prints it as JSON.
 type result struct {
 	Load        string            `json:"load"`
 	Connections int               `json:"connections"`
@@ -26,7 +26,8 @@ type result struct {
 	PerSecond   float64           `json:"operations_per_second"`
 	ReplyBytes  uint64            `json:"reply_bytes"`
 	Latency     latency           `json:"latency_ms"`
-	// Costs per operation. The server's fields are zero if it is not on this machine.
+	// These fields hold the costs per operation. The Server fields are zero if the server is not on
+	// this machine.
 	ServerMicros    float64 `json:"server_cpu_us_per_operation,omitempty"`
 	ServerWakeUps   float64 `json:"server_wake_ups_per_operation,omitempty"`
 	KernelShare     float64 `json:"server_cpu_share_in_kernel,omitempty"`
@@ -97,7 +98,7 @@ func (r *result) write(w io.Writer, format string) error {
 	case r.Note != "":
 		line("note", "%s", r.Note)
 	case len(r.ServerPIDs) == 0:
-		line("server CPU", "unknown: no local process found behind the endpoints (see --server-pid)")
+		line("server CPU", "unknown: no local process listens on the endpoints (see --server-pid)")
 	default:
 		line("server CPU", "%.2f µs an operation, %.0f %% of it in the kernel (pid %s)", r.ServerMicros, 100*r.KernelShare, strings.Trim(fmt.Sprint(r.ServerPIDs), "[]"))
 		line("server wake-ups", "%.2f an operation", r.ServerWakeUps)
@@ -113,7 +114,7 @@ func (r *result) generatorShare() string {
 	case r.ServerMicros == 0:
 		return ""
 	case r.generatorTooCostly():
-		return fmt.Sprintf(", %.2f × the server's: NOT clearly cheaper, so these figures may be the generator's own", r.GeneratorMicros/r.ServerMicros)
+		return fmt.Sprintf(", %.2f × the server's: NOT clearly cheaper, so the generator may be the bottleneck", r.GeneratorMicros/r.ServerMicros)
 	default:
 		return fmt.Sprintf(", %.2f × the server's", r.GeneratorMicros/r.ServerMicros)
 	}

@@ -34,7 +34,8 @@ type serverProcess struct {
 	exited  chan struct{} // closed when cmd has exited
 	waitErr error         // valid once exited is closed
 
-	// Credentials for clients, directly and as bench flags. Both are empty without TLS.
+	// access holds the client credentials, and clientFlags holds the same credentials as flags for
+	// bench subcommands. Both are empty without TLS.
 	access      h2load.Access
 	clientFlags []string
 }
@@ -53,8 +54,8 @@ func newServer(kind, binary, dir string, core int) (*serverProcess, error) {
 	return members[0], nil
 }
 
-// newCluster prepares n members of one cluster. The first uses dir, and the others use
-// subdirectories of it.
+// newCluster prepares n members of one cluster. The first member uses dir, and the others use
+// subdirectories of dir.
 func newCluster(kind, binary, dir string, core, n int) (members []*serverProcess, err error) {
 	addrs, err := freeAddrs(3 * n)
 	if err != nil {

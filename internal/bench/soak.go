@@ -21,7 +21,8 @@ import (
 const (
 	compactMethod = "/etcdserverpb.KV/Compact"
 
-	// The limits that the server must meet.
+	// Resident memory may be at most timesLive times the live bytes plus headroom. syncP99Limit
+	// limits the latency of log syncs during a checkpoint.
 	headroom     = 256 << 20
 	timesLive    = 2
 	syncP99Limit = 10 * time.Millisecond
@@ -33,8 +34,8 @@ type soak struct {
 	puts
 	binary    string
 	dir       string
-	longLived float64 // percent
-	keep      int64   // revisions
+	longLived float64 // percentage of puts that create a permanent key
+	keep      int64   // number of revisions that compaction keeps
 }
 
 func soakCommand() *cobra.Command {
@@ -75,7 +76,7 @@ most %v. Live bytes are the size in use that the server reports, including uncom
 
 func (s *soak) resolve(cmd *cobra.Command) error {
 	if s.duration <= 0 || s.keep < 1 || s.longLived < 0 || s.longLived > 100 {
-		return usagef("--duration %v, --keep-revisions %d, --long-lived %v: use more than 0, 1 or more, and 0 to 100", s.duration, s.keep, s.longLived)
+		return usagef("--duration %v must be positive, --keep-revisions %d at least 1, and --long-lived %v between 0 and 100", s.duration, s.keep, s.longLived)
 	}
 	if s.binary == "" {
 		self, err := os.Executable()
@@ -99,7 +100,7 @@ func (s *soak) requests() func(conn int) func(client int, dst []byte) []byte {
 			key := dst[at : at+s.size]
 			if rng.Float64()*100 < s.longLived {
 				s.set(key, int(fresh.Add(1)))
-				key[0] = 'n' // distinct from the overwritten keys
+				key[0] = 'n' // the prefix keeps new keys apart from overwritten keys
 			} else {
 				s.set(key, rng.IntN(s.keys))
 			}

@@ -13,8 +13,8 @@ type observation struct {
 	resident, live  int64
 	keys            int64
 	syncs           cumulative
-	checkpoints     float64 // finished so far
-	checkpointsTook float64 // their total duration in seconds
+	checkpoints     float64 // number of checkpoints finished so far
+	checkpointsTook float64 // total duration of those checkpoints in seconds
 }
 
 type observations []observation
@@ -40,16 +40,16 @@ func (o observations) duringCheckpoint() []bool {
 type soakReport struct {
 	Load     *result `json:"load"`
 	Keys     int64   `json:"keys"`
-	Live     int64   `json:"live_bytes"`          // at the end
-	Resident int64   `json:"resident_bytes"`      // at the end
+	Live     int64   `json:"live_bytes"`          // live bytes in the last sample
+	Resident int64   `json:"resident_bytes"`      // resident memory in the last sample
 	Peak     int64   `json:"peak_resident_bytes"` // maximum over all samples
 	// Worst is the largest excess of resident memory over the limit. It is negative if memory
 	// stayed below the limit.
 	Worst       int64   `json:"worst_excess_bytes"`
-	WorstAt     float64 `json:"worst_at_seconds"`    // time of that sample
-	WorstLive   int64   `json:"live_bytes_at_worst"` // live bytes in that sample
+	WorstAt     float64 `json:"worst_at_seconds"`    // time of the worst sample
+	WorstLive   int64   `json:"live_bytes_at_worst"` // live bytes in the worst sample
 	MemoryOK    bool    `json:"memory_ok"`
-	Checkpoints int     `json:"checkpoints"` // number completed
+	Checkpoints int     `json:"checkpoints"` // number of completed checkpoints
 	Beside      syncs   `json:"syncs_beside_checkpoint"`
 	Otherwise   syncs   `json:"syncs_otherwise"`
 	SyncsOK     bool    `json:"syncs_ok"` // false if there was no checkpoint
@@ -60,7 +60,7 @@ type syncs struct {
 	Count int64   `json:"count"`
 	P50   float64 `json:"p50_ms"`
 	P99   float64 `json:"p99_ms"`
-	Most  float64 `json:"max_ms"` // upper bound
+	Most  float64 `json:"max_ms"` // upper bound on the slowest sync
 }
 
 func syncsOf(c cumulative) syncs {

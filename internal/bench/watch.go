@@ -127,7 +127,7 @@ func (f *fanout) wait(ctx context.Context, counter *atomic.Int64, n int64, broke
 	}
 }
 
-// run opens the watchers, puts, and waits for the deliveries.
+// run opens the watchers, puts the keys, and waits until all events are delivered.
 func (w *watches) run(cmd *cobra.Command, o *options) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
@@ -166,7 +166,7 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 	unwatch()
 	<-end
 	if err = errors.Join(err, loadErr); ctx.Err() != nil {
-		err = nil // Ctrl-C
+		err = nil // interrupted by the user
 	}
 	if f.delivered.Load() == 0 && err != nil {
 		return err

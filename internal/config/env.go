@@ -52,12 +52,13 @@ func (e Env) Unknown(fs *pflag.FlagSet, prefixes ...string) []string {
 	return slices.Sorted(maps.Keys(unknown))
 }
 
-// Variable returns the name of a flag's variable, such as MUSTER_DATA_DIR for data-dir.
+// Variable returns the name of a flag's environment variable, such as MUSTER_DATA_DIR for data-dir.
 func Variable(prefix, flag string) string {
 	return prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// A Lookup returns the variable that sets a flag, and its value. An empty value means unset.
+// A Lookup returns the name and value of the environment variable that sets a flag. An empty value
+// means that the variable is unset.
 type Lookup func(flag string) (name, value string)
 
 // Prefixed returns a Lookup that tries the prefixes in order.
@@ -73,8 +74,8 @@ func Prefixed(getenv func(string) string, prefixes ...string) Lookup {
 	}
 }
 
-// Bind sets each flag that is not set yet from its variable. It reports every invalid value, with
-// the name of the variable.
+// Bind sets each flag that is still unset from its environment variable. It reports every invalid
+// value, with the name of the variable.
 func Bind(fs *pflag.FlagSet, lookup Lookup) error {
 	var errs []error
 	fs.VisitAll(func(f *pflag.Flag) { errs = append(errs, BindFlag(fs, f, lookup)) })

@@ -23,7 +23,7 @@ func Flags(cmd *cobra.Command) {
 	}
 }
 
-// Set makes the flags accept the syntax of internal/parse, such as 2d, 2MiB and yes.
+// Set makes the flags accept the syntax of internal/parse, such as "2d", "2MiB" and "yes".
 func Set(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if _, done := f.Value.(lenientValue); done {
@@ -55,8 +55,8 @@ func (v lenientValue) Set(typed string) error {
 	return err
 }
 
-// normalizerFor returns the conversion for a flag, chosen by its type and name, or nil for plain
-// text.
+// normalizerFor returns the function that normalizes a flag's input, chosen by the flag's type and
+// name. It returns nil for a flag that takes plain text.
 func normalizerFor(f *pflag.Flag) func(string) (string, error) {
 	switch f.Value.Type() {
 	case "duration":

@@ -27,12 +27,12 @@ type Log struct {
 	Rotate        bool
 	Rotation      string // JSON, like DefaultLogRotation
 
-	// EtcdConsole gives the console format etcd's field names instead of slog's. The JSON format
-	// always has them.
+	// EtcdConsole makes the console format use etcd's field names instead of slog's. The JSON
+	// format always uses etcd's names.
 	EtcdConsole bool
 }
 
-// DefaultLog returns the settings for text on stderr.
+// DefaultLog returns the default settings, which log text to stderr.
 func DefaultLog() Log {
 	return Log{Level: "info", Format: "console", Outputs: []string{"default"}, Rotation: DefaultLogRotation}
 }
@@ -51,8 +51,8 @@ func (l *Log) AddFlags(fs *pflag.FlagSet) {
 	LogFlags(fs, &l.Level, &l.Format, &l.Outputs, &l.Rotate, &l.Rotation)
 }
 
-// BindLog is like [Bind] for only the logging flags of fs and their MUSTER_ variables. It is for
-// daemons whose other flags have no variables.
+// BindLog is like [Bind] for only the logging flags of fs and their MUSTER_ environment variables.
+// It is for daemons whose other flags cannot be set from the environment.
 func BindLog(fs *pflag.FlagSet) error {
 	logFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(Log).AddFlags(logFlags)
@@ -95,8 +95,8 @@ func (l Log) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Open validates the settings, opens the outputs and returns a logger. Its level is kept in level,
-// which the caller may change later.
+// Open validates the settings, opens the outputs and returns a logger. The log level is stored in
+// the given LevelVar, so the caller can change it later.
 func (l Log) Open(stderr io.Writer, level *slog.LevelVar) (*slog.Logger, error) {
 	if err := l.Validate(); err != nil {
 		return nil, err
@@ -113,7 +113,8 @@ func (l Log) Open(stderr io.Writer, level *slog.LevelVar) (*slog.Logger, error) 
 // OpenOutputs returns a writer to all outputs. Files are appended to and stay open until the
 // process exits.
 func (l Log) OpenOutputs(stderr io.Writer) (io.Writer, error) {
-	// Streams come first, so that a full disk does not silence them.
+	// Write to stderr and stdout before any file, so that they still get the log when the disk is
+	// full.
 	var all []io.Writer
 	if slices.ContainsFunc(l.Outputs, isStderr) {
 		all = append(all, stderr)

@@ -13,7 +13,9 @@ import (
 
 // NewLogger returns a logger that writes to w in l's format.
 func (l Log) NewLogger(w io.Writer, level slog.Leveler) *slog.Logger {
-	w = termescape.Log(w) // names and keys come from users, and logs are read in terminals
+	// Escape control characters, because names and keys come from users and logs are read in
+	// terminals.
+	w = termescape.Log(w)
 	opts := &slog.HandlerOptions{Level: level, AddSource: true, ReplaceAttr: etcdAttr}
 	if l.Format != "console" {
 		return slog.New(slog.NewJSONHandler(w, opts))

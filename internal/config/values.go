@@ -12,7 +12,7 @@ import (
 // setting it again replaces the items.
 type List struct {
 	To    *[]string
-	Of    string              // the name of the items in help
+	Of    string              // what the help text calls the items
 	Clean func(string) string // if not nil, normalizes each item
 }
 

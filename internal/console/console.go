@@ -15,8 +15,8 @@ import (
 // Path is where the console is served on the client port.
 const Path = "/console/"
 
-// policy is the Content-Security-Policy. It allows the page only to load its own files and call its
-// own member.
+// policy is the Content-Security-Policy. The page may only load its own files and send requests to
+// the member that served it.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
@@ -84,12 +84,12 @@ func serveFile(content []byte, contentType string) http.HandlerFunc {
 		h.Add("Vary", "Accept-Encoding")
 		h.Set("Content-Type", contentType)
 		h.Set("Content-Length", strconv.Itoa(len(body)))
-		_, _ = w.Write(body) // fails only if the browser has gone
+		_, _ = w.Write(body) // fails only if the browser has disconnected
 	}
 }
 
-// acceptsGzip reports whether the client accepts gzip. It ignores a gzip entry with a weight, which
-// may be 0; browsers do not send one.
+// acceptsGzip reports whether the client accepts gzip. It ignores a gzip entry that has a q-value,
+// because the value could be 0. Browsers send gzip without a q-value.
 func acceptsGzip(q *http.Request) bool {
 	for coding := range strings.SplitSeq(q.Header.Get("Accept-Encoding"), ",") {
 		if strings.TrimSpace(coding) == "gzip" {

@@ -12,7 +12,8 @@ import (
 type Mode string
 
 const (
-	// Auto is Full, except that remote browsers get ReadOnly while authentication is disabled.
+	// Auto behaves like Full, except that remote browsers get ReadOnly while authentication is
+	// disabled.
 	Auto Mode = "auto"
 	// Full shows all controls. The user's roles still apply.
 	Full Mode = "full"
@@ -38,9 +39,8 @@ func (m *Mode) Set(name string) error {
 	return errors.New("choose auto, full, read-only or off")
 }
 
-// isLocal reports whether the browser runs on the member's host. A reverse proxy connects from
-// loopback too: it is recognised by the host name that it passes on, or by the headers that it
-// adds.
+// isLocal reports whether the browser runs on the member's host. A reverse proxy also connects from
+// loopback, so a request counts as remote if it has a non-local Host or a forwarding header.
 func isLocal(q *http.Request) bool {
 	from, err := netip.ParseAddrPort(q.RemoteAddr)
 	if err != nil || !from.Addr().IsLoopback() || q.Header.Get("Forwarded") != "" || q.Header.Get("X-Forwarded-For") != "" {

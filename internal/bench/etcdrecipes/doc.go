@@ -1,4 +1,4 @@
 // Package etcdrecipes runs etcd's queue and lock recipes as baselines for `muster bench queue` and
 // `muster bench recipes`. It contains only tests, because no Muster binary may link etcd's client.
-// `make bench-recipes` builds the test binary, which serves as the program.
+// `make bench-recipes` builds the test binary, which those commands run through --etcd-recipes.
 package etcdrecipes

@@ -1,6 +1,6 @@
 // Command etcdserver is etcd, built for `muster bench compare` and the differential tests. If its
-// first argument is "snapshot", it runs that etcdutl command, which restores snapshots from either
-// server.
+// first argument is "snapshot", it runs etcdutl's snapshot command instead, which can restore
+// snapshots from etcd and from Muster.
 package main
 
 import (

@@ -1,6 +1,6 @@
 // Package grpcload generates load with standard grpc-go clients, as applications do, with one
-// goroutine per client and small packets. It uses as much CPU as the server, so its rates are lower
-// bounds, but the server's cost per operation is realistic.
+// goroutine per client and small packets. The generator uses as much CPU as the server, so the
+// measured rates are lower bounds, but the server's cost per operation is realistic.
 package grpcload
 
 import (
@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// A Client prepares client number i and returns its operation.
+// A Client prepares client number i and returns the function that performs one operation.
 type Client func(ctx context.Context, conn *grpc.ClientConn, i int) (operation func() error, err error)
 
 // Run repeats each client's operation until cfg's total or duration is reached, or ctx is done. If

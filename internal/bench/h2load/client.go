@@ -10,7 +10,7 @@ import (
 
 // A Client makes sequential unary calls on one connection.
 type Client struct {
-	cfg     Config // configuration of its session
+	cfg     Config // configuration of the worker's session
 	worker  *worker
 	request []byte
 	reply   []byte

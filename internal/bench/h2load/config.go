@@ -45,7 +45,7 @@ type Config struct {
 	// Stream keeps one stream open per client, on which each request gets one reply.
 	Stream bool
 	// Push implies Stream and expects unsolicited messages. Each client opens a stream, sends its
-	// Opening messages, and receives until the context is done.
+	// initial messages (see Opening), and receives until the context is done.
 	Push bool
 	// Opening returns the number of initial messages on a connection's streams. nil means 1.
 	Opening func(conn int) int
@@ -55,7 +55,7 @@ type Config struct {
 	Duration time.Duration
 	// Rate is the total number of calls per second; 0 means unlimited.
 	Rate float64
-	// Timeout is how long a server may be silent; 0 means 30 s.
+	// Timeout is how long to wait for any data from a server; 0 means 30 s.
 	Timeout time.Duration
 	// Begin is called when all connections are established, and End after the last reply.
 	Begin, End func()

@@ -51,8 +51,9 @@ func openingBytes() []byte {
 	return appendWindowUpdate(b, 0, ourWindow-defaultWindow)
 }
 
-// requestHeaders encodes the header blocks of a method. first, for a connection's first call, adds
-// the fields to the server's dynamic table. next, for all later calls, only refers to them.
+// requestHeaders encodes two header blocks for a method. A connection's first call uses the first
+// block, which adds the fields to the server's dynamic table. All later calls use the second block,
+// which only refers to those table entries.
 func requestHeaders(cfg *Config, method string) (first, next []byte) {
 	// Static table indexes and the first dynamic index, from RFC 7541, appendix A.
 	const (
@@ -64,7 +65,7 @@ func requestHeaders(cfg *Config, method string) (first, next []byte) {
 	first = append(first, indexed|staticPOST, indexed|staticHTTP)
 	next = append(next, first...)
 	type field struct {
-		static      byte // 0 for a literal name
+		static      byte // index in the static table, or 0 for a literal name
 		name, value string
 	}
 	fields := []field{
@@ -83,13 +84,14 @@ func requestHeaders(cfg *Config, method string) (first, next []byte) {
 			first = appendHpackString(first, f.name)
 		}
 		first = appendHpackString(first, f.value)
-		// The newest entry comes first.
+		// The newest entry of the dynamic table has the lowest index.
 		next = append(next, indexed|byte(dynamic+len(fields)-1-i))
 	}
 	return first, next
 }
 
-// withPath returns a copy of the header block next with another path, as a non-indexed literal.
+// withPath returns a copy of a header block in which the path is replaced by method, encoded as a
+// literal without indexing.
 func withPath(next []byte, method string) []byte {
 	const pathAt, literalPath = 2, 4
 	b := append([]byte(nil), next[:pathAt]...)

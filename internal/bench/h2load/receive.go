@@ -224,7 +224,8 @@ func (s *session) messages(sl *slot, p []byte, now time.Duration) error {
 		}
 		p = p[messagePrefix+n:]
 	}
-	if !joined || len(p) < before { // otherwise partial already holds p, which may be large
+	// Skip the copy if sl.partial already holds exactly p, which may be large.
+	if !joined || len(p) < before {
 		sl.partial = append(sl.partial[:0], p...)
 	}
 	return nil

@@ -11,11 +11,11 @@ import (
 	"github.com/musterhq/muster/internal/bench/histogram"
 )
 
-// A session is the state of one connection. The caller passes received bytes to feed and sends the
-// bytes in out. It is not safe for concurrent use.
+// A session is the state of one connection. The caller passes received bytes to the feed method,
+// and sends the bytes that accumulate in the out field. A session is not safe for concurrent use.
 //
-// Every client is either in idle or in a slot with a call in flight, unless it only waits for
-// pushed messages.
+// Every client is either in the idle list or has a call in flight in a slot, unless the client only
+// waits for pushed messages.
 type session struct {
 	cfg     *Config
 	number  int // index of the connection
@@ -23,8 +23,8 @@ type session struct {
 	next    func(client int, dst []byte) []byte
 	receive func(client int, msg []byte, at time.Duration) error
 
-	// slots holds the calls in flight, indexed by (id/2) modulo its length. It has at least twice
-	// the necessary size, and a stream ID whose slot is occupied is skipped.
+	// slots holds the calls in flight, indexed by half the stream ID modulo len(slots). There are
+	// at least twice as many slots as clients. A stream ID whose slot is occupied is skipped.
 	slots  []slot
 	active int
 	nextID uint32
@@ -33,7 +33,7 @@ type session struct {
 	begun  int      // calls started, for rate limiting
 
 	out []byte
-	// A header block that spans several frames.
+	// These fields collect a header block that spans several frames.
 	block       []byte
 	blockStream uint32
 	blockFlags  http2.Flags
@@ -59,8 +59,8 @@ type slot struct {
 	client  int
 	sent    time.Duration
 	waiting bool // a reply is outstanding
-	half    bool // end the stream after sending pending
-	failed  bool // receive rejected the reply
+	half    bool // end the stream once the request has been sent
+	failed  bool // the Receive function rejected the reply
 	http    int
 	window  int64
 	pending []byte // request bytes blocked by flow control
@@ -90,7 +90,7 @@ func (s *stats) fail(what string) {
 type load struct {
 	left atomic.Int64 // calls that remain to be started
 	done atomic.Int64 // successful calls, for progress reports
-	stop atomic.Bool  // start no more calls
+	stop atomic.Bool  // if set, no more calls are started
 }
 
 // forever is longer than any run.
@@ -122,8 +122,8 @@ func newSession(cfg *Config, number, clients int, l *load) *session {
 	return s
 }
 
-// pump starts the calls that are due and returns the time of the next one, or forever if it must
-// wait for a reply.
+// pump starts the calls that are due. It returns the time at which the next call is due, or the
+// constant forever if the next call must wait for a reply.
 func (s *session) pump(now time.Duration) (time.Duration, error) {
 	for len(s.idle) > 0 && !s.load.stop.Load() && !s.goingAway {
 		client := s.idle[len(s.idle)-1]
@@ -132,7 +132,7 @@ func (s *session) pump(now time.Duration) (time.Duration, error) {
 		}
 		from := now
 		if s.cfg.Rate > 0 {
-			// The connections' schedules are interleaved.
+			// Offset each connection's schedule, so that the calls are evenly spaced.
 			due := time.Duration((float64(s.begun)*float64(s.cfg.Conns) + float64(s.number)) / s.cfg.Rate * float64(time.Second))
 			if due > now {
 				return due, nil
@@ -204,8 +204,8 @@ func (s *session) slot(id uint32) *slot {
 	return nil
 }
 
-// message sends a client's next message. It encodes the message directly into out, and moves it to
-// pending if it exceeds the frame size or a window.
+// message sends a client's next message. It encodes the message directly into s.out, and moves it
+// to sl.pending if it exceeds the frame size or a flow-control window.
 func (s *session) message(sl *slot) {
 	at := len(s.out)
 	flags := http2.Flags(0)

@@ -19,7 +19,7 @@ const (
 )
 
 // bucket returns the bucket of d. Values below 32 ns are exact, and larger values are grouped by
-// the five bits after their leading one.
+// the five bits after their highest set bit.
 func bucket(d time.Duration) int {
 	v := uint64(max(d, 0))
 	if v < perDoubling {

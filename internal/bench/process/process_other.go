@@ -32,11 +32,11 @@ func Ticks(int) (user, kernel uint64, err error) {
 func MemoryOf(int) (Memory, error) { return Memory{}, unsupported("memory of a process") }
 
 // ResetPeak is not supported on this system.
-func ResetPeak(int) error { return unsupported("resetting a process's peak of memory") }
+func ResetPeak(int) error { return unsupported("resetting a process's peak memory") }
 
 // Listener is not supported on this system.
 func Listener(int) (int, error) {
-	return 0, errors.Join(ErrNoListener, unsupported("the process behind a port"))
+	return 0, errors.Join(ErrNoListener, unsupported("finding the process that listens on a port"))
 }
 
 // Cores is not supported on this system.

@@ -1,5 +1,5 @@
-// Command ui bundles the console's sources into the folder that its argument names. It needs Go alone, and is a module of its own so
-// that esbuild is no dependency of Muster.
+// Command ui bundles the console's sources into the directory named by its argument. It requires
+// only the Go toolchain. It is a separate module so that Muster does not depend on esbuild.
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 
 func main() {
 	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: go run . FOLDER")
+		fmt.Fprintln(os.Stderr, "usage: go run . DIR")
 		os.Exit(2)
 	}
 	out := os.Args[1]
@@ -52,7 +52,7 @@ func bundle(out string) error {
 		LogLevel:          api.LogLevelWarning,
 	})
 	if len(result.Errors)+len(result.Warnings) > 0 {
-		return errors.New("the sources have the mistakes that are listed above")
+		return errors.New("bundling failed with the errors or warnings listed above")
 	}
 	return nil
 }

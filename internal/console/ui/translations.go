@@ -19,7 +19,8 @@ var (
 	placeholder = regexp.MustCompile(`\{\w+\}`)
 )
 
-// checkTranslations fails if a text has no translation, a translation has no text, or the two differ in their placeholders.
+// checkTranslations returns an error if a text has no translation, if a translation is unused, or
+// if a text and its translation have different placeholders.
 func checkTranslations() error {
 	data, err := os.ReadFile(chinese)
 	if err != nil {
@@ -38,7 +39,7 @@ func checkTranslations() error {
 		if translations[text] == "" {
 			errs = append(errs, fmt.Errorf("%s: add %q", chinese, text))
 		} else if !slices.Equal(placeholders(text), placeholders(translations[text])) {
-			errs = append(errs, fmt.Errorf("%s: the translation of %q has other placeholders", chinese, text))
+			errs = append(errs, fmt.Errorf("%s: the translation of %q has different placeholders", chinese, text))
 		}
 		delete(translations, text)
 	}

@@ -24,18 +24,18 @@ func ctlCommand(asEtcdctl bool, args []string) (*cobra.Command, []string) {
 	return ctl.Command(), args
 }
 
-// apiVersion returns the value of --api if it precedes the subcommand, and otherwise the value from
-// the environment, as etcdctl did.
+// apiVersion returns the value of --api if that flag precedes the subcommand. Otherwise it returns
+// the version from the environment, where etcdctl looks for it.
 func apiVersion(args []string) string {
-	// The flags of both versions are needed to know which flags take a value. Parsing modifies
-	// them, so these command trees are discarded.
+	// Merge the flags of both API versions to learn which flags take a value. Parsing modifies the
+	// flags, so they come from command trees that are used only here.
 	known := pflag.NewFlagSet("", pflag.ContinueOnError)
 	known.SetInterspersed(false)
 	known.Usage = func() {}
 	known.AddFlagSet(ctl.Etcdctl().PersistentFlags())
 	known.AddFlagSet(ctlv2.Command("", "").PersistentFlags())
 	config.Set(known)
-	_ = known.Parse(args) // the selected command reports errors
+	_ = known.Parse(args) // the selected command reports any parse error later
 	if api := known.Lookup("api"); api.Changed {
 		return api.Value.String()
 	}

@@ -10,12 +10,12 @@ import (
 )
 
 // manCommand returns the command that writes manual pages from the help texts. cobra's generator is
-// unsuitable because it parses them as Markdown, which drops <service> and italicizes text after an
-// underscore.
+// unsuitable because it parses the texts as Markdown, which drops placeholders such as <service>
+// and italicizes text after an underscore.
 func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "man DIR",
-		Short:   "Write a manual page for each command into a folder",
+		Short:   "Write a manual page for each command into a directory",
 		Example: "  muster man ~/.local/share/man/man1\n  man muster-ctl-put",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 )
 
-// Run executes a command line and returns the exit code: 0 for success, 1 for a failure, 2 for a
-// usage error, or the code that the error specifies.
+// Run executes a command line and returns the exit code: 0 for success, 1 for a failure and 2 for a
+// usage error. An error with an ExitCode method chooses its own code.
 func Run(argv []string) int {
 	root, args := buildCommand(argv)
 	err := unknownSubcommand(root, args)
@@ -61,9 +61,9 @@ var consulEquivalents = map[string]string{
 }
 
 // unknownSubcommand returns a usage error if args names a subcommand that a command group does not
-// have. Cobra would print help and exit successfully.
+// have. Without this check, cobra would print help and exit successfully.
 func unknownSubcommand(root *cobra.Command, args []string) error {
-	root.InitDefaultCompletionCmd(args...) // cobra would add it later
+	root.InitDefaultCompletionCmd(args...) // cobra adds this command too late for Find
 	group, rest, err := root.Find(args)
 	if err != nil && root.Name() == "muster" {
 		if here := consulEquivalents[args[0]]; here != "" {
@@ -80,7 +80,8 @@ func unknownSubcommand(root *cobra.Command, args []string) error {
 	return config.Usage(fmt.Errorf("unknown command %q for %q: see '%s --help'", rest[0], group.CommandPath(), group.CommandPath()))
 }
 
-// checkArgs makes argument errors of cmd and its subcommands usage errors that point to --help.
+// checkArgs wraps the argument validators of cmd and its subcommands, so that they return usage
+// errors that point to --help.
 func checkArgs(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {

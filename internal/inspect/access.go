@@ -61,7 +61,7 @@ func (a *API) may(ctx context.Context, q *query) (any, error) {
 	case action == "admin":
 		kind = "may.not_root"
 	default:
-		keys = keys.Intersect(interval.From([]byte{0})) // there is no empty key
+		keys = keys.Intersect(interval.From([]byte{0})) // exclude the empty key, which cannot exist
 		allowedParts := (*auth.Access).Readable
 		if action == "write" {
 			allowedParts = (*auth.Access).Writable

@@ -57,7 +57,9 @@ func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 			return nil, fmt.Errorf("DNS at %s: %w", addr, err)
 		}
 		if slices.ContainsFunc(m.Answer, func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeCNAME }) && !r.readsAllNames() {
-			m.Rcode, m.Truncated = dns.RcodeSuccess, false // they describe the CNAME's target
+			// Reset these fields, because they describe the CNAME's target, which the caller may
+			// not be allowed to see.
+			m.Rcode, m.Truncated = dns.RcodeSuccess, false
 		}
 		all.Answers = append(all.Answers, dnsAnswer{
 			name, dns.TypeToString[kind], dns.RcodeToString[m.Rcode], m.Truncated, zoneLines(m.Answer, visible), zoneLines(m.Extra, visible),
@@ -71,14 +73,15 @@ func (r *reader) readsAllNames() bool {
 	return r.readable(prefix(discovery.Prefix)) && r.readable(prefix(linkstate.Prefix)) && r.readable(prefix(records.Prefix))
 }
 
-// visibleRecords returns a filter for the answers about a service, whose DNS name is name. A policy
-// or a host name can lead to other services, other data centres and stored records. A caller
-// without access to all of those sees only records derived from keys that it may read.
+// visibleRecords returns a filter for the DNS answers about a service. The name argument is the
+// service's DNS name. An answer can include data from other services, other data centres and static
+// records, through a policy or a host name. A caller who cannot read all of those sees only the
+// records derived from keys that the caller may read.
 func (r *reader) visibleRecords(ref discovery.Ref, name, zone string) func(dns.RR) bool {
 	if r.readsAllNames() {
 		return func(dns.RR) bool { return true }
 	}
-	known := map[string]bool{} // addresses and absolute names
+	known := map[string]bool{} // visible addresses and fully qualified names
 	add := func(root, suffix string) {
 		below := root + strings.TrimPrefix(ref.InstanceKey(), linkstate.Reserved)
 		if !r.readable(prefix(below)) {

@@ -46,13 +46,13 @@ type API struct {
 	node     server.Node
 	dns      func() *dnsserver.Server
 	started  time.Time
-	startRev int64 // a revision that existed when the API started
+	startRev int64 // the store's revision when the API started
 	samples  sampler
 	queues   queueIndex
 }
 
-// Serve mounts the routes and takes samples until ctx ends. dns returns the member's DNS server, or
-// nil.
+// Serve mounts the routes and samples the member's counters until ctx is done. The dns function
+// returns the member's DNS server, or nil if there is none.
 func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Server) error {
 	member := local.Insight()
 	a := &API{
@@ -101,7 +101,8 @@ func (r route) declare(path string) httpx.Route {
 	case "whoami":
 		d.Access, d.Large = httpx.Delegated, false
 	case "overview":
-		d.OwnTurns = true // "ctl doctor" must not wait for searches
+		// Use separate concurrency slots, so that diagnosis does not wait behind key searches.
+		d.OwnTurns = true
 	case "top":
 		d.Access, d.OwnTurns = httpx.Admin, true
 	}
@@ -126,16 +127,18 @@ func (r route) respond(ctx context.Context, rawQuery string) (any, error) {
 	defer cancel()
 	answer, err := r.serve(limited, q)
 	if err == nil {
-		err = limited.Err() // a scan may have stopped early
+		err = limited.Err() // a scan that timed out has returned partial results
 	}
 	if _, small := answer.(identity); err == nil && !small {
-		err = budget.Build(ctx) // the slot may have been released during a wait
+		// Reacquire the concurrency slot, which the handler may have released while it waited.
+		err = budget.Build(ctx)
 	}
 	return answer, err
 }
 
 // yieldIfSlow releases the request's concurrency slot unless stop is called within briefWait, so
-// that a hung member does not block other requests. The slots also limit the connections to peers.
+// that a hung member does not block other requests. The slot is not released at once, because the
+// slots also limit the number of connections to peers.
 func yieldIfSlow(ctx context.Context) (stop func() bool) {
 	return time.AfterFunc(briefWait, func() { budget.Yield(ctx) }).Stop
 }

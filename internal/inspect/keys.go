@@ -14,8 +14,8 @@ import (
 
 const (
 	previewBytes = 80
-	maxSearched  = 500_000 // keys compared per search request
-	maxBytes     = 4 << 20 // keys and values per page
+	maxSearched  = 500_000 // maximum number of keys that one search examines
+	maxBytes     = 4 << 20 // maximum total size of the keys and values in a page
 )
 
 type keyList struct {
@@ -48,7 +48,8 @@ func describe(r mvcc.Record) versionInfo {
 
 func preview(r mvcc.Record) []byte { return r.Value()[:min(len(r.Value()), previewBytes)] }
 
-// permitted yields the records that scan returns for the parts of keys that the caller may read.
+// permitted calls scan for each part of the key range that the caller may read, and yields the
+// records.
 func (r *reader) permitted(keys interval.Range, scan func(interval.Range) iter.Seq[mvcc.Record]) iter.Seq[mvcc.Record] {
 	return func(yield func(mvcc.Record) bool) {
 		for _, part := range r.permit.Readable(keys) {
@@ -61,8 +62,9 @@ func (r *reader) permitted(keys interval.Range, scan func(interval.Range) iter.S
 	}
 }
 
-// keys lists one folder. It skips over each subfolder, so the cost depends on the page size and not
-// on the number of nested keys.
+// keys lists the keys under one prefix, treating "/" as a directory separator. It skips over the
+// contents of each subdirectory, so the cost depends on the page size and not on the number of
+// nested keys.
 func (a *API) keys(ctx context.Context, q *query) (any, error) {
 	folder, search, limit := q.Get("prefix"), []byte(q.Get("search")), q.limit(200)
 	flat := q.flag("flat") || len(search) > 0
@@ -97,7 +99,8 @@ func (a *API) keys(ctx context.Context, q *query) (any, error) {
 		list.Count = r.count(prefix(folder))
 		return list, nil
 	}
-	// The page is the whole folder. At an old revision a second count would visit every key again.
+	// The page covers the whole prefix, so sum its entries. At an old revision, r.count would visit
+	// every key again.
 	for _, e := range list.Entries {
 		list.Count += max(e.Count, 1)
 	}
@@ -189,8 +192,8 @@ func (a *API) history(ctx context.Context, q *query) (any, error) {
 	return list, nil
 }
 
-// revision converts between revisions and times. It omits the writer, whose keys the caller may not
-// be allowed to read.
+// revision converts between revisions and times. The response omits the revision's author, because
+// the caller may not be allowed to read the keys that were written.
 func (a *API) revision(ctx context.Context, q *query) (any, error) {
 	r, err := a.read(ctx, q)
 	if err != nil {

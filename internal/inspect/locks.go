@@ -56,8 +56,8 @@ func (r *reader) pageOfNames(q *query, names []string, limit int) (page []string
 	return page, len(names), next
 }
 
-// lockNames returns the names of the locks found among the leased keys. It skips registry and queue
-// keys, some of which have the same form.
+// lockNames returns the names of the locks found among the leased keys. It skips the keys of the
+// registry and of work queues, some of which look like lock keys.
 func (r *reader) lockNames() []string {
 	names := map[string]bool{}
 	for lease, key := range r.view.Leases.Attached {
@@ -79,7 +79,8 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 		if elections == "too" || ctx.Err() != nil {
 			return false
 		}
-		line, _ := explain.ReadWaitQueue(r.at, name, r.readable) // an oversized queue counts as a lock
+		// a lock with too many waiters to read is treated as a plain lock
+		line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
 		return (line.Kind() == "election") != (elections == "only")
 	})
 	names, count, next := r.pageOfNames(q, names, limit)
@@ -102,7 +103,7 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 }
 
 func (r *reader) lock(name string) lockEntry {
-	// an oversized wait queue has no entries, so only its count is shown.
+	// If there are too many waiters to read, the queue is empty and only their number is shown.
 	line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
 	show := func(records []mvcc.Record) []*participant {
 		places := []*participant{}

@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// countOrphans corrects a queue's counts for the held items whose owner is gone. As in queue.Stats,
-// they count as ready or dead even if no consumer has moved them yet.
+// countOrphans corrects a queue's counts for claimed and delayed items whose owner's lease has
+// ended. As in queue.Stats, these items count as ready or dead even if no consumer has moved them
+// yet.
 func (r *reader) countOrphans(e *queueEntry) {
 	if e.Claimed+e.Delayed == 0 {
 		return
@@ -38,11 +39,13 @@ func (r *reader) countOrphans(e *queueEntry) {
 	}
 }
 
-// offerPrefix starts the last key segment of an item that a consumer has not yet accepted.
+// offerPrefix begins the last key segment of an item that was offered to a consumer but not yet
+// accepted.
 const offerPrefix = "+?"
 
-// orphanSpans returns the ranges under held/ that have no lease marker or are offers to absent
-// consumers.
+// orphanSpans returns the key ranges under "held/" that contain orphaned items. An item is orphaned
+// if its owner has no lease marker key, or if it was offered to a consumer that is no longer
+// present.
 func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
 	var folders []string
 	for rec := range r.at.Live(prefix(queue + "/marks/")) {
@@ -62,8 +65,10 @@ func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
 	return append(spans, page(queue+"/held/", start))
 }
 
-// isLastAttempt reports whether the claim at held/KEY has reached the attempt limit in its lease
-// marker. An offer is not an attempt, and markers written by earlier releases have no limit.
+// isLastAttempt reports whether a claimed item has used all its attempts. The key argument is the
+// claim's key without the "held/" prefix. The attempt limit is part of the name of the consumer's
+// lease marker, but markers from earlier releases have no limit. An offer does not count as an
+// attempt.
 func isLastAttempt(key string, claim mvcc.Record) bool {
 	mark, item, _ := strings.Cut(strings.TrimPrefix(key, "work/"), "/")
 	_, tag, _ := strings.Cut(mark, "-max")

@@ -104,7 +104,8 @@ func alarms(v *machine.View) []string {
 	return slices.Compact(names)
 }
 
-// overview works without a quorum. It reveals nothing beyond MemberList, Status and /metrics.
+// overview serves the cluster overview, which works without a quorum. It reveals only what
+// MemberList, Status and /metrics also reveal.
 func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 	v, st := a.node.View(), a.node.Status()
 	members := slices.SortedFunc(slices.Values(v.Members), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })

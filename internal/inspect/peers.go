@@ -19,9 +19,9 @@ import (
 // A peerQuery and its reply are sent between members as JSON. Members ignore unknown fields, so
 // fields may be added but never changed.
 type peerQuery struct {
-	Revs   []int64   `json:"revs,omitempty"`  // requests Writes and Absences
-	Before time.Time `json:"before,omitzero"` // requests Rev
-	Depth  int       `json:"depth,omitempty"` // requests Load
+	Revs   []int64   `json:"revs,omitempty"`  // requests reply.Writes and reply.Absences
+	Before time.Time `json:"before,omitzero"` // requests reply.Rev
+	Depth  int       `json:"depth,omitempty"` // requests reply.Load
 	Health bool      `json:"health,omitempty"`
 }
 
@@ -73,7 +73,7 @@ func (a *API) handlePeerQuery(encoded []byte) []byte {
 
 func (a *API) queryMember(ctx context.Context, member uint64, q peerQuery) (r reply, err error) {
 	if member == a.node.ID() {
-		return a.localReply(q), nil //nolint:contextcheck // the load reads who is behind each stream from that stream's context
+		return a.localReply(q), nil //nolint:contextcheck // the load report takes each stream's user from that stream's context
 	}
 	encoded, err := json.Marshal(q)
 	if err != nil {
@@ -137,8 +137,8 @@ func (a *API) readJournals(ctx context.Context, r *reader, revs []int64) *explai
 	return m
 }
 
-// revisionAt returns the store's revision at time t. It fails rather than guess across a gap in the
-// journals.
+// revisionAt returns the store's revision at time t. It returns an error if a gap in the members'
+// journals makes the revision uncertain.
 func (a *API) revisionAt(ctx context.Context, r *reader, t time.Time) (int64, error) {
 	rev := int64(1) // the revision of an empty store
 	replies, _ := a.queryAll(ctx, r.view.Members, peerQuery{Before: t})

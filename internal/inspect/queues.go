@@ -61,8 +61,8 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	}
 	memory := a.readJournals(ctx, r, revs)
 	for p, rev := range joined {
-		// Another consumer may have dispatched the item, so the claim's revision identifies the
-		// time but not the client.
+		// Another consumer may have dispatched the item, so the claim's revision gives the time of
+		// the claim but not the client that holds it.
 		if p.By = memory.Writer(rev); p.By != nil {
 			p.By.Time = cmp.Or(memory.Writes[p.Token].Time, p.By.Time)
 		}
@@ -71,15 +71,15 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	return list, nil
 }
 
-// consumers returns the claims or the waiting consumers of a queue. For each entry, it records in
-// joined the revision at which its consumer joined.
+// consumers returns the claims or the waiting consumers of a queue. For each entry, it stores the
+// revision at which the consumer joined in the joined map.
 func (r *reader) consumers(queue, folder string, joined map[*participant]int64) []*participant {
 	places := []*participant{}
 	for rec := range r.at.Live(prefix(queue + folder)) {
 		consumer, item, _ := strings.Cut(string(rec.Key()[len(queue)+len(folder):]), "/")
 		mark := r.at.Get([]byte(queue + "/marks/work/" + consumer))
 		if mark == nil || strings.HasPrefix(item, offerPrefix) && r.at.Count(point(queue+"/present/work/"+consumer)) == 0 {
-			continue // its owner is gone
+			continue // the consumer is gone
 		}
 		p := &participant{Key: rec.Key(), Lease: explain.LeaseID(mark.Lease()), Token: rec.ModRevision()}
 		if strings.HasPrefix(folder, "/held/") {
@@ -93,15 +93,15 @@ func (r *reader) consumers(queue, folder string, joined map[*participant]int64) 
 }
 
 // A queueIndex finds queues, which can be anywhere in the key space. Each request scans only the
-// keys written since the previous one.
+// keys written since the previous request.
 type queueIndex struct {
 	mu    sync.Mutex
 	rev   int64
 	names map[string]bool
 }
 
-// update returns the names of the queues that have items or consumers. now is the store's current
-// Moment.
+// update returns the names of the queues that have items or consumers. The now argument is the
+// store's state at its current revision.
 func (x *queueIndex) update(store *mvcc.View, now *mvcc.Moment) []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -132,7 +132,8 @@ func queueOf(key []byte) (name []byte, ok bool) {
 	return bytes.CutSuffix(key[:slash], []byte("/marks/work/"))
 }
 
-// partOfQueue reports whether an apparent lock name is one of a queue's folders.
+// partOfQueue reports whether a name that looks like a lock is really a key prefix inside a work
+// queue.
 func partOfQueue(name string) bool {
 	return strings.HasSuffix(name, "/keepers") || strings.HasSuffix(name, "/marks/work") || strings.HasSuffix(name, "/marks/time")
 }

@@ -12,8 +12,10 @@ import (
 
 const (
 	sampleEvery = 10 * time.Second
-	minSpacing  = 1500 * time.Millisecond // minimum time between samples, which requests also take
-	sampleSpan  = time.Hour
+	// minSpacing is the minimum time between samples. It is needed because requests also trigger
+	// samples.
+	minSpacing = 1500 * time.Millisecond
+	sampleSpan = time.Hour
 )
 
 // sample is a reading of the member's counters.
@@ -35,7 +37,7 @@ type sampler struct {
 }
 
 func (a *API) takeSamples(ctx context.Context) {
-	if a.node.WaitReady(ctx) != nil { // replaying the log is not load
+	if a.node.WaitReady(ctx) != nil { // wait, so that log replay is not counted as load
 		return
 	}
 	tick := time.NewTicker(sampleEvery)

@@ -52,7 +52,7 @@ func (a *API) service(ctx context.Context, q *query) (any, error) {
 		}
 		stored, err := discovery.DecodeInstance(ref, rec.Value())
 		if err != nil {
-			continue // the registry skips it too; explain reports it
+			continue // the registry also skips invalid records, and the explain route reports them
 		}
 		lease, _ := r.view.Leases.Lookup(rec.Lease())
 		in := instance{ID: ref.ID, Owner: stored.Owner, Lease: explain.LeaseID(lease.ID), TTL: lease.TTL, Checks: []check{}}
@@ -73,7 +73,7 @@ func (r *reader) addHealth(in *instance, ref discovery.Ref) {
 		return
 	}
 	in.Output = h.Reason
-	// JSON cannot encode later years
+	// encoding/json cannot encode a year after 9999.
 	if since := time.UnixMilli(h.SinceUnixMS).UTC(); h.SinceUnixMS > 0 && since.Year() <= 9999 {
 		in.Since = since
 	}

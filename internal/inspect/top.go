@@ -42,13 +42,15 @@ func (a *API) localLoad(depth int) memberLoad {
 	t, over := a.member.Load()
 	prefixes := reqstats.Table{}
 	for name, c := range t.Prefixes[min(depth, reqstats.MaxDepth)-1] {
-		name = termescape.Text(name) // JSON cannot carry a key's bytes as text
+		// escape the prefix, because a JSON string cannot hold arbitrary bytes
+		name = termescape.Text(name)
 		prefixes[name] = prefixes[name].Plus(c, 1)
 	}
 	return memberLoad{over.Seconds(), t.Total, t.Users, t.Clients, prefixes}
 }
 
-// top requires the root role, which its route declares.
+// top serves the cluster's load report. The router has already checked that the caller has the root
+// role.
 func (a *API) top(ctx context.Context, q *query) (any, error) {
 	limit, depth := q.limit(20), q.number("depth", 2, 1, reqstats.MaxDepth)
 	order := q.choice("sort", "requests", "writes", "bytes", "watches", "keep_alives")

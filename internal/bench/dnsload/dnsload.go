@@ -21,13 +21,13 @@ import (
 
 // Config describes a load.
 type Config struct {
-	// Addr is the server, ip:port.
+	// Addr is the server's address as ip:port.
 	Addr string
 	// Every name is queried with every type, round-robin. Types defaults to A.
 	Names []string
 	Types []uint16
-	// Connections is the number of sockets, each with a goroutine; 0 means 4. The server
-	// spreads sockets over its loops, so use several times its cores.
+	// Connections is the number of sockets, each with its own goroutine; 0 means 4. The server
+	// distributes sockets among its read loops, so use several sockets per server core.
 	Connections int
 	// Window is how many queries a connection keeps in flight; 0 means 32.
 	Window int
@@ -168,7 +168,7 @@ type worker struct {
 	left    *atomic.Int64
 	slots   []slot
 	free    []uint16
-	ended   bool // send no more queries
+	ended   bool // if set, no more queries are sent
 
 	sent, received, lost, truncated, answers, bytes uint64
 	rcodes                                          [16]uint64
@@ -204,7 +204,7 @@ func (w *worker) run(ctx context.Context) error {
 		if ctx.Err() != nil || busy == 0 {
 			return nil // queries still in flight count as neither received nor lost
 		}
-		// Setting a deadline is expensive, so it is moved only twice per timeout.
+		// Setting a deadline is expensive, so the deadline is moved only twice per timeout period.
 		if deadline.Sub(now) < w.cfg.Timeout/2 {
 			deadline = now.Add(w.cfg.Timeout)
 			_ = w.conn.SetReadDeadline(deadline)
@@ -241,7 +241,8 @@ func (w *worker) send(b *mmsg.Batch, now time.Time) error {
 		at := w.free[len(w.free)-1]
 		w.free = w.free[:len(w.free)-1]
 		s := &w.slots[at]
-		s.id += uint16(len(w.slots)) // preserves id modulo the window size, unless it wraps
+		// The new ID maps to the same slot, unless the addition overflows.
+		s.id += uint16(len(w.slots))
 		if int(s.id)%len(w.slots) != int(at) {
 			s.id = at
 		}
@@ -268,7 +269,7 @@ func (w *worker) receive(b *mmsg.Batch, n int, now time.Time) {
 		at := int(id) % len(w.slots)
 		s := &w.slots[at]
 		if !s.busy || s.id != id {
-			continue // already counted as lost
+			continue // the query was already counted as lost
 		}
 		s.busy = false
 		w.free = append(w.free, uint16(at))

@@ -25,7 +25,7 @@ func TestProcessorTimeGrowsWithWork(t *testing.T) {
 		t.Fatal(err)
 	}
 	if after <= before {
-		t.Errorf("processor time went from %v to %v over work", before, after)
+		t.Errorf("CPU time went from %v to %v during a busy loop", before, after)
 	}
 }
 

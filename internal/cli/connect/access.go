@@ -14,17 +14,17 @@ import (
 // Access holds the settings for connecting to a cluster. Only Endpoints is required.
 type Access struct {
 	Endpoints []string
-	// CA, Cert and Key name the files with the CAs that verify members, the client certificate and
-	// its key. They are read again for each new connection.
+	// CA, Cert and Key are the paths of the CA certificates that verify members, the client
+	// certificate, and the client's private key. The files are read again for each new connection.
 	CA, Cert, Key string
-	// TLS enables TLS for endpoints without a scheme. Setting any of the files implies it.
+	// TLS enables TLS for endpoints without a scheme. Setting CA, Cert or Key also enables TLS.
 	TLS bool
 	// ServerName, if set, is the name to verify in members' certificates instead of the endpoint's
 	// host.
 	ServerName string
 	// AnyCertificate disables verification of the members' certificates.
 	AnyCertificate bool
-	// User is NAME or NAME:PASSWORD. The second form is used only if Password and PasswordFile are
+	// User is NAME or NAME:PASSWORD. It is split at the colon only if Password and PasswordFile are
 	// empty.
 	User     string
 	Password string
@@ -32,7 +32,8 @@ type Access struct {
 	PasswordFile string
 	// Ask, if set, prompts for the password when none is configured.
 	Ask func() (string, error)
-	// Said names the flags or fields that set the TLS files, for error messages.
+	// Said holds the names of the flags or configuration fields that set the TLS files, for use in
+	// error messages.
 	Said string
 }
 
@@ -63,8 +64,8 @@ func (a Access) Config() (sdk.Config, error) {
 	return cfg, err
 }
 
-// TLSConfig returns the TLS configuration, or nil if no TLS option is set. https endpoints then use
-// the system's CAs.
+// TLSConfig returns the TLS configuration, or nil if no TLS option is set. With a nil
+// configuration, https endpoints are verified with the system's CAs.
 func (a Access) TLSConfig() (*tls.Config, error) {
 	if !a.TLS && a.CA+a.Cert+a.Key == "" && !a.AnyCertificate {
 		return nil, nil

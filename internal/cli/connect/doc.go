@@ -5,9 +5,10 @@
 // [SetFlags] applies the environment variables of `muster ctl`, and [Discover] finds members
 // through SRV records.
 //
-// # Variables
+// # Environment variables
 //
-// A flag overrides MUSTERCTL_NAME, which overrides ETCDCTL_NAME. MUSTER_ENDPOINTS, which the
-// registrar and `muster ctl` share, ranks between the two variables. If it and ETCDCTL_ENDPOINTS
-// name different members, `muster ctl` fails rather than risk writing to the wrong cluster.
+// A flag overrides MUSTERCTL_NAME, which overrides ETCDCTL_NAME. The registrar and `muster ctl`
+// also share MUSTER_ENDPOINTS, which ranks between MUSTERCTL_ENDPOINTS and ETCDCTL_ENDPOINTS. If
+// MUSTER_ENDPOINTS and ETCDCTL_ENDPOINTS name different members, `muster ctl` fails rather than
+// risk writing to the wrong cluster.
 package connect

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// Problems returns one line for each credential file that cannot be used as it is now.
+// Problems returns one message for each credential file that is unreadable, invalid or expired.
 func (a Access) Problems(now time.Time) (problems []string) {
 	if a.PasswordFile != "" {
 		if _, err := ReadPassword(a.PasswordFile); err != nil {

@@ -13,13 +13,14 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Prefixes are the prefixes of the variables that stand for flags of `muster ctl`.
+// Prefixes are the prefixes of the environment variables that set the flags of `muster ctl`.
 var Prefixes = clientenv.Prefixes
 
-// A Conflict reports two variables that name different members.
+// A Conflict is the error for two environment variables that name different members.
 type Conflict = clientenv.Conflict
 
-// overriddenBy maps a flag to the flags that make its variable irrelevant when they are given.
+// overriddenBy maps a flag to the flags that override it. If one of those is given on the command
+// line, the first flag's environment variable is ignored.
 var overriddenBy = map[string][]string{
 	"discovery-srv":  {"endpoints"},
 	"auth-jwt-token": {"user"},
@@ -27,8 +28,9 @@ var overriddenBy = map[string][]string{
 	"password":       {"auth-jwt-token"},
 }
 
-// SetFlags sets the flags that were not given from their variables, and warns about variables that
-// match no flag. others lists further valid names, without a prefix.
+// SetFlags sets each flag that was not on the command line from its environment variable, and warns
+// about variables that match no flag. The others argument lists additional valid variable names,
+// without their prefix.
 func SetFlags(flags *pflag.FlagSet, environ []string, warnings io.Writer, others ...string) error {
 	env := config.ParseEnv(normalizeNames(environ))
 	for _, name := range env.Unknown(flags, Prefixes[:]...) {
@@ -41,7 +43,7 @@ func SetFlags(flags *pflag.FlagSet, environ []string, warnings io.Writer, others
 		ignored[flag] = slices.ContainsFunc(by, flags.Changed)
 	}
 	if flags.Changed("user") && strings.Contains(flags.Lookup("user").Value.String(), ":") {
-		ignored["password"] = true // --user includes one
+		ignored["password"] = true // --user already includes a password
 	}
 	explicit := flags.Changed("endpoints") || flags.Changed("discovery-srv")
 	err := config.Bind(flags, func(flag string) (name, value string) {
@@ -57,8 +59,8 @@ func SetFlags(flags *pflag.FlagSet, environ []string, warnings io.Writer, others
 	return clientenv.CheckEndpoints(env.Get, slices.ContainsFunc([]string{"cacert", "cert", "key"}, isSet), sdk.ParseEndpoints)
 }
 
-// normalizeNames returns environ with canonical names for ctl's variables. After the prefix, they
-// may use lower case, and - for _.
+// normalizeNames returns environ with the names of ctl's variables in canonical form. After the
+// prefix, a name may use lower case and "-" instead of "_".
 func normalizeNames(environ []string) []string {
 	environ = slices.Clone(environ)
 	for i, kv := range environ {

@@ -23,7 +23,7 @@ automatically once an eighth of the quota is free.
 CORRUPT: the members' data differ and no majority agrees, so all reads and writes are rejected. The
 alarm clears automatically once a majority agrees.
 
-SUSPECT: an unusually large share of registrations was not renewed. They are kept for a while, and
+SUSPECT: an unusually large share of registrations was not renewed. These are kept for a while, and
 reads and writes continue. The alarm clears when no suspect registration is left.`,
 		Example: `  muster ctl alarm list
   muster ctl alarm disarm`,
@@ -134,6 +134,6 @@ func (r alarmResult) fields(t *text) {
 	}
 }
 
-// json ignores --hex, as etcdctl does.
+// json ignores the --hex flag, as etcdctl does.
 func (r alarmResult) json(bool) any          { return r.AlarmResponse }
 func (r alarmResult) message() proto.Message { return r.AlarmResponse }

@@ -140,7 +140,7 @@ exit code is 0 for yes and 1 for no. "get" also covers watch, and "put" also cov
 			roles := make(map[string][]*authpb.Permission)
 			for _, name := range user.GetRoles() {
 				if name == auth.Root {
-					continue // root allows everything and need not exist as a role
+					continue // the root role allows everything and need not be stored
 				}
 				r, err := callAuth(ctx, v, pb.AuthClient.RoleGet, &pb.AuthRoleGetRequest{Role: name})
 				if err != nil {
@@ -167,8 +167,8 @@ exit code is 0 for yes and 1 for no. "get" also covers watch, and "put" also cov
 	return cmd
 }
 
-// explainAccess reports whether the named roles pass check, alone or combined, and gives the
-// reason.
+// explainAccess reports whether the named roles, alone or combined, pass the check function. It
+// also returns the reason.
 func explainAccess(names []string, roles map[string][]*authpb.Permission, check func(*auth.Access) error) (allowed bool, reason string) {
 	if slices.Contains(names, auth.Root) {
 		return true, "role root allows everything"

@@ -21,7 +21,7 @@ type writeLoad struct {
 	keySize      int
 	value        []byte
 	writers      int
-	timeout      time.Duration // per put
+	timeout      time.Duration // time limit of each put
 	perSecond    int           // 0 means unlimited
 	total        int           // 0 means until the context is done
 	progress     io.Writer

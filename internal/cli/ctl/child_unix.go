@@ -17,8 +17,9 @@ type child struct {
 	hasGroup bool // the command has its own process group
 }
 
-// newChild prepares cmd. On a terminal the command stays in this process group, so that it can read
-// input and receives Ctrl-C. Otherwise it gets its own group, which can be signaled as a whole.
+// newChild prepares cmd to run as a child. On a terminal the command stays in this process's group,
+// so that it can read input and receive Ctrl-C. Without a terminal it gets its own process group,
+// which can be signaled as a whole.
 func newChild(cmd *exec.Cmd, terminal bool) *child {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: !terminal}
 	dieWithParent(cmd.SysProcAttr)
@@ -28,10 +29,10 @@ func newChild(cmd *exec.Cmd, terminal bool) *child {
 }
 
 // startWatchdog starts a shell that kills the command's process group if this process is killed.
-// The kernel would kill only the command, and its descendants would keep running after another
-// client acquired the lock. The shell starts first, and the command joins its group. The returned
-// function stops the shell. If there is no shell, as in a minimal container, startWatchdog does
-// nothing.
+// Without it, the kernel would kill only the command, and the command's descendants would keep
+// running after another client acquired the lock. The shell starts first, and the command joins the
+// shell's process group. The returned function stops the shell. If there is no shell, as in a
+// minimal container, startWatchdog does nothing.
 func (c *child) startWatchdog() (end func()) {
 	if !c.hasGroup {
 		return func() {}
@@ -58,7 +59,8 @@ func (c *child) signal(s syscall.Signal) {
 	_ = c.cmd.Process.Signal(s)
 }
 
-// interrupt forwards the signal in cause, unless the terminal has already sent SIGINT to the child.
+// interrupt forwards the signal recorded in cause to the child, unless the terminal has already
+// sent SIGINT to the child.
 func (c *child) interrupt(cause error) {
 	s := signaled{syscall.SIGTERM}
 	errors.As(cause, &s)
@@ -67,6 +69,6 @@ func (c *child) interrupt(cause error) {
 	}
 }
 
-// interruptGroup sends SIGINT to this process group, as Ctrl-C does outside raw mode, so that a
-// calling script stops too.
+// interruptGroup sends SIGINT to this process's group, so that a calling script stops too. A
+// terminal does this on Ctrl-C, but not in raw mode.
 func interruptGroup() { _ = syscall.Kill(0, syscall.SIGINT) }

@@ -19,7 +19,7 @@ func clusterCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cluster",
 		Short:   "Recover a cluster that has permanently lost its quorum",
-		Example: `  muster ctl cluster recover --data-dir /var/lib/muster --dry-run`,
+		Example: `  sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data --dry-run`,
 	}
 	cmd.AddCommand(clusterRecoverCommand(g))
 	return cmd
@@ -32,17 +32,18 @@ func clusterRecoverCommand(g *globals) *cobra.Command {
 		Use:   "recover --data-dir DIR",
 		Short: "Turn a surviving member into a new single-member cluster",
 		Long: `Turn a surviving member into a new single-member cluster, after a majority of the members is
-permanently lost. Stop the member and run this command on its host. The command reports which writes
-may be lost.
+permanently lost. Stop the member and run this command on its host, as the user that owns the data
+directory. The command reports which writes may be lost.
 
 --dry-run only prints that report. Run it on every surviving member, and recover the one with the
 highest term and, among those, the highest index.
 
 All writes in the member's log are kept, even if they may not have been acknowledged. The revision
-is raised according to the clock and the earlier history is marked compacted, so that watchers
-resynchronize and fencing tokens keep increasing. The previous state is saved as before-recovery.db.`,
-		Example: `  muster ctl cluster recover --data-dir /var/lib/muster --dry-run
-  muster ctl cluster recover --data-dir /var/lib/muster`,
+is advanced to a value derived from the clock, and earlier revisions are marked compacted, so that
+watchers resynchronize and fencing tokens keep increasing. The previous state is saved as
+before-recovery.db.`,
+		Example: `  sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data --dry-run
+  sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data`,
 		Args: noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {
 			if dir == "" {

@@ -28,7 +28,8 @@ func Command() *cobra.Command { return newRootCommand("ctl", "muster ctl") }
 // Etcdctl returns the same command tree as [Command], as a standalone program named etcdctl.
 func Etcdctl() *cobra.Command { return newRootCommand("etcdctl", "etcdctl") }
 
-// newRootCommand builds the command tree. path is the invocation shown in examples.
+// newRootCommand builds the command tree. The path argument is the command name shown in examples,
+// such as "muster ctl".
 func newRootCommand(use, path string) *cobra.Command {
 	g := &globals{}
 	root := &cobra.Command{
@@ -43,7 +44,7 @@ MUSTERCTL_ENDPOINTS is set.
 
 Exit codes: 0 success, 1 failure, 2 no connection, 3 invalid input, 4 unsupported flag value, 5
 interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a signal.`,
-		Example: `  # write a key, read it, follow it
+		Example: `  # write a key, read it and watch it
   muster ctl put greeting hello
   muster ctl get greeting
   muster ctl watch greeting
@@ -84,8 +85,8 @@ interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a si
 	return root
 }
 
-// rejectEmptyName rejects an empty lock, queue or similar name. Otherwise, unrelated scripts that
-// pass an unset variable would share one lock.
+// rejectEmptyName rejects an empty name for a lock, queue or similar object. If empty names were
+// allowed, unrelated scripts that pass an unset shell variable would share one lock.
 func (g *globals) rejectEmptyName(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && args[0] == "" {
 		return report(cmd, g, &failure{code: exitArgs, text: "the name is empty", hint: "if it comes from a shell variable, check that the variable is set"})
@@ -124,9 +125,9 @@ func visit(cmd *cobra.Command, fn func(*cobra.Command)) {
 	}
 }
 
-// usageTemplate is cobra's without the global flags, which would be most of every help text
-// ("options" lists them), and without a usage line for groups on their own, which run only to say
-// so.
+// usageTemplate returns cobra's usage template with two changes. It omits the global flags, which
+// would fill most of every help text and are listed by the "options" command. It also omits the
+// usage line for running a command group without a subcommand, which only prints help.
 func usageTemplate(root *cobra.Command) string {
 	t := strings.Replace(root.UsageTemplate(), "{{if .Runnable}}", "{{if and .Runnable (not .HasAvailableSubCommands)}}", 1)
 	const from, to = "{{if .HasAvailableInheritedFlags}}", "{{end}}"

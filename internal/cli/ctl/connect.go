@@ -117,8 +117,8 @@ func (g *globals) dialer(endpoints []string) func(context.Context, string) (net.
 	return func(ctx context.Context, addr string) (net.Conn, error) { return d.DialContext(ctx, "tcp", addr) }
 }
 
-// withScheme prefixes an endpoint that has no scheme with https:// if secure, and otherwise
-// http://.
+// withScheme adds a scheme to an endpoint that has none: "https://" if secure is true, and
+// otherwise "http://".
 func withScheme(endpoint string, secure bool) string {
 	switch {
 	case strings.Contains(endpoint, "://"):

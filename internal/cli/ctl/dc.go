@@ -18,8 +18,8 @@ func dcCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dc",
 		Short: "Name this data centre and manage its links to others",
-		Long: `Name this cluster's data centre and manage its links to others. The copies of other data centres are
-maintained by 'muster link'.`,
+		Long: `Name this cluster's data centre and manage its links to others. 'muster link' replicates the
+other data centres into this cluster.`,
 		Example: `  muster ctl dc name us
   muster ctl dc admit eu
   muster ctl dc list`,
@@ -106,8 +106,8 @@ problem. A copy is current unless it has not been confirmed for 45 s, its link r
 			copies, err := linkstate.Copies(ctx, client)
 			if len(copies) > 0 && storeIsFull(ctx, client) {
 				for i := range copies {
-					// The alarm is still listed for a minute after it ends, so a heartbeat must be
-					// overdue too.
+					// The alarm stays listed for a minute after space is freed, so also require
+					// that the link's heartbeat is overdue.
 					if c := &copies[i]; time.Since(c.Heard) > linkstate.Heartbeat+time.Second {
 						c.Error = "this cluster is full, so the link can't write: compact its history, delete keys or raise --quota-backend-bytes"
 					}
@@ -118,9 +118,10 @@ problem. A copy is current unless it has not been confirmed for 45 s, its link r
 	}
 }
 
-// storeIsFull reports whether the NOSPACE alarm is raised. A link can't store that error itself.
+// storeIsFull reports whether the NOSPACE alarm is raised. A link cannot report this problem
+// itself, because it cannot write its status to a full store.
 func storeIsFull(ctx context.Context, client *sdk.Client) bool {
-	// on error, the age of the copies still shows the problem
+	// An error is ignored, because the age of the replicated data still reveals the problem.
 	r, _ := pb.NewMaintenanceClient(client.Conn()).Alarm(ctx, &pb.AlarmRequest{})
 	return slices.ContainsFunc(r.GetAlarms(), func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_NOSPACE })
 }

@@ -27,8 +27,8 @@ func dcAdmitCommand(g *globals) *cobra.Command {
 		Long: `Create the user and role link-DC, which may read this cluster's registry. The other data centre's 'muster link' logs in as that
 user, with a certificate from 'muster pki issue client link-DC' or with a password. 'user delete link-DC' ends its access.
 
-With --writer, create copy-DC instead: the user that this cluster's own 'muster link DC' writes as. It may write its copy and its
-lock, and nothing else. The command may be repeated to add --keys.`,
+With --writer, create the user copy-DC instead, which this cluster's own 'muster link DC' logs in as. That user may write only
+the replicated data and the link's lock. The command may be repeated to add --keys.`,
 		Example: `  muster ctl dc admit us
   muster ctl dc admit us --keys /config/
   muster ctl dc admit eu --writer --keys /eu/config/`,
@@ -57,12 +57,13 @@ lock, and nothing else. The command may be repeated to add --keys.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&writer, "writer", false, "create the user that writes this cluster's copy of DC")
-	cmd.Flags().StringArrayVar(&keys, "keys", nil, "a `prefix` of plain keys that the user may also read, or with --writer write; may be repeated")
-	cmd.Flags().StringVar(&passwordFile, "new-password-file", "", "file with the user's password (default: none, the user needs a certificate)")
+	cmd.Flags().StringArrayVar(&keys, "keys", nil, "key `prefix` that the user may also read (or write, with --writer); may be repeated")
+	cmd.Flags().StringVar(&passwordFile, "new-password-file", "", "file with the user's password (default: no password, so the user needs a client certificate)")
 	return cmd
 }
 
-// dcAccount is a user and a role of the same name, with the prefixes that it may read and write.
+// A dcAccount is a user and a role of the same name, with the key prefixes that the role may read
+// and write.
 type dcAccount struct {
 	name, password string
 	read, write    []string
@@ -74,7 +75,7 @@ func linkAccount(dc string, writer bool, keys []string) dcAccount {
 		a = dcAccount{name: "copy-" + dc, read: []string{linkstate.IdentityPrefix}, write: append([]string{linkstate.Root(dc), linkstate.StateRoot(dc)}, keys...)}
 	}
 	if len(keys) > 0 {
-		// the link checks for overlapping and circular copies
+		// The link reads the state of other links to detect overlapping and circular replication.
 		a.read = append(a.read, linkstate.StatePrefix)
 	}
 	return a

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// defragCommand exists so that cron jobs written for etcd keep succeeding.
+// defragCommand returns the defrag command, which exists so that cron jobs written for etcd keep
+// succeeding.
 func defragCommand(g *globals) *cobra.Command {
 	var cluster bool
 	cmd := &cobra.Command{

@@ -26,8 +26,8 @@ them, together with the records that external-dns, SkyDNS and CoreDNS store unde
 	return cmd
 }
 
-// onRecords returns a RunE function that checks the number of arguments, calls do within
-// --command-timeout and prints its result.
+// onRecords returns a RunE function that checks the number of arguments, calls the function do with
+// the --command-timeout deadline, and prints the result.
 func onRecords(g *globals, shape result, least, most int, do func(context.Context, *invocation, *sdk.Client, []string) (result, error)) func(*cobra.Command, []string) error {
 	return g.runWithPrinter(shape, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) < least || len(args) > most {
@@ -130,7 +130,7 @@ type recordRow struct {
 }
 
 // recordRows returns r in the form that "dns set" accepts. A record written by another program can
-// hold both a host and a text, and then yields two rows.
+// hold both a host and TXT data. Such a record yields two rows.
 func recordRows(r *records.Record) (rows []recordRow) {
 	name := r.Owner()
 	add := func(rrtype, value string) { rows = append(rows, recordRow{name, rrtype, value, r.TTL, r.Key}) }

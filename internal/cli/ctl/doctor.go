@@ -63,7 +63,7 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	if err != nil {
 		return nil, err
 	}
-	// serializable, since there may be no quorum
+	// Use a serializable read, because there may be no quorum.
 	list, err := call(ctx, v, pb.NewClusterClient(client.Conn()).MemberList, &pb.MemberListRequest{})
 	if err != nil {
 		return nil, err
@@ -147,7 +147,8 @@ func (v *invocation) httpClient() (*http.Client, error) {
 	return &http.Client{Timeout: v.g.commandTimeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}, nil
 }
 
-// scrapeMetrics returns a member's metrics and how far its clock is ahead, to the second.
+// scrapeMetrics returns a member's metrics, and the time by which the member's clock is ahead of
+// the local clock. The offset has a resolution of one second.
 func (v *invocation) scrapeMetrics(ctx context.Context, web *http.Client, endpoint string) (metrics, time.Duration) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/metrics", http.NoBody)
 	if err != nil {
@@ -212,7 +213,7 @@ func (m metrics) label(name, label string) string {
 	return ""
 }
 
-// memberIDs returns the member IDs in one label of a metric.
+// memberIDs parses the given label of each series of a metric as a member ID, and returns the IDs.
 func (m metrics) memberIDs(name, label string) (ids []uint64) {
 	for _, metric := range m[name].GetMetric() {
 		for _, l := range metric.GetLabel() {
@@ -232,14 +233,14 @@ func (m metrics) syncs() (n uint64, took float64) {
 	return 0, 0
 }
 
-// computeVitals derives a member's vitals from two scrapes. It returns nil if either failed.
+// computeVitals derives a member's vitals from two scrapes. It returns nil if either scrape failed.
 func computeVitals(before, after metrics) *doctor.Vitals {
 	if before == nil || after == nil {
 		return nil
 	}
 	n0, took0 := before.syncs()
 	n, took := after.syncs()
-	if n < n0 { // the member has restarted in between
+	if n < n0 { // the member restarted between the scrapes
 		n0, took0 = 0, 0
 	}
 	return &doctor.Vitals{

@@ -15,10 +15,10 @@ type finding struct {
 // A diagnosis is the result of doctor. Its findings are ordered by decreasing severity.
 type diagnosis struct {
 	Findings []finding `json:"findings"`
-	// Retention has each --auto-compaction-retention that is in force on some member.
+	// Retention lists the distinct values of --auto-compaction-retention among the members.
 	Retention []string    `json:"auto_compaction_retention,omitempty"`
 	Quotas    []quotaNote `json:"quotas,omitempty"`
-	// QuotaHistory warns that history can fill the store in spite of the quotas.
+	// QuotaHistory, if set, warns that old revisions can fill the store despite the prefix quotas.
 	QuotaHistory *finding `json:"quota_history,omitempty"`
 	summary      string
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// linkFindings reports copies of other data centres that are stale or are withholding deletes. It
-// reports nothing if the link state cannot be read: other findings cover the local cluster, and the
-// user may lack permission.
+// linkFindings reports links to other data centres whose data is stale or whose deletes are being
+// held back. It reports nothing if the link state cannot be read, because the user may lack
+// permission and other findings cover problems of the local cluster.
 func (v *invocation) linkFindings(ctx context.Context) []finding {
 	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
 	defer cancel()
@@ -21,7 +21,7 @@ func (v *invocation) linkFindings(ctx context.Context) []finding {
 	return copyFindings(copies, time.Now())
 }
 
-// copyFindings returns the most serious problem of each copy that has one.
+// copyFindings returns the most serious problem of each linked data centre or replicated prefix.
 func copyFindings(copies []linkstate.Copy, now time.Time) (found []finding) {
 	for _, c := range copies {
 		what := termescape.Text("The copy of data centre " + c.DC)

@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// Fractions of a prefix quota. Writes of ordinary size are rejected before the last byte is used.
+// The fractions of a prefix quota at which it counts as nearly full and as full. The second is
+// below 1 because writes of ordinary size are rejected before the last byte is used.
 const (
 	nearPrefixQuota = 0.8
 	fullPrefixQuota = 0.99
@@ -21,8 +22,8 @@ type quotaNote struct {
 	State string `json:"state"` // "ok", "near" or "full"
 }
 
-// quotaNotes returns the quotas that the user may see. It returns none if they cannot be read:
-// other findings cover the cause.
+// quotaNotes returns the quotas that the user may see. It returns none if the quotas cannot be
+// read, because other findings report the cause.
 func (v *invocation) quotaNotes(ctx context.Context) (notes []quotaNote) {
 	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
 	defer cancel()
@@ -58,7 +59,8 @@ func (n quotaNote) finding() (f finding, warn bool) {
 	return f, n.State != "ok"
 }
 
-// quotaHistory returns a warning if quotas are set and a member would keep all history as leader.
+// quotaHistory returns a warning if quotas are set and some member has automatic compaction
+// disabled. As leader, that member would keep all history.
 func quotaHistory(quotas []quotaNote, retentions []string) *finding {
 	if len(quotas) == 0 || !slices.Contains(retentions, "0") {
 		return nil
@@ -74,7 +76,8 @@ func quotaHistory(quotas []quotaNote, retentions []string) *finding {
 // maxQuotaLines is the maximum number of quotas with free space that doctor lists.
 const maxQuotaLines = 10
 
-// printQuotas prints the warnings, and then the use of the other quotas.
+// printQuotas prints the warnings about full and nearly full quotas, and then the usage of the
+// remaining quotas.
 func printQuotas(t *text, notes []quotaNote) {
 	var others []quotaNote
 	for _, n := range notes {

@@ -13,9 +13,12 @@ func downgradeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "downgrade",
 		Short: "Prepare the cluster for members of an earlier version",
-		Long: `Prepare the cluster for members of an earlier version, as etcd requires before a downgrade. A Muster
-cluster cannot be downgraded in place and rejects the request. Restore a snapshot with the earlier
-version instead.`,
+		Long: `Prepare the cluster for members of an earlier version, as etcd requires before a downgrade. Muster
+has no such step and rejects 'downgrade enable'.
+
+To downgrade a Muster member, restart it with the earlier release. This works only while that
+release supports the cluster's feature level, which rises as soon as all members are upgraded. After
+the level has risen, use the earlier release to restore a backup from before the upgrade.`,
 		Example: `  muster ctl downgrade validate 3.6`,
 	}
 	cmd.AddCommand(

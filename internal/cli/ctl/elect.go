@@ -44,7 +44,7 @@ Ctrl-C, then resign. With -l, print each new leader instead.`,
 	return cmd
 }
 
-// lead prints the leader's key and keeps the leadership until an interrupt.
+// lead prints the leader's key and remains leader until the command is interrupted.
 func (v *invocation) lead(ctx context.Context, s *sdk.Session, p Printer, l held) error {
 	if err := v.printKey(ctx, p, l.Key(), 0, "elect: leadership lost on init"); err != nil {
 		return err

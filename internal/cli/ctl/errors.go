@@ -28,15 +28,15 @@ const (
 	exitArgs        = 128
 )
 
-// A failure is an error with an exit code. text matches etcdctl's message, and hint suggests a
-// remedy.
+// A failure is an error with an exit code. Its text field matches etcdctl's message, and its hint
+// field suggests a remedy.
 type failure struct {
 	code  int
 	text  string
 	hint  string
 	cause error
-	// started is set if the command had begun its work, in which case a login failure is not
-	// reported as exitConnection.
+	// started is set if the command had already begun its work. A login failure then keeps this
+	// failure's exit code instead of exitConnection.
 	started bool
 }
 
@@ -72,7 +72,7 @@ func (s signaled) Error() string { return "ended by signal: " + s.signal.String(
 func (s signaled) ExitCode() int { return 128 + int(s.signal) }
 func (signaled) Reported() bool  { return true }
 
-// reported wraps an error that has already been printed. main uses only its exit code.
+// A reported error has already been printed. The main function uses only its exit code.
 type reported struct {
 	error
 	code int
@@ -95,7 +95,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 		code, hint, started = f.code, f.hint, f.started
 	}
 	if !started && isLoginFailure(err) {
-		code = exitConnection // etcdctl logs in before anything else
+		code = exitConnection // etcdctl logs in while it connects, so it exits with this code
 	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
 		hint = g.startupHint(cmd.Context())
@@ -114,8 +114,8 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	return reported{err, code}
 }
 
-// message formats err on one line as etcd's client does, using only the server's text if there is
-// one.
+// message formats err on one line, as etcd's client does. If the error came from a server, only the
+// server's text is used.
 func message(err error) string {
 	return termescape.Text(strings.ReplaceAll(strings.TrimSpace(errorText(err)), "\n", "; "))
 }
@@ -154,7 +154,8 @@ func advice(err error, g *globals) string {
 		text string
 	}{
 		{sdk.ErrUnknownOutcome, "the request was sent but no response arrived, so it may or may not have taken effect; check before repeating it"},
-		{sdk.ErrNoLeader, adviceNoLeader}, // must come first: it also matches ErrUnavailable
+		// ErrNoLeader must precede ErrUnavailable, because such an error matches both.
+		{sdk.ErrNoLeader, adviceNoLeader},
 		{sdk.ErrUnavailable, unavailableAdvice(err, g)},
 		{sdk.ErrLeaseNotFound, adviceLeaseNotFound},
 		{sdk.ErrCompacted, "that revision has been compacted; omit --rev or use a later revision"},
@@ -162,7 +163,7 @@ func advice(err error, g *globals) string {
 		{sdk.ErrKeyNotFound, "--ignore-value and --ignore-lease need a key that exists; put it with a value first"},
 		{sdk.ErrPermissionDenied, "the user lacks permission for these keys; grant it through a role, or use another --user"},
 		{sdk.ErrUnauthenticated, adviceLogin},
-		{sdk.ErrQuotaExceeded, ""}, // the message has the remedy
+		{sdk.ErrQuotaExceeded, ""}, // the error message already includes the remedy
 		{sdk.ErrNoSpace, adviceNoSpace},
 		{sdk.ErrTooManyRequests, adviceThrottled},
 		{sdk.ErrOtherCluster, "--endpoints now leads to a different cluster: it was restored or recreated, and earlier locks and leases are lost"},
@@ -191,8 +192,8 @@ func advice(err error, g *globals) string {
 			return a.text
 		}
 	}
-	// The cases that match text have neither a sentinel nor a status code of their own. Released
-	// members send these words, so they are spelled out here.
+	// Some of these errors have neither a sentinel nor a status code of their own, so they are
+	// matched by text. The strings are literals because they must match what released members send.
 	switch text := err.Error(); {
 	case errors.Is(err, checkpoint.ErrCorrupt):
 		return "the file is damaged, truncated or not a snapshot; use another copy"
@@ -210,8 +211,8 @@ func advice(err error, g *globals) string {
 	return ""
 }
 
-// isEtcdError reports whether err wraps target, one of the status errors in rpctypes. It ignores
-// the code, because etcd sends some of them as Unknown.
+// isEtcdError reports whether err wraps target, which is one of the status errors in rpctypes. It
+// ignores the status code, because etcd sends some of these errors with the code Unknown.
 func isEtcdError(err, target error) bool {
 	var s interface{ GRPCStatus() *status.Status }
 	return errors.As(err, &s) && strings.HasPrefix(s.GRPCStatus().Message(), rpctypes.ErrorDesc(target))
@@ -236,17 +237,18 @@ const (
 		" and the members' logs to find the member to replace"
 )
 
-// unavailableAdvice returns a remedy for a request that no member served in time. It depends on the
-// last outcome: an error response, a connection failure or no response.
+// unavailableAdvice returns a remedy for a request that no member served in time. The remedy
+// depends on the outcome of the last attempt: an error response, a connection failure or no
+// response.
 func unavailableAdvice(err error, g *globals) string {
 	where, text := strings.Join(g.endpoints, ","), err.Error()
 	if e := (*sdk.Error)(nil); errors.As(err, &e) {
-		text = e.Error() // a command may have replaced the text
+		text = e.Error() // use the SDK's text, because a command may have replaced the message
 	}
 	if i := strings.LastIndex(text, "etcdserver: "); i >= 0 {
 		return fmt.Sprintf("a member at %s answered %q, and no member served the request within %v; see 'endpoint status' and the members' logs", where, text[i:], g.commandTimeout)
 	}
-	for _, a := range []struct{ said, advice string }{
+	for _, a := range []struct{ match, advice string }{
 		{"tls: expired certificate", "the client certificate (--cert) has expired: renew it"},
 		{"tls: unknown certificate authority", "the member does not trust the CA of the client certificate: give --cert a certificate from a CA that it trusts"},
 		{"tls: bad certificate", "the member rejected the client certificate (--cert): it is revoked, or its name is not allowed; see the member's log"},
@@ -259,7 +261,7 @@ func unavailableAdvice(err error, g *globals) string {
 		{"looked like an HTTP/1.1 header", "the endpoint speaks only HTTP/1.1 and may be a member's peer port (2380); give a client URL (2379)"},
 		{"error reading server preface", "the endpoint does not accept plaintext gRPC: use https:// in --endpoints if the member uses TLS; otherwise the endpoint is not a member"},
 	} {
-		if strings.Contains(text, a.said) {
+		if strings.Contains(text, a.match) {
 			return a.advice
 		}
 	}
@@ -272,7 +274,8 @@ func unavailableAdvice(err error, g *globals) string {
 		"--command-timeout", where, g.commandTimeout)
 }
 
-// lastCause returns the dial error in text, in parentheses after a space, or "" if there is none.
+// lastCause extracts the dial error from text and returns it as " (dial ...)". It returns "" if
+// text contains no dial error.
 func lastCause(text string) string {
 	if i := strings.LastIndex(text, "dial "); i >= 0 {
 		return " (" + strings.Trim(text[i:], `"`) + ")"

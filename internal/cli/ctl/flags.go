@@ -77,8 +77,8 @@ func complete(cmd *cobra.Command, flag string, values ...string) {
 	}
 }
 
-// resolve sets the flags that were not given from the environment, and warns about unknown
-// variables.
+// resolve sets each flag that was not on the command line from its environment variable, and warns
+// about unknown variables.
 func (g *globals) resolve(environ []string, warnings io.Writer) error {
 	err := connect.SetFlags(g.flags, environ, warnings, "WATCH_KEY", "WATCH_RANGE_END")
 	if conflict := (*connect.Conflict)(nil); errors.As(err, &conflict) {
@@ -93,7 +93,7 @@ func (g *globals) resolve(environ []string, warnings io.Writer) error {
 	return nil
 }
 
-// watchRange returns the key and range end for watch from the environment.
+// watchRange returns the key and range end that the environment sets for the watch command.
 func watchRange() (key, end string) {
 	for _, prefix := range connect.Prefixes {
 		if key == "" {

@@ -117,7 +117,7 @@ func streamingRange(kv pb.KVClient) func(context.Context, *pb.RangeRequest, ...g
 			if errors.Is(err, io.EOF) {
 				return all, nil
 			}
-			// sorted and filtered ranges cannot be streamed
+			// Fall back to Range, because sorted and filtered ranges cannot be streamed.
 			if status.Code(err) == codes.Unimplemented {
 				return kv.Range(ctx, req, opts...)
 			}
@@ -188,8 +188,8 @@ func isSerializable(consistency string) (bool, error) {
 	return false, badValue("unknown consistency flag %q", consistency)
 }
 
-// keyRange returns the range that the arguments and flags select, in etcd's wire form: end is empty
-// for a single key and "\x00" for no upper bound.
+// keyRange returns the range that the arguments and flags select. As in etcd's API, end is empty
+// for a single key and "\x00" for a range without an upper bound.
 func keyRange(args []string, prefix, fromKey bool) (key, end []byte, err error) {
 	switch {
 	case prefix && fromKey:

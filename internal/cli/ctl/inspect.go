@@ -20,7 +20,7 @@ type inspector struct {
 	g    *globals
 	cfg  sdk.Config
 	tls  *tls.Config
-	next int // index of the endpoint to try first: the last one that responded
+	next int // index of the endpoint that responded last, which is tried first
 }
 
 func (v *invocation) inspector(ctx context.Context) (*inspector, error) {
@@ -63,8 +63,8 @@ func (in *inspector) route(endpoint string) (string, *http.Transport) {
 	return strings.TrimSuffix(endpoint, "/"), t
 }
 
-// getFrom queries one endpoint. It returns a *failure if any other member would fail in the same
-// way.
+// getFrom queries one endpoint. It returns a *failure for a permanent error, which every other
+// member would return too.
 func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, in.g.commandTimeout+inspect.Wait)
 	defer cancel()
@@ -87,7 +87,7 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 		return json.NewDecoder(r.Body).Decode(answer)
 	}
 	refusal := &inspect.ErrorBody{Text: r.Status}
-	// if the body is not ours, the status remains as the text
+	// If the body is not an ErrorBody, the HTTP status remains as the error text.
 	_ = json.NewDecoder(r.Body).Decode(refusal)
 	switch {
 	case r.StatusCode == http.StatusNotFound && refusal.Kind == "":

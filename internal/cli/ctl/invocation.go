@@ -53,8 +53,9 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 	}
 }
 
-// runWithPrinter is like run for a command that prints results of the same type as shape. It
-// rejects an unsupported output format before any request is sent.
+// runWithPrinter is like run, but also passes a printer to fn. The shape argument is an empty value
+// of the command's result type. It is used to reject an unsupported output format before any
+// request is sent.
 func (g *globals) runWithPrinter(shape result, fn func(context.Context, *invocation, Printer, []string) error) func(*cobra.Command, []string) error {
 	return g.run(func(ctx context.Context, v *invocation, args []string) error {
 		p, err := v.printer(shape)
@@ -122,8 +123,8 @@ func invoke[Client, Req, Resp any](
 	}, req)
 }
 
-// interruptible returns a context that SIGINT or SIGTERM cancels, with a signaled error as the
-// cause. A second signal terminates the process.
+// interruptible returns a context that SIGINT or SIGTERM cancels. The context's cause is then an
+// error of type signaled. A second signal terminates the process.
 func (v *invocation) interruptible(ctx context.Context) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)

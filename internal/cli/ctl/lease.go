@@ -48,7 +48,7 @@ func leaseGrantCommand(g *globals) *cobra.Command {
 				return badArgs("lease grant command needs TTL argument")
 			}
 			ttl, err := strconv.ParseInt(args[0], 10, 64)
-			// a duration such as 30s or 5m
+			// Also accept a duration such as "30s" or "5m".
 			if n, other := parse.Seconds(args[0]); err != nil && other == nil {
 				ttl, err = n, nil
 			}

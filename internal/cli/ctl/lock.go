@@ -70,7 +70,7 @@ func (v *invocation) withSession(ctx context.Context, ttl int, fn func(*sdk.Sess
 		if s.Err() != nil {
 			return // a lost session revokes its lease in the background
 		}
-		// Past the deadline there is nothing left to revoke.
+		// Do not wait beyond the session's deadline, when the lease expires anyway.
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(releaseTimeout, time.Until(s.Deadline())))
 		defer cancel()
 		if cerr := s.Close(closing); cerr != nil {
@@ -80,8 +80,9 @@ func (v *invocation) withSession(ctx context.Context, ttl int, fn func(*sdk.Sess
 	return fn(s)
 }
 
-// withAcquired calls wait on a new session, and then use with the result. During an outage it
-// prints a warning and keeps waiting, on another session if necessary.
+// withAcquired creates a session, calls the wait function to acquire a lock or similar resource,
+// and passes the result to the use function. During an outage it prints a warning and keeps
+// waiting, with a new session if necessary.
 func (v *invocation) withAcquired(ctx context.Context, ttl int, wait func(*sdk.Session) (held, error), use func(*sdk.Session, held) error) error {
 	for warned := false; ; {
 		acquired := false
@@ -120,7 +121,7 @@ func (v *invocation) warnIfUnreachable(ctx context.Context, client *sdk.Client, 
 	}
 }
 
-// held is an acquired lock, permit, leadership or group membership.
+// A held value is an acquired lock, permit, leadership or group membership.
 type held interface {
 	Context() context.Context
 	Token() sdk.Token
@@ -166,7 +167,8 @@ func sessionLostError(s *sdk.Session, text string) error {
 	return &failure{code: exitError, text: text, cause: cause, started: true}
 }
 
-// holdEnded returns the error for a hold whose context has ended. text describes a lost session.
+// holdEnded returns the error to report when the context of an acquired lock or similar resource
+// has ended. The text argument is the message to use if the session was lost.
 func holdEnded(held context.Context, s *sdk.Session, text string) error {
 	if s.Err() != nil {
 		return sessionLostError(s, text)
@@ -175,15 +177,15 @@ func holdEnded(held context.Context, s *sdk.Session, text string) error {
 	return &failure{code: exitError, text: cause.Error(), hint: "another client may hold it now", cause: cause, started: true}
 }
 
-// printKey prints a key at revision rev, or its current value if rev is 0. gone is the error text
-// for a missing key.
-func (v *invocation) printKey(ctx context.Context, p Printer, key string, rev int64, gone string) error {
+// printKey prints a key at revision rev, or its current value if rev is 0. If the key does not
+// exist, printKey returns an error with the message missingText.
+func (v *invocation) printKey(ctx context.Context, p Printer, key string, rev int64, missingText string) error {
 	resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Range, &pb.RangeRequest{Key: []byte(key), Revision: rev})
 	if err != nil {
 		return err
 	}
 	if len(resp.GetKvs()) == 0 {
-		return &failure{code: exitError, text: gone, hint: fmt.Sprintf("key %q was deleted by another client", key)}
+		return &failure{code: exitError, text: missingText, hint: fmt.Sprintf("key %q was deleted by another client", key)}
 	}
 	return p.Print(getResult{RangeResponse: resp})
 }

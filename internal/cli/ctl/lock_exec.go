@@ -14,23 +14,24 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The timing of the checks on a child's session.
+// These constants control how often the session is checked while a child runs, and when the child
+// is signaled.
 const (
 	checksPerTTL     = 50
 	maxCheckInterval = 250 * time.Millisecond // maximum time between two checks
-	// SIGTERM is sent TTL/5 before the deadline. Renewals are due every TTL/3, so by then they are
-	// overdue.
+	// SIGTERM is sent TTL/5 before the session's deadline. Renewals are due every TTL/3, so at that
+	// point a renewal is overdue.
 	termTTLDivisor = 5
-	killTTLDivisor = 10 // SIGKILL is sent TTL/10 before it
+	killTTLDivisor = 10 // SIGKILL is sent TTL/10 before the deadline
 )
 
 // runInSession runs cmd and stops it before the session's lease can expire. It forwards SIGINT and
-// SIGTERM, and the error carries the command's exit code.
+// SIGTERM to the command. The returned error carries the command's exit code.
 func (v *invocation) runInSession(ctx context.Context, s *sdk.Session, cmd *exec.Cmd) error {
 	return v.runWhile(ctx, s, s.Context(), cmd)
 }
 
-// runWhile is like runInSession, but also stops the command when held is done.
+// runWhile is like runInSession, but also stops the command when the held context is done.
 func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.Context, cmd *exec.Cmd) error {
 	child := newChild(cmd, isTerminal(v.in))
 	defer child.startWatchdog()()
@@ -96,16 +97,16 @@ func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.
 	}
 }
 
-// environment returns this process's environment with the variables in own replaced; an empty value
-// removes the variable. This keeps the command from inheriting the values of an enclosing lock or
-// queue item.
-func environment(own map[string]string) []string {
+// environment returns this process's environment with overrides applied. An empty value removes the
+// variable, so that a nested command does not inherit the values of an enclosing lock or queue
+// item.
+func environment(overrides map[string]string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
-		_, taken := own[name]
+		_, taken := overrides[name]
 		return taken
 	})
-	for name, value := range own {
+	for name, value := range overrides {
 		if value != "" {
 			env = append(env, name+"="+value)
 		}

@@ -56,8 +56,8 @@ func memberListCommand(g *globals) *cobra.Command {
 	return cmd
 }
 
-// warnOfTwoClusters prints the endpoints' warnings about a second cluster, which the member list
-// alone would not reveal.
+// warnOfTwoClusters prints a warning for each endpoint that reports the existence of a second
+// cluster. The member list alone would not reveal that problem.
 func (v *invocation) warnOfTwoClusters(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

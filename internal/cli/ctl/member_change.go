@@ -130,7 +130,8 @@ old or the new URLs.`,
 	return cmd
 }
 
-// addPeerURLHint adds the offending URL and its defect to a member's rejection of --peer-urls.
+// addPeerURLHint adds a hint to an error that rejects --peer-urls. The hint says which URL is
+// invalid and why.
 func addPeerURLHint(err error, peerURLs string) error {
 	if err == nil || !strings.Contains(message(err), "member URLs are invalid") {
 		return err

@@ -149,8 +149,8 @@ func (v *invocation) isServing(ctx context.Context, m *pb.Member) bool {
 	})
 }
 
-// retryStep calls try until it succeeds, fails permanently or ctx is done. It prints the reason for
-// waiting whenever the reason changes.
+// retryStep calls the function try until it succeeds, it fails permanently, or ctx is done. It
+// prints the reason for waiting whenever the reason changes.
 func (v *invocation) retryStep(ctx context.Context, step string, try func() error) error {
 	for lastReason := ""; ; {
 		err := try()

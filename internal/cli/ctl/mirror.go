@@ -24,7 +24,7 @@ type mirror struct {
 	copied             atomic.Int64
 
 	source, dest *sdk.Client
-	timeout      time.Duration // per request
+	timeout      time.Duration // time limit of each request
 }
 
 const (
@@ -131,7 +131,7 @@ func (m *mirror) run(ctx context.Context) error {
 				ops, rev = nil, ev.KV.ModRevision
 			}
 			if strings.HasPrefix(ev.KV.Key, waitkey.MarksPrefix) {
-				continue // lease markers have no meaning in another cluster
+				continue // the markers of lock waiters are meaningless in another cluster
 			}
 			if ev.Type == sdk.Delete {
 				ops = append(ops, sdk.OpDelete(m.destKey(ev.KV.Key)))

@@ -26,8 +26,8 @@ func askPassword(v *invocation) (string, error) {
 	return password, nil
 }
 
-// AskSecret writes prompt to out and reads one line from in, which must buffer stdin. If stdin is a
-// terminal, the input is not echoed.
+// AskSecret writes prompt to out and reads one line. The reader in must be a buffered reader of
+// stdin. If stdin is a terminal, the input is not echoed.
 func AskSecret(stdin io.Reader, in *bufio.Reader, out io.Writer, prompt string) (string, error) {
 	if f, ok := stdin.(*os.File); ok && isTerminal(f) {
 		state, err := term.MakeRaw(int(f.Fd()))
@@ -48,7 +48,8 @@ func AskSecret(stdin io.Reader, in *bufio.Reader, out io.Writer, prompt string) 
 	if err != nil && (!errors.Is(err, io.EOF) || line == "") {
 		return "", err
 	}
-	return strings.TrimRight(strings.TrimPrefix(line, "\uFEFF"), "\r\n"), nil // byte order mark
+	// strip a byte order mark
+	return strings.TrimRight(strings.TrimPrefix(line, "\uFEFF"), "\r\n"), nil
 }
 
 // readRawLine reads a line from a terminal in raw mode, with the usual editing keys. It replaces

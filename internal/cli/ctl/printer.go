@@ -24,7 +24,7 @@ type result interface {
 	fields(*text)
 }
 
-// The optional formats of a result.
+// These interfaces are implemented by results that support the optional output formats.
 type (
 	jsonForm  interface{ json(hex bool) any }
 	tableForm interface {
@@ -69,7 +69,7 @@ func unsupported(format string, r result) error {
 	}
 }
 
-// text writes lines and remembers the first error.
+// A text writes lines of output and remembers the first write error.
 type text struct {
 	w        io.Writer
 	hex      bool
@@ -87,14 +87,14 @@ func (t *text) printf(format string, args ...any) {
 	}
 }
 
-// data writes a key or a value and a newline. Scripts get the raw bytes, and a terminal gets them
-// escaped by show.
-func (t *text) data(b []byte, show func(string) string) {
+// data writes a key or a value, followed by a newline. On a terminal the bytes pass through the
+// escape function. Scripts get the raw bytes.
+func (t *text) data(b []byte, escape func(string) string) {
 	s := string(b)
 	if t.hex {
 		s = hexBytes(b)
 	} else if t.terminal {
-		s = show(s)
+		s = escape(s)
 	}
 	if t.err == nil {
 		_, t.err = io.WriteString(t.w, s+"\n")

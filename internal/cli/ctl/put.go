@@ -57,7 +57,7 @@ Put '--' before a value that begins with '-'.`,
 	return cmd
 }
 
-// request builds the request. It reads the value from in if args has none.
+// request builds the put request. If args has no value, the value is read from the given reader.
 func (o *putFlags) request(args []string, in io.Reader) (*pb.PutRequest, error) {
 	const usage = "put command needs 1 argument and input from stdin or 2 arguments"
 	switch {

@@ -26,7 +26,7 @@ type queueWorker struct {
 
 	name    string
 	command []string
-	taken   bool // an item was claimed
+	taken   bool // set once an item has been claimed
 }
 
 func queueTakeCommand(g *globals) *cobra.Command {

@@ -19,7 +19,7 @@ func quotaCommand(g *globals) *cobra.Command {
 		Short: "Limit the bytes and keys under a prefix",
 		Long: `Limit the bytes and keys under a prefix. A quota counts live keys and values, not history. A write that would exceed
 it is refused, and the rest of the cluster is not affected. Deletes, lease renewals, and the failures and drains of
-registered instances still pass.`,
+registered instances are still accepted.`,
 		Example: `  muster ctl quota set /shop/ --bytes 100MiB --keys 100000
   muster ctl quota list`,
 	}
@@ -124,7 +124,8 @@ func quotaRemoveCommand(g *globals) *cobra.Command {
 	}
 }
 
-// callQuota calls a method of musterpb.Quota, whose messages package machine encodes.
+// callQuota calls a method of the musterpb.Quota service. The messages have no generated types, so
+// package machine encodes and decodes them.
 func (v *invocation) callQuota(ctx context.Context, method string, q machine.PrefixQuota) ([]machine.PrefixQuota, error) {
 	conn, err := v.conn(ctx)
 	if err != nil {

@@ -16,14 +16,14 @@ type authResponse interface {
 	GetHeader() *pb.ResponseHeader
 }
 
-// callAuthAndPrint calls a method of the Auth service and prints the result that show builds from
-// the response.
+// callAuthAndPrint calls a method of the Auth service, converts the response to a result with
+// toResult, and prints the result.
 func callAuthAndPrint[Req any, Resp authResponse](
 	ctx context.Context, v *invocation,
-	method func(pb.AuthClient, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req, show func(Resp) result,
+	method func(pb.AuthClient, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req, toResult func(Resp) result,
 ) error {
 	var none Resp
-	p, err := v.printer(show(none))
+	p, err := v.printer(toResult(none))
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func callAuthAndPrint[Req any, Resp authResponse](
 	if err != nil {
 		return err
 	}
-	return p.Print(show(resp))
+	return p.Print(toResult(resp))
 }
 
 func callAuth[Req any, Resp authResponse](
@@ -41,8 +41,8 @@ func callAuth[Req any, Resp authResponse](
 	return invoke(ctx, v, pb.NewAuthClient, method, req)
 }
 
-// An authResult is a response with functions that print its simple form and its fields after the
-// header.
+// An authResult is a response together with two functions that print it. printSimple prints the
+// "simple" format, and printFields prints the part of the "fields" format that follows the header.
 type authResult struct {
 	authResponse
 	printSimple, printFields func(*text)
@@ -59,14 +59,15 @@ func (a authResult) fields(t *text) {
 func (a authResult) json(bool) any          { return a.authResponse }
 func (a authResult) message() proto.Message { return a.authResponse }
 
-// confirmation returns a result builder for a response whose simple form is the message done.
+// confirmation returns a function that converts a response to a result. In the "simple" format, the
+// result prints only the given message.
 func confirmation[Resp authResponse](done string) func(Resp) result {
 	return func(r Resp) result {
 		return authResult{authResponse: r, printSimple: func(t *text) { t.printf("%s\n", done) }}
 	}
 }
 
-// nameList returns a result builder for a response that lists names, one per line.
+// nameList returns a function that converts a response to a result that lists names, one per line.
 func nameList[Resp authResponse](field string, list func(Resp) []string) func(Resp) result {
 	return func(r Resp) result {
 		return authResult{r, func(t *text) {

@@ -27,7 +27,7 @@ func (r membersResult) table() (header []string, rows [][]string) {
 	return []string{"ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"}, rows
 }
 
-// rows writes a table as lines.
+// rows writes each row of a table as one comma-separated line.
 func (t *text) rows(f tableForm) {
 	_, rows := f.table()
 	for _, row := range rows {
@@ -56,7 +56,8 @@ func (r membersResult) fields(t *text) {
 	}
 }
 
-// json prints IDs in hexadecimal with --hex. Only results about members honor that flag in JSON.
+// json formats the IDs in hexadecimal if --hex is set. Only results about members honor that flag
+// in JSON.
 func (r membersResult) json(hex bool) any {
 	if !hex {
 		return r.MemberListResponse
@@ -103,8 +104,8 @@ type endpointHealth struct {
 	advice   []string // remedies for Error
 }
 
-// A healthResult is the health of each endpoint. Its simple form lists only the healthy ones; the
-// command reports the others on stderr.
+// A healthResult is the health of each endpoint. The "simple" format lists only the healthy
+// endpoints, and the command reports the others on stderr.
 type healthResult []endpointHealth
 
 func (r healthResult) simple(t *text) {

@@ -32,7 +32,8 @@ func (r dcResult) fields(t *text) {
 
 func (r dcResult) json(bool) any { return r }
 
-// A linkLine describes one copy. From and To are empty for a copy of the registry.
+// A linkLine describes the data that one link replicates. From and To are key prefixes, and are
+// empty if the link replicates the registry.
 type linkLine struct {
 	Name        string   `json:"name"`
 	From        string   `json:"from,omitempty"`

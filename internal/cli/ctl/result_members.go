@@ -18,8 +18,8 @@ type changedMembers interface {
 	GetMembers() []*pb.Member
 }
 
-// memberAdded is the result of "member add". Its simple form includes the environment variables for
-// starting the new member.
+// memberAdded is the result of "member add". The "simple" format includes the environment variables
+// for starting the new member.
 type memberAdded struct {
 	*pb.MemberAddResponse
 	name, peerURLs string
@@ -49,8 +49,8 @@ func (r memberAdded) initialCluster() string {
 	return strings.Join(cluster, ",")
 }
 
-// advice returns a note if the cluster had only one member, whose current start flags would
-// bootstrap a new cluster after data loss. Otherwise it returns "".
+// advice returns a warning if the cluster had only one member before the addition, and otherwise
+// "". If that member lost its data, its current flags would make it bootstrap a new cluster.
 func (r memberAdded) advice() string {
 	if len(r.GetMembers()) != 2 {
 		return ""

@@ -24,7 +24,7 @@ func (r queuedResult) fields(t *text) {
 }
 func (r queuedResult) json(bool) any { return r }
 
-// An itemLine is a queue item. As the result of "queue take", its simple form is just the value.
+// An itemLine is a queue item. For "queue take", the "simple" format prints only the value.
 type itemLine struct {
 	ID       string    `json:"id"`
 	Value    []byte    `json:"value"`

@@ -9,7 +9,7 @@ import (
 
 const unlimited = "unlimited"
 
-// quotaRow is a quota as it is printed. A nil limit is no limit.
+// A quotaRow is a quota in the form in which it is printed. A nil limit means unlimited.
 type quotaRow struct {
 	Prefix     string `json:"prefix"`
 	UsedBytes  int64  `json:"used_bytes"`
@@ -46,7 +46,7 @@ func limitText(limit *int64, format func(int64) string) string {
 
 func decimal(n int64) string { return strconv.FormatInt(n, 10) }
 
-// binarySize formats n bytes in the units that --bytes is usually given in.
+// binarySize formats n bytes in binary units such as MiB, which are the usual units of --bytes.
 func binarySize(n int64) string {
 	size, unit := float64(n), "B"
 	for _, next := range [...]string{"KiB", "MiB", "GiB", "TiB"} {
@@ -57,7 +57,7 @@ func binarySize(n int64) string {
 	return fmt.Sprintf("%.4g %s", size, unit)
 }
 
-// use describes the use of a quota and its limits.
+// use formats a quota's current usage together with its limits.
 func (q quotaRow) use() string {
 	return fmt.Sprintf("%s of %s, %d of %s keys", binarySize(q.UsedBytes), limitText(q.LimitBytes, binarySize), q.UsedKeys, limitText(q.LimitKeys, decimal))
 }

@@ -16,7 +16,8 @@ type serviceLine struct {
 	Instances int    `json:"instances"`
 	// Waiting names an instance that has never served, and gives the reason.
 	Waiting string `json:"waiting,omitempty"`
-	// Original is the registered name, if that is not a valid DNS label.
+	// Original is the name that the service was registered with, if that name is not a valid DNS
+	// label.
 	Original string `json:"original_name,omitempty"`
 }
 

@@ -68,7 +68,8 @@ func (s *serviceLine) count(l instanceLine) {
 	}
 }
 
-// listServices counts instances, and adds services that have a policy and no instance.
+// listServices returns the services with their instance counts. It includes services that have a
+// policy but no instances.
 func listServices(ctx context.Context, client *sdk.Client, namespace string, workers bool) (servicesResult, error) {
 	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: workers}).List(ctx, namespace, "")
 	if err != nil {

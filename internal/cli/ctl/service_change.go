@@ -46,15 +46,15 @@ func (d *overrideFlags) override(o discovery.Override) discovery.Override {
 	return o
 }
 
-// A change describes the effect of a command. rev is the revision at which it took effect, or 0 if
-// nothing changed.
+// A change describes the effect of a command. Its rev field is the revision at which the command
+// took effect, or 0 if nothing changed.
 type change struct {
 	summary string
 	rev     int64
 }
 
-// changeCommand completes cmd so that it applies do to each instance in its arguments and prints
-// the changes.
+// changeCommand fills in cmd so that it calls the function do for each instance in its arguments
+// and prints the changes.
 func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, discovery.Ref) (change, error)) *cobra.Command {
 	var namespace string
 	var wait waitFlag

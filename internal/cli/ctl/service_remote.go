@@ -15,8 +15,9 @@ import (
 
 const dcUsage = "read this cluster's copy of a linked data centre"
 
-// readCopy reads one service, or all, from the copy that --dc selects, and warns if the copy is
-// stale. It returns nil for the local data centre.
+// readCopy reads the locally replicated registry of the data centre dc. It reads the service svc,
+// or all services if svc is zero. It prints a warning if the data is stale, and returns nil if dc
+// is the local data centre.
 func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.ServiceName) (*catalog.Snapshot, error) {
 	if dc == "" {
 		return nil, nil
@@ -36,7 +37,7 @@ func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.Servic
 	return remote, err
 }
 
-// remoteInstances describes the instances of a service in a copy.
+// remoteInstances describes the instances of a service in a linked data centre.
 func remoteInstances(s *catalog.ServiceView, workers bool) []instanceLine {
 	lines := []instanceLine{}
 	for _, i := range s.WithWorkers() {
@@ -47,7 +48,7 @@ func remoteInstances(s *catalog.ServiceView, workers bool) []instanceLine {
 	return lines
 }
 
-// listServicesIn is listServices for the data centre that --dc names.
+// listServicesIn is like listServices for the data centre that --dc names.
 func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, workers bool) (servicesResult, error) {
 	remote, err := v.readCopy(ctx, dc, catalog.ServiceName{})
 	if err != nil {
@@ -69,7 +70,7 @@ func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, w
 	return r, nil
 }
 
-// showServiceIn is showService for the data centre that --dc names.
+// showServiceIn is like showService for the data centre that --dc names.
 func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name string, workers bool) (serviceResult, error) {
 	remote, err := v.readCopy(ctx, dc, catalog.ServiceName{NS: namespace, Name: name})
 	if err != nil {
@@ -111,7 +112,8 @@ func (v *invocation) noteFailover(ctx context.Context, policy discovery.Service)
 	}
 }
 
-// readRoute reads a service and its copies from the store, and applies its failover policy.
+// readRoute reads a service's instances in this and the linked data centres, and applies the
+// service's failover policy.
 func (v *invocation) readRoute(ctx context.Context, policy discovery.Service) (catalog.Route, error) {
 	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: v.client}).List(ctx, policy.NS, policy.Name)
 	if err != nil {
@@ -129,8 +131,8 @@ func (v *invocation) readRoute(ctx context.Context, policy discovery.Service) (c
 	return route, route.Err
 }
 
-// warnUnlinked warns about failover data centres that have no local copy, so that a typo is noticed
-// before an outage.
+// warnUnlinked warns about failover data centres that are not linked to this cluster, so that a
+// typo is noticed before an outage.
 func (v *invocation) warnUnlinked(ctx context.Context, dcs []string) {
 	if len(dcs) == 0 {
 		return

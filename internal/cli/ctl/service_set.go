@@ -40,7 +40,7 @@ show -w json' shows the policy.`,
 	set["protect-threshold"] = func(to *discovery.Service) { to.ProtectThreshold = s.ProtectThreshold }
 	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres that take the traffic, in order, while too few instances here are healthy")
 	set["failover"] = func(to *discovery.Service) { to.Failover = s.Failover }
-	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "the healthy share, 0 to 1, below which failover begins (0: when no instance is healthy)")
+	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "healthy fraction, 0 to 1, below which failover begins (0: when no instance is healthy)")
 	set["failover-below"] = func(to *discovery.Service) { to.FailoverBelow = s.FailoverBelow }
 	fs.StringSliceVar(&s.Aliases, "alias", nil, "additional DNS names, relative to the zone")
 	set["alias"] = func(to *discovery.Service) { to.Aliases = s.Aliases }

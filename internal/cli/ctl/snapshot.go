@@ -115,7 +115,7 @@ func receiveSnapshot(recv func() (*pb.SnapshotResponse, error), w io.Writer) (ve
 			return version, err
 		}
 		version = resp.GetVersion()
-		_, _ = hash.Write(last) // all but the last message
+		_, _ = hash.Write(last) // hash every message except the last, which holds the checksum
 		last = resp.GetBlob()
 		if _, err := w.Write(last); err != nil {
 			return version, fmt.Errorf("could not write snapshot: %w", err)

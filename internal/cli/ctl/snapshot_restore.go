@@ -31,7 +31,7 @@ those of muster server: a single member at the default peer URL.
 Members restored from different data reject each other. If a restore is interrupted, the member does
 not start; restore into the same directory again.
 
-The new cluster's first leader raises the revision according to its clock and marks the earlier ones
+The new cluster's first leader derives a higher revision from its clock and marks earlier revisions
 compacted. Revisions and fencing tokens therefore keep rising, even if the same file is restored
 twice. --bump-revision adds an exact amount instead; 0 keeps the revision and the history.`,
 		Example: `  muster ctl snapshot restore backup.db --data-dir m1
@@ -53,7 +53,8 @@ twice. --bump-revision adds an exact amount instead; 0 keeps the revision and th
 				return badArgs("--bump-revision %d is too large", bump)
 			}
 			if cfg.DataDir == "" && strings.HasPrefix(v.cmd.Root().Name(), "etcd") {
-				cfg.DataDir = cfg.Name + ".etcd" // the default of a member started as etcd
+				// the default directory of a member that runs under the name etcd
+				cfg.DataDir = cfg.Name + ".etcd"
 			}
 			nc, err := cfg.Founding()
 			if err != nil {
@@ -74,7 +75,7 @@ twice. --bump-revision adds an exact amount instead; 0 keeps the revision and th
 	}
 	f := cmd.Flags()
 	cfg.AddFoundingFlags(f)
-	f.Uint64Var(&bump, "bump-revision", machine.FallbackBump, "raise the revision by exactly this much; without the flag the clock decides, and the default applies only if the clock is unusable")
+	f.Uint64Var(&bump, "bump-revision", machine.FallbackBump, "raise the revision by exactly this much; if omitted, the new revision is derived from the clock, and the default is used only if the clock is unusable")
 	f.BoolVar(&compacted, "mark-compacted", true, "mark the history before the raised revision compacted")
 	f.BoolVar(&skipHash, "skip-hash-check", false, "accept a file whose checksum is wrong or missing, such as one copied from a data directory")
 	f.Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "maximum size of the data, including history (0: the snapshot's quota, or 2 GiB for an etcd snapshot)")

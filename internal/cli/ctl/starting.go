@@ -11,9 +11,10 @@ import (
 )
 
 // A member rejects gRPC clients until it has loaded its data and found its cluster. In the
-// meantime, /readyz reports what it is waiting for.
+// meantime, the member's /readyz endpoint reports what it is waiting for.
 
-// startingPrefix precedes that report. It must match the text in core/api/ops.
+// startingPrefix precedes the startup status in the response of /readyz. It must match the text in
+// core/api/ops.
 const startingPrefix = "this member is starting: "
 
 // startupStatus returns what the member at endpoint is waiting for, or "" if it is not starting or

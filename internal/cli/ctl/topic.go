@@ -109,9 +109,9 @@ is printed twice only if the previous subscriber was killed.`,
 					err = p.Print(messageResult{m.Seq, m.Revision, m.Value})
 					n++
 				case m.Missed < 0:
-					fmt.Fprintf(v.err, "Warning: some messages, up to number %d, trimmed before they could be printed, or the store was restored\n", m.Seq)
+					fmt.Fprintf(v.err, "Warning: some messages, up to sequence number %d, were trimmed before they could be printed, or the store was restored\n", m.Seq)
 				default:
-					fmt.Fprintf(v.err, "Warning: %d messages, up to number %d, trimmed before they could be printed\n", m.Missed, m.Seq)
+					fmt.Fprintf(v.err, "Warning: %d messages, up to sequence number %d, were trimmed before they could be printed\n", m.Missed, m.Seq)
 				}
 				if err == nil && cursor != "" {
 					err = saveCursor(ctx, t, cursor, m)
@@ -130,7 +130,8 @@ is printed twice only if the previous subscriber was killed.`,
 	return cmd
 }
 
-// saveCursor waits through an outage until ctx ends, but makes one attempt in any case.
+// saveCursor saves the subscriber's position. During an outage it retries until ctx is done. It
+// makes at least one attempt, even if ctx is already done.
 func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Message) error {
 	for {
 		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)

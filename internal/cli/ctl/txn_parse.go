@@ -84,7 +84,7 @@ func cutQuoted(s string) (value, rest string, ok bool) {
 	return value, s[len(quoted):], err == nil
 }
 
-// parseRequest reads a line of get, put or del.
+// parseRequest parses a line that contains a "get", "put" or "del" command.
 func parseRequest(line string) (*pb.RequestOp, error) {
 	words, err := splitWords(line)
 	if err != nil {
@@ -108,7 +108,8 @@ func parseRequest(line string) (*pb.RequestOp, error) {
 		var o putFlags
 		o.register(f)
 		request = func(args []string) (*pb.RequestOp, error) {
-			req, err := o.request(args, strings.NewReader("")) // a line must contain its value
+			// A put in a transaction cannot read its value from standard input.
+			req, err := o.request(args, strings.NewReader(""))
 			return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: req}}, err
 		}
 	case "del":

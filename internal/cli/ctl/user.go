@@ -205,12 +205,12 @@ func userRevokeRoleCommand(g *globals) *cobra.Command {
 	}
 }
 
-// shortPassword is the length below which a password causes a warning. As in etcd, any length is
-// accepted.
+// shortPassword is the length below which a new password causes a warning. As in etcd, shorter
+// passwords are still accepted.
 const shortPassword = 8
 
 // emptyPasswordError returns the error for an empty password, which usually comes from an unset
-// variable.
+// shell variable.
 func emptyPasswordError(what, instead string) error {
 	return &failure{code: exitArgs, text: what, hint: "if it comes from a shell variable, check that the variable is set, or " + instead +
 		"; for a user with a client certificate, use 'user add NAME --no-password'"}
@@ -222,13 +222,14 @@ func newPassword(v *invocation, user string, interactive bool) (string, error) {
 	if !interactive {
 		var word string
 		_, err := fmt.Fscan(v.in, &word)
-		if word = strings.TrimPrefix(word, "\uFEFF"); word == "" { // byte order mark
+		if word = strings.TrimPrefix(word, "\uFEFF"); word == "" { // strip a byte order mark
 			return "", &failure{
 				code: exitInput, text: fmt.Sprintf("no password for user %s in the input", user), cause: err,
 				hint: "the input is empty; check the file or variable that it comes from",
 			}
 		}
-		if strings.ContainsAny(word, "\uFFFD\x00") { // signs of another encoding
+		// these characters indicate an encoding other than UTF-8
+		if strings.ContainsAny(word, "\uFFFD\x00") {
 			return "", &failure{code: exitInput, text: fmt.Sprintf("the password for user %s is not in UTF-8", user), hint: "save the file as UTF-8"}
 		}
 		return word, nil

@@ -23,8 +23,8 @@ import (
 type watchStream struct {
 	client   pb.WatchClient
 	warnings io.Writer
-	requests chan *watch // nil requests a progress notification
-	watches  []*watch    // indexed by ID-1; nil once canceled
+	requests chan *watch // new watches; a nil value requests a progress notification
+	watches  []*watch    // indexed by watch ID minus 1; a canceled watch is nil
 }
 
 // A watch is one watch on a watchStream.
@@ -147,7 +147,8 @@ func (s *watchStream) create(stream pb.Watch_WatchClient, i int) {
 	send(stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: s.watches[i].create}})
 }
 
-// send ignores errors, because Recv returns the reason.
+// send sends a request. It ignores errors, because the stream's Recv method returns the reason for
+// a failure.
 func send(stream pb.Watch_WatchClient, req *pb.WatchRequest) { _ = stream.Send(req) }
 
 // dispatch updates the watches that resp belongs to and passes it to fn.
@@ -198,8 +199,8 @@ func (s *watchStream) dispatch(ctx context.Context, resp *pb.WatchResponse, fn w
 	return fn(ctx, w, resp)
 }
 
-// find returns the watch that resp belongs to, and its index. A failed creation is reported with ID
-// -1 and belongs to the most recent watch.
+// find returns the watch that resp belongs to, and its index. The server reports a failed creation
+// with the watch ID -1. Such a response belongs to the most recent watch.
 func (s *watchStream) find(resp *pb.WatchResponse) (*watch, int) {
 	i := int(resp.GetWatchId()) - 1
 	if i < 0 {

@@ -47,7 +47,8 @@ up from another host, use 'snapshot save' without --api 2.`,
 	return cmd
 }
 
-// backup writes the state in from to a temporary snapshot and restores it into to.
+// backup writes the state in the source data directory to a temporary snapshot, and restores the
+// snapshot into the destination directory.
 func backup(ctx context.Context, from, to string) (err error) {
 	parent := filepath.Dir(filepath.Clean(to))
 	if err := vfs.EnsureDir(vfs.OS(), parent); err != nil {

@@ -15,7 +15,8 @@ import (
 // against its output.
 const etcdctlVersion = "3.4.23"
 
-// Command returns the command tree. use is its name, and path is the invocation shown in examples.
+// Command returns the command tree. The use argument is the root command's name, and path is the
+// command name shown in examples.
 func Command(use, path string) *cobra.Command {
 	g := &globals{}
 	root := &cobra.Command{

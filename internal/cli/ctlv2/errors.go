@@ -18,7 +18,7 @@ const (
 	exitUnhealthy  = 5
 )
 
-// A failure is an error with an exit code. text is the complete message to print.
+// A failure is an error with an exit code. Its text field is the complete message to print.
 type failure struct {
 	code int
 	text string
@@ -33,7 +33,7 @@ func plainError(format string, args ...any) error {
 	return &failure{exitError, fmt.Sprintf(format, args...)}
 }
 
-// prefixedError formats err as the key commands do, after "Error:" and two spaces.
+// prefixedError formats err as etcdctl's key commands do, with the prefix "Error:" and two spaces.
 func prefixedError(code int, err error) error {
 	text := fmt.Sprintf("Error:  %v", err)
 	if unavailable := (*client.Unavailable)(nil); errors.As(err, &unavailable) {

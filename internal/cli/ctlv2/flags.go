@@ -58,7 +58,7 @@ func (g *globals) register(f *pflag.FlagSet) {
 	f.String("api", "2", "etcd API version: 2, or 3 for the full set of commands")
 }
 
-// resolve sets the flags that were not given from the environment.
+// resolve sets each flag that was not on the command line from its environment variable.
 func (g *globals) resolve() error {
 	if err := config.Bind(g.flags, config.Prefixed(config.Getenv, clientenv.Prefixes[:]...)); err != nil {
 		return badArgs("%v", err)

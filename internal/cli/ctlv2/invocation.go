@@ -22,7 +22,7 @@ type invocation struct {
 
 	g        *globals
 	in       io.Reader
-	lines    *bufio.Reader // buffers in, which may hold a password and then a value
+	lines    *bufio.Reader // buffered standard input, which may hold a password and then a value
 	out, err io.Writer
 	client   *client.Client
 	cancel   context.CancelFunc // cancels the --total-timeout context
@@ -38,7 +38,8 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 		defer stop()
 		err := g.resolve()
 		if err == nil {
-			err = v.connect(ctx) // must come first, because it may prompt for a password
+			// Connect before any timeout starts, because this may prompt for a password.
+			err = v.connect(ctx)
 		}
 		if err == nil {
 			err = fn(ctx, v, args)
@@ -59,7 +60,8 @@ func (v *invocation) connect(ctx context.Context) error {
 	return err
 }
 
-// startTimeout returns a context limited by --total-timeout. Callers read their input first.
+// startTimeout returns a context limited by --total-timeout. Callers read standard input first, so
+// that the time spent on it does not count.
 func (v *invocation) startTimeout(ctx context.Context) context.Context {
 	ctx, v.cancel = context.WithTimeout(ctx, v.g.totalTimeout)
 	return ctx

@@ -16,13 +16,13 @@ import (
 )
 
 // copyTries is the number of attempts to copy a running member's directory. The member keeps its
-// last two checkpoints and the log back to the older one, so a copy fails only if two checkpoints
-// are taken during it.
+// last two checkpoints and all log entries since the older one. An attempt therefore fails only if
+// the member takes two checkpoints during it.
 const copyTries = 3
 
-// runningState returns a running member's state on disk, which includes every write that it has
-// acknowledged. It copies the data directory into parent and recovers the copy as after a crash,
-// since the end of the log may be torn.
+// runningState returns the on-disk state of a running member, which includes every acknowledged
+// write. It copies the data directory to a temporary directory under parent. It then runs crash
+// recovery on the copy, because the end of the log may be torn.
 func runningState(ctx context.Context, from, parent string) (state *machine.View, err error) {
 	for range copyTries {
 		if state, err = copiedState(ctx, from, parent); err == nil || ctx.Err() != nil {
@@ -50,7 +50,7 @@ func copiedState(ctx context.Context, from, parent string) (_ *machine.View, err
 // copyFiles copies the regular files of a directory, except the lock and temporary files. A file
 // that disappears during the copy is no longer needed and is skipped.
 func copyFiles(from, to string) error {
-	files, err := os.ReadDir(from) // the log may be a link to --wal-dir
+	files, err := os.ReadDir(from) // the log directory may be a symbolic link to --wal-dir
 	if err != nil {
 		return err
 	}

@@ -54,13 +54,14 @@ func listNames(list func(*client.Client, context.Context) ([]string, error)) fun
 	}
 }
 
-// passwordCommand returns a command that sets a password. It calls ask before it connects.
-func passwordCommand(g *globals, use, short, done string, ask func(*invocation, string) (name, password string, err error)) *cobra.Command {
+// passwordCommand returns a command that sets a password. The command calls readPassword before it
+// sends any request.
+func passwordCommand(g *globals, use, short, done string, readPassword func(*invocation, string) (name, password string, err error)) *cobra.Command {
 	return &cobra.Command{Use: use, Short: short, RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 {
 			return plainError(wantUser)
 		}
-		name, password, err := ask(v, args[0])
+		name, password, err := readPassword(v, args[0])
 		if err != nil {
 			return plainError("Error reading password: %v", err)
 		}

@@ -72,7 +72,7 @@ replicates and the other is a standby. 'muster ctl dc list' shows the copy's age
 	f.StringSliceVar(&o.local.Endpoints, "endpoints", nil, "members of this cluster (default: MUSTER_ENDPOINTS, else 127.0.0.1:2379)")
 	o.local.AddFlags(f)
 	f.StringSliceVar(&o.from.Endpoints, "from", nil, "members of the other cluster")
-	f.StringVar(&o.fromTLS, "from-tls", "", "folder with ca.crt, client.crt and client.key for the other cluster, as created by 'muster pki issue client'")
+	f.StringVar(&o.fromTLS, "from-tls", "", "directory with ca.crt, client.crt and client.key for the other cluster, as created by 'muster pki issue client'")
 	f.StringVar(&o.from.CA, "from-cacert", "", "CA certificates used to verify the other cluster's members")
 	f.StringVar(&o.from.Cert, "from-cert", "", "client certificate for the other cluster")
 	f.StringVar(&o.from.Key, "from-key", "", "private key for --from-cert")
@@ -80,10 +80,10 @@ replicates and the other is a standby. 'muster ctl dc list' shows the copy's age
 	f.StringVar(&o.from.PasswordFile, "from-password-file", "", "file whose first line is the password of --from-user")
 	f.StringArrayVar(&o.keys, "keys", nil, "also copy plain keys, as `FROM=TO`: a prefix in the other cluster and an unused local prefix; may be repeated")
 	f.BoolVar(&o.keysOnly, "keys-only", false, "copy --keys and not the registry")
-	f.BoolVar(&o.shared.Leased, "leased", false, "with --keys: also copy keys that have a lease; the copies remain while the source is unreachable")
+	f.BoolVar(&o.shared.Leased, "leased", false, "with --keys, also replicate keys that have a lease; they remain here while the source is unreachable")
 	f.BoolVar(&o.shared.AcceptSource, "accept-source", false, "apply the deletes held back since the source was restored or bootstrapped again; use it for one start only")
-	f.IntVar(&o.shared.MaxCount, "max-count", link.DefaultMaxCount, "maximum number of instances or plain keys in a copy")
-	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "maximum `size` of a copy")
+	f.IntVar(&o.shared.MaxCount, "max-count", link.DefaultMaxCount, "maximum number of instances or plain keys to replicate")
+	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "maximum `size` of the replicated registry or prefix")
 	logs.AddFlags(f)
 	return cmd
 }
@@ -133,13 +133,15 @@ func (o *options) run(ctx context.Context) error {
 	return err
 }
 
-// openLocal opens a client that stays bound to its cluster through an outage of any length.
+// openLocal opens a client that accepts responses only from the first cluster that it reaches, even
+// after a long outage.
 func openLocal(ctx context.Context, cfg sdk.Config) (*sdk.Client, error) {
 	b := binding.New(binding.Config{Policy: binding.Strict, Logger: cfg.Logger})
 	return sdk.Open(binding.NewContext(ctx, b), cfg)
 }
 
-// mismatchWarnings returns a warning for each of --endpoints that belongs to another cluster.
+// mismatchWarnings returns a warning for each endpoint in --endpoints that belongs to another
+// cluster.
 func mismatchWarnings(conn binding.Conn) (lines []string) {
 	for _, endpoint := range slices.Sorted(maps.Keys(conn.Binding().Status(conn).Strangers)) {
 		lines = append(lines, fmt.Sprintf("another cluster answers at %s and is ignored: correct --endpoints", endpoint))
@@ -187,7 +189,8 @@ func (o *options) linkConfigs() (copies []link.Config, err error) {
 	return copies, nil
 }
 
-// clientConfig returns the SDK configuration for a cluster. flag names its endpoints in errors.
+// clientConfig returns the SDK configuration for a cluster. The flag argument is the name of the
+// flag that lists the endpoints, for use in errors.
 func clientConfig(flag string, a connect.Access) (cfg sdk.Config, err error) {
 	if a.Endpoints, err = sdk.ParseEndpoints(a.Endpoints...); err != nil {
 		return cfg, fmt.Errorf("%s: %w", flag, err)

@@ -14,7 +14,7 @@ import (
 // A child is the wrapped command, running in its own process group.
 type child struct {
 	pid  int
-	done chan struct{} // closed after the command has exited and status is set
+	done chan struct{} // closed after the command has exited and mu.status is set
 
 	mu struct { // guards against signalling a process that was reaped
 		sync.Mutex
@@ -44,7 +44,7 @@ func startChild(argv, env []string) (*child, error) {
 		return nil, &ExitError{Code: 126, Why: fmt.Sprintf("command: %v", err)}
 	}
 	c := &child{pid: p.Pid, done: make(chan struct{})}
-	_ = p.Release() // reap waits for all children
+	_ = p.Release() // the reap method waits for the process instead
 	go c.reap()
 	return c, nil
 }
@@ -55,8 +55,9 @@ func inForeground(f *os.File) bool {
 	return err == nil && pgrp == unix.Getpgrp()
 }
 
-// reap waits for children until the command itself has exited. As PID 1, this process also inherits
-// orphans and must reap them. It exits soon after the command, so later orphans need no reaping.
+// reap waits for child processes until the wrapped command has exited. If this process is PID 1, it
+// also inherits orphans and must reap them. This process exits soon after the command, so later
+// orphans need no reaping.
 func (c *child) reap() {
 	defer close(c.done)
 	for {
@@ -84,7 +85,7 @@ func (c *child) signal(s syscall.Signal) {
 }
 
 // exitError returns an error with the command's exit code, or nil if the code is 0. Call it only
-// after done is closed.
+// after c.done is closed.
 func (c *child) exitError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

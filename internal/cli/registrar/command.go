@@ -26,7 +26,7 @@ func (e *ExitError) Error() string { return e.Why }
 // ExitCode returns e.Code.
 func (e *ExitError) ExitCode() int { return e.Code }
 
-// storeFlags holds the flags for connecting to the cluster. They override the file.
+// storeFlags holds the flags for connecting to the cluster. They override the configuration file.
 type storeFlags struct {
 	endpoints          []string
 	cacert, cert, key  string
@@ -65,7 +65,7 @@ func (f *storeFlags) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	return f.log.Open(cmd.ErrOrStderr(), new(slog.LevelVar))
 }
 
-// Command returns the `muster registrar` command and its subcommand run.
+// Command returns the `muster registrar` command and its `run` subcommand.
 func Command() *cobra.Command {
 	var store storeFlags
 	var file string

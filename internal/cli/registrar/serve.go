@@ -37,7 +37,8 @@ func serve(ctx context.Context, s service) error {
 	}
 	var cmd *child
 	reg, closeAgent, err := agent.OpenRegistrar(ctx, s.cfg, s.logger, func(url string) (err error) {
-		if len(s.command) > 0 { // start it first, so that a failure registers nothing
+		// start the command first, so that nothing is registered if it fails
+		if len(s.command) > 0 {
 			cmd, err = startChild(s.command, childEnv(url, s.cfg.API.Unix))
 		}
 		return err
@@ -66,7 +67,8 @@ func serve(ctx context.Context, s service) error {
 			case cmd != nil:
 				cmd.signal(sig.(syscall.Signal)) //nolint:forcetypeassert // as above
 			case sig == syscall.SIGHUP || sig == syscall.SIGQUIT:
-				return l.run(ctx, syscall.SIGTERM) // no command to forward it to, so terminate
+				// there is no command to forward the signal to, so shut down
+				return l.run(ctx, syscall.SIGTERM)
 			}
 		case <-ctx.Done():
 			return l.run(context.WithoutCancel(ctx), syscall.SIGTERM)
@@ -87,7 +89,7 @@ func exited(c *child) <-chan struct{} {
 
 func reload(reg *lib.Registrar, s service) {
 	cfg, err := s.reload()
-	// the file may be half written
+	// Reject a file without a services key, because it may be only partly written.
 	if err == nil && cfg.Services == nil && len(reg.Config().Services) > 0 {
 		err = errors.New("the file names no services: write services: [] to deregister all")
 	}
@@ -148,7 +150,7 @@ func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
 					l.cmd.signal(again)
 				}
 			case <-exited(l.cmd):
-				hurry() // nothing is left to drain
+				hurry() // the command has exited, so skip the drain delay
 				<-stopWatching
 				return
 			case <-stopWatching:

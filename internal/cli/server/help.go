@@ -30,8 +30,8 @@ func usage(cmd *cobra.Command) error {
 	return nil
 }
 
-// subjects returns the core's help headings, with the flags of the mounted parts after the
-// authentication flags.
+// subjects returns the sections of the help text. It inserts the flags for services, DNS and the
+// console after the core's authentication section.
 func subjects() []server.Subject {
 	mounted := server.Subject{Title: "Services, DNS and the console"}
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)

@@ -20,8 +20,9 @@ is preserved, and etcd's directory is not modified. For a cluster, import the me
 new cluster with empty directories (muster server --join). To return to etcd, run 'muster ctl snapshot save' and then
 'etcdutl snapshot restore'.`,
 		Example: `  systemctl stop etcd
-  muster import /var/lib/etcd --data-dir /var/lib/muster
-  muster server --data-dir /var/lib/muster`,
+  muster import /var/lib/etcd --data-dir /var/lib/muster/data
+  chown -R muster:muster /var/lib/muster/data
+  systemctl start muster`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			nc, err := cfg.Founding()

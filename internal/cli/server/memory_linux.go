@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockMemory locks each page in memory on first use. It fails if locked memory is limited, because
-// the process would otherwise crash later on reaching the limit.
+// lockMemory makes the kernel lock each page in memory on first use. It fails if RLIMIT_MEMLOCK is
+// finite, because the process would crash later when it reached that limit.
 func lockMemory() error {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit); err != nil {

@@ -123,7 +123,7 @@ func addFlags(cfg *server.Config, p *member.Parts, fs *pflag.FlagSet) *server.Fl
 }
 
 // applyEtcdDefaults selects etcd's default data directory and relaxes the security checks to match
-// etcd. It returns warnings for the settings that muster would reject.
+// etcd. It returns warnings for the settings that `muster server` would have rejected.
 func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []string) {
 	if open := cfg.Exposed(); len(open) > 0 && !cfg.AllowInsecure {
 		warnings = append(warnings, "listening without TLS, so anyone who can connect can read and write all data: "+strings.Join(open, ", "))
@@ -138,8 +138,9 @@ func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []stri
 	return warnings
 }
 
-// run serves until a signal arrives or the member fails. Like etcd, the process then dies from the
-// signal: a shell reports 143 or 130, and systemd reports success.
+// run serves until a signal arrives or the member fails. After shutting down on a signal, the
+// process terminates itself with that signal, as etcd does. A shell then reports exit code 143 or
+// 130, and systemd reports success.
 func run(ctx context.Context, cfg server.Config, p *member.Parts) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
@@ -151,8 +152,8 @@ func run(ctx context.Context, cfg server.Config, p *member.Parts) error {
 	return err
 }
 
-// raiseSignal terminates the process with the default action of sig. PID 1 is immune to its own
-// signals, so there it simply returns.
+// raiseSignal terminates the process with the default action of sig. If the process is PID 1, which
+// cannot be killed by its own signals, raiseSignal simply returns.
 func raiseSignal(sig os.Signal) {
 	if os.Getpid() == 1 {
 		return
@@ -183,8 +184,8 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 	var r result
 	select {
 	case r = <-results:
-		// Recovery leaves as much garbage as there is data. Release it now rather than over the
-		// next few minutes.
+		// Recovery leaves about as much garbage as the store has live data. Return that memory to
+		// the operating system now rather than over the next few minutes.
 		go debug.FreeOSMemory()
 	case sig = <-signals:
 		cfg.Logger.Info("received signal; aborting startup", "signal", sig.String())
@@ -219,8 +220,8 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 		case sig = <-signals:
 			cfg.Logger.Info("received signal; shutting down", "signal", sig.String())
 		case <-r.s.Failed():
-			// Removal from the cluster is not a failure, and the member has logged it. A supervisor
-			// must not restart it.
+			// Removal from the cluster is not a failure, and the member has already logged it. Exit
+			// successfully, so that a supervisor does not restart the member.
 			if failure = r.s.Err(); errors.Is(failure, node.ErrRemoved) {
 				failure = nil
 			}

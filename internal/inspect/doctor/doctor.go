@@ -1,7 +1,8 @@
 // Package doctor contains the rules that diagnose cluster problems and suggest remedies.
 //
-// The rules are pure functions of an [Exam]. "muster ctl doctor" collects one through the members'
-// client URLs. The overview route collects one inside the cluster, over the peer connections.
+// The rules are pure functions of an [Exam]. "muster ctl doctor" collects an Exam through the
+// members' client URLs. The /v1/inspect/overview route collects an Exam inside the cluster, over
+// the peer connections.
 package doctor
 
 import (
@@ -36,7 +37,7 @@ type Member struct {
 	// Older is set if the member runs a release that does not support peer queries.
 	Older        bool
 	Vitals       *Vitals       // nil if unavailable
-	Ahead        time.Duration // clock offset from the examiner; valid only with Vitals
+	Ahead        time.Duration // offset from the examiner's clock; valid only if Vitals is set
 	Certificates []Certificate
 }
 
@@ -49,8 +50,9 @@ type Vitals struct {
 	DiskSize  int64         `json:"disk_size"`
 	Level     int           `json:"level"` // highest supported feature level
 	Suspects  int           `json:"suspects"`
-	// History is how many bytes a compaction would release. Retention is the effective
-	// --auto-compaction-retention; it is empty if the member's release reports neither.
+	// History is the number of bytes that a compaction would release. Retention is the effective
+	// --auto-compaction-retention. It is empty if the member runs an earlier release, which reports
+	// neither field.
 	History   int64  `json:"history,omitempty"`
 	Retention string `json:"retention,omitempty"`
 }
@@ -66,7 +68,7 @@ type Certificate struct {
 type Stray struct {
 	Endpoint string
 	Error    string // empty if a member of another cluster responded
-	Waits    string // the startup status, if a member there is starting
+	Waits    string // the startup status, if the endpoint's member is starting
 }
 
 // A Trouble is a problem and its remedy.
@@ -103,8 +105,8 @@ func (m *Member) name() string {
 	return cmp.Or(m.Name, membership.FormatID(m.ID))
 }
 
-// TwoClusters returns a member's reports that its flags point to a different cluster than its data
-// belongs to.
+// TwoClusters returns the errors in a member's status that report a second cluster. A member
+// reports this when its flags point to one cluster and its data belongs to another.
 func TwoClusters(st *pb.StatusResponse) (found []string) {
 	for _, text := range st.GetErrors() {
 		if text, ok := strings.CutPrefix(text, node.TwoClusters); ok {

@@ -14,10 +14,13 @@ import (
 )
 
 const (
-	slowSync      = 100 * time.Millisecond // every write waits for a sync on a majority
-	maxClockSkew  = 3 * time.Second        // exceeds the error of an HTTP date plus a round trip
+	// A slow sync delays all writes, because each write waits until a majority has synced.
+	slowSync = 100 * time.Millisecond
+	// maxClockSkew exceeds the measurement error, which is the one-second resolution of the HTTP
+	// Date header plus a round trip.
+	maxClockSkew  = 3 * time.Second
 	expiryWarning = 14 * 24 * time.Hour
-	minDiskFree   = 0.05 // free fraction of a file system
+	minDiskFree   = 0.05 // minimum free fraction of the file system
 )
 
 // A report function adds a problem with the phrases trouble.KIND and remedy.KIND.
@@ -56,8 +59,8 @@ func (e *Exam) checkQuorum(add report) {
 	}
 }
 
-// joinNames joins names. Arguments in a member's own report contain no English words, because the
-// console may translate it.
+// joinNames joins member names into a list. A report collected inside the cluster uses commas
+// instead of "and", because the console may translate the report.
 func (e *Exam) joinNames(names []string) string {
 	if e.Inside {
 		return strings.Join(names, ", ")

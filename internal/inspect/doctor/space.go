@@ -13,8 +13,8 @@ import (
 // Warning thresholds, as fractions of the quota.
 const (
 	nearQuota = 0.8
-	// halfQuota is a lower threshold for history that is never compacted and can therefore only
-	// grow.
+	// halfQuota is the lower threshold that applies if history is never compacted and can therefore
+	// only grow.
 	halfQuota = 0.5
 )
 
@@ -68,7 +68,7 @@ func (e *Exam) checkSpace(add report) {
 	}
 	used, quota := m.Status.GetDbSizeInUse(), m.Status.GetDbSizeQuota()
 	args := []any{"percent", int(math.Round(100 * share)), "quota", phrase.Bytes(quota)}
-	// an earlier release does not report its history
+	// A member that runs an earlier release does not report the size of its history.
 	if m.Vitals == nil || m.Vitals.Retention == "" {
 		if share >= nearQuota {
 			add("quota", args...)

@@ -24,9 +24,9 @@ import (
 // A Source is the input of an explanation.
 type Source struct {
 	Store *mvcc.View
-	At    *mvcc.Moment // the timeline ends here
+	At    *mvcc.Moment // the state at which the timeline ends
 	Limit int          // maximum number of revisions in the timeline
-	// Readable reports whether the reader may read a whole range.
+	// Readable reports whether the user may read a whole key range.
 	Readable func(interval.Range) bool
 	// Recall looks up revisions in the members' journals. It is called once.
 	Recall func(revs []int64) *Memory
@@ -79,7 +79,7 @@ type builder struct {
 	Timeline
 	window
 	memory          *Memory
-	lastUnjournaled int64 // the newest revision of an event that no journal has
+	lastUnjournaled int64 // newest revision of an event that is missing from all journals
 }
 
 func newBuilder(src Source) *builder {
@@ -89,7 +89,7 @@ func newBuilder(src Source) *builder {
 	}
 }
 
-// moment returns the store as of a revision from the window's floor on.
+// moment returns the state of the store at rev, which must not be below s.floor.
 func (s *builder) moment(rev int64) *mvcc.Moment {
 	m, err := s.Store.At(rev)
 	if err != nil {
@@ -98,7 +98,8 @@ func (s *builder) moment(rev int64) *mvcc.Moment {
 	return m
 }
 
-// readJournals looks up the window's changes and revs in the journals.
+// readJournals looks up the revisions of the collected changes, and the additional revs, in the
+// members' journals.
 func (s *builder) readJournals(revs ...int64) {
 	for _, c := range s.changes {
 		revs = append(revs, c.rev(), c.old.ModRevision(), c.old.CreateRevision())
@@ -131,10 +132,10 @@ func (s *builder) how(c change) journal.How {
 	return how
 }
 
-// expiry returns the event for a key whose lease expired. It adds a note if the member that the key
-// was written through was unreachable at that time.
+// expiry returns the event for a key whose lease expired. It adds a note if the member that served
+// the key's last write was unreachable when the lease expired.
 func (s *builder) expiry(c change, kind string, args ...any) Event {
-	// a member that has just returned has not forwarded a renewal yet
+	// A member that has just reconnected may not have forwarded any renewals yet.
 	const reconnect = 2 * time.Second
 	e := s.event(c.rev(), bad, kind, args...)
 	member := s.memory.Writes[c.old.ModRevision()].Member
@@ -146,7 +147,7 @@ func (s *builder) expiry(c change, kind string, args ...any) Event {
 	return e
 }
 
-// finish adds the absences and the bounds.
+// finish adds the member outages and the notes about gaps, and returns the timeline.
 func (s *builder) finish() Timeline {
 	const maxEvents = 2000 // one revision can change any number of keys
 	if over := len(s.Events) - maxEvents; over > 0 {

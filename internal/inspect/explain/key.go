@@ -11,8 +11,8 @@ import (
 // Key returns the timeline of one key.
 func Key(src Source, key string) Timeline {
 	s := newBuilder(src)
-	// Include the version that survived compaction. That is safe, because the store is never read
-	// at its revision.
+	// Lower the floor to include the last version from before the compaction. This is safe because
+	// Key never reads the whole store at that version's revision.
 	s.floor = 0
 	s.collect(s.At, interval.Point([]byte(key)), nil)
 	s.readJournals()

@@ -44,8 +44,8 @@ func Lock(src Source, name string) (Timeline, error) {
 	return s.finish(), nil
 }
 
-// holder returns the name of the client that owns an entry. If that would not distinguish it from
-// other clients on its host, holder returns the entry's key.
+// holder returns a name for the client that owns a wait queue entry. If the client's address would
+// not distinguish it from other clients on the same host, holder returns the entry's key instead.
 func (s *lockBuilder) holder(place mvcc.Record) string {
 	if _, ok := IsWaiterRecord(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
 		return string(place.Key())
@@ -102,8 +102,8 @@ func (s *lockBuilder) releaseEvent(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
 	etcd, recipe := IsWaiterRecord(c.old)
 	same, other := compareClients(took, ended)
-	// The Go recipes release by a transaction, so a plain delete of one of their keys is not a
-	// release.
+	// Muster's recipes release a lock with a transaction, so a plain delete of one of their keys
+	// came from another client.
 	foreignDelete := recipe && !etcd && ended.How == journal.Delete && parseAddress(took.Address).Port() != 0
 	switch {
 	case ended.How == journal.Expire:
@@ -118,9 +118,10 @@ func (s *lockBuilder) releaseEvent(c change) Event {
 	return s.event(c.rev(), info, "lock.ended", "holder", holder)
 }
 
-// compareClients reports whether two writes came over the same connection or from different
-// clients. Both results are false if a write is missing from the journal, or if one user on one
-// host used two members or HTTP, since one client may then have several connections.
+// compareClients reports whether two writes certainly came from the same client, or certainly came
+// from different clients. Both results are false if a write is missing from the journal. They are
+// also false if one user on one host wrote through two members or over HTTP, because a single
+// client may then have several connections.
 func compareClients(a, b journal.Write) (same, other bool) {
 	if a.User != "" && b.User != "" && a.User != b.User {
 		return false, true
@@ -133,8 +134,8 @@ func compareClients(a, b journal.Write) (same, other bool) {
 	return oneMember && x == y, x.Addr() != y.Addr() || oneMember && x != y
 }
 
-// parseAddress returns port 0 for an HTTP client, and an invalid address for a client on a Unix
-// socket or in the member's process.
+// parseAddress parses a client address from the journal. The port is 0 for an HTTP client. The
+// result is invalid for a client on a Unix socket or inside the member's process.
 func parseAddress(s string) netip.AddrPort {
 	if host, err := netip.ParseAddr(s); err == nil {
 		return netip.AddrPortFrom(host, 0)

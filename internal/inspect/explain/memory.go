@@ -8,14 +8,14 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
-// Memory is the merged content of the members' journals, as seen by one reader.
+// Memory is the merged content of the members' journals, as seen by one user.
 type Memory struct {
 	Writes   map[int64]journal.Write // by revision
 	Absences []journal.Absence
 	Missing  []phrase.Phrase // the members that did not answer
 	Members  []membership.Member
-	// Root is set if the reader may see all client addresses. Otherwise, only the addresses of
-	// writes by the user Reader are shown.
+	// Root is set if the user may see all client addresses. If it is not set, an address is shown
+	// only for the user's own writes. Reader is the user's name.
 	Root   bool
 	Reader string
 }
@@ -40,8 +40,8 @@ func (w *Writer) Client() string {
 	return w.User + w.Address
 }
 
-// Writer returns the author of a revision as visible to the reader, or nil if no journal has the
-// revision.
+// Writer returns the author of a revision, without the details that the user may not see. It
+// returns nil if no journal has the revision.
 func (m *Memory) Writer(rev int64) *Writer {
 	w, ok := m.Writes[rev]
 	if !ok {
@@ -57,7 +57,8 @@ func (m *Memory) Writer(rev int64) *Writer {
 // Name calls [MemberName] with m.Members.
 func (m *Memory) Name(id uint64) string { return MemberName(m.Members, id) }
 
-// MemberName returns a member's name, its id if it has none or was removed, and "" for the id 0.
+// MemberName returns a member's name. It returns the formatted ID if the member has no name or was
+// removed, and "" if the ID is 0.
 func MemberName(members []membership.Member, id uint64) string {
 	for i := range members {
 		if members[i].ID == id && members[i].Name != "" {

@@ -15,7 +15,7 @@ import (
 type serviceBuilder struct {
 	*builder
 	subject  discovery.Ref
-	complete bool    // the reader may read all keys that affect traffic
+	complete bool    // the user may read all keys that affect traffic
 	removals []Event // instance removals
 }
 
@@ -53,7 +53,7 @@ func (s *serviceBuilder) concerns(id string) bool { return s.subject.ID == "" ||
 
 func prefix(p string) interval.Range { return interval.Prefix([]byte(p)) }
 
-// get returns a key's record, or nil if the reader may not read it.
+// get returns a key's record, or nil if the user may not read it.
 func (s *serviceBuilder) get(at *mvcc.Moment, key string) mvcc.Record {
 	if !s.Readable(interval.Point([]byte(key))) {
 		return nil
@@ -61,7 +61,8 @@ func (s *serviceBuilder) get(at *mvcc.Moment, key string) mvcc.Record {
 	return at.Get([]byte(key))
 }
 
-// gather collects the changes of the subject's keys and of the keys for its nodes and leases.
+// gather collects the changes to the keys of the service or instance, and to the keys that describe
+// its nodes and leases.
 func (s *serviceBuilder) gather(now *catalog.ServiceView) {
 	collect := func(keys interval.Range, wanted func(string) bool) {
 		if s.Readable(keys) {
@@ -97,8 +98,8 @@ func (s *serviceBuilder) gather(now *catalog.ServiceView) {
 	})
 }
 
-// view returns the service as the DNS catalog saw it, built from the keys that the reader may read.
-// If ids is not nil, other instances may be omitted.
+// view returns the service as the DNS catalog saw it at the given moment, built from the keys that
+// the user may read. If ids is not nil, the view includes only those instances.
 func (s *serviceBuilder) view(at *mvcc.Moment, ids []string) *catalog.ServiceView {
 	policy := s.policy(at)
 	if ids == nil {
@@ -152,7 +153,8 @@ func (s *serviceBuilder) override(at *mvcc.Moment, key string) *discovery.Overri
 	return nil
 }
 
-// cause returns the write that determined an instance's status, even if it precedes the window.
+// cause returns the write that determined an instance's status, even if that write is older than
+// the timeline.
 func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
 	ref := v.Instance.Ref()
 	key := ref.InstanceKey()
@@ -169,7 +171,8 @@ func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
 	return change{now: s.get(s.At, key)}
 }
 
-// replay adds the events of one revision, and notes the effect on traffic on the last one.
+// replay adds the events of one revision. It attaches notes about the effect on traffic to the last
+// of these events.
 func (s *serviceBuilder) replay(changes []change) {
 	earlier, at := s.moment(changes[0].rev()-1), s.moment(changes[0].rev())
 	var ids []string

@@ -13,7 +13,7 @@ import (
 )
 
 // describe returns the event for a change of a registry key. It returns false if the change is only
-// a side effect of another.
+// a side effect of another change.
 func (s *serviceBuilder) describe(c change, after *catalog.ServiceView) (Event, bool) {
 	if lease, ok := discovery.ParseSuspect(c.key()); ok {
 		return s.suspicion(c, lease, after)
@@ -31,7 +31,7 @@ func (s *serviceBuilder) describe(c change, after *catalog.ServiceView) (Event, 
 	case kind == discovery.KindHealth:
 		e := s.health(c, ref)
 		// A registrar stores a check that has not run yet as critical. That is not a failure, and
-		// instance.starting already covers it.
+		// the "instance.starting" event already covers it.
 		return e, after.Instance(ref.ID) != nil && !strings.HasSuffix(e.Args["output"], ": no result yet")
 	case kind == discovery.KindOverride:
 		return s.decision(c, "instance", ref.ID, ref.NoteKey()), true
@@ -60,7 +60,8 @@ func (s *serviceBuilder) unreadable(c change, err error) Event {
 	return s.event(c.rev(), bad, "service.unreadable", "key", c.key(), "error", err)
 }
 
-// operator returns the name that the operator gave or, if it is empty, the client from the journal.
+// operator returns the author name that the operator gave. If that name is empty, it returns the
+// client recorded in the journal.
 func (s *serviceBuilder) operator(c change, given string) string {
 	return cmp.Or(given, s.memory.Writer(c.rev()).Client(), "?")
 }
@@ -76,7 +77,8 @@ func (s *serviceBuilder) registration(c change, ref discovery.Ref) Event {
 	in, err := discovery.DecodeInstance(ref, c.now.Value())
 	if err != nil {
 		e := s.unreadable(c, err)
-		e.Args["instance"], s.removals = ref.ID, append(s.removals, e) // the catalog omits it
+		// Treat this as a removal, because the catalog omits an unreadable instance.
+		e.Args["instance"], s.removals = ref.ID, append(s.removals, e)
 		return e
 	}
 	old, err := discovery.DecodeInstance(ref, c.old.Value())

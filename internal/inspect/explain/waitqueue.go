@@ -53,7 +53,7 @@ func IsWaiterRecord(r mvcc.Record) (etcd, ok bool) {
 type WaitQueue struct {
 	Name   string
 	Places []mvcc.Record // in the order of arrival
-	Limit  int           // a semaphore's limit, stored in the key Name
+	Limit  int           // a semaphore's limit, which is stored in the key l.Name
 }
 
 // WaitQueueKeys returns the key range of the named wait queue.

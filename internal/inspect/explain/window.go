@@ -19,18 +19,18 @@ func (c change) rev() int64    { return c.now.ModRevision() }
 func (c change) key() string   { return string(c.now.Key()) }
 func (c change) deleted() bool { return c.now.Version() == 0 }
 
-// window collects the changes of the newest revisions of some keys.
+// A window collects the most recent changes to a set of keys.
 //
-// Invariant: it has every change of those keys above floor.
+// Invariant: it holds every change to those keys at revisions above floor.
 type window struct {
-	changes []change // oldest first, once trimmed
-	size    int      // in revisions
+	changes []change // oldest first after a call to trim
+	size    int      // maximum number of revisions
 	floor   int64
-	cut     bool // changes at or below floor were dropped to fit size
+	cut     bool // set if older changes were dropped to stay within size
 	trimmed int  // len(changes) after the last trim
 }
 
-// collect adds the changes of the keys in a range for which wanted returns true. A nil wanted
+// collect adds the changes to the keys in a range that the wanted function accepts. A nil function
 // accepts all keys.
 func (w *window) collect(at *mvcc.Moment, keys interval.Range, wanted func(key string) bool) {
 	for _, records := range []iter.Seq[mvcc.Record]{at.Live(keys), at.Deleted(keys)} {

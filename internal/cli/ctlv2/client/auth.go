@@ -30,7 +30,8 @@ type User struct {
 	Roles []string
 }
 
-// userChange is the body of a user request. Responses differ: they contain whole roles, not names.
+// userChange is the body of a request that changes a user. Responses have a different form, with
+// whole roles instead of role names.
 type userChange struct {
 	Name     string   `json:"user"`
 	Password string   `json:"password,omitempty"`

@@ -22,7 +22,7 @@ type Config struct {
 	TLS                *tls.Config
 	Username, Password string
 	DialTimeout        time.Duration
-	Timeout            time.Duration // per member; does not apply to watches
+	Timeout            time.Duration // time limit for each member's response, except for watches
 	Debug              io.Writer     // if not nil, receives each request as a curl command
 }
 
@@ -100,9 +100,11 @@ type request struct {
 	query        url.Values
 	body         string
 	contentType  string
-	once         bool   // not idempotent: do not retry if a member may have received it
-	wait         bool   // a long poll, without a timeout
-	debugBody    string // replaces a body with a password in debug output
+	// set if the request is not idempotent, and must not be retried once a member may have received
+	// it
+	once      bool
+	wait      bool   // a long poll, without a timeout
+	debugBody string // shown in debug output instead of a body that contains a password
 }
 
 type rawResponse struct {
@@ -212,8 +214,8 @@ func (c *Client) debug(req *http.Request, r request) {
 	fmt.Fprintln(c.cfg.Debug, line)
 }
 
-// serverError returns an error for a 5xx status. A member without a leader responds with one, and
-// another member may succeed.
+// serverError returns an error if the response has a 5xx status. A member without a leader responds
+// with such a status, so the request may succeed on another member.
 func (a *rawResponse) serverError(endpoint string) error {
 	switch {
 	case a.status == http.StatusInternalServerError, a.status == http.StatusServiceUnavailable:
@@ -227,8 +229,8 @@ func (a *rawResponse) serverError(endpoint string) error {
 // errNotJSON is returned if the endpoint is not a member.
 var errNotJSON = errors.New("client: response is invalid json. The endpoint is probably not valid etcd cluster endpoint")
 
-// call sends r with in as its JSON body and decodes the response into out. Either may be nil. A
-// status that is not in want is an error.
+// call sends r with the JSON encoding of the value in as its body, and decodes the response into
+// out. Both in and out may be nil. It returns an error if the status is not listed in want.
 func (c *Client) call(ctx context.Context, r request, in, out any, want ...int) error {
 	if in != nil {
 		b, err := json.Marshal(in)

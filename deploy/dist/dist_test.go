@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 )
 
-// The tests inspect the output of make dist.
+// The tests inspect the output of `make dist`.
 const (
 	made   = "../../dist"
 	binary = "../../bin/linux-" + runtime.GOARCH + "/muster"
@@ -32,7 +32,7 @@ func only(t *testing.T, dir, pattern string) string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(dir, pattern))
 	if err != nil || len(found) != 1 {
-		t.Fatalf("%s in %s: %v, %v; make dist makes it", pattern, dir, found, err)
+		t.Fatalf("%s in %s: %v, %v; run make dist first", pattern, dir, found, err)
 	}
 	path, err := filepath.Abs(found[0])
 	if err != nil {
@@ -72,9 +72,9 @@ fi
 	}
 }
 
-// life is the test script for both package formats. The caller prepends shell functions that
-// install, upgrade and remove the package.
-const life = `
+// lifecycleScript is the test script for both package formats. The caller prepends shell functions
+// that install, upgrade and remove the package.
+const lifecycleScript = `
 serve() {
   chroot --userspec=muster:muster --groups=muster "$root" env -i MUSTER_DATA_DIR=/var/lib/muster/data /usr/bin/muster server >>"$work/log" 2>&1 &
   server=$!
@@ -127,7 +127,7 @@ func TestTheDebianPackageInstallsStartsUpgradesWithDataAndIsPurged(t *testing.T)
 	runIsolated(t, `
 install_() { chroot "$root" dpkg -i "$1"; }
 upgrade() { install_ "$1"; }
-remove() { chroot "$root" dpkg -r muster; }`+life+`
+remove() { chroot "$root" dpkg -r muster; }`+lifecycleScript+`
 chroot "$root" dpkg -P muster
 test ! -e "$root/var/lib/muster"
 test ! -e "$root/etc/muster"
@@ -142,7 +142,7 @@ func TestTheRPMInstallsStartsUpgradesWithDataAndIsErased(t *testing.T) {
 rpm_() { rpm --root "$root" --dbpath /var/lib/rpm "$@"; }
 install_() { rpm_ --initdb; rpm_ -i "$root$1"; }
 upgrade() { rpm_ -U "$root$1"; }
-remove() { rpm_ -e muster; }`+life, packages(t, "*."+map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]+".rpm")...)
+remove() { rpm_ -e muster; }`+lifecycleScript, packages(t, "*."+map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]+".rpm")...)
 }
 
 func TestBuildIsReproducible(t *testing.T) {
@@ -150,7 +150,7 @@ func TestBuildIsReproducible(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Files in another clone have different modification times.
+	// Simulate another clone, in which the files have different modification times.
 	for _, pattern := range []string{"*", "scripts/*", "../systemd/*", "../systemd/*/*"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil {
@@ -191,7 +191,7 @@ test "$(inside /usr/bin/muster ctl put k v)" = OK
 `, "root="+root, "environment="+strings.Join(c.Env, " "), "user="+c.User, "command="+strings.Join(append(c.Entrypoint, c.Cmd...), " "), "health="+strings.Join(c.Healthcheck.Test[1:], " "))
 }
 
-// Copying reads every layer and checks its digest.
+// The test copies the image with skopeo, which reads every layer and checks its digest.
 func TestSkopeoReadsTheImageInBothForms(t *testing.T) {
 	for _, form := range []string{"docker-archive:", "oci-archive:"} {
 		if out, err := exec.Command("skopeo", "copy", form+only(t, made, "*-image.tar"), "dir:"+t.TempDir()).CombinedOutput(); err != nil {
@@ -290,7 +290,7 @@ func TestSBOMListsLinkedModules(t *testing.T) {
 }
 
 // An archive unpacks into one directory, with files owned by root.
-func TestTheArchiveHasOneFolder(t *testing.T) {
+func TestArchiveHasOneTopLevelDirectory(t *testing.T) {
 	out, err := exec.Command("tar", "-tvzf", only(t, made, "*-"+runtime.GOARCH+".tar.gz")).Output()
 	if err != nil {
 		t.Fatal(err)

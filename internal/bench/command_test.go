@@ -290,7 +290,7 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 func TestTheComparisonWithConsulHasAllItsFigures(t *testing.T) {
 	consul, err := exec.LookPath("consul")
 	if err != nil || program == "" {
-		t.Skip("needs the programs, and this machine has no consul: conda-forge has one")
+		t.Skip("requires the muster binary and consul, which conda-forge provides")
 	}
 	// Use the real binary, because the command executes itself to send queries.
 	out, err := exec.CommandContext(t.Context(), program, "bench", "compare-discovery", "--consul", consul, "--rounds=1", "--instances=50", "--registrations=3",

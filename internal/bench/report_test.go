@@ -145,7 +145,7 @@ func TestMediansAreComparedWithTargets(t *testing.T) {
 	}
 	s := shares(rows)
 	if len(s) != 1 || s[0].Etcd != 0.1 || s[0].ClearlyCheaper {
-		t.Errorf("shares %+v: 15 of 21 µs isn't clearly cheaper", s)
+		t.Errorf("shares %+v: a generator at 15 µs must not count as clearly cheaper than a server at 21 µs", s)
 	}
 	for _, format := range []string{"simple", "markdown", "json"} {
 		var b strings.Builder
@@ -204,6 +204,6 @@ func TestSyncsDuringCheckpointsAreReportedSeparately(t *testing.T) {
 		t.Errorf("report %+v", r)
 	}
 	if r.MemoryOK || r.Worst != 4<<20 || r.WorstAt != 0.75 || r.Peak != 280<<20 {
-		t.Errorf("280 MiB with 10 live is 4 over the limit: %+v", r)
+		t.Errorf("280 MiB resident with 10 MiB live should be 4 MiB over the limit: %+v", r)
 	}
 }

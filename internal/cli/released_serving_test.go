@@ -24,7 +24,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// serving holds a running member and the API surface found in its responses.
+// A serving value holds a running member and the API surface found in its responses.
 type serving struct {
 	program       string
 	endpoint      string
@@ -35,7 +35,8 @@ type serving struct {
 // TestReleasedAnswersStay sends every request that earlier releases supported to a real member,
 // registrar and DNS server.
 func TestReleasedAnswersStay(t *testing.T) {
-	if os.Getenv("MUSTER_TEST_SERVER") == "" { // may name an earlier release to record
+	// MUSTER_TEST_SERVER may name the binary of an earlier release, in order to record its API.
+	if os.Getenv("MUSTER_TEST_SERVER") == "" {
 		self, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
@@ -72,12 +73,13 @@ func TestReleasedAnswersStay(t *testing.T) {
 
 	t.Run("HTTP", func(t *testing.T) {
 		var served map[string]bool
-		if compat.Recording() == "" { // the new release's folder is incomplete
+		// while a new release is being recorded, its record is incomplete
+		if compat.Recording() == "" {
 			served = compat.Names(t, compat.HTTP, "")
 		}
 		for _, r := range s.refused {
 			if served[r[0]] {
-				t.Errorf("%s is refused, which earlier releases served: %s.\n\t%s", r[0], compat.HTTP.Breaks, r[1])
+				t.Errorf("%s fails, but earlier releases served it: %s.\n\t%s", r[0], compat.HTTP.Breaks, r[1])
 			}
 		}
 		if !t.Failed() { // later responses depend on the failed writes
@@ -115,7 +117,7 @@ func (s *serving) start(t *testing.T, args ...string) (await func(method, url st
 	cmd := exec.CommandContext(ctx, s.program, args...)
 	var output strings.Builder
 	cmd.Stderr = &output
-	// lets it stop its child first
+	// Use SIGTERM, so that the process can stop its own child first.
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, 10*time.Second
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -124,7 +126,7 @@ func (s *serving) start(t *testing.T, args ...string) (await func(method, url st
 	go func() {
 		defer close(ended)
 		defer cancel()
-		_ = cmd.Wait() // killed by the test, or it logs the cause
+		_ = cmd.Wait() // the test kills the process, which logs any other failure
 	}()
 	t.Cleanup(func() {
 		cancel()
@@ -149,7 +151,7 @@ func (s *serving) start(t *testing.T, args ...string) (await func(method, url st
 		})
 		if err != nil {
 			<-ended
-			t.Fatalf("%s %s never succeeded: %v; %s %v said:\n%s", method, url, err, s.program, args, output.String())
+			t.Fatalf("%s %s never succeeded: %v; output of %s %v:\n%s", method, url, err, s.program, args, output.String())
 		}
 	}
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// offered records the commands and flags under cmd. Inherited flags are recorded in implied.
+// offered records the commands and flags under cmd. It records inherited flags separately, in the
+// implied set.
 func offered(cmd *cobra.Command, path string, now, implied compat.Offer) {
 	cmd.InitDefaultHelpFlag()
 	now[path] = "command"
@@ -63,8 +64,8 @@ func TestReleasedFieldsOfTheRegistrarsFileStay(t *testing.T) {
 		default:
 			for f := range of.Fields() {
 				name, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
-				// A field tagged "-" is not part of the file. The records list these two under that
-				// name.
+				// A field tagged "-" is not part of the configuration file. Zero and Trust are kept
+				// here because the records of earlier releases list them under the name "-".
 				if name == "-" && f.Name != "Zero" && f.Name != "Trust" {
 					continue
 				}

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// If this variable is set, the test binary runs as muster instead of running tests.
+// If this environment variable is set, the test binary runs as muster instead of running tests.
 const asProgram = "MUSTER_TEST_RUN_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
@@ -53,7 +53,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 		name       string
 		args       []string
 		code       int
-		out, stage string // expected in stdout and in the single stderr line
+		out, stage string // text expected in stdout, and in the single line of stderr
 	}{
 		{"muster", []string{"version"}, 0, "etcd Version: 3.7.3", ""},
 		{"muster", []string{"--version"}, 0, "muster Version: ", ""},
@@ -97,7 +97,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 			t.Errorf("%s %v: %v, stdout %q, stderr %q", c.name, c.args, err, out.String(), errs.String())
 		}
 		if c.stage != "" && strings.Count(errs.String(), "\n") != 1 {
-			t.Errorf("%s %v: more than a line: %q", c.name, c.args, errs.String())
+			t.Errorf("%s %v: stderr has more than one line: %q", c.name, c.args, errs.String())
 		}
 	}
 }
@@ -159,7 +159,8 @@ func TestAMemberStartedAsEtcdStopsOnSIGTERM(t *testing.T) {
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || status.Signal() != syscall.SIGTERM {
 		t.Errorf("%v\n%s", err, rest)
 	}
-	// Supervisors expect 1.5 s, but a loaded machine or the race detector may need longer.
+	// Supervisors expect an exit within 1.5 s, but a loaded machine or the race detector may need
+	// longer.
 	if took := time.Since(start); took > 10*time.Second {
 		t.Errorf("stopping took %v", took)
 	}
@@ -193,7 +194,8 @@ func TestEachCommandHasAManualPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// man prints roff errors as warnings and still exits successfully.
+	// Check the output, because the man program prints roff errors as warnings and still exits
+	// successfully.
 	cmd := exec.Command(man, append([]string{"--warnings", "--local-file", "--encoding=UTF-8"}, pages...)...)
 	cmd.Env = append(os.Environ(), "MANWIDTH=100", "LC_ALL=C.UTF-8")
 	var complaints bytes.Buffer

@@ -21,7 +21,7 @@ func serve(mode Mode, q *http.Request) *httptest.ResponseRecorder {
 }
 
 func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
-	// Reading the sources makes go test notice that they have changed, instead of repeating a
+	// Read the sources, so that `go test` reruns this test when they change instead of using a
 	// cached result.
 	if err := os.CopyFS(t.TempDir(), os.DirFS("ui/src")); err != nil {
 		t.Fatal(err)
@@ -57,7 +57,7 @@ func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
 	}
 	t.Logf("%d bytes gzipped", total)
 	if total > 150_000 {
-		t.Error("the budget is 150,000")
+		t.Error("the gzipped bundle exceeds its budget of 150,000 bytes")
 	}
 }
 

@@ -58,7 +58,7 @@ func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
 				lines = slices.Concat(lines, a.Records, a.Additional, []string{a.Rcode})
 			}
 			if strings.Contains(strings.Join(lines, "\n"), c.text) != want {
-				t.Errorf("%s asks for %s: got %q; want %q shown: %t", caller.user, c.service, lines, c.text, want)
+				t.Errorf("%s resolves %s: got %q; want %q shown: %t", caller.user, c.service, lines, c.text, want)
 			}
 		}
 	}

@@ -30,8 +30,7 @@ func expect(t *testing.T, want string, got ...any) {
 	}
 }
 
-// Range is the reference: a listing must contain exactly the keys that the same user can get
-// individually.
+// A listing must contain exactly the keys that the same user can read individually with Range.
 func TestFoldersListOnlyReadableKeys(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -81,7 +80,8 @@ func TestFoldersListOnlyReadableKeys(t *testing.T) {
 	expect(t, fmt.Sprint(max(1, len(deleted))), len(get[deletedList](ann, "deleted").Entries))
 }
 
-// kinds summarizes a timeline as summary(cause) | event+note | bound.
+// kinds summarizes a timeline by its phrase kinds, in the form "summary(cause) | event+note |
+// bound".
 func kinds(e Explanation) string {
 	var words []string
 	for _, f := range e.Summary {
@@ -186,7 +186,9 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	go lock.NewMutex(s, "/a/lock").Lock(ctx)
 	go rwlock.New(s, "/b/rw").Lock(ctx)
 	go semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2)
-	for n := 0; n < 6; { // each key is created, and then parked on the client's short lease
+	// Each waiter's key is written twice: it is created, and then moved to the client's short
+	// lease.
+	for n := 0; n < 6; {
 		n += len((<-waiters).Events)
 	}
 	q := queue.New(c, "/b/mail")

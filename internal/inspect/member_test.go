@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/dnsserver"
 )
 
-// member is a real member that serves the routes, with an etcd client.
+// A member is a real member that serves the routes, together with an etcd client.
 type member struct {
 	tb testing.TB
 	*clientv3.Client
@@ -44,7 +44,8 @@ func (m *member) as(user string) *member {
 	return &member{m.tb, c, m.url, user}
 }
 
-// enableUsers enables authentication with the users root and ann. ann may read the prefixes.
+// enableUsers enables authentication with the users "root" and "ann". The user "ann" may read the
+// given prefixes.
 func (m *member) enableUsers(prefixes ...string) (root, ann *member) {
 	ctx := m.tb.Context()
 	for _, name := range []string{"root", "ann"} {

@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// peerTimeout limits the wait for the quorum or for another member. After it, the request returns
-// partial results and marks them as such, because these routes are needed most during an outage.
+// peerTimeout limits the wait for the quorum or for another member. When it expires, the request
+// returns partial results and marks them as partial, because these routes are needed most during an
+// outage.
 const peerTimeout = 2 * time.Second
 
 // Wait is the maximum time that one request waits for unresponsive members.
@@ -31,7 +32,8 @@ type Head struct {
 	Stale     bool  `json:"stale,omitempty"`
 }
 
-// A reader is one caller's view of one state, restricted by the caller's permissions.
+// A reader reads one state of the store on behalf of a caller, restricted by the caller's
+// permissions.
 type reader struct {
 	Head
 	view   *machine.View
@@ -43,8 +45,8 @@ type reader struct {
 	ctxErr func() error
 }
 
-// read returns a reader for the state selected by the parameters rev and at. It fails if any
-// parameter parsed so far was invalid.
+// read returns a reader for the state that the query parameters "rev" and "at" select. It fails if
+// any parameter parsed so far was invalid.
 func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	rev := q.number("rev", 0, 0, math.MaxInt64)
 	var when time.Time
@@ -88,7 +90,7 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	return r, nil
 }
 
-// readAll is like read, but fails unless the caller may read all of keys.
+// readAll is like read, but fails unless the caller may read the whole key range.
 func (a *API) readAll(ctx context.Context, q *query, keys interval.Range) (*reader, error) {
 	r, err := a.read(ctx, q)
 	if err == nil && !r.readable(keys) {
@@ -111,5 +113,5 @@ func prefix(p string) interval.Range { return interval.Prefix([]byte(p)) }
 
 func point(key string) interval.Range { return interval.Point([]byte(key)) }
 
-// page returns the range of the keys with prefix p, starting at from.
+// page returns the range of the keys that have the prefix p and are not less than from.
 func page(p, from string) interval.Range { return prefix(p).Intersect(interval.From([]byte(from))) }

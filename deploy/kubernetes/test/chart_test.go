@@ -45,8 +45,8 @@ var (
 // render returns the objects that an installation with these values creates.
 func render(values string) ([]runtime.Object, error) { return renderWith(engine.Engine{}, values) }
 
-// renderWith is like render with a given engine, which may support cluster lookups. Argo CD's does
-// not.
+// renderWith is like render, but uses the given engine. An engine may support cluster lookups, as
+// Helm's does, or not, as in Argo CD.
 func renderWith(helm engine.Engine, values string) ([]runtime.Object, error) {
 	chart, err := loader.Load("../muster")
 	if err != nil {
@@ -140,7 +140,7 @@ func TestUnsupportedValuesAreRejected(t *testing.T) {
 // A real API server must accept each installation and upgrade as Helm sends it.
 func TestAnAPIServerAcceptsInstallationsAndUpgrades(t *testing.T) {
 	if *api == "" {
-		t.Skip("make ecosystem starts an API server")
+		t.Skip("requires a Kubernetes API server: run make ecosystem")
 	}
 	config := &rest.Config{Host: *api, BearerToken: *token, TLSClientConfig: rest.TLSClientConfig{CAFile: *ca}}
 	client, err := dynamic.NewForConfig(config)
@@ -195,7 +195,7 @@ func TestAnAPIServerAcceptsInstallationsAndUpgrades(t *testing.T) {
 		if len(tokens) > 1 {
 			t.Error("an upgrade changed the join token")
 		}
-		// the chart's README explains how to resize volumes
+		// Volumes cannot be resized by an upgrade. The chart's README explains how to do it.
 		if err := install("storage: {size: 99Gi}"); !apierrors.IsInvalid(err) {
 			t.Errorf("an upgrade that grows the volumes was not rejected as invalid: %v", err)
 		}
@@ -219,7 +219,7 @@ func joinToken(t *testing.T, config *rest.Config, namespace string) string {
 
 func TestAnAPIServerKeepsTheTokenOfAnEarlierChart(t *testing.T) {
 	if *api == "" {
-		t.Skip("make ecosystem starts an API server")
+		t.Skip("requires a Kubernetes API server: run make ecosystem")
 	}
 	config := &rest.Config{Host: *api, BearerToken: *token, TLSClientConfig: rest.TLSClientConfig{CAFile: *ca}}
 	earlier := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "muster-join"}, Data: map[string][]byte{"token": []byte("known to the members")}}
@@ -260,7 +260,7 @@ func pods(t *testing.T, dir, values string) (command string) {
 			for _, v := range c.Env {
 				value := v.Value
 				if v.ValueFrom != nil {
-					value = fmt.Sprintf("%s-%d", set.Name, i) // metadata.name
+					value = fmt.Sprintf("%s-%d", set.Name, i) // the pod's metadata.name
 				}
 				for name, earlier := range known {
 					value = strings.ReplaceAll(value, "$("+name+")", earlier)

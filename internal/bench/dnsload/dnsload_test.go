@@ -12,9 +12,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// server starts a DNS server that drops every lose-th query (none if lose is 0) and returns
-// NXDOMAIN for types other than A.
-func server(t *testing.T, lose int) string {
+// server starts a DNS server that drops one query in every dropEvery, or none if dropEvery is 0. It
+// returns NXDOMAIN for types other than A.
+func server(t *testing.T, dropEvery int) string {
 	t.Helper()
 	pc, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -34,7 +34,7 @@ func server(t *testing.T, lose int) string {
 				t.Errorf("query can't be unpacked: %v", err)
 				continue
 			}
-			if lose > 0 && i%lose == 0 {
+			if dropEvery > 0 && i%dropEvery == 0 {
 				continue
 			}
 			r.SetReply(&m)

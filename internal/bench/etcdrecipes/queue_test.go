@@ -19,11 +19,11 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// load holds the parameters that `muster bench queue` passes.
+// load holds the parameters that `muster bench queue` passes to this program.
 type load struct {
 	endpoints                   string
 	conns, producers, consumers int
-	total                       int64 // 0 means run for duration
+	total                       int64 // 0 means no limit other than the duration
 	duration                    time.Duration
 	size                        int
 }
@@ -82,7 +82,8 @@ func (l load) run() (result, error) {
 		if err != nil {
 			return result{}, err
 		}
-		clients = append(clients, c) // never closed: the recipe's consumers cannot be cancelled
+		// The clients are never closed, because the recipe's consumers cannot be cancelled.
+		clients = append(clients, c)
 	}
 	name := fmt.Sprintf("bench/etcd-queue-%x", time.Now().UnixNano())
 	began := time.Now()

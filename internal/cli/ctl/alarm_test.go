@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// The expected output is that of etcdctl 3.7.3, except that its simple format has one or two spaces
-// depending on the build.
+// The expected output comes from etcdctl 3.7.3. In its "simple" format, etcdctl separates the
+// fields by one or two spaces depending on the build.
 func TestAlarmOutputMatchesEtcdctl(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	endpoint := cluster.Endpoints()[0]

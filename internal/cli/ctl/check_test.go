@@ -29,7 +29,7 @@ func testChecks(t *testing.T, client *sdk.Client, endpoint string) {
 		var out bytes.Buffer
 		check := &check{prefix: "check/", autoCompact: c.name == "perf", autoDefrag: c.name == "perf"}
 		v := &invocation{g: &globals{endpoints: []string{endpoint}, commandTimeout: testTimeout, insecureTransport: true}, out: &out, err: &out}
-		// The verdict depends on the machine's speed, so either one is accepted.
+		// Accept both PASS and FAIL, because the result depends on the machine's speed.
 		if err := c.run(check, v); err != nil && !strings.Contains(out.String(), "\nFAIL\n") {
 			t.Errorf("%s: %v", c.name, err)
 		}
@@ -85,11 +85,11 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 					got = append(got, ev.Type.String()+" "+ev.KV.Key+"="+string(ev.KV.Value))
 				}
 			case <-time.After(testTimeout):
-				t.Fatalf("the copy has %q; want %q", got, want)
+				t.Fatalf("the destination has %q; want %q", got, want)
 			}
 		}
 		if strings.Join(got, ",") != strings.Join(want, ",") {
-			t.Errorf("the copy has %q; want %q", got, want)
+			t.Errorf("the destination has %q; want %q", got, want)
 		}
 	}
 	r := start(t, endpoint, strings.NewReader(""), "make-mirror", endpoint, "--prefix", "from/", "--dest-prefix", "to/", "--max-txn-ops", "2")
@@ -99,7 +99,7 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 	await("PUT to/a=4", "DELETE to/b=", "PUT to/a=5")
 	r.interrupt()
 	if code := r.wait(); code != exitError {
-		t.Errorf("interrupted, it exits with %d: %s", code, r.err)
+		t.Errorf("after an interrupt, the command exited with %d: %s", code, r.err)
 	}
 
 	// Waiter markers are skipped, both in the initial copy and in later changes.

@@ -15,14 +15,14 @@ func testSemaphore(t *testing.T, client *sdk.Client, endpoint string) {
 	waiter := start(t, endpoint, none, "semaphore", "s1", "--", "sh", "-c", "echo $MUSTER_LOCK_TOKEN; exit 7")
 	awaitKeys(t, client, "s1/", 2)
 	if waiter.out.String() != "" {
-		t.Errorf("a third permit of two: %q", waiter.out)
+		t.Errorf("a third permit was granted, but the semaphore has only two: %q", waiter.out)
 	}
 	holder.interrupt()
 	if code := holder.wait(); code != 0 {
 		t.Errorf("the holder exits %d with %q", code, holder.err)
 	}
 	if code := waiter.wait(); code != 7 || !strings.HasPrefix(waiter.out.String(), "0.") {
-		t.Errorf("exit code %d, output %q; want the command's, and a token", code, waiter.out)
+		t.Errorf("exit code %d, output %q; want the command's exit code and a token", code, waiter.out)
 	}
 	wrong := start(t, endpoint, none, "semaphore", "s1", "--permits", "3")
 	if code := wrong.wait(); code != exitError || !strings.Contains(wrong.err.String(), "it is 2 and not 3") {

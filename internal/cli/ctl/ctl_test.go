@@ -29,5 +29,5 @@ func execute(ctx context.Context, args []string, in io.Reader, out, errOut io.Wr
 	case errors.As(err, &coded):
 		return coded.ExitCode()
 	}
-	return -1 // an unreported error
+	return -1 // the command returned an error without reporting it
 }

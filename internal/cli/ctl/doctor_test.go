@@ -91,8 +91,8 @@ func syncMetric(count int64, seconds float64) string {
 	return fmt.Sprintf("# TYPE %[1]s histogram\n%[1]s_count %[2]d\n%[1]s_sum %[3]g\n", "etcd_disk_wal_fsync_duration_seconds", count, seconds)
 }
 
-// newFakeMembers returns three healthy members, one that is not in the cluster, and a function that
-// starts them all.
+// newFakeMembers returns three healthy members, a fourth that is not in the cluster, and a function
+// that starts them all.
 func newFakeMembers(t *testing.T) (all []*fakeMember, serve func()) {
 	var servers []*httptest.Server
 	var members []*pb.Member

@@ -13,7 +13,7 @@ import (
 
 func TestAdviceFollowsTheStatusAndNotTheText(t *testing.T) {
 	const text = "etcdserver: re-configuration failed due to not enough started members"
-	// Muster's and etcd's
+	// Muster sends this error as FailedPrecondition, and etcd sends it as Unknown.
 	for _, code := range []codes.Code{codes.FailedPrecondition, codes.Unknown} {
 		err := wrapFailure(exitError, "removing: %s", &sdk.Error{Status: status.New(code, text)})
 		if got := advice(err, &globals{}); !strings.Contains(got, "too few members") {

@@ -27,7 +27,7 @@ func TestSnapshotHashMatchesMember(t *testing.T) {
 	run("compaction", "3")
 	run("snapshot", "save", file)
 	for _, rev := range []string{"0", "4"} {
-		// The member's line begins with its endpoint and names its revision at the end.
+		// The output of "endpoint hashkv" begins with the endpoint and ends with the revision.
 		member := strings.Split(strings.TrimSpace(run("endpoint", "hashkv", "--rev", rev)), ", ")
 		var out bytes.Buffer
 		cmd := Etcdutl()

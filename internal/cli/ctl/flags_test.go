@@ -33,7 +33,7 @@ func runToEnd(t *testing.T, stdin string, args ...string) outcome {
 	return outcome{out.String(), errOut.String(), code}
 }
 
-// echoServer responds to a get with the request's token. It has one user.
+// An echoServer responds to a Range request with the request's auth token. It has one user.
 type echoServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedAuthServer
@@ -114,7 +114,7 @@ func TestVariablesThatNameTwoClustersAreRefused(t *testing.T) {
 	}
 }
 
-// An explicit flag must not be overridden by the variable of a conflicting flag.
+// An explicit flag must not be overridden by the environment variable of a conflicting flag.
 func TestFlagOverridesVariablesOfConflictingFlags(t *testing.T) {
 	addr := echo(t)
 	for _, c := range []struct{ variable, flags, token string }{
@@ -139,7 +139,7 @@ func TestUnknownVariablesAreReported(t *testing.T) {
 	addr := echo(t)
 	t.Setenv("ETCDCTL_ENDPOINT", "nowhere")
 	if o := runToEnd(t, "", "get", "k", "--endpoints", addr); o.code != 0 || !strings.Contains(o.stderr, "Warning: environment variable ETCDCTL_ENDPOINT ") {
-		t.Errorf("a name that is no flag: %+v", o)
+		t.Errorf("a variable that matches no flag: %+v", o)
 	}
 	t.Setenv("ETCDCTL_DIAL_TIMEOUT", "soon")
 	if o := runToEnd(t, "", "get", "k"); o.code != exitArgs || !strings.Contains(o.stderr, `ETCDCTL_DIAL_TIMEOUT="soon"`) {
@@ -250,8 +250,8 @@ func selfSigned(t *testing.T, dir string) (certFile, keyFile string) {
 
 func TestUnreachableServerErrorHasAddressAndCause(t *testing.T) {
 	t.Parallel()
-	// The timeout allows at least one refused connection on a busy machine. The call always takes
-	// this long.
+	// The timeout is long enough for at least one refused connection on a busy machine. The command
+	// always runs until the timeout.
 	o := runToEnd(t, "", "get", "k", "--endpoints", "127.0.0.1:1", "--command-timeout", "3s")
 	if o.code != exitError || !strings.HasPrefix(o.stderr, "Error: context deadline exceeded\n") ||
 		!strings.Contains(o.stderr, "no member answered at 127.0.0.1:1 within 3s (dial tcp 127.0.0.1:1: connect: connection refused)") {

@@ -49,7 +49,8 @@ func TestOutputMatchesEtcdctl(t *testing.T) {
 		if input != "" {
 			c.stdin += "\n"
 		}
-		// datadriven can't hold empty lines in an input.
+		// The test data writes an empty input line as "~", because datadriven does not allow empty
+		// lines.
 		c.stdin = strings.ReplaceAll(c.stdin, "~\n", "\n")
 		if d.HasArg("until") {
 			d.ScanArgs(t, "until", &c.until)
@@ -73,8 +74,8 @@ type outcome struct {
 	code           int
 }
 
-// String returns the text to compare. It omits our hints, etcdctl's usage text and its client log
-// from stderr.
+// String returns the text to compare. From stderr it omits Muster's hints, etcdctl's usage text and
+// etcdctl's client log.
 func (o outcome) String(lines int) string {
 	s := o.stdout
 	if lines > 0 {

@@ -41,7 +41,7 @@ func TestMemberCommandsMatchEtcdctl(t *testing.T) {
 	for _, c := range []struct {
 		args string
 		code int
-		out  string // a pattern
+		out  string // pattern that the output must match
 		err  string
 	}{
 		{"member list", 0, id + `, unstarted, , http://127.0.0.1:1,http://127.0.0.1:2, , true`, ""},

@@ -44,7 +44,7 @@ func TestHintExplainsLostQuorum(t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("one of two members still knows a leader: %v, %v", st, err)
+			t.Fatalf("the remaining member still reports a leader: %v, %v", st, err)
 		}
 	}
 	var asked sync.WaitGroup
@@ -56,7 +56,7 @@ func TestHintExplainsLostQuorum(t *testing.T) {
 			code := execute(t.Context(), append([]string{"--endpoints", endpoint, "--command-timeout", "1s"}, strings.Fields(args)...), in, out, errOut)
 			said := errOut.String()
 			if code == 0 || strings.Contains(said, "no member answered") || strings.Contains(said, "including http or https") {
-				t.Errorf("%s: exit code %d, %q: a member did answer", args, code, said)
+				t.Errorf("%s: exit code %d, %q; the error must not claim that no member answered", args, code, said)
 			}
 			for _, want := range []string{"no leader", "more than half", "'endpoint status --cluster'"} {
 				if !strings.Contains(said, want) {
@@ -65,7 +65,8 @@ func TestHintExplainsLostQuorum(t *testing.T) {
 			}
 		})
 	}
-	// The suggested commands work, because a member's local list needs no quorum.
+	// The commands that the hint suggests must work. They read a member's local member list, which
+	// needs no quorum.
 	for args, want := range map[string]string{
 		"endpoint status --cluster": endpoint, "endpoint hashkv --cluster": endpoint, "member list --consistency s": endpoint, "endpoint health": "",
 	} {

@@ -86,7 +86,7 @@ func TestTablesMatchEtcdctl(t *testing.T) {
 		}
 	}
 	if got := printed(t, "json", statusResult(nil)); got != "null\n" {
-		t.Errorf("no status at all is %q as json, etcdctl says null", got)
+		t.Errorf("an empty status list is %q in JSON; want null, as in etcdctl", got)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestAllFormatsEscapeUserText(t *testing.T) {
 			}
 			out := printed(t, format, nasty[i])
 			if termescape.Lines(out) != out || strings.Contains(out, "\t") && format != "simple" {
-				t.Errorf("%T as %s writes to the terminal: %q", harmless, format, out)
+				t.Errorf("%T as %s writes control characters: %q", harmless, format, out)
 			}
 			if got, want := strings.Count(out, "\n"), strings.Count(printed(t, format, harmless), "\n"); got != want {
 				t.Errorf("%T as %s has %d lines in place of %d: %s", harmless, format, got, want, out)

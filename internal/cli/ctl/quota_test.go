@@ -34,7 +34,7 @@ func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
 	expect("quota set /b/ --bytes 10", 0, "/b/")
 	expect("put /b/1 1234", 0, "OK")
 	if out := expect("put /a/2 value", exitError, `prefix quota exceeded: "/a/" uses 1 of 1 keys`); strings.Contains(out, "alarm") {
-		t.Errorf("the advice is for a full store: %s", out)
+		t.Errorf("got the advice for a full store instead of a full quota: %s", out)
 	}
 	_, err := cluster.Client().Put(t.Context(), "/a/2", nil)
 	if !errors.Is(err, sdk.ErrQuotaExceeded) || !errors.Is(err, sdk.ErrNoSpace) || sdk.IsTransient(err) {

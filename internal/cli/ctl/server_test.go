@@ -21,7 +21,7 @@ import (
 // testTimeout limits how long a test waits for an expected event.
 const testTimeout = 20 * time.Second
 
-// running is a command that hasn't ended yet.
+// A running value is a command that has not exited yet.
 type running struct {
 	t         *testing.T
 	interrupt context.CancelFunc
@@ -137,7 +137,7 @@ func TestWithAServer(t *testing.T) {
 	})
 
 	t.Run("lock runs a command with its key and rising revision and returns its exit code", func(t *testing.T) {
-		// as inside another lock's command
+		// Set the variables as if the test ran inside another lock's command.
 		for _, outer := range []string{"ETCD_LOCK_KEY", "ETCD_LOCK_REV", "MUSTER_LOCK_TOKEN"} {
 			t.Setenv(outer, "outer")
 		}
@@ -178,7 +178,7 @@ func TestWithAServer(t *testing.T) {
 		nothingLeft(t, "l3/")
 	})
 
-	t.Run("a leader resigns when interrupted, and observers see who leads", func(t *testing.T) {
+	t.Run("a leader resigns when interrupted, and observers see each leader", func(t *testing.T) {
 		first := start(t, endpoint, empty, "elect", "e1", "first")
 		first.awaitOutput("first")
 		observer := start(t, endpoint, empty, "elect", "e1", "-l")
@@ -274,7 +274,8 @@ func TestWithAServer(t *testing.T) {
 			t.Errorf("stderr is %q; want a warning", r.err)
 		}
 		cluster.Restart(0)
-		// A write could be sent on the connection to the killed process, whereas a read is retried.
+		// Reconnect with a read, which is retried. A write could fail on the old connection to the
+		// killed process.
 		if _, err := client.Get(t.Context(), "w1"); err != nil {
 			t.Fatal(err)
 		}
@@ -289,7 +290,8 @@ func TestWithAServer(t *testing.T) {
 
 	t.Run("lock's command is killed before the lease can end", func(t *testing.T) {
 		pidFile := filepath.Join(t.TempDir(), "pid")
-		// This process has only a tenth of the TTL to react, even on a slow machine.
+		// Use a 5 s TTL, because the lock command has only a tenth of the TTL to react, even on a
+		// slow machine.
 		r := start(t, endpoint, empty, "lock", "l4", "--ttl", "5", "--", "sh", "-c", "trap '' TERM; sleep 600 & echo $! >"+pidFile+"; echo ready; wait; wait")
 		r.awaitOutput("ready")
 		ttl := grantedTTL(t, client)
@@ -325,7 +327,7 @@ func TestWithAServer(t *testing.T) {
 		}
 	})
 
-	// This subtest runs last, because it compacts history that the others watch.
+	// This subtest runs last, because it compacts revisions that the other subtests watch.
 	t.Run("checks measure and clean up", func(t *testing.T) { testChecks(t, client, endpoint) })
 }
 
@@ -368,7 +370,7 @@ func grantedTTL(t *testing.T, client *sdk.Client) time.Duration {
 	return l.Granted
 }
 
-// alive reports whether a process is running. A zombie is not.
+// alive reports whether a process is running. A zombie does not count as running.
 func alive(pid int) bool {
 	if p, err := os.FindProcess(pid); err != nil || p.Signal(syscall.Signal(0)) != nil {
 		return false

@@ -49,12 +49,12 @@ func TestBackupContainsAllAcknowledgedWrites(t *testing.T) {
 	server.Kill(0)
 	backup(copied)
 	if left, err := os.ReadDir(filepath.Dir(copied)); err != nil || len(left) != 2 {
-		t.Errorf("beside the backups: %v, %v", left, err)
+		t.Errorf("unexpected files next to the backups: %v, %v", left, err)
 	}
 	if out, code := run(t, "", "backup", "--data-dir", data, "--backup-dir", copied); code != exitError || !strings.Contains(out, "not empty") {
-		t.Errorf("into an existing directory: exit %d, %s", code, out)
+		t.Errorf("backup into an existing directory: exit %d, %s", code, out)
 	}
 	if out, code := run(t, "", "backup", "--data-dir", dir, "--backup-dir", copied+"2"); code != exitError || !strings.Contains(out, "not a member's data directory") {
-		t.Errorf("of something else: exit %d, %s", code, out)
+		t.Errorf("backup of a directory without member data: exit %d, %s", code, out)
 	}
 }

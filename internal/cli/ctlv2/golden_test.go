@@ -121,8 +121,9 @@ func (b *block) String() string {
 	return s.String() + b.output
 }
 
-// play runs the command against the recorded responses, or records those of a server. It interrupts
-// a command that waits for more responses than were recorded.
+// play runs the command against the recorded responses. If a server is given, it records that
+// server's responses instead. It interrupts a command that waits for more responses than were
+// recorded.
 func (b *block) play(t *testing.T, server string, run func(context.Context, []string, io.Writer) int) string {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -172,8 +173,8 @@ func (b *block) play(t *testing.T, server string, run func(context.Context, []st
 	return text
 }
 
-// record forwards the command's request to the server, and makes the next change once the request
-// is waiting.
+// record forwards the command's request to the server. If the request is a watch, it then makes the
+// block's next change, which the watch is waiting for.
 func (b *block) record(t *testing.T, server string, r *http.Request, body, request string, waits bool) {
 	send := func(method, uri, contentType, body string, user *http.Request) (string, error) {
 		req, err := http.NewRequest(method, server+uri, strings.NewReader(body))
@@ -200,7 +201,8 @@ func (b *block) record(t *testing.T, server string, r *http.Request, body, reque
 	if waits {
 		change := strings.Fields(b.changes[len(b.exchanges)])
 		changing.Go(func() {
-			// recording only; etcd does not signal that the watch is established
+			// This delay is used only for recording, because etcd does not signal that a v2 watch
+			// is established.
 			<-time.After(300 * time.Millisecond)
 			if _, err := send(change[0], change[1], "application/x-www-form-urlencoded", strings.Join(change[2:], ""), r); err != nil {
 				t.Error(err)
@@ -234,7 +236,7 @@ func execute(ctx context.Context, args []string, in io.Reader, out io.Writer) in
 	case errors.As(err, &coded):
 		return coded.ExitCode()
 	}
-	return -1 // an unreported error
+	return -1 // the command returned an error without reporting it
 }
 
 func external(ctx context.Context, binary string, args []string, out io.Writer) int {

@@ -79,7 +79,7 @@ func TestErrorNamesUnresponsiveMember(t *testing.T) {
 		t.Errorf("an unresponsive member: exit %d, %s", code, out)
 	}
 	if out, code := run(t, "", "--endpoints", silent, "--timeout", "0", "--total-timeout", "50ms", "get", "/k"); code != exitServer || !strings.Contains(out, silent) {
-		t.Errorf("no time left: exit %d, %s", code, out)
+		t.Errorf("total timeout exceeded: exit %d, %s", code, out)
 	}
 }
 

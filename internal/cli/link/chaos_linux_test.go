@@ -54,7 +54,7 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	}
 	us.ctl("service set web --failover eu,ap")
 	us.answers("web.svc", eu.wan)
-	for _, s := range []*site{us, alone} { // the compared sites get the same read load
+	for _, s := range []*site{us, alone} { // give the two compared sites the same read load
 		s.start("dns --listen 127.0.0.1:8601")
 		s.start("agent --endpoints 127.0.0.1:2379 --dns-listen 127.0.0.1:8602 --data-dir agent-" + s.name)
 	}
@@ -72,17 +72,17 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	copiers[0].Cmd.Process.Signal(syscall.SIGCONT)
 	w.await(copiers[0], "the link is interrupted")
 
-	t.Log("trap: a dead data centre keeps traffic")
+	t.Log("checking that traffic moves away from a dead data centre")
 	eu.member.Cmd.Process.Signal(syscall.SIGSTOP)
 	if took := us.answers("web.svc", ap.wan); took > 50*time.Second {
-		t.Errorf("DNS gave ap after %v", took)
+		t.Errorf("DNS failed over to ap after %v", took)
 	}
 	us.answers("web.svc.eu.dc", "EDE: 3")
 	t.Log(us.ctl("dc list | grep 'eu, unheard for'"), us.ctl("doctor | grep -A1 'eu is stale'"), w.sh("curl -s %s:2379/metrics | grep ^muster_link_age", us.near))
 	eu.member.Cmd.Process.Signal(syscall.SIGCONT)
 	us.answers("web.svc", eu.wan)
 
-	t.Log("traps: lost deletes; needs the other")
+	t.Log("checking that deletes are not lost, and that a site works without its peer")
 	w.sh("ip link set eu9 down")
 	eu.ctl("del --prefix /muster/v1/inst/default/web/")
 	w.eventually("the link has given up", func() bool { return us.cursor(eu).Error != "" })
@@ -93,7 +93,7 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	w.sh("ip link set eu9 up")
 	us.answers("web.svc.eu.dc", "NXDOMAIN")
 
-	t.Log("trap: the source is restored, or empty")
+	t.Log("checking a source that is restored or empty")
 	eu.member.Kill()
 	ap.member.Kill()
 	w.sh("rm -r eu ap; muster ctl snapshot restore eu.db --data-dir eu")
@@ -120,9 +120,9 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 		})
 	}
 	linked, unlinked := p99(times[0]), p99(times[1])
-	t.Logf("all 12 copies equal their sources; own names' p99 of %d: %v linked, %v unlinked, %.2f ×", len(times[0]), linked, unlinked, float64(linked)/float64(unlinked))
+	t.Logf("all 12 replicas equal their sources; p99 of %d local lookups: %v linked, %v unlinked, %.2f ×", len(times[0]), linked, unlinked, float64(linked)/float64(unlinked))
 	if linked > unlinked*11/10 {
-		t.Error("links slow own names down by more than 1.1 ×")
+		t.Error("links slow down local lookups by more than 1.1 ×")
 	}
 }
 
@@ -146,7 +146,8 @@ func (s *site) revision() int64 {
 	return id.Revision
 }
 
-// under reads a prefix, without the cluster's identity, and leaves the prefix out of the keys.
+// under returns the keys and values under prefix, with the prefix removed from the keys. It omits
+// the cluster's identity key.
 func (s *site) under(prefix string) map[string]string {
 	r, err := s.client.Get(s.Context(), prefix, sdk.WithPrefix())
 	s.ok(r, err)

@@ -49,8 +49,8 @@ func TestWhatALinkCosts(t *testing.T) {
 	us.start("link eu --from-cacert pki/ca.crt --from https://" + w.delayed(eu.wan+":2379"))
 	row("First copy of 10,000 instances, time", 5, us.answers("s999.svc.eu.dc", "10.2.").Seconds(), "s")
 	row("First copy of 10,000 instances, traffic", 10, crossed()/1e6, "MB")
-	row("A reader's heap for each far instance", 1.5, us.heap("eu")/instances/1e3, "KB")
-	t.Logf("for each own instance: %.0f B", eu.heap("eu")/instances)
+	row("A reader's heap per remote instance", 1.5, us.heap("eu")/instances/1e3, "KB")
+	t.Logf("per local instance: %.0f B", eu.heap("eu")/instances)
 
 	eu.write(registration("web", 1, "10.3.9.9"))
 	us.answers("web.svc.eu.dc", "10.3.9.9")
@@ -91,12 +91,12 @@ func (s *site) meter() func() float64 {
 	return func() float64 { return total() - before }
 }
 
-// heap returns the heap size of a catalog of this site that has loaded the registry of dc.
+// heap loads the registry of dc into a catalog at this site, and returns the catalog's heap size.
 func (s *site) heap(dc string) float64 {
 	live := func() float64 {
 		var m runtime.MemStats
 		runtime.GC()
-		runtime.GC() // empties the pools
+		runtime.GC() // a second collection empties the sync.Pools
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc)
 	}
@@ -118,7 +118,7 @@ func (w *world) delayed(to string) string {
 	w.Cleanup(func() { l.Close() })
 	go func() {
 		for near, err := l.Accept(); err == nil; near, err = l.Accept() {
-			<-time.After(2 * oneWay) // TCP's handshake
+			<-time.After(2 * oneWay) // simulate the round trip of the TCP handshake
 			if far, err := net.Dial("tcp", to); err == nil {
 				go relay(near, far)
 				go relay(far, near)

@@ -30,8 +30,8 @@ type world struct {
 	sites       int
 }
 
-// enter runs the test again in new network, mount and process namespaces. It returns the world
-// there, and nil outside.
+// enter runs the test again in new network, mount and PID namespaces. It returns the world in that
+// inner run, and nil in the outer run.
 func enter(t *testing.T, flag string) *world {
 	w := &world{T: t, dir: t.TempDir(), muster: os.Getenv(insideEnv)}
 	if w.muster == "" {
@@ -134,7 +134,7 @@ func (s *site) dig(name string) string {
 	return fmt.Sprint(r, err)
 }
 
-// registration writes an instance and its health, as a registrar does.
+// registration returns the operations that write an instance and its health, as a registrar does.
 func registration(svc string, n int, addr string) []sdk.Op {
 	in := discovery.Instance{
 		Svc: svc, ID: fmt.Sprint(svc, "-", n), Node: fmt.Sprint("host-", n/20), Tags: []string{"v2"}, Owner: fmt.Sprint("host-", n/20), Epoch: 1,

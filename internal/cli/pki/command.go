@@ -58,8 +58,8 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// command returns a subcommand. If years is positive, it is the default of the subcommand's --years
-// flag.
+// command returns a subcommand. If years is positive, the subcommand gets a --years flag with that
+// default.
 func (o *options) command(use, short string, years int, args cobra.PositionalArgs, run func(io.Writer, []string) error) *cobra.Command {
 	var given int
 	cmd := &cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) error {
@@ -101,9 +101,9 @@ func (o *options) init(out io.Writer, _ []string) error {
 	return nil
 }
 
-// issue writes a new certificate and key to folder, together with the certificate of the signing
-// CA.
-func (o *options) issue(authority, key, folder, file string, r pki.Request) error {
+// issue writes a new certificate and key to the subdirectory dir, together with the certificate of
+// the signing CA.
+func (o *options) issue(authority, key, dir, file string, r pki.Request) error {
 	a, err := pki.LoadAuthority(o.path(authority), o.path(key))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s has no CA: run 'muster pki init' first, or give --dir", o.dir)
@@ -115,7 +115,7 @@ func (o *options) issue(authority, key, folder, file string, r pki.Request) erro
 	if err != nil {
 		return err
 	}
-	if err := vfs.EnsureDir(vfs.OS(), o.path(folder)); err != nil {
+	if err := vfs.EnsureDir(vfs.OS(), o.path(dir)); err != nil {
 		return err
 	}
 	trusted, err := os.ReadFile(o.path(authority))
@@ -123,17 +123,18 @@ func (o *options) issue(authority, key, folder, file string, r pki.Request) erro
 		return err
 	}
 	// An identical copy is left in place, so that it keeps its owner and mode.
-	if old, err := os.ReadFile(o.path(folder, authority)); err != nil || !bytes.Equal(old, trusted) {
-		temp := o.path(folder, ".new-"+rand.Text())
-		if err := atomicfile.WriteFile(o.path(folder, authority), atomicfile.Options{Temp: temp}, trusted); err != nil {
+	if old, err := os.ReadFile(o.path(dir, authority)); err != nil || !bytes.Equal(old, trusted) {
+		temp := o.path(dir, ".new-"+rand.Text())
+		if err := atomicfile.WriteFile(o.path(dir, authority), atomicfile.Options{Temp: temp}, trusted); err != nil {
 			return err
 		}
 	}
-	return i.Save(o.path(folder, file+".crt"), o.path(folder, file+".key"))
+	return i.Save(o.path(dir, file+".crt"), o.path(dir, file+".key"))
 }
 
-// checkFolderName rejects names that are not a single visible path element.
-func checkFolderName(name string) error {
+// checkDirName returns an error unless name is a single path element that does not begin with a
+// dot.
+func checkDirName(name string) error {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, `/\`) {
 		return fmt.Errorf("%q is not a valid directory name: choose another name", name)
 	}
@@ -145,7 +146,7 @@ var hostName = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-
 
 func (o *options) issueMember(out io.Writer, args []string) error {
 	name, hosts := args[0], args[1:]
-	if err := checkFolderName(name); err != nil {
+	if err := checkDirName(name); err != nil {
 		return err
 	}
 	for _, h := range hosts {
@@ -181,7 +182,7 @@ func bracketed(host string) string {
 
 func (o *options) issueClient(out io.Writer, args []string) error {
 	name := args[0]
-	if err := checkFolderName(name); err != nil {
+	if err := checkDirName(name); err != nil {
 		return err
 	}
 	if err := o.issue(ca, caKey, name, "client", pki.Request{CommonName: name, Valid: o.validity()}); err != nil {

@@ -28,7 +28,7 @@ func TestIssuedFoldersOmitCAKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		if args[0] == "issue" && !strings.Contains(out, "https://") {
-			t.Errorf("%v doesn't say how to go on: %s", args, out)
+			t.Errorf("%v does not print the next step: %s", args, out)
 		}
 	}
 	for folder, want := range map[string]string{

@@ -53,7 +53,7 @@ func TestMain(m *testing.M) {
 // program is a running muster registrar.
 type program struct {
 	cmd *exec.Cmd
-	out chan string // lines of stdout and stderr; closed at EOF of both
+	out chan string // lines of stdout and stderr; closed when both reach EOF
 
 	mu  sync.Mutex
 	all []string
@@ -127,7 +127,7 @@ func (p *program) await(t *testing.T, want string) string {
 	}
 }
 
-// end waits for the program's end and returns its exit code.
+// end waits for the program to exit and returns its exit code.
 func (p *program) end(t *testing.T) int {
 	t.Helper()
 	timeout := time.After(waitTimeout)
@@ -210,8 +210,8 @@ func TestACommandThatDoesNotStopIsKilled(t *testing.T) {
 }
 
 func TestOrphansAreReapedAsPID1Must(t *testing.T) {
-	// The command leaves fifty orphans behind, which end at once, and then looks for zombies among
-	// its parent's children.
+	// The command creates fifty orphans that exit at once. It then looks for zombies among the
+	// registrar's children.
 	p := launch(t, "init", wrap(nil, `
 for i in $(seq 50); do (true & ) ; done
 parent=$PPID
@@ -235,7 +235,7 @@ func TestTheCommandFindsTheAPIInItsEnvironment(t *testing.T) {
 	_, url, _ := strings.Cut(p.await(t, "url="), "url=")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	// The check does not exist until the registrar's first pass.
+	// Retry, because the check does not exist until the registrar has reconciled once.
 	for code := 0; code != http.StatusNoContent; {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, url+"/v1/pass/ttl", strings.NewReader("fine"))
 		if err != nil {

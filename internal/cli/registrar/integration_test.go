@@ -55,8 +55,7 @@ func (s *server) wipe(t *testing.T) {
 
 func (s *server) open(t *testing.T) *sdk.Client {
 	t.Helper()
-	// Like muster dns, accept any cluster: a wiped store has a new identity, but its services are
-	// still needed.
+	// Accept any cluster, as `muster dns` does, because a wiped store has a new cluster ID.
 	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{s.client}, AnyCluster: true})
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +64,7 @@ func (s *server) open(t *testing.T) *sdk.Client {
 	return c
 }
 
-// watcher follows the registry through a catalog.
+// A watcher observes the registry through a catalog.
 type watcher struct {
 	*catalog.Catalog
 	client *sdk.Client
@@ -156,7 +155,8 @@ func TestAFileIsReloadedOnHangupAndABadOneChangesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const none = "node: {name: h1, addr: 127.0.0.1}\ndrain: {delay: 0s}\n" // it has no services yet
+	// a configuration without services
+	const none = "node: {name: h1, addr: 127.0.0.1}\ndrain: {delay: 0s}\n"
 	if err := os.WriteFile(file, []byte(none), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -210,7 +210,7 @@ func TestChecksUpdateHealthOnARealServer(t *testing.T) {
 	code.Store(200)
 	w.await(t, "h1-web=PASSING", waitTimeout)
 	code.Store(500)
-	t.Logf("failed check to catalog: %v", w.await(t, "h1-web=CRITICAL", waitTimeout))
+	t.Logf("time from a failed check to the catalog: %v", w.await(t, "h1-web=CRITICAL", waitTimeout))
 	code.Store(429)
 	w.await(t, "h1-web=WARNING", waitTimeout)
 }
@@ -261,7 +261,7 @@ func TestRegistrationSurvivesServerRestartAndWipe(t *testing.T) {
 		select {
 		case <-w.Updates():
 		case <-timeout:
-			t.Fatalf("the catalog shows revision %d of a store at %d", w.Snapshot().Rev(), fresh.Snapshot().Rev())
+			t.Fatalf("the catalog is at revision %d, but the store is at %d", w.Snapshot().Rev(), fresh.Snapshot().Rev())
 		}
 	}
 	w.await(t, up, waitTimeout)

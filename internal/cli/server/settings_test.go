@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/test/compat"
 )
 
-// allSettings holds the settings of the core and of the mounted parts.
+// allSettings holds the settings of the core and of the optional components.
 type allSettings struct {
 	server.Config
 	parts member.Parts
@@ -47,8 +47,8 @@ func resolveSettings(t *testing.T, args, environ []string, file string) (allSett
 	return cfg, err
 }
 
-// Each informal spelling must equal its canonical form, whether it is given as a flag, a variable
-// or a field of the file.
+// Each informal spelling must equal its canonical form, whether it is given as a flag, an
+// environment variable or a field of the configuration file.
 func TestEquivalentSpellingsGiveEqualSettings(t *testing.T) {
 	for _, c := range []struct{ name, clean, typed string }{
 		{"name", "0123", "0123"},
@@ -90,7 +90,8 @@ func TestEquivalentSpellingsGiveEqualSettings(t *testing.T) {
 		} {
 			got, err := resolveSettings(t, append(give.args, "--allow-insecure", "--initial-advertise-peer-urls=http://127.0.0.1:2380"), give.environ, give.file)
 			if got.InitialCluster = strings.TrimSpace(got.InitialCluster); c.name == "initial-cluster" {
-				got.InitialCluster = want.InitialCluster // compared after parsing instead
+				// this field is compared in parsed form instead
+				got.InitialCluster = want.InitialCluster
 			}
 			if c.name == "auto-compaction-retention" {
 				got.AutoCompactionRetention = want.AutoCompactionRetention
@@ -189,7 +190,8 @@ func TestHelpHasEachFlagBelowOneSubject(t *testing.T) {
 	})
 }
 
-// Every released flag must also work as a variable and as a field of the file.
+// Every released flag must also work as an environment variable and as a field of the configuration
+// file.
 func TestAMembersReleasedFlagsAreVariablesAndFieldsOfItsFile(t *testing.T) {
 	cfg, parts := server.Default(), member.DefaultParts()
 	set := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -210,7 +212,7 @@ func TestAMembersReleasedFlagsAreVariablesAndFieldsOfItsFile(t *testing.T) {
 	}
 	warnings, err := flags.Resolve(append(environ, "MUSTER_CONFIG_FILE="+file))
 	if err != nil || len(warnings) > 0 || len(fields) < 100 {
-		t.Errorf("of %d settings that a release had some are unknown: members that are started with them don't start, or ignore them.\n%v\n%s",
+		t.Errorf("some of the %d released settings are now unknown, so a member would reject or ignore them.\n%v\n%s",
 			len(fields), err, strings.Join(warnings, "\n"))
 	}
 }

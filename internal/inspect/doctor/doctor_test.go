@@ -17,7 +17,8 @@ const day = 24 * time.Hour
 
 var now = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// healthy returns a cluster of members named a, b, c…, with IDs from 10 (hexadecimal a) on.
+// healthy returns an exam of healthy members named "a", "b", "c" and so on, with the IDs 0xa, 0xb,
+// 0xc and so on.
 func healthy(size int) *Exam {
 	e := &Exam{Now: now}
 	for i := range size {
@@ -40,7 +41,8 @@ func healthy(size int) *Exam {
 // A fault changes an exam.
 type fault func(*Exam)
 
-// on applies change to each member whose name is a letter of names.
+// on returns a fault that applies change to the named members. Each letter of names is one member's
+// name.
 func on(names string, change func(*Member)) fault {
 	return func(e *Exam) {
 		for _, name := range names {
@@ -121,7 +123,7 @@ func certificate(names string, lifetime, left time.Duration) fault {
 
 func strays(s ...Stray) fault { return func(e *Exam) { e.Strays = s } }
 
-// brief writes a phrase as its kind and its arguments, sorted by their names.
+// brief formats a phrase as its kind followed by its arguments, sorted by name.
 func brief(p phrase.Phrase) string {
 	var args []string
 	for _, name := range slices.Sorted(maps.Keys(p.Args)) {
@@ -131,7 +133,8 @@ func brief(p phrase.Phrase) string {
 	return kind + "(" + strings.Join(args, "|") + ")"
 }
 
-// rules maps the name of a case to a fault of three healthy members and the troubles it causes.
+// rules maps the name of a test case to a fault and the troubles that it causes in a healthy
+// three-member cluster.
 type rules map[string]struct {
 	fault fault
 	want  string

@@ -24,7 +24,7 @@ import (
 
 // A step is one command of a page, with the output that the page shows for it.
 type step struct {
-	host    string // named by the prompt; empty for the reader's own machine
+	host    string // the host that the prompt names; empty for the reader's own machine
 	command string
 	want    []string
 	hooks   map[string]string // shell code by kind: before, after, retry or background
@@ -37,8 +37,8 @@ var (
 	systemPath = regexp.MustCompile(`([\s='"<>])(/etc/|/var/)`)
 )
 
-// exitNeedsNamespace is the exit code of a script that needs host addresses but has no network
-// namespace to put them in.
+// exitNeedsNamespace is the exit code of a script that needs to add IP addresses for its hosts but
+// has no network namespace to add them to.
 const exitNeedsNamespace = 77
 
 // Each page runs in its own directory. Pages use the default ports, so they run in parallel only
@@ -201,7 +201,8 @@ func buildScript(dir, setup string, steps []step) string {
 	return b.String()
 }
 
-// runScript returns the script's output, with the hosts' paths as the page shows them.
+// runScript runs the script and returns its output, with the hosts' paths rewritten to those that
+// the page shows.
 func runScript(t *testing.T, bin, dir, page string, isolated bool, script string) string {
 	t.Helper()
 	docs, err := os.Getwd()
@@ -247,7 +248,8 @@ func checkOutput(t *testing.T, steps []step, output string) {
 }
 
 // outputPattern returns a regular expression, valid in Go and in bash, that matches exactly the
-// given lines. An ellipsis matches any part of a line, and the line "[…]" one or more lines.
+// given lines. An ellipsis matches any part of a line, and the line "[…]" matches one or more
+// lines.
 func outputPattern(lines []string) string {
 	pattern := "^"
 	for _, line := range lines {

@@ -15,13 +15,14 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// programOutput has a text that each program of go.md prints when it works, in the page's order.
+// programOutput lists, for each program in go.md, a text that the program prints when it works. The
+// order is that of the page.
 var programOutput = []string{
 	"config/limit = 100", "deployed at revision", "holding the lock", "leading with token",
 	"sending to: ann", "the rate is 10", "registered as",
 }
 
-// Readers copy the programs and the test into a module of their own.
+// This test copies the guide's programs and its test into a separate module, as a reader would.
 func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 	text, err := os.ReadFile("guides/go.md")
 	if err != nil {
@@ -36,7 +37,8 @@ func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 	for i := range programOutput {
 		files[fmt.Sprintf("program%d/main.go", i)] = blocks[i][1]
 	}
-	// With these sums the module cache is enough, and tidy removes those that a reader would lack.
+	// With this repository's go.sum, the build needs only the module cache. `go mod tidy` then
+	// removes the entries that a reader's module would not have.
 	if files["go.sum"], err = os.ReadFile("../go.sum"); err != nil {
 		t.Fatal(err)
 	}

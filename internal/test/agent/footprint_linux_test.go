@@ -14,8 +14,8 @@ import (
 
 var footprint = flag.Duration("footprint", 0, "measure the agent's memory and processor time for this long")
 
-// The agent has 50 services with an HTTP check each, and follows 1,000 other instances. It gets a
-// query and a lookup every second.
+// The agent registers 50 services with an HTTP check each, and watches 1,000 other instances. It
+// receives a DNS query and an HTTP lookup every second.
 func TestFootprint(t *testing.T) {
 	if *footprint == 0 {
 		t.Skip("run with -footprint 40s to measure")
@@ -52,6 +52,6 @@ func TestFootprint(t *testing.T) {
 	share := 100 * float64(after-before) / float64(time.Since(began))
 	t.Logf("resident %.1f MiB (peak %.1f MiB), %.2f %% of a core", float64(memory.Resident)/(1<<20), float64(memory.Peak)/(1<<20), share)
 	if memory.Resident > 40<<20 || share > 0.5 {
-		t.Error("the limits are 40 MiB and 0.5 %")
+		t.Error("the agent exceeds the limit of 40 MiB of memory or 0.5 % of CPU time")
 	}
 }

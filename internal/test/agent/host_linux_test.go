@@ -22,8 +22,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// A host is a machine with an agent. The test acts as its systemd: it waits for READY and stores
-// the agent's sockets.
+// A host is a machine with an agent. The test acts as the host's systemd: it waits for the READY
+// notification and keeps the agent's sockets open across restarts.
 type host struct {
 	t         *testing.T
 	dir, base string
@@ -127,13 +127,14 @@ func (h *host) powerOff() {
 	clear(h.kept)
 }
 
-// agent runs a subcommand. A failure adds its exit status to the output.
+// agent runs a subcommand of `muster agent` and returns its output. If the command fails, the
+// output includes its exit status.
 func (h *host) agent(args ...string) string {
 	return run("", append([]string{"agent"}, append(args, "--config", h.file())...)...)
 }
 
-// answer is the result of a lookup: sorted addresses or a status, and the age if the agent gave
-// one.
+// An answer is the result of a lookup. text holds the sorted addresses or an error status. age is
+// the age of the data, if the agent reported one.
 type answer struct{ text, age string }
 
 func resolve(server, name string) answer {
@@ -163,8 +164,8 @@ func resolve(server, name string) answer {
 
 func sorted(items []string) string { return strings.Join(slices.Sorted(slices.Values(items)), " ") }
 
-// request uses a new connection, so that the client never retries. header holds alternating names
-// and values.
+// request sends an HTTP request on a new connection, so that the client never retries it. header
+// holds alternating names and values.
 func request(method, server, path, body string, header ...string) (*http.Response, error) {
 	q, err := http.NewRequest(method, "http://"+server+path, strings.NewReader(body))
 	if err != nil {
@@ -177,7 +178,7 @@ func request(method, server, path, body string, header ...string) (*http.Respons
 	return (&http.Client{Timeout: 2 * waitTimeout}).Do(q)
 }
 
-// call returns the status code and the body.
+// call sends an HTTP request and returns the response's status code and body.
 func call(method, server, path, body string, header ...string) string {
 	r, err := request(method, server, path, body, header...)
 	if err != nil {

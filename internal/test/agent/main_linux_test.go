@@ -76,7 +76,7 @@ func run(dir string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// ctl runs commands as root, and returns the last one's output.
+// ctl runs `muster ctl` commands as root and returns the output of the last command.
 func ctl(t *testing.T, c *mustertest.Cluster, commands ...string) (out string) {
 	t.Helper()
 	for _, command := range commands {
@@ -106,7 +106,8 @@ func enableAuth(t *testing.T, c *mustertest.Cluster) string {
 	return fmt.Sprintf("user: agent\npassword-file: %s\ndefault-user: reader\ndefault-password-file: %[1]s\n", file)
 }
 
-// follow opens a stream. next returns the next event other than a bookmark, or "end".
+// follow opens an event stream for a service. The returned function returns the next event other
+// than a bookmark, or "end" if the stream has ended.
 func follow(t *testing.T, server, name string) (next func() string) {
 	r, err := request("GET", server, "/v1/services/"+name, "", "Accept", "text/event-stream")
 	must(t, err)

@@ -97,8 +97,8 @@ func (h *host) readConfig() string {
 	return string(r.Kvs[0].Value)
 }
 
-// awaitStale waits until DNS, HTTP and the metric all report an age that dates back to down. Every
-// answer meanwhile must contain the addresses.
+// awaitStale waits until DNS, HTTP and the agent's metric all report that the data is as old as the
+// outage, which began at the time down. Meanwhile, every answer must contain the addresses in want.
 func (h *host) awaitStale(name, want string, down time.Time) {
 	h.t.Helper()
 	eventually(h.t, "ages that are missing or wrong", "", func() (wrong string) {

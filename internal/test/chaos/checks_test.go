@@ -16,7 +16,8 @@ func at(from, to int, o op) op {
 // The checkers must reject responses that a correct store cannot give.
 func TestChecksDetectInvalidResponses(t *testing.T) {
 	const k, l = registers + "0/0", registers + "1/0"
-	// a at 2, b at 3, deleted at 4, c at 5 with d under another key at 6.
+	// Key k is set to "a" at revision 2 and to "b" at 3, deleted at 4, and set to "c" at 5. Key l
+	// is set to "d" at revision 6.
 	events := []event{
 		{rev: 2, key: k, value: "a", create: 2, version: 1},
 		{rev: 3, key: k, value: "b", create: 2, version: 2},
@@ -38,18 +39,18 @@ func TestChecksDetectInvalidResponses(t *testing.T) {
 		name      string
 		ops       []op
 		wrong     string // the check that must fail, if any
-		porcupine bool   // porcupine alone detects it
+		porcupine bool   // porcupine must also detect the error without watch events
 	}{
 		{"nothing", good, "", false},
 		{"a write of unknown outcome that was read before it ended", with(at(15, 16, op{kind: opGet, key: k, rev: 5, found: reading{"c", 5}})), "", false},
-		{"an acknowledged write that isn't there", with(at(30, 31, op{kind: opPut, key: k, value: "lost", rev: 7})), "answers at a revision", false},
-		{"an acknowledged write in another's place", with(at(12, 13, op{kind: opPut, key: k, value: "lost", rev: 3})), "acknowledged writes are there", false},
+		{"lost acknowledged write", with(at(30, 31, op{kind: opPut, key: k, value: "lost", rev: 7})), "responses have an existing revision", false},
+		{"acknowledged write at the revision of another write", with(at(12, 13, op{kind: opPut, key: k, value: "lost", rev: 3})), "acknowledged writes are stored", false},
 		{"a refused write that happened", append(good[:5:5], at(10, 11, op{kind: opPut, key: k, value: "c", outcome: refused}), good[6]), "refused writes never happen", false},
-		{"a write that nobody asked for", good[:6], "writes happen once", false},
-		{"a read of the past", with(at(30, 31, op{kind: opGet, key: k, rev: 2, found: reading{"a", 2}})), "order of time", true},
-		{"a read of what wasn't there", with(at(30, 31, op{kind: opGet, key: k, rev: 6, found: reading{"x", 5}})), "reads of the state", true},
+		{"write without a request", good[:6], "writes happen once", false},
+		{"stale read", with(at(30, 31, op{kind: opGet, key: k, rev: 2, found: reading{"a", 2}})), "order of time", true},
+		{"read of a value that was never written", with(at(30, 31, op{kind: opGet, key: k, rev: 6, found: reading{"x", 5}})), "reads of the state", true},
 		{"a write older than one before it", append(good[:3:3], at(5, 6, good[6]), at(8, 9, good[3]), good[5]), "order of time", false},
-		{"a cas that won over something else", with(at(12, 13, op{kind: opCAS, key: k, value: "c", expect: 3, rev: 5, changed: true})), "acknowledged writes are there", false},
+		{"compare-and-swap that succeeded despite a mismatch", with(at(12, 13, op{kind: opCAS, key: k, value: "c", expect: 3, rev: 5, changed: true})), "acknowledged writes are stored", false},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -84,8 +85,8 @@ func TestWatchersDetectInvalidEvents(t *testing.T) {
 		"a revision left out":         {[][]event{{two}}, "when 2 was due"},
 		"a revision twice":            {[][]event{{one}, {one}}, "when 3 was due"},
 		"a revision in two responses": {[][]event{{one}, {two}, {other}}, "when 4 was due"},
-		"a version that can't be":     {[][]event{{one}, {{rev: 3, key: "a", value: "2", create: 2, version: 3}}}, "want version 2"},
-		"a delete of nothing":         {[][]event{{one}, {{rev: 3, key: "b", deleted: true}}}, "was absent"},
+		"an impossible version":       {[][]event{{one}, {{rev: 3, key: "a", value: "2", create: 2, version: 3}}}, "want version 2"},
+		"a delete of an absent key":   {[][]event{{one}, {{rev: 3, key: "b", deleted: true}}}, "was absent"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &follower{name: "f", whole: true, last: 1, gone: func(string) {}}
@@ -99,7 +100,7 @@ func TestWatchersDetectInvalidEvents(t *testing.T) {
 			}
 		})
 	}
-	t.Run("two that were told different things", func(t *testing.T) {
+	t.Run("two watchers that received different events", func(t *testing.T) {
 		a := &follower{name: "a", whole: true, last: 1, gone: func(string) {}}
 		b := &follower{name: "b", last: 1, gone: func(string) {}}
 		a.take(2, []event{one})

@@ -58,7 +58,7 @@ type cluster struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	wg      sync.WaitGroup // the supervisors
-	home    string         // logs and data, kept after a failure
+	home    string         // directory for logs and data, kept after a failure
 	members []*member
 	http    *http.Client
 	admin   *clientv3.Client
@@ -76,7 +76,7 @@ func startCluster(t *testing.T, hosts []host) *cluster {
 		t.Fatal(err)
 	}
 	c := &cluster{t: t, home: home, http: &http.Client{Transport: &http.Transport{
-		// A dial outlives its request, and must not outlive the test.
+		// A dial can outlive its request, so it needs a timeout to end before the test does.
 		DisableKeepAlives: true, DialContext: (&net.Dialer{Timeout: time.Second}).DialContext,
 	}}}
 	c.ctx, c.cancel = context.WithCancelCause(t.Context())
@@ -154,7 +154,7 @@ func (c *cluster) close() {
 			err = errors.Join(err, os.CopyFS(filepath.Join(c.home, m.name), os.DirFS(m.dir)))
 		}
 		if err != nil {
-			c.t.Logf("keep what %s leaves: %v", m.name, err)
+			c.t.Logf("save the log of %s: %v", m.name, err)
 		}
 	}
 	fmt.Printf("the members' logs and data are kept in %s\n", c.home)
@@ -168,13 +168,13 @@ func (c *cluster) endpoints() []string {
 	return e
 }
 
-// await polls a condition on another process's state until it holds, and returns the time taken.
-func (c *cluster) await(what string, is func() error) time.Duration {
+// await polls a condition until it returns nil, and returns the time taken.
+func (c *cluster) await(what string, condition func() error) time.Duration {
 	c.t.Helper()
 	began := time.Now()
-	if err := testcluster.Poll(c.ctx, waitTimeout(), 10*time.Millisecond, is); err != nil {
+	if err := testcluster.Poll(c.ctx, waitTimeout(), 10*time.Millisecond, condition); err != nil {
 		if c.ctx.Err() == nil {
-			c.fail("not within %v: %s: %v", waitTimeout(), what, err)
+			c.fail("condition not met within %v: %s: %v", waitTimeout(), what, err)
 		}
 		c.t.FailNow()
 	}
@@ -272,7 +272,7 @@ func (c *cluster) closeClients() {
 	c.clients.Lock()
 	defer c.clients.Unlock()
 	for _, cl := range c.clients.all {
-		_ = cl.Close() // a connection may be broken
+		_ = cl.Close() // closing may fail if a connection is broken
 	}
 	c.clients.all = nil
 }

@@ -13,7 +13,7 @@
 //     and descriptor counts stay flat.
 //   - TestRegistryUnderFaults (make discovery-chaos TIME=10m) runs agents with 2,000 instances,
 //     injects faults into agents and members, and queries DNS continuously. At the end it kills
-//     half of the agents at once. Package platform extends this test to all readers, links, access
+//     half of the agents at once. Package platform extends this test to all APIs, links, access
 //     control and restores.
 //
 // make test runs a short version of each. The flag -faults=REGEXP selects kinds of fault; for a
@@ -38,28 +38,29 @@
 //     each lease's keys were deleted in one revision;
 //   - lock holders never overlapped, fencing tokens increased, and guarded writes are in token
 //     order;
-//   - all members are healthy, have the same HashKV, and hold the keys that the history predicts;
+//   - all members are healthy, have the same HashKV, and hold the keys that the watch events imply;
 //   - no process exited unexpectedly or printed a stack trace.
 //
 // The longest intervals without an acknowledged write are measured on the clients' clock, across
-// all clients and members. After each fault of a storm, all members must be ready within a few
+// all clients and members. After each fault in TestStorm, all members must be ready within a few
 // seconds, regardless of the fault's duration. Periods in which the test's own timers fired late by
 // an election timeout are excluded, because the whole machine was stalled. The correctness checks
 // still apply to those periods.
 //
-// A soak test passes if no member's usage in the last third of the non-lethal phase exceeds the
-// peak of the previous third by more than a quarter (plus 64 MiB, 50 goroutines or 25 descriptors).
+// A soak test divides the phase in which no process is terminated into thirds. Peak resource usage
+// in the last third may exceed the peak in the middle third by at most a quarter, plus 64 MiB, 50
+// goroutines or 25 descriptors.
 // In addition, after the clients have stopped, each member may have at most 15 more goroutines and
 // descriptors than before they started.
 //
 // # The sandbox
 //
-// A storm runs in a copy of the test binary that is process 1 in new namespaces. However it exits,
+// TestStorm runs in a child process that is process 1 in new namespaces. However that child exits,
 // the kernel kills its children and removes its devices, mounts and namespaces. Each member has a
 // network namespace with a TUN device, and the test forwards the packets between them (see wire).
 // This provides the features of tc's netem, separately for each direction, on kernels that lack
 // netem. The sandbox requires root, or user namespaces and a world-accessible /dev/net/tun.
-// Otherwise make chaos reports what is missing, and make test skips the storm.
+// If these are missing, make chaos reports the missing prerequisite, and make test skips TestStorm.
 //
 // A time namespace gives each process its own monotonic and boot-time clocks. The wall clock cannot
 // be changed for a single process: it has no namespace, and a static binary makes no library call

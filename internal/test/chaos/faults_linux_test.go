@@ -14,12 +14,13 @@ import (
 // A fault is a kind of failure that a storm can inject.
 type fault struct {
 	name string
-	// lethal faults terminate processes. They are excluded from the first phase of a storm, which
-	// checks for resource leaks.
+	// lethal means that the fault terminates processes. Such faults are excluded from the first
+	// phase of a storm, which checks for resource leaks.
 	lethal bool
 	// alone means that the fault needs a healthy cluster and is not combined with others.
 	alone bool
-	// lasting faults stay in effect until they are ended; the others are instantaneous.
+	// lasting means that the fault stays in effect until it is ended. Other faults are
+	// instantaneous.
 	lasting bool
 	hold    time.Duration // duration; 0 means up to five seconds
 	begin   func(s *storm) (what string, end func())
@@ -141,7 +142,8 @@ func (s *storm) victim() int {
 
 func (s *storm) upTo(d time.Duration) time.Duration { return time.Duration(s.rng.Int64N(int64(d))) }
 
-// peers returns the members' hosts. Unlike hosts, it excludes the clients' host.
+// peers returns the host numbers of the members. Unlike the hosts method, it excludes host 0, which
+// runs the clients.
 func (s *storm) peers() []int { return s.hosts()[1:] }
 
 func (s *storm) hosts() []int {
@@ -231,12 +233,12 @@ func (s *storm) replace() (string, func()) {
 		s.took(m.down(syscall.SIGKILL))
 	}
 	m.mu.Lock()
-	m.mu.refusal = "removed" // it may exit before it is signaled
+	m.mu.refusal = "removed" // the removed member may exit before it is signaled
 	m.mu.Unlock()
 	s.change("the member is removed", func(ctx context.Context) error {
 		_, err := s.admin.MemberRemove(ctx, st.Header.MemberId)
 		if err != nil && s.memberID(ctx, m) == 0 {
-			return nil // an earlier response was lost
+			return nil // an earlier attempt succeeded, but its response was lost
 		}
 		return err
 	})
@@ -316,7 +318,7 @@ func (s *storm) fillDisk() (string, func()) {
 	m.mu.Unlock()
 	s.must(s.disk.fill())
 	began := time.Now()
-	for n := 0; !p.Ended(); n++ { // the current log segment still has room
+	for n := 0; !p.Ended(); n++ { // write until the current log segment is full
 		ctx, cancel := context.WithTimeout(s.cluster.ctx, callTime)
 		_, _ = s.admin.Do(ctx, clientv3.OpPut(fmt.Sprintf("ballast/%d", n%64), fmt.Sprintf("%d filling %s", n, s.filling)))
 		cancel()

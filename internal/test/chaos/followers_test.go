@@ -18,11 +18,11 @@ type follower struct {
 	whole bool // keep the events as well as their checksums
 	gone  func(key string)
 
-	mu         sync.Mutex // guards the rest while the load runs
-	last       int64      // revision
-	sums       []uint64   // sums[i] covers all events up to revision i+2
+	mu         sync.Mutex // guards the fields below while the load runs
+	last       int64      // last revision received
+	sums       []uint64   // sums[i] is the checksum of all events up to revision i+2
 	events     []event
-	ends       map[string]int // streams that ended, by reason
+	ends       map[string]int // number of ended streams, by reason
 	complaints []string
 }
 
@@ -63,7 +63,7 @@ func (f *follower) followEtcd(ctx context.Context, cl *clientv3.Client, opts ...
 		opts := append([]clientv3.OpOption{clientv3.WithFromKey(), clientv3.WithRev(f.at() + 1)}, opts...)
 		for r := range cl.Watch(ctx, "\x00", opts...) {
 			if r.CompactRevision != 0 {
-				f.complain("it was compacted at %d", r.CompactRevision)
+				f.complain("the store was compacted at revision %d", r.CompactRevision)
 				return
 			}
 			if err := r.Err(); err != nil {
@@ -89,7 +89,7 @@ func (f *follower) checkPrev(prev *mvccpb.KeyValue, e event) {
 		return
 	}
 	if string(prev.Key) != e.key || prev.ModRevision >= e.rev || !e.deleted && (prev.CreateRevision != e.create || prev.Version != e.version-1) {
-		f.complain("%v came with %v as previous", e, prev)
+		f.complain("%v has the wrong previous value %v", e, prev)
 	}
 }
 
@@ -98,7 +98,7 @@ func (f *follower) followSDK(ctx context.Context, cl *sdk.Client) {
 		for b, err := range cl.Watch(ctx, "", sdk.WithPrefix(), sdk.WithRev(f.at()+1)) {
 			if err != nil {
 				if ctx.Err() == nil {
-					f.complain("its watch ended: %v", err)
+					f.complain("the watch ended: %v", err)
 				}
 				return
 			}
@@ -168,11 +168,11 @@ func (f *follower) take(header int64, events []event) {
 func checkFollowers(v *verdict, followers []*follower) *history {
 	first := followers[0]
 	h, wrong := newHistory(first.events)
-	v.checked("histories that make sense", len(wrong) == 0, "%v", wrong[:min(len(wrong), 5)])
+	v.checked("event metadata is consistent", len(wrong) == 0, "%v", wrong[:min(len(wrong), 5)])
 	for _, f := range followers {
-		v.checked("watchers told of each revision once, in order", len(f.complaints) == 0, "%s: %v", f.name, f.complaints)
+		v.checked("watchers receive each revision once, in order", len(f.complaints) == 0, "%s: %v", f.name, f.complaints)
 		for i := range min(len(f.sums), len(first.sums)) {
-			v.checked("revisions watched", f.sums[i] == first.sums[i], "%d differs for the watchers %s and %s: %v", i+2, f.name, first.name, h.of(int64(i)+2))
+			v.checked("watchers receive the same events", f.sums[i] == first.sums[i], "%d differs for the watchers %s and %s: %v", i+2, f.name, first.name, h.of(int64(i)+2))
 			if f.sums[i] != first.sums[i] {
 				break
 			}

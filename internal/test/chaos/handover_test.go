@@ -36,7 +36,7 @@ func TestLeaderTransfersLeadershipOnSIGTERM(t *testing.T) {
 			t.Errorf("%s ended with %v, want %v", leader.name, p.Cmd.ProcessState, syscall.SIGTERM)
 		}
 		l.awaitWrites()
-		t.Logf("gone after %v, longest time without a write %v", ms(took), ms(l.outage(from)))
+		t.Logf("exited after %v, longest time without a write %v", ms(took), ms(l.outage(from)))
 		if after := c.term(c.leader()); after != before+1 && !busy(from) {
 			t.Errorf("the term went from %d to %d: leadership wasn't handed over", before, after)
 		}

@@ -48,11 +48,11 @@ type version struct {
 	create, version int64 // 0 if the key is absent
 }
 
-// A history holds every revision, as one watcher received them.
+// A history holds the events of every revision, as one watcher received them.
 type history struct {
 	last   int64
 	events []event
-	first  []int // events[first[r-2]:first[r-1]] are those of revision r
+	first  []int // revision r has the events events[first[r-2]:first[r-1]]
 	keys   map[string][]version
 }
 

@@ -32,7 +32,7 @@ func (l *load) hit(rng *rand.Rand, v victims, count map[killed]int) (hit int) {
 	targets := slices.Clone(l.members)
 	rng.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
 	if v == theLeader {
-		if leader := l.lookForLeader(); leader != nil { // otherwise any member will do
+		if leader := l.lookForLeader(); leader != nil { // if there is no leader, any member will do
 			targets[0] = leader
 		}
 	}

@@ -49,8 +49,8 @@ func (s *leases) start() {
 	}
 }
 
-// keep grants leases in a loop. It renews long leases for as long as possible, and short ones a few
-// times.
+// keep grants leases in a loop. It renews a lease with a long TTL for as long as possible, and a
+// lease with a short TTL only a few times.
 func (s *leases) keep(name string, ttl int64) {
 	cl, rng := s.load.etcdClient(s.load.endpoints()...), s.load.random(name)
 	for n := 0; s.load.ctx.Err() == nil; n++ {
@@ -113,7 +113,7 @@ func (s *leases) runLease(cl *clientv3.Client, rng *rand.Rand, key string, ttl i
 	}
 	if rng.IntN(4) == 0 {
 		s.mu.Lock()
-		r.revoked = true // from now on it may disappear at any time
+		r.revoked = true // from now on the lease may disappear at any time
 		s.mu.Unlock()
 		ctx, cancel := context.WithTimeout(s.load.ctx, callTime)
 		_, _ = cl.Revoke(ctx, g.ID) // on failure the lease expires
@@ -179,7 +179,7 @@ func (s *leases) awaitEnd(v *verdict) {
 	for n, _ = left(); n > 0 && s.load.now() < limit; n, _ = left() {
 		s.load.pause(50 * time.Millisecond)
 	}
-	v.checked("ends of leases that nobody renews", n == 0, "%d leases still exist %v after their deadline", n, waitTimeout()/2)
+	v.checked("abandoned leases expire", n == 0, "%d leases still exist %v after their deadline", n, waitTimeout()/2)
 }
 
 // check verifies when and how the leases' keys were deleted.
@@ -195,10 +195,10 @@ func (s *leases) check(v *verdict, h *history) {
 			}
 		}
 		if !there {
-			v.checked("leased keys put", !r.attached, "%v were acknowledged", r.keys)
+			v.checked("acknowledged leased keys are stored", !r.attached, "%v were acknowledged", r.keys)
 			continue
 		}
-		v.checked("leases that took their keys along at once", ends[0] == ends[1] && ends[0] != 0, "%v went at %v", r.keys, ends)
+		v.checked("keys of a lease are deleted together", ends[0] == ends[1] && ends[0] != 0, "%v went at %v", r.keys, ends)
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 
 const (
 	registers = "reg/"
-	// callTime is short, because a request may be sent to a stopped process.
+	// callTime is the request timeout. It is short because a request may go to a stopped process.
 	callTime = time.Second
 	// slots is the number of keys that clients contend for at a time. A key is replaced after
 	// opsPerKey operations or unknownsPerKey unknown outcomes, to bound porcupine's run time.
@@ -25,7 +25,7 @@ const (
 
 // rates sets the intensity of the load.
 type rates struct {
-	pace        time.Duration // between a client's operations
+	pace        time.Duration // pause between a client's operations
 	ballast     int           // size of the values that grow the log; 0 for none
 	ballastPace time.Duration
 }
@@ -36,7 +36,7 @@ type load struct {
 	rates
 	seed      uint64
 	began     time.Time
-	ctx       context.Context // canceled first
+	ctx       context.Context // canceled first when the load stops
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 	watching  sync.WaitGroup // watchers run until they have received all events
@@ -51,7 +51,7 @@ type load struct {
 		slots    [slots]slot
 		last     time.Duration // time of the last acknowledged write
 		gaps     []gap
-		ballast  int // number of ballast values
+		ballast  int // number of values that writeBallast has written
 		compacts int
 	}
 }
@@ -281,7 +281,7 @@ func (l *load) writeBallast() {
 	}
 }
 
-// compact drops the history that every watcher has seen.
+// compact compacts the revisions that every watcher has already received.
 func (l *load) compact() {
 	cl := l.etcdClient(l.endpoints()...)
 	pace := time.NewTicker(2 * time.Second)
@@ -359,7 +359,7 @@ func (l *load) verify() *verdict {
 	l.leases.awaitEnd(v)
 	last := l.finalPut()
 	for _, f := range l.followers {
-		l.await(fmt.Sprintf("the watcher %s comes to revision %d", f.name, last), func() error {
+		l.await(fmt.Sprintf("the watcher %s reaches revision %d", f.name, last), func() error {
 			if at := f.at(); at < last {
 				return fmt.Errorf("it is at %d", at)
 			}
@@ -420,14 +420,14 @@ func (l *load) checkReplicas(v *verdict, h *history, last int64) {
 		v.checked("members healthy", err == nil, "%v", err)
 
 		r, err := one.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithSerializable(), clientv3.WithRev(last))
-		v.checked("members' states read", err == nil, "%s: %v", m.name, err)
+		v.checked("members' final state is readable", err == nil, "%s: %v", m.name, err)
 		if err != nil {
 			continue
 		}
 		for _, kv := range r.Kvs {
 			got := version{reading{digest(kv.Value), kv.ModRevision}, kv.ModRevision, kv.CreateRevision, kv.Version}
 			want := h.at(string(kv.Key), last)
-			v.checked("keys in the members' last state", got == want, "%s at %s is %+v, want %+v", kv.Key, m.name, got, want)
+			v.checked("members have the expected final values", got == want, "%s at %s is %+v, want %+v", kv.Key, m.name, got, want)
 		}
 		live := 0
 		for key := range h.keys {
@@ -435,7 +435,7 @@ func (l *load) checkReplicas(v *verdict, h *history, last int64) {
 				live++
 			}
 		}
-		v.checked("members with every key", len(r.Kvs) == live, "%s has %d keys, want %d", m.name, len(r.Kvs), live)
+		v.checked("members have all keys", len(r.Kvs) == live, "%s has %d keys, want %d", m.name, len(r.Kvs), live)
 	}
 	v.checked("members' hashes equal", len(hashes) == 1, "%v", hashes)
 }

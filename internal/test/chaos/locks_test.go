@@ -124,7 +124,7 @@ func (s *locks) check(v *verdict, h *history) {
 		last = token
 	}
 	for _, rev := range s.mu.writes {
-		v.checked("acknowledged guarded writes are there", len(h.of(rev)) == 1 && h.of(rev)[0].key == guardedKey, "at %d are %v", rev, h.of(rev))
+		v.checked("acknowledged guarded writes are stored", len(h.of(rev)) == 1 && h.of(rev)[0].key == guardedKey, "at %d are %v", rev, h.of(rev))
 	}
 }
 

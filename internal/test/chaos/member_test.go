@@ -33,11 +33,12 @@ type member struct {
 		proc     *program.Process
 		pardoned *program.Process // the process that is expected to exit
 		held     chan struct{}    // blocks restarts until closed; may be nil
-		refusal  string           // message of an expected exit, which suspends restarts
-		state    string           // --initial-cluster-state
-		initial  string           // --initial-cluster
-		offset   time.Duration    // of the monotonic clock, in a time namespace
-		lives    int
+		// error message of an expected exit; the member is not restarted after that exit
+		refusal string
+		state   string        // --initial-cluster-state
+		initial string        // --initial-cluster
+		offset  time.Duration // offset of the monotonic clock, set with a time namespace
+		lives   int
 	}
 }
 
@@ -77,7 +78,7 @@ func (m *member) supervise(ctx context.Context) {
 		m.mu.proc = p
 		m.mu.lives++
 		m.mu.Unlock()
-		if m.heldBack() != nil { // the member was held in the meantime
+		if m.heldBack() != nil { // restarts were blocked while the process was starting
 			m.kill()
 		}
 		select {
@@ -118,7 +119,8 @@ func lastLine(s string) string {
 	return s[strings.LastIndexByte(s, '\n')+1:]
 }
 
-// signal sends sig to the current process, if any. If pardon is true, the process may exit.
+// signal sends sig to the current process, if any. If pardon is true, an exit of the process does
+// not fail the test.
 func (m *member) signal(sig syscall.Signal, pardon bool) *program.Process {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -139,7 +141,7 @@ func (m *member) signal(sig syscall.Signal, pardon bool) *program.Process {
 type killed uint8
 
 const (
-	nobody   killed = iota // it was dead already
+	nobody   killed = iota // the process had already exited
 	starting               // the process was not ready yet
 	serving
 )

@@ -28,7 +28,7 @@ func (k opKind) String() string {
 
 func (k opKind) writes() bool { return k >= opPut }
 
-// An outcome is the client's knowledge of whether its request was applied.
+// An outcome describes whether, as far as the client knows, its request was applied.
 type outcome uint8
 
 const (
@@ -42,13 +42,13 @@ type op struct {
 	client           string
 	kind             opKind
 	key, other       string // other is the second key of a pair
-	value            string // unique
-	expect           int64  // mod revision that a cas expects
+	value            string // unique across all operations
+	expect           int64  // mod revision that a compare-and-swap expects
 	called, returned time.Duration
 	outcome          outcome
 	rev              int64   // revision in the response header
-	found            reading // result of a get or a failed cas
-	changed          bool    // a key was deleted, or the cas succeeded
+	found            reading // result of a get or a failed compare-and-swap
+	changed          bool    // a key was deleted, or the compare-and-swap succeeded
 }
 
 func (o op) String() string {
@@ -63,7 +63,7 @@ func (o op) createdRevision() bool {
 
 // checkOps checks every response against the history that the watchers received.
 func checkOps(v *verdict, h *history, ops []op) {
-	asked := map[string]*op{} // by value
+	asked := map[string]*op{} // write operations, keyed by the value written
 	for i := range ops {
 		if ops[i].value != "" {
 			asked[ops[i].value] = &ops[i]
@@ -75,7 +75,7 @@ func checkOps(v *verdict, h *history, ops []op) {
 			continue
 		}
 		o, rev := asked[e.value], where[e.value]
-		v.checked("writes happen once, as asked for", o != nil && (e.key == o.key || e.key == o.other) && (rev == 0 || rev == e.rev),
+		v.checked("writes happen once, as requested", o != nil && (e.key == o.key || e.key == o.other) && (rev == 0 || rev == e.rev),
 			"%v, put at %d before; asked for: %v", e, rev, o)
 		where[e.value] = e.rev
 	}
@@ -83,7 +83,7 @@ func checkOps(v *verdict, h *history, ops []op) {
 	for i := range ops {
 		o := &ops[i]
 		if o.createdRevision() {
-			v.checked("revisions of one write only", taken[o.rev] == nil, "%v and %v", taken[o.rev], o)
+			v.checked("each revision belongs to one write", taken[o.rev] == nil, "%v and %v", taken[o.rev], o)
 			taken[o.rev] = o
 		}
 		happened := int64(0)
@@ -94,9 +94,9 @@ func checkOps(v *verdict, h *history, ops []op) {
 		case o.outcome == refused:
 			v.checked("refused writes never happen", happened == 0, "%v, but it happened at %d", o, happened)
 		case o.outcome == unknown:
-			o.rev = happened // 0 if it was not applied or left no trace
+			o.rev = happened // 0 if the write was not applied or produced no event
 		case o.rev > h.last || o.rev < 1:
-			v.checked("answers at a revision there is", false, "%v, the last is %d", o, h.last)
+			v.checked("responses have an existing revision", false, "%v, the last is %d", o, h.last)
 		default:
 			checkAnswer(v, h, *o, happened)
 		}
@@ -111,15 +111,15 @@ func checkAnswer(v *verdict, h *history, o op, happened int64) {
 		v.checked("reads of the state at their revision", o.found == now.reading, "%v, but it is %+v", o, now)
 	case opPut, opPair:
 		ok := happened == o.rev && h.holds(o.rev, o.key, o.value) && (o.kind == opPut || h.holds(o.rev, o.other, o.value))
-		v.checked("acknowledged writes are there", ok, "%v, at that revision are %v", o, h.of(o.rev))
+		v.checked("acknowledged writes are stored", ok, "%v, at that revision are %v", o, h.of(o.rev))
 	case opDelete:
 		// A delete that found nothing may return the revision of another client's delete.
 		ok := now.version == 0 && (!o.changed || before.version != 0 && now.rev == o.rev)
-		v.checked("acknowledged writes are there", ok, "%v, but before it was %+v, then %+v", o, before, now)
+		v.checked("acknowledged writes are stored", ok, "%v, but before it was %+v, then %+v", o, before, now)
 	case opCAS:
 		if o.changed {
 			ok := h.holds(o.rev, o.key, o.value) && before.mod == o.expect
-			v.checked("acknowledged writes are there", ok, "%v, but before it was %+v, and at that revision are %v", o, before, h.of(o.rev))
+			v.checked("acknowledged writes are stored", ok, "%v, but before it was %+v, and at that revision are %v", o, before, h.of(o.rev))
 		} else {
 			ok := o.found == now.reading && now.mod != o.expect && happened == 0
 			v.checked("reads of the state at their revision", ok, "%v, but it is %+v", o, now)
@@ -136,7 +136,7 @@ func checkOrder(v *verdict, ops []op) {
 	for i := range ops {
 		o := &ops[i]
 		if o.rev == 0 || o.kind == opStale {
-			continue // not known to be applied, or allowed to be stale
+			continue // the operation has no known revision, or is a read that may be stale
 		}
 		byCall = append(byCall, o)
 		if o.outcome == known {

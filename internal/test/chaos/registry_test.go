@@ -23,8 +23,8 @@ import (
 )
 
 // This file tests the registry while faults are injected into members and agents. Instances of a
-// healthy agent must stay in DNS. Instances of a dead agent must leave within two seconds of lease
-// expiry, unless they are suspect. Every catalog must catch up.
+// healthy agent must stay in DNS. Instances of a dead agent must leave DNS within two seconds of
+// lease expiry, unless the cluster has marked them suspect. Every catalog must catch up.
 
 const (
 	agentTTL     = 5 * time.Second
@@ -41,10 +41,10 @@ type agent struct {
 	mu struct {
 		sync.Mutex
 		proc  *program.Process
-		well  bool      // all catalogs have seen its instances since it started
-		dead  time.Time // when it was killed; zero while it runs
+		well  bool      // all catalogs have seen the agent's instances since it started
+		dead  time.Time // when the agent was killed; zero while it runs
 		turn  int       // counts changes to the fields above
-		lease int64     // lease of the previous incarnation
+		lease int64     // lease of the agent's previous process
 	}
 }
 
@@ -70,7 +70,7 @@ type registryRun struct {
 	agents   []*agent
 	services int
 	dns      []string
-	copies   []*catalog.Catalog // one for each member, and one for the whole cluster
+	copies   []*catalog.Catalog // one catalog for each member, and one for the whole cluster
 	calm     atomic.Int64       // Unix nanoseconds when member faults ended; 0 during faults
 	asked    atomic.Int64
 }
@@ -173,7 +173,7 @@ func (r *registryRun) start(a *agent) {
 	r.t.Cleanup(func() {
 		p.Kill()
 		if r.t.Failed() {
-			r.t.Logf("%s said:\n%s", a.name, program.Tail(p.Log()))
+			r.t.Logf("output of %s:\n%s", a.name, program.Tail(p.Log()))
 		}
 	})
 	a.mu.Lock()
@@ -277,7 +277,7 @@ func (r *registryRun) suspect(ref discovery.Ref) bool {
 	return false
 }
 
-// storm injects faults into members and agents, and returns their number.
+// storm injects faults into members and agents, and returns the number of faults injected.
 func (r *registryRun) storm(rng *rand.Rand, lasts time.Duration) (faults int) {
 	upTo := func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(d))) }
 	for began := time.Now(); time.Since(began) < lasts; faults++ {
@@ -347,9 +347,9 @@ func (r *registryRun) loseHalf() {
 		}
 		return i != nil && i.Status == discovery.StatusSuspect && i.Serving
 	}))
-	r.await("they are gone in the end", each(func(i *catalog.InstanceView) bool { return i == nil }))
+	r.await("the suspect instances are removed", each(func(i *catalog.InstanceView) bool { return i == nil }))
 	if took := time.Since(killed); took < suspectTime {
-		r.fail("the suspects were gone after %v, want them kept for %v", took, suspectTime)
+		r.fail("the suspect instances were removed after %v, want them kept for %v", took, suspectTime)
 	}
 	for _, a := range half {
 		r.start(a)

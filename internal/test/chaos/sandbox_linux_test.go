@@ -18,8 +18,8 @@ import (
 const inside = "MUSTER_CHAOS_INSIDE"
 
 // sandbox reruns the test in a child process with new PID, mount and network namespaces. The child
-// is process 1 there, so however it exits, the kernel kills its children and removes its devices,
-// mounts and namespaces. sandbox returns true in the child.
+// is process 1 in its namespace. No matter how it exits, the kernel kills its children and removes
+// its devices, mounts and namespaces. sandbox returns true in the child.
 func sandbox(t *testing.T, args ...string) bool {
 	t.Helper()
 	if os.Getenv(inside) != "" {
@@ -94,7 +94,8 @@ func setUpMounts() error {
 // A volume is a resizable file system that is removed with the sandbox.
 type volume struct{ dir string }
 
-// volumeSize fits the log between checkpoints, plus the retained part of the log.
+// volumeSize is large enough for the log written between two checkpoints, plus the older log
+// entries that a member retains.
 const volumeSize = 2 << 30
 
 func newVolume(t *testing.T) volume {

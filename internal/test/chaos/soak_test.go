@@ -56,7 +56,7 @@ func (s *soak) watch(ctx context.Context) {
 			life := m.incarnation()
 			u, err := m.usage(ctx)
 			if err != nil || life != m.incarnation() {
-				continue // currently unreachable
+				continue // the member is currently unreachable
 			}
 			s.mu.Lock()
 			s.samples = append(s.samples, sample{s.load.now(), i, life, u})
@@ -94,8 +94,9 @@ func (m *member) usage(ctx context.Context) (usage, error) {
 	return u, nil
 }
 
-// flat compares peak usage in the last third of the non-lethal phase with the middle third. It
-// takes the peak across all members, because leadership moves between them.
+// flat checks that resource usage does not grow in the phase without lethal faults. It compares the
+// peak in the last third of that phase with the peak in the middle third. Peaks are taken across
+// all members, because leadership moves between them.
 func (s *soak) flat(v *verdict, from, to time.Duration) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,7 +115,7 @@ func (s *soak) flat(v *verdict, from, to time.Duration) string {
 	}
 	const share = 0.25
 	slack := usage{resident: 64 << 20, goroutines: 50, descriptors: 25}
-	v.checked("members flat in a soak", thirds[2].within(thirds[1], share, slack), "first %v, then %v, last %v", thirds[0], thirds[1], thirds[2])
+	v.checked("resource usage does not grow", thirds[2].within(thirds[1], share, slack), "first %v, then %v, last %v", thirds[0], thirds[1], thirds[2])
 	return fmt.Sprintf("the most of any member in the thirds of %v: %v; %v; %v", (to - from).Round(time.Second), thirds[0], thirds[1], thirds[2])
 }
 
@@ -133,7 +134,7 @@ func (s *soak) atRest(v *verdict, before []usage) string {
 				}
 			}
 		}
-		v.checked("members that gave back what they used", ok, "%s had %v before the load, has %v after it", m.name, before[i], u)
+		v.checked("members release resources after the load", ok, "%s had %v before the load, has %v after it", m.name, before[i], u)
 		parts = append(parts, fmt.Sprintf("%s: %v, before the load %v", m.name, u, before[i]))
 	}
 	return strings.Join(parts, "; ")

@@ -92,8 +92,9 @@ func revision(r *clientv3.TxnResponse) int64 {
 	return r.Header.Revision
 }
 
-// refused accepts only "no leader", which is guaranteed to precede any proposal. Unlike the SDK,
-// etcd's client does not classify other errors.
+// refused returns true only for "no leader", which a member returns before it proposes the request.
+// Unlike the SDK, etcd's client does not report whether other failed requests may have been
+// applied.
 func (s etcdStore) refused(err error) bool { return errors.Is(err, rpctypes.ErrNoLeader) }
 
 // sdkStore implements store with Muster's SDK.

@@ -26,9 +26,10 @@ type storm struct {
 
 // An effect holds the measurements for one kind of fault.
 type effect struct {
-	outages []time.Duration // without an acknowledged write
-	back    []time.Duration // time from the fault's end until all members were ready, if awaited
-	busy    int             // measurements discarded because the machine was overloaded
+	outages []time.Duration // intervals without an acknowledged write
+	// times from the fault's end until all members were ready, where measured
+	back []time.Duration
+	busy int // measurements discarded because the machine was overloaded
 }
 
 // recoveryTime is how soon all members must be ready after a fault of any duration, unless the
@@ -142,8 +143,8 @@ func startStorm(t *testing.T, seed uint64) *storm {
 	return s
 }
 
-// hasOwnClock checks that the process is in its own time namespace. Before Linux 6.3, only children
-// entered the new namespace.
+// hasOwnClock checks that the member's process is in its own time namespace. Before Linux 6.3, only
+// the children of a process entered its new time namespace.
 func (m *member) hasOwnClock() error {
 	own, err := os.Readlink("/proc/self/ns/time")
 	if err != nil {

@@ -41,7 +41,7 @@ type port struct {
 // A rule describes the faults in one direction between two hosts. A nil rule means no faults.
 type rule struct {
 	cut           bool
-	loss, double  float64       // probabilities
+	loss, double  float64       // probabilities of dropping and of duplicating a packet
 	delay, jitter time.Duration // jitter is a random extra delay, which reorders packets
 	rate          int           // bytes per second; 0 for no limit
 }
@@ -158,7 +158,7 @@ func (w *wire) carry(from int) {
 	for {
 		n, err := w.ports[from].tun.Read(buf)
 		if err != nil {
-			return // closed
+			return // the device was closed
 		}
 		// The IPv4 destination is at offset 16, and its last byte identifies the host.
 		if n < 20 || buf[0]>>4 != 4 {

@@ -43,7 +43,7 @@ func TestProgramThatEmbedsAMemberStillRuns(t *testing.T) {
 	cfg.ListenClientURLs = []string{"https://127.0.0.1:0"}
 	cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}
 	cfg.TLS = pki.Config{Auto: true, AutoValid: time.Hour, MinVersion: "TLS1.3"}
-	// not enabled
+	// Tracing is configured but not enabled.
 	cfg.Traces = ops.TracesConfig{Collector: "127.0.0.1:1", Service: "embedder", PerMillion: ops.MaxPerMillion}
 	cfg.Services = []func(grpc.ServiceRegistrar){func(r grpc.ServiceRegistrar) { v3lockpb.RegisterLockServer(r, lockService{}) }}
 	cfg.Gateway = []gateway.Service{lockgw.RegisterLockHandler}

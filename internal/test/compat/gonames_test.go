@@ -40,7 +40,8 @@ func loadPackages(t *testing.T) []*types.Package {
 		args = append(args, module+folder+"/...")
 	}
 	cmd := exec.CommandContext(t.Context(), "go", args...)
-	// The race detector enables cgo, with which most dependencies would be compiled again.
+	// Disable cgo, which the race detector enables. With cgo, most dependencies would be
+	// recompiled.
 	cmd.Env, cmd.Stderr = append(cmd.Environ(), "CGO_ENABLED=0"), os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
@@ -117,7 +118,7 @@ func (n names) typeName(o *types.TypeName) {
 		}
 	}
 	if types.IsInterface(o.Type()) {
-		return // an interface's methods are part of its type text
+		return // typeText already includes an interface's methods
 	}
 	byValue := types.NewMethodSet(o.Type())
 	for m := range types.NewMethodSet(types.NewPointer(o.Type())).Methods() {

@@ -34,8 +34,9 @@ var (
 // An Offer maps each name that a program provides to its definition.
 type Offer map[string]string
 
-// Hold compares now with the records of all releases. Entries in implied also count as provided,
-// but are not recorded because they follow from the others.
+// Hold checks that everything recorded for earlier releases is unchanged in now, the current names
+// and definitions. Entries in implied also count as provided, but are not recorded because they
+// follow from the entries in now.
 func Hold(t *testing.T, kind Kind, now, implied Offer) {
 	t.Helper()
 	if *record != "" {
@@ -73,7 +74,7 @@ func Releases(t *testing.T) []string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(Folder(t), "*", Go.Name+".txt"))
 	if err != nil || len(found) == 0 {
-		t.Fatalf("there are no records of releases: %v", err)
+		t.Fatalf("found no recorded releases: %v", err)
 	}
 	for i, path := range found {
 		found[i] = filepath.Base(filepath.Dir(path))
@@ -93,7 +94,7 @@ func Folder(t *testing.T) string {
 			return filepath.Join(dir, "internal", "test", "compat")
 		}
 	}
-	t.Fatal("there is no go.mod above the test")
+	t.Fatal("found no go.mod in the test's directory or its parents")
 	return ""
 }
 
@@ -136,7 +137,8 @@ func read(t *testing.T, path string) Offer {
 }
 
 // readBreaks returns the deliberate changes and their reasons. It checks that the upgrade guide
-// mentions each one, unless its reason begins with "same: ", which marks an equivalent definition.
+// mentions each change. A change whose reason begins with "same: " is exempt, because its new
+// definition is equivalent to the old one.
 func readBreaks(t *testing.T) Offer {
 	t.Helper()
 	known := read(t, filepath.Join(Folder(t), "breaks.txt"))

@@ -13,7 +13,7 @@ import (
 )
 
 // compare returns the first unexpected difference between two transcripts, or "" if there is none.
-// It counts the known differences in excused.
+// It adds the intentional differences that it finds to the counts in excused.
 func compare(p Program, etcd, ours transcript, excused map[string]int) string {
 	for i, step := range p.Steps {
 		a, b := etcd.answers[i].text, ours.answers[i].text

@@ -43,7 +43,8 @@ func differences() []difference {
 			// etcd returns a hash that it cached before the compaction.
 			cached := strings.HasPrefix(etcd, "{header:") && field(etcd, "compact_revision") < field(etcd, "hash_revision")
 			if s.Method == hashMethod && cached && field(etcd, "hash_revision") == 0 {
-				// the store was compacted at 0, which otherwise means the current revision
+				// The store was compacted at revision 0. In other requests, 0 means the current
+				// revision.
 				return field(ours, "compact_revision") >= 0
 			}
 			return s.Method == hashMethod && cached &&

@@ -50,8 +50,8 @@ func TestMain(m *testing.M) {
 // maxFailures is the number of failing random programs that ends a run.
 const maxFailures = 5
 
-// treesPerPair is the number of random programs that run on one pair of servers. The first programs
-// see a store that was never compacted.
+// treesPerPair is the number of random programs that run on one pair of servers. Replacing the
+// servers regularly lets some programs run on a store that was never compacted.
 const treesPerPair = 1500
 
 // shortLease is the time limit for a program whose leases could expire.
@@ -70,7 +70,7 @@ type campaign struct {
 		trees        int
 		requests     int
 		inconclusive int
-		crashes      int // etcd crashes
+		crashes      int // number of times that etcd crashed
 		failures     int
 		excused      map[string]int
 		answered     map[string]bool
@@ -120,7 +120,7 @@ func (c *campaign) scripts(ctx context.Context) {
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		servers.etcd.model = nil // the model covers neither alarms nor time
+		servers.etcd.model = nil // the model does not implement alarms or lease expiry
 		if diff := c.try(ctx, servers, p, c.mu.excused); diff != "" {
 			c.t.Errorf("script %q:\n%s\n%v", p.Name, diff, p)
 		}
@@ -274,7 +274,7 @@ func (c *campaign) report() {
 	for _, name := range slices.Sorted(maps.Keys(c.mu.excused)) {
 		c.t.Logf("%8d × %s", c.mu.excused[name], name)
 	}
-	// needs a second member; see internal/test/e2e
+	// MemberPromote needs a second member, so internal/test/e2e tests it instead.
 	c.mu.answered[clusterService+"MemberPromote"] = true
 	for _, f := range []protoreflect.FileDescriptor{pb.File_rpc_proto, v3lockpb.File_v3lock_proto, v3electionpb.File_v3election_proto} {
 		for i := range f.Services().Len() {

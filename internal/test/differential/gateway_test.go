@@ -142,7 +142,7 @@ func converse(t *testing.T, url, input, token string, lines int) string {
 // compactJSON removes the spaces that protojson inserts at random, depending on the binary.
 func compactJSON(line string) string {
 	var b bytes.Buffer
-	line = strings.ReplaceAll(line, "\u00a0", " ") // in errors
+	line = strings.ReplaceAll(line, "\u00a0", " ") // error messages may contain non-breaking spaces
 	if err := json.Compact(&b, []byte(line)); err != nil {
 		return line // not JSON
 	}
@@ -163,7 +163,8 @@ var ownMarks = marks{
 	{regexp.MustCompile(`"(raft_term|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse|hash)":"?\d+"?`), `"$1":…`},
 	{regexp.MustCompile(`"TTL":"(599|600)"`), `"TTL":"600"`},
 	{regexp.MustCompile(`127\.0\.0\.1:\d{5}`), `host:port`},
-	{regexp.MustCompile(`("member":.*"members":)\[.*\]`), `$1…`}, // sorted by ID
+	// the order of members depends on their IDs
+	{regexp.MustCompile(`("member":.*"members":)\[.*\]`), `$1…`},
 	{regexp.MustCompile(`"blob":"[^"]+"`), `"blob":…`},
 	{regexp.MustCompile(`"token":"[^"]+"`), `"token":…`},
 }
@@ -183,7 +184,7 @@ func requireEveryMethod(t *testing.T, client string) {
 	metrics := fetch(t, request(t, http.MethodGet, "http://"+client+"/metrics", ""), -1)
 	for _, m := range access.Methods() {
 		if m.Service == "grpc.health.v1.Health" || strings.HasPrefix(m.Service, "musterpb.") || m.Name == "RangeStream" {
-			continue // these have no route in etcd either
+			continue // these methods have no HTTP route in etcd either
 		}
 		called := fmt.Sprintf(`grpc_server_started_total{grpc_method=%q,grpc_service=%q,grpc_type=%q} `, m.Name, m.Service, m.Shape)
 		if _, count, found := strings.Cut(metrics, called); !found || strings.HasPrefix(count, "0\n") {

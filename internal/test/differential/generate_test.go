@@ -50,8 +50,8 @@ func (g generator) one(n int) bool { return g.IntN(n) == 0 }
 // pick returns a random element of all.
 func pick[T any](g generator, all ...T) T { return all[g.IntN(len(all))] }
 
-// key returns a random key. There are at most twelve keys, including those that settle writes,
-// because etcd's sort is unstable for thirteen or more.
+// key returns a random key. A store holds at most twelve keys, including those that
+// watchStream.settle writes, because etcd's sort is unstable for thirteen or more.
 func (g generator) key() []byte {
 	if g.one(8) {
 		return []byte(pick(g, "\x00", "a\x00", "ab", "\xff", "b/1"))
@@ -195,7 +195,7 @@ func (g generator) compare() *pb.Compare {
 	case g.one(40):
 		c.Result = pick(g, pb.Compare_CompareResult(-1), 4, 100)
 	case g.one(30):
-		operand = pb.Compare_CompareTarget(g.IntN(5)) // may not match the target
+		operand = pb.Compare_CompareTarget(g.IntN(5)) // the operand's type may not match the target
 	case g.one(30):
 		return c // no operand
 	}
@@ -214,8 +214,8 @@ func (g generator) compare() *pb.Compare {
 	return c
 }
 
-// txn returns a nested transaction. It avoids a case that crashes etcd: a put that keeps the value
-// or lease of a key that an earlier from-key delete in the transaction has removed.
+// txn returns a nested transaction. It avoids a case that crashes etcd: a delete of all keys from a
+// given key onward, followed by a put that keeps the value or lease of a deleted key.
 func (g generator) txn(depth int) *pb.TxnRequest {
 	r := g.branches(depth)
 	if deletesFromKey(r) {
@@ -335,7 +335,8 @@ func (g generator) unary() Step {
 	return s
 }
 
-// Random programs use these users and roles. Without root, they cannot enable authentication.
+// Random programs use these users and roles. The user root is not among them, so the programs
+// cannot enable authentication.
 var (
 	someUsers = []string{"ann", "bob"}
 	someRoles = []string{"reads", "writes"}

@@ -17,7 +17,7 @@ import (
 // on core/spec, so an error in it could hide the same error in Muster.
 type model struct {
 	state *spec.State
-	diff  string // the first difference
+	diff  string // the first difference between the model and the server
 }
 
 func newModel() *model { return &model{state: spec.New()} }

@@ -39,8 +39,9 @@ type server struct {
 	chosen          []int64           // server-assigned lease IDs of the current program
 	model           *model            // checks the responses; may be nil
 	tokens          map[string]string // tokens of authenticated users
-	unlike          int64             // up to this revision, hashes may differ
-	// revisions of from-key deletes in transactions since the last compaction
+	unlike          int64             // the two servers' hashes may differ up to this revision
+	// fromKey holds the revisions of transactions that deleted all keys from a given key onward,
+	// since the last compaction.
 	fromKey []int64
 }
 
@@ -49,7 +50,7 @@ type member struct {
 	cluster.Member
 	process *program.Process
 	conn    *grpc.ClientConn
-	release []func() // releases the ports
+	release []func() // functions that release the member's ports
 }
 
 // startServer starts a cluster with a command that accepts etcd's flags, and waits until it serves.
@@ -100,8 +101,8 @@ func startServer(ctx context.Context, name string, command []string, home string
 	return s, nil
 }
 
-// settle waits until a new cluster accepts every command. The members must first establish that all
-// of them support it.
+// settle waits until a new cluster accepts every kind of request. Some requests are rejected until
+// the members have established that all of them support those requests.
 func (s *server) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

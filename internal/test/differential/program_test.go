@@ -23,7 +23,7 @@ type Program struct {
 type Step struct {
 	Method  string // as on the wire: /etcdserverpb.KV/Put
 	Stream  int
-	Request proto.Message // revisions and leases may be symbols
+	Request proto.Message // may contain symbols in place of revisions and lease IDs
 	Mangle  uint64        // if not 0, the seed for mutating the encoded request
 	Meta    [2]string     // one metadata key and value
 	JSON    bool          // send through the JSON gateway
@@ -175,7 +175,7 @@ func (p Program) String() string {
 // tokenOf, followed by a user name, is a metadata placeholder for that user's latest token.
 const tokenOf = "token of "
 
-// as returns the steps with the token of an authenticated user.
+// as returns the steps, changed to carry the token of an authenticated user.
 func as(user string, steps ...Step) []Step {
 	for i := range steps {
 		steps[i].Meta = [2]string{"token", tokenOf + user}

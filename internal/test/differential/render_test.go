@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// originTag is the tag of the key-value field that records the v2 action behind a change. etcd
-// clients ignore the field.
+// originTag is the protobuf tag of the KeyValue field that records which v2 API action caused a
+// change. etcd clients ignore the field.
 const originTag = 15 << 3
 
 // renderMessage writes a message on one line: all set fields in numeric order, and any unknown

@@ -122,7 +122,7 @@ func (r *run) step(ctx context.Context, step Step) (answer, error) {
 		return r.watchStep(ctx, step.Stream, watch)
 	}
 	if step.Method == compactMethod {
-		// Settle the watchers first, so that the events they receive do not depend on timing.
+		// Wait for the watchers to catch up first, so that their events do not depend on timing.
 		for _, n := range r.streamNumbers() {
 			if err := r.streams[n].settle(ctx); err != nil {
 				return answer{}, err
@@ -130,8 +130,8 @@ func (r *run) step(ctx context.Context, step Step) (answer, error) {
 		}
 	}
 	if step.Method == hashMethod && r.compacting {
-		// etcd's hash includes compacted revisions that it has not removed yet. A repeated
-		// compaction is rejected, but still waits for earlier ones to finish.
+		// etcd's hash includes compacted revisions that it has not removed yet. Repeat the last
+		// compaction: etcd rejects the request, but only after earlier compactions have finished.
 		again := &pb.CompactionRequest{Revision: r.compactRev, Physical: true}
 		if _, err := pb.NewKVClient(r.conn).Compact(ctx, again); status.Code(err) != codes.OutOfRange {
 			return answer{}, fmt.Errorf("compaction a second time: %w", err)
@@ -161,7 +161,7 @@ func (s *server) value(k symbol, n int) int64 {
 	case n < len(s.chosen):
 		return s.chosen[n]
 	default:
-		return 7_000_000 + int64(n) // never granted
+		return 7_000_000 + int64(n) // a lease ID that was never granted
 	}
 }
 
@@ -197,7 +197,8 @@ func (s *server) call(ctx context.Context, step Step, request proto.Message, wir
 	return text, nil
 }
 
-// refusal formats an error that the server returned. Any other error is returned as an error.
+// refusal formats an error response from the server as text. It returns other errors, such as
+// connection failures, as errors.
 func (s *server) refusal(err error) (string, error) {
 	st, ok := status.FromError(err)
 	if !ok || !s.running() || strings.Contains(st.Message(), "error reading from server") || errors.Is(err, context.DeadlineExceeded) {
@@ -214,7 +215,8 @@ func (s *server) note(request, response proto.Message) {
 	switch resp := response.(type) {
 	case *pb.TxnResponse:
 		if t, ok := request.(*pb.TxnRequest); ok && deletesFromKey(t) {
-			s.unlike = max(s.unlike, s.rev) // etcd's hash is wrong if the txn also wrote such a key
+			// etcd's hash is wrong if the transaction also wrote a key in the deleted range.
+			s.unlike = max(s.unlike, s.rev)
 			s.fromKey = append(s.fromKey, s.rev)
 		}
 	case *pb.CompactionResponse:
@@ -222,7 +224,7 @@ func (s *server) note(request, response proto.Message) {
 		s.compactRev = max(s.compactRev, r.Revision)
 		s.compacting = !r.Physical
 		if slices.Contains(s.fromKey, r.Revision) {
-			// etcd may have lost the txn's writes, so hashes may differ from now on
+			// etcd may have lost the transaction's writes, so hashes may differ from now on.
 			s.unlike = math.MaxInt64
 		}
 		s.fromKey = slices.DeleteFunc(s.fromKey, func(rev int64) bool { return rev <= r.Revision })
@@ -338,7 +340,7 @@ func (s *server) awaitExpiry(ctx context.Context) (answer, error) {
 		select {
 		case <-again.C:
 		case <-ctx.Done():
-			return answer{}, fmt.Errorf("%d leases are still there: %w", len(left.Leases), ctx.Err())
+			return answer{}, fmt.Errorf("%d leases still exist: %w", len(left.Leases), ctx.Err())
 		}
 	}
 }
@@ -364,7 +366,7 @@ func (s *server) clean(ctx context.Context, p Program) error {
 	for _, l := range leases.Leases {
 		r := &pb.LeaseRevokeRequest{ID: l.ID}
 		_, err := pb.NewLeaseClient(s.conn).LeaseRevoke(ctx, r)
-		if err != nil && !strings.Contains(err.Error(), "not found") { // it expired
+		if err != nil && !strings.Contains(err.Error(), "not found") { // the lease may have expired
 			return err
 		}
 		if err := s.follow(r, err); err != nil {
@@ -390,7 +392,7 @@ func (s *server) clean(ctx context.Context, p Program) error {
 	return nil
 }
 
-// follow applies a request that is not a program step to the model.
+// follow updates the model with a request that the test sent in addition to the program's steps.
 func (s *server) follow(r proto.Message, refused error) error {
 	if s.model == nil {
 		return nil
@@ -435,7 +437,7 @@ func (s *server) normalise(m proto.Message) {
 		if r.TTL > r.GrantedTTL-25 && r.TTL <= r.GrantedTTL && r.TTL >= 0 {
 			r.TTL = r.GrantedTTL // the remaining TTL depends on timing
 		}
-		slices.SortFunc(r.Keys, bytes.Compare) // etcd returns them in map order
+		slices.SortFunc(r.Keys, bytes.Compare) // etcd returns the keys in map order
 	case *pb.LeaseLeasesResponse:
 		// etcd sorts leases by expiry time.
 		slices.SortFunc(r.Leases, func(a, b *pb.LeaseStatus) int { return s.leaseOrder(a.ID, b.ID) })
@@ -459,7 +461,8 @@ func (s *server) normalise(m proto.Message) {
 			r.Errors[i] = strings.Join(strings.Fields(text), " ")
 		}
 		if r.StorageVersion == "" || r.StorageVersion == "3.5.0" {
-			r.StorageVersion = "3.7.0" // etcd reports this only a few seconds after startup
+			// etcd leaves this field empty for a few seconds after startup
+			r.StorageVersion = "3.7.0"
 		}
 	case *pb.HashKVResponse:
 		if s.unlike >= r.CompactRevision {

@@ -34,7 +34,7 @@ func scripts() []Program {
 		expiry(),
 		ordering(),
 		sizes(),
-		// rare in random programs
+		// Random programs rarely reach these cases.
 		{Name: "a lease that is there", Steps: []Step{grant(7, 60), grant(7, 90), timeToLive(7, false)}},
 		{Name: "what etcd forgets in a compaction", Steps: []Step{
 			set("a", "1"),
@@ -64,11 +64,12 @@ func scripts() []Program {
 func expiry() Program {
 	return Program{Name: "expiry", Steps: []Step{
 		watch(0, &pb.WatchCreateRequest{Key: everything[0], RangeEnd: everything[1], PrevKv: true}),
-		grant(5, 1), // raised to 2
+		grant(5, 1), // the server raises the TTL to 2
 		put(&pb.PutRequest{Key: []byte("b"), Value: []byte("1"), Lease: 5}),
 		put(&pb.PutRequest{Key: []byte("a"), Value: []byte("2"), Lease: 5}),
 		put(&pb.PutRequest{Key: []byte("c"), Value: []byte("3"), Lease: 5}),
-		put(&pb.PutRequest{Key: []byte("c"), Value: []byte("4")}), // detached
+		// detaches the key from the lease
+		put(&pb.PutRequest{Key: []byte("c"), Value: []byte("4")}),
 		timeToLive(5, true),
 		{Method: pauseMethod},
 		timeToLive(5, true),
@@ -294,7 +295,7 @@ func lockSteps() []Step {
 	return []Step{
 		grant(5, 600), grant(6, 600),
 		call(lockService+"Lock", &v3lockpb.LockRequest{Name: []byte("l"), Lease: 5}),
-		// again, with the same lease
+		// Acquire the lock again with the same lease.
 		call(lockService+"Lock", &v3lockpb.LockRequest{Name: []byte("l"), Lease: 5}),
 		call(lockService+"Lock", &v3lockpb.LockRequest{Name: []byte("l"), Lease: 99}),
 		call(lockService+"Unlock", &v3lockpb.UnlockRequest{Key: []byte("l/5")}),
@@ -322,7 +323,7 @@ func unknownSteps() []Step {
 	return []Step{
 		call(kvService+"Nothing", none), call("/etcdserverpb.Nobody/Nothing", none), call("/nonsense", none), call("nonsense", none), call("/a/b/c", none),
 		call("/v3lockpb.Lock/Unlock", none), call("/v3electionpb.Election/Leader", none),
-		// mangled into an invalid request
+		// This Mangle seed makes the request invalid.
 		{Method: kvService + "Put", Request: &pb.PutRequest{Key: []byte("abc"), Value: []byte("abcd")}, Mangle: 103},
 	}
 }

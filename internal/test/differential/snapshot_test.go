@@ -52,8 +52,8 @@ func TestASnapshotWithUsersAndLeasesGoesBothWays(t *testing.T) {
 	}
 }
 
-// savedByEtcd matches a compressed snapshot from each minor version of etcd. Each has an inventory
-// of its contents beside it. make differential-snapshots writes them.
+// savedByEtcd matches the compressed snapshot files, one from each minor version of etcd. Next to
+// each snapshot is a file that lists its contents. `make differential-snapshots` writes both files.
 const savedByEtcd = "testdata/saved-by-etcd-*.db.gz"
 
 func TestSnapshotsOfEarlierEtcdVersionsRestore(t *testing.T) {

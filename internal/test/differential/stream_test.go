@@ -25,7 +25,7 @@ type watchStream struct {
 	ended     chan struct{} // closed when receiving stops
 	failed    error         // valid once ended is closed
 
-	live     map[int64]int64 // watchers with their start revisions
+	live     map[int64]int64 // start revision of each active watcher
 	lost     []int64         // watchers canceled by compaction
 	told     map[int64][]string
 	last     map[int64]int64 // revision of a watcher's last event
@@ -80,7 +80,7 @@ func (r *run) watchStep(ctx context.Context, n int, m *pb.WatchRequest) (answer,
 	case *pb.WatchRequest_CreateRequest:
 		expect = true
 	case *pb.WatchRequest_CancelRequest:
-		// Settle first, so that the delivery of recent events does not depend on timing.
+		// Wait for pending events first, so that their delivery does not depend on timing.
 		if err := w.settle(ctx); err != nil {
 			return answer{}, err
 		}
@@ -173,12 +173,12 @@ func (w *watchStream) noteEvents(m *pb.WatchResponse) {
 	w.partial[id] = m.Fragment
 }
 
-// farAhead is the maximum distance to a future start revision that settle waits for.
+// farAhead is how many revisions in the future a watcher may start for settle to wait for it.
 const farAhead = 8
 
-// settle waits until every watcher has received all events. Like a client, it confirms
-// cancellations caused by compaction. It writes until watchers with a future start revision have
-// started, and cancels those that start too far ahead.
+// settle waits until every watcher has received all events. If compaction canceled a watcher,
+// settle confirms the cancellation, as a client would. It writes keys until watchers with a future
+// start revision have started, and cancels watchers that start too far ahead.
 func (w *watchStream) settle(ctx context.Context) error {
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
@@ -237,7 +237,7 @@ func (w *watchStream) end(ctx context.Context, id int64) error {
 	if err != nil {
 		return err
 	}
-	m.Header.Revision = 0 // depends on timing
+	m.Header.Revision = 0 // the revision depends on timing
 	w.told[id] = append(w.told[id], w.render(m))
 	delete(w.live, id)
 	return nil
@@ -268,7 +268,7 @@ func (w *watchStream) begin(ctx context.Context) error {
 	return nil
 }
 
-// mark raises the revision.
+// mark writes a key to raise the store's revision.
 func (w *watchStream) mark(ctx context.Context) error {
 	put := &pb.PutRequest{Key: []byte("~")}
 	r, err := pb.NewKVClient(w.conn).Put(ctx, put)

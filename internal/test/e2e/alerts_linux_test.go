@@ -29,7 +29,8 @@ import (
 
 var alertsToo = flag.Bool("alerts", false, "fire every alert in a real Prometheus, which takes some minutes")
 
-// ruleSpeedup divides the durations in the alert rules. Thresholds are unchanged.
+// ruleSpeedup is the factor by which the test shortens the durations in the alert rules. Thresholds
+// are unchanged.
 const ruleSpeedup = 20
 
 // alertHoldTime replaces each rule's "for" duration. It allows for a member that is unresponsive
@@ -328,7 +329,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 	},
 	"two releases": func(t *testing.T, watch func(...*Member)) []string {
 		dir := t.TempDir()
-		buildRelease(t, "879c6ff", dir) // has a lower feature level
+		buildRelease(t, "879c6ff", dir) // this release has a lower feature level
 		c := newCluster(t, 3, slowElectionFlags...)
 		c.Members[0].Program = filepath.Join(dir, "muster")
 		for _, m := range c.Members {
@@ -382,7 +383,7 @@ func runLightLoad(ctx context.Context, cl *clientv3.Client) {
 			_, _ = cl.KeepAliveOnce(one, lease.ID)
 			_, _ = cl.Revoke(one, lease.ID)
 		}
-		_, _ = cl.Grant(one, 1) // left to expire
+		_, _ = cl.Grant(one, 1) // the lease is left to expire
 		cancel()
 		select {
 		case <-watch:
@@ -436,7 +437,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 						return
 					}
 					if time.Now().After(deadline) {
-						t.Fatalf("fired %v, and not %v", got, missing)
+						t.Fatalf("the alerts %v fired, but %v did not", got, missing)
 					}
 					<-time.After(time.Second)
 				}
@@ -511,7 +512,7 @@ func etcdMixin(t *testing.T) (rules string, queries []string) {
 		}
 	}
 	if strings.Count(out.String(), "- alert:") < 10 || len(queries) < 30 {
-		t.Fatalf("%d queries and these rules only in %s:\n%s", len(queries), module.Dir, &out)
+		t.Fatalf("found only %d queries and these rules in %s:\n%s", len(queries), module.Dir, &out)
 	}
 	return out.String(), queries
 }

@@ -36,7 +36,7 @@ type Member struct {
 	cluster.Member
 	DNS      string // host:port
 	Args     []string
-	Program  string // the binary under test if empty
+	Program  string // path of the binary; empty means the binary under test
 	*process        // nil before the first Start
 	out      *program.Output
 }

@@ -168,7 +168,7 @@ func (e etcdctl) testLease(t *testing.T) {
 	if got := e.run(t, "", "lease", "timetolive", "--keys", id[1]); !regexp.MustCompile(`granted with TTL\(2s\), remaining\([012]s\), attached keys\(\[lease/a\]\)`).MatchString(got) {
 		t.Errorf("lease timetolive: %q", got)
 	}
-	eventually(t, "the lease is listed by the member that is asked", func() bool {
+	eventually(t, "the queried member lists the lease", func() bool {
 		return strings.Contains(e.run(t, "", "lease", "list"), id[1])
 	})
 	alive.Kill()
@@ -192,7 +192,7 @@ func (e etcdctl) testLock(t *testing.T) {
 		return strings.Count(e.run(t, "", "get", "--prefix", "lock/x/", "--keys-only"), "lock/x/") == 2
 	})
 	if _, err := os.Stat(out); err == nil {
-		t.Error("two hold the lock")
+		t.Error("two clients hold the lock")
 	}
 	holder.signal(t, syscall.SIGINT)
 	holder.wait(t, waitTimeout)

@@ -13,10 +13,10 @@ import (
 	"go.etcd.io/etcd/client/v3/kubernetes"
 )
 
-// callError wraps the error of a failed call in a table row.
+// callError wraps the error of a failed call in a row of the test table.
 type callError struct{ error }
 
-// ok returns v, or aborts the current row if err is not nil.
+// ok returns v, or aborts the current row of the test table if err is not nil.
 func ok[T any](v T, err error) T {
 	if err != nil {
 		panic(callError{err})
@@ -39,7 +39,8 @@ func outcome(row func() any) (text string) {
 }
 
 // TestEveryEtcdClientMethodWorks calls each method once, in dependency order. compat_test.go covers
-// the important ones in depth. The test fails if a newer client adds a method that has no row.
+// the important methods in depth. The test fails if a newer client adds a method that is missing
+// from the table.
 func TestEveryEtcdClientMethodWorks(t *testing.T) {
 	c := startCluster(t, 1)
 	ctx := within(t, 2*waitTimeout)

@@ -47,7 +47,8 @@ func testRangeExtents(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 }
 
 func testRangeOrder(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	// Create order: b a c. Modification order: c b a. Versions: 1 2 3. Values: z y x.
+	// By create revision the keys sort as b, a, c, and by mod revision as c, b, a. Keys a, b and c
+	// have the versions 1, 2 and 3 and the values z, y and x.
 	first := put(t, cl, p+"b", "0").Header.Revision
 	put(t, cl, p+"a", "0")
 	put(t, cl, p+"c", "z")
@@ -127,7 +128,7 @@ func testPutOptions(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 	put(t, cl, p+"k", "3", clientv3.WithIgnoreLease())
 	kv := get(t, cl, p+"k").Kvs[0]
 	if string(kv.Value) != "3" || kv.Lease != int64(lease.ID) || kv.Version != 4 {
-		t.Errorf("after ignoring value, then lease: %v", kv)
+		t.Errorf("after puts with IgnoreValue and IgnoreLease: %v", kv)
 	}
 	_, err := cl.Put(within(t, waitTimeout), p+"absent", "", clientv3.WithIgnoreValue())
 	requireError(t, "ignore value of an absent key", err, rpctypes.ErrKeyNotFound)

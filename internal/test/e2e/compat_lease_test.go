@@ -108,7 +108,7 @@ func testMutex(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 					return
 				}
 				if inside.Add(1) != 1 {
-					t.Error("two hold the lock")
+					t.Error("two clients hold the lock")
 				}
 				entered.Add(1)
 				inside.Add(-1)

@@ -31,7 +31,7 @@ func testNamespace(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 		t.Errorf("keys inside: %q", got)
 	}
 	if got := get(t, cl, p+"a"); len(got.Kvs) != 1 {
-		t.Error("seen from outside, the key is elsewhere")
+		t.Error("outside the namespace, the key does not have the expected prefix")
 	}
 }
 
@@ -67,7 +67,7 @@ func testNaming(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 		grpc.WithResolvers(byName), grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer found.Close()
 	if _, err := grpc_health_v1.NewHealthClient(found).Check(within(t, waitTimeout), &grpc_health_v1.HealthCheckRequest{}); err != nil {
-		t.Errorf("a service found by its name: %v", err)
+		t.Errorf("lookup of a service by name: %v", err)
 	}
 }
 
@@ -89,7 +89,8 @@ func testLeasing(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 			t.Errorf("read %v", r.Kvs)
 		}
 	}
-	// The owner releases the key when another client writes it, and then reads the new value.
+	// The client that caches the key gives it up when another client writes the key, and then reads
+	// the new value.
 	must[*clientv3.PutResponse](t)(other.Put(ctx, p+"k", "2"))
 	if r := must[*clientv3.GetResponse](t)(owner.Get(ctx, p+"k")); string(r.Kvs[0].Value) != "2" {
 		t.Errorf("the owner still reads %v", r.Kvs)

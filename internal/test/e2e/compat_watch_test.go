@@ -140,7 +140,7 @@ func testWatchFragments(t *testing.T, _ *Cluster, cl *clientv3.Client, p string)
 				got++
 			}
 		case <-within(t, waitTimeout).Done():
-			t.Fatalf("%d events of %d", got, len(ops))
+			t.Fatalf("got %d of %d events", got, len(ops))
 		}
 	}
 }

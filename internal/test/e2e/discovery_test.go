@@ -35,7 +35,7 @@ func querySRV(server, name string) (records, code int) {
 	return len(r.Answer), r.Rcode
 }
 
-// awaitAnswer polls without delay until name has want records, and returns that time.
+// awaitAnswer polls without delay until name has want records, and returns the time of that answer.
 func awaitAnswer(t *testing.T, server, name string, want int) time.Time {
 	t.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; {
@@ -100,7 +100,7 @@ func TestDNSAddsSidecarPromptlyAndRemovesItAfterKill(t *testing.T) {
 		p.Kill()
 		took := awaitAnswer(t, server, fqdn, 0).Sub(killed)
 		if gone = append(gone, took); took > sidecarTTL+time.Second {
-			t.Errorf("%s was answered for %v after the sidecar's death, TTL %v", name, took, sidecarTTL)
+			t.Errorf("DNS still returned %s %v after the sidecar was killed (TTL %v)", name, took, sidecarTTL)
 		}
 	}
 	logDurations(t, "from the registration (seen by a watch) to the DNS answer", visible)
@@ -168,7 +168,8 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 			}
 		}
 	}
-	// On SIGTERM the sidecar leaves DNS, then stops the command, then deletes the key.
+	// On SIGTERM the sidecar removes the instance from DNS, stops the command, and then deletes the
+	// instance's key.
 	p.signal(t, syscall.SIGTERM)
 	p.wait(t, waitTimeout)
 	for _, server := range []string{m.DNS, elsewhere} {
@@ -204,7 +205,7 @@ func TestSidecarReregistersAfterOutage(t *testing.T) {
 	m.Start(t)
 	awaitAnswer(t, m.DNS, webName, 1)
 
-	// Remove the sidecar's key and lease from another client.
+	// Use another client to remove the sidecar's key and lease.
 	cl := connect(t, m.Client)
 	for _, l := range must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))).Leases {
 		must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(within(t, waitTimeout), l.ID))

@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// alterCheckpoint changes a stopped member's state. It rewrites the newest checkpoint, with valid
-// checksums, replacing text with other, which must have the same length.
+// alterCheckpoint changes a stopped member's state by replacing one string with another of the same
+// length in the newest checkpoint. The rewritten checkpoint has valid checksums.
 func alterCheckpoint(t *testing.T, m *Member, text, other string) {
 	t.Helper()
 	dir, err := checkpoint.OpenDir(checkpoint.Config{FS: vfs.OS(), Dir: filepath.Join(m.Dir, "checkpoints")})
@@ -86,8 +86,8 @@ func memberID(t *testing.T, c *Cluster, m *Member) string {
 	return fmt.Sprintf("%x", statusOf(t, connect(t, m.Client), m).Header.MemberId)
 }
 
-// requireStopped waits for a member to detect its divergence and exit. The member must first have
-// logged exactly the errors in before.
+// requireStopped waits for a member to detect its divergence and exit. The argument before lists
+// exactly the errors that the member must have logged earlier.
 func requireStopped(t *testing.T, m *Member, id string, before ...string) {
 	t.Helper()
 	m.wait(t, waitTimeout)
@@ -127,7 +127,7 @@ func hashes(t *testing.T, endpoints []string) map[string]bool {
 	for _, line := range strings.Split(strings.TrimSpace(r.stdout), "\n") {
 		fields := strings.Split(line, ", ")
 		if len(fields) < 2 {
-			t.Fatalf("hashkv says %q", line)
+			t.Fatalf("unexpected hashkv output %q", line)
 		}
 		all[fields[1]] = true
 	}
@@ -142,7 +142,7 @@ func TestDivergedMemberStopsAndPrintsRemedy(t *testing.T) {
 	put(t, cl, disputedKey, trueValue)
 	c.CatchUp(t)
 	if all := hashes(t, c.Endpoints()); len(all) != 1 {
-		t.Errorf("equal members have the hashes %v", all)
+		t.Errorf("members with the same data have different hashes: %v", all)
 	}
 	leader := c.Leader(t, cl)
 	odd := c.Members[0]

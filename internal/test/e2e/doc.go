@@ -12,7 +12,7 @@
 // Every test also checks that no process prints a stack trace or outlives the test. When a test
 // fails, the members' logs and data are kept and their paths are printed.
 //
-// The compat files test etcd compatibility, the badday files cover user errors and machine
+// The compat files test etcd compatibility, the failure files cover user errors and machine
 // failures, and discovery_test.go follows a registration to its DNS answer. Package
 // internal/test/chaos tests random kills.
 //

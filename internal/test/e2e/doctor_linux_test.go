@@ -29,7 +29,7 @@ func awaitDoctorOutput(t *testing.T, args []string, wants ...string) {
 			t.Logf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 		}
 	}()
-	eventually(t, fmt.Sprintf("the doctor says %q", wants), func() bool {
+	eventually(t, fmt.Sprintf("doctor prints %q", wants), func() bool {
 		r = runProgram(t, nil, "", muster, append([]string{"ctl", "doctor"}, args...)...)
 		for _, want := range wants {
 			if !strings.Contains(r.stdout, want) {
@@ -91,7 +91,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 			f := must[*os.File](t)(os.Create(ballast))
 			defer f.Close()
 			if _, err := io.CopyN(f, rand.Reader, 1<<30); err == nil {
-				t.Fatal("the disk doesn't get full")
+				t.Fatal("the disk did not fill up")
 			}
 			return func(t *testing.T) {
 				if err := os.Remove(ballast); err != nil {

@@ -22,7 +22,7 @@ func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 	m.Args = append(plain, "--wal-dir="+filepath.Join(home, "wal"))
 	m.Start(t)
 	if !strings.Contains(m.Log(), `"snapshot-catchup-entries":1000`) {
-		t.Error("the first line lacks a setting that has no effect")
+		t.Error("the log does not mention an ignored setting")
 	}
 
 	ask := func(address, origin string) (*http.Response, error) {
@@ -43,7 +43,7 @@ func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 		}
 	}
 	if resp, err := ask(m.Client, ""); err == nil {
-		t.Errorf("the port for gRPC answers HTTP/1: %v", resp.Status)
+		t.Errorf("the gRPC port answers HTTP/1 requests: %v", resp.Status)
 	}
 
 	cl := connect(t, m.Client)

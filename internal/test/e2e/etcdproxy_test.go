@@ -24,7 +24,7 @@ func startEndpoint(t *testing.T, args ...string) *process {
 }
 
 // startBehindAgent starts a member with TLS and authentication, and an agent on the member's
-// advertised address. The agent uses root's certificate. restart replaces the agent process.
+// advertised address. The agent uses root's certificate. The returned function restarts the agent.
 func startBehindAgent(t *testing.T) (c *Cluster, restart func()) {
 	t.Helper()
 	c = startSecured(t, "m1")

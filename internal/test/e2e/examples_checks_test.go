@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// recoveryTime covers the expiry of a lease that a restart or a restore has revived.
+// recoveryTime is long enough for a lease to expire after a restart or a restore has reset its TTL.
 const recoveryTime = 45 * time.Second
 
 // exampleRig runs examples against one cluster.
@@ -30,11 +30,11 @@ type exampleRig struct {
 	admin          *clientv3.Client
 
 	down     bool       // the cluster has no quorum
-	services []*process // must run until they are stopped
+	services []*process // processes that must run until the test stops them
 	balancer *process
 	names    int
 	totalDir string // where the HTTP workers keep their total
-	total    int    // the expected sum of their items
+	total    int    // the expected sum of the HTTP workers' items
 }
 
 // An exampleCheck waits for new evidence that an example works.
@@ -43,7 +43,8 @@ type exampleCheck func()
 // examples maps an example's name to a function that starts it.
 type examples map[string]func(*exampleRig) exampleCheck
 
-// exampleServices keep running, and are checked after every event.
+// exampleServices are the examples that keep running. They are checked after every event, such as
+// an outage or a restore.
 var exampleServices = examples{
 	"balance":  (*exampleRig).balance,
 	"config":   (*exampleRig).config,
@@ -54,7 +55,8 @@ var exampleServices = examples{
 	"workers":  (*exampleRig).workers,
 }
 
-// exampleCommands start before an event, and must succeed after it.
+// exampleCommands are the examples that run to completion. They start before an event, such as an
+// outage, and must succeed after it.
 var exampleCommands = examples{
 	"fencing":      (*exampleRig).fencing,
 	"http-recipes": (*exampleRig).httpRecipes,
@@ -212,7 +214,7 @@ func (r *exampleRig) workers() exampleCheck {
 	}
 }
 
-// fencing starts a holder and a client that waits for it.
+// fencing starts a lock holder and a second client that waits for the lock.
 func (r *exampleRig) fencing() exampleCheck {
 	addr := freePort(r.t)
 	resource := r.command("fencing", "--serve", addr)
@@ -228,7 +230,8 @@ func (r *exampleRig) fencing() exampleCheck {
 	}
 }
 
-// rolling starts two hosts that share one permit. The service is healthy only after the event.
+// rolling starts the rolling restart example twice, with one permit between the two processes. The
+// service becomes healthy only when the returned check runs.
 func (r *exampleRig) rolling() exampleCheck {
 	var healthy atomic.Bool
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

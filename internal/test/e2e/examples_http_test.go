@@ -38,7 +38,8 @@ func (r *exampleRig) httpRecipes() exampleCheck {
 	}
 	return func() {
 		for _, p := range workers {
-			// A lock whose reply was lost can outlast a claim's lease.
+			// Wait twice as long: if the reply to a lock request was lost, the lock can remain held
+			// after the lease of the claimed item has expired.
 			if state := p.wait(t, 2*recoveryTime); !state.Success() {
 				t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, tail(p.Log()))
 			}

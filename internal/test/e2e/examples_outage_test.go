@@ -16,8 +16,8 @@ var examplesOutage = flag.Bool("examples", false, "run the examples through an o
 // outageTime is four times the TTL of the examples' sessions.
 const outageTime = 40 * time.Second
 
-// Every example runs through all three events, and is started once more during the outage. See
-// make examples-outage.
+// Every example runs through the outage, the rolling restart and the restore, and is started once
+// more during the outage. `make examples-outage` runs this test.
 func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	if !*examplesOutage {
 		t.Skip("takes two minutes: make examples-outage")
@@ -77,8 +77,8 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	}
 }
 
-// buildExamples copies the examples into a new module, which it sets up as docs/guides/go.md says,
-// and returns the directory of their binaries.
+// buildExamples copies the examples into a new module, set up as described in docs/guides/go.md,
+// builds them, and returns the directory of the binaries.
 func buildExamples(t *testing.T) string {
 	t.Helper()
 	root, module, bin := must[string](t)(filepath.Abs("../../..")), t.TempDir(), t.TempDir()

@@ -19,7 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// An incident is staged with real processes through one member and explained by another.
+// An incident is caused by real processes that connect to one member. The test then queries another
+// member for the explanation.
 type incident struct {
 	*testing.T
 	through, asked *Member
@@ -153,8 +154,10 @@ var incidents = map[string]func(incident){
 	},
 	"an unlock over another HTTP connection is no theft": func(i incident) {
 		i.http(i.through, http.MethodPost, "/v3/lease/grant", `{"ID":7,"TTL":600}`)
-		i.http(i.through, http.MethodPost, "/v3/lock/lock", `{"name":"am9i","lease":7}`) // job
-		i.http(i.through, http.MethodPost, "/v3/lock/unlock", `{"key":"am9iLzc="}`)      // job/7
+		// "am9i" is "job" in base64
+		i.http(i.through, http.MethodPost, "/v3/lock/lock", `{"name":"am9i","lease":7}`)
+		// the key is "job/7" in base64
+		i.http(i.through, http.MethodPost, "/v3/lock/unlock", `{"key":"am9iLzc="}`)
 		i.says("explain lock job", "job/7 no longer holds the lock…by 127.0.0.1]…Timeline")
 	},
 	"an overwritten key": func(i incident) {
@@ -206,7 +209,7 @@ func TestExplainReportsMemberDowntime(t *testing.T) {
 	i.answers("top", "missing.unreachable")
 	holder.Kill()
 
-	m3.Start(t) // its journal is empty, so it relies on its peers
+	m3.Start(t) // m3's journal is empty, so it must query its peers
 	incident{t, m3, m3}.says("explain key k", "was created…by 127.0.0.1:")
 	m1.Stop(t)
 	m2.Stop(t)

@@ -99,7 +99,7 @@ func requestAs(t *testing.T, login, method, url, body string) (status int, answe
 	return r.StatusCode, string(must[[]byte](t)(io.ReadAll(r.Body)))
 }
 
-// mustRequest is requestAs for a request that must succeed.
+// mustRequest is like requestAs but fails the test if the request does not succeed.
 func mustRequest(t *testing.T, login, method, url, body string) string {
 	t.Helper()
 	status, answer := requestAs(t, login, method, url, body)

@@ -70,7 +70,7 @@ func TestWipedMemberRefusesOriginalBootstrapCommand(t *testing.T) {
 	}
 	cl.Close()
 	if err := <-served; err == nil {
-		t.Error("a write was acknowledged that is lost")
+		t.Error("an acknowledged write was lost")
 	}
 }
 
@@ -99,7 +99,7 @@ func TestRestartedMemberCatchesUpBeforeAnswering(t *testing.T) {
 	eventually(t, "it answers", func() bool {
 		r, err := own.Get(within(t, time.Second), "k1", clientv3.WithSerializable())
 		if err == nil && r.Header.Revision < last.Load() {
-			t.Errorf("its first answer is from revision %d, %d had been acknowledged", r.Header.Revision, last.Load())
+			t.Errorf("the member's first answer is from revision %d, but revision %d had been acknowledged", r.Header.Revision, last.Load())
 		}
 		return err == nil
 	})
@@ -130,32 +130,34 @@ func TestSingleMemberRestartsWithChangedBootstrapFlags(t *testing.T) {
 	m.Args = []string{"--initial-advertise-peer-urls=http://localhost:" + portOf(m.Peer)}
 	m.Start(t)
 	put(t, connect(t, m.Client), "k", "kept")
-	goesOn := func(what, peerURL string) {
+	requireRestart := func(what, peerURL string) {
 		t.Helper()
 		m.Start(t)
 		cl := connect(t, m.Client)
 		if kv := get(t, cl, "k").Kvs; len(kv) != 1 {
-			t.Errorf("%s: its data are gone: %v", what, kv)
+			t.Errorf("%s: the member lost its data: %v", what, kv)
 		}
 		l, err := cl.MemberList(within(t, waitTimeout))
 		if err != nil || len(l.Members) != 1 || len(l.Members[0].PeerURLs) != 1 || l.Members[0].PeerURLs[0] != peerURL {
-			t.Errorf("%s: it advertises %v, %v, want %s", what, l, err, peerURL)
+			t.Errorf("%s: the member advertises %v, %v, want %s", what, l, err, peerURL)
 		}
 	}
 	m.Stop(t)
 	m.Args = nil
-	goesOn("nothing said", "http://localhost:"+portOf(m.Peer)) // this address still reaches it
+	// this address still reaches the member
+	requireRestart("no bootstrap flags", "http://localhost:"+portOf(m.Peer))
 	m.Kill()
 	m.Peer = freePort(t)
-	goesOn("another address", "http://"+m.Peer)
+	requireRestart("another address", "http://"+m.Peer)
 	m.Kill()
 	m.Peer, m.Name, m.Args = freePort(t), "renamed", []string{"--initial-cluster-token=other", "--initial-cluster-state=existing"}
-	goesOn("another name, address and token", "http://"+m.Peer)
+	requireRestart("another name, address and token", "http://"+m.Peer)
 }
 
 func portOf(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
 
-// Starting a copy of a data directory would create two members that share one vote.
+// If a copy of a running member's data directory could start, two processes would share one raft
+// vote.
 func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 	t.Parallel()
 	first := newMember(t, "m1")
@@ -169,8 +171,8 @@ func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 	}
 	second.Start(t)
 	requireStartFails(t, copied, 1, "already running", "http://"+second.Peer, copied.Dir)
-	// Once the original is gone, a complete copy counts as a moved member. It logs how to update
-	// its address on the other members.
+	// Once the original member has stopped, a complete copy of its directory is treated as the same
+	// member at a new address. The member logs how to update its address on the other members.
 	second.Kill()
 	if err := os.RemoveAll(copied.Dir); err != nil {
 		t.Fatal(err)
@@ -184,7 +186,8 @@ func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 	}
 }
 
-// Otherwise there would be two healthy clusters, each receiving some of the clients' writes.
+// If the member started, there would be two healthy clusters, each receiving some of the clients'
+// writes.
 func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 	t.Parallel()
 	cluster, own := newMember(t, "m1"), newMember(t, "m2")
@@ -203,7 +206,7 @@ func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 	own.Args = nil
 	own.Start(t)
 	if kv := get(t, connect(t, own.Client), "k").Kvs; len(kv) != 1 {
-		t.Errorf("its data are gone: %v", kv)
+		t.Errorf("the member lost its data: %v", kv)
 	}
 }
 
@@ -230,6 +233,6 @@ func TestMemberReportsClusterMismatchUntilFlagsAreFixed(t *testing.T) {
 	own.Args = nil
 	own.Start(t)
 	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+own.Client, "member", "list"); strings.Contains(r.stderr, "two clusters") {
-		t.Errorf("after correcting the flags, it still reports %s", r.stderr)
+		t.Errorf("after correcting the flags, the member still reports %s", r.stderr)
 	}
 }

@@ -43,10 +43,14 @@ func unpackEtcd(t *testing.T, file string) (dir string) {
 	}
 }
 
-// The directories were produced by: put a 1, put a 2, put gone x, del gone, compaction 3, put
-// leased v (3600 s lease), add role app for app/, add users root (password secret) and anne
-// (password pass, role app), auth enable, put app/1 to app/8 as anne, and a transaction as root
-// that compared a with 2 and put a 3 and last x.
+// The data directories were produced by these steps:
+//
+//   - put a=1, put a=2, put gone=x, delete the key "gone", and compact at revision 3;
+//   - put leased=v with a lease of 3600 s;
+//   - add the role app for the prefix app/, and the users root (password "secret") and anne
+//     (password "pass", role app);
+//   - enable authentication, and put app/1 to app/8 as anne;
+//   - as root, run a transaction that checks a=2 and puts a=3 and last=x.
 func TestImportEtcdDataDirectory(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/etcd/killed-*.tar.bz2")
@@ -74,7 +78,7 @@ func TestImportEtcdDataDirectory(t *testing.T) {
 				}
 			}
 			if kvs := get(t, root, "a", clientv3.WithRev(5)).Kvs; len(kvs) != 1 || string(kvs[0].Value) != "2" || kvs[0].Version != 2 {
-				t.Errorf("a was %v at revision 5", kvs)
+				t.Errorf("key a was %v at revision 5", kvs)
 			}
 			lease := clientv3.LeaseID(get(t, root, "leased").Kvs[0].Lease)
 			if ttl, err := root.TimeToLive(within(t, waitTimeout), lease, clientv3.WithAttachedKeys()); err != nil || ttl.GrantedTTL != 3600 || len(ttl.Keys) != 1 {

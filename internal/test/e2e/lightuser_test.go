@@ -37,14 +37,15 @@ var (
 const (
 	leastSuccess  = 0.999
 	longestMedian = 100 * time.Millisecond
-	mostSlowdown  = 5 // times the idle median, if that is longer
+	// the median may instead be this multiple of the idle median, if that is longer
+	mostSlowdown = 5
 )
 
 // heavyLoad describes the workload of the user "heavy", which runs in another process.
 type heavyLoad struct {
 	name    string
 	clients int
-	members int  // with three, the users connect to different followers
+	members int  // with three members, the two users connect to different followers
 	etcd    bool // also run against etcd
 }
 
@@ -270,7 +271,8 @@ func measureAll(ctx context.Context, ops []lightOperation, d time.Duration) []li
 }
 
 const (
-	// heavyEnv holds a heavySpec and makes the test binary the heavy user.
+	// heavyEnv names the environment variable that makes the test binary run as the heavy user. Its
+	// value is an encoded heavySpec.
 	heavyEnv   = "MUSTER_E2E_HEAVY"
 	heavyBegun = "begun"
 )

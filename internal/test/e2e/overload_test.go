@@ -80,7 +80,7 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 	tenants.stop()
 
 	const refusal, late = "ResourceExhausted: etcdserver: too many requests", "Unavailable: etcdserver: request timed out"
-	t.Logf("bearable: %.0f writes/s; %d clients in %v: %.0f/s acknowledged, %.0f/s asked for, failures %v", bearable.perSecond(bearable.Done),
+	t.Logf("sustainable load: %.0f writes/s; %d clients in %v: %.0f/s acknowledged, %.0f/s attempted, failures %v", bearable.perSecond(bearable.Done),
 		clients, crowd.duration, report.perSecond(report.Done), report.perSecond(report.Begun), report.Errors)
 	t.Logf("%v; a write is acknowledged %v after the end", tenants, recovered.Round(time.Millisecond))
 	if report.Errors[refusal] == 0 {
@@ -107,10 +107,10 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 		t.Errorf("%d flood writes were applied, %d acknowledged and %d sent", versions, done, begun)
 	}
 
-	// A stalled watcher may buffer no more than its budget.
-	// in bytes; smallest is the minimum event size
+	// A stalled watcher may buffer no more than its budget. Both constants are in bytes, and
+	// smallest is the minimum size of an event.
 	const budget, smallest = 4 << 20, floodValue + 16
-	t.Logf("the watcher that doesn't read: %.0f of %d events wait in memory, that is %.1f MiB", pending, versions, pending*smallest/(1<<20))
+	t.Logf("stalled watcher: %.0f of %d events are buffered in memory (%.1f MiB)", pending, versions, pending*smallest/(1<<20))
 	if pending*smallest > budget {
 		t.Errorf("%v events pending; want at most %d", pending, budget/smallest)
 	}
@@ -134,8 +134,8 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 
 const floodValue = 256
 
-// floodEnv makes the test binary run as the load generator. A separate process keeps client-side
-// contention out of the tenants' measurements.
+// floodEnv makes the test binary run as the load generator. The generator runs in a separate
+// process so that client-side contention does not affect the measurements of the other clients.
 const floodEnv = "MUSTER_E2E_FLOOD"
 
 type floodSpec struct {
@@ -167,7 +167,7 @@ func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration
 	}
 	p := start(t, program.NewOutput(), "", []string{floodEnv + "=" + string(spec)}, self)
 	if state := p.wait(t, d+2*time.Minute); !state.Success() {
-		t.Fatalf("the crowd: %v: %s", state, tail(p.Log()))
+		t.Fatalf("load generator: %v: %s", state, tail(p.Log()))
 	}
 	if err := json.Unmarshal([]byte(p.Log()), &r); err != nil {
 		t.Fatalf("cannot parse the load generator's output %q: %v", tail(p.Log()), err)
@@ -398,7 +398,7 @@ func (w *slowWatcher) catchUp(t *testing.T, events int64) {
 		told += int64(len(r.Events))
 	}
 	if told != events {
-		t.Errorf("%d events of %d writes", told, events)
+		t.Errorf("got %d events for %d writes", told, events)
 	}
 }
 

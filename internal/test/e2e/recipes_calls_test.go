@@ -34,7 +34,8 @@ func leaseOfKey(key string) int64 {
 	return lease
 }
 
-// call takes one turn with lock.Do or election.Run. Neither may fail because of a fault.
+// call acquires and releases the recipe once, with lock.Do or election.Run. Neither function may
+// fail because of an injected fault.
 func (w *worker) call(ctx context.Context, who string, _ bool) (err error) {
 	calls := 0
 	use := func(ctx context.Context, h held, key string) error {
@@ -63,14 +64,15 @@ func (w *worker) call(ctx context.Context, who string, _ bool) (err error) {
 	return err
 }
 
-// isOver reports whether ctx has ended or is about to: a server can notice a deadline first.
+// isOver reports whether ctx has ended or is about to end. A server can notice the deadline before
+// the client does.
 func isOver(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
 }
 
-// pool puts some items and runs queue.Work until it has completed as many. Completing more would
-// starve the other clients, which each wait for one item after putting one.
+// pool puts some items and runs queue.Work until it has completed the same number of items.
+// Completing more would starve the other clients, which each wait for one item after putting one.
 func (w *worker) pool() turn {
 	n := 0
 	return func(ctx context.Context, who string, _ bool) error {

@@ -42,8 +42,9 @@ func (a *clientAgent) start(t *testing.T) {
 	a.process = startEndpoint(t, a.args...)
 }
 
-// startRecipeClients starts the workers. released is the last release's worker program, or empty
-// for the short run, which also tries each style with only two of its recipes and routes.
+// startRecipeClients starts the workers. released is the path of the last release's worker program.
+// In the short run it is empty, and each worker style is tested with only two of its recipes and
+// routes.
 func startRecipeClients(t *testing.T, c *Cluster, agent *clientAgent, released string) (clients []*recipeClient) {
 	t.Helper()
 	self := must[string](t)(os.Executable())
@@ -103,14 +104,15 @@ func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *wire) *r
 }
 
 // buildReleasedWorker compiles this package's tests as of the last release and returns the
-// program's path. Given recipeWorkerEnv, it is a worker on that release's SDK and recipes.
+// program's path. If recipeWorkerEnv is set, that program runs as a worker with that release's SDK
+// and recipes.
 func buildReleasedWorker(t *testing.T) string {
 	t.Helper()
 	commit := strings.TrimSpace(string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))))
 	binary := filepath.Join(t.TempDir(), "released-worker")
 	source, suite := releaseSource(t, commit), "./internal/test/e2e"
 	if _, err := os.Stat(filepath.Join(source, suite)); err != nil {
-		suite = "./cmd/muster/e2e" // its location up to 0.3.0
+		suite = "./cmd/muster/e2e" // the package's location up to release 0.3.0
 	}
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-trimpath", "-buildvcs=false", "-o", binary, suite)
 	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")

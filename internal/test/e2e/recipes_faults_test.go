@@ -17,15 +17,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A wire simulates the network between members and a client or other members. It runs one proxy per
-// address, whose connections can be stalled, cut or half-closed.
+// A wire simulates the network between the members and a client, or between members. It runs one
+// TCP proxy per address. The proxied connections can be stalled, cut or half-closed.
 type wire struct {
 	Endpoints []string
 
 	wg sync.WaitGroup
 	mu struct {
 		sync.Mutex
-		up, down chan struct{} // closed while bytes may flow to (up) or from (down) the members
+		// Each channel is closed while bytes may flow: up toward the members, and down from them.
+		up, down chan struct{}
 		conns    []*net.TCPConn
 		toServer []*net.TCPConn
 		closed   bool
@@ -271,7 +272,8 @@ func (n *nemesis) stopClient() {
 		}
 		from := clock()
 		c.signal(n.t, syscall.SIGSTOP)
-		// Once its in-flight requests have arrived, a suspended client cannot release its hold.
+		// Once its in-flight requests have arrived, a suspended client can no longer release the
+		// recipe.
 		if lease := n.frontLease(c.spec.Line); lease == 0 || !strings.Contains(c.Log(), fmt.Sprintf(`"lease":%d`, lease)) {
 			c.signal(n.t, syscall.SIGCONT)
 			pause(n.between(1, 50))
@@ -292,7 +294,7 @@ func (n *nemesis) stopClient() {
 		})
 		return
 	}
-	n.t.Errorf("no client holds anything for %v", waitTimeout)
+	n.t.Errorf("no client has held a recipe for %v", waitTimeout)
 }
 
 // frontLease returns the lease of the first waiter in a wait queue, or 0 if the queue is empty or
@@ -317,7 +319,7 @@ func (n *nemesis) revoke() {
 		if lease == 0 {
 			continue
 		}
-		n.revoked[lease] = true // even if the outcome is unknown
+		n.revoked[lease] = true // record the revocation even if its outcome is unknown
 		if _, err := n.admin.Revoke(ctx, clientv3.LeaseID(lease)); err == nil {
 			return
 		}
@@ -333,7 +335,7 @@ func (n *nemesis) String() string {
 	return s
 }
 
-// stoppedWhile reports whether the named process was suspended between after and before.
+// stoppedWhile reports whether the named process was suspended in the given interval.
 func stoppedWhile(all []suspension, name string, after, before time.Duration) bool {
 	return slices.ContainsFunc(all, func(s suspension) bool {
 		return s.name == name && after < s.from && s.to <= before

@@ -22,7 +22,7 @@ var (
 	errTryAgain = errors.New("try again")
 	// errHoldGone represents status 404: the lease no longer holds the lock or item.
 	errHoldGone = fmt.Errorf("%w: no longer held", errTryAgain)
-	// errWaitOver means that a request's wait parameter ran out.
+	// errWaitOver means that the time given in a request's wait parameter has elapsed.
 	errWaitOver = fmt.Errorf("the wait is over: %w", context.DeadlineExceeded)
 )
 
@@ -34,8 +34,8 @@ type httpAnswer struct {
 
 func httpPath(kind, name string) string { return "/v1/" + kind + "s/" + url.PathEscape(name) }
 
-// request sends a request to a random server. It returns the body of a successful response, and
-// reports a status that no fault explains as a violation.
+// request sends a request to a random server and returns the body of a successful response. It
+// reports a violation if the response has a status that no injected fault explains.
 func (w *worker) request(ctx context.Context, method, path, body string, stream bool) (io.ReadCloser, error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://"+w.HTTP[rand.IntN(len(w.HTTP))]+path, strings.NewReader(body))
 	if err != nil {
@@ -78,7 +78,8 @@ func (w *worker) post(ctx context.Context, path, body string) (a httpAnswer, err
 	return a, nil
 }
 
-// finish repeats a request that ends a hold until it succeeds or the hold is gone.
+// finish repeats a request that releases a lock, permit or item, until the request succeeds or the
+// worker is no longer the holder.
 func (w *worker) finish(method, path string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
 	defer cancel()
@@ -112,7 +113,8 @@ func nextEvent(lines *bufio.Scanner) (name, id string, a httpAnswer, err error) 
 	return name, id, a, errors.Join(errTryAgain, io.ErrUnexpectedEOF, lines.Err())
 }
 
-// acquireHTTP acquires a lock, permit or item. Closing stream ends a hold by connection.
+// acquireHTTP acquires a lock, permit or item. If byConnection is set, closing the returned stream
+// releases it.
 func (w *worker) acquireHTTP(ctx context.Context, path string, byConnection bool) (a httpAnswer, stream io.Closer, err error) {
 	path += fmt.Sprintf("ttl=%d", int(w.callTTL().Seconds()))
 	if !byConnection {
@@ -140,7 +142,8 @@ func (w *worker) acquireHTTP(ctx context.Context, path string, byConnection bool
 	return a, body, nil
 }
 
-// httpHold is a hold by lease. It ends one TTL after its last successful renewal was sent.
+// httpHold is a lock, leadership or permit that is held with a lease. It ends one TTL after its
+// last successful renewal was sent.
 type httpHold struct {
 	httpAnswer
 	ctx context.Context
@@ -150,7 +153,8 @@ func (h httpHold) Context() context.Context { return punctual{h.ctx} }
 func (h httpHold) Token() sdk.Token         { return sdk.Token{Revision: h.Revision} }
 func (h httpHold) Guard() []sdk.Cmp         { return []sdk.Cmp{sdk.CmpCreate(h.Key, "=", h.Revision)} }
 
-// punctual is a context whose Err reads the clock, because timers are late in a stopped process.
+// punctual is a context whose Err method compares the deadline with the clock, because timers fire
+// late in a process that was suspended.
 type punctual struct{ context.Context }
 
 func (p punctual) Err() error {
@@ -160,7 +164,7 @@ func (p punctual) Err() error {
 	return nil
 }
 
-// holdHTTP takes one turn at the worker's lock, election or semaphore.
+// holdHTTP acquires, uses and releases the worker's lock, election or semaphore once, over HTTP.
 func (w *worker) holdHTTP(ctx context.Context, who string, _ bool) error {
 	path, query := httpPath(w.Recipe, w.Line), "?"
 	if w.Recipe == "semaphore" {
@@ -171,8 +175,8 @@ func (w *worker) holdHTTP(ctx context.Context, who string, _ bool) error {
 		return err
 	}
 	if stream != nil {
-		// A broken connection ends the hold before the client can know, so only the guard protects
-		// this write. checkHistory verifies it.
+		// A broken connection releases the recipe before the client can notice, so only the guard
+		// protects this write. checkHistory verifies the write.
 		r, err := w.client.Txn(ctx, sdk.Txn{
 			If:   httpHold{httpAnswer: a}.Guard(),
 			Then: []sdk.Op{sdk.OpPut(guardedKey(w.Line), fmt.Appendf(nil, "%d %s", a.Revision, who))},
@@ -201,7 +205,8 @@ func (w *worker) jobHTTP() turn {
 	return func(ctx context.Context, who string, _ bool) error {
 		n++
 		called := clock()
-		// abandon the claim instead
+		// After the faults have stopped, never cancel the put. Only the claim below may be
+		// abandoned.
 		putting := either(w.calm.Err() == nil, ctx, context.WithoutCancel(ctx))
 		a, err := w.post(putting, path+"/items", fmt.Sprintf("%s-%d", who, n))
 		if err != nil {

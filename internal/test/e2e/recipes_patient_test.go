@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// startPatientWaiters runs lock.Do with a TTL that outlasts the test, so that waiting keys are
-// parked while members and the agent fail. The returned function stops the waiters.
+// startPatientWaiters runs lock.Do with a TTL that outlasts the test, so that the waiters keep
+// their keys in the wait queue while members and the agent fail. The returned function stops the
+// waiters.
 func startPatientWaiters(t *testing.T, c *Cluster, agent *clientAgent) func() {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -19,8 +19,7 @@ type lineRule struct {
 	maxHolders int
 }
 
-// countAhead counts the keys created before key. A non-empty part restricts the count to that part
-// of the queue.
+// countAhead counts the keys that were created before key and contain the string part.
 func countAhead(standing map[string]int64, key, part string) (n int) {
 	for other, rev := range standing {
 		if rev < standing[key] && strings.Contains(other, part) {
@@ -60,7 +59,8 @@ func (r *recipeReports) checkOverlaps(t *testing.T, n *nemesis) {
 		return int(a.from - b.from)
 	})
 	tokens := map[int64]string{}
-	var beside []*recipeTurn // earlier turns still in progress when this one began
+	// earlier turns that were still in progress when the current turn began
+	var beside []*recipeTurn
 	for i, turn := range r.turns {
 		if other, twice := tokens[turn.token]; twice {
 			t.Errorf("%s: token %d was given to %s and to %s", turn.line, turn.token, other, turn.who)
@@ -72,7 +72,7 @@ func (r *recipeReports) checkOverlaps(t *testing.T, n *nemesis) {
 		beside = slices.DeleteFunc(beside, func(b *recipeTurn) bool { return len(b.alive) == 0 || b.alive[len(b.alive)-1] <= turn.from })
 		rule := ruleOf(turn.line)
 		if i > 0 && rule.maxHolders == 1 && r.turns[i-1].line == turn.line && r.turns[i-1].token > turn.token {
-			t.Errorf("%s: %s knew of its token %d after %s of its token %d",
+			t.Errorf("%s: %s received token %d after %s had received token %d",
 				turn.line, turn.who, turn.token, r.turns[i-1].who, r.turns[i-1].token)
 		}
 		alone := slices.IndexFunc(beside, func(b *recipeTurn) bool { return b.alone })
@@ -84,8 +84,8 @@ func (r *recipeReports) checkOverlaps(t *testing.T, n *nemesis) {
 			t.Errorf("%s: %s held with token %d (alone: %v) concurrently with these holders: %s",
 				turn.line, turn.who, turn.token, turn.alone, strings.Join(others, ", "))
 		}
-		// A revoked holder finds out only at its next renewal. Until then the guard protects its
-		// writes.
+		// A holder whose lease was revoked finds out only at its next renewal. Until then, the
+		// guard rejects its writes.
 		if !n.revoked[turn.lease] {
 			beside = append(beside, turn)
 		}
@@ -149,7 +149,7 @@ func checkHistory(t *testing.T, c *Cluster, cl *clientv3.Client) (writes, partie
 			}
 		}
 	}
-	t.Fatalf("the watch of everything on %v ended", c.Endpoints())
+	t.Fatalf("the watch of all keys on %v ended", c.Endpoints())
 	return writes, parties
 }
 

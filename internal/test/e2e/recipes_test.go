@@ -60,8 +60,8 @@ func TestRecipesUnderFaults(t *testing.T) {
 	began := clock()
 	n.injectFaults(time.Now().Add(*recipesFor))
 	c.CatchUp(t)
-	// On a slow machine one round of faults produces too little to check. Each group writes the
-	// barrier's key at most three times.
+	// On a slow machine, one round of faults produces too few operations to check, so inject more
+	// rounds. Each group that passes the barrier writes the barrier's key at most three times.
 	for round := 0; round < 10 && min(versionOf(t, admin, barrierKey), versionOf(t, admin, counterKey)/2) < 15; round++ {
 		n.injectFaults(time.Now())
 		c.CatchUp(t)
@@ -123,7 +123,7 @@ func versionOf(t *testing.T, admin *clientv3.Client, key string) int64 {
 	return 0
 }
 
-// requireSettled waits until all of a client's goroutines have had one more turn.
+// requireSettled waits until each of a client's goroutines has used its recipe once more.
 func requireSettled(t *testing.T, rc *recipeClient) {
 	t.Helper()
 	deadline := time.After(3 * settleTime)
@@ -136,7 +136,7 @@ func requireSettled(t *testing.T, rc *recipeClient) {
 			return
 		}
 		if i := strings.Index(text, `"event":"stuck"`); i >= 0 {
-			t.Fatalf("%s can't get a turn though faults have stopped: %s", rc.spec.Name, firstLine(text[i:]))
+			t.Fatalf("%s cannot acquire its recipe although the faults have stopped: %s", rc.spec.Name, firstLine(text[i:]))
 		}
 		select {
 		case <-tick.C:
@@ -155,15 +155,15 @@ type recipeTurn struct {
 	lease     int64
 	alone     bool
 	from      time.Duration   // when the acquisition returned
-	alive     []time.Duration // when checks reported that it still held
-	over      time.Duration   // when a check reported that it no longer held
+	alive     []time.Duration // times at which a check found the recipe still held
+	over      time.Duration   // when a check found the recipe no longer held
 }
 
 type recipeReports struct {
 	turns           []*recipeTurn
 	refused, failed int
 	// stoppedHolding counts suspended holders that checked their handle after resuming.
-	// overAfterStop counts those that found it ended.
+	// overAfterStop counts those whose handle had ended.
 	stoppedHolding, overAfterStop int
 	// writes that the guard rejected although the handle was live
 	zombies   []string
@@ -243,7 +243,7 @@ func (r *recipeReports) check(t *testing.T, n *nemesis) {
 	for _, z := range r.zombies {
 		lease, report, _ := strings.Cut(z, " ")
 		if id, err := strconv.ParseInt(lease, 16, 64); err != nil || !n.revoked[id] {
-			t.Errorf("a guarded write was refused to a holder whose handle was not over: %s", report)
+			t.Errorf("a guarded write was rejected although the holder's handle had not ended: %s", report)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func (w *worker) adder() turn {
 }
 
 // meet passes through the double barrier. After the faults stop, too few other clients may remain
-// to open it.
+// to open the barrier.
 func (w *worker) meet(ctx context.Context, _ string, _ bool) error {
 	s, err := w.currentSession(ctx)
 	if err != nil {

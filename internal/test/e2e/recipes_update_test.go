@@ -33,13 +33,14 @@ func openBank(t *testing.T, admin *clientv3.Client) {
 	}
 }
 
-// amount returns 0 for a missing key.
+// amount parses a stored number. It returns 0 for a missing key.
 func amount(value []byte) int64 {
 	n, _ := strconv.ParseInt(string(value), 10, 64)
 	return n
 }
 
-// transfer makes one update. Nothing is compacted, so only the end of ctx may make it fail.
+// transfer makes one transfer with sdk.Update. The store is never compacted, so the update may fail
+// only because ctx has ended.
 func (w *worker) transfer(ctx context.Context, who string, _ bool) error {
 	sum := rand.Int64N(100) - 50
 	changes := map[string]int64{accountA: sum, accountB: -sum, ledgerKey: 1, countKey(who): 1}
@@ -64,8 +65,8 @@ func (w *worker) transfer(ctx context.Context, who string, _ bool) error {
 	return err
 }
 
-// followLedger follows the ledger as a typed value for which odd numbers are invalid. The value
-// must never be odd or decrease, and must catch up with the store in the end.
+// followLedger watches the ledger as a typed value whose decoder rejects odd numbers. The value
+// must never be odd or decrease, and must eventually catch up with the store.
 func (w *worker) followLedger(ctx context.Context) {
 	cfg := cache.ValueConfig[int64]{
 		Client: w.client, Key: ledgerKey,
@@ -116,7 +117,8 @@ func (r transfers) add(e recipeEvent) {
 	r[e.Who] = n
 }
 
-// check verifies that each successful transfer was applied once, and no failed one.
+// check verifies that each successful transfer was applied once, and that no failed transfer was
+// applied.
 func (r transfers) check(t *testing.T, admin *clientv3.Client) {
 	t.Helper()
 	stored := map[string]int64{}
@@ -132,7 +134,7 @@ func (r transfers) check(t *testing.T, admin *clientv3.Client) {
 		total += count
 	}
 	if total == 0 || total != stored[ledgerKey] || stored[accountA]+stored[accountB] != 0 {
-		t.Errorf("the bank does not add up after %d transfers: %v", total, stored)
+		t.Errorf("the account balances are wrong after %d transfers: %v", total, stored)
 	}
 	t.Logf("%d transfers", total)
 }

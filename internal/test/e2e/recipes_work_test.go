@@ -149,7 +149,7 @@ func (r *workReports) add(t *testing.T, e recipeEvent) {
 		}
 	case "done":
 		if r.done[e.Item] {
-			t.Errorf("item %s was acked twice, at last by %s", e.Item, e.Who)
+			t.Errorf("item %s was acknowledged twice, the second time by %s", e.Item, e.Who)
 		}
 		r.done[e.Item] = true
 	case "perhaps done":
@@ -200,9 +200,9 @@ func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 	}
 	for _, l := range leases.Leases {
 		info, err := admin.TimeToLive(t.Context(), l.ID, clientv3.WithAttachedKeys())
-		// this one-hour lease deduplicates delayed puts
+		// This is the one-hour lease that the queue uses to deduplicate delayed puts.
 		if err == nil && info.GrantedTTL > int64(calmTTL.Seconds()) {
-			_, _ = admin.Revoke(t.Context(), l.ID) // it may have expired already
+			_, _ = admin.Revoke(t.Context(), l.ID) // the lease may have expired already
 		}
 	}
 	return done
@@ -231,7 +231,7 @@ func (r *workReports) check(t *testing.T, admin *clientv3.Client) {
 			case e.Kv.ModRevision == end:
 				for id := range r.due {
 					if _, told := r.done[id]; !told || !gone[id] {
-						t.Errorf("item %s was put and never done", id)
+						t.Errorf("item %s was put but never completed", id)
 					}
 				}
 				if len(r.due) < 20 || len(r.published) < 20 {

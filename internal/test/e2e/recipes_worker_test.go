@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// recipeWorkerEnv makes the test binary run as a client that uses a recipe as documented. A
-// separate process can be suspended and resumed.
+// recipeWorkerEnv makes the test binary run as a client that uses a recipe as documented. Each
+// client is a separate process, so that the test can suspend and resume it.
 const recipeWorkerEnv = "MUSTER_E2E_RECIPE_WORKER"
 
 // The styles in which a worker uses the recipes.
@@ -34,11 +34,12 @@ const (
 // recipeSpec is the value of recipeWorkerEnv. The last release's worker reads it too.
 type recipeSpec struct {
 	Name, Line string
-	Recipe     string   // lock, election, semaphore or rwlock
-	Endpoints  []string // for the last release; this one reads MUSTER_ENDPOINTS
-	TTL        time.Duration
-	Style      string
-	HTTP       []string // addresses of the HTTP routes
+	Recipe     string // lock, election, semaphore or rwlock
+	// only for the last release's worker; the current worker reads MUSTER_ENDPOINTS
+	Endpoints []string
+	TTL       time.Duration
+	Style     string
+	HTTP      []string // addresses of the HTTP routes
 }
 
 // A recipeEvent is one line of a worker's report on stdout.
@@ -65,12 +66,13 @@ const (
 	recipePermits = 2
 	// settleTime bounds every wait once faults have stopped.
 	settleTime = 60 * time.Second
-	// calmTTL outlasts the test, so expiry cannot hide a key or lease that a call leaves behind.
+	// calmTTL is the TTL used after the faults have stopped. It outlasts the test, so expiry cannot
+	// hide a key or lease that a call leaves behind.
 	calmTTL = 10 * time.Minute
 )
 
-// A worker is the state of a client process. SIGUSR1 signals that the faults have stopped, after
-// which each goroutine takes one more turn and reports it. SIGTERM stops the process.
+// A worker is the state of a client process. SIGUSR1 signals that the faults have stopped. Each
+// goroutine then uses its recipe once more and reports the result. SIGTERM stops the process.
 type worker struct {
 	recipeSpec
 	client *sdk.Client
@@ -208,7 +210,8 @@ func (w *worker) work(who string, take turn) {
 	}
 	w.report(recipeEvent{Event: "calm", Who: who, At: clock()})
 	if w.Style != styleHandles {
-		// Abandon calls at various stages. A key that one of them leaves would block the others.
+		// Abandon calls at various stages. If an abandoned call left a key behind, the key would
+		// block the other clients.
 		for _, limit := range []time.Duration{2, 8, 32} {
 			ctx, cancel := context.WithTimeout(context.Background(), rand.N(limit*time.Millisecond))
 			_ = take(ctx, who, false)
@@ -223,7 +226,7 @@ func (w *worker) work(who string, take turn) {
 			w.report(recipeEvent{Event: "settled", Who: who, At: clock()})
 			return
 		}
-		// An earlier fault may have ended its session or its connection.
+		// Retry if an earlier fault has ended the worker's session or connection.
 		if !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, errTryAgain) || ctx.Err() != nil {
 			w.report(recipeEvent{Event: "stuck", Who: who, At: clock(), Err: err.Error()})
 			return
@@ -308,8 +311,8 @@ func (w *worker) turn(ctx context.Context, who string, try bool) error {
 	return nil
 }
 
-// use makes some writes while h is held. Each is preceded by a check of the handle, made under
-// its context and guarded by its token.
+// use makes some writes while h is held. It checks the handle before each write. Each write uses
+// the handle's context and is guarded by the handle's token.
 func (w *worker) use(h held, who string, lease int64, alone bool) {
 	token := h.Token().Revision
 	w.report(recipeEvent{Event: "held", Who: who, At: clock(), Token: token, Lease: lease, Alone: alone})

@@ -7,7 +7,7 @@ import (
 )
 
 // Two of three members are lost under load. The survivor was the leader, so it has every
-// acknowledged write, although no disk records that the last ones were committed.
+// acknowledged write, although the last writes are not recorded as committed on any disk.
 func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	for name, byFlag := range map[string]bool{"by command": false, "by --force-new-cluster": true} {
@@ -17,7 +17,7 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 			cl := connect(t, c.Endpoints()...)
 			leader := c.Leader(t, cl)
 			load := c.load(t, nil)
-			eventually(t, "there are keys", func() bool { return load.count() > 500 })
+			eventually(t, "more than 500 keys are written", func() bool { return load.count() > 500 })
 			for _, m := range c.Members {
 				m.Kill()
 			}

@@ -24,7 +24,7 @@ func awaitCommandOutput(t *testing.T, text string, args ...string) {
 			t.Logf("last output of muster %v:\n%s", args, last)
 		}
 	}()
-	eventually(t, strings.Join(args, " ")+" says "+text, func() bool {
+	eventually(t, strings.Join(args, " ")+" prints "+text, func() bool {
 		r := runProgram(t, nil, "", muster, args...)
 		last = r.stdout + r.stderr
 		return strings.Contains(last, text)
@@ -68,7 +68,7 @@ func TestSecondRegistrarOfNodeTakesOver(t *testing.T) {
 	second.wait(t, waitTimeout)
 	began := time.Now()
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)
-	t.Logf("back %v after the later registrar had gone", time.Since(began))
+	t.Logf("the instance was back %v after the second registrar exited", time.Since(began))
 }
 
 func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
@@ -77,7 +77,7 @@ func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
 	patient, hurried := startSidecar(t, c, "web", "--port=http=8080"), startSidecar(t, c, "db", "--port=5432", "--drain-delay=1m")
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)
 	awaitAnswer(t, c.Members[0].DNS, "db.default.svc.muster.internal.", 1)
-	hurried.signal(t, syscall.SIGTERM) // starts its one-minute drain
+	hurried.signal(t, syscall.SIGTERM) // the registrar starts its one-minute drain
 	if err := hurried.AwaitLine(within(t, waitTimeout), "draining"); err != nil {
 		t.Fatal(err)
 	}

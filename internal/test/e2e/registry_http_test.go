@@ -127,7 +127,7 @@ func TestEveryRegistryRouteWorksOverPlainHTTP(t *testing.T) {
 	a.want(t, 200, "GET", "/v1/services/web"+now, "", `"id":"web-1"`, `"port":8080`, `"id":"web-2"`)
 	a.want(t, 200, "GET", "/v1/services/web.shop"+now, "", `"instances":[]`)
 	if got := a.want(t, 200, "GET", "/v1/services/web"+now+"&tag=v2&zone=a", ""); strings.Contains(got, "web-2") {
-		t.Errorf("a tag and a zone choose %s", got)
+		t.Errorf("filtering by tag and zone returned %s", got)
 	}
 	a.want(t, 200, "GET", "/v1/services/web/instances/web-1"+now, "", `"status":"PASSING"`, `"tags":["v2"]`)
 	a.want(t, 200, "GET", "/v1/sd/prometheus?service=web", "", `"targets":["10.0.0.7:9100"]`, `"__meta_muster_tags":",v2,"`, `"targets":["10.0.0.8:8080"]`)
@@ -205,8 +205,8 @@ func TestStreamResumesAfterRestart(t *testing.T) {
 	both.want(t, "change", `"service":"other"`, `"changed":[{"id":"y"`)
 }
 
-// The trap: a client that resumes from a compacted revision silently stops receiving events.
-func TestTrapAWatchDiesWithItsHistory(t *testing.T) {
+// A client that resumes from a compacted revision must not silently stop receiving events.
+func TestStreamResumesFromCompactedRevision(t *testing.T) {
 	m := startCluster(t, 1).Members[0]
 	a := registryOf(m)
 	const one = `{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":3600}`
@@ -226,9 +226,9 @@ func TestTrapAWatchDiesWithItsHistory(t *testing.T) {
 	back.want(t, "change", `"id":"d"`)
 }
 
-// The trap: if both the agent and the store define an instance's state, restarting one undoes
-// changes made in the other.
-func TestTrapTwoSourcesOfTruth(t *testing.T) {
+// Restarting the agent or the store must not undo changes to an instance's state that were made in
+// the other. That would happen if both of them defined the same state.
+func TestRestartsDoNotUndoInstanceStateChanges(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
 	m := c.Members[0]
@@ -335,7 +335,7 @@ func TestDrainWaitReturnsAfterPropagation(t *testing.T) {
 	c.Members[1].Kill()
 	r := ctl("service", "drain", "web.shop/web-2", "--wait=1s")
 	if r.code == 0 || !strings.Contains(r.stderr, "has not yet reached member "+c.Members[1].Name) {
-		t.Errorf("with a member gone: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		t.Errorf("with a member stopped: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 	// Imitate the liveness probe of the 0.1.0 DNS server, which does not support drains.
 	get(t, connect(t, c.Members[0].Client), "/muster/v1/")

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A renewal reports whether the instance is still registered, which a live lease does not imply.
+// A renewal reports whether the instance is still registered. An instance can be removed while its
+// lease is still alive.
 func TestRenewalReportsLostInstances(t *testing.T) {
 	c := startCluster(t, 3)
 	a, b := registryOf(c.Members[0]), registryOf(c.Members[1])
@@ -40,7 +41,8 @@ func TestRenewalReportsLostInstances(t *testing.T) {
 		renew(200, mine)
 	}
 
-	// Another program takes over the instance. The first program's requests must not affect it.
+	// Another program takes over the instance. The first program's requests must no longer affect
+	// the instance.
 	theirs := b.register(t, "web.shop/instances/two", at(2, `,"ttl":60`)).Lease
 	renew(409, mine, "another program has registered web.shop/two", `"instances":["web.shop/two"]`)
 	renew(200, theirs)

@@ -24,7 +24,7 @@ const (
 	rootLogin    = "root:sesame"
 	readerLogin  = "anne:secret"
 
-	// The samples must stay usable however old they become.
+	// max-stale is very large so that the recorded data stays usable however old it becomes.
 	sampleAgentConfig = `
 max-stale: 800000h
 user: ` + rootLogin + `
@@ -83,8 +83,8 @@ func registerAt(t *testing.T, login string, m *Member, service, addr, ttl string
 	return answer.Lease
 }
 
-// checkLookups reads from each of the agent's caches, including as a user whose credentials are
-// cached.
+// checkLookups reads from each of the agent's caches. Some reads are made as a user whose
+// credentials the agent has cached.
 func (s *sampleSite) checkLookups(t *testing.T) {
 	t.Helper()
 	for name, addr := range map[string]string{
@@ -167,7 +167,7 @@ func TestFilesOfEarlierAgentsAndLinksOpen(t *testing.T) {
 
 			s := newSampleSite(t, dir)
 			s.agent.start(t, muster, s.us.Client)
-			s.checkLookups(t) // without the cluster
+			s.checkLookups(t) // the cluster is not running
 			if status, _ := requestAs(t, "anne:wrong", "GET", s.agent.http+"/v1/services/web", ""); status == http.StatusOK {
 				t.Error("the agent accepts a wrong password")
 			}
@@ -177,7 +177,7 @@ func TestFilesOfEarlierAgentsAndLinksOpen(t *testing.T) {
 	}
 }
 
-// checkResumption starts all programs, and checks that they continue instead of starting over.
+// checkResumption starts all programs, and checks that they resume from their stored state.
 func (s *sampleSite) checkResumption(t *testing.T) {
 	t.Helper()
 	s.us.Start(t)
@@ -206,7 +206,7 @@ func (s *sampleSite) checkResumption(t *testing.T) {
 		return runProgram(t, nil, "", muster, "agent", "status", "--ready", "--data-dir", filepath.Join(s.agent.dir, "agent")).code == 0
 	})
 	if after := identities(); len(before) != 5 || !maps.Equal(before, after) {
-		t.Errorf("registrations and copies were\n%v\nand are\n%v", before, after)
+		t.Errorf("registrations and replicas were\n%v\nand are now\n%v", before, after)
 	}
 	for url, want := range map[string]string{
 		s.agent.http + "/v1/agent/services":   `"mailer"`,

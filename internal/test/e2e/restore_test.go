@@ -57,11 +57,11 @@ func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
 	r := runProgram(t, nil, "", muster, "server", "--data-dir="+dir, "--dns-listen=", "--name=m3",
 		"--listen-client-urls=http://127.0.0.1:0", "--listen-peer-urls=http://"+old.Peer)
 	if r.code != 1 {
-		t.Errorf("a member of several with another name and other peer URLs: exit code %d", r.code)
+		t.Errorf("starting a member of a larger cluster with another name and other peer URLs: exit code %d", r.code)
 	}
 	for _, want := range []string{"http://localhost:2380", "m3=http://" + old.Peer, "--initial-cluster", "--initial-advertise-peer-urls", "--data-dir"} {
 		if !strings.Contains(r.stderr, want) {
-			t.Errorf("the refusal does not say %s:\n%s", want, r.stderr)
+			t.Errorf("the error does not mention %s:\n%s", want, r.stderr)
 		}
 	}
 }

@@ -32,7 +32,8 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	eventually(t, "both have the leader's quota", func() bool { return quotaOf(told) == quota && quotaOf(untold) == quota })
 	c.MakeLeader(t, clients[untold], untold)
 	// A leader proposes its settings no later than the hash-check entry that follows each write.
-	// The first such entry may be applied before the index is read, so the test writes twice.
+	// The first hash-check entry may be applied before the test reads the index, so the test writes
+	// twice.
 	written := func(key string) uint64 {
 		t.Helper()
 		put, err := clients[untold].Put(within(t, waitTimeout), key, "v")

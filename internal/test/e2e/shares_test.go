@@ -83,7 +83,7 @@ func answerOf(client *http.Client, q *http.Request) (code int, text string) {
 		return 0, err.Error()
 	}
 	defer r.Body.Close()
-	body, _ := io.ReadAll(r.Body) // for messages only
+	body, _ := io.ReadAll(r.Body) // the body is used only in failure messages
 	return r.StatusCode, string(body)
 }
 
@@ -95,7 +95,8 @@ func TestAFloodOfWritesLeavesRoomForAnotherUser(t *testing.T) {
 	as := func(token string) context.Context {
 		return metadata.AppendToOutgoingContext(t.Context(), rpctypes.TokenFieldNameGRPC, token)
 	}
-	conn := dialPlain(t, m.Client) // both users share it, as behind an agent
+	// both users share this connection, as they would behind an agent
+	conn := dialPlain(t, m.Client)
 	saturateWrites(as(heavy), t, conn)
 	for range 10 {
 		if _, err := pb.NewKVClient(conn).Put(as(light), &pb.PutRequest{Key: []byte("/light/key")}); err != nil {

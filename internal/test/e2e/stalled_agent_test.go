@@ -31,8 +31,8 @@ func init() {
 	}
 }
 
-// startOversizeAgent stalls transactions with many large ranges. The agent may exceed its limit by
-// one reply to 12 of them.
+// startOversizeAgent returns a target whose clients stall on transactions with many large ranges.
+// The agent may exceed its memory limit by the size of one reply to 12 such ranges.
 func startOversizeAgent(t *testing.T) stalledTarget {
 	a, target := startStalledAgent(t)
 	target.limit, target.routes = target.limit+12*5_000_000, a.oversize
@@ -149,8 +149,8 @@ func (a *stalledAgent) header(addr string, pairs ...string) http.Header {
 	return h
 }
 
-// addGeneric adds clients that work for any route: they read nothing, or stop in the middle of a
-// body.
+// addGeneric adds clients that work for any route. They either read nothing, or stop in the middle
+// of sending a request body.
 func (a *stalledAgent) addGeneric(port, addr, route string, size int) {
 	method, path, _ := strings.Cut(route, " ")
 	if method == http.MethodGet {
@@ -161,7 +161,8 @@ func (a *stalledAgent) addGeneric(port, addr, route string, size int) {
 	a.add(port+" "+route+" (upload)", false, stallHTTP(addr, method, path, a.header(addr, "Content-Length", strconv.Itoa(size+4)), partial))
 }
 
-// loggedRoutes returns "METHOD path" for the patterns that the agent has logged after message.
+// loggedRoutes returns "METHOD path" for each route pattern in the agent's log line with the given
+// message.
 func (a *stalledAgent) loggedRoutes(t *testing.T, message string) (routes []string) {
 	logged := regexp.MustCompile(message + `.*patterns="([^"]*)"`).FindStringSubmatch(a.Log())
 	if logged == nil {
@@ -177,7 +178,8 @@ func (a *stalledAgent) loggedRoutes(t *testing.T, message string) (routes []stri
 	return routes
 }
 
-// port returns the listener at which the agent serves a member's path, if it does.
+// port returns the name and address of the agent's listener that serves a path of the member's API.
+// It returns empty strings if the agent does not serve the path.
 func (a *stalledAgent) port(path string) (name, addr string) {
 	switch {
 	case strings.HasPrefix(path, "/v3"):
@@ -219,7 +221,8 @@ func withWrites(stall func(*testing.T) io.Closer, write func()) func(*testing.T)
 	return func(t *testing.T) io.Closer {
 		client := stall(t)
 		if clients++; clients%250 == 0 {
-			time.Sleep(500 * time.Millisecond) // a stalled client cannot report that it has arrived
+			// sleep, because a stalled client cannot report that its request has arrived
+			time.Sleep(500 * time.Millisecond)
 			write()
 			write()
 		}
@@ -270,11 +273,11 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 	}))
 	for _, call := range append(largeCalls(), largeCall{method: "etcdserverpb.KV/Range", variant: "copy", request: fromCopy}) {
 		if strings.Contains(call.variant, "ranges") {
-			witness := a.repliesReplaced
+			check := a.repliesReplaced
 			if call.variant == "128 ranges" {
-				witness = a.refusedAsTooLarge(call)
+				check = a.refusedAsTooLarge(call)
 			}
-			a.oversize = append(a.oversize, stalledRoute{name: call.variant, stall: stall(call, 0), witness: witness})
+			a.oversize = append(a.oversize, stalledRoute{name: call.variant, stall: stall(call, 0), startCheck: check})
 			continue
 		}
 		name := "etcd " + strings.TrimSpace(call.method+" "+call.variant)
@@ -285,7 +288,8 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 	for _, row := range access.Methods() {
 		method, token := row.Service+"/"+row.Name, a.heavy.token
 		if row.Name == "AuthDisable" {
-			// The heavy user is root. Without authentication, both users would share one address.
+			// The heavy user is root, so its call would disable authentication. The server could
+			// then no longer tell the two users apart, because they share one address.
 			token = loginGRPC(t, a.etcd, "narrow").token
 		}
 		a.add("etcd "+method+" (generic)", false, stallGRPC(a.etcd, method, token, 0, grpcMessage(t, new(emptypb.Empty)), true))
@@ -293,8 +297,8 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 	}
 }
 
-// repliesReplaced returns a function that reports whether two replies have arrived, stalled and
-// been evicted for later ones.
+// repliesReplaced returns a function that reports whether the agent has evicted two stalled replies
+// to make space for later replies.
 func (a *stalledAgent) repliesReplaced(t *testing.T) func() bool {
 	const reclaimed = `muster_budget_reclaimed_total{part="answers"}`
 	before := a.metric(t, reclaimed)
@@ -312,8 +316,8 @@ func (a *stalledAgent) refusedAsTooLarge(call largeCall) func(*testing.T) func()
 	}
 }
 
-// stallDistinctWatches returns clients whose watches all cover the key /live/, but cannot be
-// shared.
+// stallDistinctWatches returns clients whose watches all cover the key /live/. The watches differ,
+// so the agent cannot merge them.
 func (a *stalledAgent) stallDistinctWatches() func(*testing.T) io.Closer {
 	clients := 0
 	return func(t *testing.T) io.Closer {

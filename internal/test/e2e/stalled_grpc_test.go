@@ -128,7 +128,8 @@ func startStalledGRPC(t *testing.T) stalledTarget {
 		routes = append(routes, stalledRoute{name: method + " (upload)", quick: row.Name == "Put", stall: stallUpload(m.Client, method, heavy.token)})
 	}
 	routes = append(routes, heavy.crowds(t, m.Client)...)
-	// This call comes last because its history increases the stored data.
+	// This call comes last because the revisions that it creates increase the amount of stored
+	// data.
 	add(largeCall{method: "etcdserverpb.KV/Put", variant: "prev_kv", request: &pb.PutRequest{Key: []byte("/previous"), IgnoreValue: true, PrevKv: true}})
 
 	dataBytes := func() int64 {
@@ -285,7 +286,8 @@ func grpcMessage(t *testing.T, m proto.Message) []byte {
 // maxFrame is HTTP/2's default frame size.
 const maxFrame = 16 << 10
 
-// grpcOpening returns the bytes of a connection with one call, whose body must fit a stream window.
+// grpcOpening returns the bytes that open an HTTP/2 connection and make one call. The body must fit
+// in a stream's flow-control window.
 func grpcOpening(method, token string, window uint32, body []byte, complete bool) string {
 	// Writes to a Buffer do not fail.
 	var block, out bytes.Buffer

@@ -146,7 +146,7 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 
 	// Clients that wait for the next large value all get it at once.
 	value, events := strings.Repeat("A", 1_000_000), header("Accept", "text/event-stream")
-	// live/1
+	// The key is "live/1" in base64.
 	proclaim := func() { user.must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) }
 	for name, stall := range map[string]func(*testing.T) io.Closer{
 		"observers":         stallHTTP(m.Client, "GET", "/v1/elections/live", events, ""),
@@ -181,8 +181,8 @@ func socketFrame(n int) string {
 	return string(append(binary.BigEndian.AppendUint64([]byte{0x81, 0x80 | 127}, uint64(n)), 0, 0, 0, 0))
 }
 
-// servedRoutes returns "METHOD path" for the patterns of the member's router, and for the routes
-// below them that the OpenAPI document and the gateway's service definitions list.
+// servedRoutes returns "METHOD path" for each pattern of the member's router. It adds the more
+// specific routes listed in the OpenAPI document and in the gateway's service definitions.
 func servedRoutes(t *testing.T, m *Member, user httpUser) []string {
 	routes := map[string]bool{}
 	add := func(method, path string) {
@@ -221,9 +221,9 @@ func servedRoutes(t *testing.T, m *Member, user httpUser) []string {
 		}
 		return true
 	})
-	for _, witness := range []string{"GET /v1/inspect/leases", "POST /v1/queues/big/claim", "POST /v3/kv/put"} {
-		if !routes[witness] {
-			t.Fatalf("%s is missing: a source of routes has changed its form", witness)
+	for _, required := range []string{"GET /v1/inspect/leases", "POST /v1/queues/big/claim", "POST /v3/kv/put"} {
+		if !routes[required] {
+			t.Fatalf("route %s is missing: the format of a route listing has changed", required)
 		}
 	}
 	return slices.Sorted(maps.Keys(routes))
@@ -290,7 +290,7 @@ func (u httpUser) must(t *testing.T, route, body string) string {
 func (u httpUser) metric(t *testing.T, name string) int64 {
 	line := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(name) + ` (\S+)`).FindStringSubmatch(u.must(t, "GET /metrics", ""))
 	if line == nil {
-		t.Fatalf("there is no metric %s", name)
+		t.Fatalf("metric %s not found", name)
 	}
 	value, err := strconv.ParseFloat(line[1], 64)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// stalledClientsEnv sets the number of clients, and selects all routes instead of the quick ones.
+// stalledClientsEnv names the environment variable that sets the number of clients. If it is set,
+// all routes are tested, not only those marked quick.
 const stalledClientsEnv = "MUSTER_STALLED_CLIENTS"
 
 // stalledSuites has an entry for each kind of server. Each file adds its own in init.
@@ -28,7 +29,7 @@ type stalledSuite struct {
 // A stalledTarget is a running process with enough data to make its responses large.
 type stalledTarget struct {
 	pid   int
-	limit int64 // peak resident bytes
+	limit int64 // maximum allowed resident memory, in bytes
 	// added, if set, returns the bytes of data that the routes have stored so far.
 	added  func() int64
 	routes []stalledRoute
@@ -42,9 +43,9 @@ type stalledRoute struct {
 	quick bool // include the route in the short run
 	// stall opens one client that makes no progress. It must not wait for an answer.
 	stall func(t *testing.T) io.Closer
-	// witness, if set, is called before the clients connect. They stall at least until the returned
-	// function reports that the server has done the work under test.
-	witness func(t *testing.T) func() bool
+	// startCheck, if set, is called before the clients connect. The clients stall at least until
+	// the returned function reports that the server has done the work under test.
+	startCheck func(t *testing.T) func() bool
 }
 
 // generic reports whether the route uses a generic client instead of a tailored one.
@@ -52,23 +53,24 @@ func (r stalledRoute) generic() bool {
 	return !r.quick && (strings.Contains(r.name, "generic") || strings.HasSuffix(r.name, "(upload)"))
 }
 
-// stallTimes sets how long clients stall: for the duration least, then until peak memory has been
-// unchanged for flat, up to a total of most.
+// stallTimes sets how long clients stall. They stall for at least `least`, and then until peak
+// memory has been unchanged for `flat`. They never stall for longer than `most`.
 type stallTimes struct{ least, flat, most time.Duration }
 
 var (
 	quickStall = stallTimes{least: 700 * time.Millisecond, most: 700 * time.Millisecond}
-	// fullStall outlasts the 2 s after which a full budget replaces stalled clients with waiting
-	// ones.
+	// fullStall lasts longer than 2 s. After that time, a server whose memory budget is exhausted
+	// evicts stalled clients in favour of waiting clients.
 	fullStall = stallTimes{least: 2500 * time.Millisecond, flat: time.Second, most: 6 * time.Second}
-	// genericStall applies to a generic route unless it makes the process grow by genericGrowth.
+	// genericStall applies to a route with a generic client, unless the process's memory grows by
+	// genericGrowth bytes or more.
 	genericStall = stallTimes{flat: 200 * time.Millisecond, most: fullStall.most}
 )
 
 const (
 	genericGrowth = 64 << 20
-	flatGrowth    = 2 << 20 // less growth counts as none
-	witnessTime   = 2 * time.Minute
+	flatGrowth    = 2 << 20 // growth below this many bytes is ignored
+	checkTimeout  = 2 * time.Minute
 )
 
 func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
@@ -109,8 +111,8 @@ func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients i
 	}
 	before := peakResidentBytes(t, target.pid)
 	worked := func() bool { return true }
-	if route.witness != nil {
-		worked = route.witness(t)
+	if route.startCheck != nil {
+		worked = route.startCheck(t)
 	}
 	for range clients {
 		client := route.stall(t)
@@ -129,8 +131,8 @@ func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients i
 			level, grew = peak, time.Now()
 		}
 		if !worked() {
-			if time.Since(start) > witnessTime {
-				t.Fatal("the clients have got no replies, so the route tests nothing")
+			if time.Since(start) > checkTimeout {
+				t.Fatal("the clients received no replies, so the route tests nothing")
 			}
 			continue
 		}
@@ -148,7 +150,7 @@ func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients i
 	}
 	t.Logf("%s: peak %d of %d MiB with %d clients, slowest probe %v", route.name, peak>>20, target.limit>>20, clients, slowest.Round(time.Millisecond))
 	if peak > target.limit {
-		t.Error("the peak is above the limit")
+		t.Error("peak memory is above the limit")
 	}
 }
 
@@ -157,7 +159,7 @@ func peakResidentBytes(t *testing.T, pid int) int64 {
 	return statusBytes(t, pid, "VmHWM")
 }
 
-// statusBytes returns a size from the kernel's status of a process.
+// statusBytes returns a size field of /proc/PID/status, in bytes.
 func statusBytes(t *testing.T, pid int, field string) int64 {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -175,8 +177,8 @@ func statusBytes(t *testing.T, pid int, field string) int64 {
 	return kib << 10
 }
 
-// stallHTTP returns a client that sends a request and reads nothing. A Content-Length in header
-// that exceeds the body makes it stall while it sends.
+// stallHTTP returns a client that sends a request and reads nothing. If header has a Content-Length
+// that exceeds the length of body, the client stalls while sending the request.
 func stallHTTP(addr, method, target string, header http.Header, body string) func(*testing.T) io.Closer {
 	var head strings.Builder
 	fmt.Fprintf(&head, "%s %s HTTP/1.1\r\nHost: %s\r\n", method, target, addr)

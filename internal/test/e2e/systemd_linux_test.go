@@ -251,7 +251,7 @@ func TestEtcdsOwnSystemdUnitAndSettingsStartMuster(t *testing.T) {
 		t.Errorf("put: %+v", r)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "default.etcd")); err != nil {
-		t.Errorf("the data isn't where etcd.conf says: %v", err)
+		t.Errorf("the data is not in the directory that etcd.conf sets: %v", err)
 	}
 	s.stop(t)
 }

@@ -85,14 +85,15 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 	c := newCluster(t, 1, "--client-crl-file="+d.path("revoked.crl"))
 	c.secure(d)
 	m := c.Members[0]
-	// both on one port
+	// Serve HTTPS and HTTP on the same port.
 	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client+",http://"+m.Client)
 	m.Start(t)
 
 	e := etcdctl{path, "https://" + m.Client}
 	e.want(t, "OK\n", append(d.ctl("anne"), "put", "k", "v")...)
 	etcdctl{path, "http://" + m.Client}.want(t, "k\nv\n", "get", "k")
-	for _, protocols := range [][]string{nil, {"h2", "http/1.1"}} { // as curl and as a browser
+	// the protocols that curl and a browser offer
+	for _, protocols := range [][]string{nil, {"h2", "http/1.1"}} {
 		config := d.config(t, "anne")
 		config.NextProtos = protocols
 		web := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
@@ -124,7 +125,7 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 				t.Errorf("stderr = %q, want %q", r.stderr, w.told)
 			}
 			if w.logged != "" {
-				eventually(t, "the log says "+w.logged, func() bool { return strings.Contains(m.Log(), w.logged) })
+				eventually(t, "the log contains "+w.logged, func() bool { return strings.Contains(m.Log(), w.logged) })
 			}
 		})
 	}
@@ -258,7 +259,7 @@ func TestExposedInsecureMemberDoesNotStart(t *testing.T) {
 	m.process = start(t, m.out, "", nil, link, flags(m)[1:]...)
 	m.AwaitReady(t)
 	if !strings.Contains(m.Log(), "listening without TLS") {
-		t.Error("it does not warn")
+		t.Error("no warning was logged")
 	}
 	// An existing member restarts even with settings that a new cluster would reject.
 	m.Stop(t)

@@ -23,8 +23,8 @@ services: [{name: api, ports: {http: 80}, checks: [{ttl: 1h}]}]
 templates: [{dest: out, contents: '{{range service "api"}}{{.Address}} {{end}}{{keyOrDefault "config/round" ""}}'}]
 `
 
-// startAgents starts an agent of the current version, and one of the earlier release if it has an
-// agent.
+// startAgents starts an agent of the current version. If the earlier release has an agent command,
+// it also starts an agent of that release.
 func (u *upgrade) startAgents(t *testing.T) {
 	t.Helper()
 	binaries := []string{muster}
@@ -46,7 +46,8 @@ func (a *upgradeAgent) report(t *testing.T, status string) {
 	mustRequest(t, "", "PUT", a.http+"/v1/agent/services/"+a.node+"-api/checks/ttl", fmt.Sprintf(`{"status": %q}`, status))
 }
 
-// checkAgents fails and restores each agent's instance, and checks that all agents follow.
+// checkAgents makes each agent's instance fail and then pass again, and checks that all agents
+// report the changes.
 func (u *upgrade) checkAgents(t *testing.T) {
 	t.Helper()
 	addrs := func(except *upgradeAgent) (addrs []string) {

@@ -225,7 +225,7 @@ func (u *upgrade) steps(t *testing.T) {
 	}
 	if u.oldLevelIsLower(t) {
 		if r := runProgram(t, nil, "", muster, "ctl", "--endpoints", first.Client, "doctor"); !strings.Contains(r.stdout, "run different releases: m3 runs an older one") {
-			t.Errorf("the doctor says %s%s", r.stdout, r.stderr)
+			t.Errorf("unexpected doctor output: %s%s", r.stdout, r.stderr)
 		}
 	}
 	u.change(t, u.Members[2], muster)

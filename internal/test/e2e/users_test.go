@@ -103,9 +103,9 @@ func TestBootstrapWithAuthEnabled(t *testing.T) {
 	e.want(t, "k\nv\n", "get", "k")
 }
 
-// A client certificate identifies its user on every API. Internal proxies must not present the
-// member's own certificate, whose name is also a user here, or every caller would be root
-// (CVE-2018-16886).
+// A client certificate identifies its user on every API. In this test, the name in the member's own
+// certificate is also a user name. If an internal proxy presented that certificate, every caller
+// would become root (CVE-2018-16886).
 func TestCertificateAuthenticatesOnlyItsHolder(t *testing.T) {
 	d := issue(t, "m1")
 	d.run(t, "issue", "client", "root")

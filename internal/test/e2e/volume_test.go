@@ -18,7 +18,7 @@ func newRoot(t *testing.T) string {
 	}
 	t.Cleanup(func() {
 		if _, err := os.Stat(filepath.Join(dir, "lost+found")); err != nil {
-			t.Errorf("lost+found is gone: %v", err)
+			t.Errorf("lost+found was removed: %v", err)
 		}
 	})
 	return dir
@@ -58,8 +58,8 @@ func TestDataMayLiveAtAVolumesRoot(t *testing.T) {
 	}
 }
 
-// When the binary is invoked under the names of etcd's tools, each tool must find the previous
-// one's output.
+// When the binary is invoked under the names of etcd's tools, each tool must find the output of the
+// tool that ran before it.
 func TestRestoreAndStartUnderEtcdToolNames(t *testing.T) {
 	t.Parallel()
 	old := newMember(t, "old", "--unsafe-no-fsync")

@@ -186,7 +186,7 @@ func (a *apiServer) do(ctx context.Context, method, path, body string) (io.ReadC
 	return r.Body, nil
 }
 
-// call sends a request and decodes the response into into, unless it is nil.
+// call sends a request. If the last argument is not nil, call decodes the response into it.
 func (a *apiServer) call(ctx context.Context, method, path, body string, into any) error {
 	answer, err := a.do(ctx, method, path, body)
 	if err != nil {

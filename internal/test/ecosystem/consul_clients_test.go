@@ -42,8 +42,8 @@ func startConsulPort(t *testing.T, member testEndpoint, config string, flags ...
 	return c
 }
 
-// onBothAgents runs a test against Muster and, with -all, against a real Consul, which shows that
-// the test expects Consul's behaviour.
+// onBothAgents runs a test against Muster. With -all it also runs the test against a real Consul,
+// to confirm that the expected behaviour is Consul's.
 func onBothAgents(t *testing.T, test func(*testing.T, consulPort)) {
 	t.Run("muster", func(t *testing.T) { test(t, startConsulPort(t, startEndpoint(t, ""), "")) })
 	t.Run("consul", func(t *testing.T) {
@@ -201,8 +201,8 @@ func TestConsulProvidersOfTraefik(t *testing.T) {
 	answers("/tag", "404")
 }
 
-// consul-template runs against the Consul port. The agent's own templates must write the same
-// bytes.
+// consul-template runs against the agent's Consul API. The agent's built-in templates must produce
+// the same output.
 func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	requireAll(t)
 	t.Parallel()
@@ -237,7 +237,7 @@ func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	agreeOn("maintenance")
 }
 
-// The agent is root here, so any call made with the agent's identity would succeed.
+// In this test the agent logs in as root, so any call made with the agent's identity would succeed.
 func TestConsulCallersActAsThemselves(t *testing.T) {
 	t.Parallel()
 	member := startEndpoint(t, "secret")

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// The newest release of npm's etcd3 ships no tests, so this runs the last published suite against
-// it.
+// The newest release of npm's etcd3 ships no tests, so this test runs the last published test suite
+// against that release.
 func TestNodesEtcd3PassesItsOwnSuite(t *testing.T) {
 	node := findProgram(t, "node")
 	modules, err := filepath.Abs("testdata/node/node_modules")

@@ -21,7 +21,7 @@ func TestDebiansEtcdctlReadsWhatItWrote(t *testing.T) {
 		return string(out)
 	}
 	if got := run("put", "greeting", "hello"); got != "OK\n" {
-		t.Errorf("put said %q", got)
+		t.Errorf("put printed %q", got)
 	}
 	if got, want := run("get", "greeting"), "greeting\nhello\n"; got != want {
 		t.Errorf("get printed %q, want %q", got, want)

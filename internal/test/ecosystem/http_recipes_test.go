@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The Python client connects through an agent and the shell client directly, both authenticated.
-// The test fills the queue and holds the lock until both are waiting for it.
+// The Python client connects through an agent, and the shell client connects directly. Both
+// authenticate. The test fills the queue and holds the lock until both clients are waiting for the
+// lock.
 func TestPythonAndShellShareAQueueAndALockOverHTTP(t *testing.T) {
 	python := findProgram(t, "/usr/bin/python3")
 	findProgram(t, "curl")

@@ -75,8 +75,8 @@ func awaitOutput(t *testing.T, p *program.Process, text string) {
 
 // runTutorial runs the file's commands in a shell in which `etcdctl` invokes command. A step marked
 // "eventually" is retried until it succeeds. A "watch" step waits until the member has one more
-// watcher. A "watched" step returns the watcher's output after it exits or, with "until", after it
-// prints that line and is interrupted.
+// watcher. A "watched" step waits for the watcher to exit and returns its output. If the step has
+// an "until" argument, the watcher is interrupted once it has printed that line.
 func runTutorial(t *testing.T, command, member, file string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -111,7 +111,7 @@ func runTutorial(t *testing.T, command, member, file string) {
 				var last string
 				d.ScanArgs(t, "until", &last)
 				awaitOutput(t, watching, last+"\n")
-				_ = watching.Cmd.Process.Signal(syscall.SIGINT) // it may have ended
+				_ = watching.Cmd.Process.Signal(syscall.SIGINT) // the process may have exited
 			}
 			<-watching.Done
 			return watching.Log()

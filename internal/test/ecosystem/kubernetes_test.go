@@ -36,11 +36,11 @@ func TestKubernetesObjectsSurviveRollingRestart(t *testing.T) {
 	if *all {
 		each, page = 1667, 500
 	}
-	// as docs/operate/kubernetes.md recommends
+	// docs/operate/kubernetes.md recommends this flag.
 	members := startSecured(t, 3, "--watch-progress-notify-interval=5s")
 	api := startAPI(t, server, members, "--etcd-compaction-interval=20s")
 	var ready error
-	eventually(t, "there is a namespace", func() bool {
+	eventually(t, "a namespace exists", func() bool {
 		ready = api.call(t.Context(), http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", trees, nil)
 		return (ready == nil || statusCode(ready) == http.StatusConflict) && api.call(t.Context(), http.MethodGet, "/api/v1/namespaces/default", "", nil) == nil
 	})
@@ -125,7 +125,7 @@ func TestKubernetesObjectsSurviveRollingRestart(t *testing.T) {
 		return statusCode(err) == http.StatusGone
 	})
 	api.stop()
-	// serves every list from the members
+	// Without its watch cache, this API server reads every list from the members.
 	plain := startAPI(t, server, members, "--watch-cache=false")
 	for _, s := range trackers {
 		s.api = plain
@@ -160,7 +160,7 @@ type object struct {
 	Items []object `json:"items,omitempty"`
 }
 
-// startTracker starts watching a kind that has only built-in objects so far.
+// startTracker starts watching the objects of one kind. Call it before the test creates any.
 func startTracker(t *testing.T, api *apiServer, kind string) *tracker {
 	t.Helper()
 	s := &tracker{api: api, kind: kind, path: kinds[kind]}

@@ -155,7 +155,7 @@ func TestMonitoredMetricsChange(t *testing.T) {
 	client := c.Client()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err := client.Grant(ctx, time.Second); err != nil { // left to expire
+	if _, err := client.Grant(ctx, time.Second); err != nil { // the lease is left to expire
 		t.Fatal(err)
 	}
 	for i := range 20 {
@@ -187,7 +187,7 @@ func TestMonitoredMetricsChange(t *testing.T) {
 	}
 	alone := c.Open(sdk.Config{Endpoints: c.Endpoints()[leader : leader+1]})
 	if _, err := alone.Put(ctx, "k", []byte("v")); err == nil {
-		t.Error("a member without a quorum has written")
+		t.Error("a member accepted a write without a quorum")
 	}
 	var still []string
 	for moving := false; !moving && ctx.Err() == nil; {

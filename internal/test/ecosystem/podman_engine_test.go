@@ -58,7 +58,7 @@ func startPodman(t *testing.T) *podman {
 		conn, err := net.Dial("unix", socket)
 		return err == nil && conn.Close() == nil
 	})
-	// an empty tar file
+	// Import an empty tar file as the image.
 	p.call("POST", "/libpod/images/import?reference=localhost/empty", make([]byte, 1024))
 	p.proxy = httptest.NewServer(p)
 	t.Cleanup(p.proxy.Close)
@@ -79,7 +79,7 @@ func (p *podman) call(method, path string, body []byte) (answer fields) {
 	return answer
 }
 
-// create makes a container. published maps its ports to the host's.
+// create creates a container. published maps container ports to host ports.
 func (p *podman) create(name string, labels map[string]string, published map[int]int) (id string) {
 	bindings := fields{}
 	for own, host := range published {
@@ -95,7 +95,8 @@ func (p *podman) locked(change func()) {
 	change()
 }
 
-// simulate simulates start, die, kill SIGNAL or health_status STATUS.
+// simulate simulates a container event: "start", "die", "kill" with a signal, or "health_status"
+// with a status.
 func (p *podman) simulate(id, action, detail string) {
 	attributes := fields{}
 	p.locked(func() {
@@ -118,7 +119,7 @@ func (p *podman) emit(event fields) {
 	defer p.mu.Unlock()
 	p.past = append(p.past, event)
 	sent := []fields{event}
-	if p.faults != nil { // drop the event, or deliver it with random replays
+	if p.faults != nil { // drop the event, or deliver it together with random earlier events
 		sent = []fields{event, p.past[p.faults.IntN(len(p.past))], event}[:p.faults.IntN(4)]
 	}
 	for stream := range p.streams {

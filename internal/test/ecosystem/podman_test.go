@@ -20,9 +20,9 @@ import (
 
 func (p *podman) flag() string { return "--docker-host=tcp://" + p.proxy.Listener.Addr().String() }
 
-// A hundred services come from ten containers, or from a hundred with -all. Half have registrator's
-// labels.
-func TestTrapLostContainerEventsLeaveGhosts(t *testing.T) {
+// The test registers a hundred services from ten containers, or from a hundred containers with
+// -all. Half of the containers use the labels of the Registrator project.
+func TestLostContainerEventsLeaveNoStaleInstances(t *testing.T) {
 	t.Parallel()
 	engine, h := startPodman(t), newSourceHost(t)
 	engine.faults = rand.New(rand.NewPCG(1, 2))
@@ -47,7 +47,7 @@ func TestTrapLostContainerEventsLeaveGhosts(t *testing.T) {
 	}
 	h.awaitInstances(slices.Concat(services...)...)
 
-	// Containers stop, and all but the last fifth start again.
+	// All containers stop, and the first four fifths of them start again.
 	for c, id := range ids {
 		engine.simulate(id, "kill", "15")
 		engine.simulate(id, "die", "")
@@ -58,7 +58,7 @@ func TestTrapLostContainerEventsLeaveGhosts(t *testing.T) {
 	h.awaitInstances(slices.Concat(services[:n*4/5]...)...)
 
 	// An operator drains an instance. The agent is killed, misses changes, and restarts while the
-	// engine is down.
+	// container engine is down.
 	drained := discovery.Ref{NS: "default", Svc: "s1", ID: "h1-c0-s1"}
 	if _, err := discovery.SetOverride(t.Context(), h.client, drained, discovery.Override{Admin: discovery.AdminDrain}, time.Hour); err != nil {
 		t.Fatal(err)

@@ -51,7 +51,7 @@ func TestDocumentedPythonReadsLocksAndWatches(t *testing.T) {
 		return err == nil && r.Count == 2
 	})
 	if strings.Contains(p.Log(), "report") {
-		t.Error("it reports while another has the lock")
+		t.Error("the program produced output while another client held the lock")
 	}
 	if err := held.Unlock(t.Context()); err != nil {
 		t.Fatal(err)

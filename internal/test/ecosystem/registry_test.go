@@ -29,7 +29,7 @@ func launch(t *testing.T, dir string, env []string, command ...string) *program.
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
-			t.Logf("%s said:\n%s", command[0], program.Tail(p.Log()))
+			t.Logf("output of %s:\n%s", command[0], program.Tail(p.Log()))
 		}
 	})
 	return p
@@ -134,7 +134,7 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 	for path, methods := range doc.Paths {
 		for method := range methods {
 			if r := strings.ToUpper(method) + " " + path; !tried[r] {
-				t.Errorf("%s hasn't been tried", r)
+				t.Errorf("%s was not tested", r)
 			}
 		}
 	}
@@ -152,7 +152,7 @@ func TestAGeneratedClientSpeaksToTheRegistry(t *testing.T) {
 	var said []byte
 	for _, args := range [][]string{{"tool", "oapi-codegen", "-generate=types,client", "-package=main", "-o=client.go", "openapi.json"}, {"run", ".", member}} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)
-		var stderr strings.Builder // go reports downloads there
+		var stderr strings.Builder // the go command reports downloads on stderr
 		cmd.Dir, cmd.Stderr = dir, &stderr
 		var err error
 		if said, err = cmd.Output(); err != nil {
@@ -205,7 +205,7 @@ func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
 				t.Fatalf("the page saw %s, want a %s with %s", got, event, text)
 			}
 		case <-time.After(3 * startTimeout):
-			t.Fatalf("the page has seen no %s", event)
+			t.Fatalf("the browser page did not receive %s", event)
 		}
 	}
 	register("a")

@@ -119,7 +119,7 @@ func (r resolver) run(t *testing.T, member string, edit func(string) string) str
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
-			t.Logf("%s said:\n%s", r.name, program.Tail(out.String()))
+			t.Logf("output of %s:\n%s", r.name, program.Tail(out.String()))
 		}
 	})
 	addr := "127.0.0.1:" + port
@@ -200,10 +200,10 @@ func checkLookups(t *testing.T, resolver string) {
 	if m := lookup(t, resolver, "_http._tcp."+web, dns.TypeSRV); len(m.Answer) != 2 {
 		t.Errorf("web's ports: %v", m)
 	}
-	// musl needs an empty NOERROR answer. BIND rejects one whose SOA is above the queried zone
-	// (consul#3439).
+	// musl needs an empty NOERROR answer. BIND rejects such an answer if its SOA record belongs to
+	// a parent of the queried zone (consul#3439).
 	if m := lookup(t, resolver, web, dns.TypeAAAA); m.Rcode != dns.RcodeSuccess || len(m.Answer) != 0 {
-		t.Errorf("IPv6 addresses, of which web has none: %v", m)
+		t.Errorf("AAAA query for web, which has no IPv6 address: %v", m)
 	}
 	if m := lookup(t, resolver, "nope.svc.muster.internal.", dns.TypeA); m.Rcode != dns.RcodeNameError {
 		t.Errorf("query for an unknown service: %v", m)
@@ -255,9 +255,9 @@ func TestCoreDNSServesSkyDNSKeysFromAMember(t *testing.T) {
 	}
 }
 
-// A resolver that delegates only svc.muster.internal rejects negative answers with the SOA of
-// muster.internal.
-func TestTrapStartOfAuthorityAboveTheZone(t *testing.T) {
+// A resolver that delegates only svc.muster.internal would reject negative answers that carry the
+// SOA record of the parent zone, muster.internal.
+func TestResolversAcceptSOAOfNegativeAnswers(t *testing.T) {
 	requireAll(t)
 	_, port := startRegistry(t)
 	for _, r := range []resolver{unbound, bind} {
@@ -288,7 +288,7 @@ func TestReverseLookupThroughResolver(t *testing.T) {
 
 // Despite negative caching, a service that was queried too early must resolve within six seconds of
 // its registration.
-func TestTrapNegativeCacheHidesNewServices(t *testing.T) {
+func TestNegativeCachingHidesNewServicesOnlyBriefly(t *testing.T) {
 	requireAll(t)
 	register, port := startRegistry(t)
 	for _, r := range []resolver{unbound, bind, dnsmasq, coreDNS} {
@@ -297,7 +297,7 @@ func TestTrapNegativeCacheHidesNewServices(t *testing.T) {
 			svc := "new-" + strings.ToLower(r.name)
 			name := svc + ".svc.muster.internal."
 			if m := lookup(t, at, name, dns.TypeA); m.Rcode != dns.RcodeNameError {
-				t.Fatalf("before it is registered: %v", m)
+				t.Fatalf("lookup before registration: %v", m)
 			}
 			register(svc, "a", "10.0.0.3")
 			waitUntil(t, 6*time.Second, "the new service is found", func() bool { return len(addresses(lookup(t, at, name, dns.TypeA))) > 0 })
@@ -305,8 +305,9 @@ func TestTrapNegativeCacheHidesNewServices(t *testing.T) {
 	}
 }
 
-// runIsolated runs a script as root in private network and mount namespaces. A member there serves
-// DNS on port 53 and resolves web to 127.0.0.1. $0 is the muster binary.
+// runIsolated runs a script as root in private network and mount namespaces. In those namespaces, a
+// member serves DNS on port 53 and resolves the service "web" to 127.0.0.1. $0 is the muster
+// binary.
 func runIsolated(t *testing.T, script string) string {
 	t.Helper()
 	if runtime.GOOS != "linux" || exec.Command("unshare", "-rnm", "true").Run() != nil {
@@ -350,7 +351,7 @@ int main(int argc, char **argv) {
 			puts(inet_ntop(AF_INET, &((struct sockaddr_in *)found->ai_addr)->sin_addr, ip, sizeof ip));
 }`
 
-// Both query A and AAAA together. musl fails if either query returns NXDOMAIN.
+// Both C libraries query A and AAAA records together. musl fails if either query returns NXDOMAIN.
 func TestGlibcAndMuslResolveAService(t *testing.T) {
 	dir := t.TempDir()
 	program := filepath.Join(dir, "resolve")
@@ -363,7 +364,8 @@ func TestGlibcAndMuslResolveAService(t *testing.T) {
 	}
 }
 
-// The package is only unpacked, because installing it would replace the machine's resolver.
+// The systemd-resolved package is only unpacked, because installing it would replace the machine's
+// resolver.
 func TestSystemdResolvedForwardsToMember(t *testing.T) {
 	requireAll(t)
 	dir := t.TempDir()

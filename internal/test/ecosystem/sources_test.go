@@ -55,8 +55,8 @@ func (h *sourceHost) run(args ...string) (string, error) {
 	return string(out), err
 }
 
-// await polls look until it matches want. It polls slowly because each call starts a process or
-// lists keys.
+// await calls the function look until its result matches want. It polls slowly because each call
+// starts a process or lists keys.
 func (h *sourceHost) await(want string, look func() string) {
 	h.t.Helper()
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
@@ -92,8 +92,8 @@ func (h *sourceHost) awaitInstances(want ...string) {
 	})
 }
 
-// expectStatus sends "USER METHOD PATH BODY" to /v1/agent/services and checks the status code. The
-// user - sends no credentials.
+// expectStatus sends a request, written as "USER METHOD PATH BODY", to /v1/agent/services and
+// checks the status code. If USER is "-", no credentials are sent.
 func (h *sourceHost) expectStatus(code int, request string) {
 	h.t.Helper()
 	part := strings.SplitN(request+" ", " ", 4)
@@ -147,7 +147,7 @@ func TestServiceDirectoryIsWatchedAndBadFileIsHarmless(t *testing.T) {
 	h.awaitInstances()
 }
 
-func TestTrapTheAgentsAPIRunsCommandsOrLendsItsPermissions(t *testing.T) {
+func TestAgentAPINeitherRunsCommandsNorLendsPermissions(t *testing.T) {
 	t.Parallel()
 	h := newSourceHost(t)
 	for _, command := range []string{
@@ -214,7 +214,7 @@ func TestASidecarRegistersItsPodAndFollowsAServiceElsewhere(t *testing.T) {
 	h.awaitInstances("web:8080 CRITICAL")
 }
 
-func TestTrapAReloadDropsQueuedDatagrams(t *testing.T) {
+func TestReloadDropsNoQueuedDatagrams(t *testing.T) {
 	t.Parallel()
 	h, at := newSourceHost(t), cluster.FreeAddr(t)
 	write(t, h.dir, "web.yaml", "name: web\nports: {http: 80}")

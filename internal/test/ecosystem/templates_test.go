@@ -24,7 +24,7 @@ func TestTemplatesUpdateFilesAndReportStatus(t *testing.T) {
 	}
 	expect := func(status, name, content string) {
 		t.Helper()
-		eventually(t, name+" has "+content+", and status says "+status, func() bool {
+		eventually(t, name+" has "+content+", and the status is "+status, func() bool {
 			said := agent("status")
 			got, _ := os.ReadFile(filepath.Join(c.dir, name))
 			return strings.Contains(said, status) && string(got) == content

@@ -25,7 +25,8 @@ const quota = 8 << 20
 type member struct {
 	*process
 	url, peerURL, dns string
-	// admin is etcd's client as root. Unlike the SDK, it ignores which history it talks to.
+	// admin is an etcd client that is logged in as root. Unlike the SDK, it keeps working without
+	// an error when the cluster is restored or replaced.
 	admin *clientv3.Client
 }
 
@@ -70,7 +71,7 @@ func (w *world) etcdClient(config clientv3.Config) *clientv3.Client {
 	return client
 }
 
-// identity returns the flags that a member and its restore share.
+// identity returns the flags that are passed both to a member and to the command that restores it.
 func (c *cluster) identity(m *member) []string {
 	var peers []string
 	for _, peer := range c.members {
@@ -137,7 +138,7 @@ func (c *cluster) do(what string, request func(context.Context, *clientv3.Client
 	})
 }
 
-// call is like do for the HTTP API.
+// call is like the do method, but sends a request to the HTTP API.
 func (c *cluster) call(method, path, body string) (r response) {
 	c.w.retry(method+" "+path+" in "+c.name, func() (err error) {
 		r, err = call(c.w.ctx, c.w.root, method, c.anyMember().url+path, body)
@@ -153,7 +154,7 @@ func (c *cluster) tryCtl(args ...string) (string, error) {
 	return c.w.command(slices.Concat([]string{"ctl", "--endpoints=" + c.anyMember().url}, tlsFlags("", "root"), args)...)
 }
 
-// ctl is like do for muster ctl.
+// ctl is like the do method, but runs `muster ctl`.
 func (c *cluster) ctl(args ...string) {
 	c.w.retry("ctl in "+c.name, func() error {
 		_, err := c.tryCtl(args...)
@@ -161,7 +162,7 @@ func (c *cluster) ctl(args ...string) {
 	})
 }
 
-// put returns the revision of the write.
+// put writes a key and returns the revision of the write.
 func (c *cluster) put(key, value string) (revision int64) {
 	c.do("put "+key, func(ctx context.Context, admin *clientv3.Client) error {
 		r, err := admin.Put(ctx, key, value)
@@ -173,7 +174,7 @@ func (c *cluster) put(key, value string) (revision int64) {
 	return revision
 }
 
-// delete returns the revision after the deletion.
+// delete deletes a key and returns the store's revision afterwards.
 func (c *cluster) delete(key string) (revision int64) {
 	c.do("delete "+key, func(ctx context.Context, admin *clientv3.Client) error {
 		r, err := admin.Delete(ctx, key)
@@ -187,7 +188,7 @@ func (c *cluster) delete(key string) (revision int64) {
 
 func (c *cluster) revision() int64 { return c.delete("absent") }
 
-// compact discards all history.
+// compact discards all past revisions.
 func (c *cluster) compact() {
 	c.w.logf("compact %s", c.name)
 	revision := c.revision()
@@ -227,7 +228,8 @@ func (c *cluster) grant(role string, permission clientv3.PermissionType, prefixe
 	}
 }
 
-// servicePrefixes returns what an agent must be allowed to write to register a service.
+// servicePrefixes returns the key prefixes that an agent must be allowed to write in order to
+// register a service.
 func servicePrefixes(service string) []string {
 	return []string{"/muster/v1/inst/default/" + service + "/", "/muster/v1/health/default/" + service + "/"}
 }
@@ -263,8 +265,8 @@ func (w *world) provisionRemote() {
 	}
 }
 
-// backUp saves a snapshot. The result replaces the cluster with that snapshot, and sets the truth
-// back accordingly. It may be called more than once.
+// backUp saves a snapshot. The returned function restores the cluster from that snapshot and
+// reverts the expected state to match. It may be called more than once.
 func (c *cluster) backUp() (restore func()) {
 	w := c.w
 	file := fmt.Sprintf("%s-%d.db", c.name, time.Now().UnixNano())

@@ -28,13 +28,14 @@ func missingGrant(w *world) {
 	w.serve(w.webOn(h))
 	w.logf("%s gets the forbidden service cache", h.name)
 	w.write(h.serviceFile("cache"), "{name: cache, ports: {tcp: 6379}}")
-	_, _ = w.command("agent", "reload", "--data-dir="+h.name+"/data") // it may report the refusal
+	// the command may fail because the registration is denied
+	_, _ = w.command("agent", "reload", "--data-dir="+h.name+"/data")
 	w.during(nobody, func() {
 		h.expectProblem("")
 		w.flip(w.webOn(h))
 		w.check()
 		w.flip(w.webOn(h))
-		w.move(h) // rewrites the registrations together with the forbidden one
+		w.move(h) // makes the agent rewrite all its registrations, including the forbidden one
 		h.restart()
 		w.check()
 		h.expectProblem("cache")
@@ -55,8 +56,8 @@ func changedPassword(w *world) {
 	w.flip(w.webOn(h))
 }
 
-// lockedOut fails an instance after lock has taken away its agent's access. The instance must
-// leave all answers although the agent cannot write.
+// lockedOut calls lock to take away an agent's access, and then makes one of the agent's instances
+// fail. The instance must disappear from all answers although the agent cannot write.
 func lockedOut(w *world, h *host, lock func()) {
 	w.serve(w.webOn(h))
 	lock()
@@ -89,7 +90,7 @@ func expiredCertificate(w *world) {
 	lockedOut(w, h, func() {
 		w.logf("the certificate of %s expires", h.name)
 		w.issue(h.name, -time.Minute)
-		h.restart() // open connections outlive a certificate
+		h.restart() // open connections would keep working after the certificate has expired
 	})
 	w.logf("renew the certificate of %s", h.name)
 	w.issue(h.name, certificateTime)

@@ -64,7 +64,8 @@ func stalledClient(w *world) {
 	w.check()
 }
 
-// impatientClient abandons requests for a lock while they commit. The lock must become free.
+// impatientClient cancels lock requests while they are being committed. The lock must become free
+// afterwards.
 func impatientClient(w *world) {
 	url := asReader(pick(w, w.hosts).http) + w.newLock() + "?wait=0&ttl=2"
 	w.logf("a client abandons its requests")

@@ -35,7 +35,8 @@ func rollingRestart(w *world) {
 	}
 }
 
-// frozenMember allows no stale answers, because the other two members form a quorum.
+// frozenMember suspends one member. No answer may be stale, because the other two members form a
+// quorum.
 func frozenMember(w *world) {
 	m := pick(w, w.local.members)
 	m.freeze()
@@ -46,7 +47,8 @@ func frozenMember(w *world) {
 	m.thaw()
 }
 
-// quorumLoss kills two members and then changes an instance's health, which cannot be stored.
+// quorumLoss kills two members and then changes an instance's health. The change cannot be stored
+// without a quorum.
 func quorumLoss(w *world, atLeast time.Duration) {
 	i := w.webOn(pick(w, w.hosts))
 	w.setDrained(i, false)
@@ -67,12 +69,14 @@ func quorumLoss(w *world, atLeast time.Duration) {
 	w.local.start()
 }
 
-// compactionWhileAway discards the changes that an agent and the link have missed.
+// compactionWhileAway compacts the revisions that an agent and the link missed while they were
+// disconnected.
 func compactionWhileAway(w *world) {
 	h := pick(w, w.hosts)
 	h.freeze()
 	w.link.cut()
-	w.local.kill() // otherwise the changes would be buffered in the agent's sockets
+	// if the members kept running, the changes would be buffered in the agent's sockets
+	w.local.kill()
 	w.local.start()
 	w.change()
 	for _, c := range []*cluster{w.local, w.remote} {
@@ -83,7 +87,8 @@ func compactionWhileAway(w *world) {
 	h.thaw()
 }
 
-// fullQuota requires that a failure and a drain take effect in a full store.
+// fullQuota requires that a failing check and a drain take effect while the store is over its
+// quota.
 func fullQuota(w *world) {
 	first := w.rng.IntN(len(w.hosts))
 	failed, drained := w.webOn(w.hosts[first]), w.webOn(w.hosts[(first+1)%len(w.hosts)])
@@ -111,7 +116,8 @@ func fullQuota(w *world) {
 	})
 }
 
-// restores restores one backup several times. One agent may miss each restore.
+// restores restores the cluster from the same backup several times. During each restore, one agent
+// may be unreachable.
 func restores(w *world, times int) {
 	restore := w.local.backUp()
 	for range times {
@@ -130,10 +136,13 @@ func restores(w *world, times int) {
 	}
 }
 
-// newBootstrap replaces the cluster with an empty one that has the same flags, and so the same
-// cluster ID. An agent is away until the new revisions have passed the old ones.
+// newBootstrap replaces the cluster with an empty cluster that has the same flags, and therefore
+// the same cluster ID. One agent is suspended until the new cluster's revision has passed the old
+// cluster's revision.
 func newBootstrap(w *world) {
-	const reachable = 5000 // a restore raises the revision beyond what writes can catch up with
+	// The test writes past the old revision only if it is below this limit, because an earlier
+	// restore may have raised the revision too far for writes to catch up.
+	const reachable = 5000
 	w.anchored.Store(false)
 	old := w.local.revision()
 	h := pick(w, w.hosts)
@@ -154,8 +163,8 @@ func newBootstrap(w *world) {
 	w.anchored.Store(true)
 }
 
-// upgrade starts with the members, the link and one agent on the previous release. New agents
-// meet old members first, and then the old agent meets new members.
+// upgrade starts with the members, the link and one agent on the previous release. It first tests
+// new agents with old members, and then the old agent with new members.
 func upgrade(w *world) {
 	for _, m := range w.local.members {
 		w.change()

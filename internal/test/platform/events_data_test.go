@@ -19,7 +19,7 @@ func dataEvents() []event {
 	}
 }
 
-// badServiceFiles puts an oversized, an invalid and an empty file among a host's good ones.
+// badServiceFiles adds an oversized, an invalid and an empty file to a host's valid service files.
 func badServiceFiles(w *world) {
 	h := pick(w, w.hosts)
 	w.logf("%s gets bad service files", h.name)
@@ -47,7 +47,8 @@ func badServiceFiles(w *world) {
 	}
 }
 
-// oversizedValue stores a value that the source accepts, but that does not fit the link's write.
+// oversizedValue stores a value that the remote cluster accepts, but that is too large for the link
+// to write to the local cluster.
 func oversizedValue(w *world) {
 	const key, maxRequestBytes = "/config/oversized", 1536 << 10
 	w.logf("put %s", key)
@@ -68,7 +69,7 @@ func oversizedValue(w *world) {
 	w.remote.compact()
 }
 
-// invalidRecord stores an instance that cannot be decoded in both registries.
+// invalidRecord stores an undecodable instance record in both registries.
 func invalidRecord(w *world) {
 	const key = "/muster/v1/inst/default/web/invalid"
 	value := pick(w, []string{"", "{", "null"})
@@ -83,7 +84,7 @@ func invalidRecord(w *world) {
 	w.remote.delete(key)
 }
 
-// manyInstances adds and removes more instances than fit in one transaction of etcd's.
+// manyInstances adds and removes more instances than fit in one etcd transaction.
 func manyInstances(w *world) {
 	const count = 500
 	h := pick(w, w.hosts)

@@ -59,7 +59,7 @@ func hostDeath(w *world) {
 	h.start()
 }
 
-// startInOutage starts an agent whose copy is out of date while the cluster is down.
+// startInOutage starts an agent with an outdated local cache while the cluster is down.
 func startInOutage(w *world) {
 	h := pick(w, w.hosts)
 	w.remember()
@@ -125,7 +125,8 @@ func damagedState(w *world) {
 	}
 }
 
-// fullDisk makes all of an agent's file writes fail. Only its templates may fall behind.
+// fullDisk makes all of an agent's file writes fail. Only the agent's template files may become
+// outdated.
 func fullDisk(w *world) {
 	h := pick(w, w.hosts)
 	pid := h.proc.Cmd.Process.Pid
@@ -167,7 +168,8 @@ func clone(w *world) {
 }
 
 // foreignEndpoint gives an agent one endpoint of another cluster with the same users, and then
-// stops the agent's own cluster. The agent must not move: it would grant a lock that is held.
+// stops the agent's own cluster. The agent must not switch to the other cluster, which would grant
+// a lock that is already held.
 func foreignEndpoint(w *world) {
 	h := pick(w, w.hosts)
 	h.endpoints = slices.Concat(w.local.endpoints(), w.foreign.endpoints())

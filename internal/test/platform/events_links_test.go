@@ -19,7 +19,8 @@ func linkEvents() []event {
 	}
 }
 
-// linkCut requires that local changes continue, and that the copy catches up afterwards.
+// linkCut disconnects the link. Local changes must still take effect, and the replica must catch up
+// afterwards.
 func linkCut(w *world) {
 	w.link.cut()
 	w.during(remoteData, func() {
@@ -31,7 +32,8 @@ func linkCut(w *world) {
 	w.link.connect()
 }
 
-// linkStale cuts the link until every reader of the outdated copy must mark its answers stale.
+// linkStale disconnects the link for so long that every reader of the outdated replica must mark
+// its answers stale.
 func linkStale(w *world) {
 	w.link.cut()
 	w.during(remoteData, func() {
@@ -75,8 +77,8 @@ func sourceRestored(w *world) {
 	acceptSource(w)
 }
 
-// acceptSource requires correct answers while the link holds deletes back after a new history, and
-// then ends that state as documented.
+// acceptSource requires correct answers while the link postpones deletes because its source was
+// restored or replaced. It then ends that state with the documented procedure.
 func acceptSource(w *world) {
 	w.during(nobody, w.check)
 	name := "accept" + strconv.Itoa(len(w.processes))
@@ -99,7 +101,7 @@ func sourceReplaced(w *world) {
 	acceptSource(w)
 }
 
-// failover takes all local instances of api out of traffic, and then returns one.
+// failover takes all local instances of the service "api" out of traffic, and then puts one back.
 func failover(w *world) {
 	api := w.instancesWhere(func(i *instance) bool { return i.service == "api" })
 	w.serve(api...)

@@ -30,14 +30,14 @@ type host struct {
 	dns, http, consul, etcd string
 	control                 *http.Client
 
-	// dead means that the host's instances have stopped with it.
+	// dead means that the host is down, and its instances with it.
 	dead bool
 	// lockedOut means that the agent cannot write, so its healthy instances may expire.
 	lockedOut bool
-	// badFiles means that the folder of services has files that cannot be loaded.
+	// badFiles means that the services directory has files that cannot be loaded.
 	badFiles bool
-	// reloadIncomplete means that the last reload found such files. The status reports that until
-	// the next reload.
+	// reloadIncomplete means that the last reload found files that cannot be loaded. The agent's
+	// status reports the problem until the next reload.
 	reloadIncomplete bool
 }
 
@@ -59,7 +59,7 @@ func (w *world) newHost(name string, services ...string) *host {
 // previous reports whether the host runs the previous release.
 func (h *host) previous() bool { return h.binary == *previousFlag }
 
-// configure writes the agent's files. as is the host whose name and user the agent takes.
+// configure writes the agent's files, using the name and user of the host in the argument.
 func (h *host) configure(as *host) {
 	w := h.w
 	config := map[string]any{
@@ -99,7 +99,7 @@ func (h *host) serviceFile(name string) string { return h.name + "/services/" + 
 
 func (h *host) rendered(q query) string { return h.w.path(h.name + "/" + q.name + ".out") }
 
-// start starts the agent, and looks up the anchor until the agent has finished starting.
+// start starts the agent, and looks up the anchor service until the agent has finished starting.
 func (h *host) start() {
 	h.configure(h)
 	h.process.start()
@@ -123,7 +123,8 @@ func (h *host) restart() {
 	h.start()
 }
 
-// reload applies the host's settings as an operator would: with a restart if a reload is refused.
+// reload applies the host's settings as an operator would. It restarts the agent if the reload is
+// refused.
 func (h *host) reload() {
 	h.w.logf("reload %s", h.name)
 	h.configure(h)
@@ -149,7 +150,7 @@ type agentStatus struct {
 	}
 }
 
-// status returns what muster agent status shows, without the cost of a process.
+// status returns the data that `muster agent status` shows, without starting a process.
 func (h *host) status() (s agentStatus, err error) {
 	r, err := call(h.w.ctx, h.control, http.MethodPost, "http://localhost/status", "")
 	if err != nil {
@@ -161,7 +162,8 @@ func (h *host) status() (s agentStatus, err error) {
 // instanceState matches the status lines about failing, starting and drained instances.
 var instanceState = regexp.MustCompile(`/http fails|its first passing check|: drain until `)
 
-// problems returns the status problems, except instance states, which are not platform faults.
+// problems returns the problems in the status. It omits those about the state of an instance, which
+// are not faults of the platform.
 func (s agentStatus) problems() []string {
 	var all []string
 	for _, part := range s.Parts {
@@ -197,7 +199,8 @@ func (h *host) reports(text string) error {
 
 var problemMetric = regexp.MustCompile(`(?m)^muster_agent_problems\{.*\} [1-9]`)
 
-// expectProblem requires a problem that contains text in the status, and a count in the metrics.
+// expectProblem requires that the agent's status has a problem that contains text, and that the
+// agent's metrics count a problem.
 func (h *host) expectProblem(text string) {
 	h.w.expect("the status of "+h.name+" shows the problem", func() error {
 		if err := h.reports(text); err != nil || h.previous() {

@@ -13,12 +13,13 @@ import (
 	"sync"
 )
 
-// A link copies eu's registry and its keys below /config/ to us, through a proxy that can be cut.
+// A link replicates the registry and the keys below /config/ from the data centre "eu" to the data
+// centre "us". It connects through a proxy that the test can disconnect.
 type link struct {
 	*process
 
 	mu         sync.Mutex
-	connected  context.Context // done while the proxy is cut
+	connected  context.Context // canceled while the proxy is disconnected
 	disconnect context.CancelFunc
 }
 
@@ -77,12 +78,12 @@ func (l *link) forward(client net.Conn) {
 	relay(client, source)
 }
 
-// linkStatus is one copy in the output of muster ctl dc list.
+// linkStatus is one replica in the output of `muster ctl dc list`.
 type linkStatus struct{ To, State, Error string }
 
 func (s linkStatus) healthy() bool { return s.State == "current" && s.Error == "" }
 
-// status returns the state of both copies, and the output that it was read from.
+// status returns the state of both replicas, and the output of `muster ctl dc list`.
 func (l *link) status() (copies []linkStatus, out string, err error) {
 	if out, err = l.w.local.tryCtl("dc", "list", "-w", "json"); err != nil {
 		return nil, "", err
@@ -92,7 +93,7 @@ func (l *link) status() (copies []linkStatus, out string, err error) {
 		return nil, out, err
 	}
 	if len(list.Links) != 2 {
-		return nil, out, fmt.Errorf("dc list shows %d copies, want 2: %s", len(list.Links), out)
+		return nil, out, fmt.Errorf("dc list shows %d replicas, want 2: %s", len(list.Links), out)
 	}
 	return list.Links, out, nil
 }

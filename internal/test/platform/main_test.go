@@ -74,7 +74,7 @@ func TestLookupsStayCorrect(t *testing.T) {
 	}
 }
 
-// exposedBy names an event of the short run that must expose each known bug.
+// exposedBy maps each known bug to an event of the short run that must expose the bug.
 var exposedBy = map[simbug.Bug]string{
 	simbug.RefusalBlocksHost: "missing-grant",
 	simbug.ValueBlocksLink:   "oversized-value",

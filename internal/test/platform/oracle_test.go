@@ -16,7 +16,7 @@ const (
 	// settleTime is how long readers may take to reflect an event. It is shorter than the
 	// registrar's one-minute resynchronisation, which would hide a lost notification.
 	settleTime = 45 * time.Second
-	// linkStaleTime is how long a link may be silent before its copy counts as stale.
+	// linkStaleTime is how long a link may be silent before its replica counts as stale.
 	linkStaleTime = 45 * time.Second
 	pollInterval  = 250 * time.Millisecond
 )
@@ -32,15 +32,17 @@ func remoteData(p *probe) bool { return p.query.dc != "" || p.query.failover }
 
 func readersOn(h *host) excuse { return func(p *probe) bool { return p.at == h.process } }
 
-// during runs steps while a fault is in effect. Statuses may show problems meanwhile.
+// during runs steps while a fault is in effect. Meanwhile, the agents and the link may report
+// problems.
 func (w *world) during(e excuse, steps func()) {
 	w.excuses = append(w.excuses, e)
 	steps()
 	w.excuses = w.excuses[:len(w.excuses)-1]
 }
 
-// check requires that, within settleTime, all readers return the truth at once. Only excused
-// readers may return a stale result or an error. Without a fault, no status may show a problem.
+// check requires that, within settleTime, all readers return the correct answer at the same time.
+// Only excused readers may return a stale result or an error. Without a fault, no status may show a
+// problem.
 func (w *world) check() {
 	began := time.Now()
 	var wrong []*probe
@@ -61,7 +63,7 @@ func (w *world) check() {
 	w.logf("readers are correct after %v", time.Since(began).Round(100*time.Millisecond))
 }
 
-// ask returns the probes whose answers are not acceptable.
+// ask runs the probes and returns those whose answers are not acceptable.
 func (w *world) ask(probes []*probe) (wrong []*probe, err error) {
 	probes = slices.DeleteFunc(slices.Clone(probes), func(p *probe) bool { return !p.up() })
 	got := make([]answer, len(probes))
@@ -115,7 +117,7 @@ func (w *world) noProblems() error {
 	return err
 }
 
-// watchAnchor queries all readers for the anchor continuously, including between checks.
+// watchAnchor queries all readers for the anchor service continuously, including between checks.
 func (w *world) watchAnchor() {
 	var watchers sync.WaitGroup
 	defer watchers.Wait()
@@ -136,8 +138,8 @@ func (w *world) watchAnchor() {
 	}
 }
 
-// checkAnchor fails the scenario if a reader reports the anchor as absent. Neither a delay nor a
-// stale mark excuses that, because the anchor has always been registered.
+// checkAnchor fails the scenario if a reader reports the anchor service as absent. That service has
+// always been registered, so even a delayed or stale answer must include it.
 func (w *world) checkAnchor(p *probe) {
 	if p.query != anchorQuery || !p.up() || !w.anchored.Load() {
 		return

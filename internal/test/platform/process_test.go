@@ -22,8 +22,8 @@ type process struct {
 	binary string
 	args   []string
 	out    *program.Output
-	proc   *program.Process // nil while it is stopped
-	// up is true while it runs and is not frozen.
+	proc   *program.Process // nil while the process is stopped
+	// up is true while the process runs and is not frozen.
 	up atomic.Bool
 }
 
@@ -91,7 +91,7 @@ func (p *process) close() {
 	if p.proc != nil {
 		p.proc.Kill()
 	}
-	// the report does not depend on the log
+	// Ignore errors, because the failure report does not depend on the log file.
 	_ = os.WriteFile(p.w.path(p.name+".log"), []byte(p.out.String()), 0o600)
 }
 

@@ -47,8 +47,8 @@ type probe struct {
 	at     *process // nil for a reader in the test's process
 	query  query
 	read   func() answer
-	// cannotMark means that the reader's API has no stale mark. During a fault, it must return
-	// something that was true since the fault began.
+	// cannotMark means that the reader's API cannot mark a result as stale. During a fault, the
+	// reader must return an answer that was correct at some time since the fault began.
 	cannotMark bool
 	// ignoresFailover, if set, reports whether the reader lacks the option to follow failover.
 	ignoresFailover func() bool
@@ -211,7 +211,8 @@ func (h *host) readConsulKey(q query) answer {
 	return answer{value: string(r.body), stale: consulStale(r.header), err: err}
 }
 
-// readTemplate returns the rendered file. It is stale unless the agent's status calls it current.
+// readTemplate returns the rendered file. The answer counts as stale unless the agent's status
+// reports the template as current.
 func (h *host) readTemplate(q query) answer {
 	s, err := h.status()
 	if err != nil {
@@ -222,7 +223,8 @@ func (h *host) readTemplate(q query) answer {
 	return answer{value: canonical(strings.Fields(string(text))), stale: state != "current", err: errors.Join(stateErr, err)}
 }
 
-// readSerializable reads a key in the way that an agent may answer from its copy.
+// readSerializable reads a key with a serializable read, which an agent may answer from its local
+// cache.
 func (w *world) readSerializable(client *sdk.Client, q query) answer {
 	r, err := client.Get(w.ctx, q.key, sdk.WithSerializable())
 	if err != nil || len(r.KVs) == 0 {
@@ -231,7 +233,8 @@ func (w *world) readSerializable(client *sdk.Client, q query) answer {
 	return answer{value: string(r.KVs[0].Value)}
 }
 
-// readCopiedKey returns the link's copy of a key. It is stale if dc list shows a problem.
+// readCopiedKey returns the link's replica of a key. The answer counts as stale if `muster ctl dc
+// list` shows a problem.
 func (w *world) readCopiedKey() answer {
 	i := slices.IndexFunc(w.local.members, func(m *member) bool { return m.up.Load() })
 	if i < 0 {

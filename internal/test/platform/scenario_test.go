@@ -21,9 +21,10 @@ import (
 type event struct {
 	name string
 	run  func(*world)
-	// long events take too much time or CPU for the short run.
+	// long means that the event takes too much time or CPU for the short run.
 	long bool
-	// slow events wait 15 s or more for a timer. The short run spreads them over its scenarios.
+	// slow means that the event waits 15 s or more for a timer. The short run spreads such events
+	// over its scenarios.
 	slow bool
 	// nests means that the event may also happen during another one. See world.meanwhile.
 	nests bool
@@ -67,7 +68,7 @@ func shuffled(seed uint64, events []event) []event {
 	return events
 }
 
-// shortRun distributes all events that are not long over a few scenarios with fixed seeds.
+// shortRun distributes all events that are not marked long over a few scenarios with fixed seeds.
 func shortRun() []scenario {
 	scenarios := []scenario{{seed: 1}, {seed: 2}, {seed: 3}, {seed: 4}, {seed: 5}}
 	slow := eventsWhere(func(e event) bool { return e.slow })
@@ -91,18 +92,18 @@ func randomPlan(seed uint64) []event {
 	return plan
 }
 
-// A scenario is a sequence of events in a world of its own.
+// A scenario is a sequence of events that runs on its own clusters and agents.
 type scenario struct {
 	seed uint64
 	plan []event
 	bug  simbug.Bug
-	end  time.Time // if set, no event starts after it
+	end  time.Time // if set, no event starts after this time
 }
 
 // A failure ends a scenario.
 type failure struct {
 	message string
-	// violation is true if the product broke a promise, and false if a step could not be done.
+	// violation is true if the product violated a guarantee, and false if a test step failed.
 	violation bool
 
 	seed    uint64
@@ -126,7 +127,7 @@ func (s scenario) mustPass(t *testing.T) {
 	t.Logf("seed %d passed in %v", s.seed, time.Since(began).Round(time.Second))
 }
 
-// run returns nil if the scenario passes. Otherwise it keeps the logs and data.
+// run runs the scenario and returns nil if it passes. After a failure it keeps the logs and data.
 func (s scenario) run(ctx context.Context) (f *failure) {
 	dir, err := os.MkdirTemp("", "muster-platform-")
 	if err != nil {
@@ -144,7 +145,7 @@ func (s scenario) run(ctx context.Context) (f *failure) {
 		if f != nil {
 			f.seed, f.event, f.applied, f.journal, f.dir = s.seed, current, s.plan[:applied], w.journal, dir
 		} else if !*keepFlag {
-			_ = os.RemoveAll(dir) // a leftover temporary directory is no failure
+			_ = os.RemoveAll(dir) // a leftover temporary directory does not fail the test
 		}
 	}()
 	w.start()
@@ -193,20 +194,20 @@ func (w *world) logf(format string, args ...any) {
 	w.journal = append(w.journal, time.Now().UTC().Format("15:04:05.0 ")+fmt.Sprintf(format, args...))
 }
 
-// violated ends the scenario because the product broke a promise. Like must, it unwinds the
-// scenario's goroutine; other goroutines cancel w.ctx with a failure instead.
+// violated ends the scenario because the product violated a guarantee. Like world.must, it unwinds
+// the scenario's goroutine. Other goroutines must cancel w.ctx with a failure instead.
 func (w *world) violated(format string, args ...any) {
 	panic(&failure{message: fmt.Sprintf(format, args...), violation: true})
 }
 
-// must ends the scenario if a step could not be done.
+// must ends the scenario if err is not nil, which means that a test step failed.
 func (w *world) must(err error) {
 	if err != nil {
 		panic(&failure{message: err.Error()})
 	}
 }
 
-// pause lets time pass. It ends the scenario if another goroutine has failed or a process has died.
+// pause sleeps for d. It ends the scenario if another goroutine has failed or a process has died.
 func (w *world) pause(d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -241,7 +242,7 @@ func (w *world) retry(what string, try func() error) {
 	}
 }
 
-// expect requires that a promise holds within settleTime.
+// expect requires that a guarantee holds within settleTime.
 func (w *world) expect(promise string, holds func() error) {
 	if err := w.poll(holds); err != nil {
 		w.violated("not within %v: %s: %v", settleTime, promise, err)

@@ -58,7 +58,7 @@ func openStream(ctx context.Context, client *http.Client, url, lastID string) (*
 	query.Set("history_ids", "true")
 	withHistory.URL.RawQuery = query.Encode()
 	resp, err := client.Do(withHistory)
-	// the last release lacks the parameter
+	// The last release rejects the history_ids parameter, so retry without it.
 	if err == nil && resp.StatusCode == http.StatusBadRequest {
 		_ = resp.Body.Close()
 		resp, err = client.Do(req)
@@ -98,7 +98,7 @@ func (s *stream) receive(ctx context.Context, client *http.Client, url string) e
 	return cmp.Or(lines.Err(), errors.New("the stream ended"))
 }
 
-// apply applies one event and returns the age that it states.
+// apply applies one event and returns the data age that the event reports.
 func (s *stream) apply(kind, data string) (int64, error) {
 	var e struct {
 		Instances, Changed []wireInstance

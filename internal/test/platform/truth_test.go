@@ -22,12 +22,12 @@ type query struct {
 	name     string
 	service  string
 	dc       string // empty for the local data centre
-	failover bool   // the service fails over to eu
+	failover bool   // the service fails over to the data centre "eu"
 	key      string // set instead of service
 }
 
 var (
-	// anchorQuery asks for a service whose only instance never changes.
+	// anchorQuery looks up the anchor service, whose only instance never changes.
 	anchorQuery = query{name: "db", service: "db"}
 	queries     = []query{
 		anchorQuery,
@@ -48,14 +48,16 @@ type instance struct {
 	drained bool
 }
 
-// truth is what readers should return. It is never derived from the product's answers.
+// truth is the expected state that readers should return. It is never derived from the product's
+// answers.
 type truth struct {
-	instances []*instance // without the anchor
+	instances []*instance // all instances except that of the anchor service
 	anchor    *instance
 	failing   sync.Map // the IDs of instances that fail their checks
 	keys      map[string]string
 	writes    int
-	// recent has each query's true answers since the last check without a fault.
+	// recent holds all answers to each query that were correct at some time since the last check
+	// without a fault.
 	recent map[query][]string
 	token  int64 // the highest fencing token so far
 	locks  int
@@ -105,7 +107,7 @@ func (w *world) serving(c *cluster, service string, withLockedOut bool) string {
 
 func canonical(addrs []string) string { return strings.Join(slices.Sorted(slices.Values(addrs)), " ") }
 
-// answers returns the true answer to q. There are two while an agent is locked out, because its
+// answers returns the correct answers to q. There are two while an agent is locked out, because its
 // healthy instances may or may not have expired.
 func (w *world) answers(q query) []string {
 	if q.key != "" {
@@ -122,7 +124,7 @@ func (w *world) answers(q query) []string {
 	return slices.Compact(all)
 }
 
-// remember records the current truth before it changes.
+// remember records the currently correct answers before the expected state changes.
 func (w *world) remember() {
 	for _, q := range queries {
 		w.recent[q] = append(w.recent[q], w.answers(q)...)
@@ -166,8 +168,8 @@ func (w *world) setDrained(i *instance, drained bool) {
 	}
 }
 
-// serve makes instances healthy, ends their drains, and waits until the readers list them.
-// Otherwise a later check could mistake an old absence for the expected one.
+// serve makes instances healthy, ends their drains, and waits until the readers list them. Without
+// the wait, a later check that expects an instance to be absent could pass on an outdated answer.
 func (w *world) serve(instances ...*instance) {
 	for _, i := range instances {
 		w.setHealthy(i, true)
@@ -176,12 +178,13 @@ func (w *world) serve(instances ...*instance) {
 	w.check()
 }
 
-// webOn returns a host's instance of web.
+// webOn returns a host's instance of the service "web".
 func (w *world) webOn(h *host) *instance {
 	return w.instancesWhere(func(i *instance) bool { return i.host == h && i.service == "web" })[0]
 }
 
-// flip changes the health of an instance. It ends a drain, which would hide the change.
+// flip changes the health of an instance. It also ends any drain of the instance, because a drain
+// would hide the change.
 func (w *world) flip(i *instance) {
 	w.setDrained(i, false)
 	w.setHealthy(i, !w.healthy(i))
@@ -203,7 +206,8 @@ func (w *world) changeKey(c *cluster) {
 	c.put(key, w.keys[key])
 }
 
-// changeIn changes a key and an instance's health in one cluster, and sometimes drains another.
+// changeIn changes a key and an instance's health in one cluster, and sometimes drains another
+// instance.
 func (w *world) changeIn(c *cluster) {
 	w.changeKey(c)
 	running := w.instancesWhere(func(i *instance) bool { return i.in == c && (i.host == nil || i.host.up.Load()) })

@@ -25,12 +25,12 @@ import (
 
 const (
 	requestTime = 3 * time.Second
-	firstPort   = 15000 // below the ports of other tests and of outgoing connections
+	firstPort   = 15000 // below the ports that other tests and outgoing connections use
 	password    = "secret"
 )
 
-// A world is two linked data centres, us and eu, with the agents and readers of us. Only the
-// scenario's goroutine changes it.
+// A world consists of two linked data centres, "us" and "eu", and the agents and readers in "us".
+// Only the scenario's goroutine changes it.
 type world struct {
 	scenario
 	ctx     context.Context
@@ -43,18 +43,19 @@ type world struct {
 	ports     int
 	addresses int
 	ca        *pki.Authority
-	// Clients with the certificates of root and of reader, and for plain HTTP.
+	// root and reader are HTTPS clients with the certificates of those users. plain is a client for
+	// plain HTTP.
 	root, reader, plain *http.Client
 
 	local, remote *cluster
-	foreign       *cluster // unrelated to both; runs only during an event
+	foreign       *cluster // a third, unrelated cluster that runs only during one event
 	hosts         []*host
 	link          *link
 	processes     []*process
 
 	truth
 	probes  []*probe
-	excuses []excuse // of the faults in effect
+	excuses []excuse // one for each fault that is in effect
 	// anchored is true while the anchor service is known to be registered.
 	anchored atomic.Bool
 
@@ -62,7 +63,7 @@ type world struct {
 	cleanups   []func()
 }
 
-// start builds the world and waits until all readers return the truth.
+// start builds the world and waits until all readers return correct answers.
 func (w *world) start() {
 	w.serveHealth()
 	w.createCertificates()
@@ -196,7 +197,7 @@ type response struct {
 	body   []byte
 }
 
-// call sends one request. The error is also set for any status but 2xx. A URL may contain a user
+// call sends one request. It returns an error if the status is not 2xx. The URL may contain a user
 // and a password.
 func call(ctx context.Context, client *http.Client, method, url, body string) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTime)

@@ -69,8 +69,9 @@ func findServer(tb testing.TB) string {
 }
 
 // buildCached runs goBuild and returns the path of the binary in dir. Linking takes longer than
-// most tests, so the build's target is a locked file in the user's cache, which go build relinks
-// only if it is stale. The result is a hard link or a copy, so later builds do not affect it.
+// most tests, so the binary is built in the user's cache directory, under a lock, where go build
+// relinks it only if it is stale. The file in dir is a hard link or a copy, so later builds do not
+// affect it.
 func buildCached(goBuild *exec.Cmd, dir string) (string, error) {
 	path := filepath.Join(dir, binaryName)
 	target := path

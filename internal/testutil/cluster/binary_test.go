@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The stand-in for Muster needs a module that the user's go.mod does not know.
+// The test uses a fake Muster module with a dependency that the user's go.mod does not list.
 func TestServerIsFoundFromAnotherModule(t *testing.T) {
 	goTool, err := exec.LookPath("go")
 	if err != nil {
@@ -39,7 +39,7 @@ func TestServerIsFoundFromAnotherModule(t *testing.T) {
 	t.Setenv("GOPROXY", "off")
 	t.Setenv("GOCACHE", strings.TrimSpace(string(goCache)))
 	for _, name := range []string{"XDG_CACHE_HOME", "LocalAppData"} {
-		t.Setenv(name, t.TempDir()) // keeps the cached server of other tests
+		t.Setenv(name, t.TempDir()) // avoid overwriting the binary that other tests have cached
 	}
 	t.Setenv("PATH", filepath.Join(root, "bin")+string(os.PathListSeparator)+filepath.Dir(goTool))
 	if got, want := findServer(t), filepath.Join(root, "bin", binaryName); got != want {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// startTimeout includes an election on a busy machine.
+	// startTimeout allows time for an election on a busy machine.
 	startTimeout = 30 * time.Second
 	// logLimit is the number of bytes of output kept for each member.
 	logLimit = 64 << 10
@@ -26,8 +26,9 @@ const (
 type Cluster struct {
 	Members []Member
 
-	tb             testing.TB
-	command, flags []string           // before and after each member's own flags
+	tb testing.TB
+	// Each member's command line consists of command, the member's own flags, and flags.
+	command, flags []string
 	processes      []*program.Process // the latest process of each member
 }
 

@@ -1,7 +1,7 @@
 // Package cluster runs members of the real muster binary in tests.
 //
 //   - [Build] and [ServerCommand] find or build the binary, and [Suite] does so once for a package.
-//   - [FreeAddr] reserves a port against all test processes on the machine.
+//   - [FreeAddr] reserves a port, so that no other test process on the machine uses it.
 //   - [Start] runs a [Cluster]. Harnesses that supervise their own processes use only [Member].
 //   - [Eventually] and [Poll] wait for the state of another process.
 //

@@ -18,7 +18,7 @@ type Member struct {
 	Name         string
 	Dir          string // data directory
 	Client, Peer string // host:port
-	Scheme       string // of both URLs; the default is http
+	Scheme       string // scheme of both URLs; the default is http
 }
 
 // NewMember returns a member with reserved loopback ports and a temporary data directory.

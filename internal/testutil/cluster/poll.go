@@ -38,6 +38,6 @@ func Eventually(tb testing.TB, timeout, interval time.Duration, what string, con
 		return errors.New(what)
 	})
 	if err != nil {
-		tb.Fatalf("not within %v: %v", timeout, err)
+		tb.Fatalf("condition not met within %v: %v", timeout, err)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // Ports come from below the ephemeral range, so that no outgoing connection takes a member's port
 // while the member restarts. A process reserves port p by binding the UDP port p+portCount. The
-// kernel grants that to one socket at a time and releases it when the process exits.
+// kernel lets only one socket bind that UDP port, and releases it when the process exits.
 const (
 	firstPort = 20000
 	portCount = 6000

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// awaitStop waits until a child has stopped or ended. Its threads may serve for a moment after
-// SIGSTOP has been sent.
+// awaitStop waits until a child process has stopped or exited. A process may keep serving requests
+// for a moment after SIGSTOP has been sent.
 func awaitStop(pid int) {
 	var info unix.Siginfo
 	for errors.Is(unix.Waitid(unix.P_PID, pid, &info, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {
@@ -29,5 +29,5 @@ func lock(dir string) (unlock func(), err error) {
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return func() { _ = f.Close() }, nil // closing unlocks
+	return func() { _ = f.Close() }, nil // closing the file releases the lock
 }

@@ -4,5 +4,5 @@ import "syscall"
 
 const binaryName = "muster.exe"
 
-// Windows has neither signal, and sending one returns an error.
+// Windows has neither SIGSTOP nor SIGCONT, so sending these values returns an error.
 const sigStop, sigContinue = syscall.Signal(0x13), syscall.Signal(0x12)

@@ -41,7 +41,7 @@ func (s Suite) run() (code int, err error) {
 	if *s.Binary, err = Build(dir); err != nil {
 		return 0, err
 	}
-	// Later calls of Build reuse the binary, and etcd's client does not log every retry.
+	// Make later calls of Build reuse the binary, and stop etcd's client from logging every retry.
 	if err := errors.Join(os.Setenv(BinaryEnv, *s.Binary), os.Setenv("ETCD_CLIENT_DEBUG", "fatal")); err != nil {
 		return 0, err
 	}

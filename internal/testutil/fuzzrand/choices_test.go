@@ -19,12 +19,12 @@ func TestEachByteDecidesADrawAndChanceTheRest(t *testing.T) {
 		}
 	}
 	if src.Left() {
-		t.Error("more was taken than asked for")
+		t.Error("read more bytes than the limit")
 	}
 	again := fuzzrand.Of(nil, 3)
 	for range 10 {
 		if got, want := src.Uint64(), again.Uint64(); got != want {
-			t.Fatalf("after its end it gives %d, then %d", got, want)
+			t.Fatalf("after the end of the input: got %d, then %d", got, want)
 		}
 	}
 }
@@ -37,7 +37,7 @@ func TestAScriptIsTakenFromTheFrontAndEndsInZeros(t *testing.T) {
 		t.Errorf("the first byte is %d", got)
 	}
 	if got := string(s.Bytes(2)) + string(s.Bytes(1)); got != "abc" {
-		t.Errorf("the next are %q", got)
+		t.Errorf("next bytes = %q", got)
 	}
 	for _, want := range []int64{-70000, 7 << 6} {
 		if got := s.Varint(); got != want {
@@ -45,18 +45,18 @@ func TestAScriptIsTakenFromTheFrontAndEndsInZeros(t *testing.T) {
 		}
 	}
 	if got := string(s.Bytes(5)); got != "d" || s.Left() {
-		t.Errorf("the last is %q, and there is more: %v", got, s.Left())
+		t.Errorf("last bytes = %q, Left() = %v", got, s.Left())
 	}
 	if s.Next() != 0 || s.Varint() != 0 || len(s.Bytes(1)) != 0 {
-		t.Error("there is something after the end")
+		t.Error("read a nonzero value after the end of the input")
 	}
 	s = fuzzrand.ScriptOf([]byte{0x80, 1, 2}, 2)
 	s.Bytes(1)
 	if s.Next() != 1 || s.Left() {
-		t.Error("more was taken than asked for")
+		t.Error("read more bytes than the limit")
 	}
 	s = fuzzrand.ScriptOf([]byte{0xff}, 100)
 	if s.Varint() != 0 || s.Left() {
-		t.Error("half a number is not taken for 0")
+		t.Error("a truncated varint was not read as 0")
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 // Write executes one of the steps that all transcripts share, and returns the revision of the
 // write, if any. The value "-" deletes the key. A name with a prefix such as "eu:" refers to the
-// local replica of that data centre.
+// local replica of that data centre. The steps are:
 //
 //	inst web.shop/a 10.0.0.1:53/dns/udp node=h1 zone=z tags=x,y lease=7 {"weight":5}
 //	inst web/b        an instance without endpoints is a worker
@@ -26,7 +26,7 @@ import (
 //	ovr web/a {"admin":"drain"}
 //	svc web {"dns_ttl":7}
 //	key dc/name us    relative to /muster/v1/, unless it begins with a slash
-//	heard eu 50s      time since the last contact, or "never"; then the replicator's error
+//	heard eu 50s      time since the last contact with eu, or "never"; an error text may follow
 //	sleep 10s
 func Write(t *testing.T, c *sdk.Client, step string) int64 {
 	t.Helper()
@@ -60,9 +60,9 @@ func Write(t *testing.T, c *sdk.Client, step string) int64 {
 }
 
 func keyOf(verb, name string) string {
-	switch dc, there, linked := strings.Cut(name, ":"); {
+	switch dc, remoteName, linked := strings.Cut(name, ":"); {
 	case linked:
-		return linkstate.Key(dc, keyOf(verb, there))
+		return linkstate.Key(dc, keyOf(verb, remoteName))
 	case verb == "heard":
 		return linkstate.CursorKey(name)
 	case strings.HasPrefix(name, "/"):
@@ -90,7 +90,7 @@ func valueOf(verb, value string) (data []byte, lease int64, err error) {
 	case "ovr", "svc", "key":
 		return []byte(value), 0, nil
 	}
-	return nil, 0, fmt.Errorf("there is no step %q", verb)
+	return nil, 0, fmt.Errorf("unknown step %q", verb)
 }
 
 func instance(value string) (data []byte, lease int64, err error) {

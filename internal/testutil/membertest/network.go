@@ -9,16 +9,17 @@ import (
 )
 
 // Network lets a test change which member answers at an address. All members have the same cluster
-// ID but separate histories, like clusters that were bootstrapped with the same flags. The zero
-// value has no members.
+// ID but different history IDs, like separate clusters that were bootstrapped with the same flags.
+// The zero value has no members.
 type Network struct {
 	mu      sync.Mutex
 	members map[string]*Member
 	conns   map[string][]net.Conn
 }
 
-// Set closes the connections to addr and puts m there, or nothing if m is nil. It returns
-// once the clients have noticed, so that their next write does not go to a closed connection.
+// Set closes the connections to addr and makes m answer at that address. If m is nil, new
+// connections are refused. Set returns once the clients have noticed, so that their next write does
+// not go to a closed connection.
 func (n *Network) Set(addr string, m *Member) {
 	defer synctest.Wait()
 	n.mu.Lock()

@@ -1,5 +1,5 @@
-// Package modeltest runs random histories against an implementation and its model. The test applies
-// each step to both, and returns an error if they differ.
+// Package modeltest runs random sequences of steps, called histories, against an implementation and
+// its model. The test applies each step to both, and returns an error if they differ.
 //
 // [Check] runs seeded histories, briefly in `make test` or for a given time with `make models
 // TIME=5m`, and prints the shortest failing history that it finds. With the simbugs build tag it
@@ -64,8 +64,8 @@ type Play func(t *testing.T, h *History) error
 type Size struct {
 	Steps int // steps per history
 	Runs  int // histories in `make test`
-	// BugRuns is the number of histories within which each known bug must be detected. Runs is used
-	// instead if it is larger.
+	// BugRuns is the number of histories within which each known bug must be detected. If Runs is
+	// larger than BugRuns, Runs is the limit.
 	BugRuns int
 }
 
@@ -167,7 +167,7 @@ func shrink(t *testing.T, play Play, steps []Step, failure error) (_ []Step, log
 	}
 	log, err := runWithLog(t, play, steps)
 	if err == nil {
-		return steps, log, fmt.Errorf("%w (but not when it was played once more)", failure)
+		return steps, log, fmt.Errorf("%w (the failure did not recur when the history was replayed)", failure)
 	}
 	return steps, log, err
 }

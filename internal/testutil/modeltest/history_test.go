@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A history fails once there was a step with an odd first byte, and another one after it.
-func TestAFailingHistoryIsShrunkToWhatItTakes(t *testing.T) {
+// In this test, a history fails at its second step with an odd first byte.
+func TestFailingHistoryIsShrunkToMinimalSteps(t *testing.T) {
 	play := func(_ *testing.T, h *History) error {
 		odd := 0
 		for s, ok := h.Next(); ok; s, ok = h.Next() {
@@ -17,17 +17,17 @@ func TestAFailingHistoryIsShrunkToWhatItTakes(t *testing.T) {
 		}
 		return nil
 	}
-	steps, said, err := shrink(t, play, random(7, 300), errors.New("it fails"))
-	if len(steps) != 2 || said != "1\n1" || err == nil || err.Error() != "two" {
-		t.Errorf("%d steps are left:\n%s\n%v", len(steps), said, err)
+	steps, log, err := shrink(t, play, random(7, 300), errors.New("it fails"))
+	if len(steps) != 2 || log != "1\n1" || err == nil || err.Error() != "two" {
+		t.Errorf("%d steps are left:\n%s\n%v", len(steps), log, err)
 	}
 }
 
-func TestAFuzzersBytesAreSteps(t *testing.T) {
+func TestFuzzInputIsDecodedAsSteps(t *testing.T) {
 	h := Of([]byte{1, 2, 3, 4, 5}, 9)
 	first, _ := h.Next()
 	last, _ := h.Next()
 	if _, more := h.Next(); first != (Step{1, 2, 3, 4}) || last != (Step{5}) || more {
-		t.Errorf("%v, %v, more: %v", first, last, more)
+		t.Errorf("got %v, %v, more: %v", first, last, more)
 	}
 }

@@ -16,7 +16,7 @@ type Output struct {
 	mu    struct {
 		sync.Mutex
 		text    []byte
-		dropped int           // bytes discarded before text
+		dropped int           // number of earlier bytes that were discarded
 		changed chan struct{} // closed and replaced at each write
 	}
 }
@@ -71,10 +71,10 @@ type Process struct {
 	Cmd  *exec.Cmd
 	Done chan struct{} // closed when the process has exited and its output is complete
 	out  *Output       // stderr and stdout
-	from int           // offset in out at which this process started
+	from int           // offset in out at which this process's output starts
 }
 
-// Start runs a program in dir. Its environment holds only PATH and env.
+// Start runs a program in dir. The program's environment consists of PATH and the variables in env.
 func Start(out *Output, dir string, env []string, program string, args ...string) (*Process, error) {
 	p := &Process{Cmd: exec.Command(program, args...), out: out, from: out.Len(), Done: make(chan struct{})}
 	p.Cmd.Dir = dir
@@ -134,9 +134,9 @@ func (p *Process) AwaitLine(ctx context.Context, text string) error {
 			if strings.Contains(p.Log(), text) {
 				return nil
 			}
-			return fmt.Errorf("ended (%v) before it said %q:\n%s", p.Cmd.ProcessState, text, Tail(p.Log()))
+			return fmt.Errorf("the process exited (%v) before it printed %q:\n%s", p.Cmd.ProcessState, text, Tail(p.Log()))
 		case <-ctx.Done():
-			return fmt.Errorf("has not said %q:\n%s", text, Tail(p.Log()))
+			return fmt.Errorf("the process has not printed %q:\n%s", text, Tail(p.Log()))
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Expire expires a lease and waits until the catalog reflects that.
+// Expire expires a lease and waits until the catalog reflects the expiry.
 func (s *Store) Expire(id int64) {
 	s.mu.Lock()
 	s.state.Expire(id)

@@ -28,7 +28,7 @@ import (
 type Store struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer
-	Client *sdk.Client // call Settle after writing through it
+	Client *sdk.Client // call Settle after writing through this client
 
 	mu     sync.Mutex // guards state, which the catalog and the server read
 	state  *spec.State
@@ -37,7 +37,7 @@ type Store struct {
 	wrote  chan struct{}
 }
 
-// Open starts a store that stops when the test ends. Call Begin before each history.
+// Open starts a store that stops when the test ends. Call Begin before each sequence of test steps.
 func Open(t *testing.T) *Store {
 	t.Helper()
 	s := &Store{}
@@ -142,7 +142,7 @@ func (s *Store) WriteLeased(lease int64, kvs map[string][]byte) {
 func (s *Store) DropHistory() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// it may be compacted already
+	// The revision may already be compacted.
 	_, _ = s.state.Compact(&pb.CompactionRequest{Revision: s.state.Rev()})
 }
 
@@ -191,7 +191,7 @@ func (f source) Watch(ctx context.Context, rev int64, _ <-chan struct{}) iter.Se
 			events, err := f.s.state.Events(rev)
 			now := f.s.state.Rev()
 			f.s.mu.Unlock()
-			// a revision may change only other keys
+			// Always report progress, because a revision may produce no events for the catalog.
 			b := sdk.WatchBatch{Header: sdk.Header{Revision: now}, Progress: true}
 			for _, ev := range events {
 				e := sdk.Event{KV: toKV(ev.GetKv())}

@@ -76,7 +76,7 @@ func TestGarbageOnEveryPortIsHarmless(t *testing.T) {
 		[]byte("POST /etcdserverpb.KV/Put HTTP/1.1\r\nContent-Length: 99999999999\r\n\r\nx"),
 		preface[:10], preface, append(preface, noise(1000)...),
 		append(preface, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 0), // a frame of 16 MiB
-		{0x16, 0x03, 0x01, 0x02, 0x00, 0x01},                // TLS
+		{0x16, 0x03, 0x01, 0x02, 0x00, 0x01},                // the start of a TLS handshake
 		[]byte(strings.Repeat("A", 1<<20)),
 	}
 	for _, addr := range []string{m.Client, m.Peer, m.DNS} {

@@ -29,7 +29,7 @@ func TestTheAgentNeverGivesUpRegistering(t *testing.T) {
 		back()
 		ctl(t, c, "lease revoke "+strings.Fields(ctl(t, c, "lease list"))[3])
 		back()
-		c.Kill(0) // also invalidates the member's tokens
+		c.Kill(0) // killing the member also invalidates its auth tokens
 		if cycle == 1 {
 			<-time.After(30 * time.Second) // ten lease TTLs
 		}

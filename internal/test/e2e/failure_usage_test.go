@@ -21,7 +21,7 @@ func requireRefusal(t *testing.T, r result, code int, wants ...string) {
 	for _, line := range strings.Split(strings.TrimSpace(r.stderr), "\n") {
 		var entry struct{ Level, Msg string }
 		switch {
-		case strings.HasPrefix(line, "time="): // the sidecar's log
+		case strings.HasPrefix(line, "time="): // a log line of the sidecar
 		case json.Unmarshal([]byte(line), &entry) != nil:
 			plain = append(plain, line)
 		case entry.Level == "error" && entry.Msg != "member stops":

@@ -16,11 +16,12 @@ import (
 	"github.com/musterhq/muster/discovery/httpapi"
 )
 
-// These tests cover known failure modes ("traps") of other registries, and each is named after one.
-// DNS traps are in dns_traps_test.go and dnsserver, resolver traps in internal/test/ecosystem, and
-// stream traps in registry_http_test.go and discovery/httpapi.
+// These tests check that Muster avoids known failure modes of other registries. Similar tests for
+// DNS are in dns_pitfalls_test.go and dnsserver, for resolvers in internal/test/ecosystem, and for
+// streams in registry_http_test.go and discovery/httpapi.
 
-// statuses counts a service's instances by status, and those that receive traffic.
+// statuses counts a service's instances by status. It also counts the instances that receive
+// traffic.
 func (a api) statuses(t *testing.T, service string) map[string]int {
 	t.Helper()
 	var s httpapi.Service
@@ -37,9 +38,9 @@ func (a api) statuses(t *testing.T, service string) map[string]int {
 	return counts
 }
 
-// The trap: a registry that preserves unresponsive instances keeps them forever or reports them as
-// healthy.
-func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
+// When the registry keeps unresponsive instances as suspect, it must neither keep them forever nor
+// report them as healthy.
+func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 	t.Parallel()
 	const agents, each, ttl = 12, 5, 3
 	c := startCluster(t, 1, "--suspect-time=4s")
@@ -96,7 +97,7 @@ func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
 	renewing = append(renewing, leases[agents/2])
 	a.register(t, fmt.Sprintf("web/instances/a%d-0", agents-1), `{"endpoints":[{"addr":"10.0.0.9","port":1}],"ttl":60}`)
 	await("instances that renew are no longer suspect", func() bool { return a.statuses(t, "web")["PASSING"] == half+each+1 })
-	took := await("the others are gone", func() bool { return a.statuses(t, "web")["SUSPECT"] == 0 })
+	took := await("the other instances are removed", func() bool { return a.statuses(t, "web")["SUSPECT"] == 0 })
 	if took < 4*time.Second || took > 20*time.Second {
 		t.Errorf("the suspect instances were removed after %v", took)
 	}
@@ -108,9 +109,9 @@ func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
 	})
 }
 
-// The trap: after a leader stall, all leases expire together and remove instances that were still
-// renewing.
-func TestTrapMassExpiryAfterAStall(t *testing.T) {
+// After a leader stall, leases must not all expire together, which would remove instances that were
+// still renewing.
+func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
 	t.Parallel()
 	const leases, ttl = 1000, 4
 	c := startCluster(t, 3)
@@ -125,7 +126,8 @@ func TestTrapMassExpiryAfterAStall(t *testing.T) {
 	var ended atomic.Int64
 	for range leases {
 		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), ttl))
-		// No WithRequireLeader: such a client drops its leases as soon as there is no leader.
+		// Do not use WithRequireLeader, with which a client drops its leases as soon as there is no
+		// leader.
 		alive, err := cl.KeepAlive(t.Context(), l.ID)
 		if err != nil {
 			t.Fatal(err)
@@ -143,12 +145,12 @@ func TestTrapMassExpiryAfterAStall(t *testing.T) {
 	leader.Kill()
 	leader.Start(t)
 	if n := len(must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))).Leases); n != leases || ended.Load() != 0 {
-		t.Errorf("%d leases of %d are left, and %d clients gave theirs up", n, leases, ended.Load())
+		t.Errorf("%d of %d leases are left, and %d clients abandoned their leases", n, leases, ended.Load())
 	}
 }
 
-// The trap: a registry that has just started and loaded nothing yet returns empty results.
-func TestTrapEmptyAnswersAfterARestart(t *testing.T) {
+// A registry that has just started and has loaded nothing yet must not return empty results.
+func TestRestartedMemberGivesNoEmptyAnswers(t *testing.T) {
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	a := registryOf(m)
@@ -188,8 +190,8 @@ func TestTrapEmptyAnswersAfterARestart(t *testing.T) {
 	})
 }
 
-// The trap: adding or removing a second registration on the same lease removes the first.
-func TestTrapOneLeaseForSeveralServices(t *testing.T) {
+// Adding or removing a second registration on the same lease must not remove the first.
+func TestRegistrationsOnOneLeaseAreIndependent(t *testing.T) {
 	t.Parallel()
 	const ttl = 2
 	a := registryOf(startCluster(t, 1).Members[0])
@@ -208,15 +210,15 @@ func TestTrapOneLeaseForSeveralServices(t *testing.T) {
 	}
 }
 
-// The trap: without a trailing slash, the prefix of namespace user or service web also matches
-// user-admin or web-admin.
-func TestTrapPrefixWithoutSlashOverHTTP(t *testing.T) {
+// A lookup of the namespace "user" or the service "web" must not match "user-admin" or "web-admin",
+// as a key prefix without a trailing slash would.
+func TestHTTPLookupDoesNotMatchLongerNames(t *testing.T) {
 	a := registryOf(startCluster(t, 1).Members[0])
 	var last int64
 	for _, name := range []string{"web.user", "web-admin.user", "web.user-admin"} {
 		last = a.register(t, name+"/instances/of-"+strings.ReplaceAll(name, ".", "-"), `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`).Rev
 	}
-	// from the store, and from memory
+	// The first query is served from the store, and the second from memory.
 	for _, from := range []string{fmt.Sprintf("?min_rev=%d", last), "?min_rev=1"} {
 		body := a.want(t, 200, "GET", "/v1/services/web.user"+from, "", "of-web-user")
 		if strings.Contains(body, "admin") {
@@ -228,8 +230,9 @@ func TestTrapPrefixWithoutSlashOverHTTP(t *testing.T) {
 	}
 }
 
-// The trap: one instance's flapping check rewrites its siblings, which briefly appear unhealthy.
-func TestTrapAFlapTouchesSiblings(t *testing.T) {
+// A flapping check must not rewrite the other instances of its registrar, which could make them
+// appear unhealthy for a moment.
+func TestFlappingCheckDoesNotRewriteOtherInstances(t *testing.T) {
 	a := registryOf(startCluster(t, 1).Members[0])
 	for _, id := range []string{"a", "b", "c"} {
 		a.register(t, "web/instances/"+id, `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`)
@@ -246,8 +249,8 @@ func TestTrapAFlapTouchesSiblings(t *testing.T) {
 	}
 }
 
-// The trap: permission to register a service allows running commands on every host.
-func TestTrapChecksThatRunCommands(t *testing.T) {
+// Permission to register a service must not allow a user to run commands on hosts.
+func TestRegistrationCannotRunCommands(t *testing.T) {
 	a := registryOf(startCluster(t, 1).Members[0])
 	for _, check := range []string{`"checks":[{"exec":["id"]}]`, `"check":{"script":"id"}`, `"check":{"args":["id"]}`, `"exec":["id"]`} {
 		a.want(t, 400, "PUT", "/v1/services/web/instances/a", `{"endpoints":[{"addr":"10.0.0.7","port":1}],`+check+`}`, "unknown field")

@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// When the lock holder dies, the kernel kills its command but not the command's children.
+// When the lock holder dies, the kernel kills only the holder's command. The command's children
+// must be terminated as well.
 func TestKillingLockHolderEndsCommandsChildren(t *testing.T) {
 	c := startCluster(t, 1)
 	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, "ctl", "--endpoints="+strings.Join(c.Endpoints(), ","),
@@ -23,7 +24,7 @@ func TestKillingLockHolderEndsCommandsChildren(t *testing.T) {
 		command, err := os.ReadFile("/proc/" + pid + "/cmdline")
 		return err == nil && len(command) > 0 // a zombie has an empty command line
 	}
-	// its command line is briefly empty
+	// Poll, because the child's command line is briefly empty while it starts.
 	eventually(t, "the command's child to run", running)
 	p.signal(t, syscall.SIGKILL)
 	eventually(t, "the command's child to exit", func() bool { return !running() })

@@ -38,9 +38,9 @@ func addressesOf(t *testing.T, m *Member, name string) (found []string) {
 	return found
 }
 
-// A query must not cost a store request. CoreDNS's etcd plugin reads each key's lease on every
-// query.
-func TestTrapLeaseTTLReadPerQuery(t *testing.T) {
+// A DNS query must not cause a request to the store. In contrast, CoreDNS's etcd plugin reads each
+// key's lease on every query.
+func TestDNSQueriesCauseNoStoreRequests(t *testing.T) {
 	m := startCluster(t, 1).Members[0]
 	a := registryOf(m)
 	a.register(t, "web/instances/a", `{"endpoints":[{"name":"http","addr":"10.0.0.1","port":1}],"ttl":60}`)

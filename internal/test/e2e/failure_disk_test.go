@@ -21,7 +21,8 @@ func segments(t *testing.T, m *Member) []string {
 	return files
 }
 
-// patchFile calls change on the file's bytes, starting at text, and returns that offset.
+// patchFile finds text in the file and calls change to modify the bytes from that offset onward. It
+// returns the offset.
 func patchFile(t *testing.T, file, text string, change func([]byte)) (offset int) {
 	t.Helper()
 	b, err := os.ReadFile(file)
@@ -74,7 +75,7 @@ func TestCorruptLogRecordIsReportedWithFileAndOffset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // a second attempt must not add damage
+	for range 2 { // the first failed start must not change the error of the second
 		requireStartFails(t, m, 1, filepath.Base(file), "offset", "corrupt", "restore")
 	}
 	after, err := os.ReadFile(file)

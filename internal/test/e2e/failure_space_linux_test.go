@@ -99,7 +99,7 @@ func TestFullDiskStopsMemberWithoutLosingAcknowledgedWrites(t *testing.T) {
 			break
 		}
 		if acked++; acked > 300 {
-			t.Fatal("the disk doesn't get full")
+			t.Fatal("the disk did not fill up")
 		}
 	}
 	m.wait(t, waitTimeout)

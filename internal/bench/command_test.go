@@ -273,10 +273,10 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 		t.Fatalf("%v\n%s\n%s", err, out.String(), log.String())
 	}
 	for _, want := range []string{
-		"| put | server CPU per put, µs |", "| linearizable range | server CPU per read, µs |", "| lease keep-alive |", "| watch, 1000 watchers on one key |",
-		"| put over TLS, as a user | server CPU per put, µs |",
+		"| put | server CPU a put, µs |", "| linearizable range | server CPU a read, µs |", "| lease keep-alive |", "| watch, 1000 watchers of a key |",
+		"| put over TLS, as a user | server CPU a put, µs |",
 		"| put, one client | wake-ups", "| 500 watches", "a new stream each time | p99", "| three members: put", "| an idle member | server CPU", "after a restart, MiB",
-		"resident memory, MiB", "restart after SIGKILL, ms", "restart after SIGTERM, ms", "server CPU for a streamed list, ms", "range limit=100, median, ms", "≤ 0.55", "generator / etcd",
+		"resident memory, MiB", "restart after SIGKILL, ms", "restart after SIGTERM, ms", "server CPU of a list streamed, ms", "range limit=100, median, ms", "≤ 0.55", "generator / etcd",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in\n%s", want, out.String())

@@ -382,7 +382,7 @@ func (r *run) runHotLoads(ctx context.Context, how string, commands ...string) e
 		{"linearizable range", "read", size.reads, 0.55, append([]string{"range"}, space...)},
 		{"serializable range", "read", size.reads, 0, append([]string{"range", "--consistency", "s"}, space...)},
 		{"lease keep-alive", "keep-alive", size.keepAlives, 0, []string{"lease"}},
-		{"watch, 1000 watchers on one key", "delivery", size.watchPuts, 0, []string{"watch"}},
+		{"watch, 1000 watchers of a key", "delivery", size.watchPuts, 0, []string{"watch"}},
 	} {
 		if !slices.Contains(commands, l.args[0]) {
 			continue
@@ -396,7 +396,7 @@ func (r *run) runHotLoads(ctx context.Context, how string, commands ...string) e
 		if res.ServerMicros == 0 {
 			return fmt.Errorf("%s: cannot measure the server's CPU time: %s", l.name, res.Note)
 		}
-		r.record(metric{name: l.name, what: "server CPU per " + l.unit, unit: "µs", target: l.target}, res.ServerMicros)
+		r.record(metric{name: l.name, what: "server CPU a " + l.unit, unit: "µs", target: l.target}, res.ServerMicros)
 		r.record(metric{name: l.name, what: "rate", unit: "/s"}, res.PerSecond)
 		r.record(metric{name: l.name, what: "p50", unit: "ms"}, res.Latency.P50)
 		r.record(metric{name: l.name, what: "p99", unit: "ms"}, res.Latency.P99)
@@ -472,9 +472,9 @@ func lists(ctx context.Context, r *run) error {
 		pages int
 		args  []string
 	}{
-		{"a list in pages of 500", n / 500, []string{"--limit", "500"}},
-		{"a watch cache fill in pages of 10000", max(n/10000, 1), []string{"--limit", "10000"}},
-		{"a streamed list", 1, []string{"", "--from-key", "--stream"}},
+		{"a list by pages of 500", n / 500, []string{"--limit", "500"}},
+		{"a watch cache's start, pages of 10000", max(n/10000, 1), []string{"--limit", "10000"}},
+		{"a list streamed", 1, []string{"", "--from-key", "--stream"}},
 	} {
 		r.logStep(l.what)
 		const times = 3
@@ -483,8 +483,8 @@ func lists(ctx context.Context, r *run) error {
 		if err != nil {
 			return err
 		}
-		r.record(metric{name: name, what: "server CPU for " + l.what, unit: "ms", target: 1}, res.ServerMicros*float64(l.pages)/1000)
-		r.record(metric{name: name, what: "memory for " + l.what, unit: "MiB"}, mebi(res.ServerAdded))
+		r.record(metric{name: name, what: "server CPU of " + l.what, unit: "ms", target: 1}, res.ServerMicros*float64(l.pages)/1000)
+		r.record(metric{name: name, what: "memory of " + l.what, unit: "MiB"}, mebi(res.ServerAdded))
 	}
 	return r.stop(syscall.SIGTERM)
 }

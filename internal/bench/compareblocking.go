@@ -93,7 +93,7 @@ func (c *registryComparison) measureBlocking(ctx context.Context, kind, dir stri
 	}
 	after, err := processorTime(servers)
 	answers := c.watchers * (c.changes + 1)
-	c.results.add(metric{name: "blocking query", what: "CPU per response", unit: "µs"}, kind, float64((after-before).Microseconds())/float64(answers))
+	c.results.add(metric{name: "one answer", what: "processor time", unit: "µs"}, kind, float64((after-before).Microseconds())/float64(answers))
 	return err
 }
 

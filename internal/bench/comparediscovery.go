@@ -82,7 +82,7 @@ func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, mea
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s; medians of %d rounds\n\n", heading, c.rounds)
-	t := newTable(&b, c.output, "load", "figure", "Consul", "Muster", "Muster / Consul")
+	t := newTable(&b, c.output, "what", "figure", "Consul", "Muster", "Muster / Consul")
 	for _, r := range c.results.rows(kindConsul) {
 		t.row(r.Load, r.Figure+", "+r.Unit, figure(r.Other), figure(r.Muster), fmt.Sprintf("%.3f", r.Ratio))
 	}
@@ -263,7 +263,7 @@ func (c *registryComparison) measureHeap(ctx context.Context, d *registryServer)
 	if err != nil {
 		return err
 	}
-	c.results.add(metric{name: "store instances", what: "heap per instance", unit: "bytes"}, d.kind, (after-before)/float64(c.instances))
+	c.results.add(metric{name: "keep instances", what: "heap an instance", unit: "bytes"}, d.kind, (after-before)/float64(c.instances))
 	return nil
 }
 
@@ -287,7 +287,7 @@ func (c *registryComparison) measureDNS(ctx context.Context, d *registryServer) 
 	if err != nil {
 		return err
 	}
-	c.results.add(metric{name: "DNS query", what: "server CPU per query", unit: "µs"}, d.kind, res.ServerMicros)
+	c.results.add(metric{name: "ask DNS", what: "server CPU a question", unit: "µs"}, d.kind, res.ServerMicros)
 	return nil
 }
 
@@ -310,7 +310,7 @@ func (c *registryComparison) measureRegistration(ctx context.Context, d *registr
 		}
 		h.Add(time.Since(began))
 	}
-	c.recordLatency("registration to DNS answer", d.kind, &h)
+	c.recordLatency("register until DNS answers", d.kind, &h)
 	return nil
 }
 
@@ -392,7 +392,7 @@ func (c *registryComparison) measureFanOut(ctx context.Context, d *registryServe
 			return context.Cause(ctx)
 		}
 	}
-	c.recordLatency(fmt.Sprintf("notify %d watchers of a service", c.watchers), d.kind, &h)
+	c.recordLatency(fmt.Sprintf("tell %d that follow a service", c.watchers), d.kind, &h)
 	return nil
 }
 

@@ -105,7 +105,7 @@ func (c *dnsComparison) run(cmd *cobra.Command) error {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "server CPU per query in µs, in total and outside the kernel; medians of %d rounds\n\n", c.rounds)
-	t := newTable(&b, c.output, "query", coreDNSFile, coreDNSCache, musterDNS, "Muster / cache", "target", "")
+	t := newTable(&b, c.output, "question", coreDNSFile, coreDNSCache, musterDNS, "Muster / cache", "target", "")
 	for _, q := range questions {
 		all, user := c.costs.medians(q.name, false), c.costs.medians(q.name, true)
 		t.row(q.qtype+" "+q.name, figure(all[0]), figure(all[1]), figure(all[2]), fmt.Sprintf("%.3f", all[2]/all[1]), fmt.Sprintf("≤ %.2f", dnsTarget), verdict(all[2] <= dnsTarget*all[1]))

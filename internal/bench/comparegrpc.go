@@ -33,7 +33,7 @@ func lightLoads(ctx context.Context, r *run) error {
 		grpcLoad{"put, ten clients with pauses", "put", 10, 10, 100 * time.Millisecond, 0},
 		grpcLoad{"linearizable read, ten clients with pauses", "range", 10, 10, 100 * time.Millisecond, 0},
 		grpcLoad{"500 watches, a put and its event", "watch", 500, 500, 5 * time.Second, 0},
-		grpcLoad{"500 keep-alives on separate streams", "keepalive", 500, 500, 3 * time.Second, 0.4})
+		grpcLoad{"500 keep-alives on streams of their own", "keepalive", 500, 500, 3 * time.Second, 0.4})
 }
 
 func crowdLoads(ctx context.Context, r *run) error {
@@ -73,7 +73,7 @@ func (r *run) runGRPCLoads(ctx context.Context, loads ...grpcLoad) error {
 			return fmt.Errorf("%s: cannot measure the server's CPU time: %s", l.name, res.Note)
 		}
 		r.record(metric{name: l.name, what: "server CPU", unit: "µs", target: l.target}, res.ServerMicros)
-		r.record(metric{name: l.name, what: "wake-ups", unit: "per operation"}, res.ServerWakeUps)
+		r.record(metric{name: l.name, what: "wake-ups", unit: "an operation"}, res.ServerWakeUps)
 		r.record(metric{name: l.name, what: "p50", unit: "ms"}, res.Latency.P50)
 		r.record(metric{name: l.name, what: "p99", unit: "ms"}, res.Latency.P99)
 	}

@@ -128,7 +128,7 @@ func TestKeepAliveWithoutTTLFails(t *testing.T) {
 
 func TestMediansAreComparedWithTargets(t *testing.T) {
 	f := measurements{}
-	put := metric{name: "put", what: "server CPU per put", unit: "µs", target: 0.55}
+	put := metric{name: "put", what: "server CPU a put", unit: "µs", target: 0.55}
 	for i, v := range []float64{50, 90, 60} {
 		f.add(put, kindEtcd, v)
 		f.add(put, kindMuster, []float64{20, 21, 99}[i])

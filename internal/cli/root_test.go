@@ -66,7 +66,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"muster", []string{"kv", "put", "a", "b"}, 2, "", "muster: unknown command \"kv\" for \"muster\": instead of this Consul command, use 'muster ctl put', 'get' and 'del'\n"},
 		{"muster", []string{"--endpoints", "a:1", "get", "x"}, 2, "", "'muster ctl get'\n"},
 		{"muster", []string{"--endpoints", "a:1"}, 2, "", "it belongs to 'muster ctl'\n"},
-		{"muster", []string{"dns", "--ttl", "soon"}, 2, "", "write a duration such as 5s"},
+		{"muster", []string{"dns", "--ttl", "soon"}, 2, "", "expected a duration such as 5s"},
 		{"etcd", []string{"--version"}, 0, "etcd Version: 3.7.3\n", ""},
 		{"etcd", []string{"-version"}, 0, "etcd Version: 3.7.3\n", ""},
 		{"muster", []string{"server", "--help"}, 0, "--data-dir", ""},

@@ -39,7 +39,7 @@ func TestInvalidAndUnknownVariablesAreNamed(t *testing.T) {
 	Set(fs)
 	env := ParseEnv([]string{"A_COUNT=x", "B_TIMEOUT=y", "B_TYPO=", "A_count=1", "HOME=/"})
 	err := Bind(fs, Prefixed(env.Get, "A_", "B_"))
-	for _, want := range []string{`A_COUNT="x": write a whole number`, `B_TIMEOUT="y": write a duration`} {
+	for _, want := range []string{`A_COUNT="x": expected a whole number`, `B_TIMEOUT="y": expected a duration`} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v; want %s", err, want)
 		}

@@ -28,16 +28,16 @@ func TestFlagsAcceptLenientSyntax(t *testing.T) {
 	Set(f) // Set is idempotent
 	for arg, want := range map[string]string{
 		"timeout=5": "5s", "timeout=1m30s": "1m30s", "timeout=1h 30m": "1h30m0s", "timeout=2d": "48h0m0s", "timeout=1d12h": "36h0m0s", "timeout=0.5": "500ms",
-		"timeout=soon": "write a duration such as 5s", "timeout=5x": "write a duration", "timeout=": "write a duration", "timeout=999999999d": "write a duration",
-		"hex=yes": "true", "hex=OFF": "false", "hex=1": "true", "hex": "true", "hex=maybe": "write true or false",
-		"ttl=30": "30", "ttl=30s": "30", "ttl=5m": "300", "ttl=1.5s": "write whole seconds",
-		"limit=010": "10", "limit=0x10": "16", "limit=-1": "-1", "limit= 7 ": "7", "limit=0": "0", "limit=ten": "write a whole number", "limit=1.5": "write a whole number",
+		"timeout=soon": "expected a duration such as 5s", "timeout=5x": "expected a duration", "timeout=": "expected a duration", "timeout=999999999d": "expected a duration",
+		"hex=yes": "true", "hex=OFF": "false", "hex=1": "true", "hex": "true", "hex=maybe": "expected true or false",
+		"ttl=30": "30", "ttl=30s": "30", "ttl=5m": "300", "ttl=1.5s": "expected whole seconds",
+		"limit=010": "10", "limit=0x10": "16", "limit=-1": "-1", "limit= 7 ": "7", "limit=0": "0", "limit=ten": "expected a whole number", "limit=1.5": "expected a whole number",
 		"priority=-128": "-128", "priority=200": "200 is out of range",
 		"quota-backend-bytes=2GiB": "2147483648", "quota-backend-bytes=512 KB": "512000", "quota-backend-bytes=1.5Mi": "1572864", "quota-backend-bytes=8g": "8000000000",
-		"quota-backend-bytes=1048576": "1048576", "quota-backend-bytes=2 buckets": "write bytes, such as", "quota-backend-bytes=5ib": "write bytes",
-		"share=0.8": "0.8", "share=80%": "write a number",
+		"quota-backend-bytes=1048576": "1048576", "quota-backend-bytes=2 buckets": "expected a size in bytes, such as", "quota-backend-bytes=5ib": "expected a size in bytes",
+		"share=0.8": "0.8", "share=80%": "expected a number",
 		"name=5":                 "5",
-		"timeout=99999d2500000h": "write a duration", "timeout=2d-1h": "write a duration",
+		"timeout=99999d2500000h": "expected a duration", "timeout=2d-1h": "expected a duration",
 	} {
 		name, _, _ := strings.Cut(arg, "=")
 		if err := f.Parse([]string{"--" + arg}); err != nil {

@@ -103,7 +103,7 @@ func TestUnloadedReplicaIsNeverAnEmptyList(t *testing.T) {
 		r.do("GET "+failingOver).is(200, remoteAddr)
 		r.do("GET catalog/datacenters").is(200, `=["us","eu"]`).current()
 		r.write("heard eu never")
-		r.do("GET "+failingOver).is(500, "the first copy is not complete")
+		r.do("GET "+failingOver).is(500, "the initial replication is not complete")
 	})
 }
 

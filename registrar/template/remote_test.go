@@ -48,11 +48,11 @@ func TestLocalBackendsAreFollowedWhateverHappensToAReplica(t *testing.T) {
 
 		r.heard(2 * time.Hour)
 		r.register("web2", 0, up)
-		r.expect("[web1web2][web8web9]", `stale: no usable copy of the data centre "eu": it was last heard`)
+		r.expect("[web1web2][web8web9]", `stale: no usable replica of the data centre "eu": it was last heard`)
 		r.openCatalog() // simulate a restart after which the replicas cannot be read
 		r.deregister("web1")
 		r.start()
-		r.expect("[web2][web8web9]", `stale: no usable copy of the data centre "eu": /muster/far/ has not been read`)
+		r.expect("[web2][web8web9]", `stale: no usable replica of the data centre "eu": /muster/far/ has not been read`)
 		r.catalog.FollowLinks()
 		r.heard(0)
 		r.expect("[web2][web8web9]", "current")
@@ -137,7 +137,7 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 		r.openCatalog()
 		must(0, os.Remove(r.file.Dest))
 		r.start()
-		r.expect("", "waiting: no usable copy")
+		r.expect("", "waiting: no usable replica")
 	})
 }
 

@@ -17,7 +17,7 @@ func TestServiceShowReportsFailover(t *testing.T) {
 		}
 		for _, c := range []struct{ step, dc, want string }{
 			{"heard eu never", "", ""},
-			{"health web/a CRITICAL", "", "the first copy is not complete"},
+			{"health web/a CRITICAL", "", "the initial replication is not complete"},
 			{"heard eu 0s", "", "lookups fail over to eu; --dc eu"},
 			{"heard eu 0s", "us", ""},
 			{"heard eu 1m", "", "lookups fail over to eu, whose copy is stale"},

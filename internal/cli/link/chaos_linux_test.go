@@ -68,7 +68,7 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	t.Log("trap: two copiers")
 	standby := us.link(eu, "")
 	copiers[0].Cmd.Process.Signal(syscall.SIGSTOP)
-	w.await(standby, "this copier is active")
+	w.await(standby, "this replicator is active")
 	copiers[0].Cmd.Process.Signal(syscall.SIGCONT)
 	w.await(copiers[0], "the link is interrupted")
 

@@ -18,7 +18,7 @@ var costs = flag.Bool("costs", false, "measure what a link costs, which takes a 
 
 const oneWay = 40 * time.Millisecond
 
-// This test prints the figures for the table in docs/operate/links.md, each with its limit.
+// This test prints the figures for the table in docs/design/measurements.md, each with its limit.
 func TestWhatALinkCosts(t *testing.T) {
 	if !*costs {
 		t.Skip("make link-costs")

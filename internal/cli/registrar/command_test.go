@@ -282,7 +282,7 @@ func TestInvalidFlagsFailBeforeStarting(t *testing.T) {
 		{[]string{"run", "--name", "web", "--port", "80", "--ttl", "1ms"}, "lease.ttl"},
 		{[]string{"run", "--name", "web", "--port", "80", "--api-http", "0.0.0.0:1"}, "not a loopback address"},
 		{[]string{"run", "--name", "web", "--port", "80", "./web"}, "put -- before the command"},
-		{[]string{"run", "--name", "web", "--port", "80", "--log-level", "loud"}, "write debug, info, warn or error"},
+		{[]string{"run", "--name", "web", "--port", "80", "--log-level", "loud"}, "expected debug, info, warn or error"},
 		{[]string{"run", "--name", "web", "--port", "80", "--cacert", "/no/such"}, "store.tls: open /no/such"},
 		{[]string{"run", "--name", "web", "--port", "80", "--user", "x", "--password-file", "/no/such"}, "password_file"},
 	} {

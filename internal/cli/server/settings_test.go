@@ -129,18 +129,18 @@ func TestConfigFileEncodingsAreAccepted(t *testing.T) {
 // An error names the source, the value and the expected form, and contains no Go parser text.
 func TestInvalidValueErrorsShowTheExpectedForm(t *testing.T) {
 	for _, c := range []struct{ name, typed, right string }{
-		{"suspect-time", "soon", "write a duration such as 5s"},
+		{"suspect-time", "soon", "expected a duration such as 5s"},
 		{"heartbeat-interval", "fast", "write milliseconds, such as 100"},
 		{"election-timeout", "2s", "write it in milliseconds: 2000"},
-		{"quota-backend-bytes", "much", "write bytes, such as"},
-		{"max-txn-ops", "1.5", "write a whole number"},
+		{"quota-backend-bytes", "much", "expected a size in bytes, such as"},
+		{"max-txn-ops", "1.5", "expected a whole number"},
 		{"max-concurrent-streams", "0", "write a whole number between 1 and"},
-		{"enable-v2", "maybe", "write true or false"},
-		{"pre-vote", "maybe", "write true or false"},
+		{"enable-v2", "maybe", "expected true or false"},
+		{"pre-vote", "maybe", "expected true or false"},
 		{"listen-client-urls", "127.0.0.1:2379", "write http://host:port"},
 		{"listen-client-urls", "http://::1:2379", "write http://[::1]:2379"},
 		{"dns-listen", "8600", "host:port"},
-		{"log-level", "loud", "write debug, info, warn or error"},
+		{"log-level", "loud", "expected debug, info, warn or error"},
 		{"auto-compaction-retention", "1.5", "neither whole hours nor a duration"},
 	} {
 		for place, give := range map[string]struct {

@@ -68,7 +68,7 @@ func TestEtcdEndpointHidesAgentIdentityAndSurvivesOutage(t *testing.T) {
 	get(t, cl, "kv/k", clientv3.WithSerializable())
 	refused := func(commands ...string) {
 		t.Helper()
-		for want, flags := range map[string][]string{"user name is empty": e.ctl("root")[:2], `certificate "root" cannot pass a proxy`: e.ctl("root")} {
+		for want, flags := range map[string][]string{"user name is empty": e.ctl("root")[:2], `certificate "root" cannot authenticate a user through a proxy`: e.ctl("root")} {
 			for _, command := range commands {
 				args := append(strings.Fields("ctl "+command+" --endpoints "+m.Client), flags...)
 				if r := runProgram(t, nil, "", muster, args...); r.code == 0 || !strings.Contains(r.stderr, want) {

@@ -115,7 +115,7 @@ cat registrar.log`
 func TestARegistrarsConfigurationIsRefusedInOneLine(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "registrar.yaml")
 	for text, want := range map[string]string{
-		"services: []\nlease:\n  tll: 1": "line 3: lease: unknown field \"tll\": there are ttl, file",
+		"services: []\nlease:\n  tll: 1": "line 3: lease: unknown field \"tll\": valid fields are ttl, file",
 		"lease: {ttl: 1s}\nservices: []": "lease.ttl: 1s is out of range: use 3s to 1h",
 	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

@@ -226,7 +226,7 @@ func TestDocumentedHelpersAcceptEmptyResponse(t *testing.T) {
 	member, dir := mustertest.Start(t, 1).Endpoints()[0], t.TempDir()
 	for _, l := range []struct{ language, program, file, end, call string }{
 		{"python", "python3", "hello.py", "def announce", `print(muster("DELETE", "/v1/services/web/instances/one"))`},
-		{"js", "node", "hello.js", "// Stays registered", `muster('DELETE', '/v1/services/web/instances/one').then((answer) => console.log(answer))`},
+		{"js", "node", "hello.js", "// Keeps the instance registered", `muster('DELETE', '/v1/services/web/instances/one').then((answer) => console.log(answer))`},
 		{
 			"java", "java", "Hello.java", "    public static void main",
 			`    public static void main(String[] args) throws Exception { System.out.println(muster("DELETE", "/v1/services/web/instances/one", "").statusCode()); }}`,
@@ -236,7 +236,10 @@ func TestDocumentedHelpersAcceptEmptyResponse(t *testing.T) {
 			t.Logf("without %s, which is not installed", l.program)
 			continue
 		}
-		helper, _, _ := strings.Cut(codeBlock(t, l.language), l.end)
+		helper, _, found := strings.Cut(codeBlock(t, l.language), l.end)
+		if !found {
+			t.Fatalf("%s does not contain %q", l.file, l.end)
+		}
 		cmd := exec.CommandContext(t.Context(), l.program, write(t, dir, l.file, helper+l.call))
 		cmd.Env = append(cmd.Environ(), "MUSTER="+member)
 		want := map[string]string{"python": "None", "js": "null", "java": "204"}[l.language]

@@ -62,7 +62,7 @@ func TestLabelsBecomeServices(t *testing.T) {
 func TestInvalidLabelErrors(t *testing.T) {
 	for words, want := range map[string]string{
 		"muster.enable=true": "has 2 ports", "muster.port=81": "not published", "muster.prot=80": `"prot" is unknown`,
-		"muster.addr=10.0.0.2": `"addr" is unknown`, "muster.weight=much": `weight: "much" can't be read`,
+		"muster.addr=10.0.0.2": `"addr" is unknown`, "muster.weight=much": `weight: invalid value "much"`,
 		"muster.ports.a=80 muster.ports.b=53/udp": "different addresses",
 		"muster.check.http=http://localhost:81/":  "own ports", "muster.check.tcp=localhost:81": "own ports",
 		"muster.check.exec=true": "can't name a command", "SERVICE_80_CHECK_SCRIPT=true": "can't name a command",

@@ -1,6 +1,9 @@
 // Package atomicfile writes files atomically and durably. After a crash, a file has its old content
 // or its new content, and after a successful return it has the new content.
 //
+// The exception is a directory that cannot be synced (see [vfs.SyncParent]). There, a crash soon
+// after a successful return can bring back the old content.
+//
 // Use [vfs.EnsureDir] to create the file's directory durably.
 package atomicfile
 

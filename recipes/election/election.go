@@ -98,9 +98,9 @@ func (l *Leadership) Guard() []sdk.Cmp { return l.held.Guard() }
 // ErrNotLeader or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (l *Leadership) Verify(ctx context.Context) error { return l.held.Verify(ctx) }
 
-// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. A
-// delayed request of an earlier Proclaim never overwrites a later one, even if its outcome was
-// unknown.
+// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. If
+// one call returned before another began, it never overwrites the later call's value, even if its
+// outcome was unknown.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	return l.held.Update(ctx, value)
 }

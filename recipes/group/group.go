@@ -184,8 +184,8 @@ func (m *Membership) Guard() []sdk.Cmp { return m.held.Guard() }
 // ErrNotMember or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (m *Membership) Verify(ctx context.Context) error { return m.held.Verify(ctx) }
 
-// Update changes the member's value. It returns [ErrNotMember] if the membership has ended. A
-// delayed request of an earlier Update never overwrites a later one.
+// Update changes the member's value. It returns [ErrNotMember] if the membership has ended. If
+// one call returned before another began, it never overwrites the later call's value.
 func (m *Membership) Update(ctx context.Context, value []byte) error {
 	return m.held.Update(ctx, value)
 }

@@ -122,6 +122,9 @@ func (s state) encode() []byte {
 
 func decode(kv sdk.KV) (s state, err error) {
 	f := strings.SplitN(string(kv.Value), " ", 4)
+	if version, err := strconv.Atoi(f[0]); err == nil && version > 1 && len(f) > 1 {
+		return s, fmt.Errorf("queue: key %q holds %q, which is in a later format that this version can't read", kv.Key, kv.Value)
+	}
 	if len(f) != 4 || f[0] != "1" {
 		return s, fmt.Errorf("queue: %w: %q holds %q, which this version can't read", waitqueue.ErrUnrelated, kv.Key, kv.Value)
 	}

@@ -4,12 +4,15 @@ package cli
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // daemons returns a command line for each daemon. The cluster is a socket that does not exist, or a
@@ -42,15 +45,20 @@ func firstLogLine(t *testing.T, file string, env, args []string) string {
 		_ = cmd.Wait()
 	}
 	defer stop()
-	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	var line string
+	err := cluster.Poll(t.Context(), 30*time.Second, 10*time.Millisecond, func() error {
 		data, _ := os.ReadFile(file)
-		if line, _, complete := strings.Cut(string(data), "\n"); complete {
-			return line
+		var complete bool
+		if line, _, complete = strings.Cut(string(data), "\n"); !complete {
+			return fmt.Errorf("%s has no complete line", file)
 		}
+		return nil
+	})
+	if err != nil {
+		stop()
+		t.Fatalf("%v; stderr: %s", err, &stderr)
 	}
-	stop()
-	t.Fatalf("%s is empty; stderr: %s", file, &stderr)
-	return ""
+	return line
 }
 
 func checkJSONLog(t *testing.T, line string) {

@@ -42,7 +42,7 @@ func (s *clusterMismatch) record(cfg *Config, clusterID uint64, info *join.Info)
 // probeUnknownURLs queries the URLs that did not respond at startup, with exponential backoff.
 func (n *Node) probeUnknownURLs() {
 	s := &n.mismatch
-	backoff := retry.Jittered(10*n.cfg.Tick, 600*n.cfg.Tick)
+	backoff := retry.Backoff{First: 10 * n.cfg.Tick, Max: 600 * n.cfg.Tick}
 	for len(s.unanswered) > 0 && backoff.Wait(n.ctx) {
 		ctx, cancel := context.WithTimeout(n.ctx, join.ProbeTimeout)
 		infos, _ := join.FetchAll(ctx, n.cfg.joinConfig(), join.EachURL(s.unanswered))

@@ -73,10 +73,12 @@ func TestLeasesAreListedByExpiryAndTheHashOutlivesARestart(t *testing.T) {
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	cl := connect(t, m.Client)
-	// Wait for the entry that a new leader writes at its first tick, because it changes the hash.
-	if err := m.AwaitLine(within(t, waitTimeout), "all members speak a newer feature level"); err != nil {
-		t.Fatal(err)
-	}
+	// The leader records the cluster version at its first tick, which changes the hash.
+	eventually(t, "the cluster version is set", func() bool {
+		resp := must[*http.Response](t)(http.Get("http://" + m.Client + "/metrics"))
+		defer resp.Body.Close()
+		return strings.Contains(string(must[[]byte](t)(io.ReadAll(resp.Body))), "etcd_cluster_version{")
+	})
 	var want []clientv3.LeaseID
 	for _, ttl := range []int64{3000, 2000, 1000} {
 		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), ttl))

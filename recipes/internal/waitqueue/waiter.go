@@ -206,6 +206,11 @@ func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (
 	if errors.Is(err, ErrGone) && p.expired(ctx) {
 		err = errExpired
 	}
+	if errors.Is(err, ErrGone) && !p.cfg.Borrowed {
+		// The key may have been deleted with its lease before the session noticed.
+		_, leaseErr := s.Client().TimeToLive(ctx, s.Lease(), false)
+		s.Heed(leaseErr)
+	}
 	s.Heed(err)
 	if ctx.Err() != nil {
 		err = withContextError(ctx, cmp.Or(err, ctx.Err()))

@@ -209,7 +209,10 @@ func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (
 	if errors.Is(err, ErrGone) && !p.cfg.Borrowed {
 		// The key may have been deleted with its lease before the session noticed.
 		_, leaseErr := s.Client().TimeToLive(ctx, s.Lease(), false)
-		s.Heed(leaseErr)
+		if s.Heed(leaseErr); s.Err() != nil {
+			p.cleanUp(ctx)
+			return nil, fmt.Errorf("%w: %w", err, s.Err())
+		}
 	}
 	s.Heed(err)
 	if ctx.Err() != nil {

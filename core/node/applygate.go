@@ -45,10 +45,11 @@ func (g *applyGate) applyDurable() {
 	g.waiting = slices.Delete(waited, 0, n)
 }
 
-// hideRemoval lowers the commit index in m so that the recipient does not learn of its own removal,
-// and stop, before the commit is durable on this member. Removals are also hidden from learners. A
-// learner that knew of the removal would reject the removed member, but it has no vote to give to a
-// member that lost the commit in a crash.
+// hideRemoval lowers the commit index in m to hide a removal whose commit is not yet durable on
+// this member. Otherwise the removed member could learn of its removal and stop too early. Removals
+// are also hidden from learners. A learner that knew of the removal would reject the removed
+// member. If a voter then lost the commit in a crash, the learner could not supply the vote that
+// this voter needs.
 func (g *applyGate) hideRemoval(m *raftpb.Message) {
 	if len(g.waiting) == 0 || m.Commit == nil {
 		return

@@ -11,8 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// base holds the state that all parts of a Stepper share: raft, the time, the member's role and the
-// pending effects. Only the Stepper sets the time and the role. base does not refer to any part.
+// base holds the state that all components of a Stepper share: raft, the time, the member's role
+// and the pending effects. Only the Stepper sets the time and the role. base does not refer to any
+// of the components.
 type base struct {
 	cfg StepperConfig
 	r   *replica.Replica

@@ -13,15 +13,15 @@ import (
 // hashChecker determines which members have diverged when their state hashes differ.
 //
 // Once a second the leader proposes its hash, and each member compares that hash with its own
-// (machine.HashCheck). A member with a different hash reports it to the leader, which collects the
-// hashes of all members and proposes a verdict. The hash of a majority of the voters is considered
-// correct. Members with any other hash stop, even the leader. A verdict therefore never causes a
-// loss of quorum.
+// (machine.HashCheck). A member with a different hash reports it to the leader. The leader then
+// collects the hashes of all members and proposes a verdict: a log entry that names the diverged
+// members. The hash of a majority of the voters is considered correct. Members with any other hash
+// stop, even the leader. A verdict therefore never causes a loss of quorum.
 //
-// If no hash has a majority, the correct state is unknown, and an undecided verdict raises the
-// CORRUPT alarm. The alarm lasts until a check finds a majority, because another voter came up or
-// the operator removed one. Until then a check runs every ten seconds, even without writes. Alarms
-// raised manually are not affected.
+// If no hash has a majority, the correct state is unknown. The leader then proposes an undecided
+// verdict, which raises the CORRUPT alarm. The alarm lasts until a check finds a majority, because
+// another voter came up or the operator removed one. Until then a check runs every ten seconds,
+// even without writes. Alarms raised manually are not affected.
 type hashChecker struct {
 	*base
 	contacts *contacts

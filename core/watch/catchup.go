@@ -163,9 +163,9 @@ func (s *Stream) postponeHalf(rev int64) {
 	}
 }
 
-// queueHistory queues the events collected up to revision upTo, and returns the revision up to
-// which all watchers have been served. Each watcher's last response carries the revision that it
-// has reached.
+// queueHistory queues the events collected up to revision upTo. It returns the revision up to which
+// every watcher's events have been queued. Each watcher's last response carries the revision that
+// the watcher has reached.
 func (s *Stream) queueHistory(upTo int64) (all int64) {
 	for _, w := range s.lagging {
 		w.next = max(w.next, upTo+1)
@@ -208,8 +208,8 @@ func (s *Stream) queueHistory(upTo int64) (all int64) {
 	return all
 }
 
-// markSynced moves the lagging watchers into the hub's index. They must all have been served up to
-// target. It stops early if the hub advances past target.
+// markSynced moves the lagging watchers into the hub's index. All their events up to revision
+// target must already have been queued. It stops early if the hub advances past target.
 func (s *Stream) markSynced(target int64) {
 	h := s.hub
 	for len(s.lagging) > 0 {

@@ -137,15 +137,15 @@ func (s *Stream) Resume() {
 	s.hub.paused.Add(-int64(s.mu.live))
 }
 
-// overPaused reports whether a paused stream that has queued bytes would exceed its limits by
-// queuing extra bytes.
+// overPaused reports whether a paused stream would exceed its limits if it added "extra" bytes to
+// the "queued" bytes that it already holds.
 func (h *Hub) overPaused(queued, extra int) bool {
 	return queued+extra > pausedAllowance && h.paused.Load()+int64(extra) > pausedBudget
 }
 
-// shedLocked drops the live entries at the end of the queue and rewinds their watchers. Entries
-// before a control response are kept, because that response implies that they were delivered.
-// Hub.mu and Stream.mu must be held.
+// shedLocked drops the live entries at the end of the queue, and makes their watchers read those
+// events from history later. Entries before a control response are kept, because that response
+// tells the client that the earlier events were delivered. Hub.mu and Stream.mu must be held.
 func (s *Stream) shedLocked() {
 	q := &s.mu.queue
 	for e := q.last(); e != nil && e.kind == kindLive; e = q.last() {

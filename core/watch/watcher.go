@@ -25,8 +25,8 @@ type Request struct {
 // A Response is one message to a stream's client.
 type Response struct {
 	WatchID int64 // -1 for refused requests and for progress of the whole stream
-	// Rev is the store revision of this response. With events, it is the last event's revision or a
-	// later one up to which the watcher has been served.
+	// Rev is the store revision of this response. In a response with events, Rev is at least the
+	// last event's revision, and the watcher has no further events up to Rev.
 	Rev        int64
 	Created    bool
 	Canceled   bool

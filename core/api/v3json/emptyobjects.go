@@ -34,7 +34,8 @@ func (o *objectCounter) read(b []byte) {
 	}
 }
 
-// mostlyEmpty reports whether the given number of bytes is too small for the objects counted.
+// mostlyEmpty reports whether the objects counted so far, which took the given number of bytes, are
+// both numerous and smaller than minObjectBytes on average.
 func (o *objectCounter) mostlyEmpty(bytes int64) bool {
 	return o.n > fewObjects && int64(o.n)*minObjectBytes > bytes
 }

@@ -19,12 +19,13 @@ import (
 // admission limits the work that rejected writes cause. The node decides which writes to reject,
 // based on each user's share of the write capacity, and admission delays those rejections. When too
 // many rejections are being delayed, the tap method rejects further puts, deletes and transactions
-// from the same callers. It runs in the connection's reader goroutine, before the body is read.
+// from the same callers. tap runs in the connection's reader goroutine, before the body is read.
 // Without this, clients that retry rejected writes would starve the goroutines that renew leases
 // and maintain leadership.
 //
-// An admitted call counts against the capacity until its handler starts. Its client may disconnect
-// before that, so reconcile corrects the count when the member is lightly loaded.
+// An admitted call counts against the capacity until its handler starts. If the client disconnects
+// first, the handler never starts, so reconcile corrects the count when the member is lightly
+// loaded.
 type admission struct {
 	room    func() (free, of int)
 	bounded map[string]*method

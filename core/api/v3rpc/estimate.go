@@ -13,7 +13,8 @@ import (
 // skipsPerKey is how many deleted keys a scan passes in the time that it takes to examine one key.
 const skipsPerKey = 16
 
-// keysExamined estimates in logarithmic time how many keys, live or deleted, a range examines.
+// keysExamined estimates how many keys, live or deleted, a range request examines. The estimate
+// takes logarithmic time.
 func keysExamined(view *mvcc.View, o mvcc.RangeOptions) int64 {
 	if o.Rev == view.Rev() {
 		o.Rev = 0

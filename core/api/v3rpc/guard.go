@@ -318,8 +318,8 @@ func (c causeContext) Err() error {
 }
 
 // maxLeaderlessTimeouts is the number of consecutive election timeouts without a leader after which
-// require-leader streams end. They do not end sooner, because reconnecting all of them costs far
-// more than the requests that fail in the meantime.
+// require-leader streams end. Ending them sooner would make all their clients reconnect, which
+// costs far more than letting some requests fail during a short outage.
 const maxLeaderlessTimeouts = 3
 
 // watchLeader ends require-leader streams once there has been no leader for maxLeaderlessTimeouts

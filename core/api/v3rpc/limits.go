@@ -112,9 +112,9 @@ func (r limitedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.ServiceRegistrar.RegisterService(&own, impl)
 }
 
-// chargeRequest keeps a large request charged until its handler returns. A call to a mounted
-// service is charged only while its request is read, because it may wait indefinitely and its
-// nested calls are charged separately.
+// chargeRequest keeps a large request charged to the memory budget until its handler returns. A
+// call to a mounted service, such as a lock or an election, is charged only while its request is
+// read. Such a call may wait indefinitely, and the calls that it makes are charged separately.
 func (l *limits) chargeRequest(serve grpc.MethodHandler, mounted bool) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, in grpc.UnaryServerInterceptor) (any, error) {
 		if l.exempt(ctx) {

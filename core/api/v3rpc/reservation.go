@@ -20,8 +20,9 @@ type reservation struct {
 	ctx    context.Context
 	leave  func()             // releases the slot for scanning keys; nil if none is held
 	sender *grpcbudget.Sender // nil unless memory is reserved
-	second *grpcbudget.Sender // charges a huge reply a second time; see reserveCopy
-	unsent int                // the expected size of a huge reply, until the reply has been built
+	// reserves a huge reply's size in the budget a second time; see reserveCopy
+	second *grpcbudget.Sender
+	unsent int // the expected size of a huge reply, until the reply has been built
 
 	leaveQueue func() // nil unless the call is at the head of its account's queue of slow writes
 	leaveSlow  func() // nil unless the call holds the member's slot for slow writes

@@ -27,9 +27,9 @@ const (
 	otherWritersWindow = 10 * time.Second
 )
 
-// slowWrites spaces out writes that read so much that they block all other writes while they are
-// applied. A member runs one slow write at a time, alternating between accounts. While the cluster
-// has other writers, slow writes get a quarter of the time.
+// slowWrites inserts pauses between slow writes. A write is slow if it reads so much data that
+// applying it holds up all other writes. A member runs one slow write at a time, alternating
+// between accounts. While the cluster has other writers, slow writes get a quarter of the time.
 type slowWrites struct {
 	node     Node
 	accounts *budget.Turns

@@ -48,7 +48,8 @@ func txnKeysExamined(view *mvcc.View, r *pb.TxnRequest) (most int64) {
 			if del := op.GetRequestDeleteRange(); len(del.GetRangeEnd()) > 0 {
 				keys += asKeys(view.Entries(del.Key, del.RangeEnd))
 			} else if o, ok := readOf(op); ok {
-				// not keysExamined: the view's revision may be old when the txn runs
+				// Do not use keysExamined here: its estimate is for the view's revision, which may
+				// be out of date when the txn runs.
 				keys += asKeys(view.Visits(o))
 			} else if nested := op.GetRequestTxn(); nested != nil {
 				keys += txnKeysExamined(view, nested)

@@ -174,7 +174,7 @@ func (a *reservation) prepareWrite(view *machine.View, r *pb.TxnRequest) (contex
 	return context.WithoutCancel(ctx), a.ctx.Err()
 }
 
-// finish keeps a reply charged until the transport has written it.
+// finish keeps a reply charged to the memory budget until the transport has written it.
 func (a *reservation) finish(e *encoded) *encoded {
 	switch {
 	case a.sender != nil:

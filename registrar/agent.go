@@ -25,7 +25,8 @@ type agent struct {
 	ttl    time.Duration
 	owner  string
 	epoch  uint64
-	// awaits reports whether a source may still call Set for the first time.
+	// awaits reports whether a source of services has yet to make its first call to Set and is
+	// still expected to make it.
 	awaits func(source string) bool
 	// nodeAddr returns this host's address.
 	nodeAddr func() (string, error)
@@ -108,9 +109,9 @@ func (a *agent) backoff(failures int) time.Duration {
 }
 
 // step does the work that is due and returns when it should be called next. done reports whether
-// the stored records are current enough that they send no traffic to the wrong place. The desired
-// state is read after the lease is confirmed. After a failure, step does nothing until the backoff
-// has passed.
+// the stored records are current enough that clients will not be directed to the wrong instances.
+// The desired state is read after the lease is confirmed. After a failure, step does nothing until
+// the backoff has passed.
 func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (next time.Time, done bool) {
 	if a.file.unverified != nil && len(desired()) == 0 {
 		_ = a.reclaim(ctx, nil) // the next step retries
@@ -332,7 +333,8 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 		}
 		stored[ref] = h
 	}
-	// An adopted instance waits for its checks only while its record exists.
+	// An instance adopted from an earlier process waits for its check results only as long as its
+	// record is still in the store.
 	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { _, ok := stored[ref]; return !ok })
 	a.stored, a.synced, a.conflicts = stored, true, map[discovery.Ref]discovery.State{}
 	return records, nil

@@ -13,9 +13,10 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// probeAlias runs an alias check. Services that the check's registrant may not read count as
-// absent. Any user can choose any ID, so the ID of another user's service matches the target only
-// if no service has the target as its name.
+// probeAlias runs an alias check, which mirrors the health of a target service. Services are
+// treated as absent if the user who registered the check may not read them. The target may be a
+// name or an ID. Any user can choose any ID, so another user's service is matched by ID only if no
+// service is matched by name.
 func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Result {
 	user := fairshare.User(ctx)
 	var matches, others []definition

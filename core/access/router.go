@@ -229,7 +229,8 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 		}
 		q = q.WithContext(ctx)
 	}
-	// Call Carry even without authentication, because the journal needs the client's address.
+	// Call Carry even without authentication, because the journal records the client's address with
+	// each write.
 	if r.cfg.Carry != nil && row.Access != Public {
 		q = q.WithContext(r.cfg.Carry(q.Context()))
 	}

@@ -14,7 +14,7 @@
 //
 // After the password is verified, the digest of a new simple token goes through the log under the
 // user's name. Every member records it (Users.Learn), so the client may present the token to any
-// member. The token ends with the entry's index, from which a lagging member knows that it must
+// member. The token ends with the entry's index, which tells a lagging member that it must
 // catch up first. A signed token needs no log entry.
 //
 // # Invariants

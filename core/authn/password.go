@@ -81,7 +81,8 @@ const (
 	maxDelay              = 5 * time.Second
 	maxConcurrentAttempts = 4 // per source
 	maxSources            = 1 << 14
-	// Beyond maxPending pending logins, each source is limited to maxConcurrentAttempts.
+	// Once maxPending logins are pending in total, each source may have only maxConcurrentAttempts
+	// logins pending.
 	maxPending = 4096
 	// guesserTimeout is how long a login may be queued once its source has exceeded freeFailures.
 	guesserTimeout = maxDelay + time.Second

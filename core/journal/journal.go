@@ -128,9 +128,8 @@ func (j *Journal) recyclePageLocked(rev int64) *page {
 	return p
 }
 
-// Attribute adds the client's address to a revision if the given command created that revision. A
-// command that changed nothing reports the revision of an earlier command, and Attribute then does
-// nothing.
+// Attribute adds the client's address to a revision if the given command created that revision. If
+// the command changed nothing, rev belongs to an earlier command, and Attribute does nothing.
 func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -107,7 +107,7 @@ func (in *Insight) Retention() string { return in.server.retentionInForce() }
 // recordAutoCompaction makes "auto" the default retention of a cluster that this member helps to
 // bootstrap. An initial member may start long after the others, so the cluster counts as new only
 // if this member is its leader or the store has no writes. Followers also propose the setting, in
-// case the first leader stops before it has done so.
+// case the first leader stops before proposing it.
 func (s *Server) recordAutoCompaction(ctx context.Context) {
 	leads := func() bool { return s.node.Leader() == s.node.ID() }
 	if s.node.WaitReady(ctx) != nil || !leads() && s.node.View().KV.Rev() > 1 {

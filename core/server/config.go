@@ -120,8 +120,8 @@ type Config struct {
 	// none.
 	Suspects node.SuspectConfig
 
-	// SoughtKey is a nonexistent key that clients read to make their presence known. The member
-	// records those clients; see [InProcess.Seekers].
+	// SoughtKey is a nonexistent key that certain clients read periodically, and by which they can
+	// be recognized. The member records the addresses of those clients; see [InProcess.Seekers].
 	SoughtKey string
 
 	// Services registers additional gRPC services. Their methods must be listed in the method table

@@ -24,8 +24,8 @@ import (
 type InProcess struct {
 	queue  *connQueue
 	router *access.Router
-	// forCaller takes a request's context and returns a context whose calls use the identity of
-	// that request's caller.
+	// forCaller derives a context from a request's context. Calls made with the derived context use
+	// the identity of the request's caller.
 	forCaller func(context.Context) context.Context
 	ready     func(context.Context) error
 	serving   func()

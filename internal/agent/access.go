@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// loginTimeout is shorter than the timeout for confirming the auth epoch, which leaves
-	// authStatus time for a second call that needs no login.
+	// loginTimeout bounds one login. It is shorter than the timeout for reading the version of the
+	// users and roles, so that authStatus has time for a second call that needs no login.
 	loginTimeout = 3 * time.Second
 	// refusedAfter is how many consecutive logins must time out to count as a refusal.
 	refusedAfter = 3

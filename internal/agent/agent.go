@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// agent holds the state that the parts share. Parts may call its methods only from prepare and
-// start, unless a method says otherwise.
+// agent holds the state that the agent's features, called parts, share. A part may call the agent's
+// methods only from its own prepare and start methods, unless a method says otherwise.
 type agent struct {
 	cfg     *settings // the settings at startup
 	log     *slog.Logger

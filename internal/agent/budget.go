@@ -16,7 +16,7 @@ import (
 const budgetSize = 24 << 20
 
 // openBudget creates the memory budget. Clients that are opened with the returned context charge
-// their replies to it.
+// the replies that they receive to that budget.
 func (a *agent) openBudget(ctx context.Context) context.Context {
 	a.budget = budget.New(budgetSize)
 	a.budget.LimitOversize()

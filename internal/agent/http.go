@@ -56,9 +56,9 @@ func (a *agent) mayLookUp(ctx context.Context, prefix string) error {
 	return a.callers.mayRead(ctx, prefix)
 }
 
-// registryClient acts as the request's caller. The API also makes reads that have no caller, to
-// fetch revisions that the cache lacks. Those reads use the agent's own user, and the API filters
-// their results by each caller's permissions.
+// registryClient acts as the request's caller. The HTTP API also reads on its own behalf, to fetch
+// revisions that the cache lacks. Those reads use the agent's own user, and the API filters their
+// results by each caller's permissions.
 type registryClient struct {
 	*sdk.Client
 	own      *sdk.Client

@@ -37,7 +37,8 @@ func (c *callers) registrant(ctx context.Context) string {
 	return user
 }
 
-// mayFollow returns nil if a user may read the target service of one of the user's alias checks.
+// mayFollow returns nil if the user may read the service. It is called for the service whose health
+// one of the user's alias checks mirrors.
 func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Ref) error {
 	cl := &authcache.Caller{Name: user, Registrant: true, Ask: func(ctx context.Context, q authcache.Question) error {
 		return a.checkRegistrant(ctx, user, q)

@@ -87,8 +87,9 @@ func (d *clashDetector) check(ctx context.Context) {
 	}
 }
 
-// nodeRecords returns the node's instances. Without a catalog it tracks only the instances found by
-// its single scan, so only the host that started later reports the clash.
+// nodeRecords returns the node's instances. Without a catalog, the detector scans the registry only
+// once and tracks the instances found then. Of two hosts with the same name, only the one that
+// started later then reports the clash.
 func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records []discovery.Record, err error) {
 	if c := d.catalog.Load(); c != nil {
 		snapshot := c.Snapshot()

@@ -124,8 +124,8 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	p.dir = source.ResumeDir(p.path, a.cfg.path("services-dir.json"), a.registrar, a.log)
 	p.knownBad = neverLoaded(p.dir.Check())
-	// Reload once more after all parts have started, to take over the instances that the sources
-	// started later no longer define.
+	// Reload once more after all parts have started. Sources that start after this one may have
+	// dropped instances, which the directory's files can then take over.
 	a.serving = append(a.serving, p.dir.Reload, a.registrar.Batch())
 	a.spawn(ctx, p.dir.Run)
 	a.reportSource(source.DirName, p.path, p.dir.Problems)

@@ -99,7 +99,8 @@ func (a *API) Close() {
 
 // Changed wakes the affected blocking queries. Call it from catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
-	// a snapshot loaded from disk bounds the indexes that an earlier process returned
+	// Indexes that an earlier process returned are no higher than those of the snapshot loaded from
+	// disk.
 	if ch.Old == nil {
 		a.keyNumbers.observe(ch.New.History(), ch.New.Rev())
 	}

@@ -65,9 +65,9 @@ func (a *API) localChecks(r *request) error {
 	}
 	out := map[string]consulview.Check{}
 	for _, c := range checks {
-		// If two services use the same check ID, one of them is listed under a qualified ID. The
-		// service from whose ID the check ID derives keeps the plain ID. If there is no such
-		// service, the first one keeps it.
+		// If two services use the same check ID, one of the checks is listed under a qualified ID.
+		// If the check ID was derived from one service's ID, that service's check keeps the plain
+		// ID. Otherwise the first check keeps it.
 		if other, taken := out[c.CheckID]; taken {
 			if isDefaultID(c.ServiceID, c.CheckID) {
 				out[c.CheckID], c = c, other

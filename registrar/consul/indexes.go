@@ -22,8 +22,9 @@ const (
 	allRecords           // all instances, but not their health
 	allHealth            // all instances and their health
 	linked               // the replicas of other data centres
-	routed               // one service, here and in the data centres that it fails over to
-	keys                 // the key-value store, which has its own indexes
+	// one service, in this data centre and in those that the service fails over to
+	routed
+	keys // the key-value store, which has its own indexes
 )
 
 // state is the newest snapshot with the index of one topic.

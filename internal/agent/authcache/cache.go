@@ -15,10 +15,11 @@ import (
 )
 
 const (
-	fallbackTimeout  = time.Second      // for a request that can fall back on a stored verdict
+	// for a request that can fall back on a stored permission decision (a verdict)
+	fallbackTimeout  = time.Second
 	requestTimeout   = 5 * time.Second  // for other requests to the cluster
-	maxEpochAge      = time.Second      // age at which Check confirms the epoch
-	maxIdleEpochAge  = 5 * time.Second  // age at which Run confirms the epoch
+	maxEpochAge      = time.Second      // age at which Check rereads the epoch from the cluster
+	maxIdleEpochAge  = 5 * time.Second  // age at which Run rereads the epoch from the cluster
 	maxTokenAge      = 5 * time.Second  // age at which a token is rechecked for expiry
 	defaultUserRetry = 30 * time.Second // delay before a rejected default user is retried
 	maxCallers       = 256
@@ -29,7 +30,8 @@ const (
 // TokenIdle is how long an unused token stays valid. It equals the members' default.
 const TokenIdle = 5 * time.Minute
 
-// ErrUnknown means that the cluster is unreachable and no verdict is stored for the check.
+// ErrUnknown means that the cluster is unreachable and no earlier decision on the requested
+// permission is stored.
 var ErrUnknown = fmt.Errorf("%w, and this agent has no earlier verdict on the caller's permission", sdk.ErrUnavailable)
 
 // A Question names the permission to check: reading all keys with the prefix Key or, if Write is
@@ -76,7 +78,8 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// A Cache stores verdicts for the callers of the agent's HTTP APIs.
+// A Cache stores the cluster's permission decisions, called verdicts, for the callers of the
+// agent's HTTP APIs.
 type Cache struct {
 	cfg         Config
 	salt        []byte
@@ -301,9 +304,10 @@ func (c *Cache) storeLocked(id, user string, caller *Caller, q Question, v verdi
 	}
 }
 
-// addLocked adds a record, or moves it to its user's share of the table. If the table is full, the
-// least recently used record of the largest share is evicted. To protect the default user, which is
-// alone in its share, addLocked marks that user's record as used first.
+// addLocked adds a record to the table, or moves it to its user's group of records (see shareOf).
+// If the table is full, the least recently used record of the largest group is evicted. The default
+// user's record is alone in its group; addLocked first marks it as used, to protect it from
+// eviction.
 func (c *Cache) addLocked(id string, r *record) {
 	if c.cfg.Default != nil {
 		c.callers.Get(configuredCallerID(c.cfg.Default.Name))
@@ -311,8 +315,9 @@ func (c *Cache) addLocked(id string, r *record) {
 	c.callers.Add(shareOf(id, r), id, r)
 }
 
-// shareOf returns the name of the share to which a record belongs. Table capacity and refreshes are
-// divided equally among shares. A user's tokens and passwords have separate shares.
+// shareOf returns the name of the group of records, called a share, to which a record belongs.
+// Table capacity and refreshes are divided equally among shares. Each user has one share for tokens
+// and another for passwords.
 func shareOf(id string, r *record) string { return kindOf(id) + r.user }
 
 // evictIfFull deletes the entry that sorts first if m has reached limit.

@@ -39,7 +39,7 @@ func ReadEpoch(history func() historyid.ID, authStatus func() (*pb.AuthStatusRes
 	}
 }
 
-// reachability is the result of a confirmation.
+// reachability describes how the cluster responded to the last attempt to read the epoch.
 type reachability int
 
 const (

@@ -57,7 +57,8 @@ func (c *Cache) checkPassword(ctx context.Context, caller *Caller, q Question, c
 	if !errors.Is(err, sdk.ErrTooManyRequests) {
 		return c.hashPassword(ctx, caller, queue)
 	}
-	// While the cluster throttles the user, a stored verdict still admits the correct password.
+	// While the cluster throttles the user's logins, a caller with the correct password can still
+	// be authorized by a stored verdict.
 	ctx, cancel := context.WithTimeout(ctx, fallbackTimeout)
 	defer cancel()
 	id, _ = c.hashPassword(ctx, caller, queue) // without an ID, the cluster's error is returned

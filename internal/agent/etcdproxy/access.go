@@ -25,7 +25,8 @@ import (
 const (
 	// pollInterval is how often the proxy checks whether users or roles have changed.
 	pollInterval = 2 * time.Second
-	// confirmationTTL is how long a confirmation stays valid while the cluster is reachable.
+	// confirmationTTL is how long permissions that the cluster has confirmed are trusted without
+	// asking again, while the cluster is reachable.
 	confirmationTTL = time.Second
 )
 
@@ -173,9 +174,9 @@ func (a *accessCache) authorize(c caller, r *pb.RangeRequest) error {
 }
 
 // fetchAccount verifies a token at the cluster and stores the user's account with its current
-// permissions. Changing a password invalidates the user's tokens, so this also confirms the
-// password. The account is labelled with the epoch from before the requests, so that a concurrent
-// change invalidates it.
+// permissions. Changing a password invalidates the user's tokens, so a valid token also confirms
+// the password. The account is labelled with the epoch from before the requests, so that a
+// concurrent change of users or roles invalidates the account.
 func (a *accessCache) fetchAccount(ctx context.Context, user, token string, known account) bool {
 	ctx, cancel := context.WithTimeout(caller{token: token}.outgoing(ctx), clusterTimeout)
 	defer cancel()

@@ -115,9 +115,9 @@ func (c *call) RecvMsg(m any) error {
 // wait returns once the transport has written all but a few small messages.
 func (c *call) wait() error { return budgetStatus(c.Context(), c.sender.Wait(c.Context())) }
 
-// events is an encoded part of a batch. SendMsg sends it without waiting for the transport. Only
-// queued messages are charged to the budget, so the sender must wait before it takes the batch from
-// the feed.
+// events is an encoded part of a batch of watch events. SendMsg queues it without waiting for the
+// transport. Only queued messages are charged to the budget, so the sender must wait for the
+// transport before it takes the batch from the feed.
 type events struct {
 	data   mem.BufferSlice
 	shared int // bytes that are charged to another call

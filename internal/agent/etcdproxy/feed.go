@@ -92,8 +92,8 @@ type feed struct {
 	header     *pb.ResponseHeader // the header with the highest revision
 	watchers   map[*watcher]struct{}
 	waiting    map[*watcher]struct{} // watchers on other feeds that wait for this one to catch up
-	// listed reports whether the feed is in hub.feeds. A feed is listed only once its start
-	// revision is known not to be compacted.
+	// listed reports whether the feed is in hub.feeds, where other watchers can find it. A feed is
+	// added there only once its start revision is known not to be compacted.
 	listed  bool
 	paused  bool
 	hold    *budget.Hold
@@ -312,10 +312,11 @@ func (f *feed) advanceToLocked(rev int64) {
 	}
 }
 
-// startRoundLocked starts a progress round, unless one is running. A member ignores a progress
-// request while the watch is catching up or starts in the future. The round therefore also requests
-// an invalid watch. The member always rejects that watch, in order and with the current revision,
-// and the rejection ends the round.
+// startRoundLocked starts a progress round, unless one is running. A round is one attempt to get a
+// progress response from the member. A member ignores a progress request while the watch is
+// catching up or starts in the future, so the round also sends an invalid watch request. The member
+// always rejects that request, in order and with the current revision, and the rejection ends the
+// round.
 func (f *feed) startRoundLocked(delay time.Duration) {
 	if f.roundsStarted > f.roundsDone || f.err != nil {
 		return

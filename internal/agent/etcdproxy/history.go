@@ -149,7 +149,8 @@ const maxDroppedRanges, maxDroppedPerRange = 1024, 256
 
 // droppedWatches records the watches whose streams ended in an outage. etcd's clients resume a
 // watch by revision alone, and would not notice that the cluster was restored or replaced in the
-// meantime. If a new watch is mistaken for a dropped one, its client merely lists its keys again.
+// meantime. Mistaking a new watch for a resumed one is harmless: the client merely lists its keys
+// again.
 type droppedWatches struct {
 	mu      sync.Mutex
 	byRange *lru.Cache[[2]string, []droppedWatch]
@@ -175,8 +176,9 @@ func (d *droppedWatches) add(w *watcher) {
 	d.byRange.Add(key, append(all, droppedWatch{w.topic.history, max(1, w.began-1), w.next}))
 }
 
-// resumesLostHistory removes the dropped watch that w resumes, if any, and reports whether that
-// watch began before the cluster was restored or replaced.
+// resumesLostHistory checks whether w continues a watch that ended in an outage, and if so removes
+// the record of that watch. It reports whether the earlier watch began before the cluster was
+// restored or replaced.
 func (d *droppedWatches) resumesLostHistory(w *watcher) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -17,7 +17,8 @@ const (
 	// the unanswered renewals of one stream to a member.
 	maxPendingRenewals = 256
 	upstreamDepth      = 1024
-	// maxOpeningUpstreams bounds the upstreams that are being opened for a single renewal.
+	// maxOpeningUpstreams bounds how many streams to members may be in the process of opening, each
+	// to send one client's renewal.
 	maxOpeningUpstreams = 128
 	// renewalTimeout is how long a member may take to answer a renewal before another member is
 	// tried. Retries wait longer, in case the cluster is overloaded.
@@ -242,7 +243,7 @@ func (r *renewer) renewShared(ctx context.Context, leases []int64) (replies []ra
 }
 
 // renewAlone renews a lease on a new upstream with the client's own token, and then offers that
-// upstream to the group.
+// upstream for sharing to the other clients in the client's group.
 func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err error) {
 	account := r.caller.call.account() //nolint:contextcheck // the stream's context names the client
 	if r.opening.Enter(ctx, account) != nil {
@@ -265,8 +266,8 @@ func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err e
 	return reply, err
 }
 
-// batchLimit returns how many additional renewals a client may submit in one batch with its first
-// renewal. Without this limit, a group with many clients would queue far more renewals than its
+// batchLimit returns how many more renewals a client may add to a batch after the batch's first
+// one. Without this limit, a group with many clients would queue far more renewals than its
 // upstream can hold.
 func (h *renewalHub) batchLimit(g *renewalGroup) int {
 	const atLeast = 7

@@ -163,8 +163,8 @@ func (p *Proxy) writeWithBudget(ctx context.Context, c caller, method string, re
 // writeUnreserved sends a write without reserving memory. The member rejects the write if it
 // expects a large reply. The reply can still be large if the data has changed or the member runs an
 // older release. If the member announces the reply's size, memory is reserved before the reply is
-// received. If not, the call holds a slot of p.receiving from receiving the reply until memory is
-// reserved for it.
+// received. If not, the call takes a slot of p.receiving to receive the reply, and keeps the slot
+// until memory is reserved.
 func (p *Proxy) writeUnreserved(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.writing.Enter(ctx, account); err != nil {

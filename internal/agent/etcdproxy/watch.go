@@ -231,8 +231,8 @@ func (s *watchStream) deliverWoken() error {
 	return nil
 }
 
-// reconnectOne gives the first stranded watcher a new feed. The others wait until the buffered
-// events have been sent.
+// reconnectOne opens a new feed for the first watcher that needs one. The other such watchers wait
+// until the buffered events have been sent.
 func (s *watchStream) reconnectOne(ctx context.Context) error {
 	if len(s.stranded) == 0 {
 		return nil

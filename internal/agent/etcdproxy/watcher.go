@@ -55,8 +55,8 @@ func (w *watcher) moveLocked(to *feed) {
 	}
 }
 
-// mergeLocked moves the watcher to an older feed that covers its position. If there is none, it
-// requests progress on whichever feed is behind.
+// mergeLocked moves the watcher to an older feed that can continue from the watcher's next
+// revision. If there is none, it requests progress on whichever feed is behind.
 func (w *watcher) mergeLocked() {
 	current := w.feed
 	if !current.listed {

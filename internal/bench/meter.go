@@ -80,7 +80,8 @@ func (m *meter) cpu() (server, self time.Duration) {
 		}
 		server += d
 	}
-	// An error here would also occur for the servers, where it is recorded.
+	// The error is ignored here, because measuring the servers would fail in the same way, and that
+	// error is recorded.
 	self, _ = process.CPU(os.Getpid())
 	return server, self
 }

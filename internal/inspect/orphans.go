@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// countOrphans corrects a queue's counts for claimed and delayed items whose owner's lease has
-// ended. As in queue.Stats, these items count as ready or dead even if no consumer has moved them
-// yet.
+// countOrphans corrects a queue's counts for orphaned items, which are claimed or delayed items
+// whose owner's lease has ended. As in queue.Stats, these items count as ready or as dead letters,
+// even if no consumer has updated their keys yet.
 func (r *reader) countOrphans(e *queueEntry) {
 	if e.Claimed+e.Delayed == 0 {
 		return

@@ -76,8 +76,8 @@ func (cfg *Config) setDefaults() error {
 	return nil
 }
 
-// maxWindow leaves at least 64 query IDs per slot, so that a late reply is not mistaken for the
-// reply to a newer query.
+// maxWindow limits the number of queries in flight on a connection. It leaves at least 64 query IDs
+// for each slot of the window, so that a late reply is not mistaken for the reply to a newer query.
 const maxWindow = 1024
 
 // Run executes a load and waits for it to finish. Cancelling ctx ends it early without an error.

@@ -175,8 +175,8 @@ func StartOn(cmd *exec.Cmd, core int) error {
 	}
 	err := cmd.Start()
 	if back := unix.SchedSetaffinity(0, &before); back != nil {
-		// The thread is still pinned and must not be reused. An extra lock makes it exit with its
-		// goroutine.
+		// The thread is still pinned and must not be reused. Locking it once more makes the thread
+		// exit when this goroutine does.
 		runtime.LockOSThread()
 		err = errors.Join(err, fmt.Errorf("cores of this thread: %w", back))
 	}

@@ -8,8 +8,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// The fractions of a prefix quota at which it counts as nearly full and as full. The second is
-// below 1 because writes of ordinary size are rejected before the last byte is used.
+// These constants are the fractions of a prefix quota at which the prefix counts as nearly full and
+// as full. The threshold for full is below 1, because writes of ordinary size are rejected before
+// the last byte is used.
 const (
 	nearPrefixQuota = 0.8
 	fullPrefixQuota = 0.99

@@ -35,8 +35,8 @@ type failure struct {
 	text  string
 	hint  string
 	cause error
-	// started is set if the command had already begun its work. A login failure then keeps this
-	// failure's exit code instead of exitConnection.
+	// started is set if the command had already begun its work. If the error is a failed login, the
+	// command then exits with this failure's own code instead of exitConnection.
 	started bool
 }
 

@@ -17,7 +17,7 @@ import (
 
 // copyTries is the number of attempts to copy a running member's directory. The member keeps its
 // last two checkpoints and all log entries since the older one. An attempt therefore fails only if
-// the member takes two checkpoints during it.
+// the member takes two checkpoints while the files are being copied.
 const copyTries = 3
 
 // runningState returns the on-disk state of a running member, which includes every acknowledged

@@ -36,7 +36,8 @@ func startChild(argv, env []string) (*child, error) {
 	}
 	attr := &syscall.SysProcAttr{Setpgid: true}
 	if inForeground(os.Stdin) {
-		// A background process group would be stopped when it reads from the terminal.
+		// Put the command in the foreground, because a background process group is stopped when it
+		// reads from the terminal.
 		attr.Foreground, attr.Ctty = true, int(os.Stdin.Fd()) //nolint:gosec // a file descriptor
 	}
 	p, err := os.StartProcess(path, argv, &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Sys: attr})

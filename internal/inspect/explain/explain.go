@@ -39,7 +39,7 @@ type Timeline struct {
 	Bounds  []phrase.Phrase `json:"bounds"` // gaps in the timeline
 }
 
-// Finding is a state, and the event that led to it.
+// A Finding describes a state, together with the event that led to that state.
 type Finding struct {
 	phrase.Phrase
 	Cause *Event `json:"cause,omitempty"`

@@ -98,7 +98,8 @@ func (h *host) readConfig() string {
 }
 
 // awaitStale waits until DNS, HTTP and the agent's metric all report that the data is as old as the
-// outage, which began at the time down. Meanwhile, every answer must contain the addresses in want.
+// outage. The down argument is the time at which the outage began. During the wait, every answer
+// must contain the addresses in want.
 func (h *host) awaitStale(name, want string, down time.Time) {
 	h.t.Helper()
 	eventually(h.t, "ages that are missing or wrong", "", func() (wrong string) {

@@ -69,7 +69,7 @@ func TestStormOfFaultsInNamespaces(t *testing.T) {
 	s.strain = &strain{begun: s.began}
 	s.wg.Go(func() { s.strain.watch(s.load.ctx) })
 
-	// The first phase terminates no process, so that resource leaks show.
+	// The first phase terminates no process, because a restart would hide resource leaks.
 	began := s.now()
 	half := began + length*2/5
 	gentle := slices.DeleteFunc(slices.Clone(kinds), func(f fault) bool { return f.lethal })

@@ -324,7 +324,7 @@ func (r *run) keepAlive(ctx context.Context, wire any) (string, error) {
 	return r.render(&response), nil
 }
 
-// awaitExpiry reads until no lease is left.
+// awaitExpiry polls the server until all leases have expired.
 func (s *server) awaitExpiry(ctx context.Context) (answer, error) {
 	again := time.NewTicker(20 * time.Millisecond)
 	defer again.Stop()

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// httpRecipes starts the Python and shell workers. Delayed items keep them busy during the event.
-// All runs share one queue and one total.
+// httpRecipes starts the Python and shell workers. Delayed queue items keep the workers busy during
+// the event under test, such as an outage. All runs share one queue and one total.
 func (r *exampleRig) httpRecipes() exampleCheck {
 	t := r.t
 	if r.totalDir == "" {

@@ -71,8 +71,9 @@ func isOver(ctx context.Context) bool {
 	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
 }
 
-// pool puts some items and runs queue.Work until it has completed the same number of items.
-// Completing more would starve the other clients, which each wait for one item after putting one.
+// pool puts some items and runs queue.Work until Work has completed as many items as were put.
+// Completing more would starve the other clients, because each of them puts one item and then waits
+// to receive one.
 func (w *worker) pool() turn {
 	n := 0
 	return func(ctx context.Context, who string, _ bool) error {

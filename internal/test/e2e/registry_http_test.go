@@ -226,8 +226,9 @@ func TestStreamResumesFromCompactedRevision(t *testing.T) {
 	back.want(t, "change", `"id":"d"`)
 }
 
-// Restarting the agent or the store must not undo changes to an instance's state that were made in
-// the other. That would happen if both of them defined the same state.
+// Restarting the agent must not undo a change to an instance's state that was made in the store,
+// and restarting the store must not undo a change made in the agent. That would happen if the agent
+// and the store both defined the same state.
 func TestRestartsDoNotUndoInstanceStateChanges(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)

@@ -26,7 +26,8 @@ type stalledSuite struct {
 	start func(t *testing.T) stalledTarget
 }
 
-// A stalledTarget is a running process with enough data to make its responses large.
+// A stalledTarget is a running server against which the test stalls clients. It holds enough data
+// to make its responses large.
 type stalledTarget struct {
 	pid   int
 	limit int64 // maximum allowed resident memory, in bytes

@@ -59,7 +59,8 @@ func (w *world) newHost(name string, services ...string) *host {
 // previous reports whether the host runs the previous release.
 func (h *host) previous() bool { return h.binary == *previousFlag }
 
-// configure writes the agent's files, using the name and user of the host in the argument.
+// configure writes the configuration files of h's agent. The files use the name and user of the
+// host passed as the argument.
 func (h *host) configure(as *host) {
 	w := h.w
 	config := map[string]any{

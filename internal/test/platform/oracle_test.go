@@ -27,7 +27,8 @@ type excuse func(*probe) bool
 func nobody(*probe) bool    { return false }
 func everybody(*probe) bool { return true }
 
-// remoteData excuses the answers that may depend on the link.
+// remoteData is an excuse that allows stale results and errors for the queries whose answers may
+// depend on the link.
 func remoteData(p *probe) bool { return p.query.dc != "" || p.query.failover }
 
 func readersOn(h *host) excuse { return func(p *probe) bool { return p.at == h.process } }

@@ -1,5 +1,5 @@
-// Command etcdctl is etcd's own command line, of the release whose wire Muster
-// speaks, built for the tests that hold Muster against it.
+// Command etcdctl is etcd's own command-line client, from the etcd release whose protocol Muster
+// implements. The compatibility tests build it and run it against Muster.
 package main
 
 import "go.etcd.io/etcd/etcdctl/v3/ctlv3"

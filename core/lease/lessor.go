@@ -19,8 +19,9 @@ var (
 	// shorten the renewed lease after a leader change. Commit a checkpoint of 0, then retry with
 	// the same receive time.
 	ErrCheckpointed = errors.New("lease has a checkpointed remaining time")
-	// ErrSuspect means that the lease has expired but is kept as a suspect. Commit the end of the
-	// suspicion, then retry with the same receive time.
+	// ErrSuspect means that the lease is suspect: it has expired, but is kept because many leases
+	// expired at once (see Breaker). Commit a command that clears the suspect state, then retry
+	// with the same receive time.
 	ErrSuspect = errors.New("lease is suspect")
 	// ErrNotLeading means that this lessor is not promoted.
 	ErrNotLeading = errors.New("not the leader's lessor")

@@ -111,7 +111,8 @@ type Checked struct {
 	Differs     bool // the hash differs from the leader's
 }
 
-// keepChecks is the number of recent checks that a verdict can refer to.
+// keepChecks is the number of recent hash checks whose results are kept, so that a later
+// HashVerdict command can be compared with them.
 const keepChecks = 8
 
 func (m *Machine) recordCheck(c Checked) {

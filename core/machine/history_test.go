@@ -30,7 +30,8 @@ func (r *rig) beginHistory(id historyid.ID, now int64) *machine.View {
 	return r.m.Publish()
 }
 
-// restored returns the state that a member loads from its checkpoint after a restore of v.
+// restored restores v as a new cluster, and returns the state that a member of that cluster loads
+// from its checkpoint.
 func restored(t *testing.T, v *machine.View, bump int64, advance bool) *rig {
 	t.Helper()
 	m, err := machine.RestoreAsNewCluster(machine.Config{}, dump(t, v), bump, bump > 0, initialMembers()...)

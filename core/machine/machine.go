@@ -28,7 +28,7 @@ type Config struct {
 	// LoggedIn is called for each applied login, including during log replay. It must return
 	// quickly.
 	LoggedIn func(Login)
-	// Filling is called after each command that leaves more than half of the quota in use. It must
+	// Filling is called after each command if more than half of the quota is then in use. It must
 	// return quickly.
 	Filling func()
 }

@@ -66,8 +66,8 @@ func (e entry) jump() uint64 {
 
 func (e entry) setJump(s uint64) { binary.LittleEndian.PutUint64(e[headerSize:], s) }
 
-// renewedAt reports whether the key still existed when the version after e reset its create
-// revision to rev. That happens only if Tx.Renew wrote that version.
+// renewedAt reports whether the version after e, whose create revision is rev, replaced a key that
+// still existed. Only Tx.Renew writes such a version.
 func (e entry) renewedAt(rev int64) bool { return e != nil && !e.tombstone() && e.main() < rev }
 
 // A chunk is a run of entries ordered by sequence number, and therefore by revision. A sealed chunk

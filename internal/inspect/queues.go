@@ -71,8 +71,8 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	return list, nil
 }
 
-// consumers returns the claims or the waiting consumers of a queue. For each entry, it stores the
-// revision at which the consumer joined in the joined map.
+// consumers returns the claims or the waiting consumers of a queue. It also fills the map passed as
+// joined, which maps each returned entry to the revision at which its consumer joined the queue.
 func (r *reader) consumers(queue, folder string, joined map[*participant]int64) []*participant {
 	places := []*participant{}
 	for rec := range r.at.Live(prefix(queue + folder)) {

@@ -106,8 +106,8 @@ problem. A copy is current unless it has not been confirmed for 45 s, its link r
 			copies, err := linkstate.Copies(ctx, client)
 			if len(copies) > 0 && storeIsFull(ctx, client) {
 				for i := range copies {
-					// The alarm stays listed for a minute after space is freed, so also require
-					// that the link's heartbeat is overdue.
+					// The NOSPACE alarm is still reported for a minute after space is freed, so
+					// report the error only if the link's heartbeat is also overdue.
 					if c := &copies[i]; time.Since(c.Heard) > linkstate.Heartbeat+time.Second {
 						c.Error = "this cluster is full, so the link can't write: compact its history, delete keys or raise --quota-backend-bytes"
 					}

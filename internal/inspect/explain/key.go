@@ -11,8 +11,9 @@ import (
 // Key returns the timeline of one key.
 func Key(src Source, key string) Timeline {
 	s := newBuilder(src)
-	// Lower the floor to include the last version from before the compaction. This is safe because
-	// Key never reads the whole store at that version's revision.
+	// Set the lower revision bound (floor) to 0, so that the timeline includes the key's last
+	// version from before the compaction. This is safe because Key never reads the whole store at
+	// that version's revision.
 	s.floor = 0
 	s.collect(s.At, interval.Point([]byte(key)), nil)
 	s.readJournals()

@@ -100,8 +100,9 @@ func (m *member) heldBack() chan struct{} {
 	return m.mu.held
 }
 
-// mayHaveEnded reports whether the exit of p was expected. After an expected error the member stays
-// down, like a failed service under a supervisor.
+// mayHaveEnded reports whether the exit of p was expected. If p exited with the error message that
+// the test expects, mayHaveEnded also blocks restarts, so that the member stays down like a failed
+// service under a supervisor.
 func (m *member) mayHaveEnded(p *program.Process) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -183,8 +183,9 @@ func (w *watchStream) settle(ctx context.Context) error {
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
 	if w.fresh {
-		// A progress response that is still in flight covers only the earlier watchers. Raise the
-		// revision to distinguish it from a new response.
+		// A progress response that is still in flight says nothing about watchers that were created
+		// after it was sent. Raise the store's revision, so that a new progress response can be
+		// distinguished from that old one.
 		if err := w.mark(ctx); err != nil {
 			return err
 		}

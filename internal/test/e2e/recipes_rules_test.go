@@ -198,8 +198,9 @@ func (g *barrierHistory) arrive(standing map[string]int64, rev int64) {
 	}
 }
 
-// open checks a state such as "open 17", which admits all arrivals after the previous group up to
-// revision 17.
+// open checks that enough participants were waiting when the barrier opened. The state argument is
+// a stored value such as "open 17", which admits everyone who arrived after the previous group and
+// no later than revision 17.
 func (g *barrierHistory) open(t *testing.T, state string) {
 	t.Helper()
 	last, err := strconv.ParseInt(strings.TrimPrefix(state, "open "), 10, 64)

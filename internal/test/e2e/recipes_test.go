@@ -162,8 +162,8 @@ type recipeTurn struct {
 type recipeReports struct {
 	turns           []*recipeTurn
 	refused, failed int
-	// stoppedHolding counts suspended holders that checked their handle after resuming.
-	// overAfterStop counts those whose handle had ended.
+	// stoppedHolding counts the holders that were suspended and checked their handle after
+	// resuming. overAfterStop counts how many of these holders found that their handle had ended.
 	stoppedHolding, overAfterStop int
 	// writes that the guard rejected although the handle was live
 	zombies   []string

@@ -305,8 +305,8 @@ func (a *stalledAgent) repliesReplaced(t *testing.T) func() bool {
 	return func() bool { return a.metric(t, reclaimed) >= before+2 }
 }
 
-// refusedAsTooLarge completes the call and checks that it is rejected. The call counts toward the
-// route's peak memory.
+// refusedAsTooLarge returns a check that makes the call without stalling and requires that the
+// member rejects it. The memory used for that call counts toward the route's peak memory.
 func (a *stalledAgent) refusedAsTooLarge(call largeCall) func(*testing.T) func() bool {
 	return func(t *testing.T) func() bool {
 		if err := a.heavy.call(t, call.method, call.request, new(emptypb.Empty)); !strings.Contains(fmt.Sprint(err), "ranges overlap") {

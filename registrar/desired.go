@@ -17,7 +17,8 @@ type desiredRecord struct {
 	instance discovery.Instance
 	health   *discovery.Health // nil if the instance has no checks
 	// pending is set while the desired state is unknown: the address is unresolved, or the instance
-	// was adopted and its checks have no verdict yet. An existing record is left unchanged.
+	// was adopted from an earlier process and its checks have no verdict (a deciding result) yet.
+	// An existing record is left unchanged.
 	pending bool
 	failed  bool // the checks have decided that the instance is unhealthy
 	// undecided is set for an adopted instance whose checks have no verdict yet.
@@ -153,8 +154,8 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 }
 
 // overAdopted returns the record to store in place of the adopted record h while the checks of w
-// have no verdict. A ttl check may go hours without a report, so the write does not wait for one
-// after a reboot or during a drain.
+// have no verdict. A ttl check may go hours without a report, so after a reboot or during a drain
+// the record is written without waiting for a report.
 func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord {
 	switch {
 	case rebooted && w.unreported:

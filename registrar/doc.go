@@ -25,7 +25,7 @@
 // the reason. Health is written when a status changes, at most once per second.
 //
 // An instance that the store rejects is retried separately and listed in Status.Problems
-// (reject.go). If the rejected write was a failure, a drain or a new address, the instance is
+// (reject.go). If the rejected write recorded a failed check, a drain or a new address, the instance is
 // deregistered instead.
 //
 // A restarted registrar adopts the lease in lease.file, unless the file was copied or the cluster

@@ -104,7 +104,8 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 	for _, r := range a.rejected {
 		r.retryAt = time.Time{}
 	}
-	a.save() // before the first write, so that a restart finds every key
+	// Save the lease ID before the first write, so that a restarted registrar finds every key.
+	a.save()
 	a.logger.Info("lease granted", "lease", l.ID, "ttl", l.TTL)
 	return nil
 }
@@ -154,7 +155,8 @@ func refsOf(keys []string) (refs []discovery.Ref) {
 	return refs
 }
 
-// verify detects, with one call, keys that were deleted or taken over.
+// verify lists the lease's keys in one call, to detect keys that were deleted or that another
+// registrar has taken over.
 func (a *agent) verify(ctx context.Context) error {
 	keys, err := a.leaseKeys(ctx)
 	if err != nil {
@@ -216,7 +218,8 @@ func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desi
 	return nil
 }
 
-// retireFormer removes the former lease's unwanted instances. On error they are left to expire.
+// retireFormer removes the instances of the replaced lease that are no longer desired. On error
+// they are left to expire.
 func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desiredRecord) {
 	former := a.former
 	if a.former = (formerLease{}); former.id == 0 || former.id == a.lease {

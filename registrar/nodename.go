@@ -6,9 +6,10 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// defaultNodeName returns the first label of the host name, unless that is a Kubernetes pod's name.
-// A pod's name may contain dots, and its host name is cut to 63 characters, so only the whole name
-// is unique. readFile is called only inside Kubernetes.
+// defaultNodeName returns the first label of the host name. In a Kubernetes pod that has its own
+// host name, it returns the pod's whole name instead. A pod's name may contain dots, and its host
+// name is cut to 63 characters, so only the whole name is unique. readFile is called only inside
+// Kubernetes.
 func defaultNodeName(host string, getenv func(string) string, readFile func(string) ([]byte, error)) string {
 	first, _, _ := strings.Cut(host, ".")
 	if getenv("KUBERNETES_SERVICE_HOST") == "" && getenv("POD_NAMESPACE") == "" {

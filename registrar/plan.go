@@ -32,9 +32,9 @@ func (h storedRecord) misleads(w desiredRecord) bool {
 	return !status.Serving() && status != discovery.Effective(&in, h.health, nil, false)
 }
 
-// outdated reports whether an adopted record must be replaced before the checks of d have a
-// verdict. That is the case if the addresses have changed and some check needs more than its first
-// probe.
+// outdated reports whether a record adopted from an earlier process must be replaced without
+// waiting for the checks of d to decide. That is the case if the addresses have changed and some
+// check will not be decided by its first probe.
 func (h storedRecord) outdated(d definition, states map[probe.Key]probe.State) bool {
 	ref, slow := d.instance.Ref(), false
 	for id, c := range d.checks {

@@ -12,7 +12,8 @@ import (
 
 // This file handles the records that this host left under earlier leases.
 
-// strandedPoll is how often a drain checks whether the stranded leases have ended.
+// strandedPoll is how often a drain checks whether the replaced leases that could not be revoked
+// (agent.stranded) have ended.
 const strandedPoll = time.Second
 
 // reclaim adopts the previous process's lease after a reboot or a damaged lease file. A cloned

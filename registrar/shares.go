@@ -27,7 +27,8 @@ func checkCount(source string, services []ServiceConfig) error {
 	return nil
 }
 
-// checkShares rejects a new service in a full source if its registrant exceeds an equal share.
+// checkShares rejects a new service if the source is full and the user who registers the service
+// would have more than an equal share of the source's services.
 func checkShares(source string, old, next map[discovery.Ref]ServiceConfig) error {
 	if len(next) <= max(maxServices, len(old)) {
 		return nil

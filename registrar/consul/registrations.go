@@ -198,9 +198,12 @@ func (g *registrations) swap(key string, old, next *registration) error {
 		}
 		for _, other := range t {
 			for _, c := range next.Service.Checks {
-				// Another user cannot block a service by taking its default check IDs.
+				// A service may always use the check IDs derived from its own ID, even if another
+				// user's service has taken them.
 				entitled := other.Registrant != next.Registrant && isDefaultID(next.Service.ID, c.CheckID) && !isDefaultID(other.Service.ID, c.CheckID)
-				kept := old != nil && old.Service.Has(c.CheckID) // or by taking the IDs later
+				// A service also keeps the check IDs that it already has, even if another service
+				// took them later.
+				kept := old != nil && old.Service.Has(c.CheckID)
 				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) && !entitled && !kept {
 					return badRequest("CheckID %q belongs to another service of this agent: give each check its own ID", c.CheckID)
 				}

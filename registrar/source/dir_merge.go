@@ -107,7 +107,7 @@ func (f *dirContents) strayChecks() map[string]string {
 }
 
 // merge returns the services of all files, and updates which instances each file owns. An instance
-// stays with the file that owns it, so that a duplicate of that file cannot take it over.
+// stays with the file that owns it, so that a copy of that file cannot take the instance over.
 func (d *Dir) merge(files *dirContents) (services []registrar.ServiceConfig, errs []error) {
 	type claim struct {
 		path, ref string

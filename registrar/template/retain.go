@@ -19,8 +19,8 @@ import (
 
 func (j *job) retains() bool { return j.OnEmpty != "render" }
 
-// retain records a query's result under key and returns it. If the result is empty, it returns the
-// instances in the installed file instead, except those that were removed on purpose.
+// retain records a query's result under key and returns it. If the result is empty, retain instead
+// returns the instances that the installed file lists, except those that were removed on purpose.
 func (p *pass) retain(key string, q query, list []instance) []instance {
 	if !p.w.retains() || !q.wants(consulview.Passing) {
 		return list
@@ -43,7 +43,7 @@ func (p *pass) retain(key string, q query, list []instance) []instance {
 		var err error
 		if deregistered, err = p.lastRemovalWasDeliberate(q, discovery.Ref{NS: name.NS, Svc: name.Name}); err != nil {
 			deregistered, p.causeUnknown = false, true
-			p.noteStale("it is not known yet why the instances of %s left: %v", q.name, err)
+			p.noteStale("it is not known yet why the instances of %s were removed: %v", q.name, err)
 		}
 	}
 	reason := "expired"

@@ -70,8 +70,8 @@ func (v View) append(entries []Entry, s *catalog.ServiceView) []Entry {
 
 // Route applies a service's failover policy for a reader that lists only the instances that satisfy
 // both match and accept. It normally selects the same site as DNS. If the reader would find no
-// instance at that site, Route applies the policy again to the accepted instances alone. v must be
-// the view of the local data centre.
+// instance at that site, Route applies the policy again, counting only the instances that satisfy
+// accept. v must be the view of the local data centre.
 func (v View) Route(n catalog.ServiceName, match, accept func(*catalog.InstanceView) bool) catalog.Route {
 	listed := func(i *catalog.InstanceView) bool { return match(i) && accept(i) }
 	route := v.Snapshot.Route(n.NS, n.Name, match)

@@ -98,8 +98,8 @@ func translate(attrs map[string]string) map[string]string {
 		keys["check.http"] = attrs["check_https"]
 		keys["check.tls.skip_verify"] = cmp.Or(attrs["check_tls_skip_verify"], "false")
 	}
-	// Drop the check settings that do not apply. They may have been given for all ports, and this
-	// port has a ttl check or no check.
+	// If this port has a ttl check or no check, drop the check settings that do not apply to it.
+	// They may have been given for all ports.
 	if keys["check.http"]+keys["check.tcp"]+keys["check.grpc"]+keys["check.exec"] == "" {
 		ttl := keys["check.ttl"] != ""
 		maps.DeleteFunc(keys, func(key, _ string) bool {

@@ -38,8 +38,8 @@ func restartAll(w *World, a, b, loser *member) {
 }
 
 // yetToReplay kills all members, and one of them loses its disk. That member queries the others
-// before they have replayed their logs, while they have only loaded checkpoints from before it
-// published its name.
+// before they have replayed their logs. At that point they have loaded only their checkpoints,
+// which were written before the wiped member published its name.
 func yetToReplay(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 2, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax, o.shape.checkpoints = true, 0

@@ -58,7 +58,8 @@ type member struct {
 	boot     time.Duration // world time at which its monotonic clock started
 	skew     int64         // offset of its wall clock
 	answered uint64        // last term in which this member responded to a leader
-	// may start on the previous release after the feature level was raised
+	// late means that the member may start on the previous release after the feature level was
+	// raised.
 	late        bool
 	slow        time.Duration // extra disk latency
 	lag         time.Duration // extra time to apply entries

@@ -11,7 +11,7 @@ import (
 )
 
 // A mutant gives the number of seeds within which a bug must be found and, optionally, restricts
-// the kind of run. Seeds start at 1. The test prints how many each bug needed.
+// the kind of run. Seeds start at 1. The test prints how many seeds it took to find each bug.
 type mutant struct {
 	seeds  uint64
 	narrow func(*Options)

@@ -208,9 +208,8 @@ func (op *operator) pickMember(via *member, fits func(membership.Member) bool) (
 
 func anyMember(membership.Member) bool { return true }
 
-// notJustLost reports whether p's host has not been retired in the last five seconds. The leader
-// may still consider a recently retired member healthy, and promoting that member could lose the
-// quorum.
+// notJustLost returns false if p's host was retired in the last five seconds. The leader may still
+// consider a recently retired member healthy, and promoting that member could lose the quorum.
 func (op *operator) notJustLost(p membership.Member) bool {
 	host := op.w.memberOf(p.ID)
 	return host == nil || !host.retired || op.w.now-host.retiredAt > 5*time.Second
@@ -386,7 +385,7 @@ func (op *operator) requestInvalid(via *member) bool {
 	fresh := membership.Member{ID: via.n.FreshID(m.PeerURLs, via.cfg.Wall()), PeerURLs: m.PeerURLs}
 	changes := []membership.Change{
 		{Op: membership.AddVoter, Member: membership.Member{ID: removed, PeerURLs: []string{w.freshURL()}}},
-		// a learner, because the add succeeds if the URL becomes free
+		// Add a learner rather than a voter, because this change succeeds if the URL becomes free.
 		{Op: membership.AddLearner, Member: fresh},
 		{Op: membership.Promote, Member: membership.Member{ID: m.ID}},
 		{Op: membership.Remove, Member: membership.Member{ID: removed}},

@@ -72,7 +72,8 @@ func (s *State) Suspect(until int64, below []string, mark func(id int64) (key, v
 	c.commit()
 }
 
-// Suspects returns the end of each lease's suspicion. The caller must not modify the map.
+// Suspects maps the ID of each suspect lease to the Unix time until which the lease is kept. The
+// caller must not modify the map.
 func (s *State) Suspects() map[int64]int64 { return s.suspects }
 
 // Lease returns the TTL of a lease and reports whether the lease exists.

@@ -270,9 +270,9 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	r.maxIndex = max(r.maxIndex, pos.Index)
 	r.state.last = pos
 	if pos.Index <= r.start.Index {
-		// This happens only after ReleaseBefore has removed a segment whose last entries this
-		// segment overwrote. The replacement entries count as released too, so they only move the
-		// log's start.
+		// This happens only if this segment overwrote the last entries of an earlier segment, and
+		// ReleaseBefore has since removed that earlier segment. The replacement entries count as
+		// released too, so they only move the log's start.
 		r.start, r.entries = pos, nil
 		return nil
 	}

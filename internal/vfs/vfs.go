@@ -91,8 +91,8 @@ func EnsureDir(fsys FS, dir string) error {
 	return SyncParent(fsys, dir)
 }
 
-// SyncParent makes the name of path durable. It does nothing if the directory cannot be synced,
-// because the process may not read it or the file system does not support that.
+// SyncParent makes the name of path durable by syncing its parent directory. It does nothing if the
+// process may not read that directory, or if the file system cannot sync directories.
 func SyncParent(fsys FS, path string) error {
 	if err := fsys.SyncDir(filepath.Dir(path)); !errors.Is(err, os.ErrPermission) && !errors.Is(err, syscall.EINVAL) {
 		return err

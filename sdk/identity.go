@@ -178,8 +178,9 @@ const (
 	agentRejection = "muster: the agent does not serve "
 )
 
-// awaitHistory fills in the history ID of a probe answer that lacks one. It calls AuthStatus which,
-// unlike Status, makes a member catch up before it reports the ID.
+// awaitHistory fills in the history ID of a probe answer that lacks one. It calls AuthStatus
+// because that call, unlike Status, makes a member catch up with its leader before reporting the
+// ID.
 func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answer) binding.Answer {
 	ctx = withRequireLeader(metadata.NewOutgoingContext(ctx, metadata.Pairs(historyid.Key, historyid.Query)))
 	auth := pb.NewAuthClient(m.cc)

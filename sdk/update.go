@@ -112,8 +112,8 @@ type update struct {
 	puts    map[string][]byte
 	deletes []string
 	// probeKey is an existing key that the commit changes, or "" if the commit only creates keys.
-	// It shows the outcome after a lost response: if the commit was applied, it is the first change
-	// of this key after rev.
+	// After a lost response, this key's history shows the outcome: an applied commit is the key's
+	// first change after rev.
 	probeKey string
 }
 

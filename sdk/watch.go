@@ -169,8 +169,8 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		asking.Go(func() { onRequest(ctx, w.req.progressOn, func() { send(progressRequest()) }) })
 	}
 	// etcd and older members ignore progress requests until they reach the watch's start revision.
-	// Until then the watchdog adds an invalid request, whose refusal shows that the member is
-	// alive.
+	// Until then the watchdog also sends a deliberately invalid request. The member rejects that
+	// request, which shows that it is alive.
 	start, created := w.next, false
 	var beforeStart atomic.Bool
 	dog := newWatchdog(func() {

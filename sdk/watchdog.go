@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/clientinfo"
 )
 
-// errSilent is the cause with which a watchdog cancels a stream. It counts against the member.
+// errSilent is the cause with which a watchdog cancels a stream. The client then prefers other
+// members.
 var errSilent = clientinfo.ErrSilent
 
 // watchdog detects a silent stream. After watchIdleTime it sends a probe, and after another

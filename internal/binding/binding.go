@@ -41,8 +41,8 @@ type Binding struct {
 		configured   []string        // all endpoints, sorted, when the bound cluster was last seen
 		rejections   map[string]rejection
 		missingSince time.Time // when another cluster began to respond in place of the bound one
-		// provisional is set while the first cluster chosen has been seen at only a minority of the
-		// endpoints.
+		// provisional is set while the binding's initial cluster has been seen at only a minority
+		// of the endpoints.
 		provisional bool
 
 		saved             []byte // the file's content
@@ -260,7 +260,8 @@ func (b *Binding) adoptLocked(s survey, id Identity, reason string) {
 // Status describes a binding for an operator.
 type Status struct {
 	Bound Identity
-	// Provisional is set while a cluster at a majority of the endpoints would replace Bound.
+	// Provisional is set if the choice of Bound is not final: another cluster would replace it by
+	// responding at a majority of the endpoints.
 	Provisional bool
 	// Strangers holds the reason why each endpoint that leads to another cluster is not used.
 	Strangers map[string]*Mismatch

@@ -11,8 +11,8 @@ import (
 const (
 	// Small is the size up to which a message need not be counted.
 	Small = 32 << 10
-	// MaxWait is how long a caller waits for memory or for a slot of a Gate, unless its queue is
-	// advancing.
+	// MaxWait is how long a caller waits for memory or for a slot of a Gate. The caller may wait
+	// longer if its queue is making progress; see isAdvancing.
 	MaxWait = 10 * time.Second
 	// fewClients is the number of large requests that count as ordinary load. Up to this number, a
 	// request that waits for memory is not refused as long as the clients that hold the memory make

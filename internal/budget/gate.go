@@ -23,8 +23,8 @@ type Gate struct {
 // extraSlots bounds the additional slots that a full gate grants to accounts that hold none.
 const extraSlots = 3
 
-// NewGate returns a gate that admits callers only while b has free memory for them. Work that holds
-// a slot may enter another gate, but not the same one.
+// NewGate returns a gate that admits callers only while b has free memory for them. A caller that
+// holds a slot may enter another gate, but must not enter the same gate again.
 func (b *Budget) NewGate() *Gate {
 	if b == nil {
 		return nil

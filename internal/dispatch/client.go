@@ -36,8 +36,8 @@ const (
 )
 
 // Client sends the requests for one queue. It has a stream and goroutines only while it is busy, so
-// it needs no closing. It is safe for concurrent use. The stream has the credentials of the call
-// that opened it, so calls that may be for another user are declined.
+// it needs no closing. It is safe for concurrent use. The stream uses the credentials of the call
+// that opened it, so the Client declines any call that might be made on behalf of a different user.
 type Client struct {
 	store  *sdk.Client
 	prefix string

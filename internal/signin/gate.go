@@ -20,8 +20,8 @@ const (
 	// maxUnverified bounds the concurrent logins of one user with unverified passwords. It is below
 	// the four attempts that a member handles at once for one user and address.
 	maxUnverified = 2
-	// maxWaitBehindFailures is how long a login waits behind failing ones. It exceeds the longest
-	// time for which a member delays a rejection.
+	// maxWaitBehindFailures is how long a login waits in the queue while the logins ahead of it are
+	// failing. It exceeds the longest time for which a member delays a rejection.
 	maxWaitBehindFailures = 6 * time.Second
 	maxVerified           = 4096
 	maxWaiting            = 4096 // per user

@@ -12,8 +12,9 @@ import (
 	"strings"
 )
 
-// MaxParked is the maximum combined size of a waiter's key and value for which a full store still
-// allows the key to move back to its owner's lease.
+// MaxParked limits the combined size of a parked waiter's key and value. A key is parked when it is
+// moved to a short lease while it waits. Up to this size, the key may move back to its owner's
+// lease even if the store is full.
 const MaxParked = 64 << 10
 
 // Owner returns the lease ID in a waiter's key, which has the form NAME/LEASE or NAME/LEASE-NONCE.

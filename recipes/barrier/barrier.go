@@ -139,6 +139,7 @@ func (h *Hold) Guard() []sdk.Cmp { return h.held.Guard() }
 func (h *Hold) Verify(ctx context.Context) error { return h.held.Verify(ctx) }
 
 // Release ends the hold. It waits for the key to be deleted until ctx ends, or for 5 s if ctx has
-// no deadline, and allows a second even if ctx has already ended. An unfinished deletion continues
-// in the background until the session ends. Release may be called again to get the result.
+// no deadline. Even if ctx has already ended, it waits for up to a second. An unfinished deletion
+// continues in the background until the session ends. Release may be called again to get the
+// result.
 func (h *Hold) Release(ctx context.Context) error { return h.held.Leave(ctx) }

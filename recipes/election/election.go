@@ -98,15 +98,15 @@ func (l *Leadership) Guard() []sdk.Cmp { return l.held.Guard() }
 // ErrNotLeader or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (l *Leadership) Verify(ctx context.Context) error { return l.held.Verify(ctx) }
 
-// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. If
-// one call returned before another began, it never overwrites the later call's value, even if its
-// outcome was unknown.
+// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. A
+// delayed write from a call that has returned, even with an unknown outcome, never overwrites the
+// value set by a later call.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	return l.held.Update(ctx, value)
 }
 
 // Resign ends Context and lets the next candidate lead. It waits for the key to be deleted until
-// ctx ends, or for 5 s if ctx has no deadline, and allows a second even if ctx has already ended.
-// An unfinished deletion continues in the background until the session ends. Resign may be called
-// again to get the result.
+// ctx ends, or for 5 s if ctx has no deadline. Even if ctx has already ended, it waits for up to a
+// second. An unfinished deletion continues in the background until the session ends. Resign may be
+// called again to get the result.
 func (l *Leadership) Resign(ctx context.Context) error { return l.held.Leave(ctx) }

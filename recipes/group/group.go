@@ -184,13 +184,14 @@ func (m *Membership) Guard() []sdk.Cmp { return m.held.Guard() }
 // ErrNotMember or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (m *Membership) Verify(ctx context.Context) error { return m.held.Verify(ctx) }
 
-// Update changes the member's value. It returns [ErrNotMember] if the membership has ended. If
-// one call returned before another began, it never overwrites the later call's value.
+// Update changes the member's value. It returns [ErrNotMember] if the membership has ended. A
+// delayed write from a call that has returned never overwrites the value set by a later call.
 func (m *Membership) Update(ctx context.Context, value []byte) error {
 	return m.held.Update(ctx, value)
 }
 
 // Leave ends the membership. It waits for the key to be deleted until ctx ends, or for 5 s if ctx
-// has no deadline, and allows a second even if ctx has already ended. An unfinished deletion
-// continues in the background until the session ends. Leave may be called again to get the result.
+// has no deadline. Even if ctx has already ended, it waits for up to a second. An unfinished
+// deletion continues in the background until the session ends. Leave may be called again to get the
+// result.
 func (m *Membership) Leave(ctx context.Context) error { return m.held.Leave(ctx) }

@@ -19,8 +19,8 @@ const (
 )
 
 // dispatcher assigns ready items to waiting consumers. It tracks items and wait slots through a
-// watch, and reads them from the store only after a conflict or when it has assigned all that it
-// knows of.
+// watch. It reads them from the store only after a conflict, or when it has used up the items or
+// slots that it knows of.
 type dispatcher struct {
 	*Queue
 	// isSubstitute is set when a waiting consumer stands in for the elected dispatcher. A

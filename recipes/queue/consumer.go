@@ -146,8 +146,8 @@ func (c *Consumer) Close() {
 	}
 }
 
-// leave releases all claims except the one whose key is kept, and deletes the consumer's keys. It
-// waits through an outage.
+// leave releases all claims except the one with the key given in the kept parameter, and deletes
+// the consumer's keys. It waits through an outage.
 func (c *Consumer) leave(ctx context.Context, kept string) {
 	// Read the claims from the store, since some may not have reached the consumer yet.
 	slots := sdk.OpDelete(c.q.key(waiting, c.marker, "/"), sdk.WithPrefix())
@@ -177,8 +177,8 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 	_, _, _ = outcome.WaitTxn(ctx, c.q.client, sdk.Txn{Then: remove})
 }
 
-// releaseAll releases all claims except the one whose key is kept, and reports whether it
-// succeeded.
+// releaseAll releases all claims except the one with the key given in the kept parameter, and
+// reports whether it succeeded.
 func (c *Consumer) releaseAll(ctx context.Context, claims []sdk.KV, kept string) bool {
 	var releasing sync.WaitGroup
 	var failed atomic.Bool

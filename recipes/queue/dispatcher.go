@@ -47,9 +47,9 @@ func (q *Queue) runDispatcher(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// requeueOrphans scans held/ and requeues the items whose lease marker no longer exists, for the
-// markers that selected accepts. On success, all markers deleted before the returned revision have
-// been handled.
+// requeueOrphans scans held/ and requeues the items whose lease marker no longer exists. It
+// considers only markers for which the function selected returns true. On success, all such markers
+// deleted before the returned revision have been handled.
 func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string) bool) (rev int64, err error) {
 	all := q.key(held)
 	for from := all; ; {
@@ -78,8 +78,9 @@ func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string)
 	}
 }
 
-// returnOrphans requeues the items that had no owner at revision rev, for the markers that selected
-// accepts. It reports whether there were any. If it fails, it leaves the rest to the dispatcher.
+// returnOrphans requeues the items that had no owner at revision rev, and reports whether there
+// were any. It considers only markers for which the function selected returns true. If it fails, it
+// leaves the remaining items to the dispatcher.
 func (q *Queue) returnOrphans(ctx context.Context, rev int64, selected func(marker string) bool) bool {
 	owners := map[string]bool{}
 	if q.eachOrphan(ctx, rev, func(kv sdk.KV, _ string, _ state) { owners[q.markerOf(kv.Key)] = true }) != nil {

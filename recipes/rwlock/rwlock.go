@@ -112,7 +112,7 @@ func (l *Lock) Guard() []sdk.Cmp { return l.held.Guard() }
 func (l *Lock) Verify(ctx context.Context) error { return l.held.Verify(ctx) }
 
 // Unlock ends Context and releases the lock. It waits for the key to be deleted until ctx ends, or
-// for 5 s if ctx has no deadline, and allows a second even if ctx has already ended. An unfinished
-// deletion continues in the background until the session ends. Unlock may be called again to get
-// the result.
+// for 5 s if ctx has no deadline. Even if ctx has already ended, it waits for up to a second. An
+// unfinished deletion continues in the background until the session ends. Unlock may be called
+// again to get the result.
 func (l *Lock) Unlock(ctx context.Context) error { return l.held.Leave(ctx) }

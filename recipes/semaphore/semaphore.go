@@ -232,7 +232,7 @@ func (p *Permit) Guard() []sdk.Cmp { return p.held.Guard() }
 func (p *Permit) Verify(ctx context.Context) error { return p.held.Verify(ctx) }
 
 // Release ends Context and releases the permits. It waits for the key to be deleted until ctx ends,
-// or for 5 s if ctx has no deadline, and allows a second even if ctx has already ended. An
+// or for 5 s if ctx has no deadline. Even if ctx has already ended, it waits for up to a second. An
 // unfinished deletion continues in the background until the session ends. Release may be called
 // again to get the result.
 func (p *Permit) Release(ctx context.Context) error { return p.held.Leave(ctx) }

@@ -167,9 +167,9 @@ func (s *subscription) deliver(kv sdk.KV) error {
 }
 
 // wasRecreated reports whether the topic was deleted and created again. rev is the revision of a
-// message whose sequence number is at most s.seq. A message at s.rev+1 does not show that, because
-// a deletion needs a revision of its own. It occurs when a gap ends within a batch, since s.rev is
-// then the revision before the batch.
+// message whose sequence number is at most s.seq. A message at s.rev+1 is no evidence of a new
+// topic, because the deletion would have needed a revision in between. Such a message is normal
+// when a gap ends within a batch, since s.rev is then the revision before the batch.
 func (s *subscription) wasRecreated(rev int64) bool { return rev > s.rev+1 }
 
 func (s *subscription) gap(seq, missed, rev int64) error {

@@ -236,8 +236,9 @@ func (s *Sender) onStep() {
 }
 
 // onLinkProgress counts progress on the connection as progress of this stream, which may be waiting
-// for its share of the bandwidth. That stops once the stream has sent nothing for budget.StallTime,
-// because it must then be blocked by its own flow-control window.
+// for its share of the bandwidth. Once the stream has sent nothing for budget.StallTime, the
+// connection's progress no longer counts, because the stream must then be blocked by its own
+// flow-control window.
 func (s *Sender) onLinkProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -105,8 +105,8 @@ func (h *Held) Verify(ctx context.Context) error {
 	return h.handleError(ctx, h.waiter.Verify(ctx))
 }
 
-// handleError describes the error of a call, and ends the context if the call found the key
-// deleted.
+// handleError wraps the error of a call with the recipe and the name. If the call found that the
+// key was deleted, handleError also ends the context.
 func (h *Held) handleError(ctx context.Context, err error) error {
 	if err == nil {
 		return nil

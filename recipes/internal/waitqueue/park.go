@@ -97,8 +97,8 @@ func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	if p.cfg.Shared {
 		return p.mark(ctx)
 	}
-	// Park a key only if it can move back to the session's lease while the store is full. Exactly
-	// the members that report a history ID allow that.
+	// Park a key only if it can move back to the session's lease while the store is full. Members
+	// that report a history ID allow that move, and other members do not.
 	if p.cfg.Session.Client().History() == "" || len(p.Key)+len(p.Value) > waitkey.MaxParked {
 		return nil, nil
 	}

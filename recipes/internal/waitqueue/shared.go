@@ -142,7 +142,8 @@ func (w *withdrawal) withdraw(ctx context.Context, evenFirst bool) error {
 	}
 }
 
-// mayDeleteFirst reports whether the withdrawal is prompt enough to delete a key at the front.
+// mayDeleteFirst reports whether the call gave up recently enough that its key may still be deleted
+// when the key is first in the queue.
 func (w *withdrawal) mayDeleteFirst() bool {
 	window := turnWindow
 	if w.place.front {

@@ -197,7 +197,7 @@ func parsePermits(kv sdk.KV) (int, error) {
 
 func (s *Semaphore) storeLimit(ctx context.Context) error {
 	if s.limit == 0 {
-		return fmt.Errorf("%w: none is stored; specify one, or put the key %q", ErrLimit, s.name)
+		return fmt.Errorf("%w: a limit is required and none is stored; specify one, or write the number of permits to the key %q", ErrLimit, s.name)
 	}
 	_, err := s.session.Client().Txn(ctx, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(s.name, "=", 0)},

@@ -178,7 +178,7 @@ func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err err
 		s.target, s.targetAt = rev, start
 		f.Ask()
 	case start.Sub(s.targetAt) >= stuckAfter && start.Sub(s.advanced) >= stuckAfter:
-		log.Warn("the watch has stalled behind the store; listing it again", "prefix", f.cfg.Prefix, "had_revision", s.rev, "revision", rev)
+		log.Warn("the watch has stalled behind the store; listing the prefix again", "prefix", f.cfg.Prefix, "had_revision", s.rev, "revision", rev)
 		signal(f.resync)
 	default:
 		s.behind = s.behind || start.Sub(s.targetAt) >= minLag

@@ -44,7 +44,7 @@ type ConflictError struct {
 func (e *ConflictError) Error() string {
 	switch {
 	case e.Serving:
-		return fmt.Sprintf("instance %s: an earlier registrar of the same owner %q still serves it: it will be taken over once its checks pass", e.Ref, e.Owner)
+		return fmt.Sprintf("instance %s: an earlier registrar of the same owner %q still serves it; this registrar takes over once the instance's checks pass", e.Ref, e.Owner)
 	case e.Superseded:
 		return fmt.Sprintf("instance %s: taken over by a later registrar of the same owner %q (epoch %d): stop one of the two or give them different ids", e.Ref, e.Owner, e.Epoch)
 	case e.Owner == "":

@@ -58,8 +58,9 @@ const (
 	EmptyAnswerNXDomain = "nxdomain"
 )
 
-// LBPolicies are the values of Service.LBPolicy: two random choices by latency, round robin,
-// weighted round robin, least requests, two kinds of consistent hashing, and random.
+// LBPolicies are the values of Service.LBPolicy. They stand for the faster of two random instances
+// ("power of two choices"), round robin, weighted round robin, least requests, two kinds of
+// consistent hashing, and random.
 var LBPolicies = []string{"p2c", "rr", "wrr", "least", "ring", "maglev", "random"}
 
 // MaxAliases bounds Service.Aliases.

@@ -25,8 +25,8 @@
 // the reason. Health is written when a status changes, at most once per second.
 //
 // An instance that the store rejects is retried separately and listed in Status.Problems
-// (reject.go). If the rejected write recorded a failed check, a drain or a new address, the instance is
-// deregistered instead.
+// (reject.go). If the rejected write recorded a failed check, a drain or a new address, the
+// instance is deregistered instead.
 //
 // A restarted registrar adopts the lease in lease.file, unless the file was copied or the cluster
 // has since been restored or replaced (lease.go). An adopted instance is left unchanged until its

@@ -156,7 +156,7 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// apply applies one event to b and reports whether the catalog reads its key.
+// apply applies one event to b and reports whether the event's key is relevant to the catalog.
 func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	if lease, ok := discovery.ParseSuspect(ev.KV.Key); ok {
 		m.applySuspect(lease, ev.Type != sdk.Delete, ev.KV.ModRevision)

@@ -107,7 +107,7 @@ func (m *mirror) loadRetained(rev int64) {
 	path := m.c.cfg.File + retainedSuffix
 	views, err := readRetained(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		m.c.logger.Warn("the file of retained instances is not used", "file", path, "error", err)
+		m.c.logger.Warn("cannot read the file of retained instances; ignoring it", "file", path, "error", err)
 	}
 	now := time.Now()
 	for _, v := range views {

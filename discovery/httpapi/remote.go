@@ -122,7 +122,7 @@ type site struct {
 	visibility visibility
 	// etagSuffix distinguishes the responses that one revision of the local service can produce.
 	etagSuffix string
-	// fresh is the staleness of this site's data, not counting the staleness of Config.Source.
+	// fresh describes how old this site's data is. Any lag of Config.Source comes on top of it.
 	fresh freshness
 	// err is set if the result depends on a remote replica that has not been loaded yet.
 	err error

@@ -26,7 +26,7 @@ func (c *replicator) readCursor(ctx context.Context) error {
 		return permanentf("%w: run the release that wrote it, or start over with 'muster ctl dc forget %s'", err, c.cfg.DC)
 	case err != nil:
 		// The source may have been replaced since it was last replicated, so delay deletes.
-		c.log.Warn("the cursor is damaged; the source is listed again", "error", err)
+		c.log.Warn("the cursor is damaged; reloading all keys from the source", "error", err)
 		c.cursor = linkstate.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true, Replaced: time.Now()}
 	}
 	if c.cursor.From != c.cfg.From {

@@ -87,7 +87,7 @@ func Run(ctx context.Context, cfg Config) error {
 		case !started && isDenied(err):
 			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for it", err, cfg.DC)
 		}
-		c.log.Warn("the link is interrupted in the local cluster; retrying", "error", err)
+		c.log.Warn("a request of the link to the local cluster failed; retrying", "error", err)
 		backoff.Wait(ctx)
 	}
 }

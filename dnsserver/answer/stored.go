@@ -25,7 +25,8 @@ func (b *Basis) HoldsStored(t *records.Table) bool { return !b.readStored || b.s
 // UsesStored reports whether the answer depends on the stored records, or on their absence.
 func (b *Basis) UsesStored() bool { return b.readStored }
 
-// IsStored reports whether t covers a name outside the zone. [Zone.Build] also answers such names.
+// IsStored reports whether t has records for name, or declares a zone that contains name.
+// [Zone.Build] answers such names even though they are outside the registry's zone.
 func IsStored(t *records.Table, name string) bool {
 	return t != nil && t.Len() > 0 && (len(t.Owned(name)) > 0 || storedZone(t, name) != "")
 }

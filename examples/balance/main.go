@@ -31,7 +31,7 @@ func main() {
 		log.Fatal(err)
 	}
 	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
-	addr := flag.String("serve", "", "run a server on this reachable address instead of a client")
+	addr := flag.String("serve", "", "run as a server on this address, which clients must be able to reach")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)

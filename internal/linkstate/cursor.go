@@ -62,8 +62,9 @@ type Cursor struct {
 	// Skipped counts the keys that this cluster rejected. SkipReasons explains the first few.
 	Skipped     int      `json:"skipped,omitempty"`
 	SkipReasons []string `json:"skip_reasons,omitempty"`
-	// Outdated counts the records that are known to differ from the source: instances or plain keys
-	// whose delete is delayed, and skipped keys whose previous value could not be removed.
+	// Outdated counts the records that are known to differ from the source. A record differs if its
+	// deletion is being delayed, or if its new value could not be written and its previous value
+	// could not be removed.
 	Outdated int `json:"outdated,omitempty"`
 	// Endpoints says where the replicator last saw Source. It decides which cluster may replace
 	// Source.

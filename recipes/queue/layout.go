@@ -123,10 +123,10 @@ func (s state) encode() []byte {
 func decode(kv sdk.KV) (s state, err error) {
 	f := strings.SplitN(string(kv.Value), " ", 4)
 	if version, err := strconv.Atoi(f[0]); err == nil && version > 1 && len(f) > 1 {
-		return s, fmt.Errorf("queue: key %q holds %q, which is in a later format that this version can't read", kv.Key, kv.Value)
+		return s, fmt.Errorf("key %q holds %q, which is in a later format that this version can't read", kv.Key, kv.Value)
 	}
 	if len(f) != 4 || f[0] != "1" {
-		return s, fmt.Errorf("queue: %w: %q holds %q, which this version can't read", waitqueue.ErrUnrelated, kv.Key, kv.Value)
+		return s, fmt.Errorf("%w: %q holds %q, which is not a queue item; delete it", waitqueue.ErrUnrelated, kv.Key, kv.Value)
 	}
 	ms, err := strconv.ParseInt(f[2], 10, 64)
 	if err == nil {
@@ -140,7 +140,7 @@ func decode(kv sdk.KV) (s state, err error) {
 		s.reason, err = strconv.Unquote(quoted)
 	}
 	if err != nil {
-		return s, fmt.Errorf("queue: %w: %q: %w", waitqueue.ErrUnrelated, kv.Key, err)
+		return s, fmt.Errorf("%w: %q: %w", waitqueue.ErrUnrelated, kv.Key, err)
 	}
 	s.put = time.UnixMilli(ms)
 	if s.external = len(quoted) == len(f[3]); !s.external {

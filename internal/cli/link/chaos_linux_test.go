@@ -70,7 +70,7 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	copiers[0].Cmd.Process.Signal(syscall.SIGSTOP)
 	w.await(standby, "this replicator is active")
 	copiers[0].Cmd.Process.Signal(syscall.SIGCONT)
-	w.await(copiers[0], "the link is interrupted")
+	w.await(copiers[0], "to the local cluster failed")
 
 	t.Log("checking that traffic moves away from a dead data centre")
 	eu.member.Cmd.Process.Signal(syscall.SIGSTOP)

@@ -11,6 +11,8 @@ import (
 var (
 	// ErrGone means that the waiter's key no longer exists.
 	ErrGone = errors.New("the key was deleted")
+	// errGoneWithLease means that the key is gone and that the waiter's session is lost.
+	errGoneWithLease = errors.New("the key was deleted with its lease")
 	// ErrTaken means that another key is ahead.
 	ErrTaken = errors.New("the wait queue is not empty")
 	// ErrUnrelated means that a key under the prefix was not written by the recipe.

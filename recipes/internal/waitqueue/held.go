@@ -22,8 +22,8 @@ type ErrorSet struct {
 
 // Describe wraps err with the recipe and the name.
 func (w ErrorSet) Describe(name string, err error) error {
-	if errors.Is(err, ErrGone) && errors.Is(err, sdk.ErrSessionLost) {
-		return fmt.Errorf("%w: %s: %w", w.Lost, name, sdk.ErrSessionLost)
+	if errors.Is(err, errGoneWithLease) {
+		return fmt.Errorf("%w: %s: %w", w.Lost, name, err)
 	}
 	if errors.Is(err, ErrGone) {
 		return fmt.Errorf("%w: %s: the key was deleted by another client", w.Lost, name)

@@ -209,9 +209,9 @@ func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (
 	if errors.Is(err, ErrGone) && !p.cfg.Borrowed {
 		// The key may have been deleted with its lease before the session noticed.
 		_, leaseErr := s.Client().TimeToLive(ctx, s.Lease(), false)
-		if s.Heed(leaseErr); s.Err() != nil {
+		if s.Heed(leaseErr); errors.Is(s.Err(), sdk.ErrSessionLost) {
 			p.cleanUp(ctx)
-			return nil, fmt.Errorf("%w: %w", err, s.Err())
+			return nil, fmt.Errorf("%w: %w", errGoneWithLease, s.Err())
 		}
 	}
 	s.Heed(err)

@@ -39,6 +39,7 @@ func startSecured(t *testing.T, members ...string) *Cluster {
 	c.secure(e.pkiDir)
 	for _, m := range c.Members {
 		rootLogins.Store(m.Client, e)
+		t.Cleanup(func() { rootLogins.Delete(m.Client) }) // a later test may get the same port
 		m.Launch(t)
 	}
 	for _, m := range c.Members {

@@ -153,7 +153,7 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	}
 	// Over TLS, the browser has already checked the host name against the certificate.
 	if c := connOf(q); q.TLS == nil && (c == nil || !c.Secure) && !r.acceptsHost(q) {
-		Deny(w, q, fmt.Sprintf("this member is not known as %q: use its address, or add the name to --host-whitelist", q.Host), http.StatusMisdirectedRequest)
+		Deny(w, q, fmt.Sprintf("host name %q is not allowed: connect to this member's IP address, or add the name to --host-whitelist", q.Host), http.StatusMisdirectedRequest)
 		return
 	}
 	if AllowOrigin(w, q, r.cfg.Origins) {
@@ -162,7 +162,7 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 			return
 		}
 	} else if err := httpx.NoCrossOriginWrites.Check(q); err != nil {
-		Deny(w, q, "refused a request from another web site: "+err.Error(), http.StatusForbidden)
+		Deny(w, q, "refused a cross-origin request from another web site: "+err.Error(), http.StatusForbidden)
 		return
 	}
 	if r.partial.Load() && (strings.HasPrefix(q.URL.Path, apiPrefix) || routeFor(q.URL.Path, nil).Access != Closed) {

@@ -133,8 +133,8 @@ func TestErrorsUseTheRoutesFormat(t *testing.T) {
 		{"GET", "/v1/services", "127.0.0.1", "", "", 503, "application/json", `{"error":"this member is still starting"}`},
 		{"GET", "/v1/services", "127.0.0.1", "", "text/event-stream", 200, "text/event-stream", "retry: 1000\n: this member is still starting"},
 		{"PUT", "/v1/services/web", "127.0.0.1", "", "", 429, "application/json", `{"error":"etcdserver: too many requests"}`},
-		{"GET", "/v1/services", "evil.example", "", "text/event-stream", 421, "application/json", `{"error":"this member is not known as`},
-		{"PUT", "/v1/services/web", "127.0.0.1", "http://evil.example", "", 403, "application/json", `{"error":"refused a request from another web site`},
+		{"GET", "/v1/services", "evil.example", "", "text/event-stream", 421, "application/json", `{"error":"host name \"evil.example\" is not allowed`},
+		{"PUT", "/v1/services/web", "127.0.0.1", "http://evil.example", "", 403, "application/json", `{"error":"refused a cross-origin request from another web site`},
 		{"GET", "/v2/keys", "127.0.0.1", "", "text/event-stream", 503, "text/plain; charset=utf-8", "this member is still starting"},
 	} {
 		q, w := httptest.NewRequest(c.method, c.path, nil), httptest.NewRecorder()

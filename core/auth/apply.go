@@ -38,7 +38,7 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 	case r.AuthRoleRevokePermission != nil:
 		return s.revokePermission(r.AuthRoleRevokePermission)
 	}
-	return nil, fmt.Errorf("%w: it contains no change of users or roles", ErrMalformed)
+	return nil, fmt.Errorf("%w: the request contains no change to users or roles", ErrMalformed)
 }
 
 // enable turns authentication on. As in etcd, it does not raise the auth revision. That is safe

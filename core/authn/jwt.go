@@ -43,7 +43,7 @@ func newSigner(o map[string]string, now func() time.Time) (*signer, error) {
 			s.method = jwt.GetSigningMethod(value)
 		case "ttl":
 			if s.ttl, err = time.ParseDuration(value); err == nil && s.ttl <= 0 {
-				err = errors.New("it must be positive")
+				err = errors.New("the duration must be positive")
 			}
 		case "pub-key", "priv-key":
 		default:
@@ -54,7 +54,7 @@ func newSigner(o map[string]string, now func() time.Time) (*signer, error) {
 		}
 	}
 	if s.method == nil || s.method.Alg() == "none" {
-		return nil, fmt.Errorf("sign-method=%s: use RS256, ES256, EdDSA, HS256 or a variant with a longer hash", o["sign-method"])
+		return nil, fmt.Errorf("sign-method=%s is not supported: use RS256, ES256, EdDSA, HS256 or a variant such as RS512", o["sign-method"])
 	}
 	if err := s.readKeys(o["priv-key"], o["pub-key"]); err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (s *signer) readKeys(private, public string) error {
 	}
 	if _, ok := s.method.(*jwt.SigningMethodHMAC); ok {
 		if len(pem[0]) == 0 {
-			return errors.New("priv-key is missing: it holds the secret that " + s.method.Alg() + " signs with")
+			return errors.New("priv-key is missing: set it to the file that contains the " + s.method.Alg() + " signing secret")
 		}
 		s.sign, s.verify = pem[0], pem[0]
 		return nil

@@ -54,7 +54,7 @@ func NewUsers(cfg Config) (*Users, error) {
 		u.signer, err = newSigner(options, cfg.Now)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("tokens %q: %w", kind, err)
+		return nil, fmt.Errorf("token type %q: %w", kind, err)
 	}
 	return u, nil
 }
@@ -72,7 +72,7 @@ func parseToken(spec string) (kind string, options map[string]string, err error)
 	for option := range strings.SplitSeq(rest, ",") {
 		name, value, ok := strings.Cut(option, "=")
 		if _, twice := options[name]; !ok || twice {
-			return kind, nil, fmt.Errorf("%q is not of the form name=value, or is repeated", option)
+			return kind, nil, fmt.Errorf("option %q is repeated or is not of the form name=value", option)
 		}
 		options[name] = value
 	}

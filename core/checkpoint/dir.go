@@ -304,7 +304,7 @@ func (d *Dir) Install(ctx context.Context, body io.Reader, index, term uint64) (
 			return 0, err
 		}
 		if !r.HasDigest() {
-			err = fmt.Errorf("%w: the stream of %d bytes ended early or has no digest", ErrCorrupt, size)
+			err = fmt.Errorf("%w: the received data (%d bytes) is truncated or has no digest", ErrCorrupt, size)
 		}
 		return size, errors.Join(err, r.Close())
 	})

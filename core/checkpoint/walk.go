@@ -32,7 +32,7 @@ func (r *Reader) newWalk(visit func(key, value []byte, flags uint32) error) *wal
 
 func (w *walk) visitTree(id uint64, depth int) error {
 	if depth > maxDepth {
-		return fmt.Errorf("%w: a tree deeper than %d pages", ErrCorrupt, maxDepth)
+		return fmt.Errorf("%w: the B+tree is more than %d levels deep", ErrCorrupt, maxDepth)
 	}
 	page, err := w.readPage(id)
 	if err != nil {
@@ -59,7 +59,7 @@ func childPages(page []byte) ([]uint64, error) {
 	le := binary.LittleEndian
 	count := int(le.Uint16(page[10:]))
 	if pageHeaderSize+count*elemSize > len(page) || count == 0 {
-		return nil, fmt.Errorf("%w: a branch page of %d bytes can't hold %d children", ErrCorrupt, len(page), count)
+		return nil, fmt.Errorf("%w: a branch page of %d bytes cannot hold %d children", ErrCorrupt, len(page), count)
 	}
 	children := make([]uint64, count)
 	for i := range children {
@@ -76,14 +76,14 @@ func (w *walk) visitLeaf(page []byte) error {
 	}
 	count := int(le.Uint16(page[10:]))
 	if pageHeaderSize+count*elemSize > len(page) {
-		return fmt.Errorf("%w: a leaf page of %d bytes can't hold %d pairs", ErrCorrupt, len(page), count)
+		return fmt.Errorf("%w: a leaf page of %d bytes cannot hold %d key-value pairs", ErrCorrupt, len(page), count)
 	}
 	for i := range count {
 		at := pageHeaderSize + i*elemSize
 		start := uint64(at) + uint64(le.Uint32(page[at+4:]))
 		ksize, vsize := uint64(le.Uint32(page[at+8:])), uint64(le.Uint32(page[at+12:]))
 		if ksize == 0 || start+ksize+vsize > uint64(len(page)) {
-			return fmt.Errorf("%w: a pair extends beyond its page or has no key", ErrCorrupt)
+			return fmt.Errorf("%w: a key-value pair extends beyond its page or has no key", ErrCorrupt)
 		}
 		key, value := page[start:start+ksize:start+ksize], page[start+ksize:start+ksize+vsize:start+ksize+vsize]
 		if w.hasPrev && bytes.Compare(key, w.prev) <= 0 {

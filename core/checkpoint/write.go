@@ -19,7 +19,7 @@ var (
 	// ErrSize means that a key is empty, or a key or value is too large for bbolt.
 	ErrSize = errors.New("key or value size is outside bbolt's limits")
 	// ErrChanged means that the source changed between the two passes.
-	ErrChanged = errors.New("source changed while it was written")
+	ErrChanged = errors.New("the source data changed while the checkpoint was being written")
 )
 
 // A Bucket is a named, ordered list of pairs that can be iterated more than once. Nil Pairs means
@@ -83,7 +83,7 @@ func (p *Plan) Write(w io.Writer) (Written, error) {
 	case err != nil:
 		return Written{}, fmt.Errorf("checkpoint: %w", err)
 	case root != p.root || b.next != p.pages:
-		return Written{}, fmt.Errorf("checkpoint: %w: %d pages, planned %d", ErrChanged, b.next, p.pages)
+		return Written{}, fmt.Errorf("checkpoint: %w: wrote %d pages, expected %d", ErrChanged, b.next, p.pages)
 	}
 	if err := b.flush(b.out); err != nil {
 		return Written{}, fmt.Errorf("checkpoint: %w", err)
@@ -198,7 +198,7 @@ type tree struct {
 func (t *tree) add(key, value []byte, flags uint32) error {
 	switch {
 	case len(key) == 0 || len(key) > maxKeySize || len(value) > maxValueSize:
-		return fmt.Errorf("%w: key of %d, value of %d bytes", ErrSize, len(key), len(value))
+		return fmt.Errorf("%w: the key has %d bytes and the value has %d bytes", ErrSize, len(key), len(value))
 	case t.hasPrev && bytes.Compare(t.prev, key) >= 0:
 		return fmt.Errorf("%w: %x after %x", ErrOrder, key, t.prev)
 	}

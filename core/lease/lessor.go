@@ -18,13 +18,13 @@ var (
 	// ErrCheckpointed means that the lease has a committed or pending checkpoint, which would
 	// shorten the renewed lease after a leader change. Commit a checkpoint of 0, then retry with
 	// the same receive time.
-	ErrCheckpointed = errors.New("lease has a checkpointed remaining time")
+	ErrCheckpointed = errors.New("lease cannot be renewed until its checkpointed remaining TTL is cleared")
 	// ErrSuspect means that the lease is suspect: it has expired, but is kept because many leases
 	// expired at once (see Breaker). Commit a command that clears the suspect state, then retry
 	// with the same receive time.
-	ErrSuspect = errors.New("lease is suspect")
+	ErrSuspect = errors.New("lease has expired, but its revocation is delayed")
 	// ErrNotLeading means that this lessor is not promoted.
-	ErrNotLeading = errors.New("not the leader's lessor")
+	ErrNotLeading = errors.New("only the leader tracks lease expiry")
 )
 
 // Config configures a Lessor. The zero value is valid.

@@ -67,7 +67,7 @@ func (t *Table) Grant(id, ttl int64) error {
 		return fmt.Errorf("%w: ID 0 is reserved", ErrNotFound)
 	}
 	if ttl > MaxTTL {
-		return fmt.Errorf("%w: %d s, at most %d", ErrTTLTooLarge, ttl, int64(MaxTTL))
+		return fmt.Errorf("%w: got %d seconds, but the maximum is %d", ErrTTLTooLarge, ttl, int64(MaxTTL))
 	}
 	if _, ok := t.Lookup(id); ok {
 		return fmt.Errorf("%w: %016x", ErrExists, id)

@@ -208,7 +208,7 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 	reply, err := t.execute(reply, r, w, want)
 	if err != nil {
 		// t.check has ruled out all errors. Panic rather than commit half a txn.
-		panic(fmt.Sprintf("machine: txn failed after it was checked: %v", err))
+		panic(fmt.Sprintf("machine: txn failed after passing validation: %v", err))
 	}
 	w.commit()
 	return reply, nil
@@ -275,7 +275,7 @@ func (m *Machine) applyExpire(body []byte, term uint64, want bool) ([]byte, erro
 		return nil, err
 	}
 	if leaderTerm != term {
-		return nil, fmt.Errorf("%w: %d, now %d", ErrStaleTerm, leaderTerm, term)
+		return nil, fmt.Errorf("%w: proposed in term %d, applied in term %d", ErrStaleTerm, leaderTerm, term)
 	}
 	w := m.begin()
 	for _, id := range ids {

@@ -116,7 +116,7 @@ func readRecord(k, v []byte, into interface {
 ) error {
 	err := proto.Unmarshal(v, into)
 	if err == nil && string(into.GetName()) != string(k) {
-		err = fmt.Errorf("the record has the name %q", into.GetName())
+		err = fmt.Errorf("the name %q in the record does not match the record's key", into.GetName())
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %q: %w", ErrBadCheckpoint, k, err)

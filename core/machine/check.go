@@ -73,7 +73,7 @@ func (t *txnRequest) check(maxOps int) error {
 func (t *txnRequest) checkOps(maxOps int) error {
 	weight := max(len(t.compare), len(t.success), len(t.failure))
 	if weight > maxOps {
-		return fmt.Errorf("%w: %d, at most %d", ErrTooManyOps, weight, maxOps)
+		return fmt.Errorf("%w: got %d, but the limit is %d", ErrTooManyOps, weight, maxOps)
 	}
 	for i := range t.compare {
 		if len(t.compare[i].key) == 0 {

@@ -114,7 +114,7 @@ func (m *Machine) applyClusterVersion(body []byte, want bool) ([]byte, error) {
 		return nil, err
 	}
 	if isNewerVersion(r.Ver) {
-		return nil, fmt.Errorf("%w: cluster version %s, this release supports %s", ErrUnknownCommand, r.Ver, Latest.EtcdVersion())
+		return nil, fmt.Errorf("%w: the cluster version is %s, but this release supports only up to %s", ErrUnknownCommand, r.Ver, Latest.EtcdVersion())
 	}
 	if m.clusterVersion != "" {
 		if now, _ := parseVersion(m.clusterVersion); slices.Compare(v[:], now[:]) < 0 {
@@ -220,12 +220,12 @@ func (m *Machine) applyVerdict(body []byte, want bool) ([]byte, error) {
 			ids = append(ids, membership.FormatID(id))
 		}
 		own, _ := m.hashAt(v.Index)
-		m.log.Error("members' states differ and no majority agrees on a hash, so requests are rejected; start the missing members, "+
-			"or remove the diverged member", "members", ids, "index", v.Index, "own", fmt.Sprintf("%016x", own))
+		m.log.Error("rejecting requests because the members' data differs and no majority has the same hash; "+
+			"start the members that are down, or remove the diverged member", "members", ids, "index", v.Index, "own", fmt.Sprintf("%016x", own))
 		return emptyReply(want), nil
 	}
 	if own, known := m.hashAt(v.Index); known && comparable && own != v.Hash {
-		return nil, fmt.Errorf("%w: at index %d its hash is %016x, theirs is %016x", ErrDiverged, v.Index, own, v.Hash)
+		return nil, fmt.Errorf("%w: at index %d, this member's hash is %016x, but the majority's hash is %016x", ErrDiverged, v.Index, own, v.Hash)
 	}
 	for _, a := range m.alarms { // setAlarm replaces the slice, so iterating is safe
 		if a.Type == pb.AlarmType_CORRUPT && m.disputed {
@@ -269,7 +269,7 @@ func ParseChangeCommand(context []byte) (ChangeCommand, error) {
 		return ChangeCommand{}, err
 	}
 	if c.Kind != ConfChange {
-		return ChangeCommand{}, fmt.Errorf("%w: kind %v in a configuration change", ErrBadEntry, c.Kind)
+		return ChangeCommand{}, fmt.Errorf("%w: unexpected command kind %v in a configuration change", ErrBadEntry, c.Kind)
 	}
 	change, err := membership.UnmarshalChange(c.body())
 	return ChangeCommand{c, change}, err

@@ -82,7 +82,7 @@ var (
 // authenticated, is longer than 65,535 bytes.
 func (c *Command) AppendTo(b []byte) []byte {
 	if len(c.User) > math.MaxUint16 {
-		panic("machine: user name of " + fmt.Sprint(len(c.User)) + " bytes")
+		panic(fmt.Sprintf("machine: user name is too long (%d bytes)", len(c.User)))
 	}
 	b = append(b, commandVersion, byte(c.Kind))
 	b = binary.LittleEndian.AppendUint64(b, c.ID)

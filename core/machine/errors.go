@@ -26,16 +26,16 @@ var (
 	ErrBadSettings       = errors.New("bad settings")
 	ErrBadVersion        = errors.New("bad cluster version")
 	// ErrStaleTerm means that an expiry was proposed by a leader that has since been replaced.
-	ErrStaleTerm = errors.New("expiry of an earlier term")
+	ErrStaleTerm = errors.New("lease expiry was proposed by a previous leader")
 )
 
 // ErrResponseTooLarge means that a txn was executed, but its reads exceed the size limit of a
 // response.
-var ErrResponseTooLarge = errors.New("the txn was executed, but its ranges overlap so much that the response would be larger than the whole store: read them separately")
+var ErrResponseTooLarge = errors.New("the txn was executed, but its ranges overlap so much that the response would be larger than the whole store: read the ranges in separate requests")
 
 // ErrDiverged means that this member's state differs from the majority's at the same index. The
 // member must stop, because it would serve wrong data.
-var ErrDiverged = errors.New("state has diverged from the majority's")
+var ErrDiverged = errors.New("state has diverged from the majority of members")
 
 // IsFatal reports whether an error from Apply must stop the member.
 func IsFatal(err error) bool {

@@ -79,7 +79,7 @@ func (m *Machine) advanceRevision(now int64) {
 	}
 	if start <= m.kv.Rev() {
 		start = m.kv.Rev() + FallbackBump
-		m.log.Warn("the leader's clock gives no revision above the backup's, so a second restore may repeat revisions; "+
+		m.log.Warn("the starting revision computed from the leader's clock is not above the backup's revision, so a second restore may repeat revisions; "+
 			"check the clock, or restore with --bump-revision", "clock", time.Unix(0, now).UTC(), "revision", start)
 	}
 	m.kv.SkipTo(start)

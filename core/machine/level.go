@@ -77,7 +77,7 @@ func (k Kind) String() string {
 }
 
 // ErrMixedReleases rejects a request that a member of an earlier release could not apply.
-var ErrMixedReleases = errors.New("all members have to run this release first: upgrade, start or remove the outdated members, which the leader's log lists")
+var ErrMixedReleases = errors.New("all members have to run this release first: upgrade, start or remove the outdated members (see the leader's log for their names)")
 
 // EncodeRaiseLevel returns the body of a RaiseLevel command.
 func EncodeRaiseLevel(to Level) []byte { return pbwire.AppendInt(nil, 1, int64(to)) }
@@ -90,13 +90,13 @@ func (m *Machine) applyRaiseLevel(body []byte, want bool) ([]byte, error) {
 		return nil, err
 	}
 	if to > int64(m.maxLevel) {
-		return nil, fmt.Errorf("%w: feature level %d, this release supports %d", ErrUnknownCommand, to, m.maxLevel)
+		return nil, fmt.Errorf("%w: feature level %d is required, but this release supports only up to %d", ErrUnknownCommand, to, m.maxLevel)
 	}
 	if to <= int64(m.level) {
-		return nil, fmt.Errorf("%w: feature level %d, the current level is %d", ErrBadVersion, to, m.level)
+		return nil, fmt.Errorf("%w: feature level %d is not above the current level %d", ErrBadVersion, to, m.level)
 	}
 	m.level = Level(to)
 	m.hash.fold(effectLevel, uint64(to), 0)
-	m.log.Info("all members speak a newer feature level, so the cluster's level was raised; earlier releases can no longer join", "feature-level", to)
+	m.log.Info("raised the cluster's feature level now that all members support it; earlier releases can no longer join", "feature-level", to)
 	return emptyReply(want), nil
 }

@@ -159,7 +159,7 @@ func (m *Machine) Term() uint64 { return m.term }
 // entries and configuration changes.
 func (m *Machine) EndEntry(index, term uint64) {
 	if index <= m.index || term < m.term {
-		panic(fmt.Sprintf("machine: entry %d of term %d ends after entry %d of term %d", index, term, m.index, m.term))
+		panic(fmt.Sprintf("machine: EndEntry called out of order: entry %d of term %d after entry %d of term %d", index, term, m.index, m.term))
 	}
 	m.index, m.term, m.inEntry = index, term, false
 	m.recent.add(index, m.stateHash())

@@ -117,16 +117,16 @@ func (t *quotaTable) publish() []PrefixQuota {
 func (t *quotaTable) checkNew(prefix string) error {
 	switch {
 	case prefix == "":
-		return fmt.Errorf("%w: the prefix is empty; --quota-backend-bytes limits the whole store", ErrQuotaInvalid)
+		return fmt.Errorf("%w: the prefix is empty; to limit the whole store, use --quota-backend-bytes", ErrQuotaInvalid)
 	case len(prefix) > maxQuotaPrefix:
 		return fmt.Errorf("%w: the prefix has %d bytes, and at most %d are allowed", ErrQuotaInvalid, len(prefix), maxQuotaPrefix)
 	case len(t.list) >= maxPrefixQuotas:
-		return fmt.Errorf("%w: a cluster has at most %d quotas; remove one first", ErrQuotaInvalid, maxPrefixQuotas)
+		return fmt.Errorf("%w: a cluster may have at most %d quotas; remove one first", ErrQuotaInvalid, maxPrefixQuotas)
 	}
 	i, _ := t.search(prefix)
 	for _, q := range t.list[max(0, i-1):min(len(t.list), i+1)] {
 		if strings.HasPrefix(prefix, q.Prefix) || strings.HasPrefix(q.Prefix, prefix) {
-			return fmt.Errorf("%w: %q overlaps the quota on %q; quotas cannot be nested, so remove that one first", ErrQuotaInvalid, prefix, q.Prefix)
+			return fmt.Errorf("%w: %q overlaps the quota on %q; quotas cannot be nested, so remove the existing quota first", ErrQuotaInvalid, prefix, q.Prefix)
 		}
 	}
 	return nil
@@ -271,7 +271,7 @@ func (m *Machine) restoreQuotas(stored []byte) error {
 			return fmt.Errorf("%w: %w", ErrBadCheckpoint, err)
 		}
 		if min(q.Limit.Bytes, q.Limit.Keys) < Unlimited || max(q.Limit.Bytes, q.Limit.Keys) > maxQuotaLimit {
-			return fmt.Errorf("%w: the quota on %q has the limits %v", ErrBadCheckpoint, q.Prefix, q.Limit)
+			return fmt.Errorf("%w: the quota on %q has invalid limits %v", ErrBadCheckpoint, q.Prefix, q.Limit)
 		}
 		q.Used = measure(m.kv.Publish(), allKeys, q.Prefix)
 		q.lowerBase()

@@ -221,7 +221,7 @@ func (q *PrefixQuota) admit(growth Amount, class reserve.Class) error {
 			ceiling = d.base + class.Margin(d.base, d.minMargin)
 		}
 		if d.limit != Unlimited && d.growth > 0 && d.used+d.growth > ceiling {
-			return fmt.Errorf("%w: %q uses %d of %d %s, and the write would add %d; delete keys there, or raise the limit with 'muster ctl quota set'",
+			return fmt.Errorf("%w: %q uses %d of %d %s, and the write would add %d; delete keys under the prefix, or raise the limit with 'muster ctl quota set'",
 				ErrQuotaExceeded, q.Prefix, d.used, d.limit, d.unit, d.growth)
 		}
 	}

@@ -62,7 +62,7 @@ const maxNesting = 1000
 // parse decodes a request. Repeated occurrences of a field are merged, as in protobuf.
 func (t *txnRequest) parse(b []byte, depth int) error {
 	if depth > maxNesting {
-		return fmt.Errorf("%w: txns nested too deep", ErrMalformed)
+		return fmt.Errorf("%w: transactions are nested too deeply", ErrMalformed)
 	}
 	for len(b) > 0 {
 		f, rest, err := pbwire.Next(b)

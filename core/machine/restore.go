@@ -46,7 +46,7 @@ func Restore(cfg Config, src Source) (*Machine, error) {
 // compacted, so that clients of the old cluster cannot mistake a new revision for an old one.
 func RestoreAsNewCluster(cfg Config, src Source, bump int64, markCompacted bool, members ...membership.Member) (*Machine, error) {
 	if bump < 0 || bump > math.MaxInt64/2 {
-		return nil, fmt.Errorf("%w: revision bump of %d", ErrBadCheckpoint, bump)
+		return nil, fmt.Errorf("%w: revision bump %d is out of range", ErrBadCheckpoint, bump)
 	}
 	m, err := restore(cfg, src, func(rev, compactRev int64) (int64, int64) {
 		rev += bump
@@ -201,7 +201,7 @@ func (r *restorer) readMuster(k, v []byte) error {
 	case musterFormat:
 		n, err := parseUint64(k, v)
 		if err == nil && n != musterFormatVersion {
-			err = fmt.Errorf("%w: format %d, this release reads %d", ErrNewerCheckpoint, n, musterFormatVersion)
+			err = fmt.Errorf("%w: the checkpoint has format %d, but this release reads format %d", ErrNewerCheckpoint, n, musterFormatVersion)
 		}
 		return err
 	case musterHash:
@@ -209,13 +209,13 @@ func (r *restorer) readMuster(k, v []byte) error {
 			return fmt.Errorf("%w: %q has %d bytes instead of 16", ErrBadCheckpoint, k, len(v))
 		}
 		if version := binary.BigEndian.Uint64(v); version != hashVersion {
-			return fmt.Errorf("%w: hash version %d, this release has %d", ErrNewerCheckpoint, version, hashVersion)
+			return fmt.Errorf("%w: the checkpoint has hash version %d, but this release uses version %d", ErrNewerCheckpoint, version, hashVersion)
 		}
 		r.hash = runningHash(binary.BigEndian.Uint64(v[8:]))
 	case musterLevel:
 		n, err := parseUint64(k, v)
 		if err == nil && n > uint64(m.maxLevel) {
-			err = fmt.Errorf("%w: feature level %d, this release supports %d", ErrNewerCheckpoint, n, m.maxLevel)
+			err = fmt.Errorf("%w: the checkpoint has feature level %d, but this release supports only up to %d", ErrNewerCheckpoint, n, m.maxLevel)
 		}
 		m.level = max(FirstLevel, Level(n))
 		return err
@@ -343,7 +343,7 @@ func (r *restorer) readCluster(k, v []byte) error {
 		return fmt.Errorf("%w: %w", ErrBadCheckpoint, err)
 	}
 	if isNewerVersion(string(v)) {
-		return fmt.Errorf("%w: its cluster version is %s, this release supports %s", ErrNewerCheckpoint, v, Latest.EtcdVersion())
+		return fmt.Errorf("%w: the checkpoint has cluster version %s, but this release supports only up to %s", ErrNewerCheckpoint, v, Latest.EtcdVersion())
 	}
 	r.m.clusterVersion = string(v)
 	return nil

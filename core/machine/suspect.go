@@ -91,7 +91,7 @@ func (m *Machine) applySuspect(body []byte, term uint64, want bool) ([]byte, err
 		return nil, err
 	}
 	if s.Term != term {
-		return nil, fmt.Errorf("%w: %d, now %d", ErrStaleTerm, s.Term, term)
+		return nil, fmt.Errorf("%w: proposed in term %d, applied in term %d", ErrStaleTerm, s.Term, term)
 	}
 	w := m.begin()
 	for _, id := range s.IDs {

@@ -29,7 +29,7 @@ func CheckTxnCost(b []byte, maxOps int) error {
 	w := txnBudget{elements: elementsPerOp * maxOps, scans: scansPerOp * maxOps}
 	w.countTxn(b, 0)
 	if w.elements < 0 || w.scans < 0 {
-		return fmt.Errorf("%w: the limit is %d including nested operations, of which %d may have a range end", ErrTooManyOps, elementsPerOp*maxOps, scansPerOp*maxOps)
+		return fmt.Errorf("%w: a txn may have at most %d operations including nested ones, and at most %d of them may specify a key range", ErrTooManyOps, elementsPerOp*maxOps, scansPerOp*maxOps)
 	}
 	return nil
 }

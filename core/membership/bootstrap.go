@@ -56,6 +56,6 @@ func ReplacementHint(members []Member, id uint64, name string) string {
 	if self.IsLearner {
 		flags += " --learner"
 	}
-	return fmt.Sprintf("replace it: `%s member remove %s`, then `%s member add %s%s`, and start it with an empty --data-dir and --initial-cluster-state=existing",
+	return fmt.Sprintf("to replace the member, run `%s member remove %s`, then `%s member add %s%s`, and start it with an empty --data-dir and --initial-cluster-state=existing",
 		ctl, FormatID(id), ctl, name, flags)
 }

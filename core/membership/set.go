@@ -96,7 +96,7 @@ func (s *Set) Check(c Change) error {
 		removed = false
 	}
 	if removed {
-		return fmt.Errorf("%w: %s; a removed member rejoins with an empty data directory under a new id", ErrIDRemoved, FormatID(id))
+		return fmt.Errorf("%w: %s; a removed member can rejoin only with an empty data directory and a new ID", ErrIDRemoved, FormatID(id))
 	}
 	old, exists := s.Lookup(id)
 	if c.Op != AddVoter && c.Op != AddLearner && !exists {
@@ -158,7 +158,7 @@ func (s *Set) checkLearnerRoom() error {
 		}
 	}
 	if n >= limit {
-		return fmt.Errorf("%w: the limit is %d; promote or remove one first", ErrTooManyLearners, limit)
+		return fmt.Errorf("%w: the limit is %d; promote or remove a learner first", ErrTooManyLearners, limit)
 	}
 	return nil
 }

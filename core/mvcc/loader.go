@@ -48,7 +48,7 @@ func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 	if tombstone {
 		kv = KV{Key: kv.Key, ModRevision: main, Origin: kv.Origin} // etcd stores only the key
 	} else if kv.ModRevision != main || kv.Version <= 0 || kv.CreateRevision <= 0 || kv.CreateRevision > main {
-		return fmt.Errorf("%w: record %d.%d has mod_revision %d, create_revision %d, version %d",
+		return fmt.Errorf("%w: record %d.%d has inconsistent fields: mod_revision %d, create_revision %d, version %d",
 			ErrCorrupt, main, sub, kv.ModRevision, kv.CreateRevision, kv.Version)
 	}
 	h := &l.s.h
@@ -68,7 +68,7 @@ func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 func (l *Loader) Finish(rev, compactRev int64) (*Store, error) {
 	s := l.s
 	if s == nil {
-		return nil, errors.New("mvcc: this loader is finished; use a new one")
+		return nil, errors.New("mvcc: this Loader has already finished; create a new Loader")
 	}
 	l.s = nil
 	s.rev = max(rev, compactRev, l.main, 1)

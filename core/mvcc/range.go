@@ -89,11 +89,11 @@ type snapshot struct {
 func (s *snapshot) resolveRev(rev int64) (int64, error) {
 	switch {
 	case rev > s.rev:
-		return 0, fmt.Errorf("%w: %d, now at %d", ErrFutureRev, rev, s.rev)
+		return 0, fmt.Errorf("%w: requested %d, but the current revision is %d", ErrFutureRev, rev, s.rev)
 	case rev <= 0:
 		return s.rev, nil
 	case rev < s.compactRev:
-		return 0, fmt.Errorf("%w: %d, compacted at %d", ErrCompacted, rev, s.compactRev)
+		return 0, fmt.Errorf("%w: requested %d, but the store is compacted at %d", ErrCompacted, rev, s.compactRev)
 	}
 	return rev, nil
 }
@@ -266,7 +266,7 @@ func (s *snapshot) rangeCurrent(o *RangeOptions, res *RangeResult) {
 	for int64(len(res.KVs)) < n {
 		ref, ok := it.next()
 		if !ok {
-			panic("mvcc: the index holds fewer live keys than it counts")
+			panic("mvcc: the index contains fewer live keys than its stored count")
 		}
 		if ref&tombItem == 0 {
 			res.KVs = append(res.KVs, s.h.newest(ref).record())

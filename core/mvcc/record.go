@@ -241,7 +241,7 @@ func decodeForeign(b []byte) (KV, error) {
 		case tagOrigin:
 			kv.Origin = int64(x)
 		default:
-			return KV{}, fmt.Errorf("%w: unknown field %d of wire type %d; it needs a newer release", errMalformed, tag>>3, tag&7)
+			return KV{}, fmt.Errorf("%w: unknown field %d of wire type %d; a newer release is required to read this record", errMalformed, tag>>3, tag&7)
 		}
 	}
 	return kv, nil

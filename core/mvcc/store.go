@@ -24,11 +24,14 @@ type Store struct {
 	rev        int64
 	compactRev int64 // -1 until the first compaction, so that Compact(0) works once
 
-	// Quota accounting, in bytes. written is the total charged for all versions ever appended.
-	// released is how much of that compaction has refunded. releasable is what released would be
-	// after a compaction at the newest revision; each entry stores the value that releasable had
-	// when the entry was written. A version is refunded by a compaction at the revision that
-	// replaced it, and a tombstone by a compaction at the tombstone's revision.
+	// Running totals in bytes. The store's quota usage is written minus released.
+	//   - written is the size of all versions ever written.
+	//   - released is the size of the versions that compaction has discarded.
+	//   - releasable is the size of all tombstones and all overwritten or deleted versions,
+	//     whether or not they have been discarded yet.
+	//
+	// Each history entry stores the value of releasable at the time of its write, so Compact can
+	// read the new value of released from a single entry.
 	written, released, releasable int64
 
 	tx       Tx
@@ -76,10 +79,10 @@ func (s *Store) SweptRev() int64 { return s.physical.done }
 func (s *Store) Compact(rev int64) error {
 	s.mustBeIdle("Compact")
 	if rev <= s.compactRev {
-		return fmt.Errorf("%w: %d, compacted at %d", ErrCompacted, rev, s.compactRev)
+		return fmt.Errorf("%w: requested %d, but the store is compacted at %d", ErrCompacted, rev, s.compactRev)
 	}
 	if rev > s.rev {
-		return fmt.Errorf("%w: compaction of %d, now at %d", ErrFutureRev, rev, s.rev)
+		return fmt.Errorf("%w: cannot compact at %d, because the current revision is %d", ErrFutureRev, rev, s.rev)
 	}
 	s.compactRev = rev
 	// The last entry at or below rev stores the total number of bytes released. If a restore

@@ -145,7 +145,7 @@ func (t *Tx) delete(old entry, visit func(prev Record)) {
 	key := old.key()
 	leaf, pos, found, _ := s.index.seek(&s.h, key)
 	if !found {
-		panic("mvcc: a live version is not in the index")
+		panic("mvcc: the current version of a key is missing from the index")
 	}
 	kv := KV{Key: key, ModRevision: s.rev + 1, Origin: t.origin}
 	leaf.refs[pos] = t.write(&kv, leaf.refs[pos], old) | tombItem

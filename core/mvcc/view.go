@@ -38,7 +38,7 @@ func (v *View) Get(key []byte) (Record, bool) { return v.get(key) }
 // An event at the compacted revision has no Prev, because the previous version is compacted.
 func (v *View) Events(from, to int64, yield func(Event) bool) error {
 	if from < v.compactRev {
-		return fmt.Errorf("%w: events from %d, compacted at %d", ErrCompacted, from, v.compactRev)
+		return fmt.Errorf("%w: requested events from revision %d, but the store is compacted at %d", ErrCompacted, from, v.compactRev)
 	}
 	h := v.h
 	h.each(h.seekRev(from), func(_ position, seq uint64, e entry) bool {
@@ -91,7 +91,7 @@ type entrySet struct {
 func (m *entrySet) add(seq uint64) {
 	p, ok := m.h.locate(seq)
 	if !ok {
-		panic("mvcc: marking a version that has been freed")
+		panic("mvcc: entrySet.add called with a key version that has been freed")
 	}
 	if m.bits[p.chunk] == nil {
 		m.bits[p.chunk] = make([]uint64, (m.h.chunkAt(p.chunk).len()+63)/64)

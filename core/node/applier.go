@@ -144,7 +144,7 @@ func (a *Applier) restore(s *raftpb.Snapshot) error {
 	md := s.GetMetadata()
 	m, err := a.Restore(md.GetIndex())
 	if err != nil {
-		return fmt.Errorf("load the checkpoint received at index %d: %w", md.GetIndex(), err)
+		return fmt.Errorf("cannot load the checkpoint received at index %d: %w", md.GetIndex(), err)
 	}
 	a.Machine = m
 	if simbug.On(simbug.ConfStale) {

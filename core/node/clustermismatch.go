@@ -34,7 +34,7 @@ func (s *clusterMismatch) record(cfg *Config, clusterID uint64, info *join.Info)
 	text := fmt.Sprintf("%sthis member's flags refer to cluster %s at %s, but its data belongs to cluster %s",
 		TwoClusters, formatID(info.ClusterID), info.At, formatID(clusterID))
 	s.message.Store(&text)
-	cfg.Logger.Error("two clusters: this member's flags refer to a different cluster than its data; continuing with the data",
+	cfg.Logger.Error("two clusters: this member's flags and its data directory refer to different clusters; staying in the cluster of the data directory",
 		"cluster-id", formatID(clusterID), "other-cluster-id", formatID(info.ClusterID), "other-at", info.At,
 		"remedy", "remove the other cluster's URL from --join or --initial-cluster or, to join that cluster, delete the data directory")
 }

@@ -18,8 +18,8 @@ import (
 // Errors that reject a membership change before it is proposed.
 var (
 	ErrChangeInProgress = errors.New("another membership change is under way; try again when it is done")
-	ErrNotEnoughStarted = errors.New("too few members would be started; start the added members, or first remove a member that is down")
-	ErrUnhealthy        = errors.New("too few members have been connected for long enough; wait, or restart the missing members")
+	ErrNotEnoughStarted = errors.New("the change would leave too few started members for a quorum; start the members that were added, or first remove a member that is down")
+	ErrUnhealthy        = errors.New("too few members have a stable connection to keep a quorum after the change; wait, or restart the members that are down")
 	ErrLearnerNotReady  = errors.New("the learner lags too far behind the leader to be promoted, or is unreachable; wait until it has caught up, or restart it")
 
 	// errTransferringLeader means that the leader is transferring leadership before its own
@@ -140,7 +140,7 @@ func (ch *changes) tryPropose(r changeRequest) error {
 		return err
 	}
 	if r.from != 0 && c.Member != r.from {
-		return fmt.Errorf("%w: the change was created by another member", errBadMessage)
+		return fmt.Errorf("%w: the membership change was created by a member other than its sender", errBadMessage)
 	}
 	// Only an uncommitted change blocks the next one. If this member's disk is slow, followers can
 	// apply a committed change and request another before this member has applied the first.

@@ -26,7 +26,7 @@ import (
 
 // Errors for a data directory that must not be used by this member.
 var (
-	ErrDuplicateMember = errors.New("this member is already running elsewhere: the data directory is a copy of the running member's, and two processes must not vote under one ID; " +
+	ErrDuplicateMember = errors.New("this member is already running elsewhere: the data directory is a copy of the running member's directory, and two processes must not vote under one ID; " +
 		"to add a member, delete the directory and run `muster ctl member add`, or start with --join")
 	ErrOldData = errors.New("the log lacks entries that this member has acknowledged: the directory is an older copy, or its disk has lost writes; " +
 		"delete the directory and, unless the member is started with --join, run `muster ctl member replace`")
@@ -67,7 +67,7 @@ func (r *recovered) checkIdentity(cfg *Config) error {
 			stored = fmt.Sprintf("named %q %s", m.Name, stored)
 		}
 	}
-	return fmt.Errorf("%w: %s holds member %s %s, of cluster %s; the flags describe member %s, %s=%s, of cluster %s: "+
+	return fmt.Errorf("%w: %s contains the data of member %s (%s) of cluster %s, but the flags describe member %s (%s=%s) of cluster %s: "+
 		"set --name, --initial-cluster and --initial-advertise-peer-urls as they were when this directory was created, or use another --data-dir",
 		ErrForeignDir, cfg.Dir, membership.FormatID(r.id), stored, membership.FormatID(r.clusterID),
 		membership.FormatID(self), cfg.Name, strings.Join(cfg.InitialCluster[cfg.Name], ","), membership.FormatID(clusterID))
@@ -139,10 +139,10 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 		case info.ClusterID == m.ClusterID && info.Self == m.ID && !m.alone:
 			// A duplicate is rejected only if the cluster has other members. Duplicates of a
 			// single-member cluster do not vote in the same quorum.
-			return fmt.Errorf("%w (member %s answers at %s; %s is the copy)", ErrDuplicateMember, formatID(m.ID), info.At, cfg.Dir)
+			return fmt.Errorf("%w (member %s is running at %s; the copied directory is %s)", ErrDuplicateMember, formatID(m.ID), info.At, cfg.Dir)
 		case !slices.Contains(unknown, info.At):
 		case info.ClusterID != m.ClusterID && m.guard != nil && m.alone:
-			return fmt.Errorf("%w (%s holds cluster %s, of which this is the only member; cluster %s answers at %s)",
+			return fmt.Errorf("%w (%s contains the single-member cluster %s, but cluster %s is running at %s)",
 				ErrOtherCluster, cfg.Dir, formatID(m.ClusterID), formatID(info.ClusterID), info.At)
 		default:
 			m.mismatch.record(cfg, m.ClusterID, &info)

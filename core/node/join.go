@@ -49,7 +49,7 @@ func (r *recovered) rejoin(ctx context.Context, cfg *Config) error {
 	}
 	foreign := func(i join.Info) bool { return i.ClusterID != r.clusterID }
 	if !slices.ContainsFunc(infos, func(i join.Info) bool { return !foreign(i) }) {
-		return fmt.Errorf("%w: %s holds member %s of cluster %s, the peers belong to %s", ErrForeignDir, cfg.Dir, formatID(r.id), formatID(r.clusterID), formatID(infos[0].ClusterID))
+		return fmt.Errorf("%w: %s contains the data of member %s of cluster %s, but the peers belong to cluster %s", ErrForeignDir, cfg.Dir, formatID(r.id), formatID(r.clusterID), formatID(infos[0].ClusterID))
 	}
 	for _, info := range slices.DeleteFunc(infos, foreign) {
 		if slices.Contains(info.Removed, r.id) {
@@ -79,7 +79,7 @@ func (n *Node) promoteSelf() {
 		}
 		if reason := err.Error(); reason != lastReason {
 			lastReason = reason
-			n.cfg.Logger.Info("this member is still a learner", "waits-for", reason)
+			n.cfg.Logger.Info("cannot promote this learner to a voter yet", "waits-for", reason)
 		}
 		select {
 		case <-n.ctx.Done():

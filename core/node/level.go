@@ -132,7 +132,7 @@ func (n *Node) Allow(ctx context.Context, what string, since machine.Level) erro
 	if allowed() {
 		return nil
 	}
-	return fmt.Errorf("%s is not possible yet: %w", what, machine.ErrMixedReleases)
+	return fmt.Errorf("%s is not available yet: %w", what, machine.ErrMixedReleases)
 }
 
 // behindLogInterval is how often the leader logs the members that prevent raising the level.

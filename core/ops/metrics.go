@@ -131,7 +131,7 @@ func newCollector(cfg Config) *collector {
 		cfg:       cfg,
 		known:     prometheus.NewDesc("etcd_network_known_peers", "The current number of known peers.", []string{"Local", "Remote"}, nil),
 		active:    prometheus.NewDesc("etcd_network_active_peers", "The current number of active peer connections.", []string{"Local", "Remote"}, nil),
-		diverged:  prometheus.NewDesc("muster_server_diverged", "1 for each member that was found to have diverged from the majority, until it is removed.", []string{"Member"}, nil),
+		diverged:  prometheus.NewDesc("muster_server_diverged", "1 for each member whose data differs from the majority's data. The series exists until the member is removed.", []string{"Member"}, nil),
 		server:    prometheus.NewDesc("etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.", []string{"server_version"}, nil),
 		goVersion: prometheus.NewDesc("etcd_server_go_version", "Which Go version server is running with. 1 for 'server_go_version' label with current version.", []string{"server_go_version"}, nil),
 		id:        prometheus.NewDesc("etcd_server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.", []string{"server_id"}, nil),
@@ -184,11 +184,11 @@ func statRows(cfg Config) []row {
 	gauge("etcd_debugging_mvcc_slow_watcher_total", "Total number of unsynced slow watchers.", func(s *Stats) float64 { return float64(s.SlowWatchers) })
 	gauge("etcd_debugging_mvcc_pending_events_total", "Total number of pending events to be sent.", func(s *Stats) float64 { return float64(s.PendingEvents) })
 	counter("etcd_debugging_mvcc_events_total", "Total number of events sent by this member.", func(s *Stats) float64 { return float64(s.Events) })
-	counter("muster_watch_fell_behind_total", "Number of times that a watcher fell behind and had to catch up from history.", func(s *Stats) float64 { return float64(s.WatchersFellBehind) })
+	counter("muster_watch_fell_behind_total", "Number of times that a watcher fell behind and had to catch up by reading past revisions.", func(s *Stats) float64 { return float64(s.WatchersFellBehind) })
 	counter("etcd_debugging_lease_granted_total", "The total number of granted leases.", func(s *Stats) float64 { return float64(s.LeasesGranted) })
 	counter("etcd_debugging_lease_revoked_total", "The total number of revoked leases.", func(s *Stats) float64 { return float64(s.LeasesRevoked) })
 	counter("etcd_debugging_lease_renewed_total", "The number of renewed leases seen by the leader.", func(s *Stats) float64 { return float64(s.LeasesRenewed) })
-	gauge("muster_leases_suspect", "Number of expired leases that are kept because revoking them would remove too many registrations.", func(s *Stats) float64 { return float64(s.LeasesSuspect) })
+	gauge("muster_leases_suspect", "Number of expired leases that are not revoked yet because too many service registrations would be removed at once.", func(s *Stats) float64 { return float64(s.LeasesSuspect) })
 	counter("etcd_debugging_server_lease_expired_total", "The total number of expired leases.", func(s *Stats) float64 { return float64(s.LeasesExpired) })
 	gauge("muster_disk_free_bytes", "Bytes available to the member in the file system of its data directory.", func(*Stats) float64 {
 		free, _ := Disk(cfg.DataDir)

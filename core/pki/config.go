@@ -60,7 +60,7 @@ func (c *Config) Validate(prefix string) error {
 		bad("client-cert-auth", "requires the CA that signs client certificates: set --%strusted-ca-file", prefix)
 	}
 	if (len(c.AllowedNames) > 0 || len(c.AllowedHosts) > 0) && !c.Demands() {
-		bad("cert-allowed-cn", "names can be checked only if client certificates are required: set --%sclient-cert-auth", prefix)
+		bad("cert-allowed-cn", "certificate names can be checked only if client certificates are required: set --%sclient-cert-auth", prefix)
 	}
 	if _, err := parseCipherSuites(c.CipherSuites); err != nil {
 		errs = append(errs, fmt.Errorf("--cipher-suites: %w", err))
@@ -100,7 +100,7 @@ func parseCipherSuites(names []string) ([]uint16, error) {
 	for _, name := range names {
 		id, ok := known[strings.ToUpper(name)]
 		if !ok {
-			return nil, fmt.Errorf("%q is unknown: choose from %s", name, strings.Join(good, ", "))
+			return nil, fmt.Errorf("unknown cipher suite %q: choose from %s", name, strings.Join(good, ", "))
 		}
 		ids = append(ids, id)
 	}

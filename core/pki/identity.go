@@ -88,7 +88,7 @@ func (id *Identity) current() *material {
 		id.cfg.Logger.Warn("cannot load the changed TLS files, keeping the previous configuration", "error", err)
 		return old
 	}
-	id.cfg.Logger.Info("read changed TLS files", "certificate", m.own.Leaf.Subject.String(), "valid-until", m.own.Leaf.NotAfter)
+	id.cfg.Logger.Info("reloaded the changed TLS files", "certificate", m.own.Leaf.Subject.String(), "valid-until", m.own.Leaf.NotAfter)
 	id.mu.now = m
 	return m
 }
@@ -148,7 +148,7 @@ func loadKeyPair(cert, key string) (*tls.Certificate, error) {
 			return &p, nil
 		}
 	}
-	return nil, fmt.Errorf("certificate %s with key %s: %w", cert, key, err)
+	return nil, fmt.Errorf("cannot load certificate %s with key %s: %w", cert, key, err)
 }
 
 // readPEM reads a file and removes any byte order mark, which would hide the first PEM block.

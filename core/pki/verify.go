@@ -63,7 +63,7 @@ func readLists(file string) (lists []*x509.RevocationList, err error) {
 func (r revoked) check(chain []*x509.Certificate) error {
 	for _, c := range chain {
 		if r.serials[c.SerialNumber.String()] {
-			return fmt.Errorf("%w: %s, serial number %x, is in %s", ErrRevoked, c.Subject, c.SerialNumber, r.file)
+			return fmt.Errorf("%w: %s, serial number %x, is listed in %s", ErrRevoked, c.Subject, c.SerialNumber, r.file)
 		}
 	}
 	return nil
@@ -83,7 +83,7 @@ func (id *Identity) verifyClient(m *material, s tls.ConnectionState) error {
 		slices.ContainsFunc(hosts, func(h string) bool { return leaf.VerifyHostname(h) == nil }) {
 		return nil
 	}
-	return fmt.Errorf("%w: its common name is %q, but the allowed names are %s", ErrName, leaf.Subject.CommonName, strings.Join(slices.Concat(names, hosts), ", "))
+	return fmt.Errorf("%w: the certificate's common name is %q, but the allowed names are %s", ErrName, leaf.Subject.CommonName, strings.Join(slices.Concat(names, hosts), ", "))
 }
 
 // CommonName returns the common name of the remote side's verified certificate, or "".
@@ -116,12 +116,12 @@ func Explain(err error) error {
 	text := err.Error()
 	for _, a := range []struct{ match, remedy string }{
 		{"remote error: tls: expired certificate", "the remote side reports that the local certificate has expired: renew it"},
-		{"remote error: tls: unknown certificate authority", "the remote side does not trust the CA of the local certificate: use a certificate from a CA that it trusts, or add the CA there"},
+		{"remote error: tls: unknown certificate authority", "the remote side does not trust the CA of the local certificate: use a certificate from a CA that it trusts, or add the CA to the remote side's trusted CAs"},
 		{"remote error: tls: certificate required", "the remote side requires a client certificate: provide one"},
 		{"remote error: tls: bad certificate", "the remote side rejected the local certificate as revoked, wrongly named or from an untrusted CA: see its log for the reason"},
-		{"certificate has expired or is not yet valid", "renew the certificate, or set the clock"},
+		{"certificate has expired or is not yet valid", "renew the certificate, or correct the system clock"},
 		{"signed by unknown authority", "the certificate is from an untrusted CA: add that CA to the trusted CAs, or use a certificate from a trusted CA"},
-		{"didn't provide a certificate", "client certificate authentication failed: clients need a certificate here"},
+		{"didn't provide a certificate", "client certificate authentication failed: this port requires a client certificate"},
 		{"first record does not look like a TLS handshake", "the remote side is not using TLS: use https on both sides, or http on both"},
 	} {
 		if strings.Contains(text, a.match) {

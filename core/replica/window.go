@@ -104,7 +104,7 @@ func (w *Window) append(ents []*raftpb.Entry) {
 		ents, at = ents[skip:], w.first.Index+1
 	}
 	if at > w.last()+1 {
-		panic(fmt.Sprintf("replica: entries from %d do not follow the log's end %d", at, w.last()))
+		panic(fmt.Sprintf("replica: cannot append entries starting at index %d to a log that ends at index %d", at, w.last()))
 	}
 	keep := at - w.first.Index - 1
 	for _, e := range w.ents[keep:] {

@@ -83,7 +83,7 @@ func TestWindowAppend(t *testing.T) {
 		}
 	}
 	defer func() {
-		if r := recover(); r == nil || !strings.Contains(fmt.Sprint(r), "do not follow") {
+		if r := recover(); r == nil || !strings.Contains(fmt.Sprint(r), "cannot append entries starting at") {
 			t.Errorf("a gap was accepted: %v", r)
 		}
 	}()

@@ -37,7 +37,7 @@ func (c *Config) rootPassword() (string, error) {
 	case err != nil:
 		return "", fmt.Errorf("--initial-root-password-file: %w", err)
 	case line == "":
-		return "", fmt.Errorf("--initial-root-password-file %s: the first line is empty: write the password there", c.InitialRootPasswordFile)
+		return "", fmt.Errorf("--initial-root-password-file %s: the first line is empty: put the password on the first line", c.InitialRootPasswordFile)
 	case len(line) > maxPasswordBytes:
 		return "", fmt.Errorf("--initial-root-password-file %s: the password has %d bytes: use at most %d", c.InitialRootPasswordFile, len(line), maxPasswordBytes)
 	}

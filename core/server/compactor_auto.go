@@ -70,7 +70,7 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 		return err
 	}
 	if err := registry.Register(historyCollector{s}); err != nil {
-		return fmt.Errorf("register the history metrics: %w", err)
+		return fmt.Errorf("cannot register the compaction metrics: %w", err)
 	}
 	switch {
 	case keep.Auto:
@@ -123,14 +123,14 @@ func (s *Server) recordAutoCompaction(ctx context.Context) {
 			_, err = s.node.Propose(ctx, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode(), auth.Root, 0)
 		}
 		if err == nil {
-			s.log.Info("the new cluster compacts its history when the store fills", "auto-compaction-retention", retentionAuto)
+			s.log.Info("enabled automatic compaction for the new cluster: old revisions are discarded when the store nears its quota", "auto-compaction-retention", retentionAuto)
 			return
 		}
 		if !retry.Sleep(ctx, time.Second) {
 			return
 		}
 	}
-	s.log.Warn("--initial-auto-compaction-retention may not have been recorded", "error", err, "remedy", "set --auto-compaction-retention auto on all members")
+	s.log.Warn("cannot confirm that the cluster stored the --initial-auto-compaction-retention setting", "error", err, "remedy", "set --auto-compaction-retention auto on all members")
 }
 
 // compactUnderPressure implements the "auto" retention while this member is the leader. It sleeps
@@ -163,7 +163,7 @@ var (
 	historyBytesDesc = prometheus.NewDesc("muster_mvcc_history_bytes",
 		"Bytes of the quota that a compaction at the current revision would release.", nil, nil)
 	retentionDesc = prometheus.NewDesc("muster_server_auto_compaction",
-		"Always 1. The label is the retention that this member applies while it leads; 0 keeps all history.", []string{"retention"}, nil)
+		"Always 1. The retention label is the auto-compaction retention that this member uses when it is the leader; 0 keeps all revisions.", []string{"retention"}, nil)
 )
 
 // historyCollector exports the size of the store's history and the retention setting as metrics.

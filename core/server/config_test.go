@@ -166,7 +166,7 @@ func TestValidateNamesTheFlagAndTheRemedy(t *testing.T) {
 		{func(c *Config) {
 			c.InitialCluster = "default=http://127.0.0.1:1"
 			c.InitialAdvertisePeerURLs = []string{"http://127.0.0.1:2"}
-		}, []string{"--initial-cluster", "make them equal"}},
+		}, []string{"--initial-cluster", "use the same URLs in both flags"}},
 		{func(c *Config) { c.InitialCluster = "default=http://127.0.0.1:1,b=http://127.0.0.1:1" }, []string{"each member needs its own"}},
 		{func(c *Config) { c.InitialClusterState = "old" }, []string{"--initial-cluster-state"}},
 		{func(c *Config) { c.ElectionTimeout = 400 * time.Millisecond }, []string{"--election-timeout", "--heartbeat-interval"}},

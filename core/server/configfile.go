@@ -24,7 +24,7 @@ func (f *Flags) readFile(given map[string]bool) error {
 	}
 	all, err := yamlfile.Parse(b)
 	if err == nil && all.Kind != yamlfile.Section && all.Kind != yamlfile.Nothing {
-		err = &yamlfile.Error{Line: all.Line, Problem: "the file is " + all.Kind.String(), Remedy: "write settings, as in name: m1"}
+		err = &yamlfile.Error{Line: all.Line, Problem: "expected a mapping of settings, but found " + all.Kind.String(), Remedy: "use one setting per line, such as name: m1"}
 	}
 	if err != nil {
 		return fmt.Errorf("--config-file %s: %w", f.file, err)
@@ -36,7 +36,7 @@ func (f *Flags) readFile(given map[string]bool) error {
 			continue // etcd's sample file lists every field
 		}
 		if fl == nil || s.Name == "config-file" || s.Name == "help" || s.Name == "version" {
-			errs = append(errs, fmt.Errorf("--config-file %s: line %d: unknown field %q: remove it, or see `muster server --help` for the names", f.file, s.Line, s.Name))
+			errs = append(errs, fmt.Errorf("--config-file %s: line %d: unknown field %q: remove it, or see `muster server --help` for the valid field names", f.file, s.Line, s.Name))
 			continue
 		}
 		if given[s.Name] || s.Kind == yamlfile.Nothing {
@@ -122,13 +122,13 @@ var nanos = regexp.MustCompile(`^\d{7,}$`)
 func flagText(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 	switch v.Kind {
 	case yamlfile.Section:
-		return "{…}", errors.New("write one value, in quotation marks if it has brackets")
+		return "{…}", errors.New("expected a single value: quote the value if it contains brackets")
 	case yamlfile.List:
 		_, isList := fl.Value.(config.List)
 		items := make([]string, len(v.Items))
 		for i, item := range v.Items {
 			if item.Kind != yamlfile.Text && item.Kind != yamlfile.Nothing {
-				return "[…]", errors.New("write one value for each item of the list")
+				return "[…]", errors.New("each list item must be a single value")
 			}
 			if items[i] = item.Text; isList && strings.ContainsAny(item.Text, `,"`) {
 				items[i] = `"` + strings.ReplaceAll(item.Text, `"`, `""`) + `"`

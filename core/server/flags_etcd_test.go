@@ -96,7 +96,7 @@ func describeFlag(fl *pflag.Flag) string {
 		}
 		return "no effect: " + v.reason
 	case gates:
-		return "no effect: each feature is permanently on or off: `" + featureGates().String() + "`"
+		return "no effect: feature gates cannot be changed: `" + featureGates().String() + "`"
 	}
 	return fl.Usage
 }
@@ -108,8 +108,8 @@ func TestIgnoredFlagWarnsOnlyForNonDefaultValues(t *testing.T) {
 		want []string
 	}{
 		{args: []string{"--max-wals=5", "--pre-vote", "--logger=zap", "--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true"}},
-		{args: []string{"--max-wals", "3"}, want: []string{"--max-wals: it has no effect: the log is kept"}},
-		{args: []string{"--pre-vote=false"}, want: []string{"--pre-vote: it has no effect: it is always on"}},
+		{args: []string{"--max-wals", "3"}, want: []string{"--max-wals: this flag has no effect: log entries are kept"}},
+		{args: []string{"--pre-vote=false"}, want: []string{"--pre-vote: this flag has no effect: pre-vote is always enabled"}},
 		{env: []string{"ETCD_BACKEND_BATCH_LIMIT=9"}, want: []string{"--backend-batch-limit: "}},
 		// etcd's tests match this text
 		{args: []string{"--bootstrap-defrag-threshold-megabytes=1"}, want: []string{"Skipping defragmentation"}},

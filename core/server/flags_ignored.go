@@ -52,23 +52,23 @@ func (m *ignoredFlag) warning() string {
 	if m.value == "" || m.silent || slices.Contains(m.defaults, m.value) || slices.Contains(m.allowed, m.value) {
 		return ""
 	}
-	return "it has no effect: " + m.reason
+	return "this flag has no effect: " + m.reason
 }
 
 func ignoredFlags() map[string]ignoredFlag {
 	const (
-		noBackend   = "the state is held in memory, and checkpoints are always written in full without free space"
+		noBackend   = "the state is held in memory, and each checkpoint is written as a new file with no unused pages"
 		compaction  = "compaction runs between batches of writes"
-		hashCheck   = "members compare their data at every change, at least once a second"
+		hashCheck   = "members already compare hashes of their data continuously"
 		peerTimeout = "a connection between members is closed after two seconds without traffic"
 		proxy       = "the v2 proxy was removed from etcd and is not implemented"
 		keepalive   = "--discovery-request-timeout detects lost connections"
 		v2          = "etcd's v2 discovery service is not implemented: use --discovery-token with --discovery-endpoints, or --discovery-srv"
 	)
 	return map[string]ignoredFlag{
-		"max-snapshots":                        {reason: "two checkpoints are kept", defaults: []string{"2", "5"}},
-		"max-wals":                             {reason: "the log is kept back to the older checkpoint", defaults: []string{"5"}},
-		"snapshot-catchup-entries":             {reason: "the log is kept back to the older checkpoint", defaults: []string{"5000"}},
+		"max-snapshots":                        {reason: "the two newest checkpoints are always kept", defaults: []string{"2", "5"}},
+		"max-wals":                             {reason: "log entries are kept from the second-newest checkpoint onward", defaults: []string{"5"}},
+		"snapshot-catchup-entries":             {reason: "log entries are kept from the second-newest checkpoint onward", defaults: []string{"5000"}},
 		"backend-batch-interval":               {reason: noBackend, defaults: []string{"0", "0s"}},
 		"backend-batch-limit":                  {reason: noBackend, defaults: []string{"0"}},
 		"backend-bbolt-freelist-type":          {reason: noBackend, defaults: []string{"map"}},
@@ -79,7 +79,7 @@ func ignoredFlags() map[string]ignoredFlag {
 		"compact-hash-check-time":              {reason: hashCheck, defaults: []string{"1m", "1m0s"}},
 		"downgrade-check-time":                 {reason: "the cluster version is updated as soon as the members' versions change", defaults: []string{"5s"}},
 		"initial-election-tick-advance":        {reason: "a starting member always waits a full election timeout for a leader", boolean: true, defaults: []string{"true"}},
-		"pre-vote":                             {reason: "it is always on", boolean: true, defaults: []string{"true"}},
+		"pre-vote":                             {reason: "pre-vote is always enabled", boolean: true, defaults: []string{"true"}},
 		"raft-read-timeout":                    {reason: peerTimeout, defaults: []string{"5s"}},
 		"raft-write-timeout":                   {reason: peerTimeout, defaults: []string{"5s"}},
 		"warning-apply-duration":               {reason: "use --warning-unary-request-duration, which logs slow requests whatever the cause", defaults: []string{"100ms"}},
@@ -142,7 +142,7 @@ func (g gates) Set(s string) error {
 		}
 		open, err := parse.Bool(value)
 		if err != nil {
-			return fmt.Errorf("%q is not Gate=true or Gate=false", part)
+			return fmt.Errorf("%q is not of the form Gate=true or Gate=false", part)
 		}
 		g[name] = open
 	}
@@ -168,7 +168,7 @@ func addIgnoredFlags(fs *pflag.FlagSet) {
 			fl.NoOptDefVal = "true"
 		}
 	}
-	fs.Var(gates{}, "feature-gates", "accepted for compatibility with etcd: each feature is permanently on or off")
+	fs.Var(gates{}, "feature-gates", "accepted for compatibility with etcd: feature gates cannot be changed")
 	fs.Lookup("feature-gates").Hidden = true
 }
 

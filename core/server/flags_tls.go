@@ -37,7 +37,7 @@ func (c *Config) addTLSFlags(fs *pflag.FlagSet) {
 	fs.Var(List(&c.TLS.CipherSuites, "names"), "cipher-suites", "cipher suites for TLS 1.2 (default: the Go defaults)")
 	fs.StringVar(&c.TLS.MinVersion, "tls-min-version", c.TLS.MinVersion, "minimum TLS version: TLS1.2 or TLS1.3 (default TLS1.2)")
 	fs.StringVar(&c.TLS.MaxVersion, "tls-max-version", c.TLS.MaxVersion, "maximum TLS version: TLS1.2 or TLS1.3 (default: the newest supported)")
-	fs.Var(List(&c.HostWhitelist, "names"), "host-whitelist", "host names allowed in plain HTTP requests, besides IP addresses, advertised names, this machine's name and names in its certificates (*: any)")
+	fs.Var(List(&c.HostWhitelist, "names"), "host-whitelist", "additional host names to accept in plain HTTP requests (*: any); IP addresses, advertised names, this machine's name and the names in its certificates are always accepted")
 	fs.StringVar(&c.InitialRootPasswordFile, "initial-root-password-file", c.InitialRootPasswordFile, "bootstrap the cluster with authentication enabled, using the first line of this file as the root password")
 	fs.BoolVar(&c.AllowInsecure, "allow-insecure", c.AllowInsecure, "allow non-loopback listeners without TLS; anyone who can connect can read and write all data")
 	for _, name := range []string{"client-cert-file", "client-key-file"} {

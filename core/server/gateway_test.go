@@ -54,9 +54,9 @@ func TestJSONMayHaveTextForBytesAndErrorsNameTheField(t *testing.T) {
 		{"kv/range", `{"key":"grün"}`, "text", 200, `"kvs":[{"key":"grün","create_revision":"2","mod_revision":"2","version":"1","value":"an \"apple\""}]`},
 		{"kv/range", `{"key":"Z3LDvG4="}`, "base64", 200, `"key":"Z3LDvG4="`},
 		{"kv/txn", `{"success":[{"requestRange":{"key":"grün"}}]}`, "text", 200, `"response_range":{"header":{"revision":"2"},"kvs":[{"key":"grün"`},
-		{"kv/range", `{"key":"grün"}`, "", 400, `invalid value for bytes field key: \"grün\" (bytes are written as base64, or as text with the header \"Muster-Bytes: text\")`},
+		{"kv/range", `{"key":"grün"}`, "", 400, `invalid value for bytes field key: \"grün\" (bytes fields must be base64-encoded; to send plain text, set the header \"Muster-Bytes: text\")`},
 		{"kv/range", `{"keys":"grün"}`, "text", 400, `unknown field \"keys\"`},
-		{"kv/range", `{"key":"grün"}`, "utf8", 400, `header Muster-Bytes: \"utf8\" is neither text nor base64`},
+		{"kv/range", `{"key":"grün"}`, "utf8", 400, `header Muster-Bytes: invalid value \"utf8\": use text or base64`},
 		// A stream also reports the error instead of waiting for a valid request.
 		{"watch", `{"create_request":{"key":7}}`, "", 400, `{"error":{"code":3,"message":"proto: (line 1:26): invalid value for bytes field key: 7`},
 		{"kv/put", `{"key":"/w==","value":"/w=="}`, "", 200, `"revision":"3"`},

@@ -61,7 +61,7 @@ func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
 			continue
 		}
 		if len(line) < minTokenLength {
-			return nil, fmt.Errorf("--join-token-file %s: a secret of %d characters can be guessed: use at least %d, for example from `openssl rand -hex 32`", c.JoinTokenFile, len(line), minTokenLength)
+			return nil, fmt.Errorf("--join-token-file %s: a secret of %d characters is too short: use at least %d characters, for example from `openssl rand -hex 32`", c.JoinTokenFile, len(line), minTokenLength)
 		}
 		tokens = append(tokens, line)
 	}

@@ -31,7 +31,7 @@ func (s *Server) mountV2() error {
 		Conn: conn, Own: own, ClusterID: s.node.ClusterID(),
 		Status: s.statusV2, Followers: &s.followers,
 		Allow: func(ctx context.Context) error {
-			return v3rpc.Status(s.node.Allow(ctx, "to write by etcd's v2 API", machine.OriginsSince))
+			return v3rpc.Status(s.node.Allow(ctx, "writing through etcd's v2 API", machine.OriginsSince))
 		},
 	}).Register(s.router.Mount)
 }

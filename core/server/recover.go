@@ -26,7 +26,7 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 	kept := filepath.Join(c.DataDir, datadir.BeforeRecovery)
 	_, err := os.Stat(kept)
 	if _, half := os.Stat(filepath.Join(c.DataDir, datadir.Restoring)); err == nil && half != nil {
-		c.Logger.Warn(done+"; it was already applied at an earlier start", "to-do-it-again-delete", kept)
+		c.Logger.Warn(done+"; the flag was already applied at an earlier start", "to-do-it-again-delete", kept)
 		return nil
 	}
 	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, restore.Options{AdvanceRevision: true})

@@ -103,7 +103,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}
 	if !cfg.FoundsNow() {
 		for _, err := range cfg.bootstrapErrors() {
-			cfg.Logger.Warn("these settings would be rejected for a new cluster; continuing with the existing one", "reason-and-remedy", strings.ReplaceAll(err.Error(), "\n", "; "))
+			cfg.Logger.Warn("these settings would be rejected for a new cluster; continuing because the cluster already exists", "reason-and-remedy", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 	}
 	for _, w := range cfg.plaintextWarnings() {
@@ -149,7 +149,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		}
 	}
 	if err := registry.Register(s.budget); err != nil {
-		return nil, fmt.Errorf("register the metrics of the memory budget: %w", err)
+		return nil, fmt.Errorf("cannot register the memory budget metrics: %w", err)
 	}
 
 	s.serveDuringStartup(registry, instruments)

@@ -24,7 +24,7 @@ func (c *Config) Validate() error {
 		errs = append(errs, fmt.Errorf("--%s: "+format, append([]any{flag}, a...)...))
 	}
 	if c.Name == "" {
-		bad("name", "is empty: give this member a name")
+		bad("name", "is empty: specify a name for this member")
 	}
 	if strings.ContainsAny(c.Name, "=,") {
 		bad("name", "%q contains '=' or ',', which --initial-cluster uses as separators: choose another name", c.Name)
@@ -42,7 +42,7 @@ func (c *Config) Validate() error {
 		{"listen-metrics-urls", c.ListenMetricsURLs, false},
 	} {
 		if l.must && len(l.urls) == 0 {
-			bad(l.flag, "is empty: give at least one URL, such as http://127.0.0.1:2379")
+			bad(l.flag, "is empty: specify at least one URL, such as http://127.0.0.1:2379")
 		}
 		for _, u := range l.urls {
 			// An advertised client URL may have port 0, which applyDefaults replaces with the
@@ -64,10 +64,10 @@ func (c *Config) Validate() error {
 	}
 	for _, l := range [][]string{c.ListenClientURLs, c.ListenPeerURLs} {
 		if both := commonURL(l, c.ListenClientHTTPURLs); both != "" {
-			bad("listen-client-http-urls", "%s is taken by another listener: choose another port", both)
+			bad("listen-client-http-urls", "%s is already used by another listener: choose another port", both)
 		}
 		if both := commonURL(l, c.ListenMetricsURLs); both != "" {
-			bad("listen-metrics-urls", "%s is taken by another listener: choose another port", both)
+			bad("listen-metrics-urls", "%s is already used by another listener: choose another port", both)
 		}
 	}
 	if c.InitialClusterState != "new" && c.InitialClusterState != "existing" {
@@ -94,11 +94,11 @@ func (c *Config) validateCluster() []error {
 	}
 	own, ok := members[c.Name]
 	if !ok {
-		return []error{fmt.Errorf("--initial-cluster: this member's name %q is not in it: add %s=<its peer URL>, or set --name to one of %s",
+		return []error{fmt.Errorf("--initial-cluster: this member's name %q is not listed: add %s=<its peer URL>, or set --name to one of %s",
 			c.Name, c.Name, strings.Join(slices.Sorted(maps.Keys(members)), ", "))}
 	}
 	if len(c.InitialAdvertisePeerURLs) > 0 && !slices.Equal(slices.Sorted(slices.Values(own)), slices.Sorted(slices.Values(c.InitialAdvertisePeerURLs))) {
-		return []error{fmt.Errorf("--initial-cluster: has %s=%s but --initial-advertise-peer-urls is %s: make them equal",
+		return []error{fmt.Errorf("--initial-cluster: lists %s=%s, but --initial-advertise-peer-urls is %s: use the same URLs in both flags",
 			c.Name, strings.Join(own, ","), strings.Join(c.InitialAdvertisePeerURLs, ","))}
 	}
 	seen := map[string]string{}
@@ -108,7 +108,7 @@ func (c *Config) validateCluster() []error {
 				return []error{fmt.Errorf("--initial-cluster: %s=%w", name, err)}
 			}
 			if other, dup := seen[u]; dup && other != name {
-				return []error{fmt.Errorf("--initial-cluster: %s is given for %s and %s: each member needs its own URL", u, other, name)}
+				return []error{fmt.Errorf("--initial-cluster: %s is listed for both %s and %s: each member needs its own URL", u, other, name)}
 			}
 			seen[u] = name
 		}
@@ -150,7 +150,7 @@ func (c *Config) validateLimits() []error {
 		bad("watch-progress-notify-interval", "%v is not between 0 and %v", i, maxProgressInterval)
 	}
 	if c.KeepaliveMinTime < 0 || c.KeepaliveInterval < 0 || c.KeepaliveTimeout < 0 {
-		bad("grpc-keepalive-interval", "%v, like --grpc-keepalive-min-time and --grpc-keepalive-timeout, must not be negative", c.KeepaliveInterval)
+		bad("grpc-keepalive-interval", "this flag (set to %v), --grpc-keepalive-min-time and --grpc-keepalive-timeout must not be negative", c.KeepaliveInterval)
 	}
 	if c.MaxConcurrentStreams == 0 {
 		bad("max-concurrent-streams", "must be above 0")
@@ -192,7 +192,7 @@ func (c *Config) retention() (r Retention, err error) {
 	text := strings.TrimSpace(c.AutoCompactionRetention)
 	n, numErr := strconv.ParseInt(text, 10, 64)
 	if initial := strings.TrimSpace(c.InitialAutoCompactionRetention); initial != "" && initial != "0" && !isAuto(initial) {
-		return r, fmt.Errorf("--initial-auto-compaction-retention: %q is neither auto nor 0: give other values to --auto-compaction-retention", initial)
+		return r, fmt.Errorf("--initial-auto-compaction-retention: %q is neither auto nor 0: for any other retention, use --auto-compaction-retention", initial)
 	}
 	if isAuto(text) {
 		r.Auto, text, n, numErr = true, "0", 0, nil // "auto" is valid in both compaction modes
@@ -200,7 +200,7 @@ func (c *Config) retention() (r Retention, err error) {
 	switch c.AutoCompactionMode {
 	case "revision":
 		if numErr != nil || n < 0 {
-			return r, fmt.Errorf("--auto-compaction-retention: %q is not a number of revisions or auto, which revision mode requires", text)
+			return r, fmt.Errorf("--auto-compaction-retention: %q is not valid in revision mode: specify a number of revisions, or auto", text)
 		}
 		r.Revisions = n
 	case "periodic", "":
@@ -210,7 +210,7 @@ func (c *Config) retention() (r Retention, err error) {
 			}
 			r.Period = time.Duration(n) * time.Hour
 		} else if r.Period, err = parse.Duration(text); err != nil || strings.Trim(text, ".0123456789") == "" {
-			return r, fmt.Errorf("--auto-compaction-retention: %q is neither whole hours nor a duration such as 30m, nor auto", text)
+			return r, fmt.Errorf("--auto-compaction-retention: %q is not valid: specify a whole number of hours, a duration such as 30m, or auto", text)
 		}
 		if r.Period < 0 {
 			return r, fmt.Errorf("--auto-compaction-retention: %q is negative", text)
@@ -227,17 +227,17 @@ func CheckPeerURL(s string) error { return checkURL(s, false) }
 // checkURL returns an error if s cannot be dialled or, if listen is true, listened on.
 func checkURL(s string, listen bool) error {
 	if _, rest, _ := strings.Cut(s, "://"); strings.HasPrefix(s, "http") && strings.Count(rest, ":") > 1 && !strings.Contains(rest, "[") {
-		return fmt.Errorf("%q: an IPv6 address must be in brackets: write http://[::1]:2379", s)
+		return fmt.Errorf("%q: an IPv6 address must be in brackets: use the form http://[::1]:2379", s)
 	}
 	u, err := url.Parse(s)
 	if err != nil || u.Scheme == "" || !strings.Contains(s, "://") {
-		return fmt.Errorf("%q is not a URL: write http://host:port", s)
+		return fmt.Errorf("%q is not a URL: use the form http://host:port", s)
 	}
 	switch u.Scheme {
 	case "http", "https":
 	case "unix", "unixs":
 		if u.Host+u.Path == "" {
-			return fmt.Errorf("%q names no socket: write unix:///path/to/socket", s)
+			return fmt.Errorf("%q has no socket path: use the form unix:///path/to/socket", s)
 		}
 		return nil
 	default:
@@ -245,18 +245,18 @@ func checkURL(s string, listen bool) error {
 	}
 	host, port, err := net.SplitHostPort(u.Host)
 	if err != nil {
-		return fmt.Errorf("%q has no port: write http://host:port", s)
+		return fmt.Errorf("%q has no port: use the form http://host:port", s)
 	}
 	if p, err := strconv.ParseUint(port, 10, 16); err != nil || p == 0 && !listen {
 		return fmt.Errorf("%q: %q is not a port", s, port)
 	}
 	if u.Path != "" && u.Path != "/" || u.RawQuery != "" || u.User != nil {
-		return fmt.Errorf("%q has more than a host and a port: write http://host:port", s)
+		return fmt.Errorf("%q has more than a host and a port: use the form http://host:port", s)
 	}
 	// A host name could resolve to a different address after a restart. etcd also rejects all host
 	// names except localhost.
 	if listen && host != "" && host != "localhost" && net.ParseIP(strings.SplitN(host, "%", 2)[0]) == nil {
-		return fmt.Errorf("%q: listen on an IP address, not on a name", s)
+		return fmt.Errorf("%q: a listen URL must contain an IP address, not a host name", s)
 	}
 	return nil
 }
@@ -294,7 +294,7 @@ func parseCluster(s string) (map[string][]string, error) {
 		name, u, ok := strings.Cut(part, "=")
 		name, u = strings.TrimSpace(name), strings.TrimSpace(u)
 		if !ok || name == "" || u == "" {
-			return nil, fmt.Errorf("%q is not name=url", part)
+			return nil, fmt.Errorf("%q is not of the form name=url", part)
 		}
 		members[name] = append(members[name], normalizeURL(u))
 	}

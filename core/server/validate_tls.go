@@ -22,13 +22,13 @@ func (c *Config) validateTLS() (errs []error) {
 		}
 	}
 	if i := slices.IndexFunc(c.ListenClientURLs, isTLS); i >= 0 && !c.TLS.Used() {
-		errs = append(errs, fmt.Errorf("--listen-client-urls: %s needs a certificate: give --cert-file and --key-file ('muster pki' creates them), or --auto-tls", c.ListenClientURLs[i]))
+		errs = append(errs, fmt.Errorf("--listen-client-urls: %s needs a certificate: set --cert-file and --key-file ('muster pki' creates them), or --auto-tls", c.ListenClientURLs[i]))
 	}
 	if i := slices.IndexFunc(c.ListenClientHTTPURLs, isTLS); i >= 0 && !c.TLS.Used() {
-		errs = append(errs, fmt.Errorf("--listen-client-http-urls: %s needs a certificate: give --cert-file and --key-file, or --auto-tls", c.ListenClientHTTPURLs[i]))
+		errs = append(errs, fmt.Errorf("--listen-client-http-urls: %s needs a certificate: set --cert-file and --key-file, or --auto-tls", c.ListenClientHTTPURLs[i]))
 	}
 	if i := slices.IndexFunc(c.ListenPeerURLs, isTLS); i >= 0 && !c.PeerTLS.Used() {
-		errs = append(errs, fmt.Errorf("--listen-peer-urls: %s needs a certificate: give --peer-cert-file and --peer-key-file ('muster pki' creates them), or --peer-auto-tls", c.ListenPeerURLs[i]))
+		errs = append(errs, fmt.Errorf("--listen-peer-urls: %s needs a certificate: set --peer-cert-file and --peer-key-file ('muster pki' creates them), or --peer-auto-tls", c.ListenPeerURLs[i]))
 	}
 	if slices.ContainsFunc(c.ListenMetricsURLs, isTLS) && !c.TLS.Used() {
 		errs = append(errs, errors.New("--listen-metrics-urls: client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"))
@@ -115,7 +115,7 @@ func (c *Config) plaintextWarnings() (warnings []string) {
 	} {
 		plain := func(u string) bool { return !isTLS(u) }
 		if i := slices.IndexFunc(l.announce, plain); i >= 0 && !slices.ContainsFunc(l.listen, plain) {
-			warnings = append(warnings, fmt.Sprintf("%s: %s does not use TLS, but this member's listeners require it: change the URL to https://", l.flag, l.announce[i]))
+			warnings = append(warnings, fmt.Sprintf("%s: %s does not use TLS, but this member's listeners require TLS: change the URL to https://", l.flag, l.announce[i]))
 		}
 	}
 	return warnings
@@ -163,7 +163,7 @@ func (c *Config) Exposed() (open []string) {
 	return open
 }
 
-var errNoClientAuth = errors.New("--client-cert-auth: a new cluster on a network must authenticate its clients: set this flag with --trusted-ca-file, " +
+var errNoClientAuth = errors.New("--client-cert-auth: a new cluster that is reachable over the network must authenticate its clients: set this flag with --trusted-ca-file, " +
 	"or set --initial-root-password-file, or set --allow-insecure")
 
 // checkBootstrap returns errNoClientAuth if a new cluster would accept unauthenticated clients from

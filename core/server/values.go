@@ -63,7 +63,7 @@ func (v rangeValue[T]) Set(s string) error {
 	}
 	n, err := strconv.ParseUint(digits, 10, 64)
 	if err != nil || n < v.low || n > v.high {
-		return fmt.Errorf("write a whole number between %d and %d", v.low, v.high)
+		return fmt.Errorf("must be a whole number between %d and %d", v.low, v.high)
 	}
 	*v.to = T(n) * v.unit
 	return nil
@@ -87,7 +87,7 @@ func (m millisValue) Set(s string) error {
 		return m.Value.Set(s)
 	}
 	if d, err := parse.Duration(s); err == nil && d > 0 {
-		return fmt.Errorf("write it in milliseconds: %d", d.Milliseconds())
+		return fmt.Errorf("must be a number of milliseconds without a unit: use %d", d.Milliseconds())
 	}
-	return errors.New("write milliseconds, such as 100")
+	return errors.New("must be a number of milliseconds, such as 100")
 }

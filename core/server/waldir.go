@@ -25,7 +25,7 @@ func (c *Config) linkWALDir() error {
 	case err == nil && has == want:
 		return nil
 	case err == nil:
-		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, because the log of %s is in %s: remove the flag, or stop the member, move the log and correct the link %s", want, c.DataDir, has, link))
+		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, because the data directory %s already keeps its log in %s: remove the flag, or stop the member, move the log and update the symbolic link %s", want, c.DataDir, has, link))
 		return nil
 	case !errors.Is(err, os.ErrNotExist):
 		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, because %s already holds a log: remove the flag, or stop the member and run `mkdir -p %s && mv %s/* %s && rmdir %s && ln -s %s %s`",
@@ -33,7 +33,7 @@ func (c *Config) linkWALDir() error {
 		return nil
 	}
 	if files, err := vfs.OS().ReadDir(want); err == nil && len(files) > 0 {
-		return fmt.Errorf("--wal-dir %s: is not empty and does not belong to the data directory %s: choose another directory", want, c.DataDir)
+		return fmt.Errorf("--wal-dir %s: the directory is not empty and does not belong to the data directory %s: choose another directory", want, c.DataDir)
 	}
 	for _, dir := range []string{want, c.DataDir} {
 		if err := vfs.EnsureDir(vfs.OS(), dir); err != nil {

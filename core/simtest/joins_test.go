@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// loseDisk restarts a host temporarily with its old flags and an empty disk. It must not reuse its
-// ID, or it could vote twice.
+// loseDisk crashes m, erases its disk and restarts it with the same flags after the given delay.
+// Three seconds after the restart, it stops m for good and fails the test if m is running under its
+// old member ID, because a member that has forgotten its votes could vote twice in one term.
 func (m *member) loseDisk(after time.Duration) {
 	id := m.id
 	m.crash(killed)

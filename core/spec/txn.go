@@ -132,7 +132,7 @@ func (c *change) execute(p *plan) *pb.TxnResponse {
 		case *pb.RequestOp_RequestRange:
 			ranged, err := c.readRange(o.RequestRange)
 			if err != nil {
-				panic("spec: a range that was allowed failed: " + err.Error())
+				panic("spec: a range request failed after passing validation: " + err.Error())
 			}
 			r.Response = &pb.ResponseOp_ResponseRange{ResponseRange: ranged}
 		case *pb.RequestOp_RequestPut:

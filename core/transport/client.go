@@ -24,7 +24,7 @@ func startsHTTP(first string) bool {
 // redirect sends a client an HTTP error that explains the mistake. A gRPC client reports it as an
 // unexpected HTTP/1.1 response.
 func redirect(conn net.Conn) {
-	const body = "this is a member's peer port, for other members: clients are served at its client URLs (--listen-client-urls)\n"
+	const body = "this is a member's peer port, which only other members use: connect to one of its client URLs (--listen-client-urls) instead\n"
 	_, err := fmt.Fprintf(conn, "HTTP/1.1 421 Misdirected Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s", len(body), body)
 	if err != nil || conn.SetReadDeadline(time.Now().Add(time.Second)) != nil {
 		return

@@ -31,7 +31,7 @@ const (
 )
 
 // ErrToken means that two members have no token in common.
-var ErrToken = errors.New("no join token in common: give all members the same --join-token-file")
+var ErrToken = errors.New("no join token in common: use the same --join-token-file on all members")
 
 func proof(token []byte, role string, dialerNonce, listenerNonce []byte) []byte {
 	m := hmac.New(sha256.New, token)

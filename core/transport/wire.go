@@ -95,7 +95,7 @@ func readHello(r io.Reader) (hello, error) {
 	}
 	p := b[len(magic):]
 	if p[0] != protocolVersion {
-		return hello{}, fmt.Errorf("peer uses protocol version %d, this release uses %d: upgrade the older of the two", p[0], protocolVersion)
+		return hello{}, fmt.Errorf("peer uses protocol version %d, but this release uses version %d: upgrade the member that runs the older release", p[0], protocolVersion)
 	}
 	h := hello{
 		kind:    connKind(p[1]),
@@ -105,7 +105,7 @@ func readHello(r io.Reader) (hello, error) {
 	}
 	n := int(binary.BigEndian.Uint16(p[26:]))
 	if n > maxHelloURLs {
-		return hello{}, fmt.Errorf("%w: %d bytes of URLs", errNotHello, n)
+		return hello{}, fmt.Errorf("%w: the URL list is too long (%d bytes)", errNotHello, n)
 	}
 	b = append(b, make([]byte, n+4)...)
 	if _, err := io.ReadFull(r, b[helloSize:]); err != nil {

@@ -156,7 +156,7 @@ func TestATornTailIsCutAndReported(t *testing.T) {
 	}
 	writeFile(t, mem, names[1], b)
 	l, r := reopen(t, config(mem, 4096))
-	if len(r.Entries) != 6 || !strings.Contains(r.Repaired, "torn tail of 24 bytes") {
+	if len(r.Entries) != 6 || !strings.Contains(r.Repaired, "incomplete write of 24 bytes") {
 		t.Errorf("got %d entries, repaired %q", len(r.Entries), r.Repaired)
 	}
 	must(t, l.Close())

@@ -187,7 +187,7 @@ func (r *recovery) replay(i int) error {
 		b := batch{off: off, before: r.state, payload: append([]byte(nil), payload...)}
 		r.maxIndex = 0
 		if err := decodeRecords(b.payload, r); err != nil {
-			return r.corrupt(seg.name, off, "a batch with a valid checksum holds bad records: %v", err)
+			return r.corrupt(seg.name, off, "a batch has a valid checksum but contains invalid records: %v", err)
 		}
 		b.max = r.maxIndex
 		seg.max = max(seg.max, b.max)
@@ -201,7 +201,7 @@ func (r *recovery) replay(i int) error {
 	case last:
 		return r.checkTail(seg, off, watermark, seed)
 	case off != limit:
-		return r.corrupt(seg.name, off, "no valid batch, although the segment should extend to offset %d and has a successor", limit)
+		return r.corrupt(seg.name, off, "no valid batch found, but this segment is not the last and should contain data up to offset %d", limit)
 	}
 	return nil
 }
@@ -212,11 +212,11 @@ func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) er
 	tail := len(trimZeros(r.buf[end:])) // ignore the preallocated zeros
 	for off := end; off < end+int64(tail); off += batchAlign {
 		if h, err := parseBatchHeader(r.buf, off, seed); err == nil && h.watermark > end {
-			return r.corrupt(seg.name, end, "no valid batch, though everything before offset %d had been synced", h.watermark)
+			return r.corrupt(seg.name, end, "no valid batch found, although all data before offset %d had been synced to disk", h.watermark)
 		}
 	}
 	if tail > 0 {
-		r.repaired = fmt.Sprintf("discarded a torn tail of %d bytes at offset %d of %s; that write was never acknowledged", tail, end, seg.name)
+		r.repaired = fmt.Sprintf("discarded an incomplete write of %d bytes at offset %d of %s; that write was never acknowledged", tail, end, seg.name)
 		r.cfg.Logger.Warn("repaired the log: "+r.repaired, "dir", r.cfg.Dir, "last_index", r.state.last.Index)
 	}
 	r.end, r.numDurable = end, len(r.lastBatches)
@@ -263,7 +263,7 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	first := r.segs[0]
 	switch {
 	case pos.Index == 0, pos.Index > r.state.last.Index+1:
-		return fmt.Errorf("entry %d follows entry %d", pos.Index, r.state.last.Index)
+		return fmt.Errorf("entry %d is out of sequence after entry %d", pos.Index, r.state.last.Index)
 	case pos.Index <= r.start.Index && (first.seq == 1 || first.reset):
 		return fmt.Errorf("entry %d precedes the log's start at %d", pos.Index, r.start.Index)
 	}

@@ -87,7 +87,7 @@ func decodeHeader(b []byte) (header, error) {
 		return header{}, errors.New("segment header fails its checksum")
 	}
 	if v := le.Uint32(b[8:]); v != formatVersion {
-		return header{}, fmt.Errorf("%w %d: this release knows version %d; run the release that wrote it, or a newer one", ErrVersion, v, formatVersion)
+		return header{}, fmt.Errorf("%w %d: this release supports version %d; run the release that wrote the log, or a newer release", ErrVersion, v, formatVersion)
 	}
 	var v [10]uint64
 	for i := range v {

@@ -400,7 +400,7 @@ func TestLogContinuesOnNearlyFullDisk(t *testing.T) {
 	if !errors.Is(err, wal.ErrFailed) || !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("a full disk: %v", err)
 	}
-	if _, _, err := wal.Open(cfg); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "make room") {
+	if _, _, err := wal.Open(cfg); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "free up disk space") {
 		t.Errorf("a start on a full disk: %v", err)
 	}
 	mem.SetCapacity(0)

@@ -52,7 +52,7 @@ func (s *Stream) catchUp(ctx context.Context, limit int) error {
 	}
 	view := s.hub.view()
 	if view.Rev() < target {
-		panic(fmt.Sprintf("watch: the view is at revision %d, the hub at %d: publish before Notify or Reset", view.Rev(), target))
+		panic(fmt.Sprintf("watch: the view is at revision %d, but the hub is at revision %d: publish the view before calling Notify or Reset", view.Rev(), target))
 	}
 	compacted := view.CompactRev()
 	if simbug.On(simbug.CancelEarly) {
@@ -70,7 +70,7 @@ func (s *Stream) catchUp(ctx context.Context, limit int) error {
 		}
 		var err error
 		if to, err = s.readHistory(view, from, target, limit); err != nil {
-			return fmt.Errorf("watch: history of revisions %d to %d: %w", from, target, err)
+			return fmt.Errorf("watch: cannot read the events of revisions %d to %d: %w", from, target, err)
 		}
 		to = s.queueHistory(to)
 	}
@@ -107,7 +107,7 @@ func (s *Stream) cancelCompacted(compactRev int64) {
 	s.takeOverLocked()
 	s.mu.Unlock()
 	s.hub.mu.Unlock()
-	s.hub.log.Debug("watchers canceled: their history is compacted", "compact_revision", compactRev, "watchers", canceled)
+	s.hub.log.Debug("canceled watchers because the revisions they need have been compacted", "compact_revision", compactRev, "watchers", canceled)
 }
 
 // readHistory collects events starting at revision from and returns the last revision covered, at

@@ -15,9 +15,9 @@ import (
 // Errors returned by a Stream or reported in Response.Err.
 var (
 	ErrClosed           = errors.New("watch stream is closed: open a new one")
-	ErrNegativeRevision = errors.New("start revision is negative: use a positive revision, or 0 to start at the current one")
-	ErrDuplicateID      = errors.New("watch id is in use on this stream: cancel it first or let the server pick one")
-	ErrEmptyRange       = errors.New("watched range is empty: its end must be greater than its key")
+	ErrNegativeRevision = errors.New("start revision is negative: use a positive revision, or 0 to start at the current revision")
+	ErrDuplicateID      = errors.New("watch id is in use on this stream: cancel the existing watch first, or let the server choose an ID")
+	ErrEmptyRange       = errors.New("watched range is empty: the range end must be greater than the start key")
 	ErrTooManyWatchers  = errors.New("this member has reached its watcher limit: watch ranges instead of single keys, or raise the limit")
 )
 
@@ -116,7 +116,7 @@ func (h *Hub) Notify(rev int64, events []mvcc.Event) {
 	defer h.mu.Unlock()
 	last := h.rev.Load()
 	if rev < last || len(events) > 0 && (events[0].Rev <= last || events[len(events)-1].Rev > rev) {
-		panic(fmt.Sprintf("watch: notified of revision %d (%d events) when at %d: the applier must notify once, in order", rev, len(events), last))
+		panic(fmt.Sprintf("watch: Notify called with revision %d (%d events), but the hub is at revision %d: each revision must be reported once, in order", rev, len(events), last))
 	}
 	if h.mu.synced.size > 0 {
 		h.fanOutLocked(events)
@@ -205,7 +205,7 @@ func (h *Hub) demoteLocked(w *watcher, next int64) {
 // events are compacted. Watchers that start after rev are unaffected.
 func (h *Hub) Reset(rev int64) {
 	last, demoted := h.reset(rev)
-	h.log.Info("a checkpoint replaced the store; watchers will read the skipped events from history", "from_revision", last, "to_revision", rev, "watchers", demoted)
+	h.log.Info("a checkpoint replaced the store; watchers will catch up by reading the missed events from the new store", "from_revision", last, "to_revision", rev, "watchers", demoted)
 }
 
 func (h *Hub) reset(rev int64) (last int64, demoted int) {
@@ -213,7 +213,7 @@ func (h *Hub) reset(rev int64) (last int64, demoted int) {
 	defer h.mu.Unlock()
 	last = h.rev.Load()
 	if rev < last {
-		panic(fmt.Sprintf("watch: reset to revision %d when at %d: the revision must not decrease", rev, last))
+		panic(fmt.Sprintf("watch: Reset called with revision %d, but the hub is at revision %d: the revision must not decrease", rev, last))
 	}
 	for _, s := range h.mu.streams {
 		s.mu.Lock()

@@ -141,7 +141,7 @@ func TestV2AndV3ShareUsersAndRoles(t *testing.T) {
 	if !slices.Equal(perms, want) {
 		t.Errorf("v3 has %q, want %q", perms, want)
 	}
-	expect(`400 {"message":"auth: No key can match \"x*\": a path begins with a slash, or is * for all keys"}`,
+	expect(`400 {"message":"auth: No key can match \"x*\": a path must begin with a slash, or be * for all keys"}`,
 		"PUT", "roles/r", `{"role":"r","grant":{"kv":{"read":["x*"]}}}`)
 
 	many := strings.Repeat(`"/c",`, maxChanges) + `"/c"`
@@ -157,7 +157,7 @@ func TestV2AndV3ShareUsersAndRoles(t *testing.T) {
 	expect(`200 {"role":"guest","permissions":{"kv":{"read":[],"write":[]}}}`, "GET", "roles/guest", "")
 	expect(`200 {"role":"guest","permissions":{"kv":{"read":[],"write":[]}}}`,
 		"PUT", "roles/guest", `{"role":"guest","revoke":{"kv":{"read":["/*"],"write":["/*"]}}}`)
-	if got := ask("PUT", "roles/guest", `{"role":"guest","grant":{"kv":{"read":["/*"]}}}`); !strings.HasPrefix(got, "403 ") || !strings.Contains(got, "no guests") {
+	if got := ask("PUT", "roles/guest", `{"role":"guest","grant":{"kv":{"read":["/*"]}}}`); !strings.HasPrefix(got, "403 ") || !strings.Contains(got, "does not support guest access") {
 		t.Errorf("granted to guests: %s", got)
 	}
 	m.user = "u:p"

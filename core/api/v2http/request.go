@@ -30,7 +30,7 @@ func parse(q *http.Request, p string) (*request, error) {
 	f := form{Values: q.Form}
 	r := &request{path: clean(p), value: f.Get("value"), prevValue: f.Get("prevValue")}
 	if tooDeep(r.path) {
-		f.fail(codeInvalidField, fmt.Sprintf("a path has at most %d parts, and this one has %d", maxDepth, strings.Count(r.path, "/")))
+		f.fail(codeInvalidField, fmt.Sprintf("a key path may have at most %d segments, but this path has %d", maxDepth, strings.Count(r.path, "/")))
 	}
 	r.prevIndex = f.number("prevIndex", codeIndexNotNumber)
 	// Cap the index, because revisions are signed integers.

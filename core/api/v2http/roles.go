@@ -47,7 +47,7 @@ type role struct {
 	Revoke *grants `json:"revoke,omitempty"`
 }
 
-var errGuest = authError(http.StatusForbidden, "Muster has no guests, so the role guest cannot be granted permissions: add a user, or leave authentication disabled")
+var errGuest = authError(http.StatusForbidden, "Cannot grant permissions to the role guest, because Muster does not support guest access: add a user, or leave authentication disabled")
 
 // A span is a v3 key range.
 type span struct{ key, end string }
@@ -62,7 +62,7 @@ func spanOf(path string) (span, error) {
 	case path == "*":
 		return everything, nil
 	case !strings.HasPrefix(path, "/"):
-		return span{}, authError(http.StatusBadRequest, "No key can match %q: a path begins with a slash, or is * for all keys", path)
+		return span{}, authError(http.StatusBadRequest, "No key can match %q: a path must begin with a slash, or be * for all keys", path)
 	case all:
 		end, _ := interval.Prefix([]byte(prefix)).End() // a prefix with a slash always has an end
 		return span{prefix, end}, nil

@@ -107,7 +107,7 @@ func (h *Handler) readPathState(ctx context.Context, p string, stale bool) (*pat
 	case isRPCError(err, rpctypes.ErrGRPCPermissionDenied):
 		return h.readRestricted(ctx, p)
 	case isRPCError(err, rpctypes.ErrGRPCTooManyOps):
-		return nil, newError(codeInvalidField, fmt.Sprintf("a path of %d parts takes more operations than the cluster allows in a transaction (--max-txn-ops)", strings.Count(p, "/")), 0)
+		return nil, newError(codeInvalidField, fmt.Sprintf("a key path with %d segments requires more operations than the cluster allows in a transaction (--max-txn-ops)", strings.Count(p, "/")), 0)
 	case err != nil:
 		return nil, err
 	}

@@ -123,7 +123,7 @@ func explain(err error) error {
 	}
 	text := strings.ReplaceAll(err.Error(), "\u00a0", " ")
 	if strings.Contains(text, badBytes) {
-		text += ` (bytes are written as base64, or as text with the header "` + BytesHeader + `: text")`
+		text += ` (bytes fields must be base64-encoded; to send plain text, set the header "` + BytesHeader + `: text")`
 	}
 	return errors.New(text)
 }

@@ -11,7 +11,7 @@ const (
 	fewObjects = 1000
 )
 
-var errEmptyObjects = errors.New("the request has too many empty objects")
+var errEmptyObjects = errors.New("the request has too many empty JSON objects")
 
 // objectCounter counts the JSON objects in a request as it is read.
 type objectCounter struct {

@@ -142,7 +142,7 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 		q.Header.Set("Accept", textType)
 		q.Header.Set("Content-Type", textType)
 	default:
-		g.writeError(w, q, status.Errorf(codes.InvalidArgument, "header %s: %q is neither text nor base64", BytesHeader, how))
+		g.writeError(w, q, status.Errorf(codes.InvalidArgument, "header %s: invalid value %q: use text or base64", BytesHeader, how))
 		return
 	}
 	ctx, cancel := context.WithCancelCause(q.Context())
@@ -203,7 +203,8 @@ func clientError(ctx context.Context, err error) error {
 func (g *Gateway) Refuse(w http.ResponseWriter, q *http.Request, _ int, err error) {
 	handler := func(w http.ResponseWriter, q *http.Request) { g.writeError(w, q, g.status(err)) }
 	if httpx.IsWebSocket(q) {
-		g.serveSocket(w, q, handler) // browsers hide a failed handshake's response from the page
+		// Send the error over the WebSocket: scripts cannot read the response to a failed upgrade.
+		g.serveSocket(w, q, handler)
 		return
 	}
 	handler(w, q)

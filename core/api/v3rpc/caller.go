@@ -81,7 +81,7 @@ type streamAuthKey struct{}
 
 // errReauthenticate ends a stream whose caller's credentials are no longer valid. Its code makes
 // clients log in again and open a new stream.
-var errReauthenticate = status.Error(codes.Unavailable, "muster: users have changed since this stream began: log in and open it again")
+var errReauthenticate = status.Error(codes.Unavailable, "muster: users or roles have changed since this stream was opened: log in again and reopen the stream")
 
 // check returns the stream's caller, or an error if its credentials are not valid in state.
 func (s *streamAuth) check(state *auth.State) (access.Caller, error) {

@@ -14,7 +14,7 @@ import (
 )
 
 // errNoDowngrade rejects a valid downgrade, because an earlier etcd cannot read Muster's data.
-var errNoDowngrade = status.Error(codes.Unimplemented, "muster: a cluster cannot be downgraded to an earlier etcd in place: restore a snapshot into a new etcd cluster instead")
+var errNoDowngrade = status.Error(codes.Unimplemented, "muster: a cluster cannot be downgraded to an earlier etcd version in place: restore a snapshot into a new etcd cluster instead")
 
 // Downgrade validates the target version as etcd does. A downgrade is never in progress, so
 // cancelling one succeeds without effect, as in etcd.

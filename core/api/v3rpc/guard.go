@@ -45,7 +45,7 @@ func (g *guard) method(full string) (*method, error) {
 	if m := g.methods[full]; m != nil && m.Access != access.Closed {
 		return m, nil
 	}
-	return nil, status.Errorf(codes.PermissionDenied, "muster: %s is not in the access table and cannot be called", full)
+	return nil, status.Errorf(codes.PermissionDenied, "muster: method %s cannot be called, because no access rule is defined for it", full)
 }
 
 // countedFor returns the variant of m whose counters apply to the caller.

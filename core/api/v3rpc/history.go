@@ -45,7 +45,7 @@ func (g *guard) checkHistory(ctx context.Context, m *method) error {
 		if expected.Conflicts(local) {
 			_ = grpc.SetTrailer(ctx, md)
 			return status.Errorf(codes.FailedPrecondition,
-				"muster: the client expects history %s, but this member has %s: the cluster was restored or replaced, or the endpoint belongs to another cluster", expected, local)
+				"muster: the client expects history ID %s, but this member has history ID %s: the cluster was restored or replaced, or the endpoint belongs to another cluster", expected, local)
 		}
 	}
 	if m.Shape != access.Unary {

@@ -67,7 +67,7 @@ func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 // Defragment does nothing, because each checkpoint rewrites the state compactly. It succeeds so
 // that maintenance jobs written for etcd keep working.
 func (m *maintenanceServer) Defragment(context.Context, *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
-	m.log.Info("defragmentation requested: nothing to do, the state is never fragmented")
+	m.log.Info("ignored a defragmentation request, because the store is never fragmented")
 	return &pb.DefragmentResponse{}, nil // no header, as in etcd
 }
 

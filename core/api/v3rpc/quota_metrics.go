@@ -24,7 +24,7 @@ func newQuotaCollector(n Node) *quotaCollector {
 		node:       n,
 		usedBytes:  desc("muster_quota_used_bytes", "Total length of the live keys and values under a prefix with a quota."),
 		usedKeys:   desc("muster_quota_used_keys", "Number of live keys under a prefix with a quota."),
-		limitBytes: desc("muster_quota_limit_bytes", "The limit on the bytes under a prefix."),
+		limitBytes: desc("muster_quota_limit_bytes", "Maximum total size in bytes of the keys and values under a prefix."),
 		limitKeys:  desc("muster_quota_limit_keys", "The limit on the number of keys under a prefix."),
 	}
 }

@@ -72,7 +72,7 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, s grpc.ServerStreami
 			return toStatus(err)
 		}
 		// Continue without a quorum: this member's data may be the only copy left.
-		m.log.Warn("cannot reach a quorum: the snapshot contains only the state that this member had when it started", "error", err)
+		m.log.Warn("cannot reach a quorum: the snapshot contains this member's local data and may lack recent writes", "error", err)
 	}
 	leave, err := m.fullScanTurn(s.Context())
 	if err != nil {

@@ -96,8 +96,8 @@ func (f *Guard) CheckForeignPeer(ctx context.Context, self, clusterID uint64, ur
 		if err != nil && !errors.Is(err, join.ErrTooOld) || info.ClusterID == clusterID || !info.HasRun(self) {
 			continue
 		}
-		reason := fmt.Sprintf("member %s (%q) belongs to cluster %s; its outdated flags bootstrapped a second cluster, %s, in this directory; %s "+
-			"(a new cluster on these peer URLs needs another --initial-cluster-token)",
+		reason := fmt.Sprintf("member %s (%q) already belongs to cluster %s, but was started with outdated flags that bootstrapped a second cluster, %s, in this directory; %s "+
+			"(to create a new cluster on these peer URLs, use a different --initial-cluster-token)",
 			membership.FormatID(self), f.cfg.Name, membership.FormatID(info.ClusterID), membership.FormatID(clusterID), membership.ReplacementHint(info.Members, self, f.cfg.Name))
 		return errors.Join(fmt.Errorf("%w: %s", join.ErrLostData, reason), f.record(reason))
 	}
@@ -122,7 +122,7 @@ func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Co
 	}
 	m.EndEntry(datadir.FirstPosition.Index, datadir.FirstPosition.Term)
 	if err := snapshot.Save(ctx, ckpts, m.Publish(), nil); err != nil {
-		return nil, fmt.Errorf("write the first checkpoint: %w", err)
+		return nil, fmt.Errorf("cannot write the first checkpoint: %w", err)
 	}
 	return m, nil
 }

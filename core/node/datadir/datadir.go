@@ -59,7 +59,7 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	name := filepath.Join(dir, Starts)
 	b, err := ReadFile(fs, name)
 	if err == nil && len(b) != 8 {
-		err = fmt.Errorf("it has %d bytes instead of 8", len(b))
+		err = fmt.Errorf("the file has %d bytes instead of 8", len(b))
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		// Restarting the count at 1 would reuse IDs.

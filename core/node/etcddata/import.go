@@ -67,7 +67,7 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64
 		return 0, err
 	}
 	if err := errors.Join(snapshot.Write(f, view), f.Close()); err != nil {
-		return 0, fmt.Errorf("write the state of %s: %w", dir, err)
+		return 0, fmt.Errorf("cannot write a snapshot of the data in %s: %w", dir, err)
 	}
 	return restore.Snapshot(ctx, cfg, temp, restore.Options{})
 }

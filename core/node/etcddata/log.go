@@ -18,7 +18,7 @@ import (
 )
 
 // ErrEtcdLog means that etcd's WAL cannot be read to its end.
-var ErrEtcdLog = errors.New("etcd's log is damaged: start and stop that etcd again, or restore one of its snapshots with `muster ctl snapshot restore`")
+var ErrEtcdLog = errors.New("etcd's log is damaged: start etcd on this directory and stop it cleanly, or restore an etcd snapshot with `muster ctl snapshot restore`")
 
 // Record types of etcd's WAL. A file is a sequence of length-prefixed records, each padded to 8
 // bytes, followed by zeros.
@@ -65,7 +65,7 @@ func readEtcdLog(fs vfs.FS, dir string, after uint64) (entries []*raftpb.Entry, 
 		}
 	}
 	if len(entries) > 0 && entries[0].GetIndex() != after+1 {
-		return nil, fmt.Errorf("%s: %w (its database is at index %d, but the log continues at %d)", dir, ErrEtcdLog, after, entries[0].GetIndex())
+		return nil, fmt.Errorf("%s: %w (etcd's database is at index %d, but the next log entry has index %d)", dir, ErrEtcdLog, after, entries[0].GetIndex())
 	}
 	return entries, nil
 }

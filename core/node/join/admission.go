@@ -15,7 +15,7 @@ import (
 
 // ErrNameTaken means that a member with the same name exists at other URLs. The joiner's command
 // line may have been copied by mistake, and nothing shows that the existing member is gone.
-var ErrNameTaken = errors.New("a member of that name belongs to the cluster: if it is permanently gone, run `muster ctl member remove` with its id; otherwise give this member another --name")
+var ErrNameTaken = errors.New("the cluster already has a member with this name: if that member is permanently gone, remove it with `muster ctl member remove`; otherwise choose a different --name")
 
 // ErrWrongURL means that a joiner cannot be reached at its advertised peer URLs.
 var ErrWrongURL = errors.New("this member does not answer at its advertised peer URL: correct --initial-advertise-peer-urls, or check firewalls and proxies")
@@ -83,7 +83,7 @@ func VerifyURLs(ctx context.Context, fetch func(context.Context, string) ([]byte
 			return nil
 		}
 		if err == nil {
-			err = errors.New("another member answers")
+			err = errors.New("a different member responded")
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", u, err))
 	}

@@ -78,7 +78,7 @@ func (c *Claims) record(id uint64, by string, members []membership.Member, remov
 		err = json.Unmarshal(b, &held)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("read the join claims in %s: %w; remove the file if no member is joining", filepath.Join(c.dir, datadir.Claims), err)
+		return fmt.Errorf("cannot read the list of joining members in %s: %w; remove the file if no member is joining", filepath.Join(c.dir, datadir.Claims), err)
 	}
 	if simbug.On(simbug.ClaimForgotten) {
 		delete(held, id)
@@ -95,7 +95,7 @@ func (c *Claims) record(id uint64, by string, members []membership.Member, remov
 		maps.DeleteFunc(held, func(id uint64, _ string) bool { return named[id] || removed(id) })
 	}
 	if len(held) >= maxClaims {
-		return fmt.Errorf("%d members are already joining", len(held))
+		return fmt.Errorf("too many members are already joining (%d)", len(held))
 	}
 	held[id] = by
 	if b, err = json.Marshal(held); err != nil {
@@ -144,7 +144,7 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 		return nil
 	}
 	if need := len(voters)/2 + 1; recorded < need && len(voters) > 0 {
-		errs = append([]error{fmt.Errorf("member %s: %w (%d of the required %d recorded its claim)", membership.FormatID(id), ErrTooFewPeers, recorded, need)}, errs...)
+		errs = append([]error{fmt.Errorf("member %s: %w (%d of the required %d voters confirmed the member ID)", membership.FormatID(id), ErrTooFewPeers, recorded, need)}, errs...)
 		return errors.Join(errs...)
 	}
 	return nil

@@ -88,7 +88,7 @@ func FetchPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, 
 		infos = append(infos, WithMembers(more)...)
 	}
 	if len(infos) == 0 {
-		return nil, false, fmt.Errorf("%w: start them first, or correct the URLs: %w", ErrNoPeer, errors.Join(errs...))
+		return nil, false, fmt.Errorf("%w: start the peers first, or correct their URLs: %w", ErrNoPeer, errors.Join(errs...))
 	}
 	return infos, complete, nil
 }
@@ -161,7 +161,7 @@ func Fetch(ctx context.Context, cfg *Config, url string) (Info, error) {
 		return Info{}, err
 	}
 	if speaks := cmp.Or(cfg.Speaks, machine.Latest); info.Level > speaks || info.Version > InfoVersion {
-		return info, fmt.Errorf("%w (the cluster is at feature level %d, this release supports %d)", ErrTooOld, info.Level, speaks)
+		return info, fmt.Errorf("%w (the cluster is at feature level %d, but this release supports only up to %d)", ErrTooOld, info.Level, speaks)
 	}
 	if info.Version < FirstInfoVersion {
 		return Info{}, fmt.Errorf("the peer responded in format %d, but this release requires %d or later", info.Version, FirstInfoVersion)

@@ -99,11 +99,11 @@ func FindSelf(cfg *Config, infos []Info) (membership.Member, Info, error) {
 	own := strings.Join(slices.Sorted(slices.Values(cfg.InitialCluster[cfg.Name])), ",")
 	i := slices.IndexFunc(info.Members, func(m membership.Member) bool { return isSelf(cfg, m) })
 	if i < 0 {
-		return membership.Member{}, info, fmt.Errorf("%w (own URLs: %s; known: %s)", ErrNotAdded, own, peerURLs(info.Members))
+		return membership.Member{}, info, fmt.Errorf("%w (this member's URLs: %s; URLs in the cluster: %s)", ErrNotAdded, own, peerURLs(info.Members))
 	}
 	m := info.Members[i]
 	if len(cfg.JoinPeers) > 0 && m.Name == "" && m.ID != visitorID(cfg.InitialCluster[cfg.Name], cfg.Visitor) {
-		return m, info, fmt.Errorf("%w (member %s may have run without publishing its name)", ErrNotAdded, membership.FormatID(m.ID))
+		return m, info, fmt.Errorf("%w (member %s has these URLs, but its ID cannot be reused because it may have run before)", ErrNotAdded, membership.FormatID(m.ID))
 	}
 	if hasRun(infos, m.ID) && m.Name == "" {
 		return m, info, fmt.Errorf("member %s: %w", membership.FormatID(m.ID), ErrLostData)
@@ -113,7 +113,7 @@ func FindSelf(cfg *Config, infos []Info) (membership.Member, Info, error) {
 		need = 0
 	}
 	if have < need {
-		return m, info, fmt.Errorf("member %s: %w (%d of the required %d answered)", membership.FormatID(m.ID), ErrTooFewPeers, have, need)
+		return m, info, fmt.Errorf("member %s: %w (%d of the required %d voters responded)", membership.FormatID(m.ID), ErrTooFewPeers, have, need)
 	}
 	switch m.Name {
 	case "":

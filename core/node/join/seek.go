@@ -15,10 +15,10 @@ import (
 
 // Errors that prevent a self-join.
 var (
-	ErrNotAdmitted = errors.New("none of the responding members accepts --join: give all members peer certificates (--peer-client-cert-auth) or the same --join-token-file, " +
+	ErrNotAdmitted = errors.New("none of the responding members accepts --join: configure all members with peer certificates (--peer-client-cert-auth) or the same --join-token-file, " +
 		"or add this member with `muster ctl member add` and start it with --initial-cluster-state=existing")
 	ErrNoCluster = errors.New("no cluster member has responded yet")
-	ErrTwoLists  = errors.New("the members disagree on the first URL in --join, which selects the member that bootstraps the cluster: give all members the same list")
+	ErrTwoLists  = errors.New("the members disagree on the first URL in --join, which selects the member that bootstraps the cluster: use the same --join list on all members")
 )
 
 // Seek waits until the cluster has added this member. It returns true instead if this member must
@@ -79,7 +79,7 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 		}
 		if err = requestJoin(ctx, cfg, m.At); err == nil {
 			// Return an error so that Seek retries and looks up the new ID.
-			return false, fmt.Errorf("%w: it has just been added", ErrNotAdded)
+			return false, fmt.Errorf("%w (the join request was just accepted; retrying to get the new member ID)", ErrNotAdded)
 		}
 		if errors.Is(err, errDenied) {
 			break
@@ -97,7 +97,7 @@ func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 		case i.Visitor == "": // the peer has joined and is waiting for its state
 			return false, ErrNoCluster
 		case i.Visitor != c.Visitor && i.Founder != first:
-			return false, fmt.Errorf("%w (%s on the peer, %s here)", ErrTwoLists, i.Founder, first)
+			return false, fmt.Errorf("%w (the peer lists %s first, but this member lists %s first)", ErrTwoLists, i.Founder, first)
 		}
 	}
 	switch own := slices.Contains(c.InitialCluster[c.Name], first); {
@@ -106,7 +106,7 @@ func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 	case c.Join:
 		return false, fmt.Errorf("%w; with --initial-cluster-state=existing this member does not bootstrap a cluster", ErrNoCluster)
 	case !own:
-		return false, fmt.Errorf("%w; waiting for %s, the first in --join, to bootstrap it", ErrNoCluster, first)
+		return false, fmt.Errorf("%w; waiting for the member at %s, the first URL in --join, to bootstrap the cluster", ErrNoCluster, first)
 	}
 	return true, nil
 }

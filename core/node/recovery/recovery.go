@@ -104,7 +104,7 @@ func begin(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
 	}
 	write := func(w io.Writer) error { return snapshot.Write(w, st.View) }
 	if err := atomicfile.Write(filepath.Join(dir, datadir.BeforeRecovery), atomicfile.Options{FS: fs}, write); err != nil {
-		return s, fmt.Errorf("write the state of %s: %w", dir, err)
+		return s, fmt.Errorf("cannot save a snapshot of %s before recovery: %w", dir, err)
 	}
 	mark, err := json.Marshal(s)
 	if err != nil {

@@ -28,8 +28,8 @@ import (
 
 // Errors that prevent a restore.
 var (
-	ErrDirInUse  = errors.New("data directory is not empty: restore into a new one")
-	ErrBadBump   = errors.New("the history must be marked compacted if and only if the revision is bumped")
+	ErrDirInUse  = errors.New("data directory is not empty: restore into a new directory")
+	ErrBadBump   = errors.New("--bump-revision and --mark-compacted must be used together")
 	ErrNoMembers = errors.New("no members to restore: --initial-cluster is empty")
 )
 
@@ -135,7 +135,7 @@ func loadDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Metad
 	}
 	lock, err := cfg.FS.Lock(filepath.Join(cfg.Dir, datadir.Lock))
 	if err != nil {
-		return fmt.Errorf("lock data directory %s: %w", cfg.Dir, err)
+		return fmt.Errorf("cannot lock data directory %s: %w", cfg.Dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	// Remove any files left by an interrupted restore.

@@ -22,7 +22,7 @@ import (
 // Errors of snapshot files.
 var (
 	ErrNoDigest  = errors.New("snapshot has no hash at its end: it was copied from a data directory, or is truncated; 'snapshot restore --skip-hash-check' restores it anyway")
-	ErrTruncated = errors.New("snapshot is cut short inside its final hash, or has trailing data: copy it again; 'snapshot restore --skip-hash-check' restores it anyway")
+	ErrTruncated = errors.New("the hash at the end of the snapshot is truncated or followed by extra data: copy the file again; 'snapshot restore --skip-hash-check' restores it anyway")
 )
 
 // Plan computes the layout of v as a client snapshot, so that its size is known before it is

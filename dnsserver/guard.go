@@ -50,7 +50,7 @@ func checkNetwork(n netip.Prefix) error {
 	}
 	private := slices.ContainsFunc(defaultNetworks, func(p netip.Prefix) bool { return p.Contains(n.Addr()) && p.Bits() <= n.Bits() })
 	if !n.IsValid() || n.Bits() < minBits && !private {
-		return fmt.Errorf("%w: %s is too large a public network: list only the networks whose hosts may use this server as a resolver", ErrConfig, n)
+		return fmt.Errorf("%w: public network %s is too large to trust: list only the networks whose hosts may use this server as a resolver", ErrConfig, n)
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ func newCollector(s *Server) *collector {
 		responses:   desc("responses_total", "Replies sent, by transport, query type and response code.", "proto", "type", "rcode"),
 		truncated:   desc("truncated_total", "Replies with the TC bit set, which make the client retry over TCP.", "proto"),
 		dropped:     desc("dropped_total", "Messages dropped because they are responses or are shorter than a header.", "proto"),
-		built:       desc("answers_built_total", "Answers built from the index rather than copied from the cache of packed answers.", "proto"),
+		built:       desc("answers_built_total", "Answers built from the service index because they were not in the answer cache.", "proto"),
 		limited:     desc("limited_total", "Queries over the rate limit, which were dropped or redirected to TCP."),
 		forwarded:   desc("forwarded_total", "Queries forwarded to upstream resolvers."),
 		unanswered:  desc("forward_failures_total", "Forwarded queries that no upstream resolver answered."),

@@ -120,7 +120,7 @@ func (r *responder) serve(from netip.Addr, msg, out []byte) int {
 	case q.qclass != dns.ClassINET:
 		return r.replyEmpty(out, dns.RcodeRefused, 0, "")
 	case q.qtype == dns.TypeAXFR || q.qtype == dns.TypeIXFR:
-		return r.replyEmpty(out, dns.RcodeRefused, dns.ExtendedErrorCodeProhibited, "zone transfer is not offered")
+		return r.replyEmpty(out, dns.RcodeRefused, dns.ExtendedErrorCodeProhibited, "zone transfers are not supported")
 	case q.signed:
 		return r.replyEmpty(out, dns.RcodeRefused, dns.ExtendedErrorCodeNotSupported, "signed messages are not supported")
 	}
@@ -188,7 +188,7 @@ func (r *responder) build(out []byte, class byte) int {
 		return r.serveExternal(out)
 	}
 	if a.Rcode == dns.RcodeServerFailure {
-		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable replica of that data centre")
+		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable replica of the requested data centre")
 	}
 	if len(a.Records) == 0 && len(a.Chain) == 0 && r.records != nil && r.stored == nil && a.Basis.UsesStored() {
 		return r.refuseUnreadRecords(out)

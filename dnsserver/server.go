@@ -228,7 +228,7 @@ func (s *Server) listen(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("dnsserver: listen on %s: %w: stop the process that holds the port (ss -lnptu 'sport = :%d' shows it) or listen elsewhere", addr, err, addr.Port())
+		return fmt.Errorf("dnsserver: listen on %s: %w: stop the process that is using the port (find it with ss -lnptu 'sport = :%d'), or listen on another address", addr, err, addr.Port())
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("dnsserver: listen on %s: %w: ports below 1024 need CAP_NET_BIND_SERVICE; grant it or use a port such as 8600", addr, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):

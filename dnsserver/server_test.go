@@ -150,7 +150,7 @@ func TestPortInUseErrorHasRemedy(t *testing.T) {
 	first := open(t, Config{Source: src, Loops: 2})
 	// Both servers use SO_REUSEPORT, but the second must still detect the conflict.
 	_, err := Open(t.Context(), Config{Source: src, Loops: 2, Listen: first.Addr().String()})
-	if !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "listen elsewhere") {
+	if !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "listen on another address") {
 		t.Errorf("got %v", err)
 	}
 	// Only the UDP port is in use.

@@ -18,7 +18,7 @@ func (r *responder) recordsPending() bool {
 }
 
 func (r *responder) refuseUnreadRecords(out []byte) int {
-	return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the stored records are not read yet")
+	return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the stored records have not been loaded yet")
 }
 
 // expiryReason returns the reason why an entry may no longer be used, or "".
@@ -27,7 +27,7 @@ func (r *responder) expiryReason(e *entry) string {
 	case r.replicaAge(e) > r.maxStale:
 		return "the data centre's replica is too old"
 	case r.since(e.retainedSince) > r.maxStale:
-		return "the instances from before the restore are too old"
+		return "the instances cached before the cluster was restored are too old"
 	case e.basis.UsesStored() && r.recordsAge > r.maxStale && e.outside == "":
 		return "the stored records are too old"
 	}

@@ -79,12 +79,12 @@ func checkOrigin(origin string) error {
 		return fmt.Errorf("cannot serve the root zone: use a zone such as %s", DefaultZone)
 	}
 	if len(origin) > 200 {
-		return fmt.Errorf("it has %d characters, which leaves too few for names below it: use at most 200", len(origin))
+		return fmt.Errorf("the zone name has %d characters, which leaves too few for service names: use at most 200", len(origin))
 	}
 	for label := range strings.SplitSeq(strings.TrimSuffix(origin, "."), ".") {
 		if len(label) == 0 || len(label) > 63 || label[0] == '-' || label[len(label)-1] == '-' ||
 			strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
-			return fmt.Errorf("%q is not a label: use letters, digits and hyphens", label)
+			return fmt.Errorf("%q is not a valid DNS label: use letters, digits and hyphens", label)
 		}
 	}
 	return nil

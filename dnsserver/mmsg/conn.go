@@ -35,7 +35,7 @@ type ListenConfig struct {
 // Listen opens a socket bound to addr.
 func Listen(ctx context.Context, addr netip.AddrPort, cfg ListenConfig) (*Conn, error) {
 	if cfg.ReusePort && !CanReusePort {
-		return nil, fmt.Errorf("mmsg: this system cannot share a UDP port among sockets: open one socket")
+		return nil, fmt.Errorf("mmsg: this system cannot share a UDP port among sockets: use a single socket")
 	}
 	wildcard := addr.Addr().IsUnspecified()
 	v6 := addr.Addr().Is6()

@@ -61,7 +61,7 @@ func Decode(key string, value []byte) (*Record, error) {
 	case r.Owner() != strings.ToLower(r.Owner()):
 		return nil, errors.New("the key has capital letters, but names are looked up in lower case")
 	case r.Host == "" && r.Text == "":
-		return nil, errors.New("the value has neither host nor text")
+		return nil, errors.New("the JSON value has neither a host field nor a text field")
 	case len(r.Text) > maxText:
 		return nil, fmt.Errorf("the text is longer than %d bytes", maxText)
 	case r.Port < -1 || r.Port > 65535:
@@ -111,14 +111,14 @@ func keyOf(name string) string {
 func canonicalName(name string) (string, error) {
 	bare := strings.ToLower(strings.TrimSuffix(name, "."))
 	if len(bare) > 253 {
-		return "", fmt.Errorf("the name has %d characters, and DNS allows 253", len(bare))
+		return "", fmt.Errorf("the name has %d characters, but DNS allows at most 253", len(bare))
 	}
 	for label := range strings.SplitSeq(bare, ".") {
 		if label == "*" {
 			return "", fmt.Errorf("%q: wildcard names are not supported", name)
 		}
 		if len(label) == 0 || len(label) > 63 || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
-			return "", fmt.Errorf("%q is not a DNS name: write up to 63 letters, digits, hyphens or underscores between dots", name)
+			return "", fmt.Errorf("%q is not a DNS name: use 1 to 63 letters, digits, hyphens or underscores between dots", name)
 		}
 	}
 	return bare + ".", nil

@@ -47,7 +47,7 @@ func newSet(name, rrtype string) (set, error) {
 		return s, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	if strings.Count(s.owner, ".") < 2 {
-		return s, fmt.Errorf("%w: write the whole name, such as %smuster.internal", ErrInvalid, s.owner)
+		return s, fmt.Errorf("%w: specify the fully qualified name, such as %smuster.internal", ErrInvalid, s.owner)
 	}
 	return s, nil
 }
@@ -85,7 +85,7 @@ func (s set) encode(value string, ttl uint32) ([]byte, error) {
 		ok = ok && !addr.IsValid()
 	}
 	if !ok {
-		return nil, fmt.Errorf("%w: %q is not a value of type %s: write one such as %s", ErrInvalid, value, s.rrtype, examples[s.rrtype])
+		return nil, fmt.Errorf("%w: %q is not a value of type %s: use a value such as %s", ErrInvalid, value, s.rrtype, examples[s.rrtype])
 	}
 	stored, err := json.Marshal(r)
 	if err == nil {
@@ -106,7 +106,7 @@ func Set(ctx context.Context, c *sdk.Client, name, rrtype string, ttl uint32, va
 		return err
 	}
 	if len(values) == 0 || len(values) > maxSet || s.rrtype == "CNAME" && len(values) > 1 {
-		return fmt.Errorf("%w: %d values: a CNAME takes one, any other type up to %d", ErrInvalid, len(values), maxSet)
+		return fmt.Errorf("%w: got %d values: specify exactly one for a CNAME, or 1 to %d for any other type", ErrInvalid, len(values), maxSet)
 	}
 	t := sdk.Txn{Then: []sdk.Op{sdk.OpDelete(s.key(len(values)), sdk.WithRange(s.key(99)))}}
 	for i, value := range values {
@@ -123,7 +123,7 @@ func Set(ctx context.Context, c *sdk.Client, name, rrtype string, ttl uint32, va
 	}
 	r, err := c.Txn(ctx, t)
 	if err == nil && !r.Succeeded {
-		err = fmt.Errorf("%s would have a CNAME beside other records, which DNS forbids: delete its existing records first", name)
+		err = fmt.Errorf("%s cannot have both a CNAME and other records: delete its existing records first", name)
 	}
 	return err
 }

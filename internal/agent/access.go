@@ -147,7 +147,7 @@ func (a *agent) accessStatus() partStatus {
 		if own.PasswordFile != "" {
 			remedy = "write the current password to " + own.PasswordFile
 		}
-		s.addProblem(true, "the cluster refuses the login of user %q, so services expire and answers go stale: %s", user, remedy)
+		s.addProblem(true, "the cluster refuses the login of user %q, so service registrations will expire and lookups will return stale data: %s", user, remedy)
 	}
 	// An open connection keeps working after its certificate expires, so invalid files make the
 	// agent unready only once the connection is lost.
@@ -166,10 +166,10 @@ func (a *agent) permissionStatus() partStatus {
 	switch {
 	case !cache.Usable:
 		s.Summary = "unknown"
-		s.addProblem(true, "the cluster has not confirmed its users and roles: HTTP lookups fail until it answers")
+		s.addProblem(true, "cannot verify users and roles with the cluster: HTTP lookups fail until the cluster responds")
 	case cache.ConfirmErr != nil:
 		s.Summary = "stale"
-		s.addProblem(false, "users and roles cannot be confirmed: cached permissions apply, and new callers get 503")
+		s.addProblem(false, "cannot verify users and roles with the cluster: cached permissions apply, and callers without cached permissions get HTTP 503")
 	}
 	if cache.DefaultRefused {
 		s.addProblem(true, "the cluster refuses the login of --default-user %q: write the current password to %s", a.cfg.callers.user, a.cfg.callers.passwordFile)
@@ -178,7 +178,7 @@ func (a *agent) permissionStatus() partStatus {
 		s.addProblem(false, "%v; the previous password stays in use until a restart", err)
 	}
 	if cache.SaveErr != nil {
-		s.addProblem(false, "cached permissions cannot be saved, so HTTP lookups need the cluster after a restart: %v", cache.SaveErr)
+		s.addProblem(false, "cached permissions cannot be saved, so after a restart HTTP lookups will fail until the cluster is reachable: %v", cache.SaveErr)
 	}
 	return s
 }

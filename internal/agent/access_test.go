@@ -148,13 +148,14 @@ func TestAnOutageIsReportedAndLeavesTheAgentReady(t *testing.T) {
 	f.start(withHTTP + withService)
 	f.awaitCode(webPath, "", http.StatusOK)
 	f.awaitNoProblem("permissions")
-	f.awaitCode("/readyz", "", http.StatusOK) // until its cache is loaded, the agent forwards lookups
+	// until its cache is loaded, the agent forwards lookups
+	f.awaitCode("/readyz", "", http.StatusOK)
 	f.stopMember()
 	f.await("a lookup has noticed the outage", func() bool {
 		f.wantCode(webPath, "", http.StatusOK)
 		return f.problems("permissions") != ""
 	})
-	f.awaitProblem("permissions", "cannot be confirmed")
+	f.awaitProblem("permissions", "cached permissions apply")
 	f.awaitProblem("access", "the cluster does not answer")
 	f.wantCode("/readyz", "", http.StatusOK)
 	f.wantCode(webPath, "", http.StatusOK)

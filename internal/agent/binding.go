@@ -54,7 +54,7 @@ func bindingStatus(b binding.Status) partStatus {
 	}
 	for _, endpoint := range slices.Sorted(maps.Keys(b.Strangers)) {
 		m := b.Strangers[endpoint]
-		s.addProblem(false, "%s leads to another cluster, %s, and is not used (%s): correct --endpoints, or run 'muster agent accept-cluster %[1]s' to move to that cluster",
+		s.addProblem(false, "endpoint %s leads to another cluster, %s, and is not used (%s): correct --endpoints, or run 'muster agent accept-cluster %[1]s' to move to that cluster",
 			endpoint, strings.TrimPrefix(m.Seen.String(), "cluster "), m.Reason)
 	}
 	for _, err := range b.FileErrors {
@@ -73,9 +73,9 @@ func acceptCluster(ctx context.Context, conn binding.Conn, q acceptRequest) (str
 	case err != nil:
 		return "", &httpx.Error{Status: http.StatusBadRequest, Err: err}
 	case len(endpoints) != 1:
-		return "", httpx.Errorf(http.StatusBadRequest, "name exactly one of the agent's endpoints: 'muster agent status' lists them")
+		return "", httpx.Errorf(http.StatusBadRequest, "specify exactly one of the agent's endpoints: 'muster agent status' lists them")
 	case !slices.Contains(conn.Endpoints(), endpoints[0]):
-		return "", httpx.Errorf(http.StatusBadRequest, "%.200q is not one of the endpoints: name one of %s", q.Endpoint, strings.Join(conn.Endpoints(), ", "))
+		return "", httpx.Errorf(http.StatusBadRequest, "%.200q is not one of the endpoints: specify one of %s", q.Endpoint, strings.Join(conn.Endpoints(), ", "))
 	}
 	before, after, err := conn.Binding().Accept(ctx, conn, endpoints[0])
 	switch {
@@ -92,9 +92,9 @@ func acceptClusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "accept-cluster ENDPOINT",
 		Short: "Move the running agent to the cluster at one of its endpoints",
-		Long: `If a different cluster answers at one of its endpoints, the agent ignores that cluster unless it is clearly a successor.
-'muster agent status' names such endpoints. This command moves the agent to the other cluster: it registers its services
-there, and all locks, leases and watches that were held through it end.`,
+		Long: `The agent ignores an endpoint that leads to a different cluster, unless that cluster has clearly replaced the current one,
+as after a restore. 'muster agent status' lists the ignored endpoints. This command moves the agent to the cluster at ENDPOINT.
+The agent registers its services there, and all locks, leases and watches that clients held through the agent end.`,
 		Example: "  muster agent accept-cluster 10.0.0.2:2379",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

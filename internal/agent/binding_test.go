@@ -58,7 +58,7 @@ func TestAgentStaysWithItsClusterUntilAnotherIsAccepted(t *testing.T) {
 	f.stopMember()
 	f.start(settings)
 	f.awaitProblem("cluster", "does not answer")
-	f.awaitProblem("copy", "the cluster can't be read")
+	f.awaitProblem("copy", "cannot read from the cluster")
 	for _, c := range []*sdk.Client{f.agent.client, f.agent.callers.client} {
 		ctx, cancel := context.WithTimeout(f.ctx, 200*time.Millisecond)
 		_, err := c.Put(ctx, "k", nil)
@@ -116,10 +116,10 @@ func TestStatusReportsReplicasOfOtherDataCentres(t *testing.T) {
 	f.ok(os.Remove(f.path("data/registry.copy.far.unusable")))
 	setCursor := func(c linkstate.Cursor) { f.done(f.root.Put(f.ctx, linkstate.CursorKey("eu"), c.Encode())) }
 	for want, cursor := range map[string]linkstate.Cursor{
-		"first replica of data centre eu is not complete": {},
-		"replica of data centre eu is stale":              {Heard: time.Now().Add(-time.Minute)},
-		"more than --max-stale, and is not used":          {Heard: time.Now().Add(-2 * time.Hour)},
-		"no route to host":                                {Heard: time.Now(), Error: "no route to host"},
+		"initial replication from data centre eu is not complete": {},
+		"replica of data centre eu is stale":                      {Heard: time.Now().Add(-time.Minute)},
+		"more than --max-stale, and is not used":                  {Heard: time.Now().Add(-2 * time.Hour)},
+		"no route to host":                                        {Heard: time.Now(), Error: "no route to host"},
 	} {
 		setCursor(cursor)
 		f.awaitProblem("copy", want)

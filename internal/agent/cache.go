@@ -46,8 +46,8 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	a.cache.catalog.Store(c)
 	a.onStop(c.Close)
 	a.report(a.cache.status)
-	a.gauge("copy_age_seconds", "Age of the cached registry; 0 while it is current.", func() float64 { return c.Staleness().Seconds() })
-	a.gauge("copy_revision", "Revision of the cached registry; 0 while there is none.", func() float64 { return float64(a.cache.revision()) })
+	a.gauge("copy_age_seconds", "Age of the cached registry; 0 while the cache is up to date.", func() float64 { return c.Staleness().Seconds() })
+	a.gauge("copy_revision", "Revision of the cached registry; 0 until the registry has been loaded.", func() float64 { return float64(a.cache.revision()) })
 	return c, nil
 }
 
@@ -112,7 +112,7 @@ func (c *registryCache) status() partStatus {
 	case age > c.maxStale:
 		s.addProblem(false, "the cached registry is %v old, more than --max-stale: lookups fail%s", age.Round(time.Second), cause)
 	case age > 0:
-		s.addProblem(false, "the cluster can't be read: answers are %v old%s", age.Round(time.Second), cause)
+		s.addProblem(false, "cannot read from the cluster: lookups return cached data that is %v old%s", age.Round(time.Second), cause)
 	}
 	if err := services.FileError(); err != nil {
 		s.Problems = append(s.Problems, strings.Split(err.Error(), "\n")...)
@@ -151,11 +151,11 @@ func addLinkProblems(s *partStatus, snapshot *catalog.Snapshot, unreachable bool
 	for _, l := range snapshot.Links() {
 		switch age := time.Since(l.Heard).Round(time.Second); {
 		case l.Heard.IsZero():
-			s.addProblem(false, "the first replica of data centre %s is not complete: %s", l.Name, remedy)
+			s.addProblem(false, "the initial replication from data centre %s is not complete: %s", l.Name, remedy)
 		case l.Expired:
 			s.addProblem(false, "the replica of data centre %s is %v old, more than --max-stale, and is not used: %s", l.Name, age, remedy)
 		case l.Stale:
-			s.addProblem(false, "the replica of data centre %s is stale, last confirmed %v ago: %s", l.Name, age, remedy)
+			s.addProblem(false, "the replica of data centre %s is stale and was last known to be up to date %v ago: %s", l.Name, age, remedy)
 		}
 		for _, problem := range l.Problems() {
 			s.addProblem(false, "the link to data centre %s reports: %s", l.Name, problem)

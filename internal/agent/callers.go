@@ -56,7 +56,7 @@ func (c *callerConfig) validate(own connect.Access) error {
 		return errors.New("--default-user and --default-password-file must be set together")
 	}
 	if name, _, _ := strings.Cut(own.User, ":"); c.user != "" && c.user == name {
-		return fmt.Errorf("--default-user %q is the agent's own user, which every program on this host could then use: add another user", name)
+		return fmt.Errorf("--default-user %q is the agent's own user, so every program on this host would get the agent's permissions: create a separate user", name)
 	}
 	return nil
 }

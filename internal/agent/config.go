@@ -143,7 +143,7 @@ func (c *settings) validate() error {
 		return fmt.Errorf("--endpoints: %w", err)
 	}
 	if c.access.Endpoints = endpoints; len(endpoints) == 0 {
-		return errors.New("--endpoints: is empty: list the members of the cluster")
+		return errors.New("--endpoints is empty: list the members of the cluster")
 	}
 	errs := []error{c.callers.validate(c.access), c.log.Validate()}
 	if c.maxStale < time.Second {

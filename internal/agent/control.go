@@ -58,7 +58,7 @@ func (p *controlPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	l, err := a.sockets.Listen("control", "unix", a.cfg.path(controlSocket), 0o600)
 	if err != nil {
-		return fmt.Errorf("control socket in --data-dir: %w", err)
+		return fmt.Errorf("cannot create the control socket in --data-dir: %w", err)
 	}
 	a.onStop(func() error { l.Close(); return nil })
 	a.control.Handle("POST /status", procedure(func(context.Context, struct{}) (agentStatus, error) { return p.status(), nil }))
@@ -133,7 +133,7 @@ func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error)
 	case ctx.Err() != nil:
 		return "draining", nil
 	case err != nil:
-		return "", fmt.Errorf("the services may still get traffic; the agent keeps trying: %w", err)
+		return "", fmt.Errorf("the drain is not complete, so the services may still get traffic while the agent retries: %w", err)
 	case !r.Status().Draining:
 		return "", httpx.Errorf(http.StatusConflict, "the drain was cancelled")
 	}
@@ -154,7 +154,7 @@ func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ 
 		err = httpx.Errorf(http.StatusBadRequest, "unknown action %.80q: use on or off", q.Action)
 	}
 	if errors.Is(err, discovery.ErrRemoved) {
-		return node + ": deregistered, because the store is too full to record maintenance: the node gets traffic again once the store has free space, so repeat the command then", nil
+		return node + ": deregistered, because the store is too full to record maintenance mode; the node will get traffic again once the store has free space, so repeat this command at that point", nil
 	}
 	if err != nil {
 		return "", err

@@ -32,7 +32,7 @@ type controlClient struct {
 func (r *controlClient) addFlags(cmd *cobra.Command, timeout time.Duration) {
 	f := cmd.Flags()
 	f.StringVar(&r.dataDir, "data-dir", "", "the running agent's data directory, also set by MUSTER_DATA_DIR (default: the same as for 'muster agent', or "+systemDataDir+" if no agent runs there)")
-	f.StringVar(&r.file, "config", "", "take the data directory from this configuration file, also set by MUSTER_CONFIG")
+	f.StringVar(&r.file, "config", "", "configuration file from which to read the agent's data directory, also set by MUSTER_CONFIG")
 	f.DurationVar(&r.timeout, "timeout", timeout, "how long to wait for the agent")
 }
 
@@ -71,9 +71,9 @@ func (r *controlClient) call(ctx context.Context, name string, in, out any) erro
 	conn, err := systemd.Dial(path)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%s is open only to the agent's account and root: use sudo", path)
+		return fmt.Errorf("%s is accessible only to the agent's account and root: use sudo", path)
 	case err != nil:
-		return fmt.Errorf("no agent answers at %s (%w): start 'muster agent', or give its --data-dir or --config", path, errors.Unwrap(err))
+		return fmt.Errorf("no agent answers at %s (%w): start 'muster agent', or specify the running agent's --data-dir or --config", path, errors.Unwrap(err))
 	}
 	defer conn.Close()
 	body, err := json.Marshal(in)

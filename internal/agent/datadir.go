@@ -27,7 +27,7 @@ func (a *agent) openDataDir() error {
 	a.setAsideUnless(0, lockFile)
 	lock, err := vfs.OS().Lock(a.cfg.path(lockFile))
 	if errors.Is(err, vfs.ErrLocked) {
-		return fmt.Errorf("another agent or a member is using %s: stop it, or choose another directory", a.cfg.dataDir)
+		return fmt.Errorf("another agent or a member is using %s: stop that process, or choose another directory", a.cfg.dataDir)
 	}
 	if err != nil {
 		return err
@@ -59,10 +59,10 @@ func (a *agent) setAsideUnless(want fs.FileMode, name string) {
 		aside = fmt.Sprintf("%s.unusable%d", path, n)
 	}
 	if err := os.Rename(path, aside); err != nil {
-		a.log.Warn("a state file has the wrong type and cannot be set aside", "file", path, "error", err)
+		a.log.Warn("cannot rename a state file that has the wrong file type", "file", path, "error", err)
 		return
 	}
-	a.log.Warn("a state file has the wrong type and was set aside", "file", path, "now", aside)
+	a.log.Warn("renamed a state file that had the wrong file type", "file", path, "now", aside)
 }
 
 // diskProbe tests whether the data directory accepts writes. State files are written only when they
@@ -80,14 +80,14 @@ func (p *diskProbe) status() partStatus {
 	err := os.WriteFile(path, make([]byte, 4<<10), 0o600)
 	_ = os.Remove(path) // the next probe overwrites a leftover
 	if err != nil {
-		s.addProblem(false, "state cannot be saved, so a restart would use old files or none: %v: free some space or correct the permissions", err)
+		s.addProblem(false, "state cannot be saved in the data directory, so a restarted agent would have outdated or missing state: %v: free some space or correct the permissions", err)
 	}
 	entries, _ := os.ReadDir(p.dir) // the probe reports an unusable directory
 	for _, e := range entries {
 		// Skip regular files. They were set aside because of their contents, and the parts that own
 		// them report that.
 		if name, _, ok := strings.Cut(e.Name(), ".unusable"); ok && (!e.Type().IsRegular() || name == controlSocket) {
-			s.addProblem(false, "%s had the wrong file type and was set aside, so any state in it is lost: delete %s to clear this message",
+			s.addProblem(false, "%s had the wrong file type and was renamed, so any state in it is lost: delete %s to clear this message",
 				name, filepath.Join(p.dir, e.Name()))
 		}
 	}

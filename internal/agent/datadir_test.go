@@ -88,7 +88,7 @@ func TestUnwritableStateIsReported(t *testing.T) {
 	f.done(f.root.Put(f.ctx, "/muster/x", nil)) // makes the agent confirm its permissions
 	f.awaitProblem("data-dir", "state cannot be saved")
 	f.awaitProblem("permissions", "cached permissions cannot be saved")
-	f.awaitProblem("etcd", "the accounts cannot be saved")
+	f.awaitProblem("etcd", "cached user accounts cannot be saved")
 	for _, name := range []string{"permits", "etcd-accounts"} {
 		if pathExists(f.path("data/" + name)) {
 			t.Errorf("%s still says that authentication is off", name)

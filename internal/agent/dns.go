@@ -48,7 +48,7 @@ func (p *dnsPart) addFlags(f *pflag.FlagSet) {
 	f.DurationVar(&p.server.NegativeTTL, p.flag("negative-ttl"), 5*time.Second, "TTL of negative answers")
 	f.StringSliceVar(&p.forward, p.flag("forward"), nil, "resolvers to which queries outside the zone are forwarded, as IP or IP:port (default: none)")
 	f.StringSliceVar(&p.networks, p.flag("networks"), nil, "trusted networks, such as 10.0.0.0/8, which may use forwarding and have no rate limit (default: loopback and private networks)")
-	f.IntVar(&p.server.RateLimit, p.flag("rate-limit"), 200, "maximum UDP replies per second to each untrusted /24 or /56 (0: no limit)")
+	f.IntVar(&p.server.RateLimit, p.flag("rate-limit"), 200, "maximum UDP replies per second to each untrusted IPv4 /24 or IPv6 /56 network (0: no limit)")
 }
 
 func (p *dnsPart) validate(*settings) (err error) {

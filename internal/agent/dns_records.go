@@ -33,16 +33,16 @@ func (s storedRecords) status() partStatus {
 	problem := ""
 	switch age := s.age().Round(time.Second); {
 	case s.follower.Denied() && s.age() == 0:
-		problem = "the agent's user may not read the stored DNS records, so their names do not resolve here: " + grant
+		problem = "the agent's user may not read the stored DNS records, so this agent cannot resolve their names: run " + grant
 	case s.follower.Denied():
-		problem = fmt.Sprintf("the agent's user may no longer read the stored DNS records, which are %v old: %s", age, grant)
+		problem = fmt.Sprintf("the agent's user may no longer read the stored DNS records, and the cached records are %v old: run %s", age, grant)
 	case s.registryAge() > 0: // the catalog reports the outage
 	case table == nil:
-		problem = "the stored DNS records have not been read yet, so their names get SERVFAIL: the log has the error"
+		problem = "the stored DNS records have not been read yet, so queries for them return SERVFAIL: see the log for the cause"
 	case age > s.maxStale:
-		problem = fmt.Sprintf("the stored DNS records are %v old, more than --max-stale, so their names get SERVFAIL: the log has the error", age)
+		problem = fmt.Sprintf("the stored DNS records are %v old, more than --max-stale, so queries for them return SERVFAIL: see the log for the cause", age)
 	case s.age() > 0:
-		problem = fmt.Sprintf("the stored DNS records can't be read and are %v old: the log has the error", age)
+		problem = fmt.Sprintf("cannot read the stored DNS records, and the cached records are %v old: see the log for the cause", age)
 	}
 	if problem != "" {
 		status.Problems = []string{problem}

@@ -27,8 +27,8 @@ func TestStatusOfStoredRecordsByAge(t *testing.T) {
 			want           string
 		}{
 			{loaded, 0, 0, ""},
-			{loaded, time.Millisecond, 0, "can't be read"},
-			{loaded, time.Hour, 0, "can't be read and are 1h0m0s old"},
+			{loaded, time.Millisecond, 0, "cannot read the stored DNS records"},
+			{loaded, time.Hour, 0, "cannot read the stored DNS records, and the cached records are 1h0m0s old"},
 			{loaded, 2 * time.Hour, 0, "more than --max-stale"},
 			{loaded, time.Hour, time.Hour, ""},
 			{records.NewFollower(), time.Second, 0, "have not been read yet"},

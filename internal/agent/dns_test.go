@@ -14,7 +14,7 @@ func TestWrongFlagsOfDNSAreNamed(t *testing.T) {
 		"--listen localhost:53":     "Listen",
 		"--forward dns.example":     "--forward",
 		"--networks 10.0.0.0":       "--networks",
-		"--networks 0.0.0.0/0":      "too large a public network",
+		"--networks 0.0.0.0/0":      "is too large to trust",
 		"--zone .":                  "zone",
 		"--endpoints ftp://x":       "ftp",
 		"--metrics-listen 1.2.3.4.": "--metrics-listen",

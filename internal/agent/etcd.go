@@ -35,7 +35,7 @@ func (p *etcdPart) declare(s *schema) {
 	f.StringVar(&p.tls.Cert, "etcd-cert-file", "", "certificate file that enables TLS on the etcd endpoint")
 	f.StringVar(&p.tls.Key, "etcd-key-file", "", "private key file for the etcd endpoint's certificate")
 	f.StringVar(&p.tls.CA, "etcd-trusted-ca-file", "", "CA file; clients of the etcd endpoint must present a certificate signed by one of these CAs")
-	f.StringVar(&p.tls.CRL, "etcd-client-crl-file", "", "list of revoked client certificates")
+	f.StringVar(&p.tls.CRL, "etcd-client-crl-file", "", "file with the list of revoked client certificates")
 }
 
 // flagNames returns the name of the address flag and the prefix of the other flags.
@@ -50,13 +50,13 @@ func (p *etcdPart) validate(c *settings) error {
 	listen, prefix := p.flagNames()
 	switch {
 	case len(p.listen) == 0 && (p.asGRPCProxy || len(p.prefixes) > 0 || p.tls.Used()):
-		return fmt.Errorf("the etcd endpoint has settings but no address: add --%s 127.0.0.1:23790", listen)
+		return fmt.Errorf("the etcd endpoint is configured but has no listen address: add --%s 127.0.0.1:23790", listen)
 	case p.tls.CA != "" && p.tls.Cert == "" && !p.tls.Auto:
-		return fmt.Errorf("--%[1]strusted-ca-file needs TLS: give --%[1]scert-file and --%[1]skey-file", prefix)
+		return fmt.Errorf("--%[1]strusted-ca-file needs TLS: specify --%[1]scert-file and --%[1]skey-file", prefix)
 	case p.tls.CRL != "" && p.tls.CA == "":
 		return fmt.Errorf("--%[1]sclient-crl-file has no effect without --%[1]strusted-ca-file", prefix)
 	case p.maxRequestBytes < 1<<10:
-		return fmt.Errorf("the etcd endpoint's limit for requests is %d bytes: use at least 1KiB", p.maxRequestBytes)
+		return fmt.Errorf("the etcd endpoint's maximum request size is %d bytes: use at least 1KiB", p.maxRequestBytes)
 	}
 	errs := []error{p.tls.Validate(prefix)}
 	for _, address := range p.listen {
@@ -101,7 +101,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	}
 	secure, err := p.serverTLS(a)
 	if err != nil {
-		return fmt.Errorf("the etcd endpoint's TLS files: %w", err)
+		return fmt.Errorf("cannot load the etcd endpoint's TLS files: %w", err)
 	}
 	proxy, err := etcdproxy.Open(ctx, etcdproxy.Config{
 		Client: a.client, Prefixes: p.prefixes, Dir: a.cfg.dataDir, MaxStale: a.cfg.maxStale, AdvertiseURL: p.advertise,
@@ -193,7 +193,7 @@ func (p *etcdPart) loadTLS() error {
 	files := p.tls
 	files.Logger = slog.New(slog.DiscardHandler)
 	if _, err := pki.Open(files); err != nil {
-		return fmt.Errorf("the etcd endpoint's TLS files: %w", err)
+		return fmt.Errorf("cannot load the etcd endpoint's TLS files: %w", err)
 	}
 	return nil
 }
@@ -219,18 +219,18 @@ func etcdStatus(s etcdproxy.Status, maxStale time.Duration) partStatus {
 		case c.Revision == 0:
 			out.addProblem(false, "prefix %q has not been read yet%s", c.Prefix, cause)
 		case c.Obsolete:
-			out.addProblem(false, "the cache of prefix %q is from before the cluster was restored or replaced, and is not used until it has been read again", c.Prefix)
+			out.addProblem(false, "the cache of prefix %q is from before the cluster was restored or replaced, and is not used until the prefix has been reloaded", c.Prefix)
 		case c.AgeSeconds > maxStale.Seconds():
-			out.addProblem(true, "the cache of prefix %q is %.0fs old, more than --max-stale: reads need the cluster", c.Prefix, c.AgeSeconds)
+			out.addProblem(true, "the cache of prefix %q is %.0fs old, more than --max-stale: reads fail while the cluster is unreachable", c.Prefix, c.AgeSeconds)
 		case c.AgeSeconds > 0:
 			out.addProblem(false, "the cache of prefix %q is %.0fs old%s", c.Prefix, c.AgeSeconds, cause)
 		}
 		if c.SaveError != "" {
-			out.addProblem(false, "the cache file of prefix %q: %s", c.Prefix, c.SaveError)
+			out.addProblem(false, "problem with the cache file of prefix %q: %s", c.Prefix, c.SaveError)
 		}
 	}
 	if s.SaveError != "" {
-		out.addProblem(false, "the accounts cannot be saved, so reads need the cluster after a restart: %s", s.SaveError)
+		out.addProblem(false, "cached user accounts cannot be saved, so after a restart reads will fail until the cluster is reachable: %s", s.SaveError)
 	}
 	return out
 }

@@ -17,7 +17,7 @@ import (
 // unsupportedProxyFlags maps each unsupported flag of etcd's proxy to a suggested alternative.
 // These flags change client-visible behaviour, so they cannot be ignored.
 var unsupportedProxyFlags = map[string]string{
-	"namespace":                          "put the prefix in the clients, as with etcd's package client/v3/namespace",
+	"namespace":                          "add the key prefix in each client, for example with etcd's package client/v3/namespace",
 	"resolver-prefix":                    "register the proxy as a service with 'muster agent'",
 	"experimental-leasing-prefix":        "use 'muster agent --etcd-prefixes' with serializable reads",
 	"experimental-serializable-ordering": "use linearizable reads, or etcd's package client/v3/ordering",
@@ -88,7 +88,7 @@ func (g *grpcProxy) declare(f *pflag.FlagSet) {
 	f.StringVar(&p.tls.MinVersion, "tls-min-version", "TLS1.2", "minimum TLS version for clients")
 	f.StringVar(&p.tls.MaxVersion, "tls-max-version", "", "maximum TLS version for clients")
 	g.cfg.log.AddFlags(f)
-	f.BoolVar(&g.debug, "debug", false, "log at level debug")
+	f.BoolVar(&g.debug, "debug", false, "log at debug level")
 	for _, name := range slices.AppendSeq(slices.Clone(ignoredProxyFlags), maps.Keys(unsupportedProxyFlags)) {
 		switch name {
 		case "enable-pprof", "experimental-enable-grpc-logging", "experimental-serializable-ordering", "permit-without-stream":
@@ -106,7 +106,7 @@ func (g *grpcProxy) complete(cmd *cobra.Command) (err error) {
 		if remedy := unsupportedProxyFlags[f.Name]; remedy != "" && f.Value.String() != f.DefValue {
 			err = errors.Join(err, fmt.Errorf("--%s is not supported: %s", f.Name, remedy))
 		} else if slices.Contains(ignoredProxyFlags, f.Name) {
-			cmd.PrintErrf("--%s has no effect here\n", f.Name)
+			cmd.PrintErrf("--%s has no effect in this proxy\n", f.Name)
 		}
 	})
 	g.part.tls.AutoValid = time.Duration(min(g.years, 100)) * 365 * 24 * time.Hour

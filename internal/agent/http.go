@@ -84,7 +84,7 @@ func (c registryClient) History() string { return c.own.History() }
 type noHistoryError struct{}
 
 func (noHistoryError) Error() string {
-	return "the agent's cache does not have that revision, and the cluster is unreachable"
+	return "the agent's cache does not have the requested revision, and the cluster is unreachable"
 }
 
 func (noHistoryError) Is(target error) bool { return target == sdk.ErrCompacted }

@@ -27,7 +27,7 @@ func checkLocal(flag string, addresses ...string) (err error) {
 		network, rest := splitAddress(address)
 		host, _, _ := net.SplitHostPort(rest)
 		if ip, _ := netip.ParseAddr(host); network != "unix" && host != "localhost" && !ip.IsLoopback() {
-			err = errors.Join(err, fmt.Errorf("--%s %q is not a loopback address: write 127.0.0.1:PORT or unix:PATH", flag, address))
+			err = errors.Join(err, fmt.Errorf("--%s %q is not a loopback address: use the form 127.0.0.1:PORT or unix:PATH", flag, address))
 		}
 	}
 	return err

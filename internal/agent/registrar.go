@@ -37,15 +37,15 @@ func (p *registrarPart) declare(s *schema) {
 	f.StringVar(&p.cfg.Node.Name, "node-name", "", "this host's name in the registry (default the first label of its host name, or the pod's name)")
 	f.StringVar(&p.cfg.Node.Addr, "node-addr", "", "address of this host's services: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
 	f.DurationVar(&p.cfg.Lease.TTL, "lease-ttl", registrar.DefaultTTL, "how long services stay registered after the agent stops")
-	f.StringVar(&p.cfg.Lease.File, "lease-file", "", "file that passes the lease to the next process (default lease.json in --data-dir)")
-	f.StringVar(&p.cfg.API.HTTP, "api-http", "", "loopback host:port where services report to their ttl checks")
-	f.StringVar(&p.cfg.API.Unix, "api-unix", "", "socket file where services report to their ttl checks")
+	f.StringVar(&p.cfg.Lease.File, "lease-file", "", "file in which the lease is saved so that a restarted agent can reuse it (default lease.json in --data-dir)")
+	f.StringVar(&p.cfg.API.HTTP, "api-http", "", "loopback host:port on which services send heartbeats for their ttl checks")
+	f.StringVar(&p.cfg.API.Unix, "api-unix", "", "socket file on which services send heartbeats for their ttl checks")
 	s.reloadable("node-addr")
 }
 
 func (p *registrarPart) validate(c *settings) error {
 	if own := c.access; own.User != "" && own.PasswordFile == "" && !strings.Contains(own.User, ":") {
-		return fmt.Errorf("--user %s has no password: give --password-file", own.User)
+		return fmt.Errorf("--user %s has no password: specify --password-file", own.User)
 	}
 	p.cfg.Store.Endpoints = c.access.Endpoints
 	p.cfg.Lease.File = cmp.Or(p.cfg.Lease.File, c.path("lease.json"))
@@ -147,14 +147,14 @@ func (p *registrarPart) status() partStatus {
 		out.Summary += ", draining"
 	}
 	for _, name := range s.Pending {
-		out.Problems = append(out.Problems, name+" waits for the cluster, an address or its first passing check")
+		out.Problems = append(out.Problems, name+" is not registered yet: it is waiting for the cluster, for an address or for its first passing check")
 	}
 	for _, name := range s.Blocked {
-		out.Problems = append(out.Problems, name+" is registered by another program or host: stop one of the two, or give each its own node name or id")
+		out.Problems = append(out.Problems, name+" is registered by another program or host: stop the duplicate, or use a different node name or instance id")
 	}
 	for key, check := range r.Checks() {
 		if check.Decided && !check.Status.Serving() {
-			out.Problems = append(out.Problems, key.String()+" fails: see 'muster agent checks'")
+			out.Problems = append(out.Problems, key.String()+" is failing: see 'muster agent checks'")
 		}
 	}
 	if services := p.agent.cache.catalog.Load(); services != nil && services.Snapshot() != nil {
@@ -177,7 +177,7 @@ func (p *registrarPart) status() partStatus {
 func (p *registrarPart) reload(next part) (func(), error) {
 	cfg, running := next.(*registrarPart).cfg, p.agent.registrar
 	if cfg.Services == nil && len(running.Config().Services) > 0 { // the file may be half written
-		return nil, errors.New("the file names no services: write services: [] to deregister all")
+		return nil, errors.New("the configuration file names no services: to deregister all services, specify 'services: []'")
 	}
 	// Keep the store settings, so that the registrar does not reject a change that the agent
 	// handles.
@@ -204,7 +204,7 @@ func OpenRegistrar(ctx context.Context, cfg registrar.Config, log *slog.Logger, 
 			return nil, nil, fmt.Errorf("store.password_file: %w", err)
 		}
 		if password == "" {
-			return nil, nil, fmt.Errorf("store.password_file %s: the first line is empty: write the password there", file)
+			return nil, nil, fmt.Errorf("store.password_file %s: the first line is empty: put the password on the first line", file)
 		}
 	}
 	a, err := open(ctx, c, log)

@@ -78,7 +78,7 @@ func (d *clashDetector) check(ctx context.Context) {
 			s = suspectLease{info.Remaining, err == nil && s.remaining > 0 && info.Remaining >= s.remaining}
 		}
 		if suspects[lease] = s; s.renewed && problem == "" {
-			problem = fmt.Sprintf("another host, at %s, also uses the node name %q: give each host its own --node-name", remote[lease], node)
+			problem = fmt.Sprintf("another host, at %s, also uses the node name %q: set a unique --node-name on each host", remote[lease], node)
 		}
 	}
 	d.suspects = suspects

@@ -93,7 +93,7 @@ func TestStatusNamesWhatKeepsAServiceOutOfTraffic(t *testing.T) {
 		f.write("data/"+name, "")
 	}
 	f.start(withHTTP + "lease-ttl: 3s\nnode-addr: 10.0.0.1\nservices: [{name: taken}, {name: quiet, checks: [{ttl: 1h}]}, {name: late, checks: [{ttl: 1s}]}]\n")
-	for _, text := range []string{"h1-taken is registered by another", "h1-quiet waits", "h1-late/ttl fails", "lease.json.damaged"} {
+	for _, text := range []string{"h1-taken is registered by another", "h1-quiet is not registered yet: it is waiting", "h1-late/ttl is failing", "lease.json.damaged"} {
 		f.awaitProblem("services", text)
 	}
 	f.awaitProblem("api", "api-services.json.damaged")

@@ -26,7 +26,7 @@ func (a *agent) reloadAndLog() error {
 	summary := "refused"
 	switch {
 	case err != nil:
-		a.log.Error("configuration not reloaded; the old one stays in force", "error", err)
+		a.log.Error("configuration not reloaded; the previous configuration remains in effect", "error", err)
 	case a.unapplied != nil:
 		summary, err = "incomplete", fmt.Errorf("the configuration was reloaded only in part: %w", a.unapplied)
 		a.log.Error("configuration reloaded only in part", "error", a.unapplied)
@@ -45,7 +45,7 @@ func (a *agent) notApplied(err error) { a.unapplied = errors.Join(a.unapplied, e
 // reload applies a validated configuration. If it returns an error, it has changed nothing.
 func (a *agent) reload(next *settings) error {
 	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
-		return fmt.Errorf("a reload cannot change %s: restart the agent, which keeps its services in traffic", strings.Join(names, ", "))
+		return fmt.Errorf("a reload cannot change %s: restart the agent instead; its services stay registered during a restart", strings.Join(names, ", "))
 	}
 	if err := a.checkRemovals(next); err != nil {
 		return err
@@ -105,7 +105,7 @@ func (a *agent) checkRemovals(next *settings) error {
 		}
 		for _, bad := range neverLoaded(dir.dir.Check()) {
 			if !slices.ContainsFunc(dir.knownBad, func(known *fs.PathError) bool { return known.Path == bad.Path }) {
-				return fmt.Errorf("%s would be removed while a new file of --services-dir is invalid: correct or remove that file: %w", ref, bad)
+				return fmt.Errorf("service %s would be removed, but it may have moved to a new file in --services-dir that is invalid: correct or remove that file: %w", ref, bad)
 			}
 		}
 		break

@@ -41,7 +41,7 @@ func TestAReloadAppliesAllOrNothing(t *testing.T) {
 		changes + withHTTP + "max-stale: 1h": "cannot change max-stale",
 		changes + withHTTP + "store: {user: 'a:b'}":  "store",
 		changes + withHTTP + "dns-lisen: x":          "unknown setting",
-		changes + withHTTP + "etcd-prefixes: [a]":    "has settings but no address",
+		changes + withHTTP + "etcd-prefixes: [a]":    "is configured but has no listen address",
 		"log-level: debug\n" + withHTTP:              "names no services",
 		"log-level: loud\n" + withHTTP + withService: "--log-level",
 	} {

@@ -79,7 +79,7 @@ func variableOf(flag string) string { return config.Variable(config.Prefix, flag
 // readFile decodes the sections and returns the flag assignments in the file.
 func (s *schema) readFile(name string, file yamlfile.Value) (assignments, error) {
 	if file.Kind != yamlfile.Section && file.Kind != yamlfile.Nothing {
-		return nil, &yamlfile.Error{Line: file.Line, Problem: "the file is " + file.Kind.String(), Remedy: "write names with values, as in dns-listen: 127.0.0.1:8600"}
+		return nil, &yamlfile.Error{Line: file.Line, Problem: "the file is " + file.Kind.String(), Remedy: "use key: value pairs, such as dns-listen: 127.0.0.1:8600"}
 	}
 	r := fileReader{schema: s, name: name, found: assignments{}}
 	for _, f := range r.takeFlags("", file.Fields) {
@@ -148,7 +148,7 @@ func (r *fileReader) take(flag *pflag.Flag, path string, f yamlfile.Field) {
 		r.errs = append(r.errs, &yamlfile.Error{Line: f.Line, Field: path, Problem: problem, Remedy: remedy})
 	}
 	if _, twice := r.found[flag.Name]; twice {
-		refuse(flag.Name+" is set twice", "keep one")
+		refuse(flag.Name+" is set twice", "remove the duplicate")
 	}
 	items := []yamlfile.Value{f.Value}
 	_, replaces := flag.Value.(config.List)
@@ -158,7 +158,7 @@ func (r *fileReader) take(flag *pflag.Flag, path string, f yamlfile.Field) {
 	a := assignment{where: fmt.Sprintf("%s: line %d: %s", r.name, f.Line, path)}
 	for _, item := range items {
 		if item.Kind != yamlfile.Text {
-			refuse("it is "+item.Kind.String(), "write one value, in quotation marks if it has brackets")
+			refuse("the value is "+item.Kind.String(), "specify a single value, and quote it if it contains brackets")
 		}
 		a.values = append(a.values, item.Text)
 	}

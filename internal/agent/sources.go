@@ -174,7 +174,7 @@ func podNodeName(pod string) string {
 }
 
 func (p *podPart) declare(s *schema) {
-	s.flags.StringVar(&p.annotations, "kubernetes-annotations", "", "downward API file whose muster.* annotations describe the services of the agent's pod")
+	s.flags.StringVar(&p.annotations, "kubernetes-annotations", "", "Kubernetes downward API file whose muster.* annotations describe the services of the agent's pod")
 }
 
 func (p *podPart) validate(*settings) error {
@@ -213,7 +213,7 @@ func (p *podPart) register(from *podPart) (accepted int, err error) {
 		case invalid != nil:
 			err = errors.Join(err, invalid)
 		case seen[ref]:
-			err = errors.Join(err, fmt.Errorf("%s is defined twice: give each service its own muster.NAME.id", ref))
+			err = errors.Join(err, fmt.Errorf("%s is defined twice: set a unique muster.NAME.id annotation for each service", ref))
 		default:
 			seen[ref], services = true, append(services, s)
 		}

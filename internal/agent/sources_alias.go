@@ -34,9 +34,9 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 	switch {
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		// Report a failure, because an undecided result would keep the last status forever.
-		return probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("%s can't be looked up: grant the agent's user read on %s", c.Target, discovery.Prefix)}
+		return probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("cannot look up %s: grant the agent's user read permission on %s", c.Target, discovery.Prefix)}
 	case err != nil: // an outage of the cluster says nothing about the service
-		return probe.Result{Undecided: true, Output: fmt.Sprintf("%s can't be looked up: %v", c.Target, err)}
+		return probe.Result{Undecided: true, Output: fmt.Sprintf("cannot look up %s: %v", c.Target, err)}
 	case service == nil:
 		return probe.Result{Status: discovery.StatusCritical, Output: c.Target + " is not registered", NotFound: true}
 	}

@@ -45,10 +45,10 @@ func (p *dockerPart) validate(*settings) error {
 	switch scheme, _, _ := strings.Cut(p.host(), "://"); {
 	case p.host() == "":
 		if p.cfg != (docker.Config{Resync: docker.DefaultResync}) {
-			return errors.New("--docker-resync, --docker-network and --docker-all need an engine: add --docker or --docker-host")
+			return errors.New("--docker-resync, --docker-network and --docker-all need a container engine: add --docker or --docker-host")
 		}
 	case scheme != "unix" && scheme != "tcp" && scheme != "npipe":
-		return fmt.Errorf("--docker-host %q is not supported: write unix:///PATH or tcp://HOST:PORT", p.host())
+		return fmt.Errorf("--docker-host %q is not supported: use the form unix:///PATH or tcp://HOST:PORT", p.host())
 	case p.cfg.Resync < time.Second:
 		return fmt.Errorf("--docker-resync is %v: use at least 1s", p.cfg.Resync)
 	}

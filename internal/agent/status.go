@@ -58,7 +58,7 @@ func (a *agent) checkReady(parts []partStatus) error {
 }
 
 var (
-	problemsDesc = prometheus.NewDesc("muster_agent_problems", "Problems that 'muster agent status' lists for a part.", []string{"part"}, nil)
+	problemsDesc = prometheus.NewDesc("muster_agent_problems", "Number of problems that 'muster agent status' lists for each component of the agent.", []string{"part"}, nil)
 	readyDesc    = prometheus.NewDesc("muster_agent_ready", "1 while /readyz succeeds, otherwise 0.", nil, nil)
 )
 

@@ -30,7 +30,7 @@ func (*format) Type() string     { return "string" }
 
 func (f *format) Set(s string) error {
 	if s != "simple" && s != "json" {
-		return errors.New("write simple or json")
+		return errors.New("must be simple or json")
 	}
 	*f = format(s)
 	return nil
@@ -131,7 +131,7 @@ The drain ends when the agent stops cleanly. To keep a host out of traffic acros
 		RunE:    func(cmd *cobra.Command, _ []string) error { return r.print(cmd, "drain", q) },
 	}
 	r.addFlags(cmd, 15*time.Minute)
-	cmd.Flags().BoolVar(&q.Wait, "wait", false, "return once the cluster has stored the drain and drain.delay (10s unless set) has passed")
+	cmd.Flags().BoolVar(&q.Wait, "wait", false, "wait until the cluster has marked the services as draining, and then for drain.delay (default 10s)")
 	cmd.Flags().BoolVar(&q.Cancel, "cancel", false, "put the services back into traffic")
 	cmd.MarkFlagsMutuallyExclusive("wait", "cancel")
 	return cmd
@@ -156,7 +156,7 @@ func maintenanceCommand() *cobra.Command {
 	var q maintenanceRequest
 	cmd := &cobra.Command{
 		Use:   "maintenance [on|off]",
-		Short: "Keep this host out of traffic, across restarts and reboots",
+		Short: "Stop traffic to this host's services, even across restarts and reboots",
 		Long: `Stores in the cluster that this node is in maintenance, until --for has passed or 'maintenance off' ends it. Without an
 argument it shows the current state. 'muster ctl node drain --maintenance' and 'node resume' do the same from any host.`,
 		Example:   "  muster agent maintenance on --for 2h --reason \"new kernel\"\n  muster agent maintenance off",
@@ -164,7 +164,7 @@ argument it shows the current state. 'muster ctl node drain --maintenance' and '
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 && (cmd.Flags().Changed("for") || q.Reason != "") {
-				return errors.New("nothing was changed: write 'maintenance on' or 'maintenance off'")
+				return errors.New("nothing was changed: specify 'maintenance on' or 'maintenance off'")
 			}
 			q.Action, q.By = strings.Join(args, ""), cmp.Or(q.By, os.Getenv("SUDO_USER"), os.Getenv("USER"), "muster agent")
 			return r.print(cmd, "maintenance", q)

@@ -25,7 +25,7 @@ func (p *templatePart) validate(c *settings) error {
 	for i := range p.files {
 		f := &p.files[i]
 		if len(f.Check)+len(f.Command) > 0 && c.untrusted != nil {
-			return fmt.Errorf("templates[%d]: %w: check and command may only come from a file that root alone can change", i, c.untrusted)
+			return fmt.Errorf("templates[%d]: %w: the check and command settings are allowed only in a configuration file that root alone can modify", i, c.untrusted)
 		}
 		for _, path := range []*string{&f.Source, &f.Dest} {
 			if *path != "" && !filepath.IsAbs(*path) {
@@ -70,7 +70,7 @@ func (p *templatePart) reload(next part) (func(), error) {
 		return func() { p.replace(files) }, nil
 	}
 	if len(files) > 0 {
-		return nil, errors.New("a reload cannot add the templates section: restart the agent, which keeps its services in traffic")
+		return nil, errors.New("a reload cannot add the templates section: restart the agent instead; its services stay registered during a restart")
 	}
 	return nil, nil
 }

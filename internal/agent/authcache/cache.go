@@ -32,7 +32,7 @@ const TokenIdle = 5 * time.Minute
 
 // ErrUnknown means that the cluster is unreachable and no earlier decision on the requested
 // permission is stored.
-var ErrUnknown = fmt.Errorf("%w, and this agent has no cached decision on the caller's permission", sdk.ErrUnavailable)
+var ErrUnknown = fmt.Errorf("%w, and this agent has not cached whether the caller has permission", sdk.ErrUnavailable)
 
 // A Question names the permission to check: reading all keys with the prefix Key or, if Write is
 // set, writing Key.

@@ -44,7 +44,7 @@ func (f *File) Load(v any) bool {
 		err = errors.New("the file is damaged or has an unknown version")
 	}
 	if err != nil {
-		f.log.Warn("cannot load the stored permissions; reads need the cluster until it confirms them", "file", f.path, "error", err)
+		f.log.Warn("cannot load the stored permissions; reads will fail until the cluster is reachable", "file", f.path, "error", err)
 		return false
 	}
 	f.saved = body
@@ -67,7 +67,7 @@ func (f *File) Save(v any) {
 	if f.saved = body; err != nil {
 		f.saved = nil
 		if removeErr := os.RemoveAll(f.path); f.Err() == nil {
-			f.log.Warn("cannot save the permissions; after a restart, reads need the cluster", "file", f.path, "error", errors.Join(err, removeErr))
+			f.log.Warn("cannot save the permissions; after a restart, reads will fail until the cluster is reachable", "file", f.path, "error", errors.Join(err, removeErr))
 		}
 	}
 	f.err.Store(&err)

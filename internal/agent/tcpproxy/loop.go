@@ -28,7 +28,7 @@ const (
 	probeTimeout = time.Second
 )
 
-var errLoop = errors.New("leads back to this gateway: use the members' addresses")
+var errLoop = errors.New("leads back to this gateway: set --endpoints to the addresses of the cluster members")
 
 // loopDetector recognizes the probes that this gateway has sent.
 type loopDetector struct {

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// redrawAfter is the number of times that a packed random selection is reused before it is
-	// drawn again. Large record sets are reused more often, because drawing costs more.
+	// redrawAfter is the minimum number of times that a cached random sample of records is served
+	// before a new one is drawn. Samples of large record sets are kept longer, because they cost
+	// more to draw.
 	redrawAfter = 256
 	// entryOverhead is the approximate size of an entry without its key and records.
 	entryOverhead = 256
@@ -31,8 +32,8 @@ type entry struct {
 	// retainedSince and unheardSince are copied from answer.Answer.
 	retainedSince, unheardSince time.Time
 
-	// A fixed answer consists of the message after the question section and the record counts for
-	// the header.
+	// An entry holds either a fixed answer or an address set. A fixed answer consists of the bytes
+	// that follow the question section, and the record counts for the header.
 	body       []byte
 	an, ns, ar uint16
 	truncated  bool

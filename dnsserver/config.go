@@ -38,14 +38,15 @@ type Config struct {
 	// Zone is the zone that the server is authoritative for. The default is "muster.internal.".
 	Zone string
 	// Advertise lists the addresses returned for the name server ns.dns.<zone>. The default is the
-	// listen address, unless that is a wildcard address.
+	// listen address, or no address if the server listens on a wildcard address.
 	Advertise []netip.Addr
 	// Source provides the service catalog.
 	Source Source
 	// RecordsStaleness, if set, returns the age of Records, or 0 while they are current. If it is
 	// nil, Records count as current whenever Source is current.
 	RecordsStaleness func() time.Duration
-	// MaxStale is how long answers continue while the store is unreachable. Zero means 24 hours.
+	// MaxStale is how long the server keeps answering from its last snapshot while the store is
+	// unreachable. Zero means 24 hours.
 	MaxStale time.Duration
 	// TTL and NegativeTTL must be whole seconds. For these and for MaxAnswers and MaxSRV, zero
 	// selects the default of [answer.Config].
@@ -65,7 +66,7 @@ type Config struct {
 
 	// Loops is the number of UDP sockets, each served by one goroutine. Zero means GOMAXPROCS.
 	Loops int
-	// CacheBytes limits the size of each loop's answer cache. Zero means 32 MiB.
+	// CacheBytes limits the size of each UDP socket's answer cache. Zero means 32 MiB.
 	CacheBytes int
 	// TCPConns and TCPConnsPerIP limit the open TCP connections in total and per client address.
 	// Zero means 1024 and 256. TCPIdle is how long a client may take to send its next query or to

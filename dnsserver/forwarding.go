@@ -54,7 +54,8 @@ func (r *responder) serveExternal(out []byte) int {
 	return 0
 }
 
-// completeUpstream forwards the external name at which the local answer e ends.
+// completeUpstream handles a local answer e that needs the records of an external name, such as a
+// CNAME target. It prepares a query for that name to the upstream resolvers.
 func (r *responder) completeUpstream(out []byte, e *entry) int {
 	if e.an == 0 {
 		return r.serveExternal(out)

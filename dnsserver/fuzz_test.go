@@ -120,8 +120,8 @@ func reference(z *answer.Zone, src Source, msg []byte, tcp bool) expected {
 		ede(dns.ExtendedErrorCodeNotReady)
 	default:
 		if strings.Contains(name, `\`) {
-			// Served names never need escaping. The SOA of the negative answer depends on the
-			// name's branch.
+			// A name that needs escaping never exists, so replace it with a placeholder. Keep the
+			// subdomain, such as svc, because it determines the SOA of the negative answer.
 			labels := dns.SplitDomainName(name)
 			above := labels[len(labels)-dns.CountLabel(z.Origin())-1]
 			name = "?." + z.Origin()

@@ -119,9 +119,10 @@ func (c *cookies) sign(cookie *[24]byte, from netip.Addr) {
 // limiterSize is the number of counters (512 KiB). Networks whose hashes collide share a limit.
 const limiterSize = 1 << 16
 
-// A limiter limits the replies to each /24 or /56, so that spoofed queries cannot flood a victim.
-// It allows a burst of one second's worth of replies, then one per interval. Each counter holds its
-// network's theoretical arrival time (GCRA).
+// A limiter limits the replies to each IPv4 /24 or IPv6 /56 network, so that spoofed queries cannot
+// flood a victim. It allows a burst of one second's worth of replies, then one per interval. It
+// uses the generic cell rate algorithm (GCRA): each counter holds the time at which its network may
+// send a full burst again.
 type limiter struct {
 	interval time.Duration // 0 disables the limit
 	seed     maphash.Seed
@@ -135,7 +136,8 @@ func newLimiter(rate int) limiter {
 	return limiter{interval: time.Second / time.Duration(rate), seed: maphash.MakeSeed(), counters: make([]atomic.Int64, limiterSize)}
 }
 
-// limitExceeded reports whether the client's /24 or /56 is over its limit, or else counts a reply.
+// limitExceeded reports whether the client's /24 or /56 network is over its rate limit. If it is
+// not, limitExceeded counts one reply against the limit.
 func (l *limiter) limitExceeded(from netip.Addr, now time.Time) bool {
 	if l.interval == 0 {
 		return false

@@ -190,7 +190,7 @@ func TestIPv6NetworkSharesRateLimitWithBoundedBurst(t *testing.T) {
 			}
 		}
 	}
-	// One other network may share its counter by chance, but not two.
+	// Try two other networks, because one might share the limited network's counter by chance.
 	if l.limitExceeded(netip.MustParseAddr("2001:db8:0:100::1"), now) && l.limitExceeded(netip.MustParseAddr("2001:db8:0:200::1"), now) {
 		t.Error("other networks share the rate")
 	}

@@ -204,7 +204,8 @@ func appendLower(dst, name []byte) []byte {
 }
 
 // dottedName converts a lower-case wire name to the dotted form that package answer expects. Bytes
-// that no served name contains become '?', so that they cannot be mistaken for dots.
+// that cannot occur in a valid name become '?', so that a dot inside a label is not mistaken for a
+// separator.
 func dottedName(name []byte) string {
 	buf := make([]byte, 0, maxName)
 	for i := 0; name[i] != 0; {

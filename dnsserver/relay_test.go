@@ -31,7 +31,8 @@ func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 		name string
 		how  opt
 		tcp  bool
-		// the upstream query's DO and CD bits; the reply's code, flags, sections and extended error
+		// want has the DO and CD bits of the upstream query, or "known" if no query is sent. The
+		// reply's code, flags, record counts and extended error follow.
 		want string
 	}{
 		{"WWW.example.", edns(1232), false, "false false: NOERROR rd ra 1/0/1 3"},

@@ -72,7 +72,7 @@ func newResponder(z *answer.Zone, cfg *Config, g *guard, f *forward.Forwarder, t
 }
 
 // sync loads the latest snapshot. It is called once per batch, after the queries have arrived, so
-// that a reply is never older than the state known when its query arrived.
+// that each reply reflects every change that the server knew of when the query arrived.
 func (r *responder) sync() {
 	if snap := r.source.Snapshot(); snap != r.snap {
 		r.snap = snap
@@ -165,7 +165,8 @@ func (r *responder) cachedEntry() *entry {
 	return e
 }
 
-// build answers a query whose cached answer is missing, used up or too large for this client.
+// build answers a query whose cached answer is missing, due for a new random sample, or too large
+// for this client.
 func (r *responder) build(out []byte, class byte) int {
 	q := &r.q
 	name := dottedName(r.key[:len(q.name)])
@@ -193,7 +194,7 @@ func (r *responder) build(out []byte, class byte) int {
 	if len(a.Records) == 0 && len(a.Chain) == 0 && r.records != nil && r.stored == nil && a.Basis.UsesStored() {
 		return r.refuseUnreadRecords(out)
 	}
-	// Only answers packed for the class's usual size limit are cached.
+	// Each size class has one standard size limit. Only answers packed for that limit are cached.
 	usual := plainUDP
 	switch class {
 	case classEDNS:
@@ -259,7 +260,7 @@ func (r *responder) writeEntry(out []byte, e *entry) int {
 			if text = r.ageText; !r.stale || unheard > r.age {
 				text = "age " + unheard.Truncate(time.Second).String()
 			}
-			if off+len(text) > room { // the text must not displace a record
+			if off+len(text) > room { // the extended error text does not fit after the records
 				text = ""
 			}
 			ede = dns.ExtendedErrorCodeStaleAnswer

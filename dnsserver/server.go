@@ -129,7 +129,8 @@ func (s *Server) isOwnAddr(a netip.AddrPort) bool {
 	case ip.IsLoopback():
 		return true
 	}
-	// on error a forwarding loop goes undetected, and its queries time out
+	// If the addresses cannot be listed, a forwarding loop goes undetected and its queries time
+	// out.
 	addrs, _ := net.InterfaceAddrs()
 	return slices.ContainsFunc(addrs, func(a net.Addr) bool {
 		n, ok := a.(*net.IPNet)
@@ -147,8 +148,8 @@ func (s *Server) Zone() string { return s.zone.Origin() }
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		s.unregister()
-		// Each loop answers the queries that it has already received. The rest stay queued for the
-		// next process, if the socket outlives this one.
+		// Each loop answers the queries that it has already received. Unread queries stay in the
+		// socket's buffer, where the next process finds them if the socket outlives this process.
 		for _, c := range s.udp {
 			// fails only if c is closed
 			_ = c.SetReadDeadline(time.Unix(1, 0))
@@ -285,8 +286,9 @@ const batchSize = 32
 // maxQuery is the maximum size of a query. Supported queries are much smaller.
 const maxQuery = 4096
 
-// serveUDP serves one UDP socket. It is not locked to an OS thread: that costs a thread switch on
-// every wait, which doubled the latency under light load and gained nothing.
+// serveUDP serves one UDP socket. Its goroutine is not locked to an OS thread, because locking
+// costs a thread switch on every wait. In measurements, locking doubled the latency under light
+// load and gained nothing.
 func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 	b := c.NewBatch(batchSize, maxQuery, maxUDP)
 	for {

@@ -6,13 +6,14 @@ import (
 	"github.com/miekg/dns"
 )
 
-// recordsGrace applies if the store is unreachable at startup. For this long, queries for external
-// names fail because the stored records are not loaded. After that they are forwarded, because the
-// host may need those names to reach the store at all.
+// recordsGrace is how long after startup the server waits for the stored records if the store is
+// unreachable. During this time, queries for external names fail. Afterwards they are forwarded,
+// because the host may need to resolve external names to reach the store at all.
 const recordsGrace = 3 * time.Second
 
-// recordsPending reports whether the stored records are expected soon. Until they arrive, queries
-// must not be forwarded, because an upstream would deny names that only the stored records define.
+// recordsPending reports whether the stored records are not loaded yet but are expected soon. Until
+// they arrive, queries must not be forwarded, because an upstream would return NXDOMAIN for names
+// that only the stored records define.
 func (r *responder) recordsPending() bool {
 	return r.records != nil && r.stored == nil && (r.snap != nil && !r.stale || r.now.Sub(r.started) < recordsGrace)
 }

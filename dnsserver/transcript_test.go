@@ -16,8 +16,8 @@ import (
 	watched "github.com/musterhq/muster/sdk/cache"
 )
 
-// The step "TYPE NAME…" queries the responder and prints whether it was a cache miss. The step
-// "away 5s" sets the store's staleness.
+// In the transcript, the step "TYPE NAME…" queries the responder and prints whether the answer was
+// built or cached. The step "away 5s" makes the store appear to have been unreachable for 5s.
 func TestCacheAgeingTranscript(t *testing.T) {
 	golden.Play(t, "testdata/ageing.txt", func(t *testing.T) func(string) string {
 		store, src := membertest.Open(t).Client(t), &fakeSource{}

@@ -15,15 +15,16 @@ import (
 
 // A Question is a DNS question of class IN.
 type Question struct {
-	// Name is absolute and in lower case, and is either inside the zone or a stored name. The
-	// caller replaces label bytes other than letters, digits, '-' and '_' with a placeholder such
-	// as '?'. Such a name never exists.
+	// Name is absolute and in lower case. It is inside the zone, or [IsStored] reports true for it.
+	// The caller replaces label bytes other than letters, digits, '-' and '_' with a placeholder
+	// such as '?'. A name with a placeholder never exists.
 	Name string
 	Type uint16
 	// Seed selects one of several host names when only one CNAME can be returned.
 	Seed uint64
-	// Whole requests all of a service's SRV and PTR records in a stable order, as is possible over
-	// TCP. With sampling, a client that tracks the list would see instances appear and disappear.
+	// Whole requests all of a service's SRV and PTR records in a stable order, instead of a sample.
+	// It is meant for TCP, where the whole list fits. With sampling, a client that tracks the list
+	// would see instances appear and disappear.
 	Whole bool
 	// Stored holds the stored records: names that are not services. It may be nil.
 	Stored *records.Table
@@ -57,8 +58,8 @@ type Answer struct {
 	// RetainedSince is zero unless the answer depends on instances retained from before a restore.
 	// See catalog.ServiceView.RetainedSince.
 	RetainedSince time.Time
-	// UnheardSince is zero unless the answer is empty and a data centre with a stale replica might
-	// have instances. See catalog.Route.UnheardSince.
+	// UnheardSince is set only if the answer is empty but might not be if the stale replica of
+	// another data centre were up to date. See catalog.Route.UnheardSince.
 	UnheardSince time.Time
 	// Basis records the data that the answer depends on.
 	Basis Basis
@@ -138,7 +139,7 @@ func (b *builder) fromRegistry(name string) {
 	}
 }
 
-// answerANY reports whether the type is ANY, and if so sets the minimal answer of RFC 8482.
+// answerANY reports whether the query type is ANY, and if so sets the minimal answer of RFC 8482.
 func (b *builder) answerANY(name string) bool {
 	if b.q.Type != dns.TypeANY {
 		return false
@@ -169,7 +170,8 @@ func (b *builder) answerService(name string, p parsedName) {
 		v = b.lookupService(p.ns, p.svc)
 	}
 	if v == nil {
-		// A namespace with services, or a parent of an alias, is an empty non-terminal.
+		// A namespace that has services, or a parent domain of an alias, exists but has no records
+		// (an empty non-terminal).
 		if p.single && b.hasNamespace(p.svc) || p.alias != "" && p.kind == service && len(p.filters) == 0 && b.hasAliasBelow(p.alias) {
 			b.answerANY(name)
 			return
@@ -242,8 +244,8 @@ func (b *builder) addInstances(name string, p parsedName, v *catalog.ServiceView
 	}
 }
 
-// selectInstances returns the instances that p refers to, serving or not, and reports whether the
-// name exists. A name still exists when all of its instances are unhealthy.
+// selectInstances returns the instances that p refers to, whether or not they are healthy, and
+// reports whether the name exists. A name still exists when all of its instances are unhealthy.
 func selectInstances(all []*catalog.InstanceView, p parsedName) (chosen []*catalog.InstanceView, found bool) {
 	chosen = all
 	if len(p.filters) > 0 || p.kind == instance || p.kind == portInstance {
@@ -268,7 +270,7 @@ func selectInstances(all []*catalog.InstanceView, p parsedName) (chosen []*catal
 		}
 	case protocol:
 		if p.proto == "udp" && len(p.filters) == 0 {
-			return chosen, true // _services._dns-sd is below this name
+			return chosen, true // _udp exists because _services._dns-sd._udp does
 		}
 		has = func(i *catalog.InstanceView) bool {
 			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name != "" && proto(e) == p.proto })

@@ -99,7 +99,7 @@ func render(a *Answer) string {
 	return out.String()
 }
 
-// parseSnapshot reads lines
+// parseSnapshot builds a snapshot from lines of these forms:
 //
 //	inst ns/svc/id [status] addr:port/name[/proto] … [weight=n] [priority=n] [meta=k=v] [tag=t] [zone=z] [node=n]
 //	policy ns/svc [ttl=n] [max=n] [empty=nxdomain] [external=host] [alias=name]
@@ -230,7 +230,7 @@ var matrix = map[string]bool{
 	"_http._tcp._x.web.svc": false, ".svc": false, "_._tcp.bare.svc": false, "_": false, "._tcp": false, "tag": false, "x.tag": false,
 }
 
-// musl gives up on a name if the query for any of its types returns NXDOMAIN.
+// The musl C library treats a name as missing if the query for any record type returns NXDOMAIN.
 func TestExistingNamesNeverGetNXDOMAIN(t *testing.T) {
 	z := testZone(t)
 	snap, err := parseSnapshot(3, `

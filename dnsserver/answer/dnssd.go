@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// DNS-SD (RFC 6763) clients query the kinds of port, then the instances with one kind, then each
-// instance's SRV and TXT records. The browsing domain is a service's name or the zone.
+// A DNS-SD (RFC 6763) client first lists the port kinds, such as _http._tcp. It then lists the
+// instances that have a port of one kind, and finally queries each instance's SRV and TXT records.
+// The domain that it browses is a service's name or the whole zone.
 
 // maxSDText bounds the TXT record of one instance, as RFC 6763 section 6.2 recommends.
 const maxSDText = 1300
@@ -20,7 +21,8 @@ func (b *builder) addPTR(name string, ttl uint32, target string) {
 	b.a.Records = append(b.a.Records, &dns.PTR{Hdr: header(name, dns.TypePTR, ttl), Ptr: target})
 }
 
-// browseKinds answers _services._dns-sd._udp below a service's name.
+// browseKinds answers a query for _services._dns-sd._udp.<service> with one PTR record for each of
+// the service's port kinds, such as _http._tcp.
 func (b *builder) browseKinds(name string, v *catalog.ServiceView) {
 	var kinds []string
 	for _, i := range v.Instances {
@@ -98,7 +100,7 @@ func sdText(name string, ttl uint32, meta map[string]string) *dns.TXT {
 	for _, k := range slices.Sorted(maps.Keys(meta)) {
 		pair := k + "=" + meta[k]
 		if len(pair) > maxTXTString || size+len(pair)+1 > maxSDText {
-			continue // the instance's own TXT records have the complete metadata
+			continue // too large; a TXT query for the instance's name still returns the pair
 		}
 		size += len(pair) + 1
 		rr.Txt = append(rr.Txt, escapeTXT(pair))

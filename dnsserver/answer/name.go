@@ -26,7 +26,7 @@ const (
 	browse            // b._dns-sd._udp before a service or the zone: the DNS-SD browsing domain
 	portKinds         // _services._dns-sd._udp before a service or the zone
 	portInstance      // id._port._proto before a service: a DNS-SD service instance name
-	zonePort          // _port._proto.Z: all instances that have such a port
+	zonePort          // _port._proto.Z: the instances of all services that have this port
 	unavailable       // any name in a data centre that has no usable replica
 )
 
@@ -38,7 +38,8 @@ type parsedName struct {
 	id             string
 	port, proto    string // without their underscores
 	filters        []filter
-	single         bool // the name had one label, so svc may also name a namespace
+	// the name has no namespace label, so svc may be a namespace instead of a service
+	single bool
 }
 
 // A filter selects instances by tag or locality zone.
@@ -48,8 +49,8 @@ type filter struct {
 }
 
 // cutOf returns the last label of rel, a name relative to the zone, if that subdomain has its own
-// SOA. Otherwise it returns "". A resolver that delegates only svc.Z rejects negative answers that
-// carry the SOA of Z.
+// SOA. Otherwise it returns "". Subdomains such as svc.Z need their own SOA, because a resolver
+// that delegates only svc.Z rejects negative answers that carry the SOA of Z.
 func cutOf(rel string) string {
 	label := rel[strings.LastIndexByte(rel, '.')+1:]
 	switch label {
@@ -102,7 +103,8 @@ func (z *Zone) parseName(name string) parsedName {
 }
 
 // parsePrefix parses the labels that may precede a service's name (instance, port, DNS-SD labels,
-// filters) and returns the remaining labels. The kind assumes that a service's name follows.
+// filters) and returns the remaining labels. It sets the result's kind on the assumption that the
+// remaining labels name a service.
 func parsePrefix(labels []string) (parsedName, []string) {
 	p := parsedName{kind: service}
 	under := 0
@@ -178,7 +180,8 @@ func parseConsulName(labels []string) parsedName {
 	return p
 }
 
-// parseRFC2782 parses Consul's SRV names: _web._tcp is the service web, and _web._v2 its tag v2.
+// parseRFC2782 parses Consul's SRV names: _web._tcp selects the service web, and _web._v2 selects
+// the instances of web that have the tag v2.
 func parseRFC2782(p parsedName) parsedName {
 	switch {
 	case len(p.filters) > 0 || p.id != "":

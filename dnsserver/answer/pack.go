@@ -15,7 +15,7 @@ type Packed struct {
 	Len, Question int
 	// Answers, Authority and Additional are the record counts, as written in the header.
 	Answers, Authority, Additional uint16
-	// Truncated reports whether a drawn record was omitted.
+	// Truncated reports whether a selected answer record was omitted because it did not fit.
 	Truncated bool
 	// Serial is the offset of the SOA serial in the authority section, or 0 if there is none.
 	Serial int
@@ -24,10 +24,11 @@ type Packed struct {
 // Pack writes the answer to buf as a message of at most limit bytes. pick lists the indices in
 // a.Records to include, in order. Pack sets only the counts, the response code and the QR, AA and
 // TC bits in the header; the caller sets the rest. Owner names are compression pointers to the
-// question, so they follow later changes to its case. Pack writes no OPT record, so the caller must
-// leave room for one.
+// question's name, so changing the letter case of that name changes them too. Pack writes no OPT
+// record, so the caller must leave room for one.
 //
-// buf must hold at least limit bytes, and limit must cover the header and the question.
+// buf must hold at least limit bytes, and limit must be large enough for the header and the
+// question.
 func (a *Answer) Pack(buf []byte, q Question, pick []int32, limit int) (Packed, error) {
 	buf = buf[:limit]
 	clear(buf[:HeaderSize])

@@ -38,7 +38,8 @@ func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []
 				hosts = append(hosts, e.Addr)
 				continue
 			}
-			// One address of one instance counts once, however many ports it has.
+			// If several ports of an instance share an address, count the address once, with the
+			// highest weight.
 			at := slices.IndexFunc(ips[first:], func(o weighted) bool { return o.ip == ip })
 			if at < 0 {
 				ips = append(ips, weighted{ip, w})
@@ -111,7 +112,7 @@ func (b *builder) addSRV(name string, v *catalog.ServiceView, instances []*catal
 			offers = append(offers, offer{rr, glue})
 		}
 	}
-	// Lower priorities are tried first, so a sample takes them first.
+	// Clients try lower priority values first, so sort those records first for sampling.
 	slices.SortStableFunc(offers, func(x, y offer) int { return cmp.Compare(x.rr.Priority, y.rr.Priority) })
 	seen := make(map[dns.SRV]bool, len(offers))
 	for _, o := range offers {

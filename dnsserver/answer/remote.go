@@ -51,7 +51,8 @@ func (b *builder) parseName(name string) parsedName {
 	case !b.isDC(dc) && b.linksKnown(), rest == "" && b.isAlias(name):
 		return b.z.parseName(name)
 	case rest == "" && !b.isDC(dc):
-		// The label may turn out to be a data centre, and NXDOMAIN would deny all names below it.
+		// The linked data centres are not known yet, so the label may be one of them. NXDOMAIN
+		// would tell resolvers that no name below the label exists.
 		return parsedName{kind: branch}
 	}
 	if err := b.enter(dc); errors.Is(err, catalog.ErrUnknownDC) {
@@ -101,7 +102,8 @@ func (b *builder) isDC(label string) bool {
 	return result
 }
 
-// linksKnown reports whether the linked data centres are known, and notes the dependency.
+// linksKnown reports whether the list of linked data centres has been loaded, and records that the
+// answer depends on the result.
 func (b *builder) linksKnown() bool {
 	known := b.root.LinksKnown()
 	b.depend(func(s *catalog.Snapshot) bool { return s.LinksKnown() == known })
@@ -138,8 +140,8 @@ func (b *builder) enter(dc string) error {
 
 // failover applies v's failover policy. It returns the service in the chosen data centre and
 // changes the builder's scope to that data centre. The local policy still applies to the answer. If
-// the answer depends on replicas that are not loaded yet, failover returns nil, because resolvers
-// would cache an empty answer.
+// the choice depends on replicas that are not loaded yet, failover returns nil. The query must then
+// fail, because resolvers would cache an empty answer.
 func (b *builder) failover(v *catalog.ServiceView, p parsedName) *catalog.ServiceView {
 	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance {
 		return v
@@ -168,7 +170,7 @@ func (b *builder) failover(v *catalog.ServiceView, p parsedName) *catalog.Servic
 	return &remote
 }
 
-// A routeInput holds everything in one data centre that a route depends on.
+// A routeInput holds the state of one data centre that affects where a service fails over to.
 type routeInput struct {
 	service       *catalog.ServiceView
 	linked, stale bool

@@ -13,7 +13,7 @@ import (
 
 // reverseName is a name below in-addr.arpa or ip6.arpa.
 type reverseName struct {
-	addr  netip.Addr // missing labels are zero
+	addr  netip.Addr // the parts that the name omits are zero
 	whole bool       // the name is a complete address
 	// parent is the name without its first label.
 	parent string

@@ -16,8 +16,9 @@ import (
 // except in the rare case of weights so unequal that it keeps hitting the same records.
 type Sampler struct {
 	n, max int
-	tiers  []int // end indices of the groups, which are exhausted in order; the last is n
-	order  []int32
+	// end index of each group of records; a group is used up before the next; the last index is n
+	tiers []int
+	order []int32
 	// These fields are set only if the weights are unequal.
 	weights []uint32
 	sums    []uint64 // sums[i] = weights[0] + … + weights[i]
@@ -26,8 +27,9 @@ type Sampler struct {
 }
 
 // NewSampler returns a Sampler that draws at most maxDraw of n records, or all of them if maxDraw
-// is 0. Nil weights are equal. tiers, if not nil, holds the end indices of groups of records, such
-// as those with the same SRV priority. Earlier groups are preferred.
+// is 0. If weights is nil, all records have the same weight. tiers, if not nil, holds the end
+// indices of groups of records, such as those with the same SRV priority. Earlier groups are
+// preferred.
 func NewSampler(n, maxDraw int, weights []uint32, tiers []int) *Sampler {
 	if maxDraw == 0 || maxDraw > n {
 		maxDraw = n

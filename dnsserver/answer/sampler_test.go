@@ -86,8 +86,9 @@ func TestFirstDrawFollowsWeights(t *testing.T) {
 	}
 }
 
-// TestSecondDrawFollowsRemainingWeights compares rejection sampling and its fallback with the exact
-// probability of drawing a very large and then a small weight.
+// TestSecondDrawFollowsRemainingWeights checks that, after a record with a very large weight has
+// been drawn, the second record is drawn in proportion to the remaining small weights. This
+// exercises both rejection sampling and its fallback.
 func TestSecondDrawFollowsRemainingWeights(t *testing.T) {
 	const draws = 40000
 	weights := []uint32{60000, 1, 3, 4}

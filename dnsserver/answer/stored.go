@@ -19,7 +19,7 @@ func (b *builder) table() *records.Table {
 	return b.q.Stored
 }
 
-// HoldsStored reports whether the answer would be the same with these stored records.
+// HoldsStored reports whether the answer would be unchanged if t held the stored records.
 func (b *Basis) HoldsStored(t *records.Table) bool { return !b.readStored || b.stored == t }
 
 // UsesStored reports whether the answer depends on the stored records, or on their absence.
@@ -96,8 +96,9 @@ func servesType(r *records.Record, rrtype string) bool {
 	return r.Host != "" && (r.Type == "" || r.Type == rrtype)
 }
 
-// recordTarget returns the name that resolves to a record's host. TargetStrip shortens it only
-// inside a zone, where a name includes the records below it.
+// recordTarget returns a DNS name that resolves to r's host. The record's TargetStrip removes
+// leading labels from that name only inside a zone, because only there does a query for a name also
+// return the records below it.
 func (b *builder) recordTarget(r *records.Record) string {
 	if !hasAddr(r) {
 		return r.Host
@@ -120,9 +121,10 @@ func (b *builder) recordTarget(r *records.Record) string {
 	return name
 }
 
-// storedOverAlias reports whether stored records take precedence over an alias whose policy changed
-// at revision rev. Records written by [records.Set] always take precedence. Records written by
-// other programs do so only if they are older than rev. Records of subdomains are ignored.
+// storedOverAlias reports whether stored records take precedence over a service alias with the same
+// name. rev is the revision at which the service's policy last changed. Records written by
+// [records.Set] always take precedence. Records written by other programs do so only if they are
+// older than rev. Records of subdomains are ignored.
 func (b *builder) storedOverAlias(alias string, rev int64) bool {
 	t := b.table()
 	if t == nil || b.dc != "" {
@@ -142,8 +144,8 @@ func (b *builder) fromStored(name string, found []*records.Record) {
 	if b.answerANY(name) {
 		return
 	}
-	// An untyped host name is a CNAME only in address queries, because it is also the target of
-	// SRV, MX and PTR records.
+	// A record that has a host name and no Type yields a CNAME only in A, AAAA and CNAME queries.
+	// In SRV, MX and PTR queries, the host name is the target of the returned record instead.
 	wantsHost := slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}, b.q.Type) && !slices.ContainsFunc(found, hasAddr) && !IsReverse(name)
 	for _, r := range found {
 		if servesType(r, "CNAME") && !hasAddr(r) && (r.Type != "" || wantsHost && !r.Mail) {
@@ -195,8 +197,8 @@ func (b *builder) collect(found []*records.Record, convert func(*records.Record,
 		}
 		own, host := cmp.Or(r.TTL, b.z.cfg.TTL), b.recordTarget(r)
 		ttl = min(ttl, own)
-		// Add no glue for a target shortened by TargetStrip, because the record's writer may not
-		// have permission for the shorter name.
+		// Add no address (glue) record for a target that TargetStrip has shortened, because the
+		// user who stored the record may not have write permission for the shorter name.
 		addr := cmp.Or(address(host, dns.TypeA, own, r.Addr()), address(host, dns.TypeAAAA, own, r.Addr()))
 		if addr != nil && !seen[host+r.Host] && (r.TargetStrip < 2 || host == r.Owner()) {
 			glue[host], seen[host+r.Host] = append(glue[host], addr), true

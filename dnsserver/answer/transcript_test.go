@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// world holds all inputs of an answer after one step.
+// world holds the state from which answers are built, as it is after one step of a transcript.
 type world struct {
 	step   string
 	snap   *catalog.Snapshot
@@ -31,8 +31,9 @@ func (w world) ask(z *Zone, q Question) *Answer {
 	return z.BuildReverse(w.snap, q)
 }
 
-// The step "TYPE NAME…" sends a question; TYPE/tcp requests the whole list. Finally, every question
-// in a file is checked against every state in it.
+// In a transcript, the step "TYPE NAME…" sends a question, and the form TYPE/tcp requests all
+// records instead of a sample. At the end, every question in the file is checked against every
+// state that the file has produced.
 func TestTranscripts(t *testing.T) {
 	z, err := NewZone(Config{Zone: "z", TTL: 6, NegativeTTL: 4, MaxAnswers: 2, MaxSRV: 3})
 	if err != nil {

@@ -47,7 +47,7 @@ type Zone struct {
 	nsName     string
 	hostmaster string
 	cfg        Config
-	wholeSRV   int // MaxSRV before the default is applied
+	wholeSRV   int // MaxSRV as configured, or 0 if unset; the limit for Question.Whole
 }
 
 // NewZone validates cfg, applies its defaults and returns the zone.

@@ -122,7 +122,9 @@ func (f *Forwarder) Ask(q Question) *Reply {
 			return r, nil
 		case <-time.After(f.staleAfter):
 			r := f.fallback(key)
-			f.cacheReply(key, r) // spares later clients the wait; the pending refresh replaces it
+			// Cache the fallback so that later clients do not wait. The pending refresh will
+			// replace it.
+			f.cacheReply(key, r)
 			return r, nil
 		}
 	})
@@ -210,7 +212,8 @@ func (f *Forwarder) queryUpstream(upstream, name string, q Question) (*Reply, er
 	return newReply(in, f.now())
 }
 
-// send uses a new source port for each exchange, so that a forger must guess the port and the ID.
+// send sends m to one upstream and returns the response. It uses a new source port each time, so
+// that an attacker who forges a response must guess both the port and the message ID.
 func (f *Forwarder) send(network, upstream string, m *dns.Msg) (*dns.Msg, error) {
 	dialer := net.Dialer{Timeout: upstreamTimeout}
 	c, err := dialer.DialContext(f.ctx, network, upstream)

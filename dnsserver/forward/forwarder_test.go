@@ -143,8 +143,8 @@ func TestAnswerIsCachedWithDecreasingTTL(t *testing.T) {
 	}
 }
 
-// An expired negative answer must not be served. CoreDNS's serve_stale kept one for as long as it
-// was queried (coredns#3586).
+// An expired negative answer must not be served. CoreDNS's serve_stale option had this bug: it
+// served such an answer for as long as clients kept querying the name (coredns#3586).
 func TestNegativeAnswersAreNeverServedStale(t *testing.T) {
 	u := startUpstream(t, denied)
 	f := open(t, u)

@@ -42,7 +42,7 @@ func (q Question) key() string {
 	return q.Name + string([]byte{byte(q.Type >> 8), byte(q.Type), flags})
 }
 
-// A Reply is an upstream's response, or a record that no upstream responded. It is immutable.
+// A Reply holds an upstream's response, or indicates that no upstream responded. It is immutable.
 type Reply struct {
 	Rcode uint8
 	// Authentic reports whether the upstream validated the answer.

@@ -33,7 +33,8 @@ func supportsGSO(fd uintptr) bool {
 	return err == nil
 }
 
-// coalesce appends slot i's reply of n bytes to the last queued message, or returns false.
+// coalesce tries to append slot i's reply of n bytes to the last queued message, and reports
+// whether it did.
 func (b *Batch) coalesce(i, n int) bool {
 	m := len(b.queued) - 1
 	if m < 0 || !b.conn.gso.Load() {

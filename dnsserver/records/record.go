@@ -22,8 +22,8 @@ const (
 type Record struct {
 	// Key is the record's key in the store.
 	Key string `json:"-"`
-	// Type is set only by [Set]. A typed record answers only queries of that type for its owner
-	// name. An untyped record follows SkyDNS's rules.
+	// Type is set only by [Set]. A record with a Type answers only queries for that type and for
+	// exactly its owner name. A record without a Type follows SkyDNS's rules.
 	Type string `json:"type,omitempty"`
 	// Host is an address or a name.
 	Host string `json:"host,omitempty"`
@@ -38,8 +38,9 @@ type Record struct {
 	// TargetStrip is the number of trailing key segments to omit from the name of an SRV or MX
 	// target. At most one is omitted from the owner name.
 	TargetStrip uint8 `json:"targetstrip,omitempty"`
-	// Group names the record's group. If the topmost records of a name share a group, deeper
-	// records of other groups are left out of answers.
+	// Group names the record's group. If the records closest to the queried name all belong to one
+	// group, records further below that name that belong to other groups are left out of the
+	// answer.
 	Group string `json:"group,omitempty"`
 	// CreateRevision is the revision at which the key was created. Only a [Follower] sets it.
 	CreateRevision int64 `json:"-"`
@@ -83,8 +84,8 @@ func (r *Record) Addr() netip.Addr {
 }
 
 // Owner returns the absolute name that the record belongs to. The name is derived from the key or,
-// with TargetStrip, from the key's directory. A value therefore cannot move a record outside the
-// prefix that its writer may modify.
+// if TargetStrip is set, from the key without its last segment. No more is stripped, so that a user
+// cannot create a record for a name outside the key prefix that the user may write.
 func (r *Record) Owner() string {
 	labels := strings.Split(strings.TrimPrefix(r.Key, Prefix), "/")
 	labels = labels[:max(1, len(labels)-min(1, int(r.TargetStrip)))]

@@ -52,8 +52,8 @@ func newSet(name, rrtype string) (set, error) {
 	return s, nil
 }
 
-// namePrefix returns the key prefix of all of the name's sets. Labels cannot contain '@', so no
-// other name has keys with this prefix.
+// namePrefix returns the key prefix that the sets of all types share for s.owner. Labels cannot
+// contain '@', so no other name has keys with this prefix.
 func (s set) namePrefix() string { return keyOf(s.owner) + "/@" }
 func (s set) prefix() string     { return s.namePrefix() + strings.ToLower(s.rrtype) + "-" }
 func (s set) key(i int) string   { return fmt.Sprintf("%s%02d", s.prefix(), i) }

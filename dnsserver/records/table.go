@@ -57,9 +57,9 @@ func (t *Table) Owned(name string) []*Record { return scan(t.byOwner, name+" ") 
 func (t *Table) NameServers(zone string) []*Record { return scan(t.byZone, zone+" ") }
 
 // Lookup returns the records of a name inside a zone. The result has the records that [Set] stored
-// for the name and, as in SkyDNS, all untyped records below the name. If there are no untyped
-// records below it, the record at the name's own key is used. A name without records exists if
-// there are names below it.
+// for the name and, as in SkyDNS, all records without a Type whose keys are below the name's key.
+// If there are no such keys, the record at the name's own key is used instead. A name without
+// records exists if there are names below it.
 func (t *Table) Lookup(name string) (found []*Record, exists bool) {
 	below := scan(t.byKey, keyOf(name)+"/")
 	exists = len(below) > 0
@@ -71,7 +71,8 @@ func (t *Table) Lookup(name string) (found []*Record, exists bool) {
 	return append(found, filterByGroup(below)...), exists
 }
 
-// filterByGroup removes the records of other groups if all topmost records have the same group.
+// filterByGroup finds the records with the fewest key segments. If they all have the same Group, it
+// removes the records of other groups. Records without a Group are always kept.
 func filterByGroup(all []*Record) []*Record {
 	group, top := "", 0
 	for _, r := range all {

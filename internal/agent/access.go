@@ -25,7 +25,8 @@ const (
 	// loginTimeout bounds one login. It is shorter than the timeout for reading the version of the
 	// users and roles, so that authStatus has time for a second call that needs no login.
 	loginTimeout = 3 * time.Second
-	// refusedAfter is how many consecutive logins must time out to count as a refusal.
+	// refusedAfter is the number of consecutive login timeouts after which the agent assumes that
+	// the cluster rejects its credentials.
 	refusedAfter = 3
 )
 
@@ -46,8 +47,9 @@ func (c *settings) tlsDigest() (digest string) {
 	return digest
 }
 
-// reloadCredentials checks the credential files, and returns a function that applies them. Each
-// login reads its password file anyway, but an open connection would keep its old certificate.
+// reloadCredentials checks the credential files, and returns a function that applies them. Only TLS
+// files need applying: each login rereads the password file, but an open connection would keep its
+// old certificate.
 func (a *agent) reloadCredentials() (apply func(), err error) {
 	digest := a.cfg.tlsDigest()
 	if _, err := a.cfg.access.Config(); err != nil {
@@ -87,8 +89,8 @@ func (a *agent) history() historyid.ID {
 }
 
 // authEpoch returns the current version of the cluster's users and roles. It first tries the
-// connection that updates the registry cache, so that after an outage the permissions are confirmed
-// as soon as the cache receives new data.
+// connection that also updates the registry cache. After an outage, cached permissions can thus be
+// confirmed as soon as that connection delivers new data.
 func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
 	epoch, _, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) { return a.authStatus(ctx) })
 	// the member's release does not support authentication
@@ -111,9 +113,9 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	if refused {
 		a.credentials.failures.Store(refusedAfter)
 	}
-	// Try again without logging in, which AuthStatus allows. If that succeeds, the login caused the
-	// first failure. This detects a wrong password even when members delay the user's logins until
-	// they time out.
+	// Try again without logging in, which AuthStatus allows. If this call succeeds, the first call
+	// must have failed because of its login. This detects a wrong password even when members delay
+	// the user's logins until they time out.
 	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if err == nil && !refused && r.Enabled && a.cfg.access.User != "" {
 		a.credentials.failures.Add(1)

@@ -110,8 +110,8 @@ func (a *agent) start(ctx context.Context) error {
 // onStop adds a step to the shutdown. The steps run in reverse order.
 func (a *agent) onStop(stop func() error) { a.stops = append(a.stops, stop) }
 
-// spawn runs a goroutine and adds a shutdown step that cancels it and waits for it. An error
-// returned before the shutdown stops the agent.
+// spawn calls run in a goroutine and adds a shutdown step that cancels the goroutine and waits for
+// it. If run returns an error before the shutdown, the agent stops.
 func (a *agent) spawn(ctx context.Context, run func(context.Context) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

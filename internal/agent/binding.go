@@ -18,7 +18,7 @@ import (
 // bindingFile is the name of the file in the data directory that identifies the agent's cluster.
 const bindingFile = "cluster"
 
-// newBinding returns the binding that all of the agent's clients share.
+// newBinding returns the binding that ties all of the agent's clients to one cluster.
 func (a *agent) newBinding(store sdk.Config) *binding.Binding {
 	return binding.New(binding.Config{
 		Policy: binding.Strict, File: a.cfg.path(bindingFile), Logger: a.log,

@@ -56,7 +56,8 @@ func (a *agent) withinBudget(h http.Handler) http.Handler {
 			p.Account = budget.Account("", q.RemoteAddr) + "\x00public"
 		}
 		if q.ContentLength != 0 {
-			// Set a read deadline, because net/http drains the unread part of the body without one.
+			// Set a read deadline, because net/http would otherwise wait indefinitely while it
+			// discards the unread part of the body.
 			defer func() { _ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(budget.StallTime)) }()
 		}
 		a.budget.Serve(w, q, p, h)

@@ -87,7 +87,8 @@ type caller struct {
 	account *signin.Account        // nil if the caller has no user name
 	key     loginKey               // zero for the default user
 	// The default user's password is read from passwordFile for each login. The password field
-	// holds the last value that could be read, and is guarded by the account field.
+	// holds the last value that could be read, and is accessed only during a login, which account
+	// serializes.
 	passwordFile, password string
 }
 
@@ -113,8 +114,9 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		}
 		cfg.Default, cfg.Usual = &c.fallback.Caller, authcache.Question{Key: discovery.Prefix}
 	}
-	// The gate treats only the default user specially. The agent's own logins bypass the gate, so
-	// that callers have no faster way to guess the agent's password.
+	// The login gate, which limits login attempts, is told only the default user's password. The
+	// agent's own logins bypass the gate instead. If the gate recognized the agent's password too,
+	// callers could use it to guess that password faster.
 	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
 	c.gate = signin.NewGate(fallback.matches)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
@@ -153,7 +155,8 @@ func (c *callers) newCaller(credentials authcache.Caller) *caller {
 	}
 	cl.Ask = func(ctx context.Context, q authcache.Question) (err error) {
 		ctx = context.WithValue(ctx, callerKey{}, cl)
-		// the Else branch never runs, but the cluster still checks the permission for it
+		// To check write permission without writing, send a delete in an Else branch that never
+		// runs. The cluster checks permissions for both branches.
 		if q.Write {
 			_, err = c.client.Txn(ctx, sdk.Txn{Else: []sdk.Op{sdk.OpDelete(q.Key)}})
 		} else {
@@ -180,8 +183,8 @@ func (c *callers) identify(q *http.Request) context.Context {
 	return c.withToken(q.Context(), credentials.Token)
 }
 
-// withToken returns a context whose caller is given by a token or by NAME:PASSWORD. An empty token
-// means the default user.
+// withToken returns a context that carries the caller identified by token, which is an auth token
+// or NAME:PASSWORD. An empty token means the default user.
 func (c *callers) withToken(ctx context.Context, token string) context.Context {
 	cl := c.fallback
 	switch name, password, isLogin := strings.Cut(token, ":"); {
@@ -326,7 +329,7 @@ func (c *callers) check(ctx context.Context, q authcache.Question) error {
 	}
 	err := c.authCache.Check(ctx, &cl.Caller, q)
 	if err == nil && cl.key != (loginKey{}) && cl.session.Load() == nil && c.authCache.Status().UsersOn {
-		c.markVerified(cl) // a cached decision has verified the password
+		c.markVerified(cl) // the password matched a cached permission decision
 	}
 	return err
 }

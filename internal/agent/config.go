@@ -34,8 +34,8 @@ type settings struct {
 	parts    []part
 	schema   *schema
 
-	// untrusted is the reason why the configuration file may not define commands. It is nil if only
-	// root can edit the file.
+	// untrusted explains why the configuration file may not define commands to run. It is nil if
+	// only root can edit the file.
 	untrusted error
 	level     slog.LevelVar             // the current log level
 	load      func() (*settings, error) // reads the configuration again

@@ -34,7 +34,7 @@ func (a *agent) openDataDir() error {
 	}
 	a.onStop(lock.Close)
 	a.setAsideUnless(fs.ModeSocket, controlSocket)
-	entries, _ := os.ReadDir(a.cfg.dataDir) // the status reports an unusable directory
+	entries, _ := os.ReadDir(a.cfg.dataDir) // on error, diskProbe reports the problem
 	for _, e := range entries {
 		if slices.ContainsFunc(stateFiles, func(pattern string) bool {
 			matches, _ := filepath.Match(pattern, strings.TrimSuffix(e.Name(), ".tmp"))
@@ -78,14 +78,14 @@ func (p *diskProbe) status() partStatus {
 	s := partStatus{Name: "data-dir", Summary: p.dir}
 	path := filepath.Join(p.dir, "probe.tmp")
 	err := os.WriteFile(path, make([]byte, 4<<10), 0o600)
-	_ = os.Remove(path) // the next probe overwrites a leftover
+	_ = os.Remove(path) // if this fails, the next probe overwrites the file
 	if err != nil {
 		s.addProblem(false, "state cannot be saved in the data directory, so a restarted agent would have outdated or missing state: %v: free some space or correct the permissions", err)
 	}
-	entries, _ := os.ReadDir(p.dir) // the probe reports an unusable directory
+	entries, _ := os.ReadDir(p.dir) // on error, the write above has reported the problem
 	for _, e := range entries {
-		// Skip regular files. They were set aside because of their contents, and the parts that own
-		// them report that.
+		// Skip regular files. They were renamed because their contents were invalid, and the
+		// components that own them report that problem.
 		if name, _, ok := strings.Cut(e.Name(), ".unusable"); ok && (!e.Type().IsRegular() || name == controlSocket) {
 			s.addProblem(false, "%s had the wrong file type and was renamed, so any state in it is lost: delete %s to clear this message",
 				name, filepath.Join(p.dir, e.Name()))

@@ -64,7 +64,7 @@ func TestOnlyOneAgentUsesADataDirectory(t *testing.T) {
 	if _, err := f.open(); err == nil || !strings.Contains(err.Error(), "another agent or a member is using") {
 		t.Errorf("starting a second agent returned %v", err)
 	}
-	f.status() // the first agent still has its socket
+	f.status() // the first agent's control socket must still work
 }
 
 func TestAFailedStartReleasesTheDataDirectory(t *testing.T) {

@@ -122,7 +122,7 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// listenDNS opens sockets that outlive the process.
+// listenDNS opens the TCP and UDP sockets for DNS. Under systemd they stay open across a restart.
 func (a *agent) listenDNS(address string) (*net.TCPListener, *net.UDPConn, error) {
 	family := ""
 	if at, _ := netip.ParseAddrPort(address); at.Addr().Is4() {

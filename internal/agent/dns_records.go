@@ -10,13 +10,15 @@ import (
 // storedRecords reports the state of the agent's cache of the stored DNS records.
 type storedRecords struct {
 	follower *records.Follower
-	// feedAge and registryAge return the staleness of the records' feed and of the catalog.
+	// feedAge returns how long the cached DNS records have been out of date. registryAge does the
+	// same for the cached registry.
 	feedAge, registryAge func() time.Duration
 	maxStale             time.Duration
 }
 
-// age returns the age of the records while they are stale. If the agent's user may not read the
-// records and none are cached, age returns 0, because running without stored records is supported.
+// age returns how long the cached records have been out of date, or 0 if they are current. It also
+// returns 0 if the agent's user lacks read permission and nothing is cached. That is a supported
+// setup, in which DNS answers must not be treated as stale.
 func (s storedRecords) age() time.Duration {
 	if t := s.follower.Table(); s.follower.Denied() && (t == nil || t.Len() == 0) {
 		return 0
@@ -36,7 +38,8 @@ func (s storedRecords) status() partStatus {
 		problem = "the agent's user may not read the stored DNS records, so this agent cannot resolve their names: run " + grant
 	case s.follower.Denied():
 		problem = fmt.Sprintf("the agent's user may no longer read the stored DNS records, and the cached records are %v old: run %s", age, grant)
-	case s.registryAge() > 0: // the catalog reports the outage
+	case s.registryAge() > 0:
+		// the cluster is unreachable, which the registry cache already reports
 	case table == nil:
 		problem = "the stored DNS records have not been read yet, so queries for them return SERVFAIL: see the log for the cause"
 	case age > s.maxStale:

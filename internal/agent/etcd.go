@@ -174,8 +174,8 @@ func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
 	secure.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		t, err := current(hello)
 		if err == nil && t.ClientAuth == tls.NoClientCert {
-			// Request a certificate, so that the error that rejects certificate authentication can
-			// name its user.
+			// Clients cannot authenticate with a certificate here. Request one anyway, so that the
+			// error message can name the certificate's user.
 			t.ClientAuth = tls.RequestClientCert
 		}
 		return t, err

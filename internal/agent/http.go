@@ -79,8 +79,8 @@ func (c registryClient) Get(ctx context.Context, key string, opts ...sdk.Option)
 // caller.
 func (c registryClient) History() string { return c.own.History() }
 
-// noHistoryError counts as a compaction, so that a stream resumed during an outage begins with a
-// new snapshot instead of failing.
+// noHistoryError reports that an old revision cannot be read during an outage. It matches the
+// compaction error, so that a resumed stream begins with a new snapshot instead of failing.
 type noHistoryError struct{}
 
 func (noHistoryError) Error() string {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// requestGrace is the age at which a stopping agent aborts a request. Streams and long polls
-	// are usually older than this already.
+	// requestGrace is how long a request may have been running before a stopping agent aborts it.
+	// Streams and long polls have usually run longer already, so they are aborted at once.
 	requestGrace = 2 * time.Second
 	// cleanupGrace is how long the handlers of aborted requests may take to release their
 	// resources.
@@ -79,8 +79,8 @@ func (s *httpServer) track(c net.Conn, state http.ConnState) {
 	}
 }
 
-// awaitIdle waits until no request is under way, or until a deadline that depends on when the
-// newest one began.
+// awaitIdle waits until no request is in progress, or until a deadline. The function deadline
+// computes that time from the start of the newest request.
 func (s *httpServer) awaitIdle(deadline func(newest time.Time) time.Time) {
 	for {
 		var newest time.Time

@@ -101,7 +101,8 @@ func TestWrongCredentialsAreRefusedOnEveryPort(t *testing.T) {
 		}
 	}
 	f.call("http", "ann:ann-1", "DELETE /v1/agent/services/none", http.StatusNotFound)
-	f.setPassword("ann", "old") // a cached rejection of this password must end at once
+	// the agent must now accept this password, although it has cached a rejection
+	f.setPassword("ann", "old")
 	f.call("http", "ann:old", "DELETE /v1/agent/services/none", http.StatusNotFound)
 }
 

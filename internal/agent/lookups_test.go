@@ -39,7 +39,7 @@ func (f *fixture) awaitAnswer(name, text string) {
 	f.await(name+" resolves to "+text, func() bool { return strings.Contains(f.dig(name), text) })
 }
 
-// send sends "METHOD PATH [BODY]" to a listener, with headers as name, value.
+// send sends "METHOD PATH [BODY]" to a listener. headers holds alternating names and values.
 func (f *fixture) send(flag, line string, headers ...string) *http.Response {
 	parts := strings.SplitN(line, " ", 3)
 	q, err := http.NewRequestWithContext(f.ctx, parts[0], "http://"+f.address(flag)+parts[1], strings.NewReader(strings.Join(parts[2:], "")))
@@ -53,7 +53,8 @@ func (f *fixture) send(flag, line string, headers ...string) *http.Response {
 	return r
 }
 
-// wantReply requires a status and a part of the body, and returns the response's header.
+// wantReply checks that the response has the status code and that its body contains text. It
+// returns the response's header.
 func (f *fixture) wantReply(flag, line string, code int, text string, headers ...string) http.Header {
 	f.Helper()
 	r := f.send(flag, line, headers...)

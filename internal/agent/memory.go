@@ -21,9 +21,10 @@ const (
 	minMemoryLimit = 96 << 20
 )
 
-// tuneGC trades CPU time for memory, unless GOGC is set. Standalone commands such as `muster dns`
-// may serve a whole network, and an etcd endpoint creates much garbage. In those two cases, Go's
-// default is kept while the heap is small.
+// tuneGC makes the garbage collector run more often to save memory, unless GOGC is set. There are
+// two exceptions: standalone commands such as `muster dns`, which may serve a whole network, and
+// agents with an etcd endpoint, which creates much garbage. They keep Go's default while the heap
+// is small.
 func tuneGC(c *settings) {
 	proxies := slices.ContainsFunc(c.parts, func(p part) bool {
 		etcd, ok := p.(*etcdPart)
@@ -39,8 +40,8 @@ func tuneGC(c *settings) {
 }
 
 // limitMemory sets the runtime's soft memory limit slightly above the memory in use, and runs again
-// after the next collection. limit is the current value. Without a limit, pages freed after a burst
-// of large responses stay resident for minutes.
+// after the next collection. limit is the soft limit currently in effect. Without a limit, pages
+// freed after a burst of large responses stay resident for minutes.
 func limitMemory(b *budget.Budget, limit int64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
 	metrics.Read(samples)
@@ -64,8 +65,8 @@ func memoryLimit(live, fixed int64, pressed bool) int64 {
 	return max(minMemoryLimit, (live+garbage+fixed+runtimeOwn)/step*step)
 }
 
-// limitHeadroom adjusts GOGC and runs again after the next collection. percent is the current
-// value.
+// limitHeadroom adjusts GOGC so that garbage stays near maxHeadroom, and runs again after the next
+// collection. percent is the current GOGC value.
 func limitHeadroom(percent int) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
 	metrics.Read(samples)

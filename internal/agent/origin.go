@@ -22,8 +22,8 @@ import (
 // sampleSize is the number of cached keys that are compared with the cluster's keys.
 const sampleSize = 8
 
-// storedData holds the evidence from which the agent identifies its cluster when the data directory
-// has no usable binding file.
+// storedData summarizes the agent's cache and lease files. The agent uses it to recognize its
+// cluster when the file that records the cluster's identity is missing or unusable.
 type storedData struct {
 	identity binding.Identity // zero for the files of earlier releases
 	lease    int64
@@ -84,15 +84,17 @@ func (d storedData) origin(store sdk.Config) binding.Origin {
 		defer client.Close()
 		doubtful := binding.Plausible
 		if len(store.Endpoints) == 2 {
-			// with two endpoints, no majority could correct a wrong choice
+			// Require a definite match, because with two endpoints no majority could correct a
+			// wrong choice of cluster.
 			doubtful = binding.NoMatch
 		}
 		return d.compare(ctx, client, doubtful)
 	}}
 }
 
-// compare looks for the stored lease and the sample of cached keys in the client's cluster. It
-// returns the argument doubtful if the keys were compacted away, or if only some of them match.
+// compare reports whether the stored data came from the client's cluster, by looking there for the
+// stored lease and the sample of cached keys. If the result is inconclusive, because the keys were
+// compacted away or only some of them match, it returns the value of doubtful.
 func (d storedData) compare(ctx context.Context, client *sdk.Client, doubtful binding.Evidence) binding.Evidence {
 	if d.lease != 0 {
 		if _, err := client.TimeToLive(ctx, d.lease, false); err == nil {

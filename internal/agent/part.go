@@ -23,9 +23,10 @@ type preparer interface {
 	prepare(ctx context.Context, a *agent) error
 }
 
-// A reloader adopts the settings of next, a validated part of the same type that is never started.
-// The agent calls apply only if no part returned an error. A reload fails if it changes the
-// sections of a part that is not a reloader.
+// A reloader is a part whose settings can change while it runs. Its reload method receives next, a
+// validated part of the same type that holds the new settings and is never started. The agent calls
+// the returned apply function only if no part returned an error. If a part is not a reloader,
+// changing its sections of the configuration file makes the reload fail.
 type reloader interface {
 	reload(next part) (apply func(), err error)
 }

@@ -26,8 +26,8 @@ func (c *callers) lookUpUser(ctx context.Context, cl *caller) string {
 	return cmp.Or(trailer.Get(v3rpc.WhoAmIKey)...)
 }
 
-// registrant returns the user that a registration by the context's caller belongs to, or "" if
-// authentication is disabled. Call it after a permission check has succeeded.
+// registrant returns the user to record as the owner of a registration made by the context's
+// caller, or "" if authentication is disabled. Call it after a permission check has succeeded.
 func (c *callers) registrant(ctx context.Context) string {
 	user := c.verifiedUser(ctx)
 	if user == "" || !c.authCache.Status().UsersOn {
@@ -37,8 +37,8 @@ func (c *callers) registrant(ctx context.Context) string {
 	return user
 }
 
-// mayFollow returns nil if the user may read the service. It is called for the service whose health
-// one of the user's alias checks mirrors.
+// mayFollow returns nil if the user may read the service. It is called when the user has registered
+// an alias check, which mirrors the health of that service.
 func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Ref) error {
 	cl := &authcache.Caller{Name: user, Registrant: true, Ask: func(ctx context.Context, q authcache.Question) error {
 		return a.checkRegistrant(ctx, user, q)

@@ -49,7 +49,8 @@ func (p *registrarPart) validate(c *settings) error {
 	}
 	p.cfg.Store.Endpoints = c.access.Endpoints
 	p.cfg.Lease.File = cmp.Or(p.cfg.Lease.File, c.path("lease.json"))
-	// a pod's host name may be truncated, or may be the name of the Kubernetes node
+	// Use the pod's name, because a pod's host name may be truncated or may be the name of the
+	// Kubernetes node.
 	if isSidecar(c) {
 		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, podNodeName(os.Getenv("POD_NAME")))
 	}
@@ -64,7 +65,8 @@ func (p *registrarPart) validate(c *settings) error {
 	return err
 }
 
-// TrustFile allows the services in cfg to run commands, unless untrusted is not nil.
+// TrustFile allows the services in cfg to run commands if untrusted is nil. Otherwise untrusted is
+// the reason why their configuration file is not trusted, and TrustFile does nothing.
 func TrustFile(cfg *registrar.Config, untrusted error) {
 	if untrusted != nil {
 		return
@@ -85,12 +87,15 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	}
 	options := a.registrarOptions
 	options.MayFollow = a.mayFollow
-	// without a control socket, nothing could cancel the drain
+	// Resume an earlier drain only if there is a data directory. Without one there is no control
+	// socket through which to cancel the drain.
 	options.ResumeDrain = a.cfg.dataDir != ""
 	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
 		return err
 	}
-	a.serving = append(a.serving, a.registrar.Batch()) // a service may have moved between sources
+	// Postpone removals until all parts have started, because a service may have moved to another
+	// source, such as from the file to --services-dir.
+	a.serving = append(a.serving, a.registrar.Batch())
 	a.onStop(func() error { p.stop(ctx); return nil })
 	for _, l := range listeners {
 		a.serveHTTP(ctx, l, a.registrar.API())
@@ -179,8 +184,8 @@ func (p *registrarPart) reload(next part) (func(), error) {
 	if cfg.Services == nil && len(running.Config().Services) > 0 { // the file may be half written
 		return nil, errors.New("the configuration file names no services: to deregister all services, specify 'services: []'")
 	}
-	// Keep the store settings, so that the registrar does not reject a change that the agent
-	// handles.
+	// Keep the running store settings. The agent applies changes to them itself, and the registrar
+	// would reject such changes.
 	cfg.Store = running.Config().Store
 	return func() {
 		if err := running.Reload(cfg); err != nil {

@@ -25,14 +25,15 @@ const (
 )
 
 // clashDetector finds another host that registers services under this agent's node name. It looks
-// for a lease that is being renewed and has no instance at an address of this host. The address
-// matters because several registrars on one host may share the node name.
+// for a lease that is being renewed and whose instances all have addresses of other hosts. A
+// different lease alone is not enough, because several registrars on one host may share the node
+// name.
 type clashDetector struct {
 	registrar *registrar.Registrar
 	client    *sdk.Client
 	catalog   *atomic.Pointer[catalog.Catalog]
 	log       *slog.Logger
-	// mayScan lets an agent without a catalog read the registry once.
+	// mayScan allows one full read of the registry, which is needed if the agent does not cache it.
 	mayScan bool
 
 	scanAt   time.Time
@@ -87,9 +88,9 @@ func (d *clashDetector) check(ctx context.Context) {
 	}
 }
 
-// nodeRecords returns the node's instances. Without a catalog, the detector scans the registry only
-// once and tracks the instances found then. Of two hosts with the same name, only the one that
-// started later then reports the clash.
+// nodeRecords returns the node's instances. If the agent does not cache the registry, the detector
+// scans it only once and afterwards tracks only the instances that it found. In that case, of two
+// hosts with the same name, only the one that started later reports the clash.
 func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records []discovery.Record, err error) {
 	if c := d.catalog.Load(); c != nil {
 		snapshot := c.Snapshot()
@@ -119,7 +120,8 @@ func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records [
 	return slices.Collect(maps.Values(found)), err
 }
 
-// remoteLeases returns an address for each lease that has no instance at an address of this host.
+// remoteLeases finds the leases that have no instance at an address of this host. It maps each such
+// lease to the address of one of its instances.
 func (d *clashDetector) remoteLeases(records []discovery.Record) map[int64]string {
 	if len(records) == 0 {
 		return nil

@@ -67,7 +67,7 @@ func (a *agent) reload(next *settings) error {
 		}
 	}
 	if a.registrar != nil {
-		defer a.registrar.Batch()() // a service may move between sources
+		defer a.registrar.Batch()() // postpone removals, because a service may move between sources
 	}
 	for _, apply := range steps {
 		apply()

@@ -52,7 +52,7 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 		case <-settled:
 			debug.FreeOSMemory()
 		case <-hangups:
-			_ = a.reloadAndLog() // the log and the status have the error
+			_ = a.reloadAndLog() // the error is logged and shown in the status
 		case err := <-a.failed:
 			return errors.Join(err, a.close())
 		case <-ctx.Done():

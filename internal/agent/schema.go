@@ -47,7 +47,8 @@ func (s *schema) reloadable(flags ...string) {
 	}
 }
 
-// An assignment holds the values of a flag and their source, for error messages.
+// An assignment holds the values of a flag, and records where they were set for use in error
+// messages.
 type assignment struct {
 	where  string
 	values []string

@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/registrar/source"
 )
 
-// A disabled source still sets an empty list of services, which removes any that an earlier process
-// registered for it.
+// A source is a place where services are defined, such as the command line or a directory. A
+// disabled source still sets an empty list of services, which removes any services that an earlier
+// process registered from it.
 
 // reportSource adds a source to `muster agent status`.
 func (a *agent) reportSource(name, from string, problems func() []string) {
@@ -74,7 +75,7 @@ func (p *flagsPart) register() error {
 	return nil
 }
 
-// reload registers the services that the configuration file no longer overrides.
+// reload registers any command-line services that the configuration file no longer overrides.
 func (p *flagsPart) reload(part) (func(), error) {
 	return func() {
 		if err := p.register(); err != nil {
@@ -88,11 +89,12 @@ type dirPart struct {
 	path  string
 	dir   *source.Dir
 	agent *agent
-	// knownBad lists the files that had no good version at startup or at the last applied reload.
+	// knownBad lists the files that had never loaded successfully as of startup or the last applied
+	// reload.
 	knownBad []*fs.PathError
 }
 
-// neverLoaded returns the files that have no last good version, given an error from Dir.Check.
+// neverLoaded returns the files in an error from Dir.Check that have never loaded successfully.
 func neverLoaded(err error) (files []*fs.PathError) {
 	var joined interface{ Unwrap() []error }
 	if !errors.As(err, &joined) {
@@ -124,8 +126,8 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	p.dir = source.ResumeDir(p.path, a.cfg.path("services-dir.json"), a.registrar, a.log)
 	p.knownBad = neverLoaded(p.dir.Check())
-	// Reload once more after all parts have started. Sources that start after this one may have
-	// dropped instances, which the directory's files can then take over.
+	// Reload once more after all parts have started. A source that starts later may give up an
+	// instance that is now defined in this directory, and only then can the directory register it.
 	a.serving = append(a.serving, p.dir.Reload, a.registrar.Batch())
 	a.spawn(ctx, p.dir.Run)
 	a.reportSource(source.DirName, p.path, p.dir.Problems)
@@ -203,7 +205,7 @@ func (p *podPart) start(_ context.Context, a *agent) error {
 	return nil
 }
 
-// register registers the valid services of the part from. It returns the number of valid services,
+// register registers the valid services in from.services. It returns the number of valid services,
 // and the errors of the invalid ones.
 func (p *podPart) register(from *podPart) (accepted int, err error) {
 	var services []registrar.ServiceConfig

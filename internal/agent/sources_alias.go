@@ -33,7 +33,8 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 	service, err := p.lookUp(ctx, ns, svc)
 	switch {
 	case errors.Is(err, sdk.ErrPermissionDenied):
-		// Report a failure, because an undecided result would keep the last status forever.
+		// Report a failure, because an undecided result would leave the check at its last status
+		// forever.
 		return probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("cannot look up %s: grant the agent's user read permission on %s", c.Target, discovery.Prefix)}
 	case err != nil: // an outage of the cluster says nothing about the service
 		return probe.Result{Undecided: true, Output: fmt.Sprintf("cannot look up %s: %v", c.Target, err)}

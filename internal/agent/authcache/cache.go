@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// for a request that can fall back on a stored permission decision (a verdict)
+	// fallbackTimeout limits a request to the cluster if a cached allow-or-deny decision (a
+	// verdict) can be used instead.
 	fallbackTimeout  = time.Second
 	requestTimeout   = 5 * time.Second  // for other requests to the cluster
 	maxEpochAge      = time.Second      // age at which Check rereads the epoch from the cluster
@@ -23,8 +24,8 @@ const (
 	maxTokenAge      = 5 * time.Second  // age at which a token is rechecked for expiry
 	defaultUserRetry = 30 * time.Second // delay before a rejected default user is retried
 	maxCallers       = 256
-	maxVerdicts      = 512 // per caller
-	maxKeyBytes      = 512 // verdicts on longer keys are not stored
+	maxVerdicts      = 512 // cached decisions per caller
+	maxKeyBytes      = 512 // decisions about longer keys are not cached
 )
 
 // TokenIdle is how long an unused token stays valid. It equals the members' default.
@@ -48,8 +49,8 @@ type Caller struct {
 	// Configured means that the password comes from the agent's configuration. Only the name is
 	// then saved.
 	Configured bool
-	// Registrant means that the agent checks the named user's permissions without credentials, on
-	// behalf of a health check that this user registered.
+	// Registrant means that the caller is a health check that the named user registered. The agent
+	// checks that user's permissions without having the user's credentials.
 	Registrant bool
 	// Ask checks a permission at the cluster with the caller's credentials.
 	Ask func(context.Context, Question) error
@@ -61,15 +62,15 @@ type Caller struct {
 
 // Config connects a Cache to the agent.
 type Config struct {
-	// File is the path at which verdicts are saved. If it is empty, the cache does not contact the
-	// cluster before the first Check.
+	// File is the path at which permission decisions are saved. If it is empty, nothing is saved,
+	// and the cache does not contact the cluster before the first Check.
 	File string
 	// Epoch reads the current epoch from a quorum.
 	Epoch func(context.Context) (Epoch, error)
 	// Version returns a number that changes whenever the agent's cached registry changes.
 	Version func() int64
-	// History, if set, returns the history ID that the agent is bound to. Verdicts that were stored
-	// under another history ID never apply.
+	// History, if set, returns the history ID of the agent's cluster, which changes when the
+	// cluster is restored or replaced. Decisions cached under another history ID are never used.
 	History func() historyid.ID
 	// Default, if set, is the default user. The cache checks the permission in Usual for this user
 	// in advance, before the user's first request.
@@ -89,14 +90,16 @@ type Cache struct {
 	changed     chan struct{} // wakes saveLoop
 	invalidated chan struct{} // wakes refreshLoop
 
-	mu          sync.Mutex
-	epoch       *Epoch                            // nil until known; replaced when it changes
-	callers     *fairshare.Table[string, *record] // by ID
-	round       chan struct{}                     // closed when the next confirmation has finished
-	confirmedAt time.Time                         // start of the last confirmation
-	version     position                          // version of the cached registry at that time
-	cluster     reachability                      // result of the last confirmation
-	status      Status
+	mu      sync.Mutex
+	epoch   *Epoch                            // nil until known; replaced when it changes
+	callers *fairshare.Table[string, *record] // by ID
+	// closed when the next attempt to read the epoch from the cluster has finished
+	round       chan struct{}
+	confirmedAt time.Time // when the last confirmation of the epoch began
+	version     position  // version of the cached registry at that time
+	// how the cluster responded to the last attempt to read the epoch
+	cluster reachability
+	status  Status
 }
 
 type record struct {
@@ -119,7 +122,7 @@ func (v verdict) err() error {
 	return sdk.ErrPermissionDenied
 }
 
-// New returns a cache with the verdicts of cfg.File.
+// New returns a cache that is initialized from cfg.File.
 func New(cfg Config) *Cache {
 	c := &Cache{
 		cfg: cfg, file: NewFile(cfg.File, fileFormat, cfg.Logger), hasher: NewHasher(),
@@ -140,7 +143,7 @@ type Status struct {
 	Usable bool
 	// UsersOn reports whether authentication is enabled in that epoch.
 	UsersOn bool
-	// ConfirmErr is the error of the last confirmation, if it failed.
+	// ConfirmErr is the error of the last attempt to read the epoch from the cluster, or nil.
 	ConfirmErr error
 	// SaveErr is the error of the last write of the file, if it failed.
 	SaveErr error
@@ -206,8 +209,8 @@ func isVerdict(err error) bool {
 	return err == nil || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated)
 }
 
-// lookup returns a stored verdict of the current epoch. Permission to read a prefix also covers
-// longer prefixes.
+// lookup returns the cached decision on q, if there is one from the current epoch. Permission to
+// read a prefix implies permission to read any longer prefix that starts with it.
 func (c *Cache) lookup(id string, caller *Caller, q Question) (verdict, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -227,9 +230,9 @@ func (c *Cache) lookup(id string, caller *Caller, q Question) (verdict, bool) {
 	return verdict{}, false
 }
 
-// fetchVerdict queries the cluster and stores the verdict. It labels the verdict with the epoch
-// from before the query, so that a concurrent change invalidates the verdict. id is empty for a
-// password that has not been hashed yet.
+// fetchVerdict queries the cluster for a permission and caches the decision. It labels the decision
+// with the epoch from before the query, so that a concurrent change of users or roles invalidates
+// the decision. id is empty if the caller's password has not been hashed yet.
 func (c *Cache) fetchVerdict(ctx context.Context, timeout time.Duration, id string, caller *Caller, q Question) error {
 	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -304,10 +307,9 @@ func (c *Cache) storeLocked(id, user string, caller *Caller, q Question, v verdi
 	}
 }
 
-// addLocked adds a record to the table, or moves it to its user's group of records (see shareOf).
-// If the table is full, the least recently used record of the largest group is evicted. The default
-// user's record is alone in its group; addLocked first marks it as used, to protect it from
-// eviction.
+// addLocked adds a record to the table, or moves an existing record to its user's group (see
+// shareOf). If the table is full, the least recently used record of the largest group is evicted.
+// To protect the default user's record from eviction, addLocked first marks it as recently used.
 func (c *Cache) addLocked(id string, r *record) {
 	if c.cfg.Default != nil {
 		c.callers.Get(configuredCallerID(c.cfg.Default.Name))

@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// roles is the model: each valid token or user may read one prefix.
+// roles models the cluster's permissions: each valid token or user may read one prefix.
 type roles struct {
 	Epoch
 	reads map[string]string
@@ -114,9 +114,9 @@ func (w *world) expect(t *testing.T, name, key string, want error) {
 	}
 }
 
-// While the cache is connected, every result must equal the cluster's decision as of the last
-// write. While it is disconnected, it must still allow everything that it allowed under the last
-// roles, and nothing that those roles deny.
+// While the cache can reach the cluster, every result must equal the cluster's decision as of the
+// last write. During an outage, the cache must still allow every check that it allowed under the
+// last known roles, and must allow nothing that those roles deny.
 func TestVerdictsFollowTheModel(t *testing.T) {
 	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {

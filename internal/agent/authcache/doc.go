@@ -12,13 +12,14 @@
 // The epoch includes the cluster's history ID, so verdicts from before a restore do not apply after
 // it, even while the cluster is unreachable.
 //
-// Check first confirms the epoch if the data has changed since the last confirmation, or if that
-// confirmation is a second old. A caller that has lost a permission therefore sees nothing that was
-// written afterwards. Concurrent checks share one confirmation.
+// Check first confirms the epoch by reading it from the cluster, if the cached registry has changed
+// since the last confirmation or if that confirmation is a second old. A caller that has lost a
+// permission therefore sees nothing that was written afterwards. Concurrent checks share one
+// confirmation.
 //
-// If the cluster does not respond within a second, the stored verdicts apply, and a check without
-// one fails with [ErrUnknown]. Nothing is allowed by default: even the fact that authentication is
-// disabled must have been confirmed.
+// If the cluster does not respond within a second, the stored verdicts apply, and a check that has
+// no stored verdict fails with [ErrUnknown]. Nothing is allowed by default: even the fact that
+// authentication is disabled must have been confirmed.
 //
 // # Users
 //

@@ -44,7 +44,8 @@ type reachability int
 
 const (
 	reachable reachability = iota
-	slow                   // stored verdicts apply, but other checks still go to the cluster
+	// the cluster responded late: use cached decisions, and query it only for other checks
+	slow
 	unreachable
 )
 
@@ -77,7 +78,8 @@ func (c *Cache) Run(ctx context.Context) {
 	}
 }
 
-// currentEpoch returns the epoch, after confirming it if a confirmation is due.
+// currentEpoch returns the epoch. It first rereads the epoch from the cluster if the cached
+// registry has changed or the last read is too old.
 func (c *Cache) currentEpoch(ctx context.Context) (epoch *Epoch, cluster reachability) {
 	version := c.position()
 	c.mu.Lock()
@@ -103,7 +105,8 @@ func (c *Cache) currentEpoch(ctx context.Context) (epoch *Epoch, cluster reachab
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if late {
-		c.cluster, c.version = max(c.cluster, slow), version // so that later checks do not wait too
+		// Record the timeout, so that later checks do not wait for the cluster again.
+		c.cluster, c.version = max(c.cluster, slow), version
 	}
 	return c.epochLocked(history), c.cluster
 }
@@ -166,8 +169,8 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 	}
 }
 
-// refreshLoop refetches the verdicts that a new epoch has invalidated. Without this, any change to
-// a role would leave all idle callers without verdicts in the next outage.
+// refreshLoop refetches the cached decisions that a new epoch has invalidated. Without it, any
+// change to a role would leave idle callers with no cached permissions in the next outage.
 func (c *Cache) refreshLoop(ctx context.Context) {
 	var retryTimer <-chan time.Time
 	for {
@@ -184,8 +187,9 @@ func (c *Cache) refreshLoop(ctx context.Context) {
 	}
 }
 
-// checkDefault checks Config.Usual for the default user and reports whether the cluster responded
-// with a verdict. It ignores a stored verdict, which may belong to another password.
+// checkDefault queries the cluster for the default user's permission for Config.Usual, and reports
+// whether the cluster returned a decision. It ignores any cached decision, which may have been made
+// for a different password.
 func (c *Cache) checkDefault(ctx context.Context) bool {
 	caller := c.cfg.Default
 	if caller == nil || !c.Status().UsersOn {
@@ -201,14 +205,14 @@ func (c *Cache) checkDefault(ctx context.Context) bool {
 	return isVerdict(err)
 }
 
-// staleVerdict identifies a verdict of an earlier epoch.
+// staleVerdict identifies a cached decision from an earlier epoch.
 type staleVerdict struct {
 	id string
 	q  Question
 }
 
-// refresh refetches the stale verdicts in round-robin order of their users, until the epoch
-// changes. If a user's request fails, it skips that user's remaining verdicts.
+// refresh refetches the cached decisions of earlier epochs, taking one from each user in turn. It
+// stops if the epoch changes again. If a request fails, it skips that user's remaining decisions.
 func (c *Cache) refresh(ctx context.Context) {
 	for users := c.staleVerdicts(); len(users) > 0; {
 		for user, left := range users {
@@ -225,8 +229,8 @@ func (c *Cache) refresh(ctx context.Context) {
 	}
 }
 
-// staleVerdicts returns the stale verdicts whose callers' credentials are in memory, grouped by
-// user.
+// staleVerdicts returns the cached decisions of earlier epochs, grouped by user. It omits callers
+// whose credentials are not in memory.
 func (c *Cache) staleVerdicts() map[string][]staleVerdict {
 	c.mu.Lock()
 	defer c.mu.Unlock()

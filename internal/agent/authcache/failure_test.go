@@ -139,7 +139,7 @@ func TestTheStatusFollowsTheClusterAndTheDefaultUser(t *testing.T) {
 		w.do(func() { w.disconnected = false })
 		want(2*time.Second, fine)
 
-		w.do(func() { w.roles.reads = nil }) // as with a wrong password in the file
+		w.do(func() { w.roles.reads = nil }) // simulates a wrong password in the password file
 		w.restart(t)
 		want(0, refused)
 		w.expect(t, "default", "/", sdk.ErrUnauthenticated)
@@ -202,7 +202,7 @@ func TestFailedRequestIsNotCached(t *testing.T) {
 		check("/a", sdk.ErrNoLeader, sdk.ErrNoLeader)
 		check("/a", nil, nil)
 		check("/b", sdk.ErrPermissionDenied, sdk.ErrPermissionDenied)
-		check("/b/x", nil, nil) // a denial does not cover longer prefixes
+		check("/b/x", nil, nil) // denying a prefix does not deny longer prefixes
 		<-time.After(maxTokenAge)
 		check("/a", sdk.ErrNoLeader, nil)
 		check("/b", sdk.ErrNoLeader, sdk.ErrPermissionDenied)

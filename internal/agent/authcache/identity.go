@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// A caller's ID, under which its verdicts are stored, starts with one of these kinds.
+// A caller's ID is the key under which its permissions are cached. It starts with one of these
+// prefixes, which gives the kind of credential.
 const (
 	tokenID      = "token:"
 	passwordID   = "password:"
@@ -37,9 +38,10 @@ func (c *Cache) knownID(caller *Caller) string {
 	return caller.id
 }
 
-// checkPassword handles a password that has not been hashed. It queries the cluster first, so that
-// a wrong password costs no hash. If the check must fall back on stored verdicts, it returns the
-// caller's ID. Otherwise it returns "" and the result of the check.
+// checkPassword checks a permission for a caller whose password has not been hashed yet. It queries
+// the cluster first, so that no time is spent hashing a wrong password. If the check must fall back
+// on cached decisions, it returns the caller's ID. Otherwise it returns "" and the result of the
+// check.
 func (c *Cache) checkPassword(ctx context.Context, caller *Caller, q Question, cluster reachability) (id string, err error) {
 	queue, stored := c.hashQueue(caller.Name)
 	if err = ErrUnknown; cluster != unreachable {
@@ -57,16 +59,16 @@ func (c *Cache) checkPassword(ctx context.Context, caller *Caller, q Question, c
 	if !errors.Is(err, sdk.ErrTooManyRequests) {
 		return c.hashPassword(ctx, caller, queue)
 	}
-	// While the cluster throttles the user's logins, a caller with the correct password can still
-	// be authorized by a stored verdict.
+	// The cluster is throttling the user's logins, but a caller with the correct password can still
+	// be authorized by a cached decision.
 	ctx, cancel := context.WithTimeout(ctx, fallbackTimeout)
 	defer cancel()
-	id, _ = c.hashPassword(ctx, caller, queue) // without an ID, the cluster's error is returned
+	id, _ = c.hashPassword(ctx, caller, queue) // if hashing fails, return only the cluster's error
 	return id, err
 }
 
-// hashQueue returns the name of the queue in which the user's password is hashed, and reports
-// whether that user may have stored verdicts. All unknown users share one queue.
+// hashQueue returns the name of the queue in which the user's password waits to be hashed, and
+// reports whether the cache may hold decisions for that user. All unknown users share one queue.
 func (c *Cache) hashQueue(name string) (queue string, stored bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// The file was written by an agent of release 0.3.0. It has a read verdict for anne and four write
-// verdicts for root.
+// The file was written by an agent of release 0.3.0. It holds one cached read decision for the user
+// anne and four write decisions for root.
 func TestReleasedFileAnswersTheSameCallersInAnOutage(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.do(func() { w.disconnected = true })

@@ -34,8 +34,8 @@ var errUnconfirmed = status.Error(codes.Unavailable,
 	"muster: the cluster is unreachable, and the agent has no confirmed permissions for this user")
 
 // accessCache decides which callers may read the cached prefixes. It fetches each user's
-// permissions with that user's own token, and trusts them only in the epoch in which they were
-// read.
+// permissions with that user's own token, and trusts them only until the cluster's users or roles
+// change, which starts a new epoch.
 type accessCache struct {
 	auth    pb.AuthClient
 	binding *binding.Binding
@@ -55,7 +55,8 @@ type accessCache struct {
 // accessState is immutable once published.
 type accessState struct {
 	version authcache.Epoch
-	// header comes from the response that reported the version. It is nil if nothing is known yet.
+	// header is the header of the response that reported the epoch. It is nil until an epoch is
+	// known.
 	header      *pb.ResponseHeader
 	confirmedAt time.Time          // zero if the state was loaded from the file
 	accounts    map[string]account // by user
@@ -122,7 +123,7 @@ func (a *accessCache) isRecent(unixNano int64) bool {
 	return unixNano > a.lastAuthCall.Load() && time.Since(time.Unix(0, unixNano)).Abs() < confirmationTTL
 }
 
-// confirm refreshes the permissions that authorize uses for a caller, unless they are recent and at
+// confirm refetches the caller's cached permissions from the cluster, unless they are recent and at
 // least as new as the store revision rev. It reports whether the permissions are now current.
 func (a *accessCache) confirm(ctx context.Context, c caller, rev int64) bool {
 	s := a.state.Load()
@@ -182,8 +183,8 @@ func (a *accessCache) fetchAccount(ctx context.Context, user, token string, know
 	defer cancel()
 	version := a.state.Load().version
 	u, err := a.auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: user})
-	// An account without a token was loaded from the file, and its permissions may be for other
-	// prefixes.
+	// An account without a token was loaded from the file. Refetch its permissions, because the
+	// configured prefixes may have changed since it was saved.
 	if err == nil && (known.version != version || known.token == "") {
 		known.Reads, err = a.fetchReadPermissions(ctx, u.Roles)
 	}
@@ -221,8 +222,8 @@ func (a *accessCache) fetchReadPermissions(ctx context.Context, roles []string) 
 	return reads, nil
 }
 
-// reconfirm refreshes the accounts after a change of users or roles, if their last tokens are still
-// valid.
+// reconfirm refreshes the accounts after a change of users or roles. It can refresh only accounts
+// whose most recent token is still valid.
 func (a *accessCache) reconfirm(ctx context.Context) {
 	s := a.state.Load()
 	for user, known := range s.accounts {

@@ -18,7 +18,7 @@ import (
 // The name and format of the file that holds savedAccounts.
 const accountsFile, accountsFormat = "etcd-accounts", "muster etcd accounts 1"
 
-// deadlineSlack allows for a member seeing a deadline expire slightly earlier than the agent does.
+// deadlineSlack is the margin by which a member may see a deadline expire earlier than the agent.
 const deadlineSlack = 20 * time.Millisecond
 
 // account is a user that has logged in through this proxy.
@@ -45,8 +45,8 @@ type savedEpoch struct {
 	History  historyid.ID `json:"history,omitzero"`
 }
 
-// enroll records a login that the cluster has accepted. If it fails, the user's reads are forwarded
-// to the cluster.
+// enroll caches the password hash and permissions of a user whose login the cluster has accepted.
+// If caching fails, the user's reads are forwarded to the cluster.
 func (a *accessCache) enroll(ctx context.Context, token string, in *login, password string) {
 	s, err := a.refresh(ctx)
 	if err != nil {
@@ -71,7 +71,8 @@ func (a *accessCache) enroll(ctx context.Context, token string, in *login, passw
 }
 
 // logInOffline handles a login during an outage. The returned token is valid only for reading the
-// cached prefixes. A member rejects it, and the client then logs in again.
+// cached prefixes. Once the cluster is back, members reject the token, and the client logs in
+// again.
 func (a *accessCache) logInOffline(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < deadlineSlack {
 		// The client's deadline has expired, probably because the login was throttled. That is not

@@ -158,7 +158,7 @@ func TestPausedWatchReleasesStreamAndMissesNoEvents(t *testing.T) {
 
 func TestWatchesMissNothingWhenTheirFeedsLackMemory(t *testing.T) {
 	r := newRig(t)
-	// only the feeds lack memory, so no client stream is reset
+	// Give only the upstream watches a small budget, so that no client stream is reset.
 	r.proxy.watches.budget = budget.New(2 * testBudget)
 	r.compare(r.play(rand.New(rand.NewPCG(0, 1))))
 }

@@ -18,8 +18,8 @@ import (
 // jsonCopies is the number of copies of a reply that the JSON gateway holds while converting it.
 const jsonCopies = 4
 
-// Limits on how many large requests and how many feeds may wait for the memory budget. The limit
-// for feeds is lower because a feed can be restarted.
+// Limits on how many large requests and how many feeds (upstream watches) may wait for memory from
+// the budget. The limit for feeds is lower because a feed can be restarted.
 const waitingRequests, waitingFeeds = 256, 32
 
 var errExhausted = status.Errorf(codes.ResourceExhausted, "muster: %v", budget.ErrExhausted)
@@ -83,8 +83,9 @@ func fromGateway(ctx context.Context) bool {
 // call ends.
 func (c *call) reserve(ctx context.Context, n int) error {
 	if fromGateway(c.Context()) { //nolint:contextcheck // the stream's context names the client
-		// The goroutine stacks of a waiting JSON request take as much memory as a flow-control
-		// window, so the waitlist bounds these requests too.
+		// A waiting JSON request uses as much memory for goroutine stacks as a waiting gRPC request
+		// uses for its flow-control window. It therefore counts against the same limit on waiting
+		// requests.
 		return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error { //nolint:contextcheck // the stream's context names the client
 			return c.sender.Reserve(ctx, jsonCopies*n)
 		}))
@@ -116,8 +117,8 @@ func (c *call) RecvMsg(m any) error {
 func (c *call) wait() error { return budgetStatus(c.Context(), c.sender.Wait(c.Context())) }
 
 // events is an encoded part of a batch of watch events. SendMsg queues it without waiting for the
-// transport. Only queued messages are charged to the budget, so the sender must wait for the
-// transport before it takes the batch from the feed.
+// transport. A batch is not charged to the memory budget between leaving the feed and being queued,
+// so the sender must wait for the transport before it takes the batch.
 type events struct {
 	data   mem.BufferSlice
 	shared int // bytes that are charged to another call

@@ -120,9 +120,9 @@ func isBadToken(text string) bool {
 	return text == rpctypes.ErrGRPCInvalidAuthToken.Error() || text == rpctypes.ErrGRPCAuthOldRevision.Error()
 }
 
-// An identity decides which callers may share a stream: those whose identities are equal. It
-// depends on the password as well as the name, so that a client with an old password cannot keep
-// using another client's stream after the password has changed.
+// An identity is a key that is equal for callers that may share a stream. It depends on the
+// password as well as the name, so that a client with an old password cannot keep using another
+// client's stream after the password has changed.
 type identity string
 
 // login describes a token that was issued through this proxy.

@@ -15,8 +15,8 @@ import (
 // raw is a message that is passed through without decoding.
 type raw []byte
 
-// A relayed is a reply that stays in the buffers in which it arrived. Sending the reply frees the
-// buffers.
+// relayed is a member's reply that stays in the buffers in which it arrived. Sending the reply
+// frees the buffers.
 type relayed struct{ data mem.BufferSlice }
 
 // head returns the first bytes of the reply, which contain its header.
@@ -54,7 +54,7 @@ func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 		*m = data.Materialize()
 		return nil
 	case *relayed:
-		// copy a small reply, because its buffers may be much larger
+		// Copy a small reply, so that it does not keep much larger buffers alive.
 		if data.Len() <= budget.Small {
 			m.data = mem.BufferSlice{mem.SliceBuffer(data.Materialize())}
 			return nil

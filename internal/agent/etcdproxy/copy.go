@@ -36,19 +36,21 @@ type prefixCopy struct {
 	changed chan struct{} // signaled when keys have changed
 
 	binding *binding.Binding
-	// forbidden is set if the cluster has denied the agent's user access since the last listing.
+	// forbidden is set if the cluster has denied the agent's user access since the prefix was last
+	// loaded in full.
 	forbidden atomic.Bool
 
-	// Owned by the feed.
+	// The following fields are used only by the feed's goroutine.
 	keys   *keyTree
 	dirty  bool
 	origin origin
 }
 
-// An origin identifies the cluster from which the keys were listed.
+// An origin identifies the cluster from which the cached keys were loaded.
 type origin struct {
-	id  historyid.ID
-	ctx context.Context // from Proxy.history; it works even if members send no history ID
+	id historyid.ID
+	// from Proxy.history; detects a replaced cluster even if members send no history ID
+	ctx context.Context
 }
 
 // view is an immutable snapshot of a prefix at one revision.

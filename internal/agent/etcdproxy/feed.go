@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// A feed stops reading when its fastest watcher has readAhead unread bytes. For slower
-	// watchers, it keeps up to backlog bytes of older events.
+	// A feed (an upstream watch) stops reading when even its fastest watcher is more than readAhead
+	// bytes behind. For slower watchers, it keeps up to backlog bytes of older events.
 	readAhead = 64 << 10
 	backlog   = 1 << 20
 	// batchOverhead is the memory that a batch uses in addition to its bytes.
@@ -39,7 +39,7 @@ const (
 	noWatch = -1
 )
 
-// watchHub holds the feeds that watchers may move to.
+// watchHub holds the feeds (upstream watches) that client watches can share.
 type watchHub struct {
 	open, watchers atomic.Int64
 	budget         *budget.Budget
@@ -65,7 +65,8 @@ type batch struct {
 	first, last int64
 	parts       []raw // WatchResponses without a watch ID; several if the member sent fragments
 	size        int
-	charged     atomic.Bool // whether a stream has been charged for sending the batch
+	// whether the batch has been charged to some client stream's memory budget
+	charged atomic.Bool
 }
 
 // feed is one upstream watch on its own stream, together with its recent events.
@@ -93,14 +94,15 @@ type feed struct {
 	watchers   map[*watcher]struct{}
 	waiting    map[*watcher]struct{} // watchers on other feeds that wait for this one to catch up
 	// listed reports whether the feed is in hub.feeds, where other watchers can find it. A feed is
-	// added there only once its start revision is known not to be compacted.
+	// added only after it is certain that its start revision has not been compacted.
 	listed  bool
 	paused  bool
 	hold    *budget.Hold
 	charged int
 	ticks   int   // number of periodic progress notifications received
 	want    int64 // progress is requested until upto reaches this revision
-	// The numbers of progress rounds that were started, were completed and are needed.
+	// The numbers of attempts to get a progress response (see startRoundLocked) that were started,
+	// were completed and are needed.
 	roundsStarted, roundsDone, roundsNeeded int
 	// set if the member canceled the watch
 	canceled *pb.WatchResponse
@@ -179,9 +181,9 @@ func (p *Proxy) startFeed(f *feed, w *watcher) {
 	})
 }
 
-// dropStream releases the unread data of a stream that has ended. This cannot be left to the
-// garbage collector, because watchers keep referring to the feed until memory is available for a
-// new one.
+// dropStream releases the unread data of a stream that has ended. The garbage collector would not
+// free that data, because watchers keep referring to this feed until memory is available for a new
+// feed.
 func (f *feed) dropStream() {
 	f.sending.Lock()
 	defer f.sending.Unlock()
@@ -304,8 +306,8 @@ func (f *feed) trim() bool {
 	return f.paused
 }
 
-// advanceToLocked requests progress until the feed has every event up to rev, which the store must
-// already have reached.
+// advanceToLocked requests progress notifications from the member until the feed is known to have
+// every event up to rev. The store must already have reached rev.
 func (f *feed) advanceToLocked(rev int64) {
 	if f.want = max(f.want, rev); f.upto < f.want {
 		f.startRoundLocked(0)
@@ -314,9 +316,9 @@ func (f *feed) advanceToLocked(rev int64) {
 
 // startRoundLocked starts a progress round, unless one is running. A round is one attempt to get a
 // progress response from the member. A member ignores a progress request while the watch is
-// catching up or starts in the future, so the round also sends an invalid watch request. The member
-// always rejects that request, in order and with the current revision, and the rejection ends the
-// round.
+// catching up or starts in the future. To learn when to stop waiting, the round also sends an
+// invalid watch request. The member handles requests in order and always rejects that one. The
+// rejection carries the current revision and ends the round.
 func (f *feed) startRoundLocked(delay time.Duration) {
 	if f.roundsStarted > f.roundsDone || f.err != nil {
 		return
@@ -331,7 +333,7 @@ func (f *feed) requestProgress() {
 	if f.stream == nil {
 		return
 	}
-	// The reader reports a failure.
+	// If sending fails, the goroutine that reads the stream reports the error.
 	_ = f.stream.SendMsg(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
 	_ = f.stream.SendMsg(createRequest(&pb.WatchCreateRequest{Key: []byte{2}, RangeEnd: []byte{1}, StartRevision: -1}))
 }

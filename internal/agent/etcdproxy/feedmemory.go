@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/relaylimit"
 )
 
-// This file keeps the feeds within the budget. A feed can always release its memory, because its
-// watchers can read the same events from a member again.
+// This file keeps the feeds (upstream watches) within the memory budget. A feed can always release
+// its memory, because its watchers can read the same events from a member again.
 
 const (
 	// feedUnit is the granularity at which a feed's log is charged, so that most events do not take
@@ -47,7 +47,8 @@ func (f *feed) chargeLocked(size int) {
 	f.charged = size
 }
 
-// evict drops the log. Watchers that have not read it get a new feed when their clients read again.
+// evict drops the feed's buffered events. A watcher that has not received them yet gets a new feed
+// when its client resumes reading.
 func (f *feed) evict() {
 	f.hub.mu.Lock()
 	defer f.hub.mu.Unlock()
@@ -98,7 +99,7 @@ func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) 
 			return hold, nil
 		case <-ctx.Done():
 			err = context.Cause(ctx)
-		case <-s.wake: // the stream's other feeds may be holding the memory
+		case <-s.wake: // keep delivering events, which may free the memory that this call waits for
 			err = s.deliverWoken() //nolint:contextcheck // the wait ends with the client's stream
 		}
 		if err != nil {
@@ -114,7 +115,7 @@ func (f *feed) reserveAnnounced(notice *pb.WatchResponse) error {
 	if f.reserved != nil {
 		return nil
 	}
-	const copies = 2 // encoded and decoded
+	const copies = 2 // the events are held in both encoded and decoded form
 	ctx, cancel := context.WithTimeout(f.stream.Context(), maxPause)
 	defer cancel()
 	f.reserved = f.hub.budget.Open(f.account, nil)
@@ -123,7 +124,9 @@ func (f *feed) reserveAnnounced(notice *pb.WatchResponse) error {
 	}
 	f.hub.mu.Lock()
 	defer f.hub.mu.Unlock()
-	f.upto = max(f.upto, notice.Header.GetRevision()) // earlier revisions may be compacted
+	// Advance the feed, so that its watchers do not resume at an older revision that may have been
+	// compacted.
+	f.upto = max(f.upto, notice.Header.GetRevision())
 	return context.Canceled
 }
 

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// clusterTimeout is how long a call waits for an election to end, and how long a stream waits for
-// any member.
+// clusterTimeout is how long a call waits for a leader election to end, and how long a stream waits
+// for a member to become reachable.
 const clusterTimeout = 2 * time.Second
 
 var bidiStream = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
@@ -241,8 +241,8 @@ func (p *Proxy) streamContext(ctx context.Context) (context.Context, context.Can
 	}
 }
 
-// sharedStreamError translates the error of a shared stream. Clients must not see a clean end of
-// the stream, or a cancellation that they did not cause.
+// sharedStreamError converts the error that ended a shared upstream stream into the error for its
+// clients. They must not see a clean end of the stream, or a cancellation that they did not cause.
 func sharedStreamError(err error) error {
 	if errors.Is(err, io.EOF) || status.Code(err) == codes.Canceled {
 		return errNoResponse

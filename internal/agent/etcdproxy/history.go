@@ -33,8 +33,8 @@ func (p *Proxy) ping(ctx context.Context) (*pb.ResponseHeader, error) {
 	return r.GetHeader(), err
 }
 
-// dispatchInHistory serves a client that sends a history ID with its call. It checks and reports
-// the ID as a member would; see package historyid.
+// dispatchInHistory serves a call that carries a history ID, which identifies a cluster between two
+// restores. It checks and reports the ID as a member would; see package historyid.
 func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	ctx := s.Context()
 	if c.history != historyid.Query {
@@ -44,7 +44,7 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	}
 	if c.expectedHistory.Conflicts(p.binding.Current().History) {
 		// The client may have seen a new history ID before the agent has. Contact the cluster
-		// first, because a rejection now would send the client back to the old ID.
+		// first, because rejecting the call now would make the client revert to the old ID.
 		if _, err := p.ping(ctx); err != nil {
 			return errNoResponse
 		}
@@ -57,7 +57,8 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 		tagged.history = p.history()
 		if p.binding.Current().History.Known() {
 			tagged.setHeader()
-			_ = s.SendHeader(nil) // a stream's first message may come much later
+			// send the header now, because the first message may come much later
+			_ = s.SendHeader(nil)
 		}
 	}
 	err = p.dispatch(ctx, tagged, c)
@@ -66,7 +67,7 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 		if err := p.checkHistory(s, c); err != nil {
 			return err
 		}
-		return errNoResponse // the member belongs to a cluster that the agent has not adopted
+		return errNoResponse // the member belongs to a cluster that the agent has not switched to
 	}
 	if !c.expectedHistory.Conflicts(p.binding.Current().History) {
 		tagged.setHeader()
@@ -89,7 +90,7 @@ func (p *Proxy) checkHistory(s grpc.ServerStream, c caller) error {
 		return nil
 	}
 	s.SetTrailer(metadata.Pairs(historyid.Key, current.String()))
-	// fails if a stream has sent its header
+	// SetHeader fails if the stream has already sent its header, but the trailer still has the ID.
 	_ = s.SetHeader(metadata.Pairs(historyid.Key, current.String()))
 	return status.Errorf(codes.FailedPrecondition, "%s %v, but the cluster has %v: it was restored or replaced", historyMismatch, c.expectedHistory, current)
 }
@@ -147,10 +148,10 @@ func lostHistory(h *pb.ResponseHeader) *pb.WatchResponse {
 // Limits of droppedWatches.
 const maxDroppedRanges, maxDroppedPerRange = 1024, 256
 
-// droppedWatches records the watches whose streams ended in an outage. etcd's clients resume a
-// watch by revision alone, and would not notice that the cluster was restored or replaced in the
-// meantime. Mistaking a new watch for a resumed one is harmless: the client merely lists its keys
-// again.
+// droppedWatches records the watches whose streams ended in an outage, so that the proxy can
+// recognize them when they resume. etcd's clients resume a watch by revision alone, and would not
+// notice that the cluster was restored or replaced in the meantime. Mistaking a new watch for a
+// resumed one is harmless: the client merely lists its keys again.
 type droppedWatches struct {
 	mu      sync.Mutex
 	byRange *lru.Cache[[2]string, []droppedWatch]

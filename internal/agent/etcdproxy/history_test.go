@@ -181,7 +181,7 @@ func TestAWatchResumedAfterAnOutageLearnsOfANewHistory(t *testing.T) {
 	r.wantCompacted(s)
 	for r.put("other", "") < next {
 	}
-	s, _ = r.watch(r.ctx, next) // as after the client has listed its keys again
+	s, _ = r.watch(r.ctx, next) // simulates a client that has listed its keys again
 	rev := r.put("app/k", "")
 	r.wantEvents(s, rev, rev)
 }

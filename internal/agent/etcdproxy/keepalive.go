@@ -17,8 +17,8 @@ const (
 	// the unanswered renewals of one stream to a member.
 	maxPendingRenewals = 256
 	upstreamDepth      = 1024
-	// maxOpeningUpstreams bounds how many streams to members may be in the process of opening, each
-	// to send one client's renewal.
+	// maxOpeningUpstreams bounds how many streams to members are being opened at once. Each is
+	// opened to send one client's renewal.
 	maxOpeningUpstreams = 128
 	// renewalTimeout is how long a member may take to answer a renewal before another member is
 	// tried. Retries wait longer, in case the cluster is overloaded.
@@ -123,7 +123,8 @@ func (r *renewal) await(ctx context.Context, timeout time.Duration) (raw, error)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	case <-time.After(timeout):
-		r.upstream.end(context.DeadlineExceeded) // this cause makes the relay prefer another member
+		// this error makes the next stream prefer another member
+		r.upstream.end(context.DeadlineExceeded)
 		return nil, errNoResponse
 	case <-r.upstream.ctx.Done():
 		if err := context.Cause(r.upstream.ctx); !errors.Is(err, context.Canceled) { //nolint:contextcheck // it only reads the cause
@@ -171,9 +172,9 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 	}
 }
 
-// receive reads a client's requests until the handler returns. It passes each request to the
-// function keep, and sends the result on the returned channel. It closes the channel when the
-// client closes its side of the stream.
+// receive reads a client's requests in a new goroutine, until ctx ends. It converts each request
+// with the function keep, and sends the result on the returned channel. It closes the channel when
+// the client closes its side of the stream, and calls fail on any other error.
 func receive[Request, T any](ctx context.Context, s grpc.ServerStream, ahead int, keep func(*Request) T, fail func(error)) <-chan T {
 	requests := make(chan T, ahead)
 	go func() {
@@ -196,8 +197,8 @@ func receive[Request, T any](ctx context.Context, s grpc.ServerStream, ahead int
 	return requests
 }
 
-// renew renews the leases and replies in order. A failure of the shared upstream may have been
-// caused by another client, so it is never reported to this one: the renewal is retried on a new
+// renew renews the leases and sends the replies in order. A failure of the shared upstream may have
+// been caused by another client, so renew does not report it. Instead, renew retries on a new
 // upstream.
 func (r *renewer) renew(ctx context.Context, s grpc.ServerStream, leases []int64) error {
 	for len(leases) > 0 {

@@ -42,10 +42,11 @@ type Config struct {
 	Hosts, Origins []string
 	Logger         *slog.Logger
 	Metrics        *prometheus.Registry
-	// Budget, if set, bounds the memory for clients. Client should be opened with
-	// relaylimit.DialOptions.
+	// Budget, if set, bounds the memory used for clients' requests and replies. The Client field
+	// should then be opened with relaylimit.DialOptions.
 	Budget *budget.Budget
-	// Logins limits the logins that are forwarded. If it is nil, the proxy creates its own gate.
+	// Logins throttles the logins that are forwarded to the cluster. If it is nil, the proxy
+	// creates its own signin.Gate.
 	Logins *signin.Gate
 }
 
@@ -102,8 +103,8 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p.grpc = grpc.NewServer(
 		grpc.ForceServerCodecV2(codec{}), grpc.UnknownServiceHandler(p.handle),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes), grpc.MaxHeaderListSize(64<<10), grpc.MaxConcurrentStreams(1<<14),
-		// Stream workers reuse their grown stacks. Static windows avoid the pings that gRPC sends
-		// to size a window.
+		// Worker goroutines avoid growing a new stack for each call. Static flow-control windows
+		// avoid the pings that gRPC sends to size a window.
 		grpc.NumStreamWorkers(64), grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(1<<20),
 		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(16<<10), grpc.WaitForHandlers(true), grpcbudget.ServerPool(),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),

@@ -34,7 +34,7 @@ type local struct {
 	copies []*prefixCopy
 	access *accessCache
 	// minRevision is the highest revision that the proxy has returned to a client. While the
-	// cluster is reachable, no response is older.
+	// cluster is reachable, the cache never responds with an older revision.
 	minRevision atomic.Int64
 }
 

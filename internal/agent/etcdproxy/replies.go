@@ -22,9 +22,10 @@ const (
 	maxConcurrentWrites = 128
 	// maxConcurrentReceives bounds how many replies to such writes are received at once.
 	maxConcurrentReceives = 2
-	// maxConcurrentSizings bounds, for each account, the concurrent first attempts at transactions
-	// that read at least manyRanges ranges. In a first attempt, a member may build a large reply
-	// only to report its size. That work delays the calls that have already reserved memory.
+	// maxConcurrentSizings limits how many transactions with at least manyRanges ranges one account
+	// may send at once without reserved memory. For such a first attempt, a member may build a
+	// large reply only to report its size. That work delays the calls that have already reserved
+	// memory.
 	maxConcurrentSizings = 4
 	manyRanges           = 8
 )
@@ -146,8 +147,8 @@ func readsManyRanges(method string, request any) bool {
 	return n >= manyRanges
 }
 
-// writeWithBudget reserves memory for a large reply before the write is executed, because only then
-// can the write still be rejected.
+// writeWithBudget forwards a write. If the reply will be large, it reserves memory before the write
+// is executed, because afterwards the write can no longer be rejected for lack of memory.
 func (p *Proxy) writeWithBudget(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	err := p.writeUnreserved(ctx, c, method, request, reply)
 	size := grpcbudget.RoomNeeded(err)
@@ -163,8 +164,8 @@ func (p *Proxy) writeWithBudget(ctx context.Context, c caller, method string, re
 // writeUnreserved sends a write without reserving memory. The member rejects the write if it
 // expects a large reply. The reply can still be large if the data has changed or the member runs an
 // older release. If the member announces the reply's size, memory is reserved before the reply is
-// received. If not, the call takes a slot of p.receiving to receive the reply, and keeps the slot
-// until memory is reserved.
+// received. Otherwise the call acquires the semaphore p.receiving, receives the reply, and releases
+// the semaphore only once memory is reserved.
 func (p *Proxy) writeUnreserved(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.writing.Enter(ctx, account); err != nil {
@@ -192,9 +193,9 @@ func (p *Proxy) writeUnreserved(ctx context.Context, c caller, method string, re
 	return c.call.reserveUntilGranted(ctx, reply.data.Len())
 }
 
-// reserveUntilGranted is like reserve, but keeps trying. It is used for the reply to an executed
-// write, which must not be rejected. The wait is finite because the budget disconnects stalled
-// clients.
+// reserveUntilGranted is like reserve, but keeps trying. It is used for the reply to a write that
+// has already been executed, because that reply must be delivered. The wait is finite because the
+// budget disconnects stalled clients.
 func (c *call) reserveUntilGranted(ctx context.Context, size int) error {
 	for {
 		if err := c.reserve(ctx, size); !errors.Is(err, errExhausted) {

@@ -18,15 +18,16 @@ const maxCompacted = 256
 // responses.
 type watchStream struct {
 	*Proxy
-	client    grpc.ServerStream
-	caller    caller
-	identity  identity
-	history   context.Context // the result of Proxy.history for all of the stream's watchers
-	accepted  bool            // whether a member has accepted the caller's token
+	client   grpc.ServerStream
+	caller   caller
+	identity identity
+	// the value of Proxy.history when the stream's current watchers were created
+	history   context.Context
+	accepted  bool // whether a member has accepted the caller's token
 	watchers  map[int64]*watcher
 	nextID    int64
 	compacted []int64
-	header    *pb.ResponseHeader // has the highest revision sent to the client
+	header    *pb.ResponseHeader // the header with the highest revision sent to the client
 	progress  progress
 	wake      chan struct{}
 	stranded  []*watcher // watchers that need a new feed
@@ -38,11 +39,11 @@ type watchStream struct {
 // all watchers of the stream, although they have different feeds. Each watcher must have been sent
 // every event up to that revision, and no later one.
 type progress struct {
-	queued, serving int // numbers of requests
-	// First, the current revision is requested through one feed.
+	queued, serving int // how many progress requests are waiting, and how many are being answered
+	// In step 1, one feed requests the current revision from a member.
 	feed  *feed
 	round int
-	// Then later events are held back until all watchers have reached that revision.
+	// In step 2, events after that revision are held back until all watchers have reached it.
 	rev    int64
 	behind []*watcher
 }
@@ -53,7 +54,8 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 	s := &watchStream{Proxy: p, client: client, caller: c, identity: p.logins.identify(c), watchers: map[int64]*watcher{}, wake: make(chan struct{}, 1)}
 	s.history = p.history()
 	defer func() {
-		if p.ctx.Err() != nil { // a shared watch may have broken before ctx ended
+		// the proxy is closing; report that instead of a shared watch's failure
+		if p.ctx.Err() != nil {
 			err = errStopping
 		}
 		for _, w := range s.watchers {
@@ -295,8 +297,8 @@ func (s *watchStream) end(w *watcher, reason *pb.WatchResponse) error {
 	return s.send(&pb.WatchResponse{Header: reason.Header, WatchId: w.id, Canceled: true, CompactRevision: reason.CompactRevision, CancelReason: reason.CancelReason})
 }
 
-// restartProgress requeues the progress requests being served, because their response must also
-// cover a new watcher.
+// restartProgress requeues the progress requests that are being answered. It is called when a
+// watcher is added, because the reported revision must be valid for that watcher too.
 func (s *watchStream) restartProgress() {
 	if s.progress.serving > 0 {
 		s.watches.mu.Lock()
@@ -306,7 +308,7 @@ func (s *watchStream) restartProgress() {
 	}
 }
 
-// finishProgressLocked releases the events that were held back.
+// finishProgressLocked resumes delivery of the events that were held back for a progress response.
 func (s *watchStream) finishProgressLocked() {
 	s.progress = progress{queued: s.progress.queued}
 	for _, w := range s.watchers {
@@ -343,8 +345,8 @@ func (s *watchStream) advanceProgress() (rev int64, answers int) {
 // so. The revision must be read from a member after the request arrived.
 func (s *watchStream) chooseRevisionLocked() bool {
 	p := &s.progress
-	// Start a round if none has started, or if the chosen watcher has left the feed that runs the
-	// round.
+	// Request the revision through a feed (see startRoundLocked) if that has not been done yet, or
+	// if the watcher whose feed was used has moved to another feed.
 	if p.feed == nil || p.behind[0].feed != p.feed {
 		for _, w := range s.watchers {
 			*p = progress{serving: p.serving + p.queued, feed: w.feed, round: w.feed.roundsStarted + 1, behind: []*watcher{w}}

@@ -20,7 +20,7 @@ type watcher struct {
 	id     int64
 	topic  topic
 	start  int64 // the requested start revision
-	began  int64 // the first revision that the watch covers
+	began  int64 // the first revision whose events the watch receives
 	notify bool  // whether the client wants periodic progress notifications
 	// stranded is set while the watcher waits for a new feed. Only the stream's goroutine uses it.
 	stranded bool
@@ -28,7 +28,7 @@ type watcher struct {
 	// The following fields are guarded by watchHub.mu. Except for woken, only the stream's
 	// goroutine writes them.
 	feed  *feed // nil once the watcher has ended
-	next  int64 // every event before this revision has been taken
+	next  int64 // all events before this revision have been taken from the feed for sending
 	ticks int   // value of feed.ticks that was last forwarded
 	woken bool  // whether the watcher is in stream.woken
 }
@@ -56,7 +56,8 @@ func (w *watcher) moveLocked(to *feed) {
 }
 
 // mergeLocked moves the watcher to an older feed that can continue from the watcher's next
-// revision. If there is none, it requests progress on whichever feed is behind.
+// revision. If no feed can yet, it requests progress on the watcher's feed or on an older feed,
+// whichever is behind, so that a later attempt can succeed.
 func (w *watcher) mergeLocked() {
 	current := w.feed
 	if !current.listed {
@@ -69,7 +70,8 @@ func (w *watcher) mergeLocked() {
 		}
 		switch {
 		case w.notify && f.start > f.storeRevision() && w.start != f.start:
-			// A member sends no progress notifications to a watch that starts in the future.
+			// Skip f: it starts at a future revision, so the member sends it none of the progress
+			// notifications that w wants.
 		case w.next < f.base:
 			if f.base-1 <= f.storeRevision() {
 				current.advanceToLocked(f.base - 1)
@@ -99,7 +101,8 @@ type delivery struct {
 	stranded bool               // whether the watcher needs a new feed
 }
 
-// takeLocked advances the watcher as far as its feed and the limit allow.
+// takeLocked returns the watcher's pending events up to the revision limit, and advances the
+// watcher past them.
 func (w *watcher) takeLocked(limit int64) (d delivery) {
 	f := w.feed
 	if f == nil {
@@ -111,8 +114,8 @@ func (w *watcher) takeLocked(limit int64) (d delivery) {
 	if d.from, d.to = w.next, min(limit, f.upto); d.from <= d.to {
 		first := sort.Search(len(f.log), func(i int) bool { return f.log[i].last >= d.from })
 		end := sort.Search(len(f.log), func(i int) bool { return f.log[i].first > d.to })
-		// A stalled client keeps its delivery in memory, so limit it to one batch or a few small
-		// ones.
+		// A delivery stays in memory while its client is stalled, so limit it to one batch or a few
+		// small batches.
 		for i, size := first, 0; i < end; i++ {
 			if size += f.log[i].size; size > maxDelivery && i > first {
 				end, d.to = i, f.log[i-1].last
@@ -159,7 +162,7 @@ func (b *batch) messages(id, from, to int64) (out []any) {
 	var last *pb.WatchResponse
 	for _, part := range b.parts {
 		r := new(pb.WatchResponse)
-		_ = proto.Unmarshal(part, r) // the feed has decoded it before
+		_ = proto.Unmarshal(part, r) // cannot fail: the feed has already decoded these bytes
 		r.Events = slices.DeleteFunc(r.Events, func(e *mvccpb.Event) bool { return e.Kv.GetModRevision() < from || e.Kv.GetModRevision() > to })
 		if len(r.Events) > 0 {
 			r.WatchId, r.Header = id, headerAt(r.Header, min(to, b.last))

@@ -77,7 +77,7 @@ func openWeb(p *Proxy) (*web, error) {
 			return ctx
 		},
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			// the router checks host names only without TLS
+			// Set q.TLS, because the router checks the Host header only for requests without TLS.
 			q.TLS, _ = q.Context().Value(secureKey{}).(*tls.ConnectionState)
 			router.ServeHTTP(w, q)
 		}),
@@ -91,7 +91,7 @@ func (p *Proxy) basicToToken(q *http.Request) context.Context {
 		q.Header.Set("Authorization", tokenFromLogin(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: c.Name, Password: c.Password})))
 	}
 	token := httpx.CredentialsOf(q).Token
-	// The user selects the budget's account.
+	// The request's memory is charged to this user's account in the budget.
 	return access.With(q.Context(), access.Caller{User: p.userOf(caller{token: token})})
 }
 

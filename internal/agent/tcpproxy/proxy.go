@@ -19,7 +19,7 @@ const dialTimeout = 3 * time.Second
 // Proxy forwards each connection to one of the endpoints, in round-robin order.
 type Proxy struct {
 	Endpoints  []string      // host:port
-	RetryDelay time.Duration // how long an endpoint stays last in line after a failure
+	RetryDelay time.Duration // how long a failed endpoint is tried only after all others
 	Logger     *slog.Logger
 
 	loops loopDetector
@@ -120,7 +120,8 @@ func (p *Proxy) dial(ctx context.Context) net.Conn {
 	d := net.Dialer{Timeout: dialTimeout}
 	for _, e := range p.dialOrder(time.Now()) {
 		conn, err := d.DialContext(ctx, "tcp", e)
-		// a name can start resolving to this host at any time
+		// Check for a loop on every connection, because an endpoint's name can start resolving to
+		// this host at any time.
 		if err == nil && isSelf(conn, p.listenAddr()) {
 			conn.Close()
 			err = errLoop

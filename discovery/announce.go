@@ -66,7 +66,7 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 		in.ID = hostLabel()
 	}
 	if err := fillAddrs(ctx, c, &in); err != nil {
-		return nil, fmt.Errorf("announce %s: endpoints: no address found: %w: set one explicitly", in.Svc, err)
+		return nil, fmt.Errorf("announce %s: endpoints: no address found: %w; set the address explicitly", in.Svc, err)
 	}
 	in.Normalize()
 	a := &Announcement{

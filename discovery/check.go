@@ -110,17 +110,17 @@ func (c *Check) Validate() error {
 		u, err := url.Parse(c.Target)
 		switch {
 		case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
-			p.add("http", fmt.Sprintf("%q is not a URL", clip(c.Target)), "write http://host:port/path")
+			p.add("http", fmt.Sprintf("%q is not a URL", clip(c.Target)), "use the form http://host:port/path")
 		case u.User != nil:
-			p.add("http", "has a user and password in it", "use a URL that needs no credentials")
+			p.add("http", "contains a user name or password", "use a URL that needs no credentials")
 		}
 	case CheckExec:
 		if c.Options == nil || len(c.Options.Command) == 0 || c.Options.Command[0] == "" {
-			p.add("exec", "names no program", "write [/path/to/program, argument, …]")
+			p.add("exec", "names no program", "use the form [/path/to/program, argument, …]")
 		}
 	case CheckContainer, CheckAlias:
 		if p.text(c.Kind.String(), c.Target, MaxText); c.Target == "" {
-			p.add(c.Kind.String(), "is empty", "give a name")
+			p.add(c.Kind.String(), "is empty", "specify a name")
 		}
 	case CheckTCP, CheckUDP, CheckGRPC:
 		addr := c.Target
@@ -130,7 +130,7 @@ func (c *Check) Validate() error {
 		host, port, err := net.SplitHostPort(addr)
 		n, perr := strconv.ParseUint(port, 10, 16)
 		if err != nil || perr != nil || n == 0 || host == "" || strings.ContainsAny(host, "/ ") {
-			p.add(c.Kind.String(), fmt.Sprintf("%q is not an address", clip(c.Target)), "write host:port")
+			p.add(c.Kind.String(), fmt.Sprintf("%q is not an address", clip(c.Target)), "use the form host:port")
 		}
 	case CheckTTL:
 		if c.TTL < time.Second {
@@ -150,7 +150,7 @@ func (c *Check) Validate() error {
 			p.add("interval", fmt.Sprintf("%v is too short", c.Interval), fmt.Sprintf("use at least %v", MinCheckInterval))
 		}
 		if c.Timeout <= 0 || c.Timeout > c.Interval {
-			p.add("timeout", fmt.Sprintf("%v is out of range", c.Timeout), fmt.Sprintf("use more than 0 and at most the interval (%v)", c.Interval))
+			p.add("timeout", fmt.Sprintf("%v is out of range", c.Timeout), fmt.Sprintf("use a duration greater than 0 and no longer than the interval (%v)", c.Interval))
 		}
 	}
 	if c.Rise < 1 || c.Rise > 100 {

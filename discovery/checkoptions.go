@@ -58,25 +58,25 @@ func (p *problems) checkOptions(kind CheckKind, o *CheckOptions) {
 		}
 	}
 	if o.Method != "" && !httpguts.ValidHeaderFieldName(o.Method) {
-		p.add("method", fmt.Sprintf("%q is not a method", clip(o.Method)), "use one such as GET, HEAD or POST")
+		p.add("method", fmt.Sprintf("%q is not an HTTP method", clip(o.Method)), "use a method such as GET, HEAD or POST")
 	}
 	p.meta("headers", o.Headers)
 	for _, name := range sortedKeys(o.Headers) {
 		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(o.Headers[name]) {
-			p.add("headers", fmt.Sprintf("%q is not a valid header", clip(name)), "use a name without spaces and a value of one line")
+			p.add("headers", fmt.Sprintf("%q is not a valid header", clip(name)), "use a name without spaces and a single-line value")
 		}
 	}
 	for _, s := range o.Status {
 		if len(s) != 3 || s[0] < '1' || s[0] > '5' || s[1:] != "xx" && strings.Trim(s, "0123456789") != "" {
-			p.add("expect.status", fmt.Sprintf("%q is not a status code", clip(s)), "write codes such as 200 or 3xx")
+			p.add("expect.status", fmt.Sprintf("%q is not a status code", clip(s)), "use codes such as 200 or 3xx")
 		}
 	}
 	p.text("send", o.Send, MaxMetaValue)
 	p.text("expect.body", o.Body, MaxText)
 	if _, err := regexp.Compile(o.Body); err != nil {
-		p.add("expect.body", clip(err.Error()), "write a regular expression")
+		p.add("expect.body", clip(err.Error()), "use a valid regular expression")
 	}
 	if o.TLS != nil && (o.TLS.Cert == "") != (o.TLS.Key == "") {
-		p.add("tls", "has only one of cert and key", "give both or none")
+		p.add("tls", "has only one of cert and key", "specify both or neither")
 	}
 }

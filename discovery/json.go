@@ -229,7 +229,7 @@ func decodeObject(data []byte, fn func(key, val string) error) error {
 	case len(data) == 0:
 		return fmt.Errorf("%w: empty", ErrUndecodable)
 	case data[0] == 0:
-		return fmt.Errorf("%w: the binary form (first byte 0x00) is not supported yet: write JSON", ErrUndecodable)
+		return fmt.Errorf("%w: the binary form (first byte 0x00) is not supported yet: use JSON", ErrUndecodable)
 	case data[0] != '{':
 		return fmt.Errorf("%w: want a JSON object beginning with {", ErrUndecodable)
 	case !json.Valid(data):

@@ -83,7 +83,7 @@ func ParseService(s string) (ns, svc string, err error) {
 func ParseRef(s string) (Ref, error) {
 	service, id, ok := strings.Cut(strings.ToLower(s), "/")
 	if !ok {
-		return Ref{}, &FieldError{"instance", fmt.Sprintf("%q has no instance ID", clip(s)), "write SERVICE/ID, such as web/web-1"}
+		return Ref{}, &FieldError{"instance", fmt.Sprintf("%q has no instance ID", clip(s)), "use the form SERVICE/ID, such as web/web-1"}
 	}
 	ns, svc, err := ParseService(service)
 	var p problems
@@ -137,7 +137,7 @@ func ParseKey(key string) (Kind, Ref, error) {
 	case strings.HasPrefix(key, nodePrefix):
 		node := key[len(nodePrefix):]
 		if !isName(node) {
-			return KindNodeOverride, Ref{}, fmt.Errorf("key %q: %w: want %s<node>, a lower-case LDH label", key, ErrInvalid, nodePrefix)
+			return KindNodeOverride, Ref{}, fmt.Errorf("key %q: %w: want %s<node>, where <node> is a lower-case DNS label", key, ErrInvalid, nodePrefix)
 		}
 		return KindNodeOverride, Ref{ID: node}, nil
 	case strings.HasPrefix(key, servicePrefix):
@@ -156,7 +156,7 @@ func ParseKey(key string) (Kind, Ref, error) {
 		ok = ok && isName(ref.ID)
 	}
 	if !ok || !isName(ref.NS) || !isName(ref.Svc) {
-		return kind, Ref{}, fmt.Errorf("key %q: %w: want %s<ns>/<svc>[/<id>] of lower-case LDH labels", key, ErrInvalid, prefix)
+		return kind, Ref{}, fmt.Errorf("key %q: %w: want %s<ns>/<svc>[/<id>], where each name is a lower-case DNS label", key, ErrInvalid, prefix)
 	}
 	return kind, ref, nil
 }

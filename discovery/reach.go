@@ -62,7 +62,7 @@ func (r *Reach) Addr() (netip.Addr, error) {
 	}
 	ip, err = r.localAddr(remote)
 	if err == nil && ip.IsLoopback() {
-		err = fmt.Errorf("%s resolves to this machine's loopback", strings.Join(remote, ", "))
+		err = fmt.Errorf("%s resolves to a loopback address", strings.Join(remote, ", "))
 	}
 	return ip, err
 }
@@ -90,7 +90,7 @@ func (r *Reach) localAddr(urls []string) (netip.Addr, error) {
 	if loopback.IsValid() {
 		return loopback, nil
 	}
-	return loopback, fmt.Errorf("no member of the cluster can be routed to: %w", errors.Join(errs...))
+	return loopback, fmt.Errorf("no route to any member of the cluster: %w", errors.Join(errs...))
 }
 
 // onLoopback reports whether a member's URL is unusable from other machines.

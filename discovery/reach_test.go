@@ -22,7 +22,7 @@ func TestReachPrefersNonLoopbackAddress(t *testing.T) {
 		"a routable client URL":                {[]string{"http://10.0.0.5:2379", "http://10.0.0.5:2380"}, nil, "10.0.0.5"},
 		"only a routable peer URL":             {[]string{"http://127.0.0.1:2379", "http://10.0.0.5:2380"}, nil, "10.0.0.5"},
 		"all of the cluster is on loopback":    {[]string{"http://127.0.0.1:2379", "http://localhost:2380", "http://[::1]:1", "http://0.0.0.0:1"}, nil, "127.0.0.1"},
-		"a name that is on loopback only here": {[]string{"http://here:2379"}, nil, "http://here:2379 resolves to this machine's loopback"},
+		"a name that is on loopback only here": {[]string{"http://here:2379"}, nil, "http://here:2379 resolves to a loopback address"},
 		"an unknown host name":                 {[]string{"http://nobody:2379"}, nil, "no route to nobody"},
 		"the store is away":                    {nil, errDown, "store is down"},
 	} {

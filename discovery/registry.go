@@ -24,9 +24,9 @@ var (
 	ErrConflict = errors.New("instance is registered by another owner")
 	// ErrNotHeld means that the instance is not attached to the given lease. The caller should
 	// register it again.
-	ErrNotHeld = errors.New("instance is not held by this lease")
+	ErrNotHeld = errors.New("instance is not attached to this lease")
 	// ErrContention means that concurrent updates made every attempt fail. The caller may retry.
-	ErrContention = errors.New("registration kept changing while it was written")
+	ErrContention = errors.New("registration kept changing while it was being written")
 )
 
 // A ConflictError identifies the registrar that owns an instance.
@@ -44,11 +44,11 @@ type ConflictError struct {
 func (e *ConflictError) Error() string {
 	switch {
 	case e.Serving:
-		return fmt.Sprintf("instance %s: an earlier registrar of the same owner %q still serves it; this registrar takes over once the instance's checks pass", e.Ref, e.Owner)
+		return fmt.Sprintf("instance %s: still registered by an earlier registrar of the same owner %q; this registrar takes over once the instance's checks pass", e.Ref, e.Owner)
 	case e.Superseded:
-		return fmt.Sprintf("instance %s: taken over by a later registrar of the same owner %q (epoch %d): stop one of the two or give them different ids", e.Ref, e.Owner, e.Epoch)
+		return fmt.Sprintf("instance %s: taken over by a later registrar of the same owner %q (epoch %d): stop one of the two registrars or give the instances different ids", e.Ref, e.Owner, e.Epoch)
 	case e.Owner == "":
-		return fmt.Sprintf("instance %s: the key holds a record without owner, registered by hand: delete %s or choose another id", e.Ref, e.Ref.InstanceKey())
+		return fmt.Sprintf("instance %s: the key holds a record that was registered by hand and has no owner: delete %s or choose another id", e.Ref, e.Ref.InstanceKey())
 	}
 	return fmt.Sprintf("instance %s: registered by %q: choose another id, or stop that registrar", e.Ref, e.Owner)
 }
@@ -157,7 +157,7 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 			continue
 		}
 		if seen[w.ref] {
-			invalid = append(invalid, fmt.Errorf("instance %s: %w", w.ref, &FieldError{"id", "is given twice", "choose another id for one of them"}))
+			invalid = append(invalid, fmt.Errorf("instance %s: %w", w.ref, &FieldError{"id", "is given twice", "choose another id for one of the two instances"}))
 			continue
 		}
 		seen[w.ref] = true

@@ -77,10 +77,10 @@ func (s *Service) Validate() error {
 	p.name("ns", s.NS)
 	p.name("name", s.Name)
 	if s.DNSTTL > 1<<31-1 {
-		p.add("dns_ttl", fmt.Sprintf("%d is out of range", s.DNSTTL), "use seconds, at most 2147483647")
+		p.add("dns_ttl", fmt.Sprintf("%d is out of range", s.DNSTTL), "use at most 2147483647 seconds")
 	}
 	if !(s.ProtectThreshold >= 0 && s.ProtectThreshold <= 1) {
-		p.add("protect_threshold", fmt.Sprintf("%v is out of range", s.ProtectThreshold), "use a share of 0 to 1, such as 0.3")
+		p.add("protect_threshold", fmt.Sprintf("%v is out of range", s.ProtectThreshold), "use a fraction from 0 to 1, such as 0.3")
 	}
 	p.failover(s)
 	p.oneOf("lb_policy", s.LBPolicy, LBPolicies...)
@@ -89,7 +89,7 @@ func (s *Service) Validate() error {
 		if problem, remedy := checkAddr(s.ExternalName); problem != "" {
 			p.add("external_name", problem, remedy)
 		} else if _, isIP := (&Endpoint{Addr: s.ExternalName}).IP(); isIP {
-			p.add("external_name", fmt.Sprintf("%q is an address", s.ExternalName), "give a host name, or register an instance with the address")
+			p.add("external_name", fmt.Sprintf("%q is an address", s.ExternalName), "specify a host name, or register an instance with the address")
 		}
 	}
 	if len(s.Aliases) > MaxAliases {
@@ -110,7 +110,7 @@ const maxFailover = 16
 
 func (p *problems) failover(s *Service) {
 	if !(s.FailoverBelow >= 0 && s.FailoverBelow <= 1) {
-		p.add("failover_below", fmt.Sprintf("%v is out of range", s.FailoverBelow), "use a share of 0 to 1, such as 0.3")
+		p.add("failover_below", fmt.Sprintf("%v is out of range", s.FailoverBelow), "use a fraction from 0 to 1, such as 0.3")
 	}
 	if len(s.Failover) > maxFailover {
 		p.add("failover_dcs", fmt.Sprintf("has %d names", len(s.Failover)), fmt.Sprintf("use at most %d", maxFailover))
@@ -158,11 +158,11 @@ func (p *problems) alias(field, v string) {
 	}
 	for _, l := range labels {
 		if !isName(l) {
-			p.add(field, fmt.Sprintf("%q is not a name below the zone", clip(v)), "write lower-case labels with dots between them, without the zone, such as db or db.prod")
+			p.add(field, fmt.Sprintf("%q is not a valid name relative to the DNS zone", clip(v)), "use lower-case labels separated by dots, without the zone, such as db or db.prod")
 			return
 		}
 	}
 	if last := labels[len(labels)-1]; isReserved(last) || last == "dns" || last == "ns" || last == "dns-version" {
-		p.add(field, fmt.Sprintf("%q ends in %q, which has a meaning in DNS names", clip(v), last), "choose another name")
+		p.add(field, fmt.Sprintf("%q ends in %q, which is a reserved word in DNS names", clip(v), last), "choose another name")
 	}
 }

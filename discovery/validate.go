@@ -82,7 +82,7 @@ func (p problems) err() error { return errors.Join(p...) }
 func (p *problems) name(field, v string) {
 	switch {
 	case v == "":
-		p.add(field, "is empty", "give it a name of a–z, 0–9 and -")
+		p.add(field, "is empty", "specify a name that consists of a–z, 0–9 and -")
 	case isReserved(v):
 		p.add(field, fmt.Sprintf("%q is a reserved word in DNS names", v), "choose another name")
 	default:
@@ -159,7 +159,7 @@ func (i *Instance) Validate(n Naming) error {
 	if !i.Worker {
 		p.endpoints(i.Endpoints)
 	} else if len(i.Endpoints) > 0 {
-		p.add("endpoints", "a worker cannot have endpoints", "remove them, or don't mark it as a worker")
+		p.add("endpoints", "a worker cannot have endpoints", "remove the endpoints, or do not declare the instance a worker")
 	}
 	if len(p) == 0 {
 		p.fqdn(i, n)
@@ -175,7 +175,7 @@ func (p *problems) weight(field string, w uint32) {
 
 func (p *problems) endpoints(es []Endpoint) {
 	if len(es) == 0 {
-		p.add("endpoints", "is empty", "give at least one port")
+		p.add("endpoints", "is empty", "specify at least one port")
 	}
 	if len(es) > MaxEndpoints {
 		p.add("endpoints", fmt.Sprintf("has %d endpoints", len(es)), fmt.Sprintf("use at most %d", MaxEndpoints))
@@ -203,7 +203,7 @@ func (p *problems) endpoints(es []Endpoint) {
 		for j := range k {
 			o := &es[j]
 			if o.Name == e.Name && o.Proto == e.Proto && o.Addr == e.Addr {
-				p.add(field, fmt.Sprintf("repeats endpoints[%d] (%s/%s at %s)", j, e.Name, e.Proto, e.Addr), "give it another name or address")
+				p.add(field, fmt.Sprintf("repeats endpoints[%d] (%s/%s at %s)", j, e.Name, e.Proto, e.Addr), "use another name or address")
 			}
 		}
 	}
@@ -213,14 +213,14 @@ func (p *problems) endpoints(es []Endpoint) {
 // valid.
 func checkAddr(addr string) (problem, remedy string) {
 	if addr == "" {
-		return "is empty", "give an IP address or a host name"
+		return "is empty", "specify an IP address or a host name"
 	}
 	if ip, err := netip.ParseAddr(addr); err == nil {
 		switch {
 		case ip.Zone() != "":
-			return fmt.Sprintf("%q has a zone", addr), "use an address that other machines can reach"
+			return fmt.Sprintf("%q has an IPv6 zone", addr), "use an address that other machines can reach"
 		case ip.IsUnspecified():
-			return fmt.Sprintf("%q is the unspecified address", addr), "use the address that clients connect to, not the one listened on"
+			return fmt.Sprintf("%q is the unspecified address", addr), "use the address that clients connect to, not the listen address"
 		}
 		return "", ""
 	}
@@ -231,12 +231,12 @@ func checkAddr(addr string) (problem, remedy string) {
 	numeric := true
 	for label := range strings.SplitSeq(host, ".") {
 		if !isName(strings.ToLower(label)) {
-			return fmt.Sprintf("%q is neither an IP address nor a host name", clip(addr)), "use an address without port, or a name in its ASCII form (xn--…)"
+			return fmt.Sprintf("%q is neither an IP address nor a host name", clip(addr)), "use an address without a port, or a host name in its ASCII form (xn--…)"
 		}
 		numeric = strings.Trim(label, "0123456789") == ""
 	}
 	if numeric { // as in 10.0.0.256; a host name cannot end in a numeric label
-		return fmt.Sprintf("%q is neither an IP address nor a host name", clip(addr)), "use four numbers of 0 to 255, or a name"
+		return fmt.Sprintf("%q is neither an IP address nor a host name", clip(addr)), "use four numbers from 0 to 255 separated by dots, or a host name"
 	}
 	return "", ""
 }
@@ -258,7 +258,7 @@ func (p *problems) fqdn(i *Instance, n Naming) {
 	total := longest + len(i.ID) + len(i.Svc) + len(i.NS) + len("...svc.") + len(dc) + len(".dc.") + len(zone)
 	if total > MaxFQDN {
 		p.add("id", fmt.Sprintf("the instance's longest DNS name has %d characters", total),
-			fmt.Sprintf("shorten id, svc, ns or endpoint names by %d", total-MaxFQDN))
+			fmt.Sprintf("shorten id, svc, ns or endpoint names by %d characters", total-MaxFQDN))
 	}
 }
 

@@ -185,7 +185,7 @@ func TestHTTPSVerifiesServiceName(t *testing.T) {
 		t.Errorf("%d of 4 requests passed the wrapper", wrapper.sent.Load())
 	}
 	unseen := &http.Client{Transport: b.Transport(roundTripFunc(own.RoundTrip))}
-	if _, err := unseen.Get("https://web.svc.muster.internal/"); err == nil || !strings.Contains(err.Error(), "make it wrap the result of Balancer.Transport") {
+	if _, err := unseen.Get("https://web.svc.muster.internal/"); err == nil || !strings.Contains(err.Error(), "pass an *http.Transport to Balancer.Transport") {
 		t.Errorf("where the http.Transport can't be seen: %v; want the remedy", err)
 	}
 }

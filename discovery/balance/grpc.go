@@ -96,7 +96,7 @@ func pushAddresses(ctx context.Context, t *target, cc resolver.ClientConn) {
 		select {
 		case <-next:
 		case <-late:
-			cc.ReportError(errors.New("balance: the registry has not been read yet: no member of the cluster answers"))
+			cc.ReportError(errors.New("balance: the registry has not been read yet: no member of the cluster responds"))
 			select {
 			case <-next:
 			case <-ctx.Done():

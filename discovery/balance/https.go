@@ -113,5 +113,5 @@ func (t *transport) explainHostnameError(err error) error {
 	if t.clones.original != nil || !errors.As(err, &name) {
 		return err
 	}
-	return fmt.Errorf("%w: the base transport verifies the address instead of the service name: make it wrap the result of Balancer.Transport, not the other way round", err)
+	return fmt.Errorf("%w: the base transport verifies the address instead of the service name: pass an *http.Transport to Balancer.Transport, and apply your own wrapper to the result", err)
 }

@@ -48,7 +48,7 @@ func ParseTarget(s string) (Target, error) {
 	t := Target{Port: q.Get("port"), Tag: q.Get("tag"), Policy: q.Get("policy")}
 	for k := range q {
 		if k != "port" && k != "tag" && k != "policy" && k != "dc" {
-			return Target{}, fmt.Errorf("target %q: %q is unknown: use port, tag, policy or dc", s, k)
+			return Target{}, fmt.Errorf("target %q: parameter %q is unknown: use port, tag, policy or dc", s, k)
 		}
 	}
 	if t.Policy != "" && !slices.Contains(discovery.LBPolicies, t.Policy) {

@@ -105,11 +105,11 @@ func (s *Snapshot) In(dc string) (*Snapshot, error) {
 	case !s.LinksKnown():
 		return nil, fmt.Errorf("%w %.63q: %s has not been read yet; the reader needs read permission for that prefix", ErrNoCopy, dc, linkstate.Prefix)
 	case !linked:
-		return nil, fmt.Errorf("%w %.63q: 'muster ctl dc list' shows the linked ones", ErrUnknownDC, dc)
+		return nil, fmt.Errorf("%w %.63q: 'muster ctl dc list' lists the linked data centres", ErrUnknownDC, dc)
 	case l.Heard.IsZero():
 		return nil, fmt.Errorf("%w %q: the initial replication is not complete: see 'muster ctl dc list'", ErrNoCopy, dc)
 	case l.Expired:
-		return nil, fmt.Errorf("%w %q: it was last heard at %s: see 'muster ctl dc list'", ErrNoCopy, dc, l.Heard.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("%w %q: the replica has expired and was last known to be current at %s: see 'muster ctl dc list'", ErrNoCopy, dc, l.Heard.UTC().Format(time.RFC3339))
 	}
 	return l.snap, nil
 }

@@ -116,7 +116,7 @@ func (c *Catalog) expireRetained(ch *Change) {
 		}
 	}
 	if len(b.changed) > 0 {
-		c.logger.Warn("services from before the restore were not registered again; no longer serving their instances", "services", len(b.changed))
+		c.logger.Warn("dropping the instances retained since the cluster was restored, because their services were not registered again in time", "services", len(b.changed))
 	}
 	for _, name := range ch.Services {
 		b.changed[name] = true

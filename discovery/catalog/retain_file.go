@@ -78,7 +78,7 @@ func (f *retainedFile) save() {
 	}
 	err = fmt.Errorf("%s is not up to date (%w): check the disk", path, err)
 	if c.retainErr.Swap(&err) == nil {
-		c.logger.Warn("retained instances cannot be saved", "error", err)
+		c.logger.Warn("cannot save the retained instances", "error", err)
 	}
 }
 

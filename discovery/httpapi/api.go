@@ -116,7 +116,7 @@ func (a *API) Mount(handle func(pattern string, h http.Handler) error) error {
 		}
 	}
 	unmatched := httpx.Handler{HandlerFunc: func(w http.ResponseWriter, q *http.Request) {
-		notFound := httpx.Errorf(http.StatusNotFound, "there is no %s: GET /v1/openapi.json lists all routes", q.URL.Path)
+		notFound := httpx.Errorf(http.StatusNotFound, "there is no route %s: GET /v1/openapi.json lists all routes", q.URL.Path)
 		a.writeError(w, q, cmp.Or(httpx.CheckMethod(w, q, known), notFound))
 	}}
 	return handle("/v1/", httpx.Route{Handler: unmatched, Access: httpx.Public, Fallback: true})

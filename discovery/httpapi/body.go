@@ -22,7 +22,7 @@ func decodeBody(q *http.Request, v any, durations ...string) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	case len(bytes.TrimSpace(raw)) == 0:
-		return nil, httpx.Errorf(http.StatusBadRequest, "the body is empty: send JSON, as GET /v1/openapi.json describes it")
+		return nil, httpx.Errorf(http.StatusBadRequest, "the body is empty: send JSON; GET /v1/openapi.json describes the body")
 	}
 	if raw, err = durationsToSeconds(raw, durations); err != nil {
 		return nil, err
@@ -35,9 +35,9 @@ func decodeBody(q *http.Request, v any, durations ...string) ([]byte, error) {
 		field := strings.TrimPrefix(mistyped.Field, "About.")
 		return nil, httpx.Errorf(http.StatusBadRequest, "%s: want %s, got a %s: GET /v1/openapi.json describes the body", field, describeType(mistyped.Type), mistyped.Value)
 	case errors.As(err, &mistyped):
-		return nil, httpx.Errorf(http.StatusBadRequest, "the body is a JSON %s: want an object, as GET /v1/openapi.json describes it", mistyped.Value)
+		return nil, httpx.Errorf(http.StatusBadRequest, "the body is a JSON %s: want an object; GET /v1/openapi.json describes the body", mistyped.Value)
 	case err != nil:
-		return nil, fmt.Errorf("%w: GET /v1/openapi.json describes it", err)
+		return nil, fmt.Errorf("%w: GET /v1/openapi.json describes the body", err)
 	}
 	return raw, nil
 }

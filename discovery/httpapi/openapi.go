@@ -51,7 +51,7 @@ func buildOpenAPI(rs []route) []byte {
 				schemas.Of(reflect.TypeOf(event))
 			}
 			content["text/event-stream"] = object{"schema": object{
-				"type": "string", "description": "Events named snapshot, change and bookmark with a Service, a Change and a Bookmark as data; their ids are revisions.",
+				"type": "string", "description": "A stream of snapshot, change and bookmark events, whose data is a Service, a Change and a Bookmark respectively. Event IDs are revisions.",
 			}}
 		}
 		if len(content) == 0 {

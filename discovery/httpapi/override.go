@@ -56,7 +56,7 @@ func (a *API) overrideNode(w http.ResponseWriter, q *http.Request) error {
 
 func (a *API) storeOverride(w http.ResponseWriter, q *http.Request, o Override, set func(discovery.Override, time.Duration) (discovery.Decision, error)) error {
 	if o.Until != 0 || o.Rev != 0 {
-		return httpx.Errorf(http.StatusBadRequest, "until, rev: are read-only: set the duration in seconds with the field 'for'")
+		return httpx.Errorf(http.StatusBadRequest, "the fields 'until' and 'rev' are read-only: set the duration in seconds with the field 'for'")
 	}
 	if o.For < 0 || o.For > int64(discovery.MaxOverride/time.Second) {
 		return httpx.Errorf(http.StatusBadRequest, "for: %d is out of range: use 1 to %d seconds", o.For, int64(discovery.MaxOverride/time.Second))

@@ -76,7 +76,7 @@ func parsePosition(id string) (position, error) {
 	if p := positionOf(n); err == nil && (p.rev >= 1 || p.history == noReplay) {
 		return p, nil
 	}
-	return position{}, httpx.Errorf(http.StatusBadRequest, "revision %q is invalid: resume with the ID of the last event, or omit it", id)
+	return position{}, httpx.Errorf(http.StatusBadRequest, "revision %q is invalid: resume with the ID of the last event, or omit the revision", id)
 }
 
 // storeHistory returns the history tag of the cluster that Config.Client is connected to.

@@ -21,7 +21,7 @@ const maxRepeated = 1000
 func (r *route) checkQuery(q *http.Request) error {
 	values, err := url.ParseQuery(q.URL.RawQuery)
 	if err != nil {
-		return httpx.Errorf(http.StatusBadRequest, "the query can't be read: %v: write it as NAME=VALUE&NAME=VALUE, with %% signs as %%25", err)
+		return httpx.Errorf(http.StatusBadRequest, "cannot parse the query: %v; use the form NAME=VALUE&NAME=VALUE, and escape %% signs as %%25", err)
 	}
 	for name, given := range values {
 		i := slices.IndexFunc(r.query, func(p param) bool { return p.name == name })
@@ -29,10 +29,10 @@ func (r *route) checkQuery(q *http.Request) error {
 			return httpx.Errorf(http.StatusBadRequest, "parameter %q is unknown: %s", name, r.describeParams())
 		}
 		if len(given) > 1 && !r.query[i].many {
-			return httpx.Errorf(http.StatusBadRequest, "parameter %q is given %d times: give it once", name, len(given))
+			return httpx.Errorf(http.StatusBadRequest, "parameter %q is given %d times: specify it only once", name, len(given))
 		}
 		if len(given) > maxRepeated {
-			return httpx.Errorf(http.StatusBadRequest, "parameter %q is given %d times: %d are allowed", name, len(given), maxRepeated)
+			return httpx.Errorf(http.StatusBadRequest, "parameter %q is given %d times: at most %d are allowed", name, len(given), maxRepeated)
 		}
 	}
 	return nil
@@ -40,13 +40,13 @@ func (r *route) checkQuery(q *http.Request) error {
 
 func (r *route) describeParams() string {
 	if len(r.query) == 0 {
-		return fmt.Sprintf("%s %s takes none", r.method, r.path)
+		return fmt.Sprintf("%s %s accepts no parameters", r.method, r.path)
 	}
 	names := make([]string, 0, len(r.query))
 	for _, p := range r.query {
 		names = append(names, p.name)
 	}
-	return fmt.Sprintf("%s %s takes %s", r.method, r.path, strings.Join(names, ", "))
+	return fmt.Sprintf("%s %s accepts %s", r.method, r.path, strings.Join(names, ", "))
 }
 
 // nonEmpty returns values without the empty strings.
@@ -70,7 +70,7 @@ func parseSeconds(field, v string) (int64, error) {
 	}
 	d, err := time.ParseDuration(v)
 	if err != nil {
-		return 0, httpx.Errorf(http.StatusBadRequest, "%s: %q is not a duration: write 30 or 30s", field, v)
+		return 0, httpx.Errorf(http.StatusBadRequest, "%s: %q is not a duration: use the form 30 or 30s", field, v)
 	}
 	if d%time.Second > 0 {
 		d += time.Second

@@ -36,14 +36,14 @@ func TestQueryIsAppliedOrRejected(t *testing.T) {
 		{"/v1/sd/prometheus?service=web&service=Api", 200, "a b c d"},
 		{"/v1/sd/prometheus?service=db&port=Admin&port=http", 200, "e"},
 
-		{"/v1/services/web?tags=v1", 400, `parameter \"tags\" is unknown: GET /v1/services/{service} takes tag, zone, status, min_rev, rev`},
+		{"/v1/services/web?tags=v1", 400, `parameter \"tags\" is unknown: GET /v1/services/{service} accepts tag, zone, status, min_rev, rev`},
 		{"/v1/services/web?min_rev=1&min_rev=2", 400, "given 2 times"},
 		{"/v1/services/web?" + strings.Repeat("zone=z1&", maxRepeated) + "tag=v1", 200, "a"},
 		{"/v1/services/web?" + strings.Repeat("zone=z1&", maxRepeated+1) + "tag=v1", 400, "1000 are allowed"},
-		{"/v1/services/web?zone=%zz", 400, "the query can't be read"},
-		{"/v1/sd/prometheus?services=web", 400, "takes service, tag, port"},
-		{"/v1/openapi.json?pretty", 400, "takes none"},
-		{"/v1/heard?service=web&rev=7&wait=soon", 400, "write 30 or 30s"},
+		{"/v1/services/web?zone=%zz", 400, "cannot parse the query"},
+		{"/v1/sd/prometheus?services=web", 400, "accepts service, tag, port"},
+		{"/v1/openapi.json?pretty", 400, "accepts no parameters"},
+		{"/v1/heard?service=web&rev=7&wait=soon", 400, "use the form 30 or 30s"},
 		{"/v1/heard?service=web&rev=7&wait=1h", 400, "use 0 to 300 seconds"},
 		{"/v1/services/a/b", 404, "/v1/openapi.json lists all routes"},
 		{"/v1/leases/7/renew", 405, "use POST"},
@@ -101,7 +101,7 @@ func TestLabelsThatCollideAreTheSameEachTime(t *testing.T) {
 func TestBodyErrorsUseJSONTerms(t *testing.T) {
 	for sent, want := range map[string]string{
 		`{"ttl":"30s"}`: "30", `{"ttl":30}`: "30", `{"ttl":"30"}`: "30", `{"TTL":"1m"}`: "60", `{"ttl":"1500ms"}`: "2",
-		`{"ttl":"soon"}`:                `ttl: "soon" is not a duration: write 30 or 30s`,
+		`{"ttl":"soon"}`:                `ttl: "soon" is not a duration: use the form 30 or 30s`,
 		`{"ttl":1.5}`:                   "ttl: want a whole number, got a number 1.5",
 		`{"weight":-1}`:                 "weight: want a non-negative whole number, got a number -1",
 		`{"tags":"v1"}`:                 "tags: want a list in [], got a string",

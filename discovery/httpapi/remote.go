@@ -26,12 +26,12 @@ type Datacenters struct {
 // Datacenter describes the local replica of a linked data centre's registry.
 type Datacenter struct {
 	Name      string `json:"name"`
-	State     string `json:"state" doc:"The state of the replica: 'current', 'new' (the initial replication is not complete), 'expired' (too old to use), 'stale' (not confirmed for 45 s), 'stuck' (see the error field), 'partial' (some records could not be replicated) or 'holding' (it retains instances that the source lost in a restore)."`
+	State     string `json:"state" doc:"The state of the replica: 'current', 'new' (the initial replication is not complete), 'expired' (too old to use), 'stale' (not confirmed to be current for 45 s), 'stuck' (see the error field), 'partial' (some records could not be replicated) or 'holding' (it retains instances that the source lost in a restore)."`
 	Age       int64  `json:"age" doc:"Seconds since the replica was last known to be current."`
 	SourceRev int64  `json:"source_rev" doc:"The revision of the other cluster that the replica reflects."`
 	Services  int    `json:"services"`
 	Instances int    `json:"instances"`
-	Error     string `json:"error,omitempty" doc:"Why the link makes no progress."`
+	Error     string `json:"error,omitempty" doc:"The error that has stalled replication, if any."`
 	Problems  string `json:"problems,omitempty" doc:"All problems that the link reports, one per line, with remedies."`
 }
 
@@ -87,7 +87,7 @@ func (a *API) withRequestedDC(q *http.Request) (*http.Request, error) {
 	case dc == s.DC():
 		return q, nil
 	case query.Get("min_rev") != "":
-		return q, httpx.Errorf(http.StatusBadRequest, "min_rev can't be used for another data centre, because its revisions differ from the local ones: leave it out")
+		return q, httpx.Errorf(http.StatusBadRequest, "min_rev can't be used for another data centre, because its revisions differ from the local ones: omit min_rev")
 	}
 	return q.WithContext(withDC(q.Context(), dc)), nil
 }

@@ -71,9 +71,9 @@ func (a *API) lossError(lease int64, losses []discovery.Loss) error {
 		}
 	}
 	if len(gone) > 0 {
-		return lostError{httpx.Errorf(http.StatusNotFound, "lease %x no longer holds %s: register again", lease, strings.Join(gone, ", ")), gone}
+		return lostError{httpx.Errorf(http.StatusNotFound, "lease %x is no longer attached to %s: register again", lease, strings.Join(gone, ", ")), gone}
 	}
-	return lostError{httpx.Errorf(http.StatusConflict, "%s has registered %s since: stop one of the two or choose another id, or keep renewing until it is free",
+	return lostError{httpx.Errorf(http.StatusConflict, "%s has taken over %s: stop one of the two programs, choose another id, or keep renewing until the id is free",
 		by, strings.Join(taken, ", ")), taken}
 }
 

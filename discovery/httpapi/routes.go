@@ -62,7 +62,7 @@ func routes() []route {
 	minRev := param{name: "min_rev", doc: "The minimum revision of the response. To read your own write, pass the revision that the write returned.", kind: revisionParam}
 	tag := param{name: "tag", doc: "Select only instances with this tag. If repeated, instances must have all of the tags.", many: true}
 	workers := param{name: "workers", doc: "If true, include instances without endpoints."}
-	dc := param{name: "dc", doc: "Read from this local or linked data centre only, without failover."}
+	dc := param{name: "dc", doc: "Read only from this data centre, which may be the local one or a linked one, without failover."}
 	filters := []param{
 		tag,
 		{name: "zone", doc: "Select only instances in this zone. If repeated, instances may be in any of the zones.", many: true},
@@ -99,11 +99,11 @@ func routes() []route {
 		{method: http.MethodPut, path: "/v1/nodes/{node}/override", id: "overrideNode", summary: "Take all instances on a host out of traffic: drain or maintenance", body: Override{}, response: Override{}, serve: (*API).overrideNode},
 		{method: http.MethodDelete, path: "/v1/nodes/{node}/override", id: "endNodeOverride", summary: "Remove a host's override", query: audit, serve: (*API).resumeNode},
 		{
-			method: http.MethodGet, path: "/v1/heard", id: "awaitHeard", summary: "Wait until this member has sent a change to all watchers of the services, and list those still waiting",
+			method: http.MethodGet, path: "/v1/heard", id: "awaitHeard", summary: "Wait until this member has sent a change to all watchers of the services, and list the watchers that have not been sent it",
 			query: []param{
 				serviceList,
 				{name: "rev", doc: "The revision of the change.", kind: revisionParam, required: true},
-				{name: "wait", doc: "The maximum wait, as 30 or 30s. The default is 10 s.", kind: durationParam},
+				{name: "wait", doc: "The maximum time to wait, in the form 30 or 30s. The default is 10 s.", kind: durationParam},
 			},
 			response: Heard{}, serve: (*API).awaitDelivery,
 		},

@@ -48,7 +48,7 @@ func parseServices(services []string) ([]catalog.ServiceName, error) {
 		}
 	}
 	if len(names) == 0 || len(names) > maxWatched {
-		return nil, httpx.Errorf(http.StatusBadRequest, "service: got %d names: give 1 to %d, each as service=NAME", len(names), maxWatched)
+		return nil, httpx.Errorf(http.StatusBadRequest, "service: got %d names: specify 1 to %d, each as service=NAME", len(names), maxWatched)
 	}
 	return names, nil
 }

@@ -115,8 +115,8 @@ type Instance struct {
 	Override *Override `json:"override,omitempty"`
 	Rev      int64     `json:"rev" doc:"The revision of the instance's last change."`
 
-	OriginalName string `json:"original_name,omitempty" doc:"The service's name as it was given, if that is not a DNS label."`
-	OriginalID   string `json:"original_id,omitempty" doc:"The ID that the user gave, if the id field was derived from it."`
+	OriginalName string `json:"original_name,omitempty" doc:"The service name that the user specified, if that name is not a DNS label."`
+	OriginalID   string `json:"original_id,omitempty" doc:"The ID that the user specified, if the id field was derived from it."`
 }
 
 // Service is a service with the instances that match the request.

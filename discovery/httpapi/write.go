@@ -167,14 +167,14 @@ func (a *API) getOwned(ctx context.Context, r *discovery.Registry, ref discovery
 		return rec, err
 	}
 	if ok && rec.Instance.Owner != owner {
-		err = httpx.Errorf(http.StatusConflict, "instance %s is managed by %s, which would undo this change: change it there", ref, describeOwner(rec.Instance.Owner))
+		err = httpx.Errorf(http.StatusConflict, "instance %s is managed by %s, which would undo this change: make the change through that owner", ref, describeOwner(rec.Instance.Owner))
 	}
 	return rec, err
 }
 
 func describeOwner(owner string) string {
 	if owner == "" {
-		return "a record that was written by hand"
+		return "an unknown owner (the record was written by hand)"
 	}
 	return fmt.Sprintf("the registrar %q", owner)
 }

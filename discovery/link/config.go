@@ -48,7 +48,7 @@ type Config struct {
 }
 
 // ErrForgotten is returned by Run after `muster ctl dc forget`.
-var ErrForgotten = errors.New("the data centre was forgotten")
+var ErrForgotten = errors.New("the data centre was forgotten with 'muster ctl dc forget'")
 
 // A permanentError is an error that retrying cannot fix.
 type permanentError struct{ error }
@@ -63,9 +63,9 @@ func (cfg Config) Validate() error {
 	case cfg.MaxCount < 0 || cfg.MaxBytes < 0:
 		return errors.New("the size limits of a link cannot be negative")
 	case (cfg.From == "") != (cfg.To == ""), !utf8.ValidString(cfg.From + " " + cfg.To):
-		return errors.New("replicating keys needs two prefixes in UTF-8, such as /config/ and /eu/config/")
+		return errors.New("replicating keys requires a source prefix and a destination prefix in UTF-8, such as /config/ and /eu/config/")
 	case cfg.To != "" && (overlap(cfg.From, linkstate.Reserved) || overlap(cfg.To, linkstate.Reserved)):
-		return fmt.Errorf("%q=%q overlaps %s, which is reserved for Muster: choose narrower prefixes", cfg.From, cfg.To, linkstate.Reserved)
+		return fmt.Errorf("the prefix mapping %q=%q overlaps %s, which is reserved for Muster: choose narrower prefixes", cfg.From, cfg.To, linkstate.Reserved)
 	}
 	return cfg.Source.Validate()
 }

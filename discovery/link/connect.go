@@ -20,9 +20,9 @@ import (
 const surveyGrace = time.Second
 
 var (
-	errUnnamed      = errors.New("the only cluster that responds has no name and is at a minority of the endpoints: correct --from, or run 'muster ctl dc name' there")
-	errNotSuccessor = errors.New("the source does not answer, and the cluster that does has not taken over its endpoints: " +
-		"correct --from, or run 'muster link --accept-source' once to copy that cluster")
+	errUnnamed      = errors.New("cannot identify the source: the cluster that responds has no name and is not at a majority of the endpoints; correct --from, or run 'muster ctl dc name' on the source")
+	errNotSuccessor = errors.New("the source does not respond, and the cluster that responds instead has not taken over the source's endpoints: " +
+		"correct --from, or run 'muster link --accept-source' once to replicate that cluster")
 )
 
 // connect connects to the source. It leaves out the endpoints that lead to other clusters, so that

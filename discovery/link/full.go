@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-const noSpaceRemedy = "compact its history, delete keys or raise --quota-backend-bytes"
+const noSpaceRemedy = "compact the store's history, delete keys or raise --quota-backend-bytes"
 
 // newSession returns the session for the lock. If the store is full, it uses a lease ID that may be
 // granted from the space reserved above the quota.
@@ -54,7 +54,7 @@ func (c *replicator) shed(ctx context.Context, listed batch) error {
 		keys = keys[len(ops):]
 	}
 	if len(unusable) > 0 {
-		c.log.Warn("the store is full: removed, failing and draining instances were deleted from the replica", "instances", len(unusable))
+		c.log.Warn("the store is full; deleted instances from the replica because they are deregistered, failing or draining at the source", "instances", len(unusable))
 	}
 	return nil
 }

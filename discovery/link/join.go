@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-var errNoCursor = errors.New("the link's cursor is gone")
+var errNoCursor = errors.New("the link's cursor (its stored replication position) does not exist")
 
 // readCursor reads the stored cursor.
 func (c *replicator) readCursor(ctx context.Context) error {
@@ -23,7 +23,7 @@ func (c *replicator) readCursor(ctx context.Context) error {
 	}
 	switch c.cursor, err = linkstate.DecodeCursor(kv.Value); {
 	case errors.Is(err, linkstate.ErrVersion):
-		return permanentf("%w: run the release that wrote it, or start over with 'muster ctl dc forget %s'", err, c.cfg.DC)
+		return permanentf("%w: run the release that wrote the cursor, or start over with 'muster ctl dc forget %s'", err, c.cfg.DC)
 	case err != nil:
 		// The source may have been replaced since it was last replicated, so delay deletes.
 		c.log.Warn("the cursor is damaged; reloading all keys from the source", "error", err)
@@ -43,9 +43,9 @@ func (c *replicator) join(ctx context.Context) error {
 	case err != nil:
 		return err
 	case local.Name == "":
-		return permanentf("this cluster has no data centre name: give it one with 'muster ctl dc name NAME'")
+		return permanentf("this cluster has no data centre name: set one with 'muster ctl dc name NAME'")
 	case local.Name == c.cfg.DC:
-		return permanentf("%q is this cluster's own name: name the other data centre", local.Name)
+		return permanentf("%q is this cluster's own name: specify the name of the source data centre", local.Name)
 	}
 	c.local.Name = local.Name
 	if err = c.readCursor(ctx); errors.Is(err, errNoCursor) {
@@ -99,7 +99,7 @@ func (c *replicator) destinationFree(ctx context.Context) ([]sdk.Cmp, error) {
 	}
 	for _, other := range others {
 		if overlap(other.To, c.to) {
-			return nil, permanentf("%q overlaps %q, which is copied from %s: choose another destination", c.to, other.To, other.DC)
+			return nil, permanentf("%q overlaps %q, which is replicated from %s: choose another destination", c.to, other.To, other.DC)
 		}
 	}
 	r, err := c.cfg.Client.Get(ctx, c.to, sdk.WithPrefix(), sdk.WithCountOnly())

@@ -48,7 +48,7 @@ func TestUnreachableSourceCannotBeAccepted(t *testing.T) {
 		eu.cut()
 		stop := us.link(eu, config, accepting)
 		pass(2 * maxRetry)
-		contains(t, stop(), "cannot be inspected")
+		contains(t, stop(), "cannot inspect the source")
 	})
 }
 

@@ -85,9 +85,9 @@ func Run(ctx context.Context, cfg Config) error {
 		case errors.Is(err, ErrForgotten), !started && errors.As(err, new(permanentError)):
 			return err
 		case !started && isDenied(err):
-			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for it", err, cfg.DC)
+			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for the link", err, cfg.DC)
 		}
-		c.log.Warn("a request of the link to the local cluster failed; retrying", "error", err)
+		c.log.Warn("a request to the local cluster failed; retrying", "error", err)
 		backoff.Wait(ctx)
 	}
 }
@@ -107,7 +107,7 @@ func (c *replicator) runLocked(ctx context.Context) error {
 		defer cancel()
 		_ = session.Close(ctx) // on failure, the lease expires by its TTL
 	}()
-	c.log.Info("standing by for the link's lock")
+	c.log.Info("standing by until this replicator acquires the link's lock")
 	l, err := lock.NewMutex(session, c.state+"lock").Lock(ctx)
 	if err != nil {
 		return err

@@ -214,14 +214,14 @@ func TestInvalidLinkIsRejectedWithoutWrites(t *testing.T) {
 		for want, change := range map[string]func(*Config){
 			"own name":                   func(cfg *Config) { cfg.DC = "us" },
 			`"eu", not "ap"`:             func(cfg *Config) { cfg.DC = "ap" },
-			"like this cluster":          func(cfg *Config) { cfg.Source.Dial = us.dial },
+			"also this cluster's name":   func(cfg *Config) { cfg.Source.Dial = us.dial },
 			"reserved":                   func(cfg *Config) { cfg.DC = "svc" },
 			"is in use":                  keys("/a/", "/used/"),
-			"is copied from eu":          keys("/a/", "/eu/"),
+			"is replicated from eu":      keys("/a/", "/eu/"),
 			"already the replica of":     keys("/a/", "/eu/config/"),
 			"cannot be replicated again": keys("/us/", "/x/"),
 			"overlaps /muster/":          keys("/a/", "/"),
-			"two prefixes":               keys("/a/", ""),
+			"a destination prefix":       keys("/a/", ""),
 		} {
 			contains(t, us.link(eu, change)(), want)
 		}

@@ -72,7 +72,7 @@ func TestAnOversizedValueIsSkippedAndNamed(t *testing.T) {
 		for range 2 { // a successor reaches the same state
 			equal(t, us.under("/eu/config/"), "map[a:1 z:1]")
 			equal(t, []any{us.state(), us.cursor().Count, us.cursor().Outdated}, "[partial 2 0]")
-			contains(t, us.cursor().Problems(), `"/config/big" is not copied`)
+			contains(t, us.cursor().Problems(), `"/config/big" is not replicated`)
 			contains(t, us.cursor().Problems(), "--max-request-bytes")
 			stop()
 			stop = us.link(eu, config)
@@ -163,7 +163,7 @@ func TestACopyThatIsForbiddenAltogetherStopsAndSaysWhy(t *testing.T) {
 			eu.put(fmt.Sprint("/config/", i), "")
 		}
 		pass(10 * time.Second)
-		contains(t, us.cursor().Error, "keys are rejected")
+		contains(t, us.cursor().Error, "keys were rejected")
 		equal(t, us.state(), "stuck")
 	})
 }

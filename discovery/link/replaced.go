@@ -53,20 +53,20 @@ func (l layout) retainable(extra batch) map[string]bool {
 func (c *replicator) accept(ctx context.Context) error {
 	id, replaced, err := c.inspect(ctx, true)
 	if err != nil {
-		return permanentf("cannot accept a source that cannot be inspected: %w", err)
+		return permanentf("cannot inspect the source for --accept-source: %w", err)
 	}
 	if !replaced && c.cursor.Replaced.IsZero() {
-		c.log.Warn("no deletes are delayed: remove --accept-source, or a restart may accept an emptied source")
+		c.log.Warn("--accept-source has no effect, because no deletes are delayed; remove the flag, or a later restart may accept a source that has lost its data")
 		return nil
 	}
 	value, err := json.Marshal(id)
 	if err != nil {
 		return err
 	}
-	c.log.Warn("the source is accepted: remove --accept-source before the next start")
+	c.log.Warn("accepting the restored or replaced source; remove --accept-source before the next start")
 	_, err = c.cfg.Client.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(c.cursorKey, ">", 0)}, Then: []sdk.Op{sdk.OpPut(c.acceptKey(), value)}})
 	if errors.Is(err, sdk.ErrNoSpace) {
-		c.log.Warn("the store is full, so only this replicator knows that the source is accepted: stop the others, or " + noSpaceRemedy)
+		c.log.Warn("cannot record --accept-source because the store is full, so it applies only to this replicator; stop the other replicators, or " + noSpaceRemedy)
 		c.unstored = &id
 		return nil
 	}

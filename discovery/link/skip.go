@@ -64,7 +64,7 @@ func (c *replicator) skip(b batch, key string, cause error) error {
 	s, again := c.skipped[key]
 	if !again {
 		if len(c.skipped) >= maxSkipped {
-			return fmt.Errorf("more than %d keys are rejected, such as %s", maxSkipped, c.skipReason(key, b[key], cause))
+			return fmt.Errorf("more than %d keys were rejected by this cluster; for example, %s", maxSkipped, c.skipReason(key, b[key], cause))
 		}
 		s = skippedKey{change: b[key], reason: c.skipReason(key, b[key], cause)}
 	}
@@ -93,7 +93,7 @@ func (c *replicator) skipReason(key string, ch change, cause error) string {
 	case errors.Is(cause, sdk.ErrNoSpace):
 		reason = fmt.Sprintf("this cluster has no space for its %d bytes: %s", len(ch.value), noSpaceRemedy)
 	}
-	return fmt.Sprintf("%.200q is not copied: %s", c.sourceKey(key), reason)
+	return fmt.Sprintf("%.200q is not replicated: %s", c.sourceKey(key), reason)
 }
 
 // describeGaps records in the cursor how the replica differs from its source.
@@ -119,7 +119,7 @@ func (c *replicator) logSkipped() {
 	logged := map[string]bool{}
 	for key, s := range c.skipped {
 		if logged[key] = true; !c.logged[key] {
-			c.log.Warn("a key is skipped; the others are copied", "reason", s.reason)
+			c.log.Warn("skipping a key that this cluster rejected; the other keys are still replicated", "reason", s.reason)
 		}
 	}
 	c.logged = logged

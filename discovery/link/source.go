@@ -61,9 +61,9 @@ func (s *source) identify(ctx context.Context, known linkstate.Identity) (linkst
 	case err != nil:
 		return id, s.explain(err)
 	case id.Name == s.localDC:
-		return id, permanentf("the source is named %q, like this cluster: check its endpoints, and give each cluster its own name", id.Name)
+		return id, permanentf("the source is named %q, which is also this cluster's name: check the source's endpoints, and give each cluster its own name", id.Name)
 	case id.Name != "" && id.Name != s.dc:
-		return id, permanentf("the source is named %.63q, not %q: check its endpoints and the name", id.Name, s.dc)
+		return id, permanentf("the source is named %.63q, not %q: check the source's endpoints and the data centre name", id.Name, s.dc)
 	}
 	return id, nil
 }
@@ -136,7 +136,7 @@ func (s *source) refuseCopies(ctx context.Context) error {
 	copies, _, err := linkstate.KeyCopies(ctx, s.client)
 	for _, other := range copies {
 		if overlap(other.To, s.from) {
-			return permanentf("%q overlaps %q, which %s copies from %s: replicated keys cannot be replicated again; choose prefixes that do not overlap", s.from, other.To, s.dc, other.DC)
+			return permanentf("%q overlaps %q, which %s replicates from %s: replicated keys cannot be replicated again; choose prefixes that do not overlap", s.from, other.To, s.dc, other.DC)
 		}
 	}
 	if errors.Is(err, sdk.ErrPermissionDenied) {

@@ -67,7 +67,7 @@ func (a *attempt) udp(ctx context.Context) Result {
 	case err != nil:
 		return failed(explainTimeout(ctx, err))
 	case !a.matches(answer[:n]):
-		return failed(fmt.Errorf("the answer from %s doesn't match %q", a.Target, a.Options.Body))
+		return failed(fmt.Errorf("the response from %s doesn't match %q", a.Target, a.Options.Body))
 	}
 	return passed(a.Target + " answered")
 }
@@ -96,7 +96,7 @@ func (a *attempt) grpc(ctx context.Context) Result {
 
 func (a *attempt) exec(ctx context.Context) Result {
 	if a.Confined {
-		return failed(errors.New("a confined check cannot run commands"))
+		return failed(errors.New("only a check from a local file may run commands"))
 	}
 	out, err := trustedexec.Run(ctx, a.Options.Command)
 	if err == nil {

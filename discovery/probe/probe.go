@@ -108,7 +108,7 @@ func (a *attempt) matches(answer []byte) bool {
 // explainTimeout replaces err with a plain message if ctx has timed out.
 func explainTimeout(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return errors.New("no answer within the time-out")
+		return errors.New("no response within the timeout")
 	}
 	return err
 }

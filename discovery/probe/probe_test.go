@@ -105,7 +105,7 @@ func TestASilentServiceTimesOut(t *testing.T) {
 		defer cancel()
 		start := time.Now()
 		r := p.Probe(ctx, discovery.Check{Kind: discovery.CheckHTTP, Target: "http://service/"})
-		if r.Status != discovery.StatusCritical || r.Output != "no answer within the time-out" || time.Since(start) != 3*time.Second {
+		if r.Status != discovery.StatusCritical || r.Output != "no response within the timeout" || time.Since(start) != 3*time.Second {
 			t.Fatalf("%+v after %v", r, time.Since(start))
 		}
 	})
@@ -216,7 +216,7 @@ func TestTTLReportIsValidForTTL(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if st, _ := r.State(k); st.Status != discovery.StatusCritical || st.Output != "nothing reported for 10s" {
+		if st, _ := r.State(k); st.Status != discovery.StatusCritical || st.Output != "no status reported for 10s" {
 			t.Fatalf("%+v", st)
 		}
 		if err := r.Report(k, discovery.StatusWarning, ""); err != nil {

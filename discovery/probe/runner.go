@@ -295,7 +295,7 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	if !res.Undecided {
 		run.tracker.Observe(res.Status)
 		if status = run.tracker.Status(); run.damper.suppress(status, now) {
-			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: kept critical until it has been healthy for %v", run.check.Damp)
+			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: kept critical until the check has been healthy for %v", run.check.Damp)
 		}
 		s.Last, s.At = res.Status, now
 	}

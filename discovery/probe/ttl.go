@@ -35,7 +35,7 @@ func (run *activeCheck) initTTL(s State) {
 }
 
 func expired(ttl time.Duration) Result {
-	return Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("nothing reported for %v", ttl)}
+	return Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("no status reported for %v", ttl)}
 }
 
 // listen applies the reports of a ttl check, and a critical result whenever its deadline passes.

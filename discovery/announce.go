@@ -203,8 +203,8 @@ func (a *Announcement) closeSession(ctx context.Context) error {
 		return nil
 	}
 	if a.session.Err() == nil {
-		// Deregister first, because readers cannot distinguish a revoked lease from an expired one.
-		// If this fails, the revocation still removes the record.
+		// Deregister before revoking the lease, because readers cannot distinguish a revoked lease
+		// from an expired one. If deregistration fails, the revocation still removes the record.
 		once, cancel := context.WithTimeout(ctx, time.Second)
 		_ = a.registry.Deregister(once, a.session.Lease(), a.ref)
 		cancel()
@@ -227,7 +227,8 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 	s = a.session
 	if s == nil || s.Err() != nil {
 		if s != nil {
-			s.Orphan() // the new record replaces the one on the old lease
+			// do not revoke the old lease; the new record will replace the one attached to it
+			s.Orphan()
 		}
 		if s, err = sdk.NewSession(ctx, a.client, a.opts...); err != nil {
 			return nil, 0, err

@@ -92,7 +92,7 @@ func (c *Check) Normalize() {
 		c.Rise, c.Fall = max(1, c.Rise), max(1, c.Fall)
 		return
 	}
-	// these kinds are cheap: they only read memory
+	// These kinds only read memory, so they can run every second.
 	if c.Kind == CheckContainer || c.Kind == CheckAlias {
 		c.Interval, c.Rise, c.Fall = cmp.Or(c.Interval, time.Second), cmp.Or(c.Rise, 1), cmp.Or(c.Fall, 1)
 	}

@@ -25,12 +25,12 @@
 //	/muster/v1/note/<ns>/<svc>/<id>     Note       a manual removal; 30-day lease
 //	/muster/v1/note-node/<node>         Note       the same, for a host's override
 //	/muster/v1/held/<ns>/<svc>/<id>/<lease>        the registrar's lease; see Registry.Lost
-//	/muster/v1/suspect/<lease>                     written by the core for an overdue lease
+//	/muster/v1/suspect/<lease>                     written by members for an overdue lease
 //
 // Health has its own key so that a flapping check rewrites about sixty bytes instead of the whole
 // record. An instance whose checks have not passed yet is stored as STARTING. It gets no traffic,
-// its health reason explains the wait, and it never replaces a serving record of an earlier
-// registrar.
+// and the reason in its health record says what it is waiting for. It never replaces a serving
+// record that an earlier registrar wrote.
 //
 // Values are JSON that protojson would accept for the proto3 messages that correspond to these
 // types: field names in their original form (warn_weight; the lowerCamel form is read too), zero
@@ -38,9 +38,9 @@
 // absent, enums by name. The first byte selects the format: '{' is JSON, and 0x00 is reserved for a
 // binary format that this release rejects.
 //
-// A worker, which is an instance without a port, is the one exception: its endpoints are the string
-// "none", so that earlier releases skip it. Label and LocalID map free-text names to the labels
-// that keys need.
+// A worker, which is an instance without a port, is the one exception to protojson compatibility:
+// its endpoints field is the string "none", so that earlier releases skip the record. Label and
+// LocalID map free-text names to the DNS labels that keys consist of.
 //
 // Unknown fields survive decoding and re-encoding at every level (Instance, Endpoint, Locality,
 // Service, Health, Override), so an older registrar cannot strip fields that a newer tool wrote.
@@ -48,8 +48,8 @@
 // # A full store
 //
 // When the quota is used up, members refuse new instances but still store health, changes to
-// registered instances, and overrides. If even that is refused, a failure or a drain deletes the
-// instance instead: see ErrRemoved.
+// registered instances, and overrides. If even those writes are refused, an instance that fails or
+// is drained is deleted instead: see ErrRemoved.
 //
 // # Concurrency
 //

@@ -115,8 +115,9 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// noEndpoints is stored in place of a worker's endpoints. Earlier releases expect a list and
-// therefore skip the record. This protects older programs that assume Endpoints[0] exists.
+// noEndpoints is stored in place of a worker's endpoints. Earlier releases expect a list in that
+// field and therefore skip the record. Skipping it protects older programs that assume that
+// Endpoints[0] exists.
 const noEndpoints = `"none"`
 
 // Encode returns the stored form. Equal instances give equal bytes.

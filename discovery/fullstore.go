@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// ErrRemoved reports that a failure or a drain could not be stored, and that the instances were
-// deleted instead to take them out of traffic. Such an error also matches sdk.ErrNoSpace.
+// ErrRemoved reports that a failing status or a drain could not be stored, and that the instances
+// were deleted instead to take them out of traffic. Such an error also matches sdk.ErrNoSpace.
 //
 // Members reserve space above the quota for health, drains and overrides. This error occurs only
 // when that reserve is used up too, or while a member runs a release that has no reserve.
@@ -93,9 +93,9 @@ func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write
 	return conflicts, err
 }
 
-// statusOnly returns a write that changes only the state and health of the stored record to those
-// of w. It is the fallback when the complete new record exceeds a quota. It reports false if the
-// stored record has different endpoints.
+// statusOnly returns a write that keeps the stored record but takes its state and health from w. It
+// is the fallback when the complete new record exceeds a quota. It reports false if the stored
+// record and w have different endpoints.
 func statusOnly(w write, stored Record) (write, bool) {
 	same := func(a, b Endpoint) bool { return a.String() == b.String() }
 	if stored.Err != nil || !slices.EqualFunc(stored.Instance.Endpoints, w.in.Endpoints, same) {
@@ -145,8 +145,8 @@ func removeDrainedNode(ctx context.Context, store Store, node string, refused er
 
 // removeInstead deletes each instance that is still attached to the lease in its record. It uses
 // transactions without puts, which a full store accepts. The marker keys (see Ref.heldKey) stay, so
-// that lease renewals report the loss. It returns the revision of the last transaction and the
-// error refused, which is joined with ErrRemoved if all deletes succeeded.
+// that lease renewals report the loss. It returns the revision of the last transaction and an error
+// that wraps the argument refused. If all deletes succeeded, the error also wraps ErrRemoved.
 func (r *Registry) removeInstead(ctx context.Context, records []Record, refused error) (int64, error) {
 	if simbug.On(simbug.FullStoreFreezes) {
 		return 0, refused

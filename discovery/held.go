@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// heldKey returns the marker key that records that the instance was registered under the given
-// lease. The marker remains after another registrant has overwritten the instance key.
+// heldKey returns the instance's marker key for the given lease. The marker records that the
+// instance was registered under that lease, and remains after another registrant has overwritten
+// the instance key.
 func (r Ref) heldKey(lease int64) string {
 	return heldPrefix + r.String() + "/" + strconv.FormatUint(uint64(lease), 16)
 }
@@ -77,7 +78,8 @@ func (r *Registry) Evict(ctx context.Context, lease int64, ref Ref) error {
 			return err
 		}
 	}
-	// The marker key was not updated, so the removal will be reported like any other loss.
+	// The marker key was not set to evictedMark, so TakeLosses will report this removal on every
+	// call.
 	return NewRegistry(RegistryConfig{Store: r.cfg.Store}).Deregister(ctx, lease, ref)
 }
 

@@ -127,8 +127,8 @@ type Instance struct {
 	// StartUnixMS is the time of the first registration, in Unix milliseconds.
 	StartUnixMS int64
 	// Owner names the registrar that maintains the record, and Epoch increases each time that
-	// registrar restarts. The same owner with a greater epoch may take the record over; a different
-	// owner may not.
+	// registrar restarts. A registrar with the same Owner and a greater Epoch may take the record
+	// over. A registrar with a different Owner may not.
 	Owner string
 	Epoch uint64
 	// Hostname is the host name of the machine or container. It is informational.
@@ -139,8 +139,8 @@ type Instance struct {
 	// Source says where the agent found the instance's definition, such as "docker". It is empty
 	// for the configuration file.
 	Source string
-	// Worker is set for an instance without a port. A worker has no Endpoints, so lists include it
-	// only on request. Addr is the worker's address, if known.
+	// Worker is set for an instance without a port. A worker has no Endpoints, and is left out of
+	// instance lists unless the caller requests workers. Addr is the worker's address, if known.
 	Worker bool
 	Addr   string
 	// DC is the data centre of an instance that was copied from another cluster, and empty

@@ -27,8 +27,8 @@ const (
 // the leases that have only such keys.
 func Leased() []string { return []string{instancePrefix, healthPrefix, suspectPrefix, heldPrefix} }
 
-// SuspectMark is the prefix of the keys with which the cluster marks leases that are overdue but
-// not yet expired.
+// SuspectMark is the prefix of the keys with which the cluster marks leases as suspect. A suspect
+// lease is overdue, but the cluster has not revoked it yet.
 const SuspectMark = suspectPrefix
 
 // ParseSuspect returns the lease that key marks as suspect, and reports whether key is such a

@@ -40,9 +40,9 @@ func hashedLabel(text, identity string) string {
 	return strings.TrimPrefix(words+suffix, "-")
 }
 
-// GivenName returns the service's name as it was given: OriginalName if Svc was derived from it,
-// and Svc otherwise. A registrant therefore cannot make an instance appear under another service's
-// name.
+// GivenName returns the service name that the user specified: OriginalName if Svc was derived from
+// it, and Svc otherwise. Checking the derivation prevents a registrant from using OriginalName to
+// make an instance appear under another service's name.
 func (i *Instance) GivenName() string {
 	if i.OriginalName != "" && Label(i.OriginalName) == i.Svc {
 		return i.OriginalName

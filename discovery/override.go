@@ -221,7 +221,7 @@ func putLeased(ctx context.Context, op Operator, key string, value func(end time
 	res, err := op.Txn(ctx, t)
 	switch {
 	case errors.Is(err, sdk.ErrUnknownOutcome):
-		return res, err // if the put was applied, it expires with the lease
+		return res, err // do not revoke the lease, because the put may have been applied
 	case err != nil:
 		return res, errors.Join(err, op.Revoke(context.WithoutCancel(ctx), lease.ID))
 	case !res.Succeeded:

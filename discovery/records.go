@@ -16,7 +16,7 @@ type Record struct {
 	Health *Health
 	// Override is the effective override of the instance or its node, or nil. Only List sets it.
 	Override *Override
-	// Suspect reports that the instance's lease is overdue but the cluster has not expired it yet.
+	// Suspect reports that the instance's lease is overdue but the cluster has not revoked it yet.
 	// Only List sets this field.
 	Suspect bool
 	// Rev and Lease are the mod revision and lease of the instance key. HealthLease is the lease of

@@ -136,9 +136,10 @@ type Registration struct {
 // limits. It first normalizes and validates the instances, and stores nothing if one is invalid. An
 // instance and its health are always written atomically.
 //
-// Register replaces an existing record if it has the same lease, is undecodable, or has the same
-// owner and no greater epoch. Unknown fields are preserved. Otherwise it skips the instance, stores
-// the others, and includes a *ConflictError for it in the returned error.
+// Register replaces an existing record if that record has the same lease, is undecodable, or has
+// the same owner and no greater epoch. It preserves the record's unknown fields. If the record may
+// not be replaced, Register skips the instance, stores the others, and includes a *ConflictError
+// for the skipped instance in the returned error.
 //
 // A full store rejects new instances with sdk.ErrNoSpace but accepts changes to registered ones;
 // see ErrRemoved. A full prefix quota does the same with sdk.ErrQuotaExceeded, and the instances
@@ -190,7 +191,7 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 		}
 		problems = append(problems, conflicts...)
 		if errors.Is(err, sdk.ErrNoSpace) {
-			// keep going: a later batch may contain a failure or a drain
+			// Continue, because a later batch may contain an instance that is failing or draining.
 			full = preferRemoved(full, err)
 		} else if err != nil {
 			return errors.Join(append(problems, err, full)...)
@@ -328,8 +329,8 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 }
 
 // SetHealth updates only the health of instances attached to lease. If an instance is not attached
-// to it, that transaction writes nothing and SetHealth returns ErrNotHeld. For a full store, see
-// ErrRemoved.
+// to the lease, the transaction that contains the instance writes nothing and SetHealth returns
+// ErrNotHeld. For a full store, see ErrRemoved.
 func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]Health) error {
 	refs := slices.Collect(maps.Keys(health))
 	var full error
@@ -364,8 +365,8 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 
 // Deregister removes the given instances and their health if they are attached to lease, and
 // ignores the others. A lease of 0 removes them regardless of their lease, which is intended for
-// operators. Deregister keeps trying for at least a second even if ctx is done, because the session
-// may outlive the call.
+// operators. Deregister keeps trying for at least a second even if ctx is done, because the lease
+// may stay alive after the call and keep the instances registered.
 func (r *Registry) Deregister(ctx context.Context, lease int64, refs ...Ref) error {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
@@ -406,7 +407,7 @@ func (r *Registry) remove(ctx context.Context, lease int64, refs []Ref) error {
 				t.If = append(t.If, sdk.CmpLease(in, "=", lease))
 				t.Then = append(t.Then, sdk.OpDelete(in), sdk.OpDelete(health))
 			}
-			// Read the whole keys, because keys-only reads omit the lease.
+			// Read the values too, because keys-only reads omit the lease.
 			t.Else = append(t.Else, sdk.OpGet(in), sdk.OpGet(health))
 		}
 		if held {

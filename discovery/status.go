@@ -100,10 +100,10 @@ func (h *Health) SameStatus(o *Health) bool {
 	return h.Status == o.Status && maps.Equal(h.Checks, o.Checks)
 }
 
-// Effective returns the status of an instance. In order of precedence, it is the status forced by
-// the override, draining, starting, suspect, or the worst check status. An unhealthy instance does
-// not become suspect. h is nil for an instance without checks, which counts as passing, and o is
-// nil if there is no override.
+// Effective returns the status of an instance, which is the first of these that applies: the status
+// forced by the override, draining, starting, suspect (the lease is overdue), or the worst check
+// status. An unhealthy instance does not become suspect. h is nil for an instance without checks,
+// which counts as passing, and o is nil if there is no override.
 func Effective(i *Instance, h *Health, o *Override, suspect bool) Status {
 	if st, decided := o.status(); decided {
 		return st

@@ -42,8 +42,8 @@ type Balancer struct {
 	mu struct {
 		sync.Mutex
 		targets map[Target]*target
-		// linksWait starts when a target first needs the replicas of other data centres. linksLate
-		// is set when it fires.
+		// linksWait times the wait for the replicas of other data centres. It starts when a target
+		// first needs them. linksLate is set when the timer fires.
 		linksWait *time.Timer
 		linksLate bool
 	}
@@ -124,9 +124,9 @@ func (t *target) state() (*group, <-chan struct{}) {
 	return t.mu.group, t.mu.next
 }
 
-// update rebuilds the target's group from s, keeping the statistics of addresses that remain. If
-// pending is set, remote replicas are still loading and a target without endpoints counts as
-// unknown.
+// update rebuilds the target's group from s, keeping the statistics of addresses that remain.
+// pending means that the replicas of other data centres are still loading. If it is set and the
+// target has no endpoints, the group is not marked as known, so requests keep waiting.
 func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -122,8 +122,8 @@ func TestHTTPUsesServingInstances(t *testing.T) {
 	cluster.Kill(0)
 	requireBoth("without the store")
 	b.Close()
-	// The first request may hit a stale connection. Later ones fail at the dial and are never
-	// received.
+	// The first request may use a stale connection, so it needs an idempotency key to be retried.
+	// Later requests fail when they dial, so they are retried without a key.
 	header := http.Header{"Idempotency-Key": {"1"}}
 	for i := range 8 {
 		if i == 2 {

@@ -8,7 +8,7 @@
 //
 //	conn, err := grpc.NewClient("muster:///web?port=grpc&tag=v2", append(b.GRPC(), credentials)...)
 //
-// Host names are the same as in DNS, but no resolver is queried: web.svc.muster.internal,
+// Host names are the same as in DNS, but no resolver is queried. Use web.svc.muster.internal,
 // web.shop.svc… for the namespace shop, v2.tag.web.svc… for a tag, and _admin._tcp.web.svc… for a
 // port whose name differs from the URL scheme. Requests to other hosts pass through unchanged.
 //
@@ -17,9 +17,9 @@
 // # Choosing an instance
 //
 // Serving instances with the lowest priority are used first. Among those, the balancer prefers the
-// local zone, then the local region. When more than 2/7 of a zone or region is unhealthy, the
-// missing share spills over to the next level. The policy of the target, the service or Config, in
-// that order, makes the final choice:
+// local zone, then the local region. When more than 2/7 of a zone or region is unhealthy, some of
+// its traffic goes to more distant instances. A policy makes the final choice. It is taken from the
+// target, the service or Config, whichever is the first to set one:
 //
 //   - p2c, the default: the better of two random instances, by latency and outstanding requests.
 //   - rr, wrr: round robin and weighted round robin.

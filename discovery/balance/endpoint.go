@@ -43,7 +43,7 @@ type endpoint struct {
 // exist.
 const leastWeight = 1e-6
 
-// placement holds the registry's attributes of an endpoint.
+// placement holds the attributes of an endpoint that come from the registry.
 type placement struct {
 	weight   float64 // always positive
 	priority uint32
@@ -89,7 +89,7 @@ func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectabl
 	if e.latency == 0 {
 		old = 0
 	}
-	// Give each sample a minimum weight, even if many requests end at once.
+	// Give each new sample at least 10% of the moving average, even if many requests end at once.
 	old = min(old, 0.9)
 	e.latency, e.measured = time.Duration(old*float64(e.latency)+(1-old)*float64(took)), now
 	if !failed {

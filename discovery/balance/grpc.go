@@ -89,7 +89,7 @@ func pushAddresses(ctx context.Context, t *target, cc resolver.ClientConn) {
 			for _, e := range g.endpoints {
 				s.Addresses = append(s.Addresses, resolver.Address{Addr: e.addr, Attributes: attributes.New(targetKey{}, t)})
 			}
-			_ = cc.UpdateState(s) // gRPC reports an empty state to callers as an error
+			_ = cc.UpdateState(s) // if s has no addresses, gRPC itself fails the calls
 		} else {
 			late = time.After(loadTimeout)
 		}

@@ -12,9 +12,10 @@ import (
 )
 
 // Certificates name the service, but requests go to an instance's address. HTTPS requests therefore
-// use one clone of the program's http.Transport per server name. If that transport is wrapped, as
-// by a tracing library, requests must pass through the wrapper first. They carry a private URL
-// scheme until they reach the http.Transport, which forwards them to the clone.
+// use one clone of the program's http.Transport per server name. If that transport is wrapped, for
+// example by a tracing library, requests must pass through the wrapper first. Such requests carry a
+// private URL scheme until they reach the original http.Transport, which forwards them to the
+// clone.
 
 // cloneScheme is the private URL scheme that routes a request to a clone.
 const cloneScheme = "https+muster"

@@ -9,8 +9,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// overprovisioning lets a zone take all of its own traffic while at least 1/1.4 (5/7) of its weight
-// is healthy.
+// overprovisioning is the factor by which the healthy fraction of a zone's weight is multiplied. A
+// zone keeps all of its own traffic while at least 1/1.4 (5/7) of its weight is healthy.
 const overprovisioning = 1.4
 
 // A group is an immutable set of the endpoints of a target.
@@ -72,8 +72,8 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 }
 
 // nearest selects one distance (same zone, same region or elsewhere) and returns the candidates at
-// that distance. It selects the smallest distance with a probability that grows with its healthy
-// weight, and otherwise considers the next distance.
+// that distance. It tries the distances from near to far, and selects each with a probability that
+// grows with the healthy fraction of the weight at that distance.
 func (g *group) nearest(all []candidate) []candidate {
 	var healthy [3]float64
 	for _, s := range all {

@@ -134,8 +134,8 @@ func TestEjectionIsLimitedToHalf(t *testing.T) {
 	}
 }
 
-// Compare random outcomes with a simple counter: a success resets the failure count, and an
-// ejection ends only with time.
+// The test compares ejections under random request outcomes with a simple model, in which a success
+// resets the failure count and an ejection ends only when its time is up.
 func TestOnlyConsecutiveFailuresCount(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 0))
 	e, now := at("a", placement{weight: 1}), time.Now()

@@ -29,7 +29,7 @@ type site struct {
 	avoidUntil *atomic.Int64
 }
 
-// route finds the data centres that serve a target.
+// route returns the data centres to which the target's traffic goes.
 func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
 	if t.DC == "" {
 		route := s.Route(t.NS, t.Service, func(i *catalog.InstanceView) bool { return t.listener(i) != nil })
@@ -49,9 +49,9 @@ func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
 }
 
 // Staleness returns 0 if the balancer's instances for a target are known to be current, and
-// otherwise their age. They are stale while the store is unreachable, while they come from a stale
-// replica of another data centre, and while they are retained after a restore. The balancer keeps
-// using stale instances, however old they are.
+// otherwise their age. Instances are stale if the store is unreachable, if they come from a stale
+// replica of another data centre, or if they were retained from before a restore of the cluster.
+// The balancer keeps using stale instances, however old they are.
 func (b *Balancer) Staleness(of Target) time.Duration {
 	age, s := b.catalog.Staleness(), b.catalog.Snapshot()
 	if s == nil {
@@ -80,8 +80,8 @@ func (t Target) remoteDCs(s *catalog.Snapshot) []string {
 	return nil
 }
 
-// updateLocked updates a target from s. The first target that needs remote replicas starts loading
-// them, and requests wait up to loadTimeout for the result.
+// updateLocked updates a target from s. The first time that a target needs the replicas of other
+// data centres, it starts loading them. Requests wait up to loadTimeout for that load.
 func (b *Balancer) updateLocked(t *target, s *catalog.Snapshot) {
 	missing := !s.LinksKnown() && len(t.remoteDCs(s)) > 0
 	if missing && b.mu.linksWait == nil {

@@ -39,8 +39,9 @@ func (b *builder) changedServices() []ServiceName {
 	return slices.AppendSeq(make([]ServiceName, 0, len(b.changed)), maps.Keys(b.changed))
 }
 
-// reuse compares a full listing at revision rev with the previous snapshot, old. Unchanged services
-// keep their pointers from old. It returns the names of the added, changed and removed services.
+// reuse compares the builder's snapshot, which comes from a full listing at revision rev, with the
+// previous snapshot, old. Unchanged services keep their pointers from old. It returns the names of
+// the added, changed and removed services.
 //
 // Nothing is reused if the cluster may have been restored or replaced in between. That is the case
 // if the listing is older than old, if old was loaded from a file, or if replaced is set.
@@ -56,7 +57,8 @@ func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 			b.snap.services.set(b.e, key, o)
 			continue
 		}
-		v.Rev = rev // the exact revision is unknown, because removals leave no trace
+		// a listing does not show when an instance was removed, so assume the latest revision
+		v.Rev = rev
 		changed = append(changed, ServiceName{v.NS, v.Name})
 	}
 	for key, o := range old.services.all() {
@@ -110,7 +112,7 @@ func (b *builder) service(ns, name string) *ServiceView {
 	return n
 }
 
-// finishService updates the revision and protection of a modified service, and removes the service
+// finishService updates the Rev and Protected fields of a modified service, and removes the service
 // if it is empty.
 func (b *builder) finishService(v *ServiceView, rev int64) {
 	v.Rev = max(v.Rev, rev)
@@ -230,8 +232,9 @@ func (b *builder) updateInstance(ref discovery.Ref, rev int64, update func(*Inst
 	return true
 }
 
-// markSuspects updates Suspect on the instances of the leases in marks. It scans all instances
-// instead of keeping an index by lease, because mass expiry is rare and then affects most of them.
+// markSuspects updates Suspect (the lease is overdue) on the instances attached to the leases in
+// marks. It scans all instances instead of keeping an index by lease, because leases become suspect
+// only in a mass expiry, which is rare and affects most instances.
 func (b *builder) markSuspects(marks map[int64]suspectMark) {
 	var found []*InstanceView
 	for _, v := range b.snap.services.all() {

@@ -32,12 +32,13 @@ type Config struct {
 	PingInterval time.Duration
 	// MinBackoff and MaxBackoff bound the jittered wait after a failed listing.
 	MinBackoff, MaxBackoff time.Duration
-	// File, if set, is the path of an on-disk cache of the registry. Open loads it, so that
-	// services can be found while the store is unreachable, and calls OnChange for it before
-	// returning. Staleness reports its age until the first listing replaces it.
+	// File, if set, is the path of an on-disk cache of the registry. Open loads the file, so that
+	// services can be found while the store is unreachable, and calls OnChange with the loaded
+	// snapshot before returning. Staleness reports that snapshot's age until the first listing of
+	// the store replaces it.
 	File string
-	// MaxAge is the maximum age of a usable File or replica of another data centre. The default is
-	// 24 hours.
+	// MaxAge is the age after which File, or the replica of another data centre, is no longer used.
+	// The default is 24 hours.
 	MaxAge time.Duration
 }
 
@@ -60,8 +61,8 @@ type Stats struct {
 	Undecodable uint64
 	// Resyncs counts full listings published, the first one included.
 	Resyncs uint64
-	// Events counts watch events for keys that the catalog reads. Publishes counts published
-	// snapshots.
+	// Events counts the watch events for keys that are relevant to the catalog. Publishes counts
+	// published snapshots.
 	Events, Publishes uint64
 }
 

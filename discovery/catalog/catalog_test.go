@@ -370,8 +370,8 @@ func TestAnOverrideOutlivesTheInstanceAndItsEndIsSeenAfterAGap(t *testing.T) {
 		if w := v.Weight(&v.Instance.Endpoints[0]); w != 7 {
 			t.Errorf("weight %d, want the operator's 7", w)
 		}
-		// The override ends while the feed is disconnected. The instance record's newer revision
-		// does not reveal that.
+		// The override is deleted while the feed is disconnected. The catalog must notice the
+		// deletion although the instance's own revision is unchanged.
 		s.set(func(s *store) {
 			s.cut = s.rev + 3
 			s.history = nil

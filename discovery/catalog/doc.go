@@ -13,10 +13,10 @@
 //
 // # Restored or replaced clusters
 //
-// After a restore or a new bootstrap the registry is listed again. A service that would lose all of
-// its instances keeps them until one is registered again, for ten minutes at most, and has
-// ServiceView.RetainedSince set. Drained instances, overrides and policies are not retained. The
-// end of the retention publishes a new Snapshot with the same Rev.
+// After a restore or a new bootstrap, the catalog reloads the whole registry. A service that would
+// lose all of its instances retains them until one is registered again, for ten minutes at most,
+// and has ServiceView.RetainedSince set. Drained instances, overrides and policies are not
+// retained. When the retention ends, the catalog publishes a new Snapshot with the same Rev.
 //
 // # Other data centres
 //

@@ -50,7 +50,7 @@ func (s *Snapshot) HasAliasBelow(name string) bool {
 	return ok
 }
 
-// countAncestors adds by to the alias count of each parent domain of alias.
+// countAncestors adds the delta by to the alias count of each parent domain of alias.
 func (b *builder) countAncestors(alias string, by int) {
 	for {
 		_, above, ok := strings.Cut(alias, ".")
@@ -143,10 +143,10 @@ func (b *builder) removeFromAddr(key string, ref discovery.Ref) {
 	}
 }
 
-// indexPortKinds updates the service's index entries for each port kind that subject has. now is
-// the instance after the change, or nil if it was removed. A kind that another instance of the
-// service also has needs no update. That search is cheap, because the first instance usually
-// matches.
+// indexPortKinds updates the index entries of the service v for each port kind of subject, which is
+// the old or the new view of a changed instance. now is the new view, or nil if the instance was
+// removed. A kind that another instance of the service also has needs no update. Searching for such
+// an instance is cheap, because the first one usually matches.
 func (b *builder) indexPortKinds(v *ServiceView, now, subject *InstanceView) {
 	for k := range subject.Instance.Endpoints {
 		kind := portKind(&subject.Instance.Endpoints[k])

@@ -25,12 +25,12 @@ type Link struct {
 	// replication is complete.
 	Heard time.Time
 	// Stale is set if Heard is at least 45 s ago or the replica has records that are known to be
-	// outdated. Expired is set if Heard is older than [Config.MaxAge]; the replica is then no
-	// longer used.
+	// outdated. Expired is set if Heard is older than [Config.MaxAge]. An expired replica is not
+	// used.
 	Stale, Expired bool
 	// SourceRev is the revision of the other cluster that the replica reflects.
 	SourceRev int64
-	// Error is the reason that the replicator reports for making no progress, if any.
+	// Error is the error that has stalled replication, if the replicator reports one.
 	Error string
 
 	snap   *Snapshot
@@ -55,7 +55,8 @@ func (l Link) State() string {
 // Problems returns Error and all other problems that the replicator reports, with remedies.
 func (l Link) Problems() []string { return l.reported().Problems() }
 
-// reported returns the link's cursor, with Heard and Error taken from l.
+// reported returns the link's cursor (the state that the replicator stores), with Heard and Error
+// taken from l.
 func (l Link) reported() linkstate.Cursor {
 	var c linkstate.Cursor
 	if l.cursor != nil {

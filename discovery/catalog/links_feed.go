@@ -104,9 +104,9 @@ func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing
 	c.publishLocked(ch)
 }
 
-// ReadLinks returns a copy of s that also has the cluster's name and the replicas of the given data
-// centres, read once from the store. It reads only the keys of svc, or all keys if svc is zero. It
-// is for one-off lookups without a Catalog.
+// ReadLinks returns a copy of s that also has the local data centre's name and the replicas of the
+// given data centres, read once from the store. It reads only the keys of the service svc, or of
+// all services if svc is the zero value. It is for one-off lookups without a Catalog.
 func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName, dcs ...string) (*Snapshot, error) {
 	local, err := linkstate.Identify(ctx, c)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// linksMirror turns the keys under /muster/far/ into one snapshot for each data centre. It belongs
-// to the feed's goroutine.
+// linksMirror turns the keys under /muster/far/ into one snapshot for each data centre. Only the
+// feed's goroutine uses it.
 type linksMirror struct {
 	logger *slog.Logger
 	// publish receives the links after each commit, with the services that changed in any of them.
@@ -30,8 +30,8 @@ type linksMirror struct {
 type replica struct {
 	*mirror
 	cursor *linkstate.Cursor // nil if not linked
-	// stated is the Heard time in the cursor. heard is the same, but no later than the local time
-	// at which that value was first read.
+	// stated is the Heard time in the cursor. heard is stated, capped at the local time at which
+	// the catalog first read that value.
 	stated, heard time.Time
 }
 

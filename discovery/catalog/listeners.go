@@ -28,7 +28,8 @@ func (l Listeners) All() iter.Seq[discovery.Ref] {
 	}
 }
 
-// Same reports whether l and o, two results for the same address, are the same unchanged list.
+// Same reports whether the list is unchanged between l and o, which must be results of Snapshot.At
+// for the same address. It compares pointers, not contents.
 func (l Listeners) Same(o Listeners) bool {
 	return len(l.runs) == len(o.runs) && (len(l.runs) == 0 || &l.runs[0] == &o.runs[0])
 }

@@ -25,7 +25,7 @@ type mirror struct {
 	// overrides holds all instance overrides, because they outlive instances, which may register
 	// again.
 	overrides map[discovery.Ref]override
-	// nodes are the overrides of nodes.
+	// nodes holds the node overrides, by node name.
 	nodes map[string]override
 	// suspects holds the overdue leases. marks holds the changes to that set in the snapshot being
 	// built.
@@ -81,8 +81,9 @@ func (m *mirror) Commit(rev int64) {
 	if m.resync {
 		m.retainFrom(old, rev)
 		ch.Services = m.b.reuse(old, rev, m.replaced)
-		// A service that looks unchanged may have changed and changed back while the watch was
-		// down, and a client of another member may have seen the intermediate state.
+		// Treat every service as changed at rev, unless the store has not changed at all. A service
+		// that looks unchanged may have changed and changed back while the watch was down, and a
+		// client of another member may have seen the intermediate state.
 		if m.b.snap.first = rev; old != nil && old.rev == rev && !m.replaced {
 			m.b.snap.first = old.first
 		}
@@ -103,7 +104,7 @@ func (m *mirror) Remember(rev int64, at time.Time) {
 	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Resync: true})
 }
 
-// applyMarks applies the pending changes of suspect leases to their instances.
+// applyMarks updates Suspect on the instances whose leases have become, or ceased to be, overdue.
 func (m *mirror) applyMarks() {
 	if len(m.marks) > 0 {
 		m.b.markSuspects(m.marks)
@@ -129,7 +130,7 @@ func (c *Catalog) publish(ch Change) {
 	}
 }
 
-// publishLocked swaps the snapshot in and announces it.
+// publishLocked makes ch.New the current snapshot and notifies the catalog's consumers.
 func (c *Catalog) publishLocked(ch Change) {
 	c.snap.Store(ch.New)
 	next := make(chan struct{})

@@ -49,7 +49,7 @@ type catalogModel struct {
 	shown   facts // the facts of the last snapshot
 }
 
-// playCatalog runs a random sequence of changes. Some of them store the arbitrary bytes in odd
+// playCatalog runs a random sequence of changes. Some of the changes store odd, an arbitrary value,
 // under keys of every kind.
 func playCatalog(h *modeltest.History, odd []byte) error {
 	m := &catalogModel{touched: map[ServiceName]bool{}}
@@ -62,7 +62,8 @@ func playCatalog(h *modeltest.History, odd []byte) error {
 			m.write(h, s, odd)
 		case op == 22 && s[2]&1 == 0:
 			m.wipe(h, []string{"/n1/", "/n1/b", "/health/", "/inst/"}[s[1]%4])
-		case op < 27 || s[3]&1 == 0: // keep listings rare, because they hide earlier errors
+		case op < 27 || s[3]&1 == 0:
+			// keep full listings rare, because they hide errors in earlier incremental updates
 			h.Logf("the changes arrive")
 			err = m.publish(false, m.mirror.Commit)
 		case op < 30:

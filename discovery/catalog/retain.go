@@ -31,9 +31,10 @@ func (m *mirror) ObserveHistory(id string, replaced bool) {
 	m.b.snap.history, m.replaced = id, replaced
 }
 
-// retainFrom carries instances from the snapshot old over to a new listing, for services that would
-// otherwise have none. If the cluster was restored or replaced, it considers all services.
-// Otherwise it considers only the services that old already retains.
+// retainFrom copies instances from the snapshot old into the snapshot being built from a new
+// listing, for services that would otherwise have no instances. If the cluster was restored or
+// replaced, it considers all services. Otherwise it considers only the services that old already
+// retains.
 func (m *mirror) retainFrom(old *Snapshot, rev int64) {
 	if old == nil || !m.replaced && old.firstRetained.IsZero() {
 		return
@@ -48,9 +49,9 @@ func (m *mirror) retainFrom(old *Snapshot, rev int64) {
 	}
 }
 
-// retain adds the instances of old to the listing, unless the listing already has instances of that
-// service. Drained instances are left out. Policies, overrides and leases from before the restore
-// are dropped.
+// retain adds the instances of old to the snapshot being built, unless that snapshot already has
+// instances of the service. Drained instances are left out. Policies, overrides and leases from
+// before the restore are dropped.
 func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
 	b := m.b
 	if v := b.snap.Service(old.NS, old.Name); v != nil && len(v.Instances) > 0 {
@@ -74,8 +75,8 @@ func (s *Snapshot) noteRetained(since time.Time) {
 	}
 }
 
-// retains reports whether the snapshot has retained instances of ref's service and, unless anyID
-// is set, whether ref is one of them.
+// retains reports whether ref is a retained instance. If anyID is set, it reports whether ref's
+// service has any retained instances.
 func (s *Snapshot) retains(ref discovery.Ref, anyID bool) bool {
 	if s.firstRetained.IsZero() {
 		return false

@@ -98,7 +98,7 @@ func encodeRetained(views []*ServiceView) retainedRecord {
 	return r
 }
 
-// loadRetained adds the instances in the file of retained instances to the snapshot loaded from
+// loadRetained reads the file of retained instances and adds them to the snapshot loaded from
 // Config.File.
 func (m *mirror) loadRetained(rev int64) {
 	if m.c.cfg.File == "" {

@@ -23,7 +23,8 @@ type Site struct {
 
 // A Route describes where a service's traffic goes.
 type Route struct {
-	// Whole is the site to use when a response can name only one data centre, as in DNS and HTTP.
+	// Whole is the site that gets all of the traffic when a response can name only one data centre,
+	// as in DNS and HTTP.
 	Whole Site
 	// Split lists the sites in order of preference. It is nil unless the service is failing over.
 	// The shares add up to 1.
@@ -159,8 +160,8 @@ func serves(v *ServiceView, match func(*InstanceView) bool) bool {
 	return slices.ContainsFunc(v.Instances, func(i *InstanceView) bool { return i.Serving && match(i) })
 }
 
-// split assigns traffic to the sites in order. If their capacity is insufficient, all are
-// overloaded in proportion.
+// split assigns traffic to the sites in order, each up to its capacity. If the total capacity is
+// insufficient, the excess is spread over the sites in proportion to their capacity.
 func split(sites, fallbacks []Site) Route {
 	left := 1.0
 	for i := range sites {

@@ -29,7 +29,8 @@ type Source interface {
 	// automatically after a lost connection. It ends with an error, which is sdk.ErrCompacted if
 	// rev has been compacted.
 	Watch(ctx context.Context, rev int64) iter.Seq2[sdk.WatchBatch, error]
-	// Revision returns the store's current revision from a quorum. It serves as a liveness check.
+	// Revision returns the store's current revision, confirmed by a quorum. The catalog uses it to
+	// check that the store is reachable.
 	Revision(ctx context.Context) (int64, error)
 }
 

@@ -50,17 +50,17 @@ type Config struct {
 	// before each event. It must keep identifying the user who opened the stream, even if users and
 	// roles change. If Stand is nil, the request's context is used.
 	Stand func(ctx context.Context) context.Context
-	// Await blocks until Source has reached rev. If nil, revisions that Source has not reached are
-	// read from the store.
+	// Await blocks until Source has reached rev. If Await is nil, a request for a revision that
+	// Source has not reached is served from the store.
 	Await func(ctx context.Context, rev int64) error
 	// Owed returns the clients that watch the prefix directly on this member and have undelivered
 	// events. It may be nil.
 	Owed func(prefix string) []Debt
-	// Deaf returns the clients that watch services on this member but do not read overrides, and so
-	// miss drains. It may be nil.
+	// Deaf returns the clients that watch services on this member but do not read overrides, and
+	// therefore do not notice when an instance is drained. It may be nil.
 	Deaf   func() []string
 	Logger *slog.Logger
-	// Heartbeat is how often an idle stream sends a bookmark. The default is 10 s.
+	// Heartbeat is how often an idle stream sends a [Bookmark] event. The default is 10 s.
 	Heartbeat time.Duration
 	// MaxStale is the greatest age of a stale result. Beyond it, reads fail and streams end. Zero
 	// means no limit.

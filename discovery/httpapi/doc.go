@@ -15,8 +15,8 @@
 // Each registration is attached to a lease, and one lease can serve all registrations of a process.
 // The response gives the TTL and the renewal interval. A renewal returns 404 if the client must
 // register again, and 409 if another live program has taken over the instance. Marker keys on the
-// lease (discovery.RegistryConfig.Held) let any member detect this. A renewal never creates
-// anything. Changes to an instance that a registrar owns fail with 409.
+// lease (discovery.RegistryConfig.Held) let any member detect both cases. A renewal never recreates
+// a lease or a registration. Changes to an instance that a registrar owns fail with 409.
 //
 // # Reads
 //
@@ -34,9 +34,9 @@
 //
 // A stream sends a snapshot followed by changes. An event ID is a revision, optionally combined
 // with a hash of the cluster's history ID. A client that resumes on any member gets the changes
-// since then, or a snapshot marked reset if they cannot be determined. A change wakes only the
-// streams of its service. Events are not queued: a slow client gets the difference between its last
-// state and the current one.
+// since its last event or, if those cannot be determined, a snapshot with the reset field set. A
+// change wakes only the streams of its service. Events are not queued: a slow client gets the
+// difference between its last state and the current one.
 //
 // # Permissions
 //

@@ -15,8 +15,8 @@ type listener struct {
 	sentRev atomic.Int64 // the revision up to which all changes were sent
 }
 
-// A hub wakes streams. It queues no events: a woken stream reads the latest snapshot, so a slow
-// stream costs only a flag.
+// A hub wakes streams. It queues no events: a woken stream reads the latest snapshot, so the only
+// memory that a slow stream needs is one pending wake-up signal.
 type hub struct {
 	// stale, if set, reports whether the source is stale. It must be polled, because the source
 	// sends no notification when that changes.

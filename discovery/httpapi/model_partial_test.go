@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// This file has the model test's steps in which a reader sees only part of the registry, because
-// its member lags or it lacks a permission.
+// This file contains the steps of the model test in which a client sees only part of the registry,
+// because the member that it reads from lags or because the client lacks a permission.
 
 // lagging is a source that can show an earlier snapshot for a while.
 type lagging struct {
@@ -43,8 +43,8 @@ func (m *registryModel) connectBehind(t *testing.T, r *reader, steps int) error 
 	return m.settle(r, m.source.Snapshot().Rev())
 }
 
-// restricted reads a service without each permission in turn. No status may reveal the forbidden
-// keys.
+// restricted looks up a service several times, each time with one key prefix forbidden. The
+// statuses in the response must not reveal the contents of the forbidden keys.
 func (m *registryModel) restricted(t *testing.T, of discovery.Ref) error {
 	of.ID = ""
 	for closed, secret := range map[string]string{

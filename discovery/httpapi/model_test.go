@@ -50,7 +50,7 @@ func (r registered) status() string {
 	return "PASSING"
 }
 
-// wanted is a lookup query with the documented semantics.
+// wanted is a lookup query. It models the documented semantics of the query's filters.
 type wanted struct {
 	service, zone, status string
 	tags                  []string
@@ -130,7 +130,7 @@ type registryModel struct {
 	suspect [2]bool // which leases are overdue
 	readers [4]*reader
 	tags    map[string]string // response bodies by ETag
-	changed map[string]int64  // the revision of the last step's change, by service
+	changed map[string]int64  // the revision of each service's latest change
 }
 
 func (m *registryModel) answer(w wanted) string {

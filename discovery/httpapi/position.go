@@ -9,17 +9,17 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// A position is a revision together with a hash of the cluster's history ID, which changes when the
-// cluster is restored or replaced. Event IDs and ETags encode positions.
+// A position is a revision together with a history tag. The tag is a hash of the cluster's history
+// ID, which changes when the cluster is restored or replaced. Event IDs and ETags encode positions.
 //
 // Event IDs are plain revisions unless the client sets the history_ids parameter. They are integers
-// either way: the hash is packed into a range that revisions never reach and that stays below
-// 10^14:
+// either way. An ID with a tag is above any real revision and below 10^14:
 //
 //	95 01234 00000042 = taggedBase + 1234*tagUnit + 42: revision 42, history tag 1234
 //
-// Revisions of tagUnit or more are used as IDs without a tag. A newly bootstrapped cluster does not
-// reach them while a client reconnects, and a restored cluster does not reuse them.
+// Revisions of tagUnit or more are used as IDs without a tag. This is safe because a newly
+// bootstrapped cluster cannot reach such a revision in the time that a client takes to reconnect,
+// and a restored cluster does not reuse such revisions.
 type position struct {
 	rev int64
 	// history is 0 if the store reports no history ID, or if the event ID was a plain revision.
@@ -33,8 +33,9 @@ const (
 	taggedBase = 95_000_000_000_000
 	tagUnit    = 100_000_000
 
-	// noReplay is a special tag for an event that leaves the client with data that differs from the
-	// store's state at that revision. A stream that resumes from such an event gets a snapshot.
+	// noReplay is a special history tag. An event gets this tag if the client's data after the
+	// event differs from the store's state at the event's revision. A stream that resumes from such
+	// an event gets a snapshot.
 	noReplay historyTag = 49_999
 )
 
@@ -48,7 +49,8 @@ func hashHistory(id string) historyTag {
 	return 1 + historyTag(h.Sum32())%(noReplay-1)
 }
 
-// conflicts reports whether p cannot be resumed in the cluster with the given history tag.
+// conflicts reports whether a stream cannot resume from p in the cluster with the given history
+// tag.
 func (p position) conflicts(history historyTag) bool {
 	return p.history == noReplay || p.history != 0 && history != 0 && p.history != history
 }

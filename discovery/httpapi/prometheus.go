@@ -20,8 +20,9 @@ type TargetGroup struct {
 }
 
 // targets serves Prometheus http_sd, with one group per scraped endpoint in a stable order.
-// Unhealthy instances are included so that Prometheus can observe them. Failures must be errors,
-// because Prometheus keeps its targets on an error but drops them on an empty list.
+// Unhealthy instances are included so that Prometheus can observe them. A failed read must produce
+// an error response, because Prometheus keeps its targets on an error but drops them on an empty
+// list.
 func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	v := q.URL.Query()
 	var names []catalog.ServiceName
@@ -96,8 +97,9 @@ func (s visibility) labels(v *catalog.InstanceView, e *discovery.Endpoint, dc st
 		// the outer commas let a regexp match whole tags
 		l[meta+"tags"] = "," + strings.Join(in.Tags, ",") + ","
 	}
-	// If several keys map to one label, the exact match wins, and otherwise the first in sorted
-	// order. The choice must be stable, because Prometheus identifies targets by their labels.
+	// If several metadata keys map to one label, the key that equals the label's name wins, and
+	// otherwise the first key in sorted order. The choice must be stable, because Prometheus
+	// identifies targets by their labels.
 	for _, k := range slices.Sorted(maps.Keys(in.Meta)) {
 		label := labelName(k)
 		if _, taken := l[meta+"meta_"+label]; !taken || k == label {

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// maxRepeated limits the repetitions of a parameter, because each instance is compared with each
-// value.
+// maxRepeated limits how often a query parameter may be repeated, because filtering compares each
+// instance with each of the parameter's values.
 const maxRepeated = 1000
 
 // checkQuery rejects unknown and wrongly repeated parameters. Ignoring a misspelled filter would

@@ -116,13 +116,15 @@ func (a *API) permit(ctx context.Context, prefix string) error {
 	return err
 }
 
-// A site is the data centre chosen for a service, with the caller's visibility there.
+// A site is the data centre chosen for a service, with the fields that the caller may see in that
+// data centre.
 type site struct {
 	catalog.Site
 	visibility visibility
-	// etagSuffix distinguishes the responses that one revision of the local service can produce.
+	// etagSuffix is appended to the ETag, because one revision of the local service can produce
+	// different responses.
 	etagSuffix string
-	// fresh describes how old this site's data is. Any lag of Config.Source comes on top of it.
+	// fresh describes how old this site's data is, not counting the staleness of Config.Source.
 	fresh freshness
 	// err is set if the result depends on a remote replica that has not been loaded yet.
 	err error
@@ -155,7 +157,7 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 		if there, err := a.visibility(withDC(ctx, dc), n); err == nil {
 			visibleIn[dc] = there
 		} else if code := httpstatus.Of(err); code != http.StatusForbidden {
-			at.err = err // the permission check failed without denying access
+			at.err = err // the permission could not be checked
 		}
 	}
 	f.statuses = []string{"ANY"}

@@ -31,7 +31,8 @@ func (r *route) declare(h http.Handler) httpx.Route {
 	case "nodes":
 		d.Body, d.Writes = httpx.SmallBody, true
 	case "leases":
-		d.Body = httpx.SmallBody // renewals must continue while writes are rejected
+		// Writes stays false, because renewals must work while writes are rejected
+		d.Body = httpx.SmallBody
 	case "datacenters":
 		d.Large = true
 	case "openapi.json":

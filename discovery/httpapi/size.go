@@ -12,7 +12,7 @@ import (
 // manyServices is the number of services at which a service list counts as a large response.
 const manyServices = budget.Small / 100
 
-// awaitBudget waits until the server's memory budget admits a large response.
+// awaitBudget waits until the server's memory budget has enough space for a large response.
 func awaitBudget(ctx context.Context) error {
 	if err := budget.Build(ctx); err != nil {
 		return httpx.Errorf(http.StatusTooManyRequests, "%v", err)

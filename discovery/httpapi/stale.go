@@ -16,7 +16,7 @@ type freshness struct {
 	// age is the age of the oldest stale data in the result. Config.MaxStale limits it.
 	age time.Duration
 	// unheard is the age of a stale remote replica that added no instances to the result, but might
-	// have if it were current.
+	// have added some if it were current.
 	unheard time.Duration
 }
 
@@ -28,7 +28,7 @@ func since(t time.Time) time.Duration {
 	return max(time.Since(t), 1)
 }
 
-// with returns the greater ages of f and other.
+// with returns a freshness in which each age is the greater of the values in f and other.
 func (f freshness) with(other freshness) freshness {
 	return freshness{max(f.age, other.age), max(f.unheard, other.unheard)}
 }
@@ -69,7 +69,7 @@ func (a *API) sourceFreshness(dc string) freshness {
 
 // checkAge returns an error if a result is too old to serve.
 func (a *API) checkAge(f freshness) error {
-	// Without a snapshot the result has just been read from the store.
+	// If the catalog has no snapshot, the result has just been read from the store and is current.
 	if a.cfg.MaxStale > 0 && f.age > a.cfg.MaxStale && a.cfg.Source.Snapshot() != nil {
 		return httpx.Errorf(http.StatusServiceUnavailable, "the last known state is %v old, which exceeds the limit of %v: try another member or agent",
 			f.age.Round(time.Second), a.cfg.MaxStale)

@@ -138,8 +138,9 @@ func (s *follower) authorize(ctx context.Context) (err error) {
 	return err
 }
 
-// catchUp waits until the source includes all acknowledged writes. It then clears minRev, because
-// any higher revision must be from before the cluster was restored or replaced.
+// catchUp waits until the source includes all acknowledged writes. It then clears minRev, because a
+// minRev that is still ahead of the source must date from before the cluster was restored or
+// replaced.
 func (s *follower) catchUp(ctx context.Context) {
 	if s.api.syncSource(ctx) {
 		s.minRev = 0
@@ -189,7 +190,7 @@ func (s *follower) resume(ctx context.Context) error {
 
 // sendUpdates sends the changes that the client lacks, or a bookmark if there are none and idle is
 // set. All events of a revision are sent together and only the last has an ID, so a client that
-// disconnects in between receives them again.
+// disconnects before the last event receives all of them again.
 func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 	snap := s.api.cfg.Source.Snapshot()
 	if idle && snap != nil && snap.Rev() < s.minRev {
@@ -285,8 +286,8 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, e
 	for i, n := range s.names {
 		at := s.api.route(ctx, snap, n, s.filter, s.visible[i])
 		if at.fresh = at.fresh.with(source); at.err != nil {
-			// Mark the result as stale instead of failing, because the client must still learn that
-			// the last local instance was removed.
+			// Mark the result as stale instead of failing, because the client must still learn of
+			// local changes, such as the removal of the last local instance.
 			at.fresh.unheard = max(at.fresh.unheard, 1)
 		}
 		if err := s.api.checkAge(at.fresh); err != nil {
@@ -298,16 +299,16 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, e
 }
 
 // wasRestored reports whether the client is ahead of the catalog because the store was restored to
-// an earlier revision. More often, the client merely comes from a member that has seen later
-// revisions.
+// an earlier revision. The more common reason for being ahead is that the client was previously
+// connected to a member that had seen later revisions.
 func (s *follower) wasRestored(ctx context.Context) bool {
 	_, err := s.api.cfg.Client.Get(asMember(ctx), instancesOf(s.names[0]), sdk.WithRev(s.rev))
 	s.reset = errors.Is(err, sdk.ErrFutureRevision)
 	return s.reset
 }
 
-// update appends a snapshot of each service that is due for one, and the changes of the others.
-// A service whose result is not loaded yet does not delay the rest.
+// update appends to out a snapshot event for each service that needs one, and change events for the
+// other services. A service whose data is not loaded yet does not delay the rest.
 func (s *follower) update(out *bytes.Buffer, snap *catalog.Snapshot, sites []site) {
 	for i, n := range s.names {
 		at := sites[i]

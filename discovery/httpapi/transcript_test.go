@@ -115,7 +115,7 @@ var taggedID = regexp.MustCompile(`\b9\d{13}`)
 
 var milliseconds = regexp.MustCompile(`(_ms":"?\d+)\d{3}`)
 
-// usual removes the parts that most responses share.
+// usual shortens responses by removing the text that most of them share.
 var usual = strings.NewReplacer(
 	"service:web,namespace:default,", "", "status:PASSING,serving:true,", "", "endpoints:[{addr:10.0.0.1,port:80}],", "",
 	",weight:100,warn_weight:10,priority:10", "", " Content-Type=application/json", "", "__meta_muster_", "_",

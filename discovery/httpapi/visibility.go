@@ -11,8 +11,8 @@ import (
 )
 
 // visibility lists the optional instance fields that a caller may see. Each field is stored under
-// its own keys and needs permission for them. The serving flag and the weight are always visible,
-// because DNS exposes them.
+// its own keys, and the caller needs read permission for those keys. The serving flag and the
+// weight are always visible, because DNS exposes them.
 type visibility struct {
 	health    bool // check status and reason
 	overrides bool // instance and node overrides
@@ -30,7 +30,8 @@ func (a *API) visibility(ctx context.Context, n catalog.ServiceName) (visibility
 		return fullVisibility, nil
 	}
 	if n == (catalog.ServiceName{}) {
-		return visibility{}, err // lists and counts reveal every service
+		// a list or count of all services needs permission for the whole registry
+		return visibility{}, err
 	}
 	of := discovery.Ref{NS: n.NS, Svc: n.Name}
 	if err := a.permit(ctx, of.InstanceKey()); err != nil {
@@ -58,7 +59,7 @@ func (a *API) visibilities(ctx context.Context, names []catalog.ServiceName) ([]
 }
 
 // status returns an instance's status as derived from the visible fields. It returns UNKNOWN if the
-// instance gets no traffic for a hidden reason.
+// instance gets no traffic for a reason that the caller may not see.
 func (s visibility) status(v *catalog.InstanceView) discovery.Status {
 	if s == fullVisibility {
 		return v.Status

@@ -235,7 +235,7 @@ func (s visibility) toInstance(v *catalog.InstanceView) Instance {
 			Region: in.Locality.Region, Zone: in.Locality.Zone, Weight: in.WeightAt(nil, discovery.StatusPassing), WarnWeight: in.WarnWeight, Priority: in.PriorityOrDefault(),
 		},
 	}
-	if in.WarnWeight == 0 && !in.Zero.WarnWeight { // a record written by hand
+	if in.WarnWeight == 0 && !in.Zero.WarnWeight { // a record written by hand may lack the default
 		out.WarnWeight = in.WeightAt(nil, discovery.StatusWarning)
 	}
 	if v.Health != nil && s.health {

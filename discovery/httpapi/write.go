@@ -31,8 +31,8 @@ func notRegistered(ref discovery.Ref) error {
 	return httpx.Errorf(http.StatusNotFound, "instance %s is not registered: register it with PUT", ref)
 }
 
-// registry returns a Registry that writes lease markers, and the store wrapper that records its
-// revision.
+// registry returns a Registry that writes marker keys (see discovery.RegistryConfig.Held), and the
+// store wrapper that records the revision of the Registry's writes.
 func (a *API) registry() (*discovery.Registry, *discovery.Noted) {
 	store := &discovery.Noted{Store: a.cfg.Client}
 	return discovery.NewRegistry(discovery.RegistryConfig{Store: store, Naming: a.cfg.Naming, Held: true}), store
@@ -82,8 +82,9 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 }
 
 // failWithoutLease handles a registration for which the store is too full to grant a lease. If the
-// request reports that a registered instance is unhealthy, it is stored under the instance's old
-// lease. failWithoutLease returns the error refused, or a more precise error.
+// registration marks an existing instance as unhealthy, it is stored under the instance's old
+// lease. failWithoutLease always returns an error: the argument refused, or the error of that
+// write.
 func (a *API) failWithoutLease(ctx context.Context, reg discovery.Registration, refused error) error {
 	if discovery.Effective(&reg.Instance, reg.Health, nil, false).Serving() {
 		return refused
@@ -148,8 +149,8 @@ func (a *API) revoke(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// getOwned reads an instance. It fails if lease is set and does not hold the instance, or if lease
-// is empty and the instance was not registered over HTTP.
+// getOwned reads an instance. It fails if lease is set and the instance is not attached to it, or
+// if lease is empty and the instance was not registered over HTTP.
 func (a *API) getOwned(ctx context.Context, r *discovery.Registry, ref discovery.Ref, lease string) (discovery.Record, error) {
 	rec, ok, err := r.Get(ctx, ref)
 	if err != nil {
@@ -220,8 +221,8 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 }
 
 // deregister removes an instance. With a lease parameter, it removes the instance only if it is
-// attached to that lease. Without one, it removes the instance from any lease, and the next renewal
-// of that lease reports the loss once.
+// attached to that lease. Without the parameter, it removes the instance regardless of its lease,
+// and the next renewal of the instance's lease reports the loss once.
 func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
 	ref, err := pathInstance(q)
 	if err != nil {

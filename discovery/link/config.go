@@ -30,19 +30,19 @@ type Config struct {
 	// From and To, if set, replicate the source's keys under the prefix From to the local prefix
 	// To. If they are empty, the registry is replicated.
 	From, To string
-	// Leased includes keys that have a lease when a prefix is replicated. The replicated keys have
-	// no lease, so they remain while the source is unreachable.
+	// If Leased is set, replicating a prefix includes the keys that have a lease. The replicated
+	// keys have no lease, so they remain while the source is unreachable.
 	Leased bool
 	// AcceptSource applies the deletes that were delayed because the source was restored or
-	// replaced. It covers only the source as it is when Run starts; a later replacement delays
-	// deletes again.
+	// replaced. It accepts only the cluster that is the source when Run starts. If the source is
+	// replaced again later, deletes are delayed again.
 	AcceptSource bool
 	// MaxCount limits the number of instances or plain keys in the replica, and MaxBytes limits its
 	// size. Above either limit, replication stalls and the replica becomes stale.
 	MaxCount int
 	MaxBytes int64
-	// Warnings, if set, is called at each heartbeat. It returns faults that only the caller can
-	// see, such as an expired certificate, for `muster ctl dc list`.
+	// Warnings, if set, is called at each heartbeat. It returns problems that only the caller can
+	// detect, such as an expired certificate. `muster ctl dc list` shows them.
 	Warnings func() []string
 	Logger   *slog.Logger
 }

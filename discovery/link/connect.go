@@ -164,13 +164,15 @@ func (c *replicator) successors(ctx context.Context, endpoints []string, answers
 		if a.err == nil {
 			id = bindingIdentity(a.Identity)
 			if known.ID != "" && a.ID != known.ID && !id.Conflicts(bound) {
-				// Only linkstate.IDKey distinguishes the two clusters, so make their cluster IDs
-				// differ too.
+				// The responding cluster differs from the known source only in the value of
+				// linkstate.IDKey. Package binding does not compare that key, so alter the cluster
+				// ID.
 				id.Cluster = ^id.Cluster
 			}
 		}
 		if known.ID != "" && a.ID == known.ID && id.History.Known() && bound.History.Known() {
-			// Backups made by earlier releases preserve linkstate.IDKey but not the lineage.
+			// Backups made by earlier releases preserve linkstate.IDKey but not the lineage part of
+			// the history ID, so assume that the lineage is unchanged.
 			id.History.Lineage = bound.History.Lineage
 		}
 		ids[endpoints[i]] = binding.Answer{Identity: id, Revision: a.Revision}

@@ -118,7 +118,8 @@ func TestACopyThatAnEarlierReleaseHoldsIsNotCurrent(t *testing.T) {
 		us.link(eu)()
 		cursor := us.cursor()
 		cursor.Replaced = time.Now()
-		// this release counts the retained records
+		// A cursor written by this release counts the retained records. There are none, so the
+		// replica is current.
 		equal(t, cursor.State(time.Now()), linkstate.StateCurrent)
 		cursor.Sum = nil
 		us.put(linkstate.CursorKey("eu"), string(cursor.Encode()))

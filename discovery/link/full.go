@@ -33,7 +33,8 @@ func (c *replicator) newSession(ctx context.Context) (*sdk.Session, error) {
 
 // shed deletes the replicated instances that get no traffic according to the source's listing. A
 // full store accepts no new records, so failures and drains can only be replicated as deletes. shed
-// does not update the cursor's checksum, which makes the next replicator list the source again.
+// leaves the cursor's checksum unchanged, so the next replicator finds a mismatch and lists the
+// source again.
 func (c *replicator) shed(ctx context.Context, listed batch) error {
 	unusable := batch{}
 	for key := range c.held.entries {
@@ -59,8 +60,8 @@ func (c *replicator) shed(ctx context.Context, listed batch) error {
 	return nil
 }
 
-// serves reports whether the instance is present, healthy and not drained in records, which is
-// indexed by local key.
+// serves reports whether, according to records, the instance exists, is healthy and is not drained.
+// records is indexed by local key.
 func (l layout) serves(records batch, ref discovery.Ref) bool {
 	in, err := discovery.DecodeInstance(ref, records[l.localKey(ref.InstanceKey())].value)
 	if err != nil || in.State == discovery.StateStarting || l.drained(records, &in) {
@@ -71,11 +72,12 @@ func (l layout) serves(records batch, ref discovery.Ref) bool {
 	return !checked || err == nil && health.Status.Serving()
 }
 
-// drained reports whether the instance itself, or an override in records, takes it out of traffic.
+// drained reports whether the instance is taken out of traffic by its own state or by an override
+// in records.
 func (l layout) drained(records batch, in *discovery.Instance) bool {
 	for _, key := range []string{in.Ref().OverrideKey(), discovery.NodeOverrideKey(in.Node)} {
 		if record, ok := records[l.localKey(key)]; ok {
-			// DecodeOverride also sets Admin if it fails.
+			// Ignore the error, because DecodeOverride sets Admin for an undecodable override too.
 			if o, _ := discovery.DecodeOverride(in.Ref(), record.value); o.Admin != "" {
 				return true
 			}

@@ -114,7 +114,8 @@ func TestALocalEditIsUndoneAndIsNoRestore(t *testing.T) {
 	}
 }
 
-// A disk rollback keeps the history ID, and members of earlier releases have none.
+// Rolling a disk back to an earlier state does not change the history ID, and members of earlier
+// releases have no history ID.
 func TestAReplacedSourceIsRecognisedWithoutAHistoryID(t *testing.T) {
 	for name, history := range map[string]func(*centre){
 		"the revision went back":       func(*centre) {},

@@ -87,8 +87,8 @@ func (c *replicator) claim(ctx context.Context) error {
 	}
 }
 
-// destinationFree fails if the destination for plain keys is in use. Otherwise it returns
-// comparisons that hold while the destination stays free.
+// destinationFree fails if the destination prefix for plain keys is in use. Otherwise it returns
+// transaction comparisons that succeed as long as the prefix stays unused.
 func (c *replicator) destinationFree(ctx context.Context) ([]sdk.Cmp, error) {
 	if c.registry {
 		return nil, nil
@@ -109,7 +109,8 @@ func (c *replicator) destinationFree(ctx context.Context) ([]sdk.Cmp, error) {
 	return []sdk.Cmp{sdk.CmpCreate(c.to, "=", 0).WithPrefix(), sdk.CmpCreate(linkstate.StatePrefix, "<", rev+1).WithPrefix()}, err
 }
 
-// inspect connects to the source once and compares it with the cursor.
+// inspect connects to the source once and reports whether it was restored or replaced since the
+// cursor was written.
 func (c *replicator) inspect(ctx context.Context, anySuccessor bool) (id linkstate.Identity, replaced bool, err error) {
 	src, err := c.connect(ctx, anySuccessor)
 	if err != nil {

@@ -37,7 +37,7 @@ type replicator struct {
 	// an accepted source that could not be recorded because the store was full
 	unstored *linkstate.Identity
 
-	guard     []sdk.Cmp        // comparisons that hold while the lock is held
+	guard     []sdk.Cmp        // transaction comparisons that succeed only while the lock is held
 	cursor    linkstate.Cursor // the stored cursor
 	cursorRev int64
 	held      contents // a summary of the keys in the replica
@@ -122,7 +122,7 @@ func (c *replicator) runLocked(ctx context.Context) error {
 	defer context.AfterFunc(l.Context(), func() { end(lock.ErrNotHeld) })() //nolint:contextcheck // the lock's context ends replication
 	watching.Go(func() {
 		for _, err := range c.cfg.Client.Watch(locked, l.Key(), sdk.WithRev(l.Token().Revision), sdk.WithFilterPut()) {
-			if err == nil { // if the watch fails, the next write detects the loss
+			if err == nil { // if the watch fails, the next write detects the loss of the lock
 				end(lock.ErrNotHeld)
 			}
 		}
@@ -163,7 +163,8 @@ func (c *replicator) replicate(ctx context.Context) error {
 func (c *replicator) report(ctx context.Context, cause error) {
 	next := c.cursor
 	next.Error = fmt.Sprintf("%.400s", cause)
-	// Replaying the same changes would hit the limit again even after the source has shrunk.
+	// After exceeding a size limit, list the source again. Resuming the watch would replay the same
+	// changes and hit the limit again, even after the source has shrunk.
 	next.Relist = next.Relist || errors.Is(cause, errTooLarge) || errors.Is(cause, errTooMany)
 	next.Warnings = c.warnings()
 	// A change was not stored, so readers must treat the replica as stale.
@@ -214,7 +215,8 @@ func (c *replicator) copyFromSource(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// Only a listing finds the skipped and retained keys again.
+		// The sets of skipped and retained keys are not stored, so only a new listing can rebuild
+		// them.
 		c.skipped, c.retained = map[string]skippedKey{}, map[string]bool{}
 		gaps := c.cursor.Skipped > 0 || !c.cursor.Replaced.IsZero()
 		relist := compacted || gaps || c.full || c.cursor.Relist || c.cursor.Leased != c.leased

@@ -219,7 +219,8 @@ func TestRemoteInstancesResolveToReachableAddresses(t *testing.T) {
 			equal(t, r.dig(name, dns.TypeSRV), "10 100 80 e.web.default.svc.eu.dc.muster.internal. 192.0.2.7")
 		}
 		for _, name := range []string{"dc", "eu.dc", "svc.eu.dc", "default.svc.eu.dc", "eu", "service.eu", "tag.web.svc"} {
-			equal(t, name+r.a(name), name+"NOERROR") // resolvers query parent names first
+			// parent names must exist, because resolvers query them first
+			equal(t, name+r.a(name), name+"NOERROR")
 		}
 		contains(t, r.get("/v1/services/web?dc=EU").Body, `"addr":"192.0.2.7"`)
 		contains(t, r.get("/v1/services/web?tag=v2").Body, `"dc":"eu"`)

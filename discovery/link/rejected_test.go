@@ -69,7 +69,7 @@ func TestAnOversizedValueIsSkippedAndNamed(t *testing.T) {
 		eu.ok(eu.Put(t.Context(), "/config/big", []byte(oversized)))
 		eu.put("/config/z", "1")
 		pass(time.Second)
-		for range 2 { // a successor reaches the same state
+		for range 2 { // the second replicator reaches the same state as the first
 			equal(t, us.under("/eu/config/"), "map[a:1 z:1]")
 			equal(t, []any{us.state(), us.cursor().Count, us.cursor().Outdated}, "[partial 2 0]")
 			contains(t, us.cursor().Problems(), `"/config/big" is not replicated`)
@@ -207,7 +207,8 @@ func TestFailuresAndDrainsReachAFullStore(t *testing.T) {
 		pass(linkstate.StaleAfter)
 		equal(t, []any{us.serving(), us.state(), us.cursor().Skipped}, "[[5 6] stale 0]")
 
-		stop() // the successor must notice the deleted instances, although they have not changed
+		// the next replicator must restore the instances that were deleted only from the replica
+		stop()
 		eu.del(web(0).HealthKey())
 		us.alarm(pb.AlarmRequest_DEACTIVATE)
 		us.link(eu)

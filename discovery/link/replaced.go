@@ -25,9 +25,9 @@ func (c *replicator) markReplaced(ctx context.Context, id linkstate.Identity) er
 }
 
 // retainable returns the keys to keep while deletes are delayed. extra holds the replicated records
-// that the source no longer has. Overrides are never kept, because an operator could not remove
-// them. Drained instances are not kept either, because they would return to traffic without their
-// overrides.
+// that the source no longer has. Overrides are never kept, because an operator cannot remove an
+// override that no longer exists at the source. Drained instances are not kept either, because they
+// would return to traffic without their overrides.
 func (l layout) retainable(extra batch) map[string]bool {
 	keep := map[string]bool{}
 	for key, record := range extra {
@@ -73,7 +73,8 @@ func (c *replicator) accept(ctx context.Context) error {
 	return err
 }
 
-// released reports whether delayed deletes exist and may now be applied for the source id.
+// released reports whether there are delayed deletes that may now be applied. id is the identity of
+// the current source.
 func (c *replicator) released(ctx context.Context, id linkstate.Identity) (bool, error) {
 	if c.cursor.Replaced.IsZero() {
 		return false, nil
@@ -84,7 +85,7 @@ func (c *replicator) released(ctx context.Context, id linkstate.Identity) (bool,
 	return c.accepted(ctx, id)
 }
 
-// accepted reports whether an operator has accepted the source id.
+// accepted reports whether an operator has accepted the cluster with the identity id as the source.
 func (c *replicator) accepted(ctx context.Context, id linkstate.Identity) (bool, error) {
 	if c.unstored != nil && id.Continues(*c.unstored) {
 		return true, nil

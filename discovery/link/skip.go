@@ -59,7 +59,8 @@ func (c *replicator) rejectsKeys(ctx context.Context, err error) bool {
 }
 
 // skip records that the local cluster rejected the change of key. It replaces the change in b with
-// one that removes the key's outdated value, or deletes it from b if nothing more can be written.
+// one that deletes or invalidates the key's outdated value in the replica. If that substitute is
+// unnecessary or was rejected too, it removes the key from b.
 func (c *replicator) skip(b batch, key string, cause error) error {
 	s, again := c.skipped[key]
 	if !again {

@@ -47,8 +47,9 @@ func (s *source) close() {
 	_ = s.client.Close()
 }
 
-// identify reads the source's identity and revision from a quorum, and fails for the wrong cluster.
-// known is its previous identity.
+// identify reads the source's identity and revision from a quorum. It returns an error if the
+// cluster's name shows that it is the wrong cluster. known is the source's previously recorded
+// identity.
 func (s *source) identify(ctx context.Context, known linkstate.Identity) (linkstate.Identity, error) {
 	id, err := linkstate.Identify(ctx, s.client)
 	// The link's user may have permission for the replicated prefix only.
@@ -97,7 +98,8 @@ func (s *source) compare(ctx context.Context, cursor linkstate.Cursor) (id links
 	}
 	same, err := s.endsWith(ctx, cursor.Witness, cursor.Source.Revision)
 	if errors.Is(err, sdk.ErrCompacted) {
-		return id, false, nil // the listing that follows compares the keys
+		// the cursor's revision is compacted; the listing that follows compares the keys instead
+		return id, false, nil
 	}
 	return id, !same, s.explain(err)
 }

@@ -45,9 +45,9 @@ var defaultLimits = txnLimits{width: 60, bytes: 1 << 20}
 func (l txnLimits) fit(ops, bytes int) bool { return ops <= l.width*l.width && bytes <= l.bytes }
 
 // write applies a batch to the replica and advances the cursor to next. If the batch needs several
-// transactions, only the last one advances the cursor, so a successor repeats an interrupted batch.
-// Keys that the cluster rejects are found by bisection and skipped. After an error, the caller must
-// load the replica again.
+// transactions, only the last one advances the cursor, so the next replicator repeats an
+// interrupted batch. Keys that the cluster rejects are found by bisection and skipped. After an
+// error, the caller must load the replica again.
 func (c *replicator) write(ctx context.Context, b batch, next linkstate.Cursor) error {
 	for key, ch := range b {
 		delete(c.skipped, key)
@@ -57,7 +57,7 @@ func (c *replicator) write(ctx context.Context, b batch, next linkstate.Cursor) 
 	}
 	keys := c.ordered(b)
 	used := c.usageAfter(b, keys)
-	for _, s := range c.skipped { // skipped values use memory, so they count towards the limit
+	for _, s := range c.skipped { // skipped values stay in memory, so they count towards MaxBytes
 		used.bytes += int64(len(s.value))
 	}
 	if err := c.checkLimits(used); err != nil {
@@ -123,8 +123,9 @@ func containsError(err, target error) bool {
 	return err != nil && strings.Contains(err.Error(), rpctypes.ErrorDesc(target))
 }
 
-// ordered sorts a batch's keys so that instances are put last and deleted first. A reader between
-// two transactions then never sees an instance without the record that takes it out of traffic.
+// ordered sorts a batch's keys so that instances are put last and deleted first. A client that
+// reads between two transactions then never sees an instance without the health record or override
+// that takes it out of traffic.
 func (c *replicator) ordered(b batch) []string {
 	rank := func(key string) int {
 		switch instance, deleted := strings.HasPrefix(key, c.counted), b[key].deleted; {
@@ -158,7 +159,8 @@ func (l txnLimits) head(b batch, keys []string) (ops []sdk.Op) {
 	return ops
 }
 
-// nest groups operations into transactions, so that more of them fit the cluster's limit.
+// nest groups operations into nested transactions, so that one request can carry more operations
+// than the cluster's per-transaction limit.
 func (c *replicator) nest(ops []sdk.Op) (nested []sdk.Op) {
 	for part := range slices.Chunk(ops, c.limits.width) {
 		nested = append(nested, sdk.OpTxn(sdk.Txn{Then: part}))

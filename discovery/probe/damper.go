@@ -21,8 +21,8 @@ type damper struct {
 	flapping  bool
 }
 
-// suppress records the tracker's status after a result and reports whether a healthy status must be
-// suppressed.
+// suppress records s, the tracker's status after a result. It reports whether the check must be
+// kept critical although s is healthy.
 func (d *damper) suppress(s discovery.Status, now time.Time) bool {
 	if s.Serving() {
 		if d.goodSince.IsZero() {

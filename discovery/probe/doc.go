@@ -1,11 +1,11 @@
-// Package probe runs health checks, and turns their single results into a stable status.
+// Package probe runs health checks, and turns their individual results into a stable status.
 //
 // # Types
 //
 //   - Prober makes one attempt of an http, tcp, udp, grpc or exec check.
-//   - Tracker applies rise and fall to results. It is pure.
-//   - Runner schedules checks and damps those that flap. Set selects the checks, Report updates a
-//     ttl check, and States returns their states.
+//   - Tracker turns results into a status, using the Rise and Fall thresholds. It does no I/O.
+//   - Runner schedules checks and delays the recovery of flapping ones. Set selects the checks,
+//     Report updates a ttl check, and States returns the states of all checks.
 //
 // # Behaviour
 //
@@ -15,8 +15,8 @@
 // environment.
 //
 // The first probe comes at a random moment within a second, and the second within one interval,
-// which spreads checks that start together. Later probes keep the interval exactly. Waiting for a
-// free slot doesn't count towards the timeout.
+// which spreads checks that start together. Later probes keep the interval exactly. Time spent
+// waiting because of the Config.Parallel limit doesn't count towards the timeout.
 //
 // # Concurrency
 //

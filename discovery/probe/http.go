@@ -21,7 +21,7 @@ const maxRedirects = 10
 func (a *attempt) http(ctx context.Context) Result {
 	o := a.Options
 	// Each probe opens a new connection, because a reused one would hide that the service has
-	// stopped accepting.
+	// stopped accepting connections.
 	tr := &http.Transport{
 		// Dial with the probe's context. The transport's context outlives the request, so a hanging
 		// dial would leak.
@@ -52,7 +52,7 @@ func (a *attempt) http(ctx context.Context) Result {
 
 func (a *attempt) checkRedirect(next *http.Request, via []*http.Request) error {
 	if a.Options.Headers["Referer"] == "" {
-		next.Header.Del("Referer") // the Referer would leak the query
+		next.Header.Del("Referer") // the Referer would leak the previous URL's query string
 	}
 	switch first := via[0].URL; {
 	case !a.Options.Redirects:
@@ -96,8 +96,8 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	return Result{Status: status, Output: Clip(out, MaxOutput)}
 }
 
-// conceal removes the request's secrets from text that came from the service, which may repeat
-// them. last is the URL of the last request.
+// conceal removes the request's secrets from text. The text comes from the service, which may echo
+// those secrets. last is the URL of the last request.
 func (a *attempt) conceal(text string, last *url.URL) string {
 	secrets := redact.Secrets(last)
 	if first, err := url.Parse(a.Target); err == nil {

@@ -78,7 +78,7 @@ func TestAConfinedCheckStaysAtItsAddress(t *testing.T) {
 			t.Errorf("redirected to %s: %+v", to, r)
 		}
 	}
-	// only checked, never dialled
+	// These addresses are only passed to the address check. They are never dialled.
 	for _, addr := range []string{"169.254.7.7:80", "[fe80::7%eth0]:80"} {
 		if (&attempt{Check: c}).checkAddr("tcp", addr, nil) == nil || new(attempt).checkAddr("tcp", addr, nil) != nil {
 			t.Errorf("%s must be refused to confined checks, and only to those", addr)

@@ -61,8 +61,9 @@ type Config struct {
 	// Parallel limits the number of concurrent probes. Confined checks have a separate limit of the
 	// same size, so they cannot starve the others.
 	Parallel int
-	// Owner, if set, returns the user who registered a check. A user who is running less than an
-	// equal share of the Parallel probes never waits for another user's probes.
+	// Owner, if set, returns the user who registered a check. It is used to share the Parallel
+	// limit fairly: a user with fewer running probes than an equal share of that limit never waits
+	// for another user's probes.
 	Owner func(Key) string
 	// OnChange is called when a check's status changes or Decided becomes true. Until the first
 	// good result, it is also called when Output changes, so that users can see why an instance is
@@ -73,9 +74,9 @@ type Config struct {
 	// Random returns numbers in [0,1) for jitter. The default is math/rand. It must be safe for
 	// concurrent use.
 	Random func() float64
-	// Resume, if set, is called when a check starts, and may return its state from an earlier
-	// process. A ttl check continues from that state; any check that was failing ignores its
-	// initial status. Resume must not call the Runner.
+	// Resume, if set, is called when a check starts, and may return the check's state from an
+	// earlier process. A ttl check continues from that state. A check of any kind that was critical
+	// ignores Check.Initial. Resume must not call the Runner.
 	Resume func(Key) (State, bool)
 }
 
@@ -151,9 +152,9 @@ func (r *Runner) Close() error {
 }
 
 // Set replaces the set of running checks. Unchanged checks keep their state, changed ones restart,
-// and the others stop. A changed ttl check keeps its last report, and a changed check that was
-// failing ignores its initial status. Nothing changes if one is invalid. Checks are normalized
-// first.
+// and omitted ones stop. A changed ttl check keeps its last report, and a changed check that was
+// failing ignores Check.Initial. Set normalizes the checks first, and changes nothing if any check
+// is invalid.
 //
 //nolint:contextcheck,nolintlint // checks end with the Runner, not with the call
 func (r *Runner) Set(checks map[Key]discovery.Check) error {
@@ -210,11 +211,12 @@ func (r *Runner) resume(k Key) State {
 	return State{}
 }
 
-// stateFor returns the state that the next version of a stopped check inherits, or the zero State.
+// stateFor returns the state that this stopped check passes on to its new definition, next. It
+// returns the zero State if there is nothing to pass on.
 func (run *activeCheck) stateFor(next discovery.Check) State {
 	s := run.state
 	if s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
-		return State{} // nothing is known beyond the old initial status
+		return State{} // the check has had no result and still has its initial status
 	}
 	if !s.Deadline.IsZero() {
 		s.Deadline = s.Deadline.Add(max(0, next.TTL-run.check.TTL))
@@ -222,7 +224,8 @@ func (run *activeCheck) stateFor(next discovery.Check) State {
 	return s
 }
 
-// start runs a check. earlier is the state of its predecessor, or the zero State.
+// start runs a check. earlier is the check's state under its previous definition or in an earlier
+// process, or the zero State.
 func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &activeCheck{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
@@ -374,8 +377,8 @@ func (r *Runner) States() map[Key]State {
 	return out
 }
 
-// phases is the number of points per interval at which checks run. Sharing them saves CPU, because
-// waking an idle process costs more than a probe.
+// phases is the number of points in time per interval at which probes run. Grouping the probes of
+// all checks at these points saves CPU, because waking an idle process costs more than a probe.
 const phases = 5
 
 // align returns the time of a check's second probe, within one interval after the first. It rounds

@@ -67,11 +67,11 @@ func unknownSubcommand(root *cobra.Command, args []string) error {
 	group, rest, err := root.Find(args)
 	if err != nil && root.Name() == "muster" {
 		if here := consulEquivalents[args[0]]; here != "" {
-			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": instead of this Consul command, use %s", args[0], here))
+			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": this is a Consul command; the Muster equivalent is %s", args[0], here))
 		}
 		if known, _, found := ctl.Command().Find(args); found == nil && known.HasParent() {
 			word := strings.Fields(known.CommandPath())[1]
-			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": client commands are under ctl: use 'muster %s'", word, known.CommandPath()))
+			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": client commands are subcommands of ctl; use 'muster %s'", word, known.CommandPath()))
 		}
 	}
 	if err != nil || group == root || group.Runnable() || len(rest) == 0 || strings.HasPrefix(rest[0], "-") {
@@ -129,10 +129,10 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		var unknown *pflag.NotExistError
 		if cmd == root && errors.As(err, &unknown) && ctl.Command().PersistentFlags().Lookup(unknown.GetSpecifiedName()) != nil {
-			err = fmt.Errorf("%w: it belongs to 'muster ctl'", err)
+			err = fmt.Errorf("%w: this flag belongs to 'muster ctl'", err)
 		}
 		if cmd.Name() == "agent" && errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) > 1 {
-			err = fmt.Errorf("%w: flags have two dashes; instead of Consul's -dev and -server, use 'muster server'", err)
+			err = fmt.Errorf("%w: long flags begin with two dashes; instead of Consul's -dev and -server flags, run 'muster server'", err)
 		}
 		return config.Usage(err)
 	})

@@ -81,7 +81,7 @@ func (a Access) TLSConfig() (*tls.Config, error) {
 func (a Access) login() (user, password string, err error) {
 	switch {
 	case a.PasswordFile != "" && a.User == "":
-		return "", "", errors.New("a password file is set without a user: give both")
+		return "", "", errors.New("a password file is set without a user name: specify the user too")
 	case a.PasswordFile != "":
 		password, err = ReadPassword(a.PasswordFile)
 		return a.User, password, err

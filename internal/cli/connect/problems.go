@@ -14,11 +14,11 @@ import (
 func (a Access) Problems(now time.Time) (problems []string) {
 	if a.PasswordFile != "" {
 		if _, err := ReadPassword(a.PasswordFile); err != nil {
-			problems = append(problems, fmt.Sprintf("%v; the previous password stays in use until a restart", err))
+			problems = append(problems, fmt.Sprintf("%v; the previous password stays in use until this process restarts", err))
 		}
 	}
 	if _, err := a.TLSConfig(); err != nil {
-		problems = append(problems, fmt.Sprintf("%v; the previous files stay in use until a restart", err))
+		problems = append(problems, fmt.Sprintf("%v; the previous files stay in use until this process restarts", err))
 	}
 	for _, err := range []error{CheckCertificate(a.Cert, now), CheckCAs(a.CA, now)} {
 		if err != nil {

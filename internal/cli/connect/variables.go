@@ -35,7 +35,7 @@ func SetFlags(flags *pflag.FlagSet, environ []string, warnings io.Writer, others
 	env := config.ParseEnv(normalizeNames(environ))
 	for _, name := range env.Unknown(flags, Prefixes[:]...) {
 		if _, rest, _ := strings.Cut(name, "_"); !slices.Contains(others, rest) {
-			fmt.Fprintf(warnings, "Warning: environment variable %s matches no flag; run 'options' to list the flags\n", name)
+			fmt.Fprintf(warnings, "Warning: environment variable %s does not match any flag; the 'options' command lists the global flags\n", name)
 		}
 	}
 	ignored := make(map[string]bool)

@@ -23,8 +23,8 @@ automatically once an eighth of the quota is free.
 CORRUPT: the members' data differ and no majority agrees, so all reads and writes are rejected. The
 alarm clears automatically once a majority agrees.
 
-SUSPECT: an unusually large share of registrations was not renewed. These are kept for a while, and
-reads and writes continue. The alarm clears when no suspect registration is left.`,
+SUSPECT: an unusually large share of service registrations was not renewed in time. The cluster
+delays their expiry, and reads and writes continue. The alarm clears when none of them is overdue.`,
 		Example: `  muster ctl alarm list
   muster ctl alarm disarm`,
 	}

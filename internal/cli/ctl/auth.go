@@ -119,7 +119,7 @@ func authCanCommand(g *globals) *cobra.Command {
 		Use:   "can <user name> <get|put> <key> [range_end]",
 		Short: "Check whether a user may read or write keys",
 		Long: `Check whether a user may read or write a key or a whole range, and show the role that allows it. The
-exit code is 0 for yes and 1 for no. "get" also covers watch, and "put" also covers del.`,
+exit code is 0 for yes and 1 for no. Use "get" to check watch access, and "put" to check del access.`,
 		Example: `  muster ctl auth can alice put app/a
   muster ctl auth can alice get app/ --prefix`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
@@ -171,7 +171,7 @@ exit code is 0 for yes and 1 for no. "get" also covers watch, and "put" also cov
 // also returns the reason.
 func explainAccess(names []string, roles map[string][]*authpb.Permission, check func(*auth.Access) error) (allowed bool, reason string) {
 	if slices.Contains(names, auth.Root) {
-		return true, "role root allows everything"
+		return true, "the user has the root role, which allows everything"
 	}
 	var all []*authpb.Permission
 	for _, name := range names {
@@ -187,5 +187,5 @@ func explainAccess(names []string, roles map[string][]*authpb.Permission, check 
 	case check(auth.Granted(all...)) == nil:
 		return true, "roles " + list + " allow it together"
 	}
-	return false, "none of the user's roles allows it: " + list
+	return false, "none of the user's roles allows this access: " + list
 }

@@ -26,7 +26,7 @@ func barrierCommand(g *globals) *cobra.Command {
 		{"lower", "Lower a barrier", "Lower a barrier, which releases all waiting processes.", (*barrier.Barrier).Lower},
 		{
 			"wait", "Wait until a barrier is lowered", `Wait until a barrier is lowered. A barrier that was never raised counts as lowered. The exit code is
-0 only if the barrier was seen lowered.`,
+0 only if the command saw that the barrier was lowered.`,
 			(*barrier.Barrier).Wait,
 		},
 	} {

@@ -48,7 +48,7 @@ func (c *check) command(g *globals, name, short, long string, run func(context.C
 			if len(found.KVs) > 0 {
 				return &failure{
 					code: exitInput, text: fmt.Sprintf("prefix %q has keys. Delete with 'etcdctl del --prefix %s' first", c.prefix, c.prefix),
-					hint: "or choose another --prefix; the check deletes all keys under it when it finishes",
+					hint: "the check deletes all keys under --prefix when it finishes; to keep the existing keys, choose another prefix",
 				}
 			}
 			return run(ctx, v, client)
@@ -56,9 +56,9 @@ func (c *check) command(g *globals, name, short, long string, run func(context.C
 	}
 	f := cmd.Flags()
 	f.StringVar(&c.load, "load", "s", "size of the load: s(mall), m(edium), l(arge) or xl(arge)")
-	f.StringVar(&c.prefix, "prefix", "/etcdctl-check-"+name+"/", "key prefix to write under; it must contain no keys")
-	f.BoolVar(&c.autoCompact, "auto-compact", false, "compact the whole store's history afterwards")
-	f.BoolVar(&c.autoDefrag, "auto-defrag", false, "defragment the endpoints afterwards")
+	f.StringVar(&c.prefix, "prefix", "/etcdctl-check-"+name+"/", "prefix of the keys that the check writes; no existing key may have this prefix")
+	f.BoolVar(&c.autoCompact, "auto-compact", false, "compact the old revisions of all keys in the store after the check")
+	f.BoolVar(&c.autoDefrag, "auto-defrag", false, "defragment the endpoints after the check")
 	complete(cmd, "load", "small", "medium", "large", "xLarge")
 	return cmd
 }

@@ -87,5 +87,5 @@ func (v *invocation) residentMemory(ctx context.Context) (float64, error) {
 			return strconv.ParseFloat(value, 64)
 		}
 	}
-	return 0, fmt.Errorf("%s/metrics (%s) does not report this metric", url, resp.Status)
+	return 0, fmt.Errorf("the response from %s/metrics (HTTP status %s) does not contain the memory usage metric", url, resp.Status)
 }

@@ -47,7 +47,7 @@ before-recovery.db.`,
 		Args: noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {
 			if dir == "" {
-				return badArgs("--data-dir is required: use the server's --data-dir, which defaults to <name>.muster")
+				return badArgs("--data-dir is required: specify the stopped member's data directory, which is <name>.muster by default")
 			}
 			if dry {
 				s, err := recovery.Survey(ctx, vfs.OS(), dir)
@@ -63,20 +63,20 @@ before-recovery.db.`,
 			v.printSurvivor(&s)
 			others := strings.Join(s.OthersNames(), " and ")
 			_, err = termescape.Fprintf(v.out, `
-%[1]s is a new cluster of its own now, which begins at revision %[2]d or higher. Its previous state is in %[3]s.
+%[1]s is now a new single-member cluster, which begins at revision %[2]d or higher. Its previous state is in %[3]s.
 Start it as usual. Delete the data directories of %[4]s before they start again: with their old data
-they would continue as the old cluster. They can then join the new one.
+they would continue as the old cluster. With empty data directories they can join the new cluster.
 `, s.Name, revision, filepath.Join(dir, datadir.BeforeRecovery), others)
 			return err
 		}),
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "the stopped member's data directory")
-	cmd.Flags().BoolVar(&dry, "dry-run", false, "only report the member's state and the writes that may be lost")
+	cmd.Flags().BoolVar(&dry, "dry-run", false, "report the member's state and the writes that may be lost, without changing anything")
 	return cmd
 }
 
 func (v *invocation) printSurvivor(s *recovery.Survivor) {
 	heard := s.LastHeard.UTC().Format(time.RFC3339)
-	termescape.Fprintf(v.out, "%s has all entries up to term %d, index %d (revision %d), written at %s.\n", s.Name, s.Term, s.Index, s.Revision, heard)
-	termescape.Fprintf(v.out, "May be lost: later writes that %s acknowledged without this member.\n", strings.Join(s.OthersNames(), " and "))
+	termescape.Fprintf(v.out, "Member %s has all log entries up to term %d, index %d (revision %d). Its last write was at %s.\n", s.Name, s.Term, s.Index, s.Revision, heard)
+	termescape.Fprintf(v.out, "Any later writes that %s acknowledged without this member may be lost.\n", strings.Join(s.OthersNames(), " and "))
 }

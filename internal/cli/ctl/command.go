@@ -37,10 +37,10 @@ func newRootCommand(use, path string) *cobra.Command {
 		Short: "Manage keys, leases, locks, elections, services, users and the cluster",
 		Long: `Manage a running cluster. The commands and flags are compatible with etcdctl.
 
-Every global flag can also be set by an environment variable: for --cacert, MUSTERCTL_CACERT or else
-ETCDCTL_CACERT. Flags take precedence. --endpoints also reads the registrar's MUSTER_ENDPOINTS. If
-that variable and ETCDCTL_ENDPOINTS name different members, the command fails unless --endpoints or
-MUSTERCTL_ENDPOINTS is set.
+Every global flag can also be set by an environment variable: for example, --cacert is read from
+MUSTERCTL_CACERT or, if that is unset, from ETCDCTL_CACERT. Flags take precedence. --endpoints can
+also be set by MUSTER_ENDPOINTS. If MUSTER_ENDPOINTS and ETCDCTL_ENDPOINTS list different members,
+the command fails unless --endpoints or MUSTERCTL_ENDPOINTS is set.
 
 Exit codes: 0 success, 1 failure, 2 no connection, 3 invalid input, 4 unsupported flag value, 5
 interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a signal.`,
@@ -89,7 +89,7 @@ interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a si
 // allowed, unrelated scripts that pass an unset shell variable would share one lock.
 func (g *globals) rejectEmptyName(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && args[0] == "" {
-		return report(cmd, g, &failure{code: exitArgs, text: "the name is empty", hint: "if it comes from a shell variable, check that the variable is set"})
+		return report(cmd, g, &failure{code: exitArgs, text: "the name argument is empty", hint: "if the name comes from a shell variable, check that the variable is set"})
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func usageTemplate(root *cobra.Command) string {
 		return t
 	}
 	j := strings.Index(t[i:], to)
-	return t[:i] + "{{if .HasAvailableInheritedFlags}}\n\nGlobal flags: see the command \"options\".{{end}}" + t[i+j+len(to):]
+	return t[:i] + "{{if .HasAvailableInheritedFlags}}\n\nUse the \"options\" command to list the global flags.{{end}}" + t[i+j+len(to):]
 }
 
 func seeHelp(cmd *cobra.Command) string { return fmt.Sprintf("see '%s --help'", cmd.CommandPath()) }

@@ -13,8 +13,8 @@ func compactionCommand(g *globals) *cobra.Command {
 	var physical bool
 	cmd := &cobra.Command{
 		Use:   "compaction REVISION",
-		Short: "Discard the history before a revision",
-		Long: `Discard the history before a revision. Older versions of keys can no longer be read or watched.
+		Short: "Discard the key history before a revision",
+		Long: `Discard the key history before a revision. Older versions of keys can no longer be read or watched.
 Current values are kept.`,
 		Example: `  # show the current revision, then discard the history before it
   muster ctl endpoint status -w fields
@@ -34,6 +34,6 @@ Current values are kept.`,
 			return err
 		}),
 	}
-	cmd.Flags().BoolVar(&physical, "physical", false, "wait until the space is free")
+	cmd.Flags().BoolVar(&physical, "physical", false, "wait until the old revisions have been physically removed")
 	return cmd
 }

@@ -31,7 +31,7 @@ func completionCommand(g *globals) *cobra.Command {
 			case "powershell":
 				return root.GenPowerShellCompletionWithDesc(v.out)
 			}
-			return badArgs("no completion for %q: use bash, zsh, fish or powershell", args[0])
+			return badArgs("unsupported shell %q: use bash, zsh, fish or powershell", args[0])
 		}),
 	}
 }

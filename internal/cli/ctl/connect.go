@@ -65,7 +65,7 @@ func (g *globals) resolveEndpoints(ctx context.Context, v *invocation) ([]string
 	if g.discoveryDomain == "" {
 		endpoints, err := sdk.ParseEndpoints(g.endpoints...)
 		if err == nil && len(endpoints) == 0 {
-			err = errors.New("--endpoints is empty: give at least one member address, such as 127.0.0.1:2379")
+			err = errors.New("--endpoints is empty: specify at least one member address, such as 127.0.0.1:2379")
 		}
 		g.endpoints = endpoints
 		return endpoints, wrapFailure(exitArgs, "", err)
@@ -86,7 +86,7 @@ func Discover(ctx context.Context, domain, name string, insecure bool, warnings 
 	if err != nil {
 		return nil, &failure{
 			code: exitError, text: fmt.Sprintf("--discovery-srv %s: no usable SRV record for etcd-client", domain),
-			hint: fmt.Sprintf("publish _etcd-client._tcp.%s, or name members with --endpoints", domain), cause: err,
+			hint: fmt.Sprintf("create SRV records for _etcd-client._tcp.%s, or specify the members with --endpoints", domain), cause: err,
 		}
 	}
 	return found, nil
@@ -96,9 +96,9 @@ func Discover(ctx context.Context, domain, name string, insecure bool, warnings 
 func (g *globals) checkLogin() error {
 	switch {
 	case g.token != "" && g.user != "":
-		return badArgs("--auth-jwt-token and --user are both given; choose one")
+		return badArgs("--auth-jwt-token and --user cannot be used together")
 	case g.password == "" && g.flags.Changed("password"):
-		return &failure{code: exitArgs, text: "--password is empty", hint: "if it comes from a shell variable, check that the variable is set; omit the flag to be prompted"}
+		return &failure{code: exitArgs, text: "--password is empty", hint: "if the password comes from a shell variable, check that the variable is set; omit the flag to be prompted"}
 	case g.user == "" && g.password != "":
 		return badArgs("--password requires --user")
 	}

@@ -17,9 +17,9 @@ import (
 func dcCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dc",
-		Short: "Name this data centre and manage its links to others",
-		Long: `Name this cluster's data centre and manage its links to others. 'muster link' replicates the
-other data centres into this cluster.`,
+		Short: "Set this data centre's name and manage its links to other data centres",
+		Long: `Set this data centre's name and manage its links to other data centres. 'muster link' replicates
+the other data centres into this cluster.`,
 		Example: `  muster ctl dc name us
   muster ctl dc admit eu
   muster ctl dc list`,
@@ -58,8 +58,8 @@ func dcNameCommand(g *globals) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "name [NAME]",
-		Short: "Name this cluster's data centre, or print its name",
-		Long:  "Name this cluster's data centre, or print its name. A name is one DNS label, and each linked cluster needs its own.",
+		Short: "Set or print the name of this cluster's data centre",
+		Long:  "Set or print the name of this cluster's data centre. The name must be a single DNS label that is unique among the linked clusters.",
 		Example: `  muster ctl dc name us
   muster ctl dc name`,
 		RunE: g.onDC(dcResult{}, true, func(ctx context.Context, client *sdk.Client, name string) (result, error) {
@@ -75,13 +75,13 @@ func dcNameCommand(g *globals) *cobra.Command {
 				return nil, err
 			}
 			if slices.ContainsFunc(copies, func(c linkstate.Copy) bool { return c.DC == name }) {
-				return nil, &failure{code: exitError, text: fmt.Sprintf("%q is the name of a linked data centre", name), hint: "choose another name"}
+				return nil, &failure{code: exitError, text: fmt.Sprintf("the name %q is already used by a linked data centre", name), hint: "choose another name"}
 			}
 			has, err := linkstate.SetName(ctx, client, name, force)
 			if err == nil && has != name {
 				err = &failure{
 					code: exitError, text: fmt.Sprintf("this data centre is already named %q", has),
-					hint: "--force renames it; links that other clusters have to it then stop until they use the new name",
+					hint: "use --force to rename it; other clusters then stop replicating it until their links use the new name",
 				}
 			}
 			return dcResult{Name: name}, err
@@ -94,11 +94,11 @@ func dcNameCommand(g *globals) *cobra.Command {
 func dcListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
-		Short: "List the linked data centres and the age of their copies",
-		Long: `List this cluster's copies of other data centres: name, state, source revision, contents and any
-problem. A copy is current unless it has not been confirmed for 45 s, its link reports an error
-(stuck), some keys could not be copied (partial), or it retains keys that a restored source lacks
-(holding). Only this cluster is queried.`,
+		Short: "List the linked data centres and the state of their replicas",
+		Long: `List this cluster's replicas of other data centres: name, state, source revision, contents and any
+problem. A replica is current unless its link has had no contact with the source for 45 s, the link
+reports an error (stuck), some keys could not be replicated (partial), or deletions are postponed
+because the source was restored (holding). Only this cluster is queried.`,
 		Example: `  muster ctl dc list
   muster ctl dc list -w json`,
 		Args: noArgs(g),
@@ -109,7 +109,7 @@ problem. A copy is current unless it has not been confirmed for 45 s, its link r
 					// The NOSPACE alarm is still reported for a minute after space is freed, so
 					// report the error only if the link's heartbeat is also overdue.
 					if c := &copies[i]; time.Since(c.Heard) > linkstate.Heartbeat+time.Second {
-						c.Error = "this cluster is full, so the link can't write: compact its history, delete keys or raise --quota-backend-bytes"
+						c.Error = "this cluster is full, so the link cannot write to it: compact old revisions, delete keys or raise --quota-backend-bytes"
 					}
 				}
 			}
@@ -129,10 +129,10 @@ func storeIsFull(ctx context.Context, client *sdk.Client) bool {
 func dcForgetCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "forget DC",
-		Short: "Remove the copy of a data centre and stop its link",
-		Long: `Remove the copy of a data centre's registry. Its 'muster link' processes exit, and failover policies
-skip it. The other cluster is not contacted. Copied plain keys remain as ordinary keys; delete them
-with 'del PREFIX --prefix'.`,
+		Short: "Remove the local replica of another data centre and stop replicating it",
+		Long: `Remove the local replica of another data centre's registry. The 'muster link' processes that
+replicate it exit, and failover policies skip that data centre. The other cluster is not contacted.
+Keys replicated with --keys remain as ordinary keys; delete them with 'del PREFIX --prefix'.`,
 		Example: `  muster ctl dc forget eu`,
 		RunE: g.onDC(dcResult{}, false, func(ctx context.Context, client *sdk.Client, dc string) (result, error) {
 			copies, _, err := linkstate.KeyCopies(ctx, client)

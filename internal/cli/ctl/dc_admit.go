@@ -25,7 +25,7 @@ func dcAdmitCommand(g *globals) *cobra.Command {
 		Use:   "admit DC",
 		Short: "Let another data centre read this cluster's registry",
 		Long: `Create the user and role link-DC, which may read this cluster's registry. The other data centre's 'muster link' logs in as that
-user, with a certificate from 'muster pki issue client link-DC' or with a password. 'user delete link-DC' ends its access.
+user, with a certificate from 'muster pki issue client link-DC' or with a password. 'user delete link-DC' revokes the access.
 
 With --writer, create the user copy-DC instead, which this cluster's own 'muster link DC' logs in as. That user may write only
 the replicated data and the link's lock. The command may be repeated to add --keys.`,
@@ -34,7 +34,7 @@ the replicated data and the link's lock. The command may be repeated to add --ke
   muster ctl dc admit eu --writer --keys /eu/config/`,
 		RunE: g.onDC(dcResult{}, false, func(ctx context.Context, client *sdk.Client, dc string) (_ result, err error) {
 			if slices.Contains(keys, "") || slices.ContainsFunc(keys, func(k string) bool { return strings.Contains(k, "=") }) {
-				return nil, badArgs("--keys takes one prefix of this cluster, such as /config/")
+				return nil, badArgs("each --keys value must be a single key prefix in this cluster, such as /config/")
 			}
 			account := linkAccount(dc, writer, keys)
 			if passwordFile != "" {
@@ -47,7 +47,7 @@ the replicated data and the link's lock. The command may be repeated to add --ke
 				return nil, err
 			}
 			if own.Name == dc {
-				return nil, &failure{code: exitError, text: fmt.Sprintf("%q is this cluster's own name", dc), hint: "run the command in the other data centre"}
+				return nil, &failure{code: exitError, text: fmt.Sprintf("%q is the name of this cluster's own data centre", dc), hint: "run the command in the other data centre"}
 			}
 			if err := linkstate.Mark(ctx, client); err != nil {
 				return nil, err
@@ -56,7 +56,7 @@ the replicated data and the link's lock. The command may be repeated to add --ke
 			return dcResult{Name: dc, Changes: changes}, err
 		}),
 	}
-	cmd.Flags().BoolVar(&writer, "writer", false, "create the user that writes this cluster's copy of DC")
+	cmd.Flags().BoolVar(&writer, "writer", false, "create the user that writes the local replica of data centre DC, instead of a read-only user")
 	cmd.Flags().StringArrayVar(&keys, "keys", nil, "key `prefix` that the user may also read (or write, with --writer); may be repeated")
 	cmd.Flags().StringVar(&passwordFile, "new-password-file", "", "file with the user's password (default: no password, so the user needs a client certificate)")
 	return cmd
@@ -99,7 +99,7 @@ func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []st
 	_, err = auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: a.name, Password: a.password, Options: &authpb.UserAddOptions{NoPassword: a.password == ""}})
 	if isEtcdError(err, rpctypes.ErrGRPCUserAlreadyExist) {
 		if a.password != "" {
-			changes = append(changes, fmt.Sprintf("user %s exists and keeps its login: to replace that, delete the user first", a.name))
+			changes = append(changes, fmt.Sprintf("user %s already exists, so the password was not changed; to set a new password, delete the user first", a.name))
 		}
 	} else if err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []st
 	}
 	status, err := auth.AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if !status.GetEnabled() {
-		changes = append(changes, "authentication is off here, so every client may do everything")
+		changes = append(changes, "authentication is disabled in this cluster, so every client has full access")
 	}
 	return changes, err
 }

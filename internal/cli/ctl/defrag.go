@@ -44,7 +44,7 @@ member has nothing to do, because its state is in memory and checkpoints contain
 			return nil
 		}),
 	}
-	cmd.Flags().BoolVar(&cluster, "cluster", false, "use all members of the cluster that --endpoints belongs to")
+	cmd.Flags().BoolVar(&cluster, "cluster", false, "use all endpoints from the cluster's member list")
 	return cmd
 }
 

@@ -23,7 +23,7 @@ type delFlags struct {
 func (o *delFlags) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.prefix, "prefix", false, "select all keys with the prefix KEY")
 	f.BoolVar(&o.fromKey, "from-key", false, "select all keys greater than or equal to KEY, in byte order")
-	f.BoolVar(&o.ranged, "range", false, "delete a range without the two-second delay")
+	f.BoolVar(&o.ranged, "range", false, "delete a range immediately, without the two-second delay that allows cancelling")
 	f.BoolVar(&o.prevKV, "prev-kv", false, "also print the deleted keys and values")
 }
 
@@ -35,8 +35,8 @@ func delCommand(g *globals) *cobra.Command {
 		Long: `Delete a key, or the keys from KEY up to but not including RANGE_END, and print the number of
 deleted keys.
 
-Two keys given by mistake look like a range, so a range is deleted only after two seconds, during
-which Ctrl-C cancels. --range skips the delay.`,
+Two arguments mean a range, not two keys. To guard against that mistake, the command waits two
+seconds before it deletes a range, so that you can cancel with Ctrl-C. --range skips the delay.`,
 		Example: `  muster ctl del greeting
   muster ctl del worker/ --prefix --prev-kv
   muster ctl del --range a c                        # a, ab, b, ..., not c`,

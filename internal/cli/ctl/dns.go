@@ -53,12 +53,12 @@ func dnsSetCommand(g *globals) *cobra.Command {
 	var ttl uint32
 	cmd := &cobra.Command{
 		Use:   "set NAME TYPE VALUE...",
-		Short: "Replace a name's values of one type",
-		Long: `Replace a name's values of one type: A, AAAA, CNAME, MX, NS, PTR, SRV or TXT. NAME is a fully
-qualified name, in Muster's zone or any other.
+		Short: "Set the DNS records of one type for a name",
+		Long: `Set the DNS records of one type for a name, replacing the existing ones. TYPE is A, AAAA, CNAME, MX,
+NS, PTR, SRV or TXT. NAME is a fully qualified name, in Muster's zone or any other.
 
-An NS record makes Muster authoritative for the zone NAME, so unknown names in it are denied instead
-of forwarded. Its values are the addresses of the DNS servers.`,
+An NS record makes Muster authoritative for the zone NAME, so queries for unknown names in the zone
+get NXDOMAIN instead of being forwarded. The record's values are the addresses of the DNS servers.`,
 		Example: `  muster ctl dns set db.muster.internal A 10.0.0.5 10.0.0.6 --ttl 1m
   muster ctl dns set shop.example.org CNAME web.svc.muster.internal
   muster ctl dns set example.org MX '10 mail.example.org'
@@ -67,7 +67,7 @@ of forwarded. Its values are the addresses of the DNS servers.`,
 			return recordCount{"set", int64(len(args) - 2)}, records.Set(ctx, c, args[0], args[1], ttl, args[2:]...)
 		}),
 	}
-	cmd.Flags().Uint32Var(&ttl, "ttl", 0, "how long resolvers may cache the answer, such as 60 or 5m (0: the TTL of services)")
+	cmd.Flags().Uint32Var(&ttl, "ttl", 0, "how long resolvers may cache the answer, such as 60 or 5m (0: the same TTL as service records)")
 	return cmd
 }
 
@@ -102,7 +102,7 @@ func dnsListCommand(g *globals) *cobra.Command {
 				switch r, err := records.Decode(kv.Key, kv.Value); {
 				case !records.IsRecord(kv.Key):
 				case err != nil:
-					termescape.Fprintf(v.err, "Warning: %s is not served: %v\n", kv.Key, err)
+					termescape.Fprintf(v.err, "Warning: the record in key %s is invalid and is not served: %v\n", kv.Key, err)
 				case domain == "" || strings.HasSuffix("."+r.Owner(), "."+domain+"."):
 					list = append(list, recordRows(r)...)
 				}

@@ -114,7 +114,7 @@ func generateLogWrites(ctx context.Context, leases pb.LeaseClient) {
 
 // examineMember fills in p by querying the member's client URLs.
 func (v *invocation) examineMember(ctx context.Context, web *http.Client, p *doctor.Member) {
-	p.Error = "it has not published a client URL"
+	p.Error = "the member has not published a client URL"
 	for _, u := range p.ClientURLs {
 		st, err := v.status(ctx, v.client, u)
 		switch {
@@ -122,7 +122,7 @@ func (v *invocation) examineMember(ctx context.Context, web *http.Client, p *doc
 			p.Error, p.Waits = rootCause(err), v.g.startupStatus(ctx, u)
 			continue
 		case st.GetHeader().GetMemberId() != p.ID:
-			p.Error, p.Elsewhere = "another member answers there", st.GetHeader().GetMemberId()
+			p.Error, p.Elsewhere = "a different member responds at this member's client URL", st.GetHeader().GetMemberId()
 			continue
 		}
 		before, ahead := v.scrapeMetrics(ctx, web, u)

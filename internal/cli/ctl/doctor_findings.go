@@ -41,9 +41,9 @@ func (d diagnosis) simple(t *text) {
 		switch retention := strings.Join(d.Retention, ", "); retention {
 		case "":
 		case "0":
-			t.printf("All history is kept; --auto-compaction-retention auto would keep it from filling the quota.\n")
+			t.printf("Automatic compaction is disabled; set --auto-compaction-retention auto so that old revisions do not fill the storage quota.\n")
 		default:
-			t.printf("History is compacted with --auto-compaction-retention %s.\n", retention)
+			t.printf("Old revisions are compacted automatically (--auto-compaction-retention %s).\n", retention)
 		}
 	}
 	printQuotas(t, d.Quotas)

@@ -24,7 +24,7 @@ func (v *invocation) linkFindings(ctx context.Context) []finding {
 // copyFindings returns the most serious problem of each linked data centre or replicated prefix.
 func copyFindings(copies []linkstate.Copy, now time.Time) (found []finding) {
 	for _, c := range copies {
-		what := termescape.Text("The copy of data centre " + c.DC)
+		what := termescape.Text("The replica of data centre " + c.DC)
 		if c.To != "" {
 			what += " in " + termescape.Text(c.To)
 		}
@@ -34,14 +34,14 @@ func copyFindings(copies []linkstate.Copy, now time.Time) (found []finding) {
 		}
 		switch {
 		case c.Heard.IsZero():
-			found = append(found, finding{what + " has never been complete.", remedy})
+			found = append(found, finding{what + " has not finished its initial sync.", remedy})
 		case c.Stale(now):
-			found = append(found, finding{fmt.Sprintf("%s is stale: no contact for %s.", what, now.Sub(c.Heard).Truncate(time.Second)), remedy})
+			found = append(found, finding{fmt.Sprintf("%s is stale: there has been no contact with the source for %s.", what, now.Sub(c.Heard).Truncate(time.Second)), remedy})
 		case c.Error != "" || c.Skipped > 0 || len(c.Warnings) > 0:
 			found = append(found, finding{what + " has problems.", termescape.Text("The link reports: " + strings.Join(c.Problems(), "; "))})
 		case c.Holding() != "":
 			found = append(found, finding{
-				what + " may contain obsolete entries: " + c.Holding() + ".", "Once the source's data is complete, start the link once with --accept-source.",
+				what + " may contain obsolete entries: " + c.Holding() + ".", "When the source cluster has all its data again, restart 'muster link' once with --accept-source to delete the obsolete entries.",
 			})
 		}
 	}

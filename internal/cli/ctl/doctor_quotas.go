@@ -53,7 +53,7 @@ func (q quotaRow) state() string {
 func (n quotaNote) finding() (f finding, warn bool) {
 	f.Remedy = "Delete keys under that prefix, or raise the limit with `muster ctl quota set`. Other prefixes are not affected."
 	if n.State == "full" {
-		f.Problem = fmt.Sprintf("The quota on %q is full (%s): writes that add to it are refused.", n.Prefix, n.use())
+		f.Problem = fmt.Sprintf("The quota on %q is full (%s): writes that increase its usage are rejected.", n.Prefix, n.use())
 	} else {
 		f.Problem = fmt.Sprintf("The quota on %q is nearly full (%s).", n.Prefix, n.use())
 	}
@@ -67,9 +67,9 @@ func quotaHistory(quotas []quotaNote, retentions []string) *finding {
 		return nil
 	}
 	return &finding{
-		Problem: "Prefix quotas count neither history nor leases, and a member keeps all history: " +
-			"a user who overwrites one key or grants leases can still fill the store for all users.",
-		Remedy: "Start all members with --auto-compaction-retention auto, which bounds the history. " +
+		Problem: "Prefix quotas do not count old revisions or leases, and at least one member has automatic compaction disabled. " +
+			"A user can therefore still fill the whole store by repeatedly overwriting a key or granting leases.",
+		Remedy: "Start all members with --auto-compaction-retention auto, which discards old revisions. " +
 			"If the store fills anyway, look for unused leases with `muster ctl lease list`.",
 	}
 }
@@ -89,10 +89,10 @@ func printQuotas(t *text, notes []quotaNote) {
 		}
 	}
 	if len(others) > maxQuotaLines {
-		t.printf("%d quotas have room; `muster ctl quota list` shows their use.\n", len(others))
+		t.printf("%d quotas are below their limits; `muster ctl quota list` shows their usage.\n", len(others))
 		return
 	}
 	for _, n := range others {
-		t.printf("The quota on %q has room (%s).\n", n.Prefix, n.use())
+		t.printf("The quota on %q is below its limit (%s).\n", n.Prefix, n.use())
 	}
 }

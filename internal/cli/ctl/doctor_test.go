@@ -143,11 +143,11 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 		want     string
 	}{
 		"healthy":          {want: "All is well: 3 members are serving, m1 is the leader, and the store is at revision 5.\n"},
-		"all history kept": {ail: func(p []*fakeMember) { p[1].metrics += "muster_server_auto_compaction{retention=\"0\"} 1\n" }, want: "All history is kept"},
+		"all history kept": {ail: func(p []*fakeMember) { p[1].metrics += "muster_server_auto_compaction{retention=\"0\"} 1\n" }, want: "Automatic compaction is disabled"},
 		"auto":             {ail: func(p []*fakeMember) { p[1].metrics += "muster_server_auto_compaction{retention=\"auto\"} 1\n" }, want: "--auto-compaction-retention auto.\n"},
 		"down":             {ail: unreached, also: 2, findings: 1, want: "it is broken).\n  Start it"},
 		"starting":         {ail: func(p []*fakeMember) { unreached(p); p[2].starting = "its log" }, findings: 1, want: "m3 is starting: its log."},
-		"no client URL":    {ail: func(p []*fakeMember) { unreached(p); p[2].ClientURLs = nil }, findings: 1, want: "it has not published a client URL"},
+		"no client URL":    {ail: func(p []*fakeMember) { unreached(p); p[2].ClientURLs = nil }, findings: 1, want: "the member has not published a client URL"},
 		"another's URL":    {ail: func(p []*fakeMember) { p[2].ClientURLs = p[1].ClientURLs }, findings: 1, want: "m2 answers there."},
 		"second URL works": {ail: func(p []*fakeMember) {
 			p[3].statusErr, p[2].ClientURLs = refused, []string{p[3].url, p[1].url, p[2].url}
@@ -161,7 +161,7 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 		"slow when written": {ail: func(p []*fakeMember) { p[0].syncTime = 0.5 }, findings: 1, want: "m1 has a slow disk: a write to its log took 500ms"},
 		"clock":             {ail: func(p []*fakeMember) { p[1].clock = time.Hour }, findings: 1, want: "ahead of the others"},
 		"sorted by name":    {ail: func(p []*fakeMember) { p[0].metrics += fullDisk; p[2].metrics += fullDisk }, findings: 2, want: "directory.\nThe disk of m3 is full"},
-		"link":              {ail: func(p []*fakeMember) { p[0].keyCopy = &linkstate.Cursor{} }, findings: 1, want: "The copy of data centre eu in to has never been complete."},
+		"link":              {ail: func(p []*fakeMember) { p[0].keyCopy = &linkstate.Cursor{} }, findings: 1, want: "The replica of data centre eu in to has not finished its initial sync."},
 		"as fields":         {ail: func(p []*fakeMember) { p[0].metrics += fullDisk }, format: "fields", findings: 1, want: "\"Problem\" : \"The disk of m1 is full"},
 		"as JSON":           {format: "json", want: `{"findings":[]}`},
 		"history": {ail: func(p []*fakeMember) {
@@ -258,9 +258,9 @@ func TestDoctorReportsWorstProblemOfEachCopy(t *testing.T) {
 		problem, remedy string
 	}{
 		"current":           {Cursor: linkstate.Cursor{Heard: now.Add(time.Millisecond - linkstate.StaleAfter)}},
-		"never complete":    {linkstate.Cursor{}, "eu has never been complete", "Check that 'muster link eu' is running"},
-		"stale":             {linkstate.Cursor{Heard: now.Add(-linkstate.StaleAfter)}, "eu is stale: no contact for 45s.", "muster ctl dc forget eu"},
-		"stale with reason": {linkstate.Cursor{Heard: now.Add(-time.Hour - time.Millisecond), Error: "denied", Replaced: now}, "no contact for 1h0m0s.", "The link reports: denied. Check"},
+		"never complete":    {linkstate.Cursor{}, "eu has not finished its initial sync", "Check that 'muster link eu' is running"},
+		"stale":             {linkstate.Cursor{Heard: now.Add(-linkstate.StaleAfter)}, "eu is stale: there has been no contact with the source for 45s.", "muster ctl dc forget eu"},
+		"stale with reason": {linkstate.Cursor{Heard: now.Add(-time.Hour - time.Millisecond), Error: "denied", Replaced: now}, "no contact with the source for 1h0m0s.", "The link reports: denied. Check"},
 		"stuck":             {linkstate.Cursor{Heard: now, Error: "denied\x1b"}, "eu has problems", "The link reports: denied"},
 		"partial":           {linkstate.Cursor{Heard: now, Skipped: 1, SkipReasons: []string{"k is too large"}}, "eu has problems", "k is too large"},
 		"warning":           {linkstate.Cursor{Heard: now, Warnings: []string{"expires soon"}}, "eu has problems", "expires soon"},

@@ -12,9 +12,9 @@ import (
 func downgradeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "downgrade",
-		Short: "Prepare the cluster for members of an earlier version",
-		Long: `Prepare the cluster for members of an earlier version, as etcd requires before a downgrade. Muster
-has no such step and rejects 'downgrade enable'.
+		Short: "Prepare the cluster for a downgrade to an earlier version",
+		Long: `Prepare the cluster for a downgrade to an earlier version. etcd requires this step, but Muster does
+not need it and rejects 'downgrade enable'.
 
 To downgrade a Muster member, restart it with the earlier release. This works only while that
 release supports the cluster's feature level, which rises as soon as all members are upgraded. After
@@ -23,7 +23,7 @@ the level has risen, use the earlier release to restore a backup from before the
 	}
 	cmd.AddCommand(
 		downgradeStep(g, pb.DowngradeRequest_VALIDATE, "validate 3.6", "Check whether the cluster can be downgraded to a version"),
-		downgradeStep(g, pb.DowngradeRequest_ENABLE, "enable 3.6", "Let members of an earlier version join"),
+		downgradeStep(g, pb.DowngradeRequest_ENABLE, "enable 3.6", "Allow members that run an earlier version to join the cluster"),
 		downgradeStep(g, pb.DowngradeRequest_CANCEL, "cancel", "Cancel a downgrade"),
 	)
 	return cmd

@@ -25,7 +25,7 @@ func endpointCommand(g *globals) *cobra.Command {
 		Example: `  muster ctl endpoint health --cluster
   muster ctl endpoint status --cluster -w table`,
 	}
-	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "use all members of the cluster that --endpoints belongs to")
+	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "use all endpoints from the cluster's member list")
 	cmd.AddCommand(endpointHealthCommand(g, &cluster), endpointStatusCommand(g, &cluster), endpointHashKVCommand(g, &cluster))
 	return cmd
 }
@@ -98,7 +98,7 @@ code is 1 if any endpoint is unhealthy.`,
 }
 
 func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint string) endpointHealth {
-	h := endpointHealth{Endpoint: endpoint, advice: []string{"check the process, the log and the network connection of each endpoint named above"}}
+	h := endpointHealth{Endpoint: endpoint, advice: []string{"for each unhealthy endpoint, check that the member is running and reachable, and read its log"}}
 	conn, err := client.ConnTo(endpoint)
 	if err != nil {
 		h.Error = message(err)

@@ -147,26 +147,26 @@ const adviceThrottled = "the member is overloaded, or is throttling this user af
 // advice returns a remedy for err, or "" if none is known.
 func advice(err error, g *globals) string {
 	if name, ok := strings.CutSuffix(g.user, ":"); ok && g.password == "" && (errors.Is(err, sdk.ErrUnauthenticated) || isLoginFailure(err)) {
-		return fmt.Sprintf("the password after --user %s: is empty; if it comes from a shell variable, check that the variable is set", name)
+		return fmt.Sprintf("the password after the colon in '--user %s:' is empty; if it comes from a shell variable, check that the variable is set", name)
 	}
 	for _, a := range []struct {
 		kind error
 		text string
 	}{
-		{sdk.ErrUnknownOutcome, "the request was sent but no response arrived, so it may or may not have taken effect; check before repeating it"},
+		{sdk.ErrUnknownOutcome, "the request was sent but no response arrived, so it may or may not have taken effect; check whether it did before you retry"},
 		// ErrNoLeader must precede ErrUnavailable, because such an error matches both.
 		{sdk.ErrNoLeader, adviceNoLeader},
 		{sdk.ErrUnavailable, unavailableAdvice(err, g)},
 		{sdk.ErrLeaseNotFound, adviceLeaseNotFound},
 		{sdk.ErrCompacted, "that revision has been compacted; omit --rev or use a later revision"},
-		{sdk.ErrFutureRevision, "the store has not reached that revision; 'endpoint status -w fields' shows the current one"},
-		{sdk.ErrKeyNotFound, "--ignore-value and --ignore-lease need a key that exists; put it with a value first"},
-		{sdk.ErrPermissionDenied, "the user lacks permission for these keys; grant it through a role, or use another --user"},
+		{sdk.ErrFutureRevision, "the store has not reached that revision; 'endpoint status -w fields' shows the current revision"},
+		{sdk.ErrKeyNotFound, "--ignore-value and --ignore-lease require an existing key; create the key first, without these flags"},
+		{sdk.ErrPermissionDenied, "the user lacks permission for these keys; grant the permission through a role, or use another --user"},
 		{sdk.ErrUnauthenticated, adviceLogin},
 		{sdk.ErrQuotaExceeded, ""}, // the error message already includes the remedy
 		{sdk.ErrNoSpace, adviceNoSpace},
 		{sdk.ErrTooManyRequests, adviceThrottled},
-		{sdk.ErrOtherCluster, "--endpoints now leads to a different cluster: it was restored or recreated, and earlier locks and leases are lost"},
+		{sdk.ErrOtherCluster, "the cluster at --endpoints was restored or recreated while this command was running, so earlier locks and leases are lost"},
 		{sdk.ErrSessionLost, "the lease could not be renewed, so another client may now hold the lock; check the connection or use a longer --ttl"},
 	} {
 		if errors.Is(err, a.kind) {
@@ -177,16 +177,16 @@ func advice(err error, g *globals) string {
 		kind error
 		text string
 	}{
-		{rpctypes.ErrGRPCUnhealthy, "the leader has not been connected to enough members for five seconds; wait, or restart the members that " +
-			"'endpoint health --cluster' reports as unhealthy"},
-		{rpctypes.ErrGRPCMemberNotEnoughStarted, "too few members would be running; start or remove those that 'member list' shows as unstarted; the last voting member cannot be removed"},
+		{rpctypes.ErrGRPCUnhealthy, "the leader must first be connected to enough members for five seconds; wait and retry, or restart any member " +
+			"that 'endpoint health --cluster' reports as unhealthy"},
+		{rpctypes.ErrGRPCMemberNotEnoughStarted, "this change would leave too few running members for a quorum; start or remove the members that 'member list' shows as unstarted (the last voting member cannot be removed)"},
 		{rpctypes.ErrGRPCNotSupportedForLearner, "a learner serves only 'get --consistency s', 'endpoint status' and 'snapshot save'; use a voting member's endpoint"},
 		{rpctypes.ErrGRPCLearnerNotReady, "the learner has not caught up yet; start it if it is not running, and try again later"},
 		{rpctypes.ErrGRPCTooManyLearners, "promote or remove the existing learner first"},
 		{rpctypes.ErrGRPCMemberNotFound, "'member list' shows the members; the ID of a removed member is never reused"},
 		{rpctypes.ErrGRPCBadLeaderTransferee, "'member list' shows the members; a learner cannot become leader"},
 		{rpctypes.ErrGRPCCorrupt, adviceCorrupt},
-		{rpctypes.ErrGRPCEmptyKey, "the key is empty; give one, or --prefix for all keys"},
+		{rpctypes.ErrGRPCEmptyKey, "the key is empty; specify a key, or add --prefix to select all keys"},
 	} {
 		if isEtcdError(err, a.kind) {
 			return a.text
@@ -196,8 +196,8 @@ func advice(err error, g *globals) string {
 	// matched by text. The strings are literals because they must match what released members send.
 	switch text := err.Error(); {
 	case errors.Is(err, checkpoint.ErrCorrupt):
-		return "the file is damaged, truncated or not a snapshot; use another copy"
-	case errors.Is(err, semaphore.ErrLimit) && strings.Contains(text, "none is stored"):
+		return "the file is damaged, truncated or not a snapshot; use another copy of the snapshot"
+	case errors.Is(err, semaphore.ErrLimit) && strings.Contains(text, "the number of permits"):
 		return "the semaphore does not exist yet; set its number of permits with --permits N"
 	case strings.Contains(text, "no password user"):
 		return "this user has no password; use its client certificate (--cert and --key) and omit --user"
@@ -227,14 +227,14 @@ func isLoginFailure(err error) bool {
 // Advice shared by several commands.
 const (
 	adviceLeaseNotFound = "the lease has expired, was revoked or never existed; 'lease list' shows the current leases"
-	adviceLogin         = "give --user NAME:PASSWORD, or --user NAME to be prompted for the password"
+	adviceLogin         = "specify --user NAME:PASSWORD, or --user NAME to be prompted for the password"
 	adviceNoLeader      = "the cluster has no leader: more than half of the voting members must be running and connected; check them" +
 		" with 'endpoint status --cluster' and start those that are down"
-	adviceNoSpace = "the store is full: compact the history ('compaction'), delete keys, or raise the members' " +
-		"--quota-backend-bytes; the alarm ('alarm list') clears automatically once there is space, unless it was " +
-		"raised manually ('alarm disarm')"
-	adviceCorrupt = "the members' data differ, or the alarm was raised manually; use 'alarm list', 'endpoint hashkv --cluster'" +
-		" and the members' logs to find the member to replace"
+	adviceNoSpace = "the store is full: discard old revisions with 'compaction', delete keys, or raise --quota-backend-bytes; " +
+		"the NOSPACE alarm (see 'alarm list') clears automatically once there is free space; " +
+		"if the alarm was raised manually, clear it with 'alarm disarm'"
+	adviceCorrupt = "the members' data differ, or the CORRUPT alarm was raised manually; " +
+		"use 'alarm list', 'endpoint hashkv --cluster' and the members' logs to find the member to replace"
 )
 
 // unavailableAdvice returns a remedy for a request that no member served in time. The remedy
@@ -246,32 +246,32 @@ func unavailableAdvice(err error, g *globals) string {
 		text = e.Error() // use the SDK's text, because a command may have replaced the message
 	}
 	if i := strings.LastIndex(text, "etcdserver: "); i >= 0 {
-		return fmt.Sprintf("a member at %s answered %q, and no member served the request within %v; see 'endpoint status' and the members' logs", where, text[i:], g.commandTimeout)
+		return fmt.Sprintf("the last error from %s was %q, and the request did not succeed within %v; see 'endpoint status' and the members' logs", where, text[i:], g.commandTimeout)
 	}
 	for _, a := range []struct{ match, advice string }{
 		{"tls: expired certificate", "the client certificate (--cert) has expired: renew it"},
-		{"tls: unknown certificate authority", "the member does not trust the CA of the client certificate: give --cert a certificate from a CA that it trusts"},
+		{"tls: unknown certificate authority", "the member does not trust the CA of the client certificate: set --cert to a certificate issued by a trusted CA"},
 		{"tls: bad certificate", "the member rejected the client certificate (--cert): it is revoked, or its name is not allowed; see the member's log"},
-		{"tls: certificate required", "the member requires a client certificate: give --cert and --key"},
+		{"tls: certificate required", "the member requires a client certificate: specify --cert and --key"},
 		{"certificate has expired", "the member's own certificate has expired, or this machine's clock is wrong"},
-		{"signed by unknown authority", "the member's certificate is signed by an unknown CA: give the CA's certificate with --cacert"},
+		{"signed by unknown authority", "the member's certificate is signed by an unknown CA: specify the CA's certificate with --cacert"},
 		{"certificate is valid for", "the member's certificate is not valid for the host in --endpoints: use a name that the certificate lists"},
 		{"certificate is not valid for any", "the member's certificate is not valid for the host in --endpoints"},
 		{"first record does not look like a TLS handshake", "the endpoint does not use TLS: use http:// in --endpoints"},
-		{"looked like an HTTP/1.1 header", "the endpoint speaks only HTTP/1.1 and may be a member's peer port (2380); give a client URL (2379)"},
-		{"error reading server preface", "the endpoint does not accept plaintext gRPC: use https:// in --endpoints if the member uses TLS; otherwise the endpoint is not a member"},
+		{"looked like an HTTP/1.1 header", "the endpoint speaks only HTTP/1.1 and may be a member's peer port (usually 2380); specify a client URL (usually port 2379)"},
+		{"error reading server preface", "the endpoint does not accept plaintext gRPC: use https:// in --endpoints if the member uses TLS; otherwise check that the address is that of a member"},
 	} {
 		if strings.Contains(text, a.match) {
 			return a.advice
 		}
 	}
 	if cause := lastCause(text); cause != "" {
-		return fmt.Sprintf("no member answered at %s within %v%s; check --endpoints, including http or https, and that a server is running there",
+		return fmt.Sprintf("no member answered at %s within %v%s; check the addresses and schemes (http or https) in --endpoints, and that a server is running there",
 			where, g.commandTimeout, cause)
 	}
-	return fmt.Sprintf("no response from %s within %v: the member may be stopped, unreachable or overloaded, or the endpoint may "+
-		"not be a member; see 'endpoint status', check --endpoints, including http or https, or raise "+
-		"--command-timeout", where, g.commandTimeout)
+	return fmt.Sprintf("no response from %s within %v: the member may be stopped, unreachable or overloaded, or the address may be wrong; "+
+		"run 'endpoint status', check the addresses and schemes (http or https) in --endpoints, or raise --command-timeout",
+		where, g.commandTimeout)
 }
 
 // lastCause extracts the dial error from text and returns it as " (dial ...)". It returns "" if

@@ -16,7 +16,7 @@ func TestAdviceFollowsTheStatusAndNotTheText(t *testing.T) {
 	// Muster sends this error as FailedPrecondition, and etcd sends it as Unknown.
 	for _, code := range []codes.Code{codes.FailedPrecondition, codes.Unknown} {
 		err := wrapFailure(exitError, "removing: %s", &sdk.Error{Status: status.New(code, text)})
-		if got := advice(err, &globals{}); !strings.Contains(got, "too few members") {
+		if got := advice(err, &globals{}); !strings.Contains(got, "too few running members") {
 			t.Errorf("code %v: got %q", code, got)
 		}
 	}

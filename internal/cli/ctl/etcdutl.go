@@ -42,7 +42,7 @@ func offlineDefragCommand(g *globals) *cobra.Command {
 		Short: "Do nothing (for compatibility with etcd; Muster needs no defragmentation)",
 		Args:  noArgs(g),
 		RunE: g.run(func(_ context.Context, v *invocation, _ []string) error {
-			_, err := fmt.Fprintf(v.out, "There is nothing to do in %q: checkpoints contain no free space\n", dir)
+			_, err := fmt.Fprintf(v.out, "There is nothing to do in %q: Muster's data files never need defragmentation\n", dir)
 			return err
 		}),
 	}
@@ -54,9 +54,9 @@ func hashKVCommand(g *globals) *cobra.Command {
 	var rev int64
 	cmd := &cobra.Command{
 		Use:   "hashkv <filename>",
-		Short: "Show the hash of the history in a snapshot file",
-		Long: `Show the hash of the history in a snapshot file or an etcd database file. It equals the hash that
-'endpoint hashkv' shows for a member with the same data.`,
+		Short: "Show the hash of the key history in a snapshot file",
+		Long: `Show the hash of the key history in a snapshot file or an etcd database file. It equals the hash
+that 'endpoint hashkv' shows for a member with the same data.`,
 		Example: `  etcdutl hashkv backup.db --rev 1000`,
 		RunE: g.runWithPrinter(fileHash{}, func(_ context.Context, _ *invocation, p Printer, args []string) error {
 			if len(args) != 1 {

@@ -27,7 +27,7 @@ compaction, by the limited size of the members' write journals, or by a member t
 	cmd.AddCommand(
 		explainSubject(g, "service", "SERVICE[/INSTANCE]", "web.shop/web-1", "Explain why a service's instances do or do not receive traffic"),
 		explainSubject(g, "key", "KEY", "/app/config", "Show which clients wrote or deleted a key"),
-		explainSubject(g, "lock", "NAME", "nightly", "Show the holders of a lock, an election or a semaphore, and how each one lost it"),
+		explainSubject(g, "lock", "NAME", "nightly", "Show which clients have held a lock, election or semaphore, and why each stopped holding it"),
 	)
 	return cmd
 }
@@ -40,7 +40,7 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 		Use: subject + " " + argument, Short: short, Example: example + "\n" + example + " --at 10m",
 		RunE: g.runWithPrinter(explanation{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 || args[0] == "" {
-				return badArgs("explain %s needs one argument, %s", subject, argument)
+				return badArgs("explain %s needs one argument: %s", subject, argument)
 			}
 			query := url.Values{"name": args, "rev": {strconv.FormatInt(rev, 10)}, "limit": {strconv.FormatInt(limit, 10)}}
 			if v.cmd.Flags().Changed("at") {
@@ -88,7 +88,7 @@ func (e explanation) simple(t *text) {
 		printEvent(t, &e.Events[i])
 	}
 	if len(e.Bounds) > 0 {
-		t.printf("\nLimits of this view:\n")
+		t.printf("\nLimits of this explanation:\n")
 	}
 	for _, b := range e.Bounds {
 		t.printf("  %s\n", b.Text)

@@ -55,17 +55,17 @@ func (g *globals) register(root *cobra.Command) {
 	f.IntVar(&g.maxRequestBytes, "max-request-bytes", 0, "maximum request size in bytes (0: 2 MiB)")
 	f.IntVar(&g.maxReceiveBytes, "max-recv-bytes", 0, "maximum response size in bytes (0: unlimited)")
 	f.BoolVar(&g.insecureTransport, "insecure-transport", true, "use plaintext for endpoints without http:// or https://")
-	f.BoolVar(&g.insecureDiscovery, "insecure-discovery", true, "accept plain-text members from --discovery-srv")
+	f.BoolVar(&g.insecureDiscovery, "insecure-discovery", true, "accept endpoints without TLS from the SRV records of --discovery-srv")
 	f.BoolVar(&g.insecureSkipVerify, "insecure-skip-tls-verify", false, "accept any server certificate (for tests only)")
 	f.StringVar(&g.cert, "cert", "", "client certificate file")
 	f.StringVar(&g.key, "key", "", "client key file")
 	f.StringVar(&g.cacert, "cacert", "", "file of CA certificates for verifying servers")
 	f.StringVar(&g.user, "user", "", "log in as NAME[:PASSWORD]; prompts for the password if it is omitted")
 	f.StringVar(&g.password, "password", "", "password for --user")
-	f.StringVar(&g.token, "auth-jwt-token", "", "token to use instead of --user and --password")
-	f.StringVarP(&g.discoveryDomain, "discovery-srv", "d", "", "domain whose SRV records name the members, instead of --endpoints")
+	f.StringVar(&g.token, "auth-jwt-token", "", "authentication token to use instead of --user and --password")
+	f.StringVarP(&g.discoveryDomain, "discovery-srv", "d", "", "domain to query for SRV records that list the members; replaces --endpoints")
 	f.StringVar(&g.discoveryName, "discovery-srv-name", "", "suffix of the SRV service name, for --discovery-srv")
-	f.StringVar(&g.api, "api", "3", "etcd API version: 3, or 2 for the directory-based commands")
+	f.StringVar(&g.api, "api", "3", "etcd API version: 3, or 2 for the legacy etcdctl v2 commands")
 	complete(root, "write-out", "fields", "json", "protobuf", "simple", "table")
 }
 
@@ -82,13 +82,13 @@ func complete(cmd *cobra.Command, flag string, values ...string) {
 func (g *globals) resolve(environ []string, warnings io.Writer) error {
 	err := connect.SetFlags(g.flags, environ, warnings, "WATCH_KEY", "WATCH_RANGE_END")
 	if conflict := (*connect.Conflict)(nil); errors.As(err, &conflict) {
-		return &failure{code: exitArgs, text: err.Error(), hint: "nothing was sent; give --endpoints, or unset one of the two"}
+		return &failure{code: exitArgs, text: err.Error(), hint: "no request was sent; specify --endpoints, or unset one of the two environment variables"}
 	}
 	if err != nil {
 		return badArgs("%v", err)
 	}
 	if g.api != "3" {
-		return badArgs("--api %s: the versions are 2 and 3, and --api 2 must come before the command", g.api)
+		return badArgs("cannot use --api %s here: the version must be 2 or 3, and --api 2 must come before the command name", g.api)
 	}
 	return nil
 }

@@ -96,7 +96,7 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
 		}),
 	}
 	o.register(cmd.Flags())
-	cmd.Flags().BoolVar(&failMissing, "fail-missing", false, "exit with 1 if there is no such key")
+	cmd.Flags().BoolVar(&failMissing, "fail-missing", false, "exit with status 1 if no key is found")
 	cmd.Flags().BoolVar(&stream, "stream", false, "stream the response in chunks to save memory on the member; applies only to results in key order")
 	complete(cmd, "consistency", "l", "s")
 	complete(cmd, "order", "ASCEND", "DESCEND")

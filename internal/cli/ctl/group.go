@@ -55,7 +55,7 @@ COMMAND gets the same environment, input and signals as under 'muster ctl lock'.
 			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, command) })
 		}),
 	}
-	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds until the member is removed if this process dies")
+	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds after which this process is removed from the group if it dies")
 	return cmd
 }
 

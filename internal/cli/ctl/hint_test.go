@@ -21,7 +21,7 @@ func TestHintDependsOnMemberResponse(t *testing.T) {
 	}{
 		{"lease list", "Error: etcdserver: rpc not supported for learner\n", "a voting member's endpoint", rpctypes.ErrGRPCNotSupportedForLearner},
 		{"lease grant 10", "Error: failed to grant lease (etcdserver: rpc not supported for learner)\n", "a voting member's endpoint", rpctypes.ErrGRPCNotSupportedForLearner},
-		{"lease timetolive 1", "Error: context deadline exceeded\n", `answered "etcdserver: request timed out"`, rpctypes.ErrGRPCTimeout},
+		{"lease timetolive 1", "Error: context deadline exceeded\n", `was "etcdserver: request timed out"`, rpctypes.ErrGRPCTimeout},
 	} {
 		addr := echo(t, grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return c.answer }))
 		o := runToEnd(t, "", append([]string{"--endpoints", addr, "--command-timeout", "1s"}, strings.Fields(c.args)...)...)
@@ -52,7 +52,7 @@ func TestHintReportsReplacedCluster(t *testing.T) {
 
 func TestCoordinationNeedsAName(t *testing.T) {
 	for _, args := range [][]string{{"lock", ""}, {"lock", "", "true"}, {"queue", "put", "", "x"}, {"barrier", "wait", ""}, {"elect", "", "me"}} {
-		if o := runToEnd(t, "", args...); o.code != exitArgs || !strings.Contains(o.stderr, "the name is empty") {
+		if o := runToEnd(t, "", args...); o.code != exitArgs || !strings.Contains(o.stderr, "the name argument is empty") {
 			t.Errorf("%q: %+v", args, o)
 		}
 	}
@@ -74,7 +74,7 @@ func TestAnEmptyPasswordIsRefusedBeforeAnythingIsSent(t *testing.T) {
 		stdin string
 		said  string
 	}{
-		{[]string{"user", "add", "carl:"}, "", "the password after carl: is empty"},
+		{[]string{"user", "add", "carl:"}, "", "the password after 'carl:' is empty"},
 		{[]string{"user", "add", "carl", "--new-user-password", ""}, "", "--new-user-password is empty"},
 		{[]string{"user", "add", "carl"}, "\n\n", "empty password"},
 		{[]string{"user", "add", "carl", "--interactive=false"}, "\n", "no password for user carl in the input"},
@@ -104,7 +104,7 @@ func TestALoginWithAnEmptyPasswordNamesTheVariable(t *testing.T) {
 		return nil, rpctypes.ErrGRPCAuthFailed
 	}))
 	o := runToEnd(t, "", "get", "k", "--endpoints", addr, "--user", "carl:")
-	if o.code != exitConnection || !strings.Contains(o.stderr, "the password after --user carl: is empty") {
+	if o.code != exitConnection || !strings.Contains(o.stderr, "the password after the colon in '--user carl:' is empty") {
 		t.Errorf("%+v", o)
 	}
 }

@@ -45,8 +45,8 @@ func (in *inspector) get(ctx context.Context, route string, query url.Values, an
 		in.next = (in.next + 1) % len(in.g.endpoints)
 	}
 	return &failure{
-		code: exitConnection, text: "no member answers: " + strings.Join(problems, "; "),
-		hint: "check --endpoints and the TLS flags; this command uses HTTP, so use the member's --listen-client-http-urls if it has any",
+		code: exitConnection, text: "no member responded: " + strings.Join(problems, "; "),
+		hint: "check --endpoints and the TLS flags; this command uses HTTP, so if the member sets --listen-client-http-urls, use one of those URLs",
 	}
 }
 
@@ -91,11 +91,11 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 	_ = json.NewDecoder(r.Body).Decode(refusal)
 	switch {
 	case r.StatusCode == http.StatusNotFound && refusal.Kind == "":
-		return fmt.Errorf("the server does not serve %s, so it is etcd or an older release", inspect.Path)
+		return fmt.Errorf("the server does not support %s; it is probably etcd or an older Muster release", inspect.Path)
 	case refusal.Kind == "" || r.StatusCode >= http.StatusInternalServerError:
 		return refusal
 	case r.StatusCode == http.StatusUnauthorized:
-		return &failure{code: exitError, text: refusal.Text, hint: "give --user with the right password, or --cert and --key"}
+		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password, or a client certificate with --cert and --key"}
 	case r.StatusCode == http.StatusBadRequest:
 		return &failure{code: exitArgs, text: refusal.Text}
 	}

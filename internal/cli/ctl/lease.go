@@ -95,7 +95,7 @@ func leaseTimeToLiveCommand(g *globals) *cobra.Command {
 	var keys bool
 	cmd := &cobra.Command{
 		Use:   "timetolive ID",
-		Short: "Show how long a lease has left, and its keys",
+		Short: "Show a lease's remaining time to live and its attached keys",
 		Example: `  muster ctl lease timetolive 694d7a3f2b1c9e05
   muster ctl lease timetolive 694d7a3f2b1c9e05 --keys`,
 		RunE: g.runWithPrinter(timeToLiveResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {

@@ -20,7 +20,7 @@ func leaseKeepAliveCommand(g *globals) *cobra.Command {
 	var once bool
 	cmd := &cobra.Command{
 		Use:   "keep-alive ID",
-		Short: "Renew a lease until interrupted, or once",
+		Short: "Keep renewing a lease until interrupted, or renew it once with --once",
 		Long: `Renew a lease every third of its TTL and print each renewal, until Ctrl-C or until the lease no
 longer exists. On exit the lease is not revoked; it expires after its TTL.`,
 		Example: `  muster ctl lease keep-alive 694d7a3f2b1c9e05
@@ -49,7 +49,7 @@ longer exists. On exit the lease is not revoked; it expires after its TTL.`,
 			return p.Print(keepAliveResult{resp})
 		}),
 	}
-	cmd.Flags().BoolVar(&once, "once", false, "renew once and return")
+	cmd.Flags().BoolVar(&once, "once", false, "renew the lease once and exit")
 	return cmd
 }
 

@@ -48,7 +48,7 @@ func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.
 		}
 	}()
 	if err := <-started; err != nil {
-		return &failure{code: exitError, text: err.Error(), hint: "the command could not be started; its lock, permit or item was released", cause: err}
+		return &failure{code: exitError, text: err.Error(), hint: "the command could not be started; the lock, semaphore permit or queue item acquired for it was released", cause: err}
 	}
 	interval := min(s.TTL()/checksPerTTL, maxCheckInterval)
 	tick := time.NewTicker(interval)
@@ -66,7 +66,7 @@ func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.
 			case held.Err() != nil:
 				return holdEnded(held, s, "session expired while the command ran")
 			case late: // many programs exit with 0 on SIGTERM without having finished
-				return sessionLostError(s, "session about to expire; the command was told to stop")
+				return sessionLostError(s, "session about to expire; the command was sent SIGTERM")
 			}
 			return childExitError(err)
 		case <-interrupts:
@@ -124,5 +124,5 @@ func childExitError(err error) error {
 	if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		code = 128 + int(status.Signal())
 	}
-	return &failure{code: code, text: err.Error(), hint: "this is the command's exit status; its lock, permit or item was released", cause: err}
+	return &failure{code: code, text: err.Error(), hint: "the command exited with this status; the lock, semaphore permit or queue item acquired for it was released", cause: err}
 }

@@ -28,7 +28,7 @@ func memberListCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the members",
-		Long:  `List the members: id, whether it has started, name, peer URLs, client URLs, whether it is a learner.`,
+		Long:  `List the members: ID, status (started or unstarted), name, peer URLs, client URLs and learner status.`,
 		Example: `  muster ctl member list
   muster ctl member list -w table
 
@@ -73,7 +73,7 @@ func (v *invocation) warnOfTwoClusters(ctx context.Context) {
 	wg.Wait()
 	for i, texts := range found {
 		for _, text := range texts {
-			termescape.Fprintf(v.err, "Warning: there are two clusters, according to the member at %s: %s\n", v.g.endpoints[i], text)
+			termescape.Fprintf(v.err, "Warning: the member at %s reports that there are two clusters: %s\n", v.g.endpoints[i], text)
 		}
 	}
 }

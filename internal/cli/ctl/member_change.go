@@ -20,7 +20,7 @@ func memberID(args []string) (uint64, error) {
 	id, err := strconv.ParseUint(args[0], 16, 64)
 	if err != nil {
 		return 0, &failure{
-			code: exitArgs, text: fmt.Sprintf("bad member ID arg (%s), expecting ID in Hex", err), hint: "'member list' shows the ids", cause: err,
+			code: exitArgs, text: fmt.Sprintf("bad member ID arg (%s), expecting ID in Hex", err), hint: "'member list' shows the member IDs", cause: err,
 		}
 	}
 	return id, nil
@@ -136,7 +136,7 @@ func addPeerURLHint(err error, peerURLs string) error {
 	if err == nil || !strings.Contains(message(err), "member URLs are invalid") {
 		return err
 	}
-	hint := "each of --peer-urls must have the form http://host:port, without a path"
+	hint := "each URL in --peer-urls must have the form http://host:port, without a path"
 	for u := range strings.SplitSeq(peerURLs, ",") {
 		if wrong := server.CheckPeerURL(strings.TrimSpace(u)); wrong != nil {
 			hint = "--peer-urls: " + wrong.Error()

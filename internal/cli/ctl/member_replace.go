@@ -50,7 +50,7 @@ Members started with --join replace themselves and do not need this command.`,
 			return v.replace(ctx, p, args[0], name, peerURLs)
 		}),
 	}
-	cmd.Flags().StringVar(&name, "name", "", "the new member's name (default: the old one's)")
+	cmd.Flags().StringVar(&name, "name", "", "name of the new member (default: the name of the old member)")
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma-separated peer URLs of the new member (default: those of the old member)")
 	return cmd
 }
@@ -95,8 +95,8 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 		return err
 	}
 	id := added.GetMember().GetID()
-	fmt.Fprintf(v.err, "Start it with these settings and an empty data directory. It is promoted once it has caught up. If this command exits first, "+
-		"run 'member promote %x'.\n", id)
+	fmt.Fprintf(v.err, "Start the new member with these settings and an empty data directory. It is promoted once it has caught up. "+
+		"If this command exits before then, run 'member promote %x'.\n", id)
 	err = v.retryStep(ctx, "promote the new member", func() error {
 		_, err := call(ctx, v, cluster.MemberPromote, &pb.MemberPromoteRequest{ID: id})
 		if err != nil && strings.HasSuffix(message(err), "can only promote a learner member") {
@@ -109,7 +109,7 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 		err = v.retryStep(ctx, "confirm that the new member has started", func() error {
 			m, err := v.findMember(ctx, cluster, strconv.FormatUint(id, 16))
 			if err == nil && m.GetName() == "" {
-				return status.Error(codes.FailedPrecondition, "it has not published its name yet")
+				return status.Error(codes.FailedPrecondition, "the new member has not published its name to the cluster yet")
 			}
 			return err
 		})
@@ -138,7 +138,7 @@ func (v *invocation) findMember(ctx context.Context, cluster pb.ClusterClient, w
 			return list.GetMembers()[i], nil
 		}
 	}
-	return nil, &failure{code: exitError, text: fmt.Sprintf("no member has the name or id %q", which), hint: "'member list' shows the members"}
+	return nil, &failure{code: exitError, text: fmt.Sprintf("no member has the name or ID %q", which), hint: "'member list' shows the members"}
 }
 
 // isServing reports whether m responds at one of its client URLs.

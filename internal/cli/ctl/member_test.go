@@ -56,7 +56,7 @@ func TestMemberCommandsMatchEtcdctl(t *testing.T) {
 		{"member add m2 --peer-urls=http://a:1,http://b", 1, "", `--peer-urls: "http://b" has no port`},
 		{"member update " + id + " --peer-urls=ftp://a:1", 1, "", `scheme "ftp" is not supported`},
 		{"member add m2 --peer-urls=http://a:1/", 1, "", "without a path"},
-		{"member replace m7", 1, "", `no member has the name or id "m7"`},
+		{"member replace m7", 1, "", `no member has the name or ID "m7"`},
 		{"member replace m0 --peer-urls=http://a", 128, "", "has no port"},
 		{"member remove xyz", 128, "", "expecting ID in Hex"},
 		{"member remove 1", 1, "", "Error: etcdserver: member not found\n"},
@@ -145,7 +145,7 @@ func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 		out, err, why string
 	}{
 		{0, 0, ", 2, 1, 1", "", "whole"},
-		{sha256.Size, 0, ", 2, 1, 1", "no hash at its end: not verified", "without its hash"},
+		{sha256.Size, 0, ", 2, 1, 1", "has no checksum, so its integrity was not verified", "without its hash"},
 		{sha256.Size / 2, 1, "", "cut short", "with half of its hash"},
 	} {
 		if err := os.WriteFile(short, b[:len(b)-c.cut], 0o600); err != nil {

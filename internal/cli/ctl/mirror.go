@@ -37,7 +37,7 @@ func makeMirrorCommand(g *globals) *cobra.Command {
 	to := *g
 	cmd := &cobra.Command{
 		Use:   "make-mirror [options] <destination>",
-		Short: "Copy keys to another cluster, and follow their changes",
+		Short: "Copy keys to another cluster and keep them up to date",
 		Long: `Copy keys to another cluster and replicate their changes until interrupted. Each revision is applied
 as one transaction, up to --max-txn-ops. Leases are not copied: a key is deleted at the destination
 when it is deleted at the source. Keys that exist only at the destination are kept. The markers of
@@ -85,7 +85,7 @@ The number of changes applied is printed every 30 seconds. To resume after an in
 	}
 	f := cmd.Flags()
 	f.StringVar(&m.prefix, "prefix", "", "copy only the keys with this prefix")
-	f.Int64Var(&m.rev, "rev", 0, "copy only changes from this revision on")
+	f.Int64Var(&m.rev, "rev", 0, "skip the initial copy and replicate changes starting at this revision")
 	f.UintVar(&m.maxOps, "max-txn-ops", 128, "maximum number of changes in one transaction")
 	f.StringVar(&m.destPrefix, "dest-prefix", "", "prefix that replaces --prefix at the destination")
 	f.BoolVar(&m.noDestPrefix, "no-dest-prefix", false, "strip --prefix from the keys at the destination")

@@ -54,7 +54,7 @@ func moveLeaderCommand(g *globals) *cobra.Command {
 				return errors.Join(failures...)
 			}
 			return &failure{
-				code: exitArgs, text: fmt.Sprintf("no leader endpoint given at %v", endpoints), hint: "give all members with --endpoints; 'endpoint status --cluster' shows which one leads",
+				code: exitArgs, text: fmt.Sprintf("no leader endpoint given at %v", endpoints), hint: "--endpoints must include the current leader; 'endpoint status --cluster' shows which member is the leader",
 			}
 		}),
 	}

@@ -14,7 +14,7 @@ import (
 func nodeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "node",
-		Short: "List, drain and resume the hosts that run instances",
+		Short: "List, drain and resume the hosts that run service instances",
 		Example: `  muster ctl node list
   muster ctl node drain h12 --for 2h --reason "new kernel" --wait`,
 	}
@@ -25,7 +25,7 @@ func nodeCommand(g *globals) *cobra.Command {
 func nodeListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "List the hosts that have instances",
+		Short:   "List the hosts that have registered service instances",
 		Long:    `List the hosts: name, number of serving instances and total number of instances.`,
 		Example: `  muster ctl node list -w table`,
 		Args:    noArgs(g),
@@ -97,8 +97,8 @@ func nodeDrainCommand(g *globals) *cobra.Command {
 	var maintenance bool
 	cmd := nodeChange(g, &cobra.Command{
 		Use:   "drain",
-		Short: "Take all instances on a host out of traffic",
-		Long: `Take all instances on a host out of traffic, including those that register later, until --for
+		Short: "Stop sending traffic to all service instances on a host",
+		Long: `Stop sending traffic to all instances on a host, including those that register later, until --for
 elapses or 'node resume' is run. Overrides on individual instances are not affected.`,
 		Example: `  muster ctl node drain h12 --for 2h --reason "new kernel" --wait && reboot`,
 	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
@@ -109,7 +109,7 @@ elapses or 'node resume' is run. Overrides on individual instances are not affec
 		return overrideChange(discovery.SetNodeOverride(ctx, c, node, d.override(o), d.duration))
 	})
 	d.addFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "mark the host as in maintenance rather than draining, so that nothing waits for it")
+	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "set the status of the host's instances to MAINTENANCE instead of DRAINING")
 	return cmd
 }
 

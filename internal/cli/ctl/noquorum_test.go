@@ -55,7 +55,7 @@ func TestHintExplainsLostQuorum(t *testing.T) {
 			out, errOut := newScreen(), newScreen()
 			code := execute(t.Context(), append([]string{"--endpoints", endpoint, "--command-timeout", "1s"}, strings.Fields(args)...), in, out, errOut)
 			said := errOut.String()
-			if code == 0 || strings.Contains(said, "no member answered") || strings.Contains(said, "including http or https") {
+			if code == 0 || strings.Contains(said, "no member answered") || strings.Contains(said, "(http or https)") {
 				t.Errorf("%s: exit code %d, %q; the error must not claim that no member answered", args, code, said)
 			}
 			for _, want := range []string{"no leader", "more than half", "'endpoint status --cluster'"} {

@@ -20,7 +20,7 @@ func askPassword(v *invocation) (string, error) {
 	if err != nil {
 		return "", &failure{
 			code: exitError, text: fmt.Sprintf("no password for --user %s: %v", v.g.user, err),
-			hint: "give --user NAME:PASSWORD, --password or ETCDCTL_PASSWORD", cause: err,
+			hint: "specify the password with --user NAME:PASSWORD, --password or ETCDCTL_PASSWORD", cause: err,
 		}
 	}
 	return password, nil

@@ -48,7 +48,7 @@ func newPrinter(format string, w io.Writer, hex bool) (Printer, error) {
 	}
 	return nil, &failure{
 		code: exitFeature, text: "unsupported output format",
-		hint: fmt.Sprintf("unknown format -w %s; use simple, fields, json, protobuf or table", format),
+		hint: fmt.Sprintf("unknown output format %s; set -w to simple, fields, json, protobuf or table", format),
 	}
 }
 
@@ -65,7 +65,7 @@ func unsupported(format string, r result) error {
 		known += ", protobuf"
 	}
 	return &failure{
-		code: exitFeature, text: format + " not supported as output format", hint: "nothing was sent; this command supports -w " + known,
+		code: exitFeature, text: format + " not supported as output format", hint: "no request was sent; this command supports -w " + known,
 	}
 }
 
@@ -143,7 +143,7 @@ func (p *jsonPrinter) Print(r result) error {
 	}
 	b, err := json.Marshal(f.json(p.hex))
 	if err != nil {
-		return fmt.Errorf("write as json: %w", err)
+		return fmt.Errorf("cannot write the output as JSON: %w", err)
 	}
 	_, err = p.w.Write(append(termescape.JSON(b), '\n'))
 	return err
@@ -165,7 +165,7 @@ func (p *protoPrinter) Print(r result) error {
 	}
 	b, err := proto.Marshal(f.message())
 	if err != nil {
-		return fmt.Errorf("write as protobuf: %w", err)
+		return fmt.Errorf("cannot write the output as protobuf: %w", err)
 	}
 	_, err = p.w.Write(b)
 	return err

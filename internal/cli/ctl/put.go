@@ -64,7 +64,7 @@ func (o *putFlags) request(args []string, in io.Reader) (*pb.PutRequest, error) 
 	case len(args) == 0:
 		return nil, badArgs(usage)
 	case len(args) > 2:
-		return nil, &failure{code: exitArgs, text: usage, hint: fmt.Sprintf("there are %d arguments; quote a value that has spaces", len(args))}
+		return nil, &failure{code: exitArgs, text: usage, hint: fmt.Sprintf("got %d arguments; quote the value if it contains spaces", len(args))}
 	}
 	req := &pb.PutRequest{Key: []byte(args[0]), PrevKv: o.prevKV, IgnoreValue: o.ignoreValue, IgnoreLease: o.ignoreLease}
 	switch {

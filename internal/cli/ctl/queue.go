@@ -24,9 +24,9 @@ worker dies, the item is delivered to another. An item that fails too often beco
   muster ctl queue stats mail`,
 	}
 	cmd.AddCommand(queuePutCommand(g), queueTakeCommand(g), queueStatsCommand(g), queueReplayCommand(g),
-		queueListCommand(g, "peek", "Show the next items without taking them",
+		queueListCommand(g, "peek", "Show the next items without removing them from the queue",
 			`Show the ready items in delivery order: ID, attempts so far, reason for the last failure, and value.`, (*queue.Queue).Peek),
-		queueListCommand(g, "dead", "Show the dead letters",
+		queueListCommand(g, "dead", "Show the dead letters (items that ran out of attempts)",
 			`Show the items that ran out of attempts: ID, attempts, reason for the last failure, and value.
 'queue replay' requeues or deletes them.`, (*queue.Queue).Dead))
 	return cmd
@@ -60,7 +60,7 @@ puts nothing and prints the ID of the first item.`,
   muster ctl queue put reports weekly --delay 1h --dedup-id "report-$(date +%V)"`,
 		RunE: g.runWithPrinter(queuedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) == 0 {
-				return badArgs("queue put needs a queue's name and values, or a value as input")
+				return badArgs("queue put needs a queue name, followed by values or with one value on standard input")
 			}
 			values, err := v.readValues(args[1:])
 			if err != nil {
@@ -83,8 +83,8 @@ puts nothing and prints the ID of the first item.`,
 	}
 	f := cmd.Flags()
 	f.Int8Var(&m.Priority, "priority", 0, "priority from -128 to 127; higher priorities are delivered first")
-	f.DurationVar(&m.Delay, "delay", 0, "time before the items can be taken")
-	f.StringVar(&m.DedupID, "dedup-id", "", "skip the put if an item with this ID was put in the last five minutes")
+	f.DurationVar(&m.Delay, "delay", 0, "delay before the items become available to workers")
+	f.StringVar(&m.DedupID, "dedup-id", "", "deduplication ID; nothing is added if the same ID was used in the last five minutes")
 	f.IntVar(&maxDepth, "max-depth", 0, "fail if the queue would hold more than this many items (0: unlimited)")
 	return cmd
 }
@@ -165,7 +165,7 @@ func queueReplayCommand(g *globals) *cobra.Command {
 	var drop bool
 	cmd := &cobra.Command{
 		Use:   "replay NAME [ID...]",
-		Short: "Requeue or delete dead letters",
+		Short: "Requeue or delete dead letters (items that ran out of attempts)",
 		Long: `Requeue the dead letters with these IDs, or all of them, and reset their attempt counts. With
 --drop, delete them instead.`,
 		Example: `  muster ctl queue replay mail

@@ -33,7 +33,7 @@ func queueTakeCommand(g *globals) *cobra.Command {
 	var t queueWorker
 	cmd := &cobra.Command{
 		Use:   "take NAME [COMMAND [ARG...]]",
-		Short: "Take an item and print it or run a command on it",
+		Short: "Take an item from a queue, and print it or pass it to a command",
 		Long: `Wait for an item and run COMMAND with the item on standard input. If COMMAND succeeds, the item is
 completed. Otherwise the item is returned to the queue, and the exit code is that of COMMAND.
 Without COMMAND, the item is printed and completed.
@@ -63,8 +63,8 @@ dead'.`,
 		}),
 	}
 	f := cmd.Flags()
-	f.BoolVar(&t.forever, "forever", false, "take one item after another")
-	f.BoolVar(&t.noWait, "no-wait", false, "fail if there is no item")
+	f.BoolVar(&t.forever, "forever", false, "keep taking items until interrupted")
+	f.BoolVar(&t.noWait, "no-wait", false, "fail instead of waiting if no item is ready")
 	f.DurationVar(&t.retryAfter, "retry-after", 0, "delay before a failed item can be taken again")
 	f.IntVar(&t.maxAttempts, "max-attempts", queue.DefaultMaxAttempts, "attempts before an item becomes a dead letter (0: unlimited)")
 	f.IntVar(&t.ttl, "ttl", 10, "seconds until the item is requeued if this process dies")
@@ -127,7 +127,7 @@ func (t *queueWorker) claim(ctx context.Context, c *queue.Consumer) (*queue.Item
 	}
 	some, err := c.TryClaim(ctx, 1)
 	if err == nil && len(some) == 0 {
-		err = &failure{code: exitError, text: "no item to take", hint: "'queue stats' counts the claimed, delayed and dead items; omit --no-wait to wait for an item"}
+		err = &failure{code: exitError, text: "no item to take from the queue", hint: "'queue stats' counts the claimed, delayed and dead items; omit --no-wait to wait for an item"}
 	}
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (t *queueWorker) process(ctx context.Context, v *invocation, p Printer, s *
 		return back
 	}
 	if t.forever {
-		fmt.Fprintf(v.err, "Warning: %s: attempt %d failed (%s); the item was returned to the queue\n", item.ID, item.Attempt, message(err))
+		fmt.Fprintf(v.err, "Warning: item %s: attempt %d failed (%s); the item was returned to the queue\n", item.ID, item.Attempt, message(err))
 	}
 	return err
 }

@@ -16,10 +16,10 @@ import (
 func quotaCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "quota",
-		Short: "Limit the bytes and keys under a prefix",
-		Long: `Limit the bytes and keys under a prefix. A quota counts live keys and values, not history. A write that would exceed
-it is refused, and the rest of the cluster is not affected. Deletes, lease renewals, and the failures and drains of
-registered instances are still accepted.`,
+		Short: "Limit the size and number of keys under a prefix",
+		Long: `Limit the size and number of keys under a prefix. A quota counts current keys and values, not old revisions. A write
+that would exceed the quota is rejected, and other prefixes are not affected. Deletes, lease renewals, and writes that
+record the failure or drain of a registered service instance are still accepted.`,
 		Example: `  muster ctl quota set /shop/ --bytes 100MiB --keys 100000
   muster ctl quota list`,
 	}
@@ -32,16 +32,16 @@ func quotaSetCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set <prefix>",
 		Short: "Set the quota of a prefix",
-		Long: `Set the quota of a prefix. A limit that is not given stays as it is; in a new quota it is unlimited. A limit below the
-present use deletes nothing, and 0 allows no growth at all. Quotas cannot overlap. Needs the root role.`,
+		Long: `Set the quota of a prefix. An omitted limit is left unchanged, or is unlimited in a new quota. Setting a limit below the
+current usage deletes nothing, and a limit of 0 allows no growth. Quotas cannot overlap. The command requires the root role.`,
 		Example: `  muster ctl quota set /shop/ --bytes 100MiB --keys 100000
   muster ctl quota set /shop/ --keys unlimited`,
 	}
-	cmd.Flags().StringVar(&bytes, "bytes", "", "limit on the total length of keys and values, such as 100MiB, or unlimited")
-	cmd.Flags().StringVar(&keys, "keys", "", "limit on the number of keys, or unlimited")
+	cmd.Flags().StringVar(&bytes, "bytes", "", "limit on the total length of keys and values, such as 100MiB, or 'unlimited'")
+	cmd.Flags().StringVar(&keys, "keys", "", "limit on the number of keys, or 'unlimited'")
 	cmd.RunE = g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) != 1 {
-			return badArgs("quota set needs one prefix")
+			return badArgs("quota set needs one argument, the key prefix")
 		}
 		q := machine.PrefixQuota{Prefix: args[0]}
 		var err error
@@ -73,7 +73,7 @@ func quotaLimit(cmd *cobra.Command, flag, value, want string, parse func(string)
 	}
 	n, err := parse(value)
 	if err != nil || n < 0 {
-		return 0, badArgs("invalid --%s %q: give %s, or %s", flag, value, want, unlimited)
+		return 0, badArgs("invalid --%s %q: specify %s, or %s", flag, value, want, unlimited)
 	}
 	return n, nil
 }
@@ -89,8 +89,8 @@ func parseKeyCount(s string) (int64, error) {
 func quotaListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "List the quotas and their use",
-		Long:    `List the quotas and their use. Only quotas whose whole prefix the user may read are shown.`,
+		Short:   "List the quotas and their usage",
+		Long:    `List the quotas and their usage. Only quotas whose whole prefix the user may read are shown.`,
 		Example: `  muster ctl quota list -w json`,
 		Args:    noArgs(g),
 		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
@@ -107,11 +107,11 @@ func quotaRemoveCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "remove <prefix>",
 		Short:   "Remove the quota of a prefix",
-		Long:    `Remove the quota of a prefix. Its keys stay. Needs the root role.`,
+		Long:    `Remove the quota of a prefix. The keys under the prefix are kept. The command requires the root role.`,
 		Example: `  muster ctl quota remove /shop/`,
 		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
-				return badArgs("quota remove needs one prefix")
+				return badArgs("quota remove needs one argument, the key prefix")
 			}
 			removed, err := v.callQuota(ctx, "QuotaRemove", machine.PrefixQuota{Prefix: args[0]})
 			if err != nil {
@@ -140,8 +140,8 @@ func (v *invocation) callQuota(ctx context.Context, method string, q machine.Pre
 		return machine.ParseQuotas(reply.ProtoReflect().GetUnknown())
 	case codes.Unimplemented:
 		return nil, &failure{
-			code: exitError, cause: err, text: "this endpoint does not support quotas: it is etcd, or a member or agent of an older release",
-			hint: "upgrade all members first, and the agent if --endpoints names one",
+			code: exitError, cause: err, text: "this endpoint does not support quotas: it runs etcd or an older Muster release",
+			hint: "upgrade all members first; if --endpoints points to an agent, upgrade the agent too",
 		}
 	case codes.PermissionDenied:
 		return nil, &failure{code: exitError, cause: err, text: message(err), hint: "only a user with the root role may set and remove quotas"}

@@ -48,7 +48,7 @@ func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
 	if findings, _, _ := strings.Cut(out, `"quotas"`); strings.Contains(findings, "/a/") || !strings.Contains(out, `"limit_keys":null,"state":"near"`) {
 		t.Errorf("doctor: %s", out)
 	}
-	expect("doctor", -1, "Prefix quotas count neither history nor leases")
+	expect("doctor", -1, "Prefix quotas do not count old revisions or leases")
 
 	resp, err := http.Get("http://" + strings.TrimPrefix(endpoint, "http://") + "/metrics")
 	if err != nil {

@@ -59,7 +59,7 @@ func (r memberAdded) advice() string {
 	if i < 0 || r.GetMembers()[i].GetName() == "" {
 		return ""
 	}
-	return termescape.Sprintf(`Note: the command that starts %[1]s is out of date: if its data were lost, it would bootstrap a new cluster. From now on, start it with
+	return termescape.Sprintf(`Note: the command that starts %[1]s is out of date: if the member lost its data, that command would bootstrap a new cluster. From now on, start the member with
   --name=%[1]s --initial-cluster=%[2]s --initial-cluster-state=existing
 and keep its other flags unchanged.
 `, r.GetMembers()[i].GetName(), r.initialCluster())

@@ -36,7 +36,7 @@ environment, and gets SIGTERM and then SIGKILL if the lease cannot be renewed. I
 			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, args[1:]) })
 		}),
 	}
-	cmd.Flags().IntVar(&permits, "permits", 0, "total number of permits (0: use the stored number)")
+	cmd.Flags().IntVar(&permits, "permits", 0, "total number of permits (0: use the number stored for the existing semaphore)")
 	cmd.Flags().IntVar(&take, "take", 1, "number of permits to acquire")
 	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds until the permits are released if this process dies")
 	return cmd

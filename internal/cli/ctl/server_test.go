@@ -270,7 +270,7 @@ func TestWithAServer(t *testing.T) {
 		put(t, "w1", "one")
 		r.awaitOutput("one")
 		cluster.Kill(0)
-		if !r.err.wait("Warning: the watch has no connection") {
+		if !r.err.wait("Warning: the watch is disconnected") {
 			t.Errorf("stderr is %q; want a warning", r.err)
 		}
 		cluster.Restart(0)

@@ -30,7 +30,7 @@ func serviceListCommand(g *globals) *cobra.Command {
 	var workers bool
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the services of all namespaces, or of one",
+		Short: "List the services in all namespaces or in one namespace",
 		Long: `List the services: namespace, name, number of serving instances and total number of instances. If an
 instance has never served, the reason is shown too.`,
 		Example: `  muster ctl service list
@@ -140,7 +140,7 @@ time. -w json also shows who deregistered or resumed instances, and why.`,
 			return p.Print(r)
 		}),
 	}
-	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace of the service, if the name includes none (default: default)")
+	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")
 	cmd.Flags().BoolVar(&workers, "workers", false, "include instances without a port")
 	cmd.Flags().StringVar(&dc, "dc", "", dcUsage)
 	return cmd
@@ -159,7 +159,7 @@ func lastDeregistration(notes map[string]discovery.Note) string {
 	if lastID == "" {
 		return ""
 	}
-	return strings.TrimSuffix(fmt.Sprintf("%s was deregistered %s by %s: %s", lastID, time.UnixMilli(last.AtUnixMS).Format(time.RFC3339), last.By, last.Reason), ": ")
+	return strings.TrimSuffix(fmt.Sprintf("%s was deregistered at %s by %s: %s", lastID, time.UnixMilli(last.AtUnixMS).Format(time.RFC3339), last.By, last.Reason), ": ")
 }
 
 func showService(ctx context.Context, client *sdk.Client, namespace, name string, workers bool) (serviceResult, error) {

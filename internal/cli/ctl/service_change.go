@@ -62,7 +62,7 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 	cmd.Use += " SERVICE/ID [SERVICE/ID ...]"
 	cmd.RunE = g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) == 0 {
-			return badArgs("service %s needs instances, each as SERVICE/ID, such as web/web-1", name)
+			return badArgs("service %s needs one or more instances in the form SERVICE/ID, such as web/web-1", name)
 		}
 		refs := make([]discovery.Ref, 0, len(args))
 		for _, arg := range args {
@@ -98,7 +98,7 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 		failures = append(failures, wait.await(ctx, v, client, services, rev))
 		return errors.Join(append(failures, p.Print(r))...)
 	})
-	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace for service names that include none")
+	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if a service name does not include one")
 	wait.addFlag(cmd.Flags())
 	return cmd
 }
@@ -116,8 +116,8 @@ func serviceDrainCommand(g *globals) *cobra.Command {
 	var maintenance bool
 	cmd := changeCommand(g, &cobra.Command{
 		Use:   "drain",
-		Short: "Take instances out of traffic",
-		Long: `Take instances out of traffic. They keep running, but DNS, HTTP lookups and watchers no longer
+		Short: "Stop sending traffic to service instances",
+		Long: `Stop sending traffic to instances. They keep running, but DNS, HTTP lookups and watchers no longer
 return them. The drain survives restarts of the instance and its registrar, and lasts until --for
 elapses or 'service resume' is run. It replaces any earlier override.`,
 		Example: `  muster ctl service drain web/web-1 --for 30m --reason "new disk"
@@ -131,7 +131,7 @@ elapses or 'service resume' is run. It replaces any earlier override.`,
 		return overrideChange(discovery.SetOverride(ctx, c, ref, d.override(o), d.duration))
 	})
 	d.addFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "mark the instance as in maintenance rather than draining, so that nothing waits for it")
+	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "set the status of the instances to MAINTENANCE instead of DRAINING")
 	return cmd
 }
 
@@ -146,7 +146,7 @@ any earlier override, including a drain, and lasts until --for elapses or 'servi
 		Example: `  muster ctl service weight web/web-1 --to 10 --for 2h --reason "canary"`,
 	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
 		if weight == 0 {
-			return change{}, badArgs("service weight needs --to, above 0; 'service drain' takes an instance out of traffic")
+			return change{}, badArgs("service weight needs --to with a weight greater than 0; to stop all traffic to an instance, use 'service drain'")
 		}
 		return overrideChange(discovery.SetOverride(ctx, c, ref, d.override(discovery.Override{Weight: weight}), d.duration))
 	})
@@ -179,7 +179,7 @@ func serviceDeregisterCommand(g *globals) *cobra.Command {
 		Short: "Remove abandoned instances from the registry",
 		Long: `Remove instances from the registry, regardless of which client registered them. Use this for
 abandoned instances. A running registrar registers its instance again, so use 'service drain' for
-those. 'service show -w json' shows the author and reason for a month.`,
+such an instance. For a month afterwards, 'service show -w json' shows who removed it and why.`,
 		Example: `  muster ctl service deregister web/web-1 --reason "its host is gone"`,
 	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
 		author := d.override(discovery.Override{})
@@ -192,7 +192,7 @@ those. 'service show -w json' shows the author and reason for a month.`,
 
 func overrideChange(d discovery.Decision, err error) (change, error) {
 	if errors.Is(err, discovery.ErrRemoved) {
-		return change{"deregistered, because the store is too full to record this: it gets traffic again once there is room, so repeat the command then", d.Rev}, nil
+		return change{"deregistered, because the store is too full to save the override; once space is freed, the instance registers again and receives traffic, so repeat the command then", d.Rev}, nil
 	}
 	return change{formatOverride(d.Override), d.Rev}, invalidAsUsage(err)
 }

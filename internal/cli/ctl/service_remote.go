@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-const dcUsage = "read this cluster's copy of a linked data centre"
+const dcUsage = "name of a linked data centre; read its services from the local replica"
 
 // readCopy reads the locally replicated registry of the data centre dc. It reads the service svc,
 // or all services if svc is zero. It prints a warning if the data is stale, and returns nil if dc
@@ -32,7 +32,7 @@ func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.Servic
 	}
 	remote, err := s.In(dc)
 	if l, _ := s.Link(dc); err == nil && l.Stale {
-		fmt.Fprintf(v.err, "Warning: no contact with %s for %s; this is its last known state\n", dc, time.Since(l.Heard).Truncate(time.Second))
+		fmt.Fprintf(v.err, "Warning: no contact with %s for %s; showing the last known state of that data centre\n", dc, time.Since(l.Heard).Truncate(time.Second))
 	}
 	return remote, err
 }
@@ -87,7 +87,7 @@ func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name stri
 	if s == nil {
 		return serviceResult{}, &failure{
 			code: exitError, text: fmt.Sprintf("service %q isn't registered in namespace %q of %s", name, namespace, remote.DC()),
-			hint: fmt.Sprintf("'service list --dc %s' shows its services", remote.DC()),
+			hint: fmt.Sprintf("'service list --dc %s' shows the services of that data centre", remote.DC()),
 		}
 	}
 	r := serviceResult{Revision: remote.Rev(), Namespace: namespace, Name: name, Instances: remoteInstances(s, workers)}
@@ -102,13 +102,13 @@ func (v *invocation) noteFailover(ctx context.Context, policy discovery.Service)
 	route, err := v.readRoute(ctx, policy)
 	switch dc := route.Whole.DC; {
 	case err != nil:
-		fmt.Fprintf(v.err, "Warning: cannot determine where the service fails over to: %v\n", err)
+		fmt.Fprintf(v.err, "Warning: cannot determine the service's failover target: %v\n", err)
 	case dc != "":
 		stale := ""
 		if !route.StaleSince.IsZero() {
-			stale = ", whose copy is stale"
+			stale = ", whose local replica is stale"
 		}
-		fmt.Fprintf(v.err, "Note: lookups fail over to %s%s; --dc %[1]s shows its instances\n", dc, stale)
+		fmt.Fprintf(v.err, "Note: lookups fail over to %s%s; use --dc %[1]s to see the instances there\n", dc, stale)
 	}
 }
 
@@ -140,7 +140,7 @@ func (v *invocation) warnUnlinked(ctx context.Context, dcs []string) {
 	copies, err := linkstate.Copies(ctx, v.client)
 	for _, dc := range dcs {
 		if err == nil && !slices.ContainsFunc(copies, func(c linkstate.Copy) bool { return c.DC == dc && c.To == "" }) {
-			fmt.Fprintf(v.err, "Warning: %s is not a linked data centre, and is skipped until it is: see 'dc list'\n", dc)
+			fmt.Fprintf(v.err, "Warning: %s is not a linked data centre, so failover skips it until it is linked; see 'dc list'\n", dc)
 		}
 	}
 }

@@ -20,8 +20,8 @@ func TestServiceShowReportsFailover(t *testing.T) {
 			{"health web/a CRITICAL", "", "the initial replication is not complete"},
 			{"heard eu 0s", "", "lookups fail over to eu; --dc eu"},
 			{"heard eu 0s", "us", ""},
-			{"heard eu 1m", "", "lookups fail over to eu, whose copy is stale"},
-			{"heard eu 1m", "eu", "its last known state"},
+			{"heard eu 1m", "", "lookups fail over to eu, whose local replica is stale"},
+			{"heard eu 1m", "eu", "showing the last known state"},
 		} {
 			golden.Write(t, client, c.step)
 			var notes strings.Builder

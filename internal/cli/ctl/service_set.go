@@ -36,21 +36,21 @@ show -w json' shows the policy.`,
 	set["dns-ttl"] = func(to *discovery.Service) { to.DNSTTL = s.DNSTTL }
 	fs.Uint32Var(&s.MaxAnswers, "max-answers", 0, "maximum number of addresses in a DNS answer (0: the server's default)")
 	set["max-answers"] = func(to *discovery.Service) { to.MaxAnswers = s.MaxAnswers }
-	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "healthy fraction, 0 to 1, at or below which unhealthy instances also get traffic (0: never)")
+	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "send traffic to unhealthy instances too when the fraction of healthy instances is at or below this value, from 0 to 1 (0: never)")
 	set["protect-threshold"] = func(to *discovery.Service) { to.ProtectThreshold = s.ProtectThreshold }
-	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres that take the traffic, in order, while too few instances here are healthy")
+	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres to fail over to, in order of preference, when too few local instances are healthy")
 	set["failover"] = func(to *discovery.Service) { to.Failover = s.Failover }
-	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "healthy fraction, 0 to 1, below which failover begins (0: when no instance is healthy)")
+	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "fail over when the fraction of healthy instances is below this value, from 0 to 1 (0: only when no instance is healthy)")
 	set["failover-below"] = func(to *discovery.Service) { to.FailoverBelow = s.FailoverBelow }
-	fs.StringSliceVar(&s.Aliases, "alias", nil, "additional DNS names, relative to the zone")
+	fs.StringSliceVar(&s.Aliases, "alias", nil, "additional DNS names for the service, relative to the DNS zone")
 	set["alias"] = func(to *discovery.Service) { to.Aliases = s.Aliases }
 	fs.StringToStringVar(&s.Meta, "meta", nil, "arbitrary metadata, as KEY=VALUE,…")
 	set["meta"] = func(to *discovery.Service) { to.Meta = s.Meta }
 	text(&s.LBPolicy, "lb", "how clients choose among the instances: "+strings.Join(discovery.LBPolicies, ", "), func(to *discovery.Service) { to.LBPolicy = s.LBPolicy })
-	text(&s.Affinity, "affinity", "request attribute that the ring and maglev policies hash, such as a header name", func(to *discovery.Service) { to.Affinity = s.Affinity })
-	text(&s.ExternalName, "external-name", "host name outside the registry that the service is an alias for", func(to *discovery.Service) { to.ExternalName = s.ExternalName })
+	text(&s.Affinity, "affinity", "request attribute, such as a header name, to use as the hash key for --lb ring and --lb maglev", func(to *discovery.Service) { to.Affinity = s.Affinity })
+	text(&s.ExternalName, "external-name", "make the service an alias for this external host name", func(to *discovery.Service) { to.ExternalName = s.ExternalName })
 	text(&s.EmptyAnswer, "empty-answer", "DNS response when no instance is serving: nodata (default) or nxdomain", func(to *discovery.Service) { to.EmptyAnswer = s.EmptyAnswer })
-	fs.StringVar(&namespace, "namespace", "", "namespace of the service, if the name includes none (default: default)")
+	fs.StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")
 	d.addAuthorFlags(fs)
 	wait.addFlag(fs)
 
@@ -60,7 +60,7 @@ show -w json' shows the policy.`,
 		}
 		ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
 		if err != nil {
-			return badArgs("%s: %v; an instance's share of the traffic is set with 'service weight'", args[0], err)
+			return badArgs("%s: %v; to change the traffic weight of a single instance, use 'service weight'", args[0], err)
 		}
 		for i, dc := range s.Failover {
 			s.Failover[i] = strings.ToLower(dc)

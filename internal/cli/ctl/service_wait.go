@@ -26,7 +26,7 @@ import (
 type waitFlag struct{ time.Duration }
 
 func (p *waitFlag) addFlag(fs *pflag.FlagSet) {
-	fs.DurationVar(&p.Duration, "wait", 0, "wait until all watchers have seen the change and the longest DNS TTL has passed; fail and list any watchers that take longer than this")
+	fs.DurationVar(&p.Duration, "wait", 0, "wait until all watching clients have received the change and cached DNS answers have expired; fail if a client has not received it within this duration")
 	fs.Lookup("wait").NoOptDefVal = "30s"
 }
 
@@ -85,7 +85,7 @@ func (v *invocation) awaitDelivery(ctx context.Context, httpClient *http.Client,
 	if names := slices.Concat(late...); len(names) > 0 {
 		return 0, &failure{
 			code: exitError, text: "the change is stored, but has not yet reached " + strings.Join(names, ", "),
-			hint: "a disconnected client may keep using old data; check it, or wait longer with --wait=2m",
+			hint: "a disconnected client may keep using old data; check the listed clients and members, or wait longer, for example with --wait=2m",
 		}
 	}
 	for _, a := range answers {
@@ -96,7 +96,7 @@ func (v *invocation) awaitDelivery(ctx context.Context, httpClient *http.Client,
 
 // queryDelivery queries one member's /v1/heard at the first of its URLs that responds.
 func (v *invocation) queryDelivery(ctx context.Context, httpClient *http.Client, urls []string, query string, answer *httpapi.Heard) error {
-	err := errors.New("it has not published a client URL")
+	err := errors.New("the member has not published a client URL")
 	for _, u := range urls {
 		if err = v.getJSON(ctx, httpClient, u+"/v1/heard?"+query, answer); err == nil {
 			return nil
@@ -122,7 +122,7 @@ func (v *invocation) getJSON(ctx context.Context, httpClient *http.Client, url s
 	}
 	defer r.Body.Close()
 	if r.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s answers %s", url, r.Status)
+		return fmt.Errorf("%s returned HTTP status %s", url, r.Status)
 	}
 	return json.NewDecoder(r.Body).Decode(answer)
 }

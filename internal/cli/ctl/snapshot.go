@@ -47,7 +47,7 @@ limits the whole transfer.`,
 			if len(endpoints) != 1 {
 				return &failure{
 					code: exitInterrupted, text: fmt.Sprintf("snapshot must be requested to one selected node, not multiple %v", endpoints),
-					hint: "give one member with --endpoints",
+					hint: "specify exactly one member with --endpoints",
 				}
 			}
 			conn, err := client.ConnTo(endpoints[0])
@@ -122,7 +122,7 @@ func receiveSnapshot(recv func() (*pb.SnapshotResponse, error), w io.Writer) (ve
 		}
 	}
 	if sum := hash.Sum(nil); string(sum) != string(last) {
-		return version, fmt.Errorf("snapshot is damaged or cut short: its SHA-256 is %x, the server says %x", sum, last)
+		return version, fmt.Errorf("snapshot is damaged or truncated: the received data has SHA-256 %x, but the server reported %x", sum, last)
 	}
 	return version, nil
 }
@@ -143,7 +143,7 @@ copied from a data directory has no checksum and cannot be verified; a note on s
 				return err
 			}
 			if !st.Verified {
-				fmt.Fprintf(v.err, "Note: %s has no hash at its end: not verified\n", args[0])
+				fmt.Fprintf(v.err, "Note: %s has no checksum, so its integrity was not verified\n", args[0])
 			}
 			return p.Print(snapshotStatus{st})
 		}),

@@ -31,12 +31,12 @@ those of muster server: a single member at the default peer URL.
 Members restored from different data reject each other. If a restore is interrupted, the member does
 not start; restore into the same directory again.
 
-The new cluster's first leader derives a higher revision from its clock and marks earlier revisions
-compacted. Revisions and fencing tokens therefore keep rising, even if the same file is restored
-twice. --bump-revision adds an exact amount instead; 0 keeps the revision and the history.`,
+By default, the new cluster starts at a higher revision, computed from the current time, and earlier
+revisions are marked as compacted. Revisions and fencing tokens therefore keep increasing, even if the file
+is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revision and the key history.`,
 		Example: `  muster ctl snapshot restore backup.db --data-dir m1
 
-  # a cluster of three: the same on each machine, with its own name and peer URL
+  # three members: run this on each machine, with that member's name and peer URL
   muster ctl snapshot restore backup.db --data-dir m1 --name m1 --initial-advertise-peer-urls http://a:2380 \
     --initial-cluster m1=http://a:2380,m2=http://b:2380,m3=http://c:2380`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
@@ -75,9 +75,9 @@ twice. --bump-revision adds an exact amount instead; 0 keeps the revision and th
 	}
 	f := cmd.Flags()
 	cfg.AddFoundingFlags(f)
-	f.Uint64Var(&bump, "bump-revision", machine.FallbackBump, "raise the revision by exactly this much; if omitted, the new revision is derived from the clock, and the default is used only if the clock is unusable")
-	f.BoolVar(&compacted, "mark-compacted", true, "mark the history before the raised revision compacted")
+	f.Uint64Var(&bump, "bump-revision", machine.FallbackBump, "amount to add to the snapshot's revision; without this flag, the starting revision is computed from the current time (the default amount is added only if the system clock is wrong)")
+	f.BoolVar(&compacted, "mark-compacted", true, "mark all revisions before the new starting revision as compacted")
 	f.BoolVar(&skipHash, "skip-hash-check", false, "accept a file whose checksum is wrong or missing, such as one copied from a data directory")
-	f.Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "maximum size of the data, including history (0: the snapshot's quota, or 2 GiB for an etcd snapshot)")
+	f.Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "maximum size of the data in bytes, including old revisions (0: the snapshot's quota, or 2 GiB for an etcd snapshot)")
 	return cmd
 }

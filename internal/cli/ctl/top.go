@@ -37,20 +37,20 @@ The load is summed over all members. The command needs the root role. On a termi
 		RunE: g.runWithPrinter(loadReport{}, o.run),
 	}
 	fs := cmd.Flags()
-	fs.DurationVar(&o.interval, "interval", 2*time.Second, "the time between reports, from 1s to 30s")
+	fs.DurationVar(&o.interval, "interval", 2*time.Second, "time between reports, from 1s to 30s")
 	fs.IntVar(&o.count, "count", 0, "stop after this many reports; 0 runs until Ctrl-C (default: 0 on a terminal, else 1)")
-	fs.IntVar(&o.limit, "limit", 8, "rows in each table")
-	fs.IntVar(&o.depth, "depth", 2, "path segments in a prefix, from 1 to 5")
-	fs.StringVar(&o.sort, "sort", "requests", "order of the rows: requests, writes, bytes, watches or keep-alives")
+	fs.IntVar(&o.limit, "limit", 8, "maximum number of rows in each table")
+	fs.IntVar(&o.depth, "depth", 2, "number of leading path segments by which keys are grouped, from 1 to 5")
+	fs.StringVar(&o.sort, "sort", "requests", "column to sort by: requests, writes, bytes, watches or keep-alives")
 	return cmd
 }
 
 func (o *topOptions) run(ctx context.Context, v *invocation, p Printer, _ []string) error {
 	if o.interval < time.Second || o.interval > reqstats.Linger/2 {
-		return badArgs("--interval %v: give from 1s to %v", o.interval, reqstats.Linger/2)
+		return badArgs("invalid --interval %v: must be between 1s and %v", o.interval, reqstats.Linger/2)
 	}
 	if o.count < 0 {
-		return badArgs("--count %d: give 0 or more", o.count)
+		return badArgs("invalid --count %d: must not be negative", o.count)
 	}
 	screen := isTerminal(v.out) && v.g.format == "simple" && o.count != 1
 	if !screen && !v.cmd.Flags().Changed("count") {

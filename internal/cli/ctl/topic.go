@@ -40,7 +40,7 @@ the servers' memory forever. All publishers should use the same limits.`,
   muster ctl topic publish config --max-age 24h < app.yaml`,
 		RunE: g.runWithPrinter(publishedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) == 0 {
-				return badArgs("topic publish needs a topic's name and values, or a value as input")
+				return badArgs("topic publish needs a topic name, followed by values or with one value on standard input")
 			}
 			values, err := v.readValues(args[1:])
 			if err != nil {
@@ -60,9 +60,9 @@ the servers' memory forever. All publishers should use the same limits.`,
 			return p.Print(publishedResult{seq})
 		}),
 	}
-	cmd.Flags().Int64Var(&count, "max-count", 0, "messages to keep (0: unlimited)")
-	cmd.Flags().Int64Var(&size, "max-bytes", 0, "bytes of messages to keep (0: unlimited)")
-	cmd.Flags().DurationVar(&age, "max-age", 0, "how long to keep these messages (0: unlimited)")
+	cmd.Flags().Int64Var(&count, "max-count", 0, "maximum number of messages to keep in the topic (0: unlimited)")
+	cmd.Flags().Int64Var(&size, "max-bytes", 0, "maximum total size in bytes of the messages kept in the topic (0: unlimited)")
+	cmd.Flags().DurationVar(&age, "max-age", 0, "how long to keep the published messages (0: unlimited)")
 	return cmd
 }
 
@@ -109,7 +109,7 @@ is printed twice only if the previous subscriber was killed.`,
 					err = p.Print(messageResult{m.Seq, m.Revision, m.Value})
 					n++
 				case m.Missed < 0:
-					fmt.Fprintf(v.err, "Warning: some messages, up to sequence number %d, were trimmed before they could be printed, or the store was restored\n", m.Seq)
+					fmt.Fprintf(v.err, "Warning: messages up to sequence number %d may have been missed, because the topic was trimmed or the store was restored\n", m.Seq)
 				default:
 					fmt.Fprintf(v.err, "Warning: %d messages, up to sequence number %d, were trimmed before they could be printed\n", m.Missed, m.Seq)
 				}
@@ -124,7 +124,7 @@ is printed twice only if the previous subscriber was killed.`,
 		}),
 	}
 	cmd.Flags().StringVar(&from, "from", "now", "where to begin: now, oldest, or a revision")
-	cmd.Flags().StringVar(&cursor, "cursor", "", "name under which to save and resume the position")
+	cmd.Flags().StringVar(&cursor, "cursor", "", "name under which the read position is saved, so that a later run resumes from there")
 	cmd.Flags().IntVar(&count, "count", 0, "exit after this many messages (0: unlimited)")
 	complete(cmd, "from", "now", "oldest")
 	return cmd
@@ -156,7 +156,7 @@ func parseStart(from, cursor string, given bool) (topic.Start, error) {
 	}
 	rev, err := strconv.ParseInt(from, 10, 64)
 	if err != nil || rev < 1 {
-		return topic.Start{}, badArgs("topic subscribe: --from %q is neither now, oldest nor a revision", from)
+		return topic.Start{}, badArgs("topic subscribe: invalid --from %q: specify now, oldest or a revision number", from)
 	}
 	return topic.FromRevision(rev), nil
 }

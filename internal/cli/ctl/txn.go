@@ -56,7 +56,7 @@ has version "0". A request is a get, put or del command with its flags.`,
 			return p.Print(txnResult{resp})
 		}),
 	}
-	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "prompt for each section")
+	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "prompt for the conditions, the success requests and the failure requests")
 	return cmd
 }
 

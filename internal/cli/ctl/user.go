@@ -56,7 +56,7 @@ to other users of the machine.`,
 					return badArgs("empty user name is not allowed")
 				}
 				if given && req.Password == "" {
-					return emptyPasswordError(fmt.Sprintf("the password after %s: is empty", req.Name), "give only the name to be prompted")
+					return emptyPasswordError(fmt.Sprintf("the password after '%s:' is empty", req.Name), "omit the colon to be prompted")
 				}
 				if !given {
 					var err error
@@ -212,7 +212,7 @@ const shortPassword = 8
 // emptyPasswordError returns the error for an empty password, which usually comes from an unset
 // shell variable.
 func emptyPasswordError(what, instead string) error {
-	return &failure{code: exitArgs, text: what, hint: "if it comes from a shell variable, check that the variable is set, or " + instead +
+	return &failure{code: exitArgs, text: what, hint: "if the password comes from a shell variable, check that the variable is set, or " + instead +
 		"; for a user with a client certificate, use 'user add NAME --no-password'"}
 }
 
@@ -225,12 +225,12 @@ func newPassword(v *invocation, user string, interactive bool) (string, error) {
 		if word = strings.TrimPrefix(word, "\uFEFF"); word == "" { // strip a byte order mark
 			return "", &failure{
 				code: exitInput, text: fmt.Sprintf("no password for user %s in the input", user), cause: err,
-				hint: "the input is empty; check the file or variable that it comes from",
+				hint: "standard input is empty; check the file or variable that supplies the password",
 			}
 		}
 		// these characters indicate an encoding other than UTF-8
 		if strings.ContainsAny(word, "\uFFFD\x00") {
-			return "", &failure{code: exitInput, text: fmt.Sprintf("the password for user %s is not in UTF-8", user), hint: "save the file as UTF-8"}
+			return "", &failure{code: exitInput, text: fmt.Sprintf("the password for user %s is not valid UTF-8", user), hint: "save the file as UTF-8"}
 		}
 		return word, nil
 	}
@@ -240,7 +240,7 @@ func newPassword(v *invocation, user string, interactive bool) (string, error) {
 		return "", wrapFailure(exitArgs, "failed to ask password: %s", err)
 	}
 	if password == "" {
-		return "", emptyPasswordError("empty password", "type one")
+		return "", emptyPasswordError("empty password", "enter a password at the prompt")
 	}
 	again, err := AskSecret(v.in, in, v.err, fmt.Sprintf("Type password of %s again for confirmation: ", user))
 	if err != nil {

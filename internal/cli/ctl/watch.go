@@ -71,7 +71,7 @@ input, and the line "progress" requests a progress notification for all watches.
 		}),
 	}
 	o.register(cmd.Flags())
-	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "read watches from the input")
+	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "read watch commands from standard input")
 	return cmd
 }
 
@@ -130,7 +130,7 @@ func (s *watchPrinter) response(ctx context.Context, w *watch, resp *pb.WatchRes
 	if resp.GetCanceled() && !s.interactive {
 		return &failure{
 			code: exitInterrupted, text: "watch is canceled by the server",
-			hint: "the reason is above; after a compaction, read the keys again and watch without --rev",
+			hint: "see the reason printed above; if the revision was compacted, read the keys again and watch without --rev",
 		}
 	}
 	if len(w.exec) == 0 {

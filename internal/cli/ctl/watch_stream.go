@@ -69,7 +69,7 @@ func (s *watchStream) run(ctx context.Context, fn watchHandler) error {
 			warned = false
 		}
 		if !warned {
-			termescape.Fprintf(s.warnings, "Warning: the watch has no connection: %s%s; trying again\n", message(err), lastCause(err.Error()))
+			termescape.Fprintf(s.warnings, "Warning: the watch is disconnected: %s%s; trying again\n", message(err), lastCause(err.Error()))
 			warned = true
 		}
 		retry.Sleep(ctx, retryInterval)

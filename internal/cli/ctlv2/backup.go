@@ -26,9 +26,9 @@ server --data-dir' starts the copy as a single-member cluster, which other membe
 up from another host, use 'snapshot save' without --api 2.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			err := errors.New("--data-dir and --backup-dir are needed")
+			err := errors.New("--data-dir and --backup-dir are required")
 			if fromLog != "" || toLog != "" {
-				err = errors.New("--wal-dir and --backup-wal-dir are not supported: the log is found through the data directory; omit these flags")
+				err = errors.New("--wal-dir and --backup-wal-dir are not supported: the write-ahead log is located automatically from the data directory; omit these flags")
 			} else if from != "" && to != "" {
 				err = backup(cmd.Context(), from, to)
 			}
@@ -67,7 +67,7 @@ func backup(ctx context.Context, from, to string) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.Remove(file.Name())) }()
 	if err := errors.Join(snapshot.Write(file, state), file.Close()); err != nil {
-		return fmt.Errorf("write the state of %s: %w", from, err)
+		return fmt.Errorf("cannot write a snapshot of data directory %s: %w", from, err)
 	}
 	cfg := server.Default()
 	cfg.DataDir = to

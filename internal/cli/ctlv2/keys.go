@@ -64,7 +64,7 @@ func ttlFlag(f *pflag.FlagSet, ttl *int) {
 // readFlags adds the flags shared by get and ls. --consistent is the old name of --quorum.
 func readFlags(f *pflag.FlagSet, get *client.Get) {
 	f.BoolVar(&get.Sorted, "sort", false, "sort the result")
-	f.BoolVarP(&get.Quorum, "quorum", "q", false, "read through the quorum instead of from one member's local state")
+	f.BoolVarP(&get.Quorum, "quorum", "q", false, "perform a linearizable (quorum) read instead of reading one member's local state")
 	f.BoolVar(&get.Quorum, "consistent", false, "alias for --quorum")
 }
 
@@ -136,7 +136,7 @@ func mkCommand(g *globals) *cobra.Command {
 	var inOrder bool
 	cmd := &cobra.Command{Use: "mk <key> [value]", Short: "Create a key"}
 	ttlFlag(cmd.Flags(), &put.TTL)
-	cmd.Flags().BoolVar(&inOrder, "in-order", false, "create a key with an increasing name in the directory <key>")
+	cmd.Flags().BoolVar(&inOrder, "in-order", false, "create a sequentially numbered key in the directory <key>")
 	cmd.RunE = g.onValue(func(ctx context.Context, c *client.Client, key, value string) (*client.Response, error) {
 		if inOrder {
 			return c.Append(ctx, key, value, put.TTL)

@@ -29,7 +29,7 @@ func runningState(ctx context.Context, from, parent string) (state *machine.View
 			return state, err
 		}
 	}
-	return nil, fmt.Errorf("copy %s while its member is running: %w", from, err)
+	return nil, fmt.Errorf("cannot copy data directory %s while its member is running: %w", from, err)
 }
 
 func copiedState(ctx context.Context, from, parent string) (_ *machine.View, err error) {

@@ -35,7 +35,7 @@ func watchCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{Use: "watch <key>", Short: "Wait for the next change of a key and print it"}
 	f := cmd.Flags()
 	f.BoolVarP(&forever, "forever", "f", false, "print all changes, until CTRL+C")
-	f.Uint64Var(&after, "after-index", 0, "begin after this index instead of now")
+	f.Uint64Var(&after, "after-index", 0, "watch for changes after this index instead of only future changes")
 	f.BoolVarP(&recursive, "recursive", "r", false, "also watch the keys under the directory <key>")
 	cmd.RunE = g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) == 0 {
@@ -67,7 +67,7 @@ ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and ETCD_WATCH_MODIFIED_INDE
 waiting for the previous command to exit.`,
 	}
 	f := cmd.Flags()
-	f.Uint64Var(&after, "after-index", 0, "begin after this index instead of now")
+	f.Uint64Var(&after, "after-index", 0, "watch for changes after this index instead of only future changes")
 	f.BoolVarP(&recursive, "recursive", "r", false, "also watch the keys under the directory <key>")
 	cmd.RunE = g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) < 2 {

@@ -46,11 +46,11 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "link DC",
 		Short: "Replicate another data centre's services or keys into this cluster",
-		Long: `Keep a copy of another data centre's registry in this cluster. Its services are then found as web.svc.DC.dc.muster.internal and with
-?dc=DC, and 'muster ctl service set --failover' can send traffic there. Lookups never leave this data centre.
+		Long: `Replicate another data centre's service registry into this cluster. Its services can then be looked up in DNS, for example as
+web.svc.DC.dc.muster.internal, and over HTTP with ?dc=DC. Lookups use the local replica. 'muster ctl service set --failover' sets up failover.
 
 First name this cluster with 'muster ctl dc name', and run 'muster ctl dc admit' in the other one. Run the link on two hosts: one
-replicates and the other is a standby. 'muster ctl dc list' shows the copy's age, and 'muster ctl dc forget' ends the link.`,
+replicates and the other is a standby. 'muster ctl dc list' shows the replica's state, and 'muster ctl dc forget' ends the link.`,
 		Example: `  muster link eu --from https://10.2.0.1:2379,https://10.2.0.2:2379 --from-tls link-us/
   muster link eu --from 10.2.0.1:2379 --keys /config/=/eu/config/`,
 		Args: cobra.ExactArgs(1),
@@ -69,20 +69,20 @@ replicates and the other is a standby. 'muster ctl dc list' shows the copy's age
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&o.local.Endpoints, "endpoints", nil, "members of this cluster (default: MUSTER_ENDPOINTS, else 127.0.0.1:2379)")
+	f.StringSliceVar(&o.local.Endpoints, "endpoints", nil, "member addresses of the local cluster (default: $MUSTER_ENDPOINTS if set, otherwise 127.0.0.1:2379)")
 	o.local.AddFlags(f)
-	f.StringSliceVar(&o.from.Endpoints, "from", nil, "members of the other cluster")
-	f.StringVar(&o.fromTLS, "from-tls", "", "directory with ca.crt, client.crt and client.key for the other cluster, as created by 'muster pki issue client'")
-	f.StringVar(&o.from.CA, "from-cacert", "", "CA certificates used to verify the other cluster's members")
-	f.StringVar(&o.from.Cert, "from-cert", "", "client certificate for the other cluster")
+	f.StringSliceVar(&o.from.Endpoints, "from", nil, "member addresses of the source cluster")
+	f.StringVar(&o.fromTLS, "from-tls", "", "directory with ca.crt, client.crt and client.key for the source cluster, as created by 'muster pki issue client'")
+	f.StringVar(&o.from.CA, "from-cacert", "", "CA certificates used to verify the source cluster's members")
+	f.StringVar(&o.from.Cert, "from-cert", "", "client certificate for the source cluster")
 	f.StringVar(&o.from.Key, "from-key", "", "private key for --from-cert")
-	f.StringVar(&o.from.User, "from-user", "", "user in the other cluster: NAME with --from-password-file, or NAME:PASSWORD")
+	f.StringVar(&o.from.User, "from-user", "", "user to log in to the source cluster as: NAME with --from-password-file, or NAME:PASSWORD")
 	f.StringVar(&o.from.PasswordFile, "from-password-file", "", "file whose first line is the password of --from-user")
-	f.StringArrayVar(&o.keys, "keys", nil, "also copy plain keys, as `FROM=TO`: a prefix in the other cluster and an unused local prefix; may be repeated")
-	f.BoolVar(&o.keysOnly, "keys-only", false, "copy --keys and not the registry")
-	f.BoolVar(&o.shared.Leased, "leased", false, "with --keys, also replicate keys that have a lease; they remain here while the source is unreachable")
-	f.BoolVar(&o.shared.AcceptSource, "accept-source", false, "apply the deletes held back since the source was restored or bootstrapped again; use it for one start only")
-	f.IntVar(&o.shared.MaxCount, "max-count", link.DefaultMaxCount, "maximum number of instances or plain keys to replicate")
+	f.StringArrayVar(&o.keys, "keys", nil, "also replicate a key prefix, in the form `FROM=TO`, where FROM is the prefix in the source cluster and TO is an unused local prefix; may be repeated")
+	f.BoolVar(&o.keysOnly, "keys-only", false, "replicate only the prefixes in --keys, not the service registry")
+	f.BoolVar(&o.shared.Leased, "leased", false, "with --keys, also replicate keys that have a lease; the replicated keys do not expire while the source cluster is unreachable")
+	f.BoolVar(&o.shared.AcceptSource, "accept-source", false, "apply the deletions that were postponed because the source cluster was restored or recreated; omit this flag on later starts")
+	f.IntVar(&o.shared.MaxCount, "max-count", link.DefaultMaxCount, "maximum number of service instances, or of keys per prefix, to replicate")
 	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "maximum `size` of the replicated registry or prefix")
 	logs.AddFlags(f)
 	return cmd
@@ -144,7 +144,7 @@ func openLocal(ctx context.Context, cfg sdk.Config) (*sdk.Client, error) {
 // cluster.
 func mismatchWarnings(conn binding.Conn) (lines []string) {
 	for _, endpoint := range slices.Sorted(maps.Keys(conn.Binding().Status(conn).Strangers)) {
-		lines = append(lines, fmt.Sprintf("another cluster answers at %s and is ignored: correct --endpoints", endpoint))
+		lines = append(lines, fmt.Sprintf("ignoring endpoint %s, which belongs to another cluster; check --endpoints", endpoint))
 	}
 	return lines
 }
@@ -179,7 +179,7 @@ func (o *options) linkConfigs() (copies []link.Config, err error) {
 	}
 	for _, pair := range o.keys {
 		if cfg.From, cfg.To, _ = strings.Cut(pair, "="); cfg.From == "" || cfg.To == "" || strings.Contains(cfg.To, "=") {
-			return nil, fmt.Errorf("--keys %q: write one FROM=TO, such as /config/=/eu/config/, and repeat the flag for more", pair)
+			return nil, fmt.Errorf("invalid --keys %q: use the form FROM=TO, such as /config/=/eu/config/, and repeat the flag for each prefix", pair)
 		}
 		if err := cfg.Validate(); err != nil {
 			return nil, fmt.Errorf("--keys: %w", err)
@@ -196,7 +196,7 @@ func clientConfig(flag string, a connect.Access) (cfg sdk.Config, err error) {
 		return cfg, fmt.Errorf("%s: %w", flag, err)
 	}
 	if len(a.Endpoints) == 0 {
-		return cfg, fmt.Errorf("%s is missing: list the members, such as https://10.2.0.1:2379", flag)
+		return cfg, fmt.Errorf("%s is required: specify the cluster's member addresses, such as https://10.2.0.1:2379", flag)
 	}
 	return a.Config()
 }

@@ -13,7 +13,7 @@ import (
 func TestInvalidFlagsFailBeforeDialing(t *testing.T) {
 	const from = " --from unix:///nonexistent"
 	for args, want := range map[string]string{
-		"eu":                                    "--from is missing",
+		"eu":                                    "--from is required",
 		"e_u" + from:                            "data centre",
 		"eu --keys /a/" + from:                  "FROM=TO",
 		"eu --keys /a/=/b/,/c/=/d/" + from:      "repeat the flag",

@@ -64,7 +64,7 @@ func (o *options) command(use, short string, years int, args cobra.PositionalArg
 	var given int
 	cmd := &cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) error {
 		if o.years = given; years > 0 && given < 1 {
-			return fmt.Errorf("--years %d: give at least 1", given)
+			return fmt.Errorf("invalid --years %d: must be at least 1", given)
 		}
 		return run(cmd.OutOrStdout(), args)
 	}}
@@ -86,7 +86,7 @@ func (o *options) init(out io.Writer, _ []string) error {
 	}
 	for _, a := range []struct{ name, cert, key string }{{"muster", ca, caKey}, {"muster members", peerCA, peerCAKey}} {
 		if _, err := os.Stat(o.path(a.key)); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s exists, and replacing it would invalidate its certificates: choose another --dir", o.path(a.key))
+			return fmt.Errorf("CA key %s already exists, and replacing it would invalidate the certificates that it signed: choose another --dir", o.path(a.key))
 		}
 		authority, err := pki.NewAuthority(a.name, o.validity())
 		if err == nil {
@@ -96,8 +96,8 @@ func (o *options) init(out io.Writer, _ []string) error {
 			return err
 		}
 	}
-	fmt.Fprintf(out, "Created two CAs in %s, for clients and for members. Keep the directory private: anyone with %s can access the cluster.\n"+
-		"Next: muster pki issue member NAME HOST... for each member, muster pki issue client USER for each client.\n", o.dir, caKey)
+	fmt.Fprintf(out, "Created two CAs in %s, one for clients and one for members. Keep the directory private: anyone with %s can access the cluster.\n"+
+		"Next, run 'muster pki issue member NAME HOST...' for each member and 'muster pki issue client USER' for each client.\n", o.dir, caKey)
 	return nil
 }
 
@@ -106,7 +106,7 @@ func (o *options) init(out io.Writer, _ []string) error {
 func (o *options) issue(authority, key, dir, file string, r pki.Request) error {
 	a, err := pki.LoadAuthority(o.path(authority), o.path(key))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s has no CA: run 'muster pki init' first, or give --dir", o.dir)
+		return fmt.Errorf("no CA found in %s: run 'muster pki init' first, or specify the CA's directory with --dir", o.dir)
 	}
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (o *options) issue(authority, key, dir, file string, r pki.Request) error {
 // dot.
 func checkDirName(name string) error {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, `/\`) {
-		return fmt.Errorf("%q is not a valid directory name: choose another name", name)
+		return fmt.Errorf("the name %q cannot be used as a directory name: it must not be empty, begin with a dot or contain a slash", name)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (o *options) issueMember(out io.Writer, args []string) error {
 	}
 	for _, h := range hosts {
 		if net.ParseIP(h) == nil && !hostName.MatchString(h) {
-			return fmt.Errorf("%q is not a host: give only a name or address, without https:// or a port", h)
+			return fmt.Errorf("invalid host %q: specify only a host name or IP address, without https:// or a port", h)
 		}
 	}
 	all := slices.Concat(hosts, []string{"localhost", "127.0.0.1", "::1"})
@@ -161,7 +161,7 @@ func (o *options) issueMember(out io.Writer, args []string) error {
 	); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, `%[1]s holds the certificates of %[2]s. Copy it to the member's host and run this in its parent directory:
+	fmt.Fprintf(out, `%[1]s contains the certificates of %[2]s. Copy this directory to the member's host, and run this command in its parent directory:
 muster server --name %[2]s \
   --listen-client-urls https://0.0.0.0:2379 --advertise-client-urls https://%[3]s:2379 \
   --listen-peer-urls https://0.0.0.0:2380 --initial-advertise-peer-urls https://%[3]s:2380 \

@@ -60,12 +60,12 @@ func TestErrorsIncludeARemedy(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, args := range map[string][]string{
-		"choose another --dir":          {"init"},
-		"is not a valid directory name": {"issue", "client", "../anne"},
-		"give at least 1":               {"issue", "client", "anne", "--years", "0"},
-		"no PEM certificate":            {"revoke", filepath.Join(dir, "empty")},
-		"without https:// or a port":    {"issue", "member", "m1", "m1.example.com", "https://10.0.0.1:2380"},
-		"requires at least 2 arg(s)":    {"issue", "member", "m1"},
+		"choose another --dir":               {"init"},
+		"cannot be used as a directory name": {"issue", "client", "../anne"},
+		"must be at least 1":                 {"issue", "client", "anne", "--years", "0"},
+		"no PEM certificate":                 {"revoke", filepath.Join(dir, "empty")},
+		"without https:// or a port":         {"issue", "member", "m1", "m1.example.com", "https://10.0.0.1:2380"},
+		"requires at least 2 arg(s)":         {"issue", "member", "m1"},
 	} {
 		if err := os.WriteFile(filepath.Join(dir, "empty"), nil, 0o600); err != nil {
 			t.Fatal(err)

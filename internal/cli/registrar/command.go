@@ -36,7 +36,7 @@ type storeFlags struct {
 
 func (f *storeFlags) add(cmd *cobra.Command) {
 	fs := cmd.Flags()
-	fs.StringSliceVar(&f.endpoints, "endpoints", nil, "members of the cluster, host:port or URL; also from MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS (default 127.0.0.1:2379)")
+	fs.StringSliceVar(&f.endpoints, "endpoints", nil, "member addresses, as host:port or URL; can also be set by MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS (default 127.0.0.1:2379)")
 	fs.StringVar(&f.cacert, "cacert", "", "CA certificates used to verify the members")
 	fs.StringVar(&f.cert, "cert", "", "client certificate")
 	fs.StringVar(&f.key, "key", "", "private key for --cert")
@@ -72,10 +72,10 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "registrar --config FILE",
 		Short: "Keep this host's services registered",
-		Long: `Keeps the services in a configuration file registered. The registrar runs their health checks, holds one lease, and keeps
+		Long: `Register the services listed in a configuration file. The registrar runs their health checks, holds one lease, and keeps
 the registry consistent with the file and the check results, including after cluster outages.
 
-SIGTERM and SIGINT take the instances out of traffic (drain), wait for drain.delay, deregister and exit. A second signal
+On SIGTERM or SIGINT, the registrar drains the instances, waits for drain.delay, deregisters them and exits. A second signal
 skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 		Example: `  muster registrar --config /etc/muster/registrar.yaml
   muster registrar --config registrar.yaml --endpoints 10.0.0.1:2379,10.0.0.2:2379
@@ -95,7 +95,7 @@ skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
-				return config.Usage(errors.New("no services to register: give --config FILE, or see muster registrar run --help"))
+				return config.Usage(errors.New("no services to register: specify --config FILE, or see 'muster registrar run --help'"))
 			}
 			logger, err := store.logger(cmd)
 			if err != nil {

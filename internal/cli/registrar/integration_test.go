@@ -161,7 +161,7 @@ func TestAFileIsReloadedOnHangupAndABadOneChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := launch(t, "registrar", "--config", file, "--endpoints", s.client)
-	p.await(t, "names no services")
+	p.await(t, "no services to register")
 	write("first")
 	p.signal(t, syscall.SIGHUP)
 	w.await(t, "first=PASSING", waitTimeout)
@@ -169,10 +169,10 @@ func TestAFileIsReloadedOnHangupAndABadOneChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.signal(t, syscall.SIGHUP)
-	p.await(t, "write services: []")
+	p.await(t, "set 'services: []'")
 	write("no-label-")
 	p.signal(t, syscall.SIGHUP)
-	p.await(t, "the old one stays in force")
+	p.await(t, "keeping the previous configuration")
 	write("second")
 	p.signal(t, syscall.SIGHUP)
 	w.await(t, "second=PASSING", waitTimeout)

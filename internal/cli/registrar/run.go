@@ -36,10 +36,10 @@ func runCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run --name NAME --port [NAME=]PORT [flags] [-- COMMAND [ARG…]]",
 		Short: "Register one service for as long as a command runs",
-		Long: `Starts a command, registers one service for it, forwards signals, and deregisters the service when the command exits.
+		Long: `Start a command, register one service for it, forward signals, and deregister the service when the command exits.
 The exit code is that of the command. Without a command, the service stays registered until SIGTERM.
 
-SIGTERM and SIGINT take the instance out of traffic and are forwarded to the command after --drain-delay. A second signal
+SIGTERM and SIGINT drain the instance and are forwarded to the command after --drain-delay. A second signal
 is forwarded immediately, and a third kills the command. The registrar can run as PID 1 of a container. In a systemd unit
 with Type=notify the command itself must report readiness, so the unit needs NotifyAccess=all.
 
@@ -53,7 +53,7 @@ listed as STARTING and gets no traffic until all of them have passed.`,
   muster registrar run --name printer --addr 10.0.0.9 --port 9100`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if at := cmd.ArgsLenAtDash(); at > 0 || at < 0 && len(args) > 0 {
-				return config.Usage(fmt.Errorf("%q: put -- before the command", args[0]))
+				return config.Usage(fmt.Errorf("unexpected argument %q: put -- before the command to run", args[0]))
 			}
 			logger, err := store.logger(cmd)
 			if err != nil {
@@ -87,18 +87,18 @@ listed as STARTING and gets no traffic until all of them have passed.`,
 	fs.StringArrayVar(&f.tags, "tag", nil, "service tag; may be repeated, and is not split at commas")
 	fs.StringArrayVar(&f.meta, "meta", nil, "metadata as key=value; may be repeated")
 	fs.Uint32Var(&f.weight, "weight", 0, "load-balancing weight (default 100)")
-	fs.Uint32Var(&f.priority, "priority", 0, "priority, lower is tried first (default 10)")
+	fs.Uint32Var(&f.priority, "priority", 0, "priority; instances with lower values are tried first (default 10)")
 	fs.StringArrayVar(&f.checks, "check", nil, "health check: http:/path, tcp or ttl:10s; may be repeated")
 	fs.DurationVar(&f.interval, "check-interval", 0, "time between health checks (default 10s)")
 	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "timeout of one health check (default 5s, at most the interval)")
-	fs.IntVar(&f.rise, "rise", 0, "consecutive successes needed to improve the status (default 2; the first result applies immediately)")
-	fs.IntVar(&f.fall, "fall", 0, "consecutive failures needed to worsen the status (default 3)")
-	fs.DurationVar(&f.ttl, "ttl", 0, "how long the registration outlives a crash (default 30s)")
+	fs.IntVar(&f.rise, "rise", 0, "consecutive successful checks needed to mark the service healthy (default 2; the first result applies immediately)")
+	fs.IntVar(&f.fall, "fall", 0, "consecutive failed checks needed to mark the service unhealthy (default 3)")
+	fs.DurationVar(&f.ttl, "ttl", 0, "how long the service stays registered if this process crashes (default 30s)")
 	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay, "time between draining the service and stopping the command")
 	fs.DurationVar(&f.timeout, "stop-timeout", 0, "time to wait for the command to stop before killing it (default 30s)")
-	fs.StringVar(&f.leaseFile, "lease-file", "", "file that stores the lease, so that it can be reused after a crash")
-	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which the command reports to ttl checks")
-	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which the command reports to ttl checks (default a free port, if there is a ttl check)")
+	fs.StringVar(&f.leaseFile, "lease-file", "", "file in which to save the lease ID, so that the lease can be reused after a crash")
+	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which to accept the command's status updates for ttl checks")
+	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which to accept the command's status updates for ttl checks (default a free port, if there is a ttl check)")
 	store.add(cmd)
 	return cmd
 }
@@ -110,10 +110,10 @@ func (f *runFlags) config() (lib.Config, error) {
 		Ports: map[string]lib.Port{}, Meta: map[string]string{},
 	}
 	if f.name == "" || len(f.ports) == 0 && !f.worker {
-		return lib.Config{}, fmt.Errorf("no service to register: give --name and --port, such as --name web --port http=8080")
+		return lib.Config{}, fmt.Errorf("no service to register: specify --name and --port, such as --name web --port http=8080")
 	}
 	if f.worker && len(f.ports) > 0 {
-		return lib.Config{}, fmt.Errorf("a worker has no ports: leave out --worker or --port")
+		return lib.Config{}, fmt.Errorf("--worker and --port cannot be used together: a worker is a service without ports")
 	}
 	for _, p := range f.ports {
 		name, num, ok := strings.Cut(p, "=")
@@ -125,14 +125,14 @@ func (f *runFlags) config() (lib.Config, error) {
 			return lib.Config{}, fmt.Errorf("--port %s: %w", p, err)
 		}
 		if _, ok := s.Ports[name]; ok {
-			return lib.Config{}, fmt.Errorf("--port %s: the name %q is given twice: name each port", p, name)
+			return lib.Config{}, fmt.Errorf("--port %s: the port name %q is used twice: each port needs a unique name", p, name)
 		}
 		s.Ports[name] = port
 	}
 	for _, m := range f.meta {
 		k, v, ok := strings.Cut(m, "=")
 		if !ok {
-			return lib.Config{}, fmt.Errorf("--meta %s: write key=value", m)
+			return lib.Config{}, fmt.Errorf("invalid --meta %s: use the form key=value", m)
 		}
 		s.Meta[k] = v
 	}
@@ -165,7 +165,7 @@ func (f *runFlags) parseCheck(s string) (lib.CheckConfig, error) {
 		if strings.HasPrefix(arg, "//") {
 			c.HTTP = s
 		} else if !strings.HasPrefix(arg, "/") || kind == "https" {
-			return c, fmt.Errorf("--check %s: write http:/path, or a whole URL", s)
+			return c, fmt.Errorf("invalid --check %s: use the form http:/path, or a full URL", s)
 		}
 	case "tcp":
 		c.TCP = arg
@@ -175,11 +175,11 @@ func (f *runFlags) parseCheck(s string) (lib.CheckConfig, error) {
 	case "ttl":
 		ttl, err := parse.Duration(arg)
 		if err != nil {
-			return c, fmt.Errorf("--check %s: write ttl:10s", s)
+			return c, fmt.Errorf("invalid --check %s: use the form ttl:10s", s)
 		}
 		c = lib.CheckConfig{TTL: ttl, Rise: f.rise, Fall: f.fall}
 	default:
-		return c, fmt.Errorf("--check %s: write http:/path, tcp or ttl:10s; other kinds need a configuration file", s)
+		return c, fmt.Errorf("invalid --check %s: use the form http:/path, tcp or ttl:10s; other types of check require a configuration file", s)
 	}
 	return c, nil
 }

@@ -33,7 +33,7 @@ func serve(ctx context.Context, s service) error {
 	defer signal.Stop(signals)
 
 	if s.cfg.Services == nil {
-		s.logger.Warn("the configuration names no services, so none is registered: list them under services:")
+		s.logger.Warn("no services to register; list them under the 'services' key in the configuration file")
 	}
 	var cmd *child
 	reg, closeAgent, err := agent.OpenRegistrar(ctx, s.cfg, s.logger, func(url string) (err error) {
@@ -91,13 +91,13 @@ func reload(reg *lib.Registrar, s service) {
 	cfg, err := s.reload()
 	// Reject a file without a services key, because it may be only partly written.
 	if err == nil && cfg.Services == nil && len(reg.Config().Services) > 0 {
-		err = errors.New("the file names no services: write services: [] to deregister all")
+		err = errors.New("the configuration file has no 'services' list; to deregister all services, set 'services: []'")
 	}
 	if err == nil {
 		err = reg.Reload(cfg)
 	}
 	if err != nil {
-		s.logger.Error("configuration not reloaded; the old one stays in force", "error", err)
+		s.logger.Error("configuration not reloaded; keeping the previous configuration", "error", err)
 		return
 	}
 	s.logger.Info("configuration reloaded", "services", len(cfg.Services))
@@ -178,7 +178,7 @@ func (l *shutdown) finish(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := l.reg.Close(ctx); err != nil {
-		l.logger.Warn("cannot deregister the services; they expire with the lease", "error", err)
+		l.logger.Warn("cannot deregister the services; they will be removed when their lease expires", "error", err)
 	} else {
 		l.logger.Info("deregistered")
 	}

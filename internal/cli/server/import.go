@@ -14,11 +14,11 @@ func Import() *cobra.Command {
 	cfg := server.Default()
 	cmd := &cobra.Command{
 		Use:   "import ETCD-DATA-DIR --data-dir DIR",
-		Short: "Import the data directory of a stopped etcd 3.5 to 3.7",
-		Long: `Import the data directory of a stopped etcd 3.5 to 3.7, including keys with their history, leases, users and roles. The revision
-is preserved, and etcd's directory is not modified. For a cluster, import the member that was stopped last; the others join the
-new cluster with empty directories (muster server --join). To return to etcd, run 'muster ctl snapshot save' and then
-'etcdutl snapshot restore'.`,
+		Short: "Import the data directory of a stopped etcd member (versions 3.5 to 3.7)",
+		Long: `Import the data directory of a stopped etcd member (versions 3.5 to 3.7), including keys with their history, leases, users and
+roles. The revision is preserved, and etcd's directory is not modified. For a cluster, import the member that was stopped last; the
+others join the new cluster with empty directories (muster server --join). To return to etcd, run 'muster ctl snapshot save' and
+then 'etcdutl snapshot restore'.`,
 		Example: `  systemctl stop etcd
   muster import /var/lib/etcd --data-dir /var/lib/muster/data
   chown -R muster:muster /var/lib/muster/data
@@ -39,6 +39,6 @@ new cluster with empty directories (muster server --join). To return to etcd, ru
 		},
 	}
 	cfg.AddFoundingFlags(cmd.Flags())
-	cmd.Flags().Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "data size in bytes, including history, above which writes are rejected (0: 2 GiB)")
+	cmd.Flags().Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "maximum size of the data in bytes, including old revisions; writes are rejected above this size (0: 2 GiB)")
 	return cmd
 }

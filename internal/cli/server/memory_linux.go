@@ -16,7 +16,7 @@ func lockMemory() error {
 		return err
 	}
 	if limit.Cur != math.MaxUint64 && unix.Geteuid() != 0 {
-		return errors.New("locked memory is limited: set LimitMEMLOCK=infinity in the systemd unit, or run `ulimit -l unlimited` first")
+		return errors.New("cannot lock memory because RLIMIT_MEMLOCK is not unlimited: set LimitMEMLOCK=infinity in the systemd unit, or run `ulimit -l unlimited` first")
 	}
 	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
 		return fmt.Errorf("%w: locking memory requires CAP_IPC_LOCK", err)

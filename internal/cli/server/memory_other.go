@@ -4,4 +4,4 @@ package server
 
 import "errors"
 
-func lockMemory() error { return errors.New("is not supported on this system") }
+func lockMemory() error { return errors.New("locking memory is not supported on this system") }

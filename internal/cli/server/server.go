@@ -51,9 +51,9 @@ func Command() *cobra.Command {
 		Short: "Run a cluster member",
 		Long: `Run a member of a cluster, or a single-member cluster.
 
-Every flag is also an environment variable (MUSTER_DATA_DIR, else ETCD_DATA_DIR)
-and a field of the YAML file given by --config-file. Flags override the
-environment, and the environment overrides the file.`,
+Every flag can also be set by an environment variable (such as MUSTER_DATA_DIR
+or ETCD_DATA_DIR, in that order) or in the YAML file named by --config-file.
+Flags override the environment, and the environment overrides the file.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return config.Usage(fmt.Errorf("unexpected argument %q: this command accepts only flags", args[0]))

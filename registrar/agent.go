@@ -379,13 +379,13 @@ func (a *agent) register(
 		}
 		switch {
 		case w.instance.State == discovery.StateStarting:
-			a.logger.Info("registered, not in traffic yet", "instance", ref.String(), "at", endpoints(&w.instance), "reason", w.health.Reason)
+			a.logger.Info("registered an instance; it does not receive traffic yet", "instance", ref.String(), "at", endpoints(&w.instance), "reason", w.health.Reason)
 		case !again || old.state == discovery.StateStarting:
 			a.logger.Info("registered", "instance", ref.String(), "at", endpoints(&w.instance))
 		}
 	}
 	if taken > 0 {
-		a.logger.Warn("took instances over from another registrar of this node; if it still runs, stop one of the two or give them different node names",
+		a.logger.Warn("took over instances from another registrar with the same node name; if it is still running, stop one of the two registrars or give them different node names",
 			"node", a.owner, "instances", taken)
 	}
 	return nil
@@ -413,13 +413,13 @@ func (a *agent) noteConflicts(conflicts []*discovery.ConflictError, desired map[
 		case c.Superseded:
 			superseded++
 		case c.Serving:
-			a.logger.Info("not in traffic yet", "reason", c)
+			a.logger.Info("instance does not receive traffic yet", "reason", c)
 		default:
 			a.logger.Error("cannot register an instance", "error", c)
 		}
 	}
 	if superseded > 0 {
-		a.logger.Warn("two registrars run for this node, and the later one has its instances: stop one of the two or give them different node names",
+		a.logger.Warn("two registrars use this node name, and the newer registrar has taken over the instances: stop one of the two or give them different node names",
 			"node", a.owner, "instances", superseded)
 	}
 }
@@ -438,7 +438,7 @@ func (a *agent) setHealth(ctx context.Context, desired map[discovery.Ref]desired
 		a.stored[ref] = h
 		delete(a.rejected, ref)
 		if h.state == discovery.StateStarting {
-			a.logger.Warn("not in traffic yet", "instance", ref.String(), "reason", h.health.Reason)
+			a.logger.Warn("instance does not receive traffic yet", "instance", ref.String(), "reason", h.health.Reason)
 		}
 	}
 	return nil

@@ -42,7 +42,7 @@ func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Res
 	found := false
 	switch err := r.permitAlias(ctx, user, aliases.Service(c.Target)); {
 	case errors.Is(err, sdk.ErrPermissionDenied):
-		res = probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("the user who registered this check may not read %s: grant that permission", c.Target)}
+		res = probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("the user who registered this check has no read permission for %s: grant that permission", c.Target)}
 	case err != nil:
 		res = unconfirmed(c.Target, err)
 	default:

@@ -59,9 +59,9 @@ func (s Status) notReadyReason() string {
 	case len(s.Rejected) > 0:
 		return strings.Join(s.Problems, "; ")
 	case len(s.Blocked) > 0:
-		return "held by another registrar: " + strings.Join(s.Blocked, ", ")
+		return "instances are held by another registrar: " + strings.Join(s.Blocked, ", ")
 	case len(s.Pending) > 0:
-		return "waiting for an address or a first pass: " + strings.Join(s.Pending, ", ")
+		return "waiting for an address or for health checks to pass for the first time: " + strings.Join(s.Pending, ", ")
 	case len(s.Problems) > 0:
 		return strings.Join(s.Problems, "; ")
 	}
@@ -71,7 +71,7 @@ func (s Status) notReadyReason() string {
 func (r *Registrar) serveReport(w http.ResponseWriter, req *http.Request, status discovery.Status) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, req.Body, probe.MaxOutput))
 	if err != nil {
-		http.Error(w, fmt.Sprintf("output: %v: send at most %d bytes", err, probe.MaxOutput), http.StatusRequestEntityTooLarge)
+		http.Error(w, fmt.Sprintf("cannot read the check output: %v: send at most %d bytes", err, probe.MaxOutput), http.StatusRequestEntityTooLarge)
 		return
 	}
 	key, err := r.findCheck(req.PathValue("check"))
@@ -90,7 +90,7 @@ func (r *Registrar) serveReport(w http.ResponseWriter, req *http.Request, status
 	}
 }
 
-var errAmbiguous = errors.New("several checks have this name: prefix it with the id, service or namespace")
+var errAmbiguous = errors.New("several checks have this name: prefix the name with the instance ID, service or namespace")
 
 // findCheck returns the check whose name ends with the given path segments.
 func (r *Registrar) findCheck(name string) (probe.Key, error) {

@@ -84,10 +84,10 @@ func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err e
 		}
 	}
 	if given != 1 {
-		return ch, fmt.Errorf("has %d of http, tcp, udp, grpc, exec, ttl, container and alias: give exactly one", given)
+		return ch, fmt.Errorf("the check sets %d of the fields http, tcp, udp, grpc, exec, ttl, container and alias: specify exactly one", given)
 	}
 	if ch.Kind == discovery.CheckTTL && (c.Interval != 0 || c.Timeout != 0) {
-		return ch, errors.New("ttl: has no interval and timeout: leave them out")
+		return ch, errors.New("ttl: interval and timeout do not apply to a ttl check: remove them")
 	}
 	if ch.Target, err = c.target(in); err != nil {
 		return ch, fmt.Errorf("%s: %w", ch.Kind, err)
@@ -116,7 +116,7 @@ func validateCheck(ch discovery.Check) error {
 	if err = ch.Validate(); err != nil {
 		return err
 	}
-	return fmt.Errorf("%s: %w: %q has characters that are not allowed: encode them", ch.Kind, discovery.ErrInvalid, shown)
+	return fmt.Errorf("%s: %w: %q has characters that are not allowed: percent-encode them", ch.Kind, discovery.ErrInvalid, shown)
 }
 
 // options returns the check's options, or nil if none is set.
@@ -142,7 +142,7 @@ func (c *CheckConfig) target(in *discovery.Instance) (string, error) {
 	case strings.HasPrefix(c.HTTP, "/"):
 		path, err := url.ParseRequestURI(c.HTTP)
 		if err != nil {
-			return "", fmt.Errorf("%q is not a path: write /path", redact.URL(c.HTTP))
+			return "", fmt.Errorf("%q is not a path: use the form /path", redact.URL(c.HTTP))
 		}
 		scheme := "http"
 		if c.TLS != nil {
@@ -181,7 +181,7 @@ func portAddress(in *discovery.Instance, name, proto string) (string, error) {
 		all = append(all, addr)
 	}
 	if len(all) != 1 || name != proto && name != "http" && name != "https" && name != "grpc" {
-		return "", fmt.Errorf("no %s port is named %q: name one of the service's ports, or write the whole address", proto, redact.URL(name))
+		return "", fmt.Errorf("no %s port is named %q: specify one of the service's ports, or a full address", proto, redact.URL(name))
 	}
 	return all[0], nil
 }

@@ -157,7 +157,7 @@ func ParsePort(s string) (Port, error) {
 	num, proto, ok := strings.Cut(strings.ToLower(strings.TrimSpace(s)), "/")
 	n, err := strconv.ParseUint(num, 10, 16)
 	if err != nil || n == 0 || ok && proto == "" {
-		return Port{}, invalid("port %q: write a number from 1 to 65535, or NUMBER/udp", s)
+		return Port{}, invalid("port %q: expected a number from 1 to 65535, or NUMBER/udp", s)
 	}
 	if !ok {
 		proto = discovery.DefaultProto
@@ -192,7 +192,7 @@ func (c *Config) Normalize() error {
 	if c.Node.Name == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return invalid("node.name: the host's name is unknown (%w): set it", err)
+			return invalid("node.name: cannot determine the host name (%w): set node.name explicitly", err)
 		}
 		c.Node.Name = defaultNodeName(host, os.Getenv, os.ReadFile)
 	}
@@ -223,16 +223,16 @@ func (c *Config) Validate() error {
 		add("drain.timeout", fmt.Sprintf("%v is out of range", c.Drain.Timeout), "use 1s to 1h")
 	}
 	if (c.Store.TLS.Cert == "") != (c.Store.TLS.Key == "") {
-		add("store.tls", "has only one of cert and key", "give both or none")
+		add("store.tls", "only one of cert and key is set", "set both or neither")
 	}
 	if (c.Store.User == "") != (c.Store.PasswordFile == "") {
-		add("store.user", "has only one of user and password_file", "give both or none")
+		add("store.user", "only one of user and password_file is set", "set both or neither")
 	}
 	if err := checkLoopback(c.API.HTTP); err != nil {
 		errs = append(errs, err)
 	}
 	if err := checkAddrSpec(c.Node.Addr); err != nil {
-		add("node.addr", err.Error(), "write an IP address, a host name, iface:NAME or cidr:PREFIX")
+		add("node.addr", err.Error(), "specify an IP address, a host name, iface:NAME or cidr:PREFIX")
 	}
 	if len(c.Services) > maxServices {
 		add("services", fmt.Sprintf("has %d entries", len(c.Services)), fmt.Sprintf("use at most %d", maxServices))
@@ -255,7 +255,7 @@ func checkLoopback(addr string) error {
 	ip, iperr := netip.ParseAddr(host)
 	if err != nil || host != "localhost" && (iperr != nil || !ip.IsLoopback()) {
 		return invalid("%w", &discovery.FieldError{
-			Field: "api.http", Problem: fmt.Sprintf("%q is not a loopback address", addr), Remedy: "write 127.0.0.1:PORT, or use api.unix",
+			Field: "api.http", Problem: fmt.Sprintf("%q is not a loopback address", addr), Remedy: "use 127.0.0.1:PORT, or set api.unix instead",
 		})
 	}
 	return nil

@@ -49,7 +49,7 @@ func (c *Config) definitions(resolve func(spec string) (string, error)) (map[dis
 		}
 		ref := d.instance.Ref()
 		if _, ok := out[ref]; ok {
-			errs = append(errs, invalid("%s: id: %q is given twice in service %s/%s: give one of them another id", where, ref.ID, ref.NS, ref.Svc))
+			errs = append(errs, invalid("%s: id: %q is used twice in service %s/%s: use a unique id for each instance", where, ref.ID, ref.NS, ref.Svc))
 			continue
 		}
 		out[ref] = d
@@ -111,7 +111,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 		}
 		if err == nil {
 			if _, ok := d.checks[ch.ID]; ok {
-				err = fmt.Errorf("id: %q is given twice: give each check its own id", ch.ID)
+				err = fmt.Errorf("id: %q is used twice: use a unique id for each check", ch.ID)
 			}
 		}
 		if err != nil {
@@ -130,7 +130,7 @@ func rejectPlaceholders(s *ServiceConfig) error {
 	fields := append([]string{s.ID, s.Name, s.NS, s.Version, s.Addr}, s.Tags...)
 	for _, v := range slices.AppendSeq(fields, maps.Values(s.Meta)) {
 		if strings.Contains(v, "{{") || strings.Contains(v, "${") {
-			return fmt.Errorf("%q: expansion of {{…}} and ${…} is not supported yet: write the value out", v)
+			return fmt.Errorf("%q: expansion of {{…}} and ${…} is not supported yet: specify a literal value", v)
 		}
 	}
 	return nil
@@ -177,11 +177,11 @@ func (s *ServiceConfig) validate() error {
 	case s.DeregisterAfter != 0 && s.DeregisterAfter < time.Second:
 		return fmt.Errorf("deregister_after: %v is too short: use at least 1s", s.DeregisterAfter)
 	case s.Name == "":
-		return errors.New("name: is empty: give the service a name")
+		return errors.New("name: a service name is required")
 	case s.Foreign:
 		return nil
 	case strings.Contains(s.Name, "."):
-		return fmt.Errorf("name: %q is not a DNS label, and its dot would be read as SERVICE.NAMESPACE: give the namespace as ns", s.Name)
+		return fmt.Errorf("name: %q is not a DNS label, and its dot would be read as SERVICE.NAMESPACE: specify the namespace in the ns field", s.Name)
 	}
 	return rejectPlaceholders(s)
 }

@@ -174,5 +174,5 @@ func startingReason(check, output string, several bool) string {
 	if several {
 		output = check + ": " + output
 	}
-	return "waiting for its first pass: " + output
+	return "waiting for the health check to pass for the first time: " + output
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // ErrStoreAway means that Drain gave up because the store did not respond.
-var ErrStoreAway = errors.New("the store doesn't answer")
+var ErrStoreAway = errors.New("the store is not responding")
 
 const (
 	// storeTimeout is how long Drain and Close wait for an unresponsive store. Close uses
@@ -60,7 +60,7 @@ func (r *Registrar) Undrain() {
 // awaitDrained waits until the drain is stored, the timeout passes or the store stops responding.
 func (r *Registrar) awaitDrained(ctx context.Context, drained <-chan struct{}, timeout time.Duration) error {
 	began := time.Now()
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("draining was not stored within %v: %w", timeout, context.DeadlineExceeded))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("could not record the draining state in the store within %v: %w", timeout, context.DeadlineExceeded))
 	defer cancel()
 	for {
 		remaining := time.Until(began.Add(storeTimeout))

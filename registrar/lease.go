@@ -16,10 +16,10 @@ import (
 // Reasons to give up a lease that may still exist.
 var (
 	errNewHistory  = errors.New("the cluster was restored or replaced")
-	errLeaseShared = errors.New("another registrar writes under this lease")
+	errLeaseShared = errors.New("another registrar is using the same lease")
 	// errLeaseDenied arises because renewing a lease, or attaching a key to it, requires write
 	// permission for all of the lease's keys.
-	errLeaseDenied = errors.New("the lease holds a key for which this user has lost permission")
+	errLeaseDenied = errors.New("this user no longer has write permission for a key attached to the lease")
 )
 
 // formerLease is a lease that the agent has replaced and has yet to clean up.
@@ -278,7 +278,7 @@ func (a *agent) save() {
 	}
 	err := a.file.save(m)
 	if err != nil && a.saveErr == nil {
-		a.logger.Error("cannot write the lease file; the lease will not be adopted after a crash", "error", err)
+		a.logger.Error("cannot write the lease file; the registrar will not be able to reuse its lease after a crash", "error", err)
 	}
 	a.saveErr = err
 }

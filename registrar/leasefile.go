@@ -81,7 +81,7 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 	}
 	if err := lockFile(lock); err != nil {
 		_ = lock.Close()
-		return nil, leaseState{}, fmt.Errorf("%w %s is in use by another registrar (%w): give each its own", ErrLeaseFile, path, err)
+		return nil, leaseState{}, fmt.Errorf("%w %s is in use by another registrar (%w): use a separate lease file for each registrar", ErrLeaseFile, path, err)
 	}
 	f.lock, f.host, f.inode = lock, hostFingerprint(lock), inodeOf(lock)
 	m, err := f.read()
@@ -96,7 +96,7 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 		if m.Lease != "" && m.Inode == f.inode {
 			f.unverified = &m
 		} else if m.Lease != "" {
-			log.Warn("lease file was copied from elsewhere; taking a new lease", "file", path, "node", owner)
+			log.Warn("lease file was copied from another host; requesting a new lease", "file", path, "node", owner)
 		}
 		return f, leaseState{Epoch: m.Epoch, Owner: owner}, nil
 	}

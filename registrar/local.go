@@ -97,7 +97,7 @@ func (r *Registrar) withLocalProbes(network probeFunc) probeFunc {
 		case discovery.CheckAlias:
 			return r.probeAlias(ctx, c)
 		case discovery.CheckContainer:
-			res, _ := r.runProvided(ctx, c, "container checks need muster agent --docker")
+			res, _ := r.runProvided(ctx, c, "container checks require an agent that was started with --docker")
 			return res
 		}
 		return network(ctx, c)

@@ -37,7 +37,7 @@ func reservedFields(path string) []string {
 func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	var c Config
 	if len(data) > maxConfig {
-		return c, invalid("the file has %d bytes: split the services among several registrars", len(data))
+		return c, invalid("the file is too large (%d bytes): split the services among several registrars", len(data))
 	}
 	file, err := yamlfile.Parse(data)
 	if err == nil {
@@ -83,7 +83,7 @@ func findUnsupported(v yamlfile.Value, path string) (found []error) {
 		}
 		e := &yamlfile.Error{Line: f.Line, Field: sub, Problem: fmt.Sprintf("%s is not supported yet", f.Name), Remedy: "remove it"}
 		if path == "services.checks" {
-			e.Remedy += "; checks are http, tcp, udp, grpc, exec, ttl, container or alias"
+			e.Remedy += "; the supported check types are http, tcp, udp, grpc, exec, ttl, container or alias"
 		}
 		if path == "" && f.Name != "limits" {
 			e.Remedy += ", or see muster agent --help"

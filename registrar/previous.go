@@ -101,7 +101,7 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 		if err != nil {
 			return nil, err
 		}
-		a.logger.Warn("removed the earlier record of a failed or drained instance", "instance", ref.String())
+		a.logger.Warn("removed the previous process's registration of an instance that is now failing or drained", "instance", ref.String())
 		a.removedEarlier.Store(a.draining)
 		delete(a.conflicts, ref)
 		removed = append(removed, ref)

@@ -41,7 +41,7 @@ type Options struct {
 var ErrClosed = errors.New("registrar is closed")
 
 // ErrRestart means that Reload was given a change that requires a restart.
-var ErrRestart = errors.New("can't be changed by a reload: restart the registrar")
+var ErrRestart = errors.New("cannot be changed by a reload: restart the registrar")
 
 // A Registrar keeps this host's instances registered. It is safe for concurrent use.
 type Registrar struct {
@@ -354,7 +354,7 @@ func (r *Registrar) warnAboutCommaTags(cfg Config) {
 	for _, s := range cfg.Services {
 		for _, tag := range s.Tags {
 			if strings.Contains(tag, ",") && !strings.Contains(tag, "=") {
-				r.logger.Warn("a tag with a comma is one tag, and DNS cannot look up its parts: for several tags, repeat --tag or use separate list items",
+				r.logger.Warn("a tag contains a comma and is treated as a single tag, also in DNS lookups; to set several tags, repeat --tag or use separate list items",
 					"service", s.Name, "tag", tag)
 			}
 		}

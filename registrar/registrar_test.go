@@ -151,7 +151,7 @@ func TestStartingReasonIsStoredAndHealthIsWrittenOnlyOnTransitions(t *testing.T)
 		r := start(t, f, c, config(t, checkedConfig))
 		web := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
 		pass(time.Minute)
-		if h := f.snapshot()[web].Health; f.view() != "[default/web/h1-web STARTING]" || f.writes != 2 || h.Reason != "waiting for its first pass: refused" {
+		if h := f.snapshot()[web].Health; f.view() != "[default/web/h1-web STARTING]" || f.writes != 2 || h.Reason != "waiting for the health check to pass for the first time: refused" {
 			t.Fatalf("%s, %d writes, %+v", f.view(), f.writes, h)
 		}
 		if s := r.Status(); s.Ready || fmt.Sprint(s.Pending) != "[default/web/h1-web]" || len(s.Registered) > 0 {
@@ -441,7 +441,7 @@ func TestReadyEndpointGivesReason(t *testing.T) {
 		"draining":                  {Draining: true},
 		"boom":                      {Error: "boom"},
 		"held by another registrar": {Blocked: []string{"a"}},
-		"a first pass: a, b":        {Pending: []string{"a", "b"}},
+		"for the first time: a, b":  {Pending: []string{"a", "b"}},
 		"a check is critical":       {},
 	} {
 		if got := s.notReadyReason(); !strings.Contains(got, want) {

@@ -58,7 +58,7 @@ func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
 	case errors.Is(err, sdk.ErrNoSpace):
 		cause = "the store's quota is used up: " + noSpaceRemedy
 	case status.Code(err) != codes.Unknown:
-		cause = fmt.Sprintf("%s: its record has %d bytes: shorten its tags and metadata, or raise the members' --max-request-bytes",
+		cause = fmt.Sprintf("%s: the instance's record is %d bytes long: shorten its tags and metadata, or raise the members' --max-request-bytes",
 			cause, len(w.instance.Encode()))
 	}
 	return fmt.Sprintf("%s cannot be stored: %s", ref, cause)
@@ -202,7 +202,7 @@ func (a *agent) withdraw(ctx context.Context, desired map[discovery.Ref]desiredR
 			return err
 		}
 		for _, ref := range refs {
-			a.logger.Warn("deregistered, because its new state cannot be stored", "instance", ref.String())
+			a.logger.Warn("deregistered an instance because its new state cannot be stored", "instance", ref.String())
 		}
 		return nil
 	}, func(discovery.Ref, error) {}) // these instances were already reported as rejected and will be retried

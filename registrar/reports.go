@@ -186,9 +186,9 @@ func (f *reportFile) writeLocked(checks map[string]savedCheck) {
 		}
 		return
 	}
-	problem := fmt.Sprintf("reports to ttl checks will not survive a restart: %v: free some disk space, or correct the directory's permissions", err)
+	problem := fmt.Sprintf("the reported statuses of ttl checks will be lost on restart: %v: free some disk space, or correct the directory's permissions", err)
 	if f.problem.Swap(&problem) == nil {
-		f.logger.Error("ttl checks cannot be saved", "error", err)
+		f.logger.Error("cannot save the statuses of ttl checks", "error", err)
 		f.changed()
 	}
 	f.scheduleLocked(reportRetry)

@@ -202,7 +202,7 @@ func TestCloneLeavesTheOriginalsServicesAlone(t *testing.T) {
 		noError(t, err, os.WriteFile(copied, data, 0o600))
 		s.open(t, copied, "{name: api}")
 		throughout(t, s.fake, shown("api PASSING", "web PASSING"), 2*DefaultTTL)
-		if s.logged("copied from elsewhere") != 1 {
+		if s.logged("copied from another host") != 1 {
 			t.Error("the copied lease file was not logged")
 		}
 	})

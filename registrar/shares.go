@@ -13,7 +13,7 @@ const maxSharedServices = 4 * maxServices
 // checkCount enforces the hard limits on the number of services in a source.
 func checkCount(source string, services []ServiceConfig) error {
 	if len(services) > maxSharedServices {
-		return invalid("%d services come from %s: at most %d are allowed per user, and %d in total", len(services), source, maxServices, maxSharedServices)
+		return invalid("too many services (%d) from source %s: at most %d are allowed per user, and %d in total", len(services), source, maxServices, maxSharedServices)
 	}
 	counts := map[string]int{}
 	for i := range services {
@@ -21,7 +21,7 @@ func checkCount(source string, services []ServiceConfig) error {
 	}
 	for _, n := range counts {
 		if n > maxServices {
-			return invalid("%d services come from %s: at most %d are allowed", n, source, maxServices)
+			return invalid("too many services (%d) from source %s: at most %d are allowed", n, source, maxServices)
 		}
 	}
 	return nil
@@ -40,7 +40,7 @@ func checkShares(source string, old, next map[discovery.Ref]ServiceConfig) error
 	share := max(1, maxServices/len(counts))
 	for ref, s := range next {
 		if _, had := old[ref]; !had && counts[s.Registrant] > share {
-			return invalid("%d services come from %s: beyond %d, each of its %d users may have at most %d: deregister some of yours",
+			return invalid("too many services (%d) from source %s: when the total exceeds %d, each of the %d users may register at most %d; deregister some of your services",
 				len(next), source, maxServices, len(counts), share)
 		}
 	}

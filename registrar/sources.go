@@ -27,7 +27,7 @@ var ErrDuplicate = errors.New("already defined")
 // After a restart, a source's stored instances are kept until its first Set, for up to a minute.
 func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	if source == "" {
-		return invalid("the source has no name")
+		return invalid("a source name is required")
 	}
 	defer r.reports.save(true)
 	r.defining.Lock()
@@ -42,7 +42,7 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 			return err
 		}
 		if _, twice := next[ref]; twice {
-			return invalid("%s is %w: give each instance its own id", ref, ErrDuplicate)
+			return invalid("%s is %w: use a unique id for each instance", ref, ErrDuplicate)
 		}
 		next[ref] = s
 	}
@@ -135,7 +135,7 @@ func (r *Registrar) vet(source string, s *ServiceConfig) (discovery.Ref, error) 
 		err = cfg.confine(s, d)
 	}
 	if other, taken := r.definitions()[ref]; err == nil && taken && !had {
-		err = fmt.Errorf("%s is %w by the source %q: give it another id", ref, ErrDuplicate, other.source())
+		err = fmt.Errorf("%s is %w by the source %q: use a different id", ref, ErrDuplicate, other.source())
 	}
 	if err != nil {
 		return ref, invalid("service %q: %w", probe.Clip(s.Name, discovery.MaxText), err)

@@ -39,8 +39,8 @@ func (r *Registrar) Status() Status {
 	s.Draining, s.Ready = r.mu.draining, s.Ready && !r.mu.draining
 	r.mu.Unlock()
 	s.Problems = slices.Concat(s.Problems,
-		statefile.Problems(r.file.path, "the previous lease may have been left to expire"),
-		statefile.Problems(r.reports.table.Path, "ttl checks may wait for their next report"))
+		statefile.Problems(r.file.path, "the previous process's lease may remain until it expires"),
+		statefile.Problems(r.reports.table.Path, "the status of ttl checks may be missing until it is next reported"))
 	return s
 }
 
@@ -66,7 +66,7 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 	}
 	if a.saveErr != nil {
 		s.Problems = append(s.Problems, fmt.Sprintf(
-			"a restart will not adopt the lease: %v: free some disk space, or correct the directory's permissions", a.saveErr))
+			"the lease cannot be reused after a restart: %v: free some disk space, or correct the directory's permissions", a.saveErr))
 	}
 	if problem := r.reports.problem.Load(); problem != nil {
 		s.Problems = append(s.Problems, *problem)
@@ -99,5 +99,5 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 }
 
 func sharedProblem(node string) string {
-	return fmt.Sprintf("another host uses the node name %q and a copy of this lease file: give the clone its own node name and an empty data directory", node)
+	return fmt.Sprintf("another host uses the node name %q and a copy of this lease file: give the cloned host its own node name and an empty data directory", node)
 }

@@ -52,7 +52,7 @@ func (c *Config) confine(s *ServiceConfig, d definition) error {
 	for k, id := range d.order {
 		given := s.Checks[k]
 		if t := given.TLS; t != nil && t.CA+t.Cert+t.Key != "" {
-			return fmt.Errorf("checks[%d]: tls: %w: only a local file may name certificate files", k, ErrForbidden)
+			return fmt.Errorf("checks[%d]: tls: %w: certificate files may only be specified in a local service file", k, ErrForbidden)
 		}
 		host := explicitHost(given, d.checks[id])
 		if given.HTTP+given.TCP+given.UDP+given.GRPC != "" && net.ParseIP(cmp.Or(host, s.Addr)).IsLinkLocalUnicast() {
@@ -61,7 +61,7 @@ func (c *Config) confine(s *ServiceConfig, d definition) error {
 		if host == "" || sameHost(host, s.Addr) || (isAddrSpec(s.Addr) || c.isLocalHost(s.Addr)) && c.isLocalHost(host) {
 			continue
 		}
-		return fmt.Errorf("checks[%d]: %w: %s is not an address of this instance: check its own address, or define the service in a local file",
+		return fmt.Errorf("checks[%d]: %w: %s is not an address of this instance: point the check at the instance's address, or define the service in a local file",
 			k, ErrForbidden, host)
 	}
 	return nil

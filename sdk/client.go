@@ -74,7 +74,7 @@ func (cfg Config) Validate() error {
 	case cfg.Tokens != nil && cfg.Username != "":
 		return fmt.Errorf("%w: Config.Tokens and Username are both set; use one", ErrInvalid)
 	case cfg.Username == "" && cfg.Password != "":
-		return fmt.Errorf("%w: Config.Password without Username; set both", ErrInvalid)
+		return fmt.Errorf("%w: Config.Password is set without Username; set both", ErrInvalid)
 	}
 	return nil
 }

@@ -80,7 +80,7 @@ func endpointsFromEnv(cfg *Config) (err error) {
 		return fmt.Errorf("%s: %w", list.name, err)
 	}
 	if len(cfg.Endpoints) == 0 {
-		return fmt.Errorf("%s=%q names no member; write host:port", list.name, list.value)
+		return fmt.Errorf("%s=%q contains no endpoint; use the form host:port", list.name, list.value)
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func loginFromEnv(cfg *Config) error {
 	case user.value != "":
 		var found bool
 		if cfg.Username, cfg.Password, found = strings.Cut(user.value, ":"); !found || cfg.Username == "" {
-			return fmt.Errorf("%s lacks a name or a password; write NAME:PASSWORD, or set MUSTERCTL_PASSWORD", user.name)
+			return fmt.Errorf("%s lacks a name or a password; use the form NAME:PASSWORD, or set MUSTERCTL_PASSWORD", user.name)
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ func TestConfigFromEnv(t *testing.T) {
 		"ETCDCTL_AUTH_JWT_TOKEN=t0k":                                         "token t0k",
 		"MUSTER_ENDPOINTS=a:1 ETCDCTL_ENDPOINTS=b:1":                         "name different members",
 		"MUSTER_ENDPOINTS=a":                                                 "MUSTER_ENDPOINTS: endpoint",
-		"MUSTER_ENDPOINTS=,":                                                 "names no member",
+		"MUSTER_ENDPOINTS=,":                                                 "contains no endpoint",
 		"ETCDCTL_CACERT=missing.pem":                                         "ETCDCTL_CACERT: open missing.pem",
 		"ETCDCTL_INSECURE_TRANSPORT=maybe":                                   "use true or false",
 		"MUSTER_USER=ann MUSTER_PASSWORD_FILE=pw":                            "ann:secret plain",

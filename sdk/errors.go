@@ -187,7 +187,7 @@ type CompactedError struct {
 }
 
 func (e *CompactedError) Error() string {
-	return fmt.Sprintf("%v; read the state again and watch from there, at or above revision %d", ErrCompacted, e.CompactRevision)
+	return fmt.Sprintf("%v; read the keys again and restart the watch at or above revision %d", ErrCompacted, e.CompactRevision)
 }
 
 // Is reports whether target is [ErrCompacted].

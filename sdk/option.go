@@ -57,7 +57,7 @@ func newRequest(k kind, key string, value []byte, opts []Option) (*request, erro
 	r := &request{kind: k, key: []byte(key), value: value}
 	for _, o := range opts {
 		if o.apply == nil {
-			return nil, fmt.Errorf("%w: zero Option given to %v; use the With… functions", ErrInvalid, k)
+			return nil, fmt.Errorf("%w: zero-value Option passed to %v; create options with the With… functions", ErrInvalid, k)
 		}
 		if o.on&k == 0 {
 			return nil, fmt.Errorf("%w: %s doesn't apply to %v; remove it", ErrInvalid, o.name, k)
@@ -66,7 +66,7 @@ func newRequest(k kind, key string, value []byte, opts []Option) (*request, erro
 	}
 	if len(r.key) == 0 {
 		if k&(onPut|onGet|onDelete|onWatch) != 0 && !r.wantsEnd {
-			return nil, fmt.Errorf("%w: empty key; give one, or WithPrefix for all keys", ErrInvalid)
+			return nil, fmt.Errorf("%w: empty key; specify a key, or use WithPrefix to select all keys", ErrInvalid)
 		}
 		r.key = []byte{0}
 	}

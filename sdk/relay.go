@@ -62,7 +62,7 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		return err
 	}
 	if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil {
-		err = status.Error(codes.Unavailable, "no member was connected in time")
+		err = status.Error(codes.Unavailable, "timed out waiting for a connection to a member")
 	}
 	return markUnsent(err)
 }

@@ -34,7 +34,7 @@ func LoadTLS(ca, cert, key string) (*tls.Config, error) {
 		}
 		cfg.RootCAs = x509.NewCertPool()
 		if !cfg.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s: no certificate in it; use a PEM file", ca)
+			return nil, fmt.Errorf("%s contains no certificate; use a PEM file", ca)
 		}
 	}
 	if cert == "" && key == "" {

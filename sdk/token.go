@@ -33,5 +33,5 @@ func ParseToken(s string) (Token, error) {
 			return Token{Epoch: int64(e), Revision: int64(r)}, nil
 		}
 	}
-	return Token{}, fmt.Errorf("%w: %q is not a token; use the form %v", ErrInvalid, s, Token{Revision: 17})
+	return Token{}, fmt.Errorf("%w: %q is not a valid fencing token; use the form %v", ErrInvalid, s, Token{Revision: 17})
 }

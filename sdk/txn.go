@@ -126,7 +126,7 @@ func newCmp(key, op string, target pb.Compare_CompareTarget) Cmp {
 	case ">":
 		c.cmp.Result = pb.Compare_GREATER
 	default:
-		c.err = fmt.Errorf("%w: compare of key %q by %q; use one of = != < >", ErrInvalid, key, op)
+		c.err = fmt.Errorf("%w: comparison of key %q has the unknown operator %q; use one of = != < >", ErrInvalid, key, op)
 	}
 	return c
 }
@@ -138,7 +138,7 @@ func (t Txn) request() (*pb.TxnRequest, error) {
 			return nil, c.err
 		}
 		if c.cmp == nil {
-			return nil, fmt.Errorf("%w: zero Cmp in Txn.If; use the Cmp… functions", ErrInvalid)
+			return nil, fmt.Errorf("%w: zero-value Cmp in Txn.If; create comparisons with the Cmp… functions", ErrInvalid)
 		}
 		r.Compare = append(r.Compare, c.cmp)
 	}
@@ -159,7 +159,7 @@ func requests(ops []Op) ([]*pb.RequestOp, error) {
 			return nil, o.err
 		}
 		if o.req == nil {
-			return nil, fmt.Errorf("%w: zero Op in Txn; use the Op… functions", ErrInvalid)
+			return nil, fmt.Errorf("%w: zero-value Op in Txn; create operations with the Op… functions", ErrInvalid)
 		}
 		out = append(out, o.req)
 	}

@@ -56,14 +56,14 @@ func TestParseEndpointsAcceptsCommonForms(t *testing.T) {
 		}
 	}
 	for item, remedy := range map[string]string{
-		"db":               "has no port; write db:2379",
-		"10.0.0.7:":        "has no port; write 10.0.0.7:2379",
-		"[::1]":            "has no port; write [::1]:2379",
-		"::1":              "write [ADDRESS]:PORT",
-		"fe80::1:2379":     "write [ADDRESS]:PORT",
-		"::1:27379":        "write [ADDRESS]:PORT",
-		"a:1 b:2":          "separate endpoints by commas",
-		"a:1;b:2":          "separate endpoints by commas",
+		"db":               "has no port; add one, as in db:2379",
+		"10.0.0.7:":        "has no port; add one, as in 10.0.0.7:2379",
+		"[::1]":            "has no port; add one, as in [::1]:2379",
+		"::1":              "use the form [ADDRESS]:PORT",
+		"fe80::1:2379":     "use the form [ADDRESS]:PORT",
+		"::1:27379":        "use the form [ADDRESS]:PORT",
+		"a:1 b:2":          "separate endpoints with commas",
+		"a:1;b:2":          "separate endpoints with commas",
 		`"a:1`:             "contains quotation marks",
 		"a:99999":          "use 1 to 65535",
 		"http://a:1/v3":    "is not host:port",

@@ -185,7 +185,7 @@ func (u *update) plan(change func(map[string][]byte) error) error {
 	}
 	for key := range values {
 		if _, listed := slices.BinarySearch(u.keys, key); !listed {
-			return fmt.Errorf("%w: Update's function set key %q; add it to the keys", ErrInvalid, key)
+			return fmt.Errorf("%w: the function passed to Update set the unlisted key %q; add it to Update's list of keys", ErrInvalid, key)
 		}
 	}
 	u.puts = make(map[string][]byte)

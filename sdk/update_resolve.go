@@ -16,7 +16,7 @@ func (u *update) resolve(ctx context.Context, lost error) (int64, error) {
 	if u.probeKey == "" {
 		// If the new keys were created and deleted again, the guards would hold again, so a retry
 		// could apply the change twice.
-		return 0, fmt.Errorf("sdk: update that only creates keys: %w", unknownOutcome(lost))
+		return 0, fmt.Errorf("sdk: cannot safely retry an update that only creates keys: %w", unknownOutcome(lost))
 	}
 	backoff := retry.Jittered(20*time.Millisecond, time.Second)
 	for {
@@ -59,7 +59,7 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 		return 0, errConflict
 	}
 	if rev, err = u.findCommit(ctx); err == nil && len(u.puts) == 0 {
-		return 0, errors.New("the keys were deleted, but perhaps by another client or by their lease")
+		return 0, errors.New("the keys were deleted, but it is unknown whether this update, another client or a lease expiry deleted them")
 	}
 	return rev, err
 }
@@ -120,7 +120,7 @@ func (u *update) nextChange(ctx context.Context) (int64, error) {
 			return batch.Events[0].KV.ModRevision, nil
 		}
 	}
-	return 0, fmt.Errorf("%w: the history of %q did not arrive in time", ErrUnavailable, u.probeKey)
+	return 0, fmt.Errorf("%w: timed out reading the past revisions of key %q", ErrUnavailable, u.probeKey)
 }
 
 // isCommit reports whether kvs shows all of the commit's changes, with the puts made at rev.

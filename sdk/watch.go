@@ -229,7 +229,7 @@ type lostHistory struct {
 }
 
 func (e *lostHistory) Error() string {
-	return fmt.Sprintf("sdk: watch: revision lost: %v; read the state again and watch from there", &e.other)
+	return fmt.Sprintf("sdk: watch: cannot resume at the last revision: %v; read the keys again and start a new watch", &e.other)
 }
 
 func (e *lostHistory) Unwrap() []error { return []error{&e.compacted, &e.other} }

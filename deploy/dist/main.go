@@ -33,7 +33,7 @@ func main() {
 
 func run(out, tool string, binaries []string) (err error) {
 	if len(binaries) == 0 {
-		return errors.New("no binaries given: run make dist, which builds them")
+		return errors.New("no binaries specified: run 'make dist' to build them")
 	}
 	if err := os.RemoveAll(out); err != nil {
 		return err

@@ -53,7 +53,7 @@ func main() {
 			job.Stdout, job.Stderr = os.Stdout, os.Stderr
 			return job.Run()
 		}); err != nil {
-			log.Printf("the run of %v: %v", due, err)
+			log.Printf("job scheduled for %v failed: %v", due, err)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func main() {
 		log.Printf("%s leads, with token %v", *id, l.Token())
 		err := work(leading)
 		if ctx.Err() == nil {
-			log.Printf("campaigning again after: %v", err)
+			log.Printf("campaigning again after an error: %v", err)
 		}
 		return err
 	}, election.WithTTL(*ttl))

@@ -36,7 +36,7 @@ func main() {
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 	if flag.NArg() == 0 {
-		log.Fatal("missing the command that restarts the service")
+		log.Fatal("missing argument: specify the command that restarts the service")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

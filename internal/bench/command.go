@@ -70,7 +70,7 @@ func (o *options) addRunFlags(f *pflag.FlagSet, total int, noun string) {
 	f.IntVar(&o.total, "total", total, "number of "+noun+" (0: run for --duration)")
 	f.DurationVar(&o.duration, "duration", 0, "how long to run; overrides the default of --total")
 	f.Uint64Var(&o.seed, "seed", 1, "random seed")
-	f.IntSliceVar(&o.serverPIDs, "server-pid", nil, "processes to measure (default: those that listen on local endpoints)")
+	f.IntSliceVar(&o.serverPIDs, "server-pid", nil, "IDs of the server processes to measure (default: the processes listening on local endpoints)")
 	f.StringVarP(&o.output, "write-out", "w", "simple", "output format: simple or json")
 }
 
@@ -87,10 +87,10 @@ func (o *options) resolve(cmd *cobra.Command) (err error) {
 		return usagef("set --total or --duration")
 	}
 	if f.Lookup("clients") != nil && (o.conns < 1 || o.clients < o.conns) {
-		return usagef("--clients %d on --conns %d: use at least one connection, and at least one client per connection", o.clients, o.conns)
+		return usagef("invalid --clients %d with --conns %d: use at least one connection, and at least one client per connection", o.clients, o.conns)
 	}
 	if o.rate < 0 {
-		return usagef("--rate %v: use 0 for no limit", o.rate)
+		return usagef("--rate %v must not be negative: use 0 for no limit", o.rate)
 	}
 	o.addrs = nil
 	secure := 0

@@ -111,7 +111,7 @@ Parts with ordinary grpc-go clients:
 	f := cmd.Flags()
 	f.StringVar(&etcd, "etcd", "", "path of the etcd binary, built from internal/bench/etcdserver")
 	c.addTo(f)
-	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "parts to run, from the lists above")
+	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "groups of benchmarks to run, from the parts listed above")
 	f.DurationVar(&turn, "turn", 0, "duration of each load with grpc-go clients (default 5s)")
 	f.DurationVar(&idle, "idle", 0, "how long idle members are measured (default 1m)")
 	f.BoolVar(&c.quick, "quick", false, "run a short smoke test, with unreliable results")
@@ -142,7 +142,7 @@ func (c *comparison) validate() error {
 	}
 	for _, name := range c.parts {
 		if parts[name] == nil {
-			return usagef("--parts %s: use some of %s", name, strings.Join(slices.Sorted(maps.Keys(parts)), ", "))
+			return usagef("--parts %s is unknown: use one or more of %s", name, strings.Join(slices.Sorted(maps.Keys(parts)), ", "))
 		}
 	}
 	if c.rounds < 1 {
@@ -176,7 +176,7 @@ func (c *comparison) run(cmd *cobra.Command) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	if c.cores.server < 0 {
-		fmt.Fprintln(c.log, "warning: cannot pin two cores; the servers and the generator share the CPU")
+		fmt.Fprintln(c.log, "warning: cannot pin the servers and the load generator to separate cores; they will share the CPU")
 	}
 	err := c.measure(ctx)
 	if ctx.Err() != nil {
@@ -297,13 +297,13 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 	var res result
 	parseErr := json.Unmarshal(out.Bytes(), &res)
 	if err != nil && (parseErr != nil || float64(res.Failed) > c.mayFail*float64(res.Operations)) {
-		return nil, fmt.Errorf("load %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
+		return nil, fmt.Errorf("benchmark %s failed: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	if parseErr != nil {
-		return nil, fmt.Errorf("load %s: cannot parse its output: %w", strings.Join(args, " "), parseErr)
+		return nil, fmt.Errorf("cannot parse the output of the benchmark %s: %w", strings.Join(args, " "), parseErr)
 	}
 	if res.Interrupted || ctx.Err() != nil {
-		return nil, fmt.Errorf("load %s: %w", strings.Join(args, " "), context.Cause(ctx))
+		return nil, fmt.Errorf("benchmark %s failed: %w", strings.Join(args, " "), context.Cause(ctx))
 	}
 	return &res, nil
 }

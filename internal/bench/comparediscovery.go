@@ -74,7 +74,7 @@ func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, mea
 	}
 	consul, err := exec.LookPath(consul)
 	if err != nil {
-		return usagef("--consul: %w: pass the path of a consul binary, such as conda-forge's", err)
+		return usagef("--consul: %w: pass the path of a consul binary (available from conda-forge, for example)", err)
 	}
 	c.binaries[kindConsul], c.binaries[kindMuster] = consul, c.muster
 	if err := c.measureRounds(cmd, []string{kindConsul, kindMuster}, measure); err != nil {

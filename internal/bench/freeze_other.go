@@ -10,5 +10,5 @@ import (
 )
 
 func freeze(*os.Process, time.Duration) error {
-	return fmt.Errorf("stall the member: %w on this system", errors.ErrUnsupported)
+	return fmt.Errorf("cannot suspend the member's process: %w on this system", errors.ErrUnsupported)
 }

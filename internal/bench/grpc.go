@@ -24,7 +24,7 @@ func grpcCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "grpc LOAD",
 		Short: "Generate light or heavy load with standard grpc-go clients",
-		Long: `Generate load with standard grpc-go clients. The other commands batch more requests per packet than applications do, which lowers the server's cost.
+		Long: `Generate load with standard grpc-go clients. The other bench commands batch more requests per packet than applications do, which lowers the server's cost.
 
   put, range       a put, or a linearizable read, of one key
   keepalive        a renewal on the client's own stream; the lease lasts three periods, or a minute without --period
@@ -47,7 +47,7 @@ func (l *grpcLoads) run(cmd *cobra.Command, name string) error {
 		"put": l.put, "range": l.read, "keepalive": l.keepAlive(false), "keepalive-once": l.keepAlive(true), "watch": l.watch, "idle": nil,
 	}[name]
 	if !known || client == nil && l.duration <= 0 {
-		return usagef("load %q: use put, range, keepalive, keepalive-once, watch, or idle with --duration", name)
+		return usagef("invalid load %q: use put, range, keepalive, keepalive-once, watch or idle (idle requires --duration)", name)
 	}
 	if err := errors.Join(l.resolve(cmd), l.validate()); err != nil {
 		return err

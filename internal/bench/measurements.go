@@ -132,9 +132,9 @@ func (f measurements) write(w io.Writer, format string, environment []string) er
 		fmt.Fprintln(&b)
 		t = newTable(&b, format, "load", "generator / etcd", "generator / muster", "")
 		for _, s := range all {
-			note := "clearly cheaper than either server"
+			note := "the generator uses much less CPU than either server"
 			if !s.ClearlyCheaper {
-				note = "NOT clearly cheaper: the generator may be the bottleneck"
+				note = "the generator's CPU use is high, so it may be the bottleneck"
 			}
 			t.row(s.Load, fmt.Sprintf("%.2f", s.Etcd), fmt.Sprintf("%.2f", s.Muster), note)
 		}

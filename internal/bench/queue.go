@@ -52,7 +52,7 @@ runs with etcd's client and queue recipe on the same servers; 'make bench-recipe
 	f.IntVar(&q.consumers, "consumers", 50, "number of consumers")
 	f.IntVar(&q.batch, "batch", 1, "maximum number of items that a consumer claims at once")
 	f.IntVar(&q.valueSize, "val-size", 256, "item size in bytes")
-	f.StringVar(&q.etcdProgram, "etcd-recipes", "", "program that runs the same load with etcd's recipe")
+	f.StringVar(&q.etcdProgram, "etcd-recipes", "", "path of a program that runs the same load with etcd's queue recipe")
 	return cmd
 }
 

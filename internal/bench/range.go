@@ -100,7 +100,7 @@ func rangeCommand() *cobra.Command {
 	var stream bool
 	cmd := &cobra.Command{
 		Use:   "range [KEY [RANGE-END]]",
-		Short: "Read random keys written by bench put, pages of them, or a given range",
+		Short: "Read the keys written by 'bench put', at random or in pages, or read a specified range",
 		Example: `  muster bench range --consistency s
   muster bench range "" --from-key --limit 100 --clients 1 --conns 1 --total 50
   muster bench range --limit 500 --clients 1 --conns 1 --total 200
@@ -132,8 +132,8 @@ func rangeCommand() *cobra.Command {
 	f.Int64Var(&r.limit, "limit", 0, "maximum number of keys to return (0: all); without KEY, the page size")
 	f.BoolVar(&stream, "stream", false, "stream each response in chunks")
 	f.BoolVar(&r.prefix, "prefix", false, "read all keys that begin with KEY")
-	f.BoolVar(&r.fromKey, "from-key", false, "read all keys from KEY on")
+	f.BoolVar(&r.fromKey, "from-key", false, "read all keys that are greater than or equal to KEY")
 	f.BoolVar(&r.countOnly, "count-only", false, "return only the number of keys")
-	f.BoolVar(&r.keysOnly, "keys-only", false, "leave out the values")
+	f.BoolVar(&r.keysOnly, "keys-only", false, "return only the keys, without their values")
 	return cmd
 }

@@ -48,7 +48,7 @@ func recipesCommand() *cobra.Command {
 	var t recipesTable
 	cmd := &cobra.Command{
 		Use:   "recipes",
-		Short: "Measure queues, topics and locks against their goals",
+		Short: "Measure queues, topics and locks against their performance targets",
 		Long: `Start a member in a temporary directory, and measure queues, topics and locks on it.
 
 Queues have 10 producers and are consumed with queue.Work. Their baseline is plain puts by 60 goroutines. In the part "queue", each
@@ -67,7 +67,7 @@ in which the member batches the requests of a busy queue.`,
 		},
 	}
 	f := cmd.Flags()
-	f.DurationVar(&t.duration, "duration", 3*time.Second, "how long each row is measured")
+	f.DurationVar(&t.duration, "duration", 3*time.Second, "how long to run each benchmark")
 	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic", "lock"}, "parts to run")
 	f.StringVar(&t.etcdProgram, "etcd-recipes", "", "program that compares the lock with etcd's lock (default: skip that comparison)")
 	return cmd

@@ -100,9 +100,9 @@ func (r *result) write(w io.Writer, format string) error {
 	case len(r.ServerPIDs) == 0:
 		line("server CPU", "unknown: no local process listens on the endpoints (see --server-pid)")
 	default:
-		line("server CPU", "%.2f µs an operation, %.0f %% of it in the kernel (pid %s)", r.ServerMicros, 100*r.KernelShare, strings.Trim(fmt.Sprint(r.ServerPIDs), "[]"))
+		line("server CPU", "%.2f µs per operation, %.0f %% of it in the kernel (pid %s)", r.ServerMicros, 100*r.KernelShare, strings.Trim(fmt.Sprint(r.ServerPIDs), "[]"))
 		line("server wake-ups", "%.2f an operation", r.ServerWakeUps)
-		line("server memory", "%.1f MiB resident, %.1f at its peak, %.1f more than before", mebi(r.ServerResident), mebi(r.ServerPeak), mebi(r.ServerAdded))
+		line("server memory", "%.1f MiB resident, %.1f MiB at peak, %.1f MiB more than before the run", mebi(r.ServerResident), mebi(r.ServerPeak), mebi(r.ServerAdded))
 	}
 	line("generator CPU", "%.2f µs an operation%s", r.GeneratorMicros, r.generatorShare())
 	_, err := io.WriteString(w, b.String())
@@ -114,7 +114,7 @@ func (r *result) generatorShare() string {
 	case r.ServerMicros == 0:
 		return ""
 	case r.generatorTooCostly():
-		return fmt.Sprintf(", %.2f × the server's: NOT clearly cheaper, so the generator may be the bottleneck", r.GeneratorMicros/r.ServerMicros)
+		return fmt.Sprintf(", %.2f × the server's CPU time, so the load generator may be the bottleneck", r.GeneratorMicros/r.ServerMicros)
 	default:
 		return fmt.Sprintf(", %.2f × the server's", r.GeneratorMicros/r.ServerMicros)
 	}

@@ -58,7 +58,7 @@ func parseMetrics(r io.Reader, prefixes []string) (scrape, error) {
 			i := strings.LastIndexByte(line, ' ')
 			v, err := strconv.ParseFloat(line[i+1:], 64)
 			if i < 0 || err != nil {
-				return nil, fmt.Errorf("metrics: %q is not a metric with a value", line)
+				return nil, fmt.Errorf("cannot parse the metrics line %q: expected a name and a value", line)
 			}
 			found[line[:i]] = v
 		}

@@ -193,7 +193,7 @@ func (s *serverProcess) stop(sig syscall.Signal) error {
 	case <-time.After(stopTimeout):
 		_ = s.cmd.Process.Kill()
 		<-s.exited
-		return fmt.Errorf("stop %s: still running %v after %v; killed", s.kind, stopTimeout, sig)
+		return fmt.Errorf("killed %s because it was still running %v after the signal %v", s.kind, stopTimeout, sig)
 	}
 }
 

@@ -116,7 +116,7 @@ log syncs:         beside %d checkpoints: %d, p50 %.2f ms, p99 %.2f, max ≤ %.0
 
 func (r *soakReport) syncVerdict() string {
 	if r.Checkpoints == 0 {
-		return "unknown, there was no checkpoint: use a longer --duration"
+		return "unknown, because no checkpoint was written during the run: use a longer --duration"
 	}
 	return verdict(r.SyncsOK)
 }

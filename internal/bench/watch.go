@@ -67,7 +67,7 @@ been delivered to all their watchers.`,
 
 func (w *watches) resolve(o *options) error {
 	if w.keys < 1 || w.watchers < w.keys || w.watchers%w.keys != 0 {
-		return usagef("--watchers %d, --watch-keys %d: each key needs equally many watchers", w.watchers, w.keys)
+		return usagef("--watchers %d, --watch-keys %d: the number of watchers must be a multiple of the number of keys", w.watchers, w.keys)
 	}
 	if o.conns < 1 || w.window < 1 {
 		return usagef("--conns %d, --window %d: use 1 or more", o.conns, w.window)
@@ -120,7 +120,7 @@ func (f *fanout) wait(ctx context.Context, counter *atomic.Int64, n int64, broke
 		case <-f.woken:
 		case <-t.C:
 			if counter.Load() == before {
-				return fmt.Errorf("no response for %v after receiving %d of %d", silence, before, n)
+				return fmt.Errorf("no response for %v after receiving %d of %d expected responses", silence, before, n)
 			}
 			t.Reset(silence)
 		}

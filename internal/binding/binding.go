@@ -253,7 +253,7 @@ func (b *Binding) adoptLocked(s survey, id Identity, reason string) {
 	clear(b.mu.known)
 	clear(b.mu.rejections)
 	b.recordLocked(s)
-	b.cfg.Logger.Warn("sdk: another cluster has replaced the previous one; its sessions, locks and watches have ended",
+	b.cfg.Logger.Warn("sdk: another cluster has replaced the previous cluster; existing sessions, locks and watches have ended",
 		"was", old.String(), "is", id.String(), "reason", reason)
 }
 

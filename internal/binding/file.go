@@ -44,14 +44,14 @@ func (b *Binding) load() Identity {
 	case r.Version != fileVersion:
 		err = fmt.Errorf("unknown version %d", r.Version)
 	case !r.Identity.Known():
-		err = errors.New("it names no cluster")
+		err = errors.New("the file does not identify a cluster")
 	default:
 		b.mu.saved, b.mu.provisional = data, r.Provisional
 		b.restore(r.Endpoints)
 		return r.Identity
 	}
 	b.mu.readErr = errors.Join(err, os.Rename(b.cfg.File, b.cfg.File+asideSuffix))
-	b.cfg.Logger.Warn("the cluster binding is unusable; choosing the cluster again", "file", b.cfg.File, "error", b.mu.readErr)
+	b.cfg.Logger.Warn("cannot use the file that records the chosen cluster; choosing the cluster again", "file", b.cfg.File, "error", b.mu.readErr)
 	return Identity{}
 }
 
@@ -71,7 +71,7 @@ func (b *Binding) saveLocked() {
 	if err == nil {
 		b.mu.saved = data
 	} else if b.mu.writeErr == nil {
-		b.cfg.Logger.Warn("the cluster binding cannot be written", "file", b.cfg.File, "error", err)
+		b.cfg.Logger.Warn("cannot write the file that records the chosen cluster", "file", b.cfg.File, "error", err)
 	}
 	b.mu.writeErr = err
 }
@@ -80,7 +80,7 @@ func (b *Binding) fileErrorsLocked() (errs []error) {
 	if b.mu.readErr != nil {
 		aside := b.cfg.File + asideSuffix
 		if _, err := os.Lstat(aside); err == nil {
-			errs = append(errs, fmt.Errorf("%s was unusable (%w), so the cluster was chosen again: check that it is the right one, then delete %s",
+			errs = append(errs, fmt.Errorf("%s was unusable (%w), so the cluster was chosen again: check that the right cluster was chosen, then delete %s",
 				b.cfg.File, b.mu.readErr, aside))
 		}
 	}

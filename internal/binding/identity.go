@@ -97,16 +97,16 @@ type Mismatch struct {
 
 func (m *Mismatch) Error() string {
 	if !m.Bound.Known() {
-		return fmt.Sprintf("it belongs to %v; %s", m.Seen, m.Reason)
+		return fmt.Sprintf("the member belongs to %v; %s", m.Seen, m.Reason)
 	}
 	if m.Seen.Cluster != 0 && m.Seen.Cluster == m.Bound.Cluster {
 		state := "may have been restored or bootstrapped again"
 		if m.Seen.History.Conflicts(m.Bound.History) {
-			state = fmt.Sprintf("was restored or bootstrapped again (history %s, not %s)", m.Seen.History, m.Bound.History)
+			state = fmt.Sprintf("was restored or bootstrapped again (its history ID is %s, expected %s)", m.Seen.History, m.Bound.History)
 		}
-		return fmt.Sprintf("it has this client's cluster ID %x, but its cluster %s; %s", m.Seen.Cluster, state, m.Reason)
+		return fmt.Sprintf("the member has the expected cluster ID %x, but its cluster %s; %s", m.Seen.Cluster, state, m.Reason)
 	}
-	return fmt.Sprintf("it belongs to %v, this client to %v; %s", m.Seen, m.Bound, m.Reason)
+	return fmt.Sprintf("the member belongs to %v, but this client uses %v; %s", m.Seen, m.Bound, m.Reason)
 }
 
 // Is reports whether target is [ErrOtherCluster].

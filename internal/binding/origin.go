@@ -11,7 +11,7 @@ import (
 const (
 	recognizeTimeout = 2 * time.Second
 
-	unrecognized = "the stored data does not match it, and it is not at a majority of the endpoints"
+	unrecognized = "the client's stored data does not match that cluster, and that cluster does not answer at a majority of the endpoints"
 )
 
 // Endpoints records where a cluster was last seen.

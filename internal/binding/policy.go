@@ -35,7 +35,7 @@ const SuccessorDelay = 30 * time.Second
 const restoredRevision = 1e12
 
 // Provisional explains [Status.Provisional] to an operator.
-const Provisional = "the choice of cluster is provisional: it has answered only at a minority of the endpoints, and a cluster at a majority would replace it"
+const Provisional = "the choice of cluster is provisional: only a minority of the endpoints have confirmed it, and the client will switch if a majority report another cluster"
 
 const replaced = "the earlier cluster was restored or bootstrapped again, and its sessions and watches have ended"
 
@@ -76,7 +76,7 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 			b.mu.missingSince = time.Now()
 		}
 		if known > 0 && !b.mu.known[endpoint] && time.Since(b.mu.missingSince) < SuccessorDelay {
-			return false, fmt.Sprintf("correct the endpoints if they mix two clusters; if the client's cluster is lost, the other replaces it after %v", SuccessorDelay)
+			return false, fmt.Sprintf("correct the endpoints if they mix two clusters; if the client's cluster stays unreachable, the client switches to the other cluster after %v", SuccessorDelay)
 		}
 		return true, replaced
 	}
@@ -90,7 +90,7 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 	case !slices.Equal(b.mu.configured, slices.Sorted(slices.Values(s.endpoints))) && s.hasMajority(seen):
 		return true, "the endpoints were changed"
 	case known == 0:
-		return false, "the client's cluster does not answer, and the other is not at a majority of changed endpoints"
+		return false, "the client's cluster does not answer, and switching to the other cluster requires a changed endpoint list in which a majority lead to that cluster"
 	}
-	return false, fmt.Sprintf("the client's cluster does not answer, but the other has taken over only %d of its %d known endpoints", taken, known)
+	return false, fmt.Sprintf("the client's cluster does not answer, but the other cluster has taken over only %d of the %d known endpoints", taken, known)
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-const historyLost = "it no longer reports a history ID, so an earlier release has restored or bootstrapped it"
+const historyLost = "the cluster no longer reports a history ID, so it was restored or bootstrapped again with an earlier Muster release"
 
 // MissesHistory reports whether seen has no history ID although the endpoint has reported one
 // before. A cluster cannot lose its history ID, so the member is still starting, belongs to another

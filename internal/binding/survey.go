@@ -147,7 +147,7 @@ func (b *Binding) probeInterval(endpoint string, answered bool) time.Duration {
 func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, after Identity, err error) {
 	endpoints := c.Endpoints()
 	if !slices.Contains(endpoints, endpoint) {
-		return before, after, fmt.Errorf("%.200q is not one of the endpoints: name one of %s", endpoint, strings.Join(endpoints, ", "))
+		return before, after, fmt.Errorf("%.200q is not one of the endpoints: specify one of %s", endpoint, strings.Join(endpoints, ", "))
 	}
 	select {
 	case b.surveying <- struct{}{}:
@@ -158,14 +158,14 @@ func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, 
 	s := takeSurvey(ctx, c, endpoints, nil)
 	a, ok := s.answers[endpoint]
 	if !ok {
-		return before, after, errors.New(endpoint + " does not answer: start its member, or name another endpoint")
+		return before, after, errors.New(endpoint + " does not answer: start the member at that address, or specify another endpoint")
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer b.saveLocked()
 	b.mu.provisional = false
 	if before = b.epoch.Load().Identity; a.Conflicts(before) || a.NoHistory && b.missesHistoryLocked(endpoint, a.Identity) {
-		b.adoptLocked(s, a.Identity, "an operator accepted this one")
+		b.adoptLocked(s, a.Identity, "an operator accepted this cluster")
 	} else {
 		b.confirmLocked(endpoints, endpoint, a.Identity)
 	}

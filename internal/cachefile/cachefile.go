@@ -51,7 +51,7 @@ type Head struct {
 }
 
 // ErrUnusable means that a file is damaged, has another format, or caches another prefix.
-var ErrUnusable = errors.New("no usable copy")
+var ErrUnusable = errors.New("no usable cache file")
 
 func unusable(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrUnusable, fmt.Sprintf(format, args...))
@@ -98,7 +98,7 @@ func Write(path string, head Head, keys iter.Seq[sdk.KV]) (size int64, err error
 func Read(path, prefix string) (Head, []sdk.KV, error) {
 	head, keys, err := ReadAny(path)
 	if err == nil && head.Prefix != prefix {
-		return head, nil, unusable("it caches the prefix %q", head.Prefix)
+		return head, nil, unusable("the file caches a different prefix, %q", head.Prefix)
 	}
 	return head, keys, err
 }
@@ -122,11 +122,11 @@ func ReadAny(path string) (Head, []sdk.KV, error) {
 		return head, nil, unusable("it is damaged, or not a cache file")
 	}
 	if head.Version != version {
-		return head, nil, unusable("another release wrote it, in version %d", head.Version)
+		return head, nil, unusable("the file was written by another release, in format version %d", head.Version)
 	}
 	end := len(data) - sha256.Size
 	if end <= len(first) || sha256.Sum256(data[:end]) != [sha256.Size]byte(data[end:]) {
-		return head, nil, unusable("it is damaged: its checksum is wrong")
+		return head, nil, unusable("the file is damaged: its checksum is wrong")
 	}
 	keys, err := decodeKeys(data[len(first)+1:end], head.Keys)
 	return head, keys, err
@@ -149,7 +149,7 @@ func decodeKeys(data []byte, n int) ([]sdk.KV, error) {
 		})
 	}
 	if len(keys) != n {
-		return nil, unusable("it has %d keys and should have %d", len(keys), n)
+		return nil, unusable("the file has %d keys, expected %d", len(keys), n)
 	}
 	return keys, nil
 }

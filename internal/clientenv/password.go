@@ -29,9 +29,9 @@ func ReadPassword(file string) (string, error) {
 	line = bytes.TrimSuffix(line, []byte("\r"))
 	switch {
 	case len(line) == 0:
-		return "", fmt.Errorf("password file %s: the first line is empty: write the password there", file)
+		return "", fmt.Errorf("password file %s: the first line is empty: put the password on the first line", file)
 	case bytes.IndexByte(line, 0) >= 0 || !utf8.Valid(line):
-		return "", fmt.Errorf("password file %s: it isn't UTF-8: save it as UTF-8", file)
+		return "", fmt.Errorf("password file %s is not valid UTF-8: save it as UTF-8", file)
 	}
 	return string(line), nil
 }

@@ -82,11 +82,11 @@ func (l Log) Validate() error {
 		errs = append(errs, fmt.Errorf(`--log-format: %q is neither "json" nor "console"`, l.Format))
 	}
 	if len(l.Outputs) == 0 {
-		errs = append(errs, errors.New("--log-outputs: is empty: write stderr, stdout or a file's name"))
+		errs = append(errs, errors.New("--log-outputs is empty: specify stderr, stdout or a file name"))
 	}
 	if l.Rotate {
 		if len(l.Outputs) != 1 || isStderr(l.Outputs[0]) || l.Outputs[0] == "stdout" {
-			errs = append(errs, errors.New("--enable-log-rotation: needs a single file in --log-outputs"))
+			errs = append(errs, errors.New("--enable-log-rotation requires exactly one file in --log-outputs"))
 		}
 		if _, err := l.rotator(); err != nil {
 			errs = append(errs, fmt.Errorf("--log-rotation-config-json: %w", err))
@@ -160,7 +160,7 @@ func (l Log) rotator() (*lumberjack.Logger, error) {
 	d.DisallowUnknownFields()
 	r := &lumberjack.Logger{}
 	if err := d.Decode(r); err != nil {
-		return nil, fmt.Errorf("%w: write it like %s", err, DefaultLogRotation)
+		return nil, fmt.Errorf("%w: use the form %s", err, DefaultLogRotation)
 	}
 	return r, nil
 }

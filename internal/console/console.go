@@ -58,7 +58,7 @@ func Handler(mode Mode) http.Handler {
 		h.Set("Cache-Control", "no-store")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		if mode == Off {
-			http.Error(w, "this member serves no console: see --console and --enable-grpc-gateway", http.StatusNotFound)
+			http.Error(w, "the web console is disabled on this member: see --console and --enable-grpc-gateway", http.StatusNotFound)
 			return
 		}
 		mux.ServeHTTP(w, q)

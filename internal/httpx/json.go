@@ -28,7 +28,7 @@ func ReadBody(body io.Reader) ([]byte, error) {
 		return nil, Errorf(http.StatusRequestEntityTooLarge, "the body is too long: send at most %d bytes", tooLong.Limit)
 	}
 	if err != nil {
-		return nil, Errorf(http.StatusBadRequest, "the body can't be read: %w", err)
+		return nil, Errorf(http.StatusBadRequest, "cannot read the request body: %w", err)
 	}
 	return data, nil
 }
@@ -40,13 +40,13 @@ func DecodeJSON(data []byte, v any) error {
 	d.DisallowUnknownFields()
 	err := d.Decode(v)
 	if err == nil && len(bytes.TrimSpace(data[d.InputOffset():])) > 0 {
-		err = errors.New("there is more than one value")
+		err = errors.New("unexpected data after the JSON value")
 	}
 	if _, mistyped := errors.AsType[*json.UnmarshalTypeError](err); mistyped {
 		return &Error{http.StatusBadRequest, err}
 	}
 	if err != nil {
-		return Errorf(http.StatusBadRequest, "the body can't be read: %s", strings.TrimPrefix(err.Error(), "json: "))
+		return Errorf(http.StatusBadRequest, "cannot parse the request body: %s", strings.TrimPrefix(err.Error(), "json: "))
 	}
 	return nil
 }

@@ -100,12 +100,12 @@ func DecodeCursor(value []byte) (Cursor, error) {
 	err := json.Unmarshal(value, &c)
 	switch {
 	case c.Version > version:
-		err = fmt.Errorf("%w: it has version %d, this release reads version %d", ErrVersion, c.Version, version)
+		err = fmt.Errorf("%w: the cursor has format version %d, but this release supports only version %d", ErrVersion, c.Version, version)
 	case err == nil && c.Version != version:
-		err = fmt.Errorf("it has version %d, this release reads version %d", c.Version, version)
+		err = fmt.Errorf("the cursor has format version %d, but this release supports only version %d", c.Version, version)
 	}
 	if err != nil {
-		err = fmt.Errorf("the link's cursor can't be read: %w", err)
+		err = fmt.Errorf("cannot read the link's replication cursor: %w", err)
 		return Cursor{Error: err.Error()}, err
 	}
 	return c, nil

@@ -43,21 +43,20 @@ func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfte
 
 // Holding describes the condition that delayed deletes wait for, or returns "" if none are delayed.
 func (c Cursor) Holding() string {
-	const replaced = "the source was restored or bootstrapped again: deletes wait "
 	switch {
 	case c.Replaced.IsZero():
 		return ""
 	case c.To == "":
-		return replaced + "until " + c.Replaced.Add(HoldDeletes).UTC().Format(time.RFC3339)
+		return "the source cluster was restored or bootstrapped again, so deletions from the replica are postponed until " + c.Replaced.Add(HoldDeletes).UTC().Format(time.RFC3339)
 	}
-	return replaced + "for muster link --accept-source"
+	return "the source cluster was restored or bootstrapped again, so deletions from the replica are postponed until you run 'muster link --accept-source'"
 }
 
 // Problems returns one line for each problem that the replicator reports.
 func (c Cursor) Problems() []string {
 	lines := slices.Concat([]string{c.Error}, c.SkipReasons)
 	if more := c.Skipped - len(c.SkipReasons); more > 0 {
-		lines = append(lines, fmt.Sprintf("%d more keys are not copied: see the link's log", more))
+		lines = append(lines, fmt.Sprintf("%d more keys could not be replicated: see the log of 'muster link'", more))
 	}
 	lines = append(append(lines, c.Holding()), c.Warnings...)
 	return slices.DeleteFunc(lines, func(line string) bool { return line == "" })

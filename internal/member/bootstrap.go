@@ -66,10 +66,10 @@ func discoverFromDNS(ctx context.Context, cfg *server.Config, dns *net.Resolver)
 		}
 	}
 	if len(members) == 0 {
-		return fmt.Errorf("%s has no records _etcd-server%s._tcp or _etcd-server-ssl%s._tcp: %w", cfg.Founders.SRV, suffix, suffix, errors.Join(errs...))
+		return fmt.Errorf("domain %s has no SRV records for _etcd-server%s._tcp or _etcd-server-ssl%s._tcp: %w", cfg.Founders.SRV, suffix, suffix, errors.Join(errs...))
 	}
 	if len(mine) == 0 {
-		return fmt.Errorf("none of %s resolves to this member's address %s: correct the records, or --initial-advertise-peer-urls",
+		return fmt.Errorf("none of the SRV targets %s resolves to this member's address %s: correct the DNS records or --initial-advertise-peer-urls",
 			strings.Join(members, ","), strings.Join(cfg.InitialAdvertisePeerURLs, ","))
 	}
 	cfg.InitialCluster, cfg.InitialAdvertisePeerURLs = strings.Join(members, ","), mine
@@ -102,7 +102,7 @@ func discoverFromRegistry(ctx context.Context, cfg *server.Config) error {
 	entry, _ := config.First()
 	size, err := strconv.Atoi(string(entry.Value))
 	if err != nil || size <= 0 {
-		return fmt.Errorf("%s/_config/size holds %q: set it to the number of initial members", root, entry.Value)
+		return fmt.Errorf("%s/_config/size has the invalid value %q: set it to the number of initial members", root, entry.Value)
 	}
 
 	var self []string
@@ -117,7 +117,7 @@ func discoverFromRegistry(ctx context.Context, cfg *server.Config) error {
 	}
 	if !slices.ContainsFunc(first, func(kv sdk.KV) bool { return string(kv.Key) == key }) {
 		if len(first) == size {
-			return fmt.Errorf("the cluster %s has its %d members already: join it with --initial-cluster-state=existing", d.Token, size)
+			return fmt.Errorf("the cluster %s already has all %d initial members: join it with --initial-cluster-state=existing", d.Token, size)
 		}
 		if _, err := client.Put(ctx, key, []byte(strings.Join(self, ","))); err != nil {
 			return err
@@ -140,7 +140,7 @@ func discoverFromRegistry(ctx context.Context, cfg *server.Config) error {
 		members = append(members, string(kv.Value))
 	}
 	if !slices.Contains(members, strings.Join(self, ",")) {
-		return fmt.Errorf("other members registered first: the cluster %s has its %d members; join it with --initial-cluster-state=existing", d.Token, size)
+		return fmt.Errorf("other members registered first: the cluster %s already has all %d initial members; join it with --initial-cluster-state=existing", d.Token, size)
 	}
 	cfg.InitialCluster, cfg.InitialClusterToken = strings.Join(members, ","), d.Token
 	return nil

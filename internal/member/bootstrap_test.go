@@ -63,7 +63,7 @@ func TestSRVDiscoveryUsesURLsFromRecords(t *testing.T) {
 		{domain: "example.test", at: "http://b.example.test:2380", own: "m=http://b.example.test:2380", members: 2},
 		{domain: "example.test", suffix: "x", at: "https://192.0.2.1:2380", own: "m=https://a.example.test:2380", members: 1},
 		{domain: "example.test", at: "http://192.0.2.3:2380", err: "none of"},
-		{domain: "none.test", at: "http://192.0.2.1:2380", err: "no records _etcd-server._tcp"},
+		{domain: "none.test", at: "http://192.0.2.1:2380", err: "no SRV records for _etcd-server._tcp"},
 	} {
 		cfg := server.Default()
 		cfg.Name, cfg.Logger = "m", slog.New(slog.DiscardHandler)

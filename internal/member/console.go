@@ -27,7 +27,7 @@ func (c *consolePart) addFlags(fs *pflag.FlagSet) {
 func (c *consolePart) mount(cfg *server.Config) error {
 	if !cfg.EnableGRPCGateway {
 		if c.mode == console.Full || c.mode == console.ReadOnly {
-			return fmt.Errorf("--console=%s needs the JSON API: leave out --enable-grpc-gateway=false", c.mode)
+			return fmt.Errorf("--console=%s requires the JSON API: remove --enable-grpc-gateway=false", c.mode)
 		}
 		c.mode = console.Off
 	}

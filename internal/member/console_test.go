@@ -83,7 +83,7 @@ func TestTheConsoleIsAnnouncedWhereItCanWork(t *testing.T) {
 		{"auto", true, "url=https://localhost:2379/console/"},
 		{"off", true, ""},
 		{"auto", false, ""},
-		{"full", false, "needs the JSON API"},
+		{"full", false, "requires the JSON API"},
 		{"yes", true, "choose auto, full, read-only or off"},
 	} {
 		var said strings.Builder

@@ -57,7 +57,7 @@ func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
 		return nil
 	}
 	if d.zone == "." && !cfg.FoundsNow() {
-		cfg.Logger.Warn("DNS is not served: --dns-zone is the root zone, which is no longer supported: use a zone such as muster.internal.")
+		cfg.Logger.Warn("not starting the DNS server: the root zone is no longer supported as --dns-zone; use a zone such as muster.internal.")
 		return nil
 	}
 	forward, err := dnsserver.ParseForward(d.forward)
@@ -76,7 +76,7 @@ func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
 		if err == nil || d.required || ctx.Err() != nil || errors.Is(err, dnsserver.ErrConfig) {
 			return err
 		}
-		dns.Logger.Warn("DNS is not served; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
+		dns.Logger.Warn("cannot start the DNS server; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
 		return nil
 	})
 	return nil
@@ -93,7 +93,7 @@ func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config,
 	cfg.Records = records.NewFollower()
 	s, err := dnsserver.Open(ctx, cfg)
 	if err != nil {
-		return fmt.Errorf("DNS on --dns-listen %s: %w", cfg.Listen, err)
+		return fmt.Errorf("cannot serve DNS on --dns-listen %s: %w", cfg.Listen, err)
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	index.dns.Store(s)

@@ -36,11 +36,11 @@ func newLinkMetrics(ctx context.Context, client *sdk.Client, index *lazyCatalog)
 			return copies
 		},
 		age:   prometheus.NewDesc("muster_link_age_seconds", "Time since the replica of another data centre was last known to be current; +Inf if never.", labels, nil),
-		count: prometheus.NewDesc("muster_link_records", "Instances, or plain keys, in the replica of another data centre.", labels, nil),
-		held:  prometheus.NewDesc("muster_link_deletes_held", "1 while deletes wait because the source was restored or bootstrapped again.", labels, nil),
+		count: prometheus.NewDesc("muster_link_records", "Number of service instances or keys in the replica of another data centre.", labels, nil),
+		held:  prometheus.NewDesc("muster_link_deletes_held", "1 while deletions from the replica are postponed because the source cluster was restored or bootstrapped again.", labels, nil),
 
-		problems: prometheus.NewDesc("muster_link_problems", "Problems of the replica of another data centre, which 'muster ctl dc list' explains.", labels, nil),
-		skipped:  prometheus.NewDesc("muster_link_skipped_keys", "Keys of another data centre that this cluster rejected.", labels, nil),
+		problems: prometheus.NewDesc("muster_link_problems", "Number of problems with replication from another data centre; see 'muster ctl dc list' for details.", labels, nil),
+		skipped:  prometheus.NewDesc("muster_link_skipped_keys", "Number of keys from another data centre that were not replicated because this cluster rejected them.", labels, nil),
 	}
 }
 

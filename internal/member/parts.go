@@ -32,7 +32,7 @@ func DefaultParts() Parts {
 func (p *Parts) AddFlags(fs *pflag.FlagSet) {
 	p.console.addFlags(fs)
 	p.dns.addFlags(fs)
-	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "how long to keep registrations, marked suspect, when unusually many would expire at once (0: disable)")
+	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "grace period for expiring registrations when unusually many would expire at once; they are marked as suspect meanwhile (0: disable)")
 }
 
 // RequireDNS makes a failure to bind the DNS port fatal. By default it is only a warning.

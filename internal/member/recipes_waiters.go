@@ -94,7 +94,7 @@ func explainLostLogin(ctx context.Context, err error) error {
 		return err
 	}
 	if user, _ := ctx.Value(loginKey{}).(string); user != "" {
-		return status.Errorf(codes.Unauthenticated, "muster: user %q was deleted or has another password: log in again", user)
+		return status.Errorf(codes.Unauthenticated, "muster: user %q was deleted or the password was changed: log in again", user)
 	}
 	return err
 }

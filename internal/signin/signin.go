@@ -29,7 +29,7 @@ const (
 
 // ErrDelayed is the result of a login that timed out although the cluster was reachable.
 var ErrDelayed = status.Error(codes.ResourceExhausted,
-	"etcdserver: too many requests: the cluster is reachable but delays this user's logins, as it does after wrong passwords: check the password")
+	"etcdserver: too many requests: the cluster is reachable but is delaying this user's logins, which happens after failed login attempts: check the password")
 
 // IsRefusal reports whether a login failed because of its name or password.
 func IsRefusal(err error) bool {

@@ -84,7 +84,7 @@ func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind f
 	}
 	if err == nil && s.Keeps() {
 		if err := deposit(s.notify, name, any(socket).(syscall.Conn)); err != nil {
-			s.log.Warn("systemd won't keep a socket open across restarts", "socket", key, "error", err)
+			s.log.Warn("cannot pass a socket to systemd; it will not stay open across restarts", "socket", key, "error", err)
 		}
 	}
 	return socket, err
@@ -107,7 +107,7 @@ func (s *Store) release(name string) {
 // listenUnix listens on a Unix socket, replacing a stale socket file.
 func (s *Store) listenUnix(path string, mode fs.FileMode) (net.Listener, error) {
 	if path == "" || strings.HasPrefix(path, "@") {
-		return nil, fmt.Errorf("%q is not the path of a file", path)
+		return nil, fmt.Errorf("invalid Unix socket path %q: a file system path is required", path)
 	}
 	if info, err := os.Lstat(path); err == nil {
 		if info.Mode()&fs.ModeSocket == 0 {
@@ -115,7 +115,7 @@ func (s *Store) listenUnix(path string, mode fs.FileMode) (net.Listener, error) 
 		}
 		if conn, err := Dial(path); err == nil {
 			conn.Close()
-			return nil, fmt.Errorf("%s is served by another process: %w", path, syscall.EADDRINUSE)
+			return nil, fmt.Errorf("%s is in use by another process: %w", path, syscall.EADDRINUSE)
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, err

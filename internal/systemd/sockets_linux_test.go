@@ -26,7 +26,7 @@ func TestOnlyAStaleSocketFileIsReplaced(t *testing.T) {
 			if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o660 {
 				t.Errorf("got %v, %v, want mode 0660", info, err)
 			}
-			if _, err := s.Listen("api", "unix", path, 0o660); err == nil || !strings.Contains(err.Error(), "served by another process") {
+			if _, err := s.Listen("api", "unix", path, 0o660); err == nil || !strings.Contains(err.Error(), "in use by another process") {
 				t.Errorf("in place of a live socket: got %v", err)
 			}
 			l.(*net.UnixListener).SetUnlinkOnClose(false)

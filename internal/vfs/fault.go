@@ -77,12 +77,14 @@ type BitRot struct {
 	Mask byte
 }
 
-func (e *BitRot) Error() string { return fmt.Sprintf("bit rot %#02x at %d", e.Mask, e.Off) }
+func (e *BitRot) Error() string {
+	return fmt.Sprintf("bit rot with mask %#02x at offset %d", e.Mask, e.Off)
+}
 
 // Misdirected, when returned by an injector, lets a write succeed but at file offset Off.
 type Misdirected struct{ Off int64 }
 
-func (e *Misdirected) Error() string { return fmt.Sprintf("misdirected write to %d", e.Off) }
+func (e *Misdirected) Error() string { return fmt.Sprintf("misdirected write to offset %d", e.Off) }
 
 // A Fault wraps an FS, counts its operations, and calls an injector before each.
 //

@@ -75,7 +75,7 @@ func EnsureDir(fsys FS, dir string) error {
 		// The process that created dir may have died before syncing its parent.
 		return SyncParent(fsys, dir)
 	case err == nil:
-		return fmt.Errorf("%s is a file where a directory is needed: move it away", dir)
+		return fmt.Errorf("%s is a file, but a directory is required: move or remove the file", dir)
 	case !errors.Is(err, os.ErrNotExist):
 		return err
 	}

@@ -113,7 +113,7 @@ func parseStrict(data []byte) (Value, error) {
 			return Value{}, err
 		}
 		if v.Kind != Nothing && found.Kind != Nothing {
-			return Value{}, &Error{Line: v.Line, Problem: "a second document begins", Remedy: "remove the --- separator and keep one document"}
+			return Value{}, &Error{Line: v.Line, Problem: "the file contains a second YAML document", Remedy: "remove the --- separator and keep one document"}
 		}
 		if v.Kind != Nothing {
 			found = v
@@ -139,8 +139,8 @@ func syntaxError(err error) error {
 		{"did not find expected key", "the indentation is wrong, or something follows a closing quotation mark", "fix the indentation, or put quotation marks around the whole text"},
 		{"unexpected end of stream", "a quotation mark isn't closed", "close it, or double it to include it in the text"},
 		{"unknown anchor", "a * begins an alias, but there is no anchor (&) with that name", "put text that starts with * in quotation marks"},
-		{"could not find expected ':'", "a key has no colon", "write key: value, with a space between them"},
-		{"did not find expected ',' or", "a list or section in brackets isn't closed, or lacks a comma", "write [a, b] or {a: b, c: d}"},
+		{"could not find expected ':'", "a key has no colon", "use the form key: value, with a space after the colon"},
+		{"did not find expected ',' or", "a list or section in brackets isn't closed, or lacks a comma", "use the form [a, b] or {a: b, c: d}"},
 	} {
 		if strings.Contains(m[2], k.match) {
 			e.Problem, e.Remedy = k.problem, k.remedy
@@ -216,7 +216,7 @@ func (r *resolver) section(n *yaml.Node, v *Value) error {
 			}
 			continue
 		case key.Kind == List || key.Kind == Section:
-			return &Error{Line: key.Line, Problem: key.Kind.String() + " cannot be used as a key", Remedy: "write name: value, and put {{…}} in quotation marks"}
+			return &Error{Line: key.Line, Problem: key.Kind.String() + " cannot be used as a key", Remedy: "use the form name: value, and put {{…}} in quotation marks"}
 		case seen[key.Text] != 0:
 			return &Error{Line: key.Line, Field: key.Text, Problem: fmt.Sprintf("already defined on line %d", seen[key.Text]), Remedy: "remove the duplicate key"}
 		}

@@ -116,7 +116,7 @@ func TestErrorsNameLineAndField(t *testing.T) {
 		"version: *.x":                   "line 1: a * begins",
 		"tags: [[a]]":                    "tags[0]: found a list",
 		"rise: 1\nrise: 2":               "line 2: rise: already defined on line 1",
-		"rise: 1\n---\nrise: 2":          "line 3: a second document begins",
+		"rise: 1\n---\nrise: 2":          "line 3: the file contains a second YAML document",
 		"inner:\n\tzone: a":              "line 2: a tab",
 		`version: "C:\muster\ca.pem"`:    `line 1: a \ inside "…" is not a valid escape: write '…'`,
 		"rise: 1\nversion: a: b":         "line 2: a colon with a space",

@@ -13,7 +13,7 @@ import (
 
 var (
 	// ErrNotHeld reports that a hold on the barrier, or a participant's key, has been lost.
-	ErrNotHeld = errors.New("barrier: not held any more")
+	ErrNotHeld = errors.New("barrier: no longer held")
 	// ErrReleased is the cause of a context after Release or Leave.
 	ErrReleased = errors.New("barrier: released")
 )

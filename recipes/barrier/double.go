@@ -90,7 +90,7 @@ func (d *Double) setState(ctx context.Context, p round, state string, last int64
 // if other waiters expect a different n.
 func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	if d.n < 1 {
-		return nil, fmt.Errorf("%w: %s: %d; at least one participant is required", ErrSize, d.name, d.n)
+		return nil, fmt.Errorf("%w: %s was created for %d participants; at least one participant is required", ErrSize, d.name, d.n)
 	}
 	var last int64
 	p, err := waitqueue.Enter(ctx, waitqueue.Config{
@@ -131,7 +131,7 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, e
 			}
 		}
 		if size := string(arrived[0].Value); size != strconv.Itoa(d.n) {
-			return 0, fmt.Errorf("%w: other waiters expect %s, not %d", ErrSize, size, d.n)
+			return 0, fmt.Errorf("%w: other waiters expect %s participants, not %d", ErrSize, size, d.n)
 		}
 		if len(arrived) == len(p.all) && len(arrived) >= d.n {
 			err = d.admit(ctx, p, arrived[:d.n])

@@ -12,7 +12,7 @@ import (
 
 var (
 	// ErrNotLeader reports that the leadership has been lost or given up.
-	ErrNotLeader = errors.New("election: not the leader any more")
+	ErrNotLeader = errors.New("election: no longer the leader")
 	// ErrResigned is the cause of a leadership's context after Resign.
 	ErrResigned = errors.New("election: resigned")
 )

@@ -15,7 +15,7 @@ import (
 
 var (
 	// ErrNotMember reports that the membership has ended.
-	ErrNotMember = errors.New("group: not a member any more")
+	ErrNotMember = errors.New("group: no longer a member")
 	// ErrLeft is the cause of a membership's context after Leave.
 	ErrLeft = errors.New("group: left")
 )

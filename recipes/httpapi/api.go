@@ -90,7 +90,7 @@ func (a *API) Mount(handle func(pattern string, h http.Handler) error) (err erro
 		trees = append(trees, tree)
 	}
 	mux.HandleFunc("/", func(w http.ResponseWriter, q *http.Request) {
-		notFound := httpx.Errorf(http.StatusNotFound, "there is no %s: write a slash in a name as %%2F; GET /v1/openapi.json lists all routes", q.URL.Path)
+		notFound := httpx.Errorf(http.StatusNotFound, "no route matches %s: encode any slash in a name as %%2F; GET /v1/openapi.json lists all routes", q.URL.Path)
 		fail(w, q, cmp.Or(httpx.CheckMethod(w, q, mux), notFound))
 	})
 	slices.Sort(trees)
@@ -163,14 +163,14 @@ func (a *API) serve(r *route, w http.ResponseWriter, q *http.Request) {
 }
 
 var (
-	errStopping = httpx.Errorf(http.StatusServiceUnavailable, "this server is stopping: use another one, or try again")
-	errNotHeld  = httpx.Errorf(http.StatusNotFound, "not held with this lease: it has expired or was released, so stop the work that it protected")
-	errBusy     = httpx.Errorf(http.StatusConflict, "held by another client: try again, or wait longer with ?wait=30s")
+	errStopping = httpx.Errorf(http.StatusServiceUnavailable, "this server is stopping: use another server, or try again")
+	errNotHeld  = httpx.Errorf(http.StatusNotFound, "the resource is not held with this lease: it has expired or was released; stop any work that depends on holding it")
+	errBusy     = httpx.Errorf(http.StatusConflict, "the resource is held by another client: try again, or wait longer with ?wait=30s")
 )
 
 // failure is the body of an error response.
 type failure struct {
-	Error string `json:"error" doc:"The error and its remedy."`
+	Error string `json:"error" doc:"A description of the error and how to fix it."`
 }
 
 var statuses = []httpstatus.Rule{

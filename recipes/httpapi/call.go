@@ -45,20 +45,20 @@ func (p *param) parse(s string) (n int64, err error) {
 	switch p.kind {
 	case text:
 		if len(s) > maxText {
-			return 0, fmt.Errorf("use at most %d bytes", maxText)
+			return 0, fmt.Errorf("must be at most %d bytes long", maxText)
 		}
 	case number:
 		if n, err = strconv.ParseInt(s, 10, 64); err != nil || n < p.minimum || n > p.maximum {
-			return 0, fmt.Errorf("write a whole number from %d to %d", p.minimum, p.maximum)
+			return 0, fmt.Errorf("expected a whole number from %d to %d", p.minimum, p.maximum)
 		}
 	case duration:
 		d, err := parse.Duration(s)
 		if n = int64(d); err != nil || n < p.minimum || n > p.maximum {
-			return 0, fmt.Errorf("write a duration such as 30 or 30s, from %v to %v", time.Duration(p.minimum), time.Duration(p.maximum))
+			return 0, fmt.Errorf("expected a duration such as 30 or 30s, between %v and %v", time.Duration(p.minimum), time.Duration(p.maximum))
 		}
 	case leaseID:
 		if n, err = strconv.ParseInt(s, 16, 64); err != nil || n <= 0 {
-			return 0, errors.New("pass the lease exactly as the response gave it")
+			return 0, errors.New("invalid lease ID: pass the lease field of the earlier response unchanged")
 		}
 	}
 	return n, nil
@@ -81,7 +81,7 @@ func (c *call) duration(p *param) time.Duration { return time.Duration(c.numbers
 
 func (c *call) parse(r *route) (err error) {
 	if c.name = strings.TrimSuffix(c.q.PathValue("name"), "/"); c.name == "" || len(c.name) > maxText || strings.HasSuffix(c.name, "/") {
-		return httpx.Errorf(http.StatusBadRequest, "a name has 1 to %d bytes, and at most one slash at its end", maxText)
+		return httpx.Errorf(http.StatusBadRequest, "a name must be 1 to %d bytes long and end in at most one slash", maxText)
 	}
 	if err := c.parseQuery(r); err != nil {
 		return &httpx.Error{Status: http.StatusBadRequest, Err: err}
@@ -91,7 +91,7 @@ func (c *call) parse(r *route) (err error) {
 		return err
 	}
 	if given := bytes.TrimSpace(c.body); r.body == "" && len(given) > 0 && string(given) != "{}" {
-		return httpx.Errorf(http.StatusBadRequest, "this request has no body: %s", r.describeParams())
+		return httpx.Errorf(http.StatusBadRequest, "this route does not accept a request body: %s", r.describeParams())
 	}
 	return nil
 }

@@ -23,8 +23,8 @@ const retryDelay = 200 * time.Millisecond
 type hold struct {
 	Token    string `json:"token" doc:"The fencing token, as EPOCH.REVISION."`
 	Revision int64  `json:"revision" doc:"The fencing token as a number. It increases with each holder."`
-	Lease    string `json:"lease" doc:"The lease ID, which identifies this hold in later requests."`
-	TTL      int64  `json:"ttl" doc:"Seconds until the hold ends unless it is renewed."`
+	Lease    string `json:"lease" doc:"The lease ID. Pass it in later requests to renew or release the resource."`
+	TTL      int64  `json:"ttl" doc:"Seconds until the resource is released, unless the lease is renewed."`
 	Key      string `json:"key,omitempty" doc:"The holder's key. To guard a transaction, compare the key's create revision with the revision field."`
 }
 

@@ -24,13 +24,13 @@ type route struct {
 
 func (r *route) describeParams() string {
 	if len(r.query) == 0 {
-		return "it takes no parameters"
+		return "the route accepts no query parameters"
 	}
 	var names []string
 	for _, p := range r.query {
 		names = append(names, p.name)
 	}
-	return "its query takes " + strings.Join(names, ", ")
+	return "the route accepts the query parameters " + strings.Join(names, ", ")
 }
 
 const (
@@ -40,11 +40,11 @@ const (
 
 var (
 	ttl = &param{
-		name: "ttl", doc: "How long the hold lasts without a renewal, as 30 or 30s; 30 s if left out.",
+		name: "ttl", doc: "How long the resource stays held without a renewal, such as 30 or 30s. The default is 30 seconds.",
 		kind: duration, minimum: int64(time.Second), maximum: day, fallback: int64(30 * time.Second),
 	}
 	wait    = &param{name: "wait", doc: "The maximum time to wait; 0 means do not wait. By default there is no limit.", kind: duration, maximum: day, fallback: -1}
-	lease   = &param{name: "lease", doc: "The lease from the response that granted the hold.", kind: leaseID, required: true}
+	lease   = &param{name: "lease", doc: "The lease ID that was returned when the resource was acquired.", kind: leaseID, required: true}
 	limit   = &param{name: "limit", doc: "The total number of permits. The first client must specify it.", kind: number, minimum: 1, maximum: 1 << 20}
 	permits = &param{name: "permits", doc: "The number of permits to acquire; 1 by default.", kind: number, minimum: 1, maximum: 1 << 20, fallback: 1}
 
@@ -52,7 +52,7 @@ var (
 	delay       = &param{name: "delay", doc: "The time until the item can be claimed.", kind: duration, maximum: year}
 	dedupID     = &param{name: "dedup_id", doc: "A deduplication ID. The item is not added if one with the same ID was added in the last five minutes."}
 	maxDepth    = &param{name: "max_depth", doc: "The request fails with status 429 if the queue already has this many items.", kind: number, maximum: math.MaxInt32}
-	reason      = &param{name: "reason", doc: "The reason for the failure. It is stored with the item if that becomes a dead letter."}
+	reason      = &param{name: "reason", doc: "The reason for the failure. It is stored with the item if the item becomes a dead letter."}
 	maxAttempts = &param{
 		name: "max_attempts", doc: "The number of attempts after which an item becomes a dead letter; 0 means no limit. The default is 10 for a claim; a nack uses the limit of its claim.",
 		kind: number, maximum: math.MaxInt32, fallback: queue.DefaultMaxAttempts,
@@ -61,7 +61,7 @@ var (
 	maxCount = &param{name: "max_count", doc: "The maximum number of messages to keep.", kind: number, maximum: 1 << 50}
 	maxBytes = &param{name: "max_bytes", doc: "The maximum total size of the messages to keep, in bytes.", kind: number, maximum: 1 << 50}
 	maxAge   = &param{name: "max_age", doc: "How long to keep this message.", kind: duration, maximum: year}
-	from     = &param{name: "from", doc: "now (the default), oldest, or the id of the last event seen. The header Last-Event-ID overrides it."}
+	from     = &param{name: "from", doc: "Where to start: now (the default), oldest, or the id of the last event seen. The header Last-Event-ID overrides it."}
 )
 
 func routes() []route {
@@ -71,7 +71,7 @@ func routes() []route {
 		queues, item, topics         = "/v1/queues/{name}", "/v1/queues/{name}/items/{id}", "/v1/topics/{name}"
 
 		done      = "Done."
-		holding   = "The hold lasts while the connection is open. The data of the `acquired` event is the JSON response. The `ended` event reports why the hold was lost."
+		holding   = "The resource is held while the connection is open. The data of the `acquired` event is the JSON response. The `ended` event reports why the resource was lost."
 		observing = "The `holder` and `vacant` events report the current state, and then each change."
 	)
 	taking, held := []*param{ttl, wait}, []*param{lease}
@@ -90,7 +90,7 @@ func routes() []route {
 
 		{
 			method: post, path: elections, id: "campaign", summary: "Wait to become the leader",
-			query: taking, body: "The value that observers see.", response: hold{}, events: holding, serve: (*call).lock,
+			query: taking, body: "The value that is published to observers of the election.", response: hold{}, events: holding, serve: (*call).lock,
 		},
 		{method: post, path: elections + "/renew", id: "renewLeadership", summary: "Renew a leadership", query: held, response: hold{}, serve: (*call).renew},
 		{method: put, path: elections, id: "proclaim", summary: "Change the leader's value", query: held, body: "The value.", empty: done, serve: (*call).proclaim},
@@ -104,10 +104,10 @@ func routes() []route {
 		},
 		{
 			method: post, path: queues + "/claim", id: "claimItem", summary: "Claim the next item",
-			query: []*param{ttl, wait, maxAttempts}, response: claimedItem{}, empty: "No item came within the wait.", events: holding, serve: (*call).claim,
+			query: []*param{ttl, wait, maxAttempts}, response: claimedItem{}, empty: "No item became available before the wait time elapsed.", events: holding, serve: (*call).claim,
 		},
 		{method: post, path: item + "/renew", id: "renewItem", summary: "Renew a claim", query: held, response: hold{}, serve: (*call).renewItem},
-		{method: post, path: item + "/ack", id: "ackItem", summary: "Remove an item that is done", query: held, empty: done, serve: (*call).ack},
+		{method: post, path: item + "/ack", id: "ackItem", summary: "Acknowledge a processed item and remove it", query: held, empty: done, serve: (*call).ack},
 		{
 			method: post, path: item + "/nack", id: "nackItem", summary: "Requeue an item",
 			query: []*param{lease, delay, reason, maxAttempts}, empty: done, serve: (*call).nack,

@@ -123,7 +123,7 @@ func (s state) encode() []byte {
 func decode(kv sdk.KV) (s state, err error) {
 	f := strings.SplitN(string(kv.Value), " ", 4)
 	if version, err := strconv.Atoi(f[0]); err == nil && version > 1 && len(f) > 1 {
-		return s, fmt.Errorf("key %q holds %q, which is in a later format that this version can't read", kv.Key, kv.Value)
+		return s, fmt.Errorf("key %q holds %q, which is in a newer format that this release cannot read", kv.Key, kv.Value)
 	}
 	if len(f) != 4 || f[0] != "1" {
 		return s, fmt.Errorf("%w: %q holds %q, which is not a queue item; delete it", waitqueue.ErrUnrelated, kv.Key, kv.Value)

@@ -18,9 +18,9 @@ var (
 	ErrFull = errors.New("queue: full")
 	// ErrNotHeld reports that the claim on an item has ended, for example because its session or
 	// its work time expired.
-	ErrNotHeld = errors.New("queue: item not held any more")
+	ErrNotHeld = errors.New("queue: item is no longer held")
 	// ErrSettled is the cause of an item's context after Ack or Nack.
-	ErrSettled = errors.New("queue: item was acked or nacked")
+	ErrSettled = errors.New("queue: item was already acked or nacked")
 	// ErrOverdue is the cause of an item's context after the time set by [WithWorkTime].
 	ErrOverdue = errors.New("queue: work time exceeded")
 	// ErrClosed reports that the consumer is closed.

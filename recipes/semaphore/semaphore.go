@@ -18,7 +18,7 @@ var (
 	// the request.
 	ErrLimit = errors.New("semaphore: wrong limit")
 	// ErrNotHeld reports that the permits have been lost or released.
-	ErrNotHeld = errors.New("semaphore: permits not held any more")
+	ErrNotHeld = errors.New("semaphore: permits are no longer held")
 	// ErrReleased is the cause of a permit's context after Release.
 	ErrReleased = errors.New("semaphore: permits released")
 )
@@ -80,7 +80,7 @@ func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte,
 			return err
 		}
 		if first && s.limit != 0 && v.limit != s.limit && !v.resized {
-			return fmt.Errorf("%w: the stored limit is %d and not %d; use the same limit in all clients, or change the key %q", ErrLimit, v.limit, s.limit, s.name)
+			return fmt.Errorf("%w: the stored limit is %d, but this client specified %d; use the same limit in all clients, or change the key %q", ErrLimit, v.limit, s.limit, s.name)
 		}
 		switch {
 		case n > v.limit:
@@ -197,7 +197,7 @@ func parsePermits(kv sdk.KV) (int, error) {
 
 func (s *Semaphore) storeLimit(ctx context.Context) error {
 	if s.limit == 0 {
-		return fmt.Errorf("%w: a limit is required and none is stored; specify one, or write the number of permits to the key %q", ErrLimit, s.name)
+		return fmt.Errorf("%w: no limit was specified for the semaphore, and none is stored in the cluster; specify a limit, or store the number of permits in the key %q", ErrLimit, s.name)
 	}
 	_, err := s.session.Client().Txn(ctx, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(s.name, "=", 0)},

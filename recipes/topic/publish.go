@@ -181,7 +181,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 	case there && first.Key == t.key(before+1, nonce): // an earlier attempt was executed
 		return next.Seq, nil
 	case !there && t.tail.Seq > before:
-		return 0, fmt.Errorf("%w: the messages at that position have already been trimmed", sdk.ErrUnknownOutcome)
+		return 0, fmt.Errorf("%w: cannot check whether the earlier attempt to publish succeeded, because the topic has since been trimmed", sdk.ErrUnknownOutcome)
 	}
 	if r.Results[2].Get.Count > 0 {
 		t.crowded = time.Now()

@@ -15,7 +15,7 @@ import (
 
 var (
 	// ErrAhead reports that a cursor is ahead of the store, for example after a restore.
-	ErrAhead = errors.New("topic: cursor is ahead of the topic")
+	ErrAhead = errors.New("topic: cursor is ahead of the topic's last message")
 	// ErrTooMany reports a Publish of more than 100 messages.
 	ErrTooMany = errors.New("topic: too many messages at once")
 )

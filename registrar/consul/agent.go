@@ -169,7 +169,7 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 }
 
 func errOtherSource(id, source string) error {
-	return badRequest("service ID %q comes from the agent's source %q: change it there, or use muster ctl service drain", id, source)
+	return badRequest("service ID %q is defined by the agent's configuration source %q: change the service there, or use 'muster ctl service drain'", id, source)
 }
 
 // definitions lists the parts of a registration that a request defines.
@@ -282,7 +282,7 @@ func (a *API) register(r *request) error {
 func (a *API) editKnown(r *request, id string, defined definitions, change func(registration) *registration) error {
 	return a.edit(r, r.namespace(), id, defined, func(old *registration) (*registration, error) {
 		if old == nil {
-			return nil, a.notFound(r, "Unknown service ID %q: give the ID, not the name, and send the request to the agent that registered the service", id)
+			return nil, a.notFound(r, "Unknown service ID %q: specify the ID, not the name, and send the request to the agent that registered the service", id)
 		}
 		return change(*old), nil
 	})

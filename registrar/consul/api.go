@@ -74,7 +74,7 @@ const maxRequests = 16384
 // cluster. ctx applies only to the call.
 func Open(ctx context.Context, cfg Config) (*API, error) {
 	if cfg.Catalog == nil || cfg.Revision == nil || cfg.Registrar == nil || cfg.Identify == nil || cfg.Client == nil || cfg.MayRead == nil || cfg.MayWrite == nil {
-		return nil, errors.New("consul: set all fields of Config from Catalog to MayWrite")
+		return nil, errors.New("consul: Config.Catalog, Revision, Registrar, Identify, Client, MayRead and MayWrite are required")
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.MaxStale = cmp.Or(cfg.MaxStale, 24*time.Hour)
@@ -142,7 +142,7 @@ func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
 	defer leave()
 	if !ok {
 		w.Header().Set("Retry-After", "1")
-		return statusError(http.StatusTooManyRequests, "this agent has %d requests in flight: try again, or watch fewer services", maxRequests)
+		return statusError(http.StatusTooManyRequests, "this agent has reached its limit of %d concurrent requests: try again, or watch fewer services", maxRequests)
 	}
 	return serve(a, r)
 }
@@ -157,10 +157,10 @@ func (a *API) rejectWebPages(q *http.Request) error {
 	if trusted {
 		return nil
 	}
-	return statusError(http.StatusMisdirectedRequest, "this agent is not known as %q: use its address, or add the name to --host-whitelist", host)
+	return statusError(http.StatusMisdirectedRequest, "host name %q is not allowed: use the agent's IP address, or add the name to --host-whitelist", host)
 }
 
-var errWebPage = statusError(http.StatusForbidden, "web pages may not call the Consul port")
+var errWebPage = statusError(http.StatusForbidden, "requests from web pages are not allowed on the Consul port")
 
 func statusError(code int, format string, args ...any) error {
 	return httpx.Errorf(code, format, args...)
@@ -185,7 +185,7 @@ func describe(err error) (int, string) {
 	case code == http.StatusUnauthorized:
 		return http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, or start the agent with --default-user"
 	case code == http.StatusForbidden:
-		return code, "Permission denied: the user's roles don't cover these keys; services are below " + discovery.Prefix
+		return code, "Permission denied: the user's roles do not grant access to these keys; services are stored under " + discovery.Prefix
 	case code == http.StatusBadRequest, code == http.StatusRequestEntityTooLarge, code == http.StatusTooManyRequests, errors.Is(err, sdk.ErrQuotaExceeded):
 		return code, err.Error()
 	}

@@ -130,7 +130,7 @@ func (a *API) findCheck(r *request) (service *registrar.Service, check registrar
 		found = prefer(found, func(m match) bool { return isDefaultID(consulview.ServiceID(&m.service.Instance), r.name) })
 	}
 	if len(found) > 1 {
-		return nil, check, badRequest("%d services have a check %q: write service:SERVICE-ID:CHECK", len(found), r.name)
+		return nil, check, badRequest("%d services have a check %q: use the form service:SERVICE-ID:CHECK", len(found), r.name)
 	}
 	return found[0].service, found[0].check, nil
 }
@@ -183,7 +183,7 @@ func (a *API) registerCheck(r *request) error {
 		return err
 	}
 	if c.ServiceID == "" {
-		return badRequest("checks of a whole node are not supported: give a ServiceID")
+		return badRequest("node-level checks are not supported: specify a ServiceID")
 	}
 	defined := definitions{checks: []string{c.OwnID()}}
 	return a.editKnown(r, c.ServiceID, defined, func(reg registration) *registration {

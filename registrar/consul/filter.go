@@ -21,7 +21,7 @@ func filtered[T any](r *request, items []T) (out []T, err error) {
 		return append(out, items...), nil
 	}
 	if len(expression) > maxFilter {
-		return nil, badRequest("filter: is longer than %d bytes", maxFilter)
+		return nil, badRequest("filter: the expression is longer than %d bytes", maxFilter)
 	}
 	expression = expandChecksClauses(expression)
 	meter := &filterMeter{ctx: r.Context(), left: baseSteps + stepsPerItem*len(items)}
@@ -35,7 +35,7 @@ func filtered[T any](r *request, items []T) (out []T, err error) {
 			err = p.err
 		default:
 			// The library panics if an operator does not fit a field's type.
-			err = badRequest("filter: an operator doesn't fit its field: %v", p)
+			err = badRequest("filter: an operator cannot be applied to the type of its field: %v", p)
 		}
 	}()
 	evaluator, err := bexpr.CreateEvaluator(expression, bexpr.WithMaxExpressions(maxFilterSteps), bexpr.WithHookFn(meter.visit))

@@ -43,7 +43,7 @@ func (m *filterMeter) visit(v reflect.Value) reflect.Value {
 		panic(filterStopped{err})
 	}
 	if m.left < 0 {
-		panic(filterStopped{badRequest("filter: takes more than %d steps for each item: nest fewer any and all, or use simpler patterns", stepsPerItem)})
+		panic(filterStopped{badRequest("filter: evaluation takes more than %d steps per item: nest fewer 'any' and 'all' expressions, or use simpler patterns", stepsPerItem)})
 	}
 	return v
 }
@@ -59,7 +59,7 @@ func patternSize(expression string) (int, error) {
 	}
 	size := patternsIn(tree)
 	if size > maxPatternSize {
-		return 0, badRequest("filter: its regular expressions expand to more than %d elements: use smaller repeat counts", maxPatternSize)
+		return 0, badRequest("filter: the regular expressions expand to more than %d elements: use smaller repeat counts", maxPatternSize)
 	}
 	return size, nil
 }

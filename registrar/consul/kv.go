@@ -39,7 +39,7 @@ func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
 	case r.query.Has("acquire") || r.query.Has("release"):
 		return k, badRequest(noSessions)
 	case r.namespace() != discovery.DefaultNamespace:
-		return k, badRequest("keys have no namespaces: use a prefix")
+		return k, badRequest("namespaces are not supported for keys: use a key prefix instead")
 	case !a.isLocal(r):
 		return k, statusError(http.StatusInternalServerError, "No path to datacenter: this agent serves the keys of %s only", a.datacenter())
 	}
@@ -336,7 +336,7 @@ func (a *API) deleteKeys(r *request) error {
 		return err
 	}
 	if recurse && conditions != nil {
-		return badRequest("recurse and cas exclude each other")
+		return badRequest("the parameters recurse and cas are mutually exclusive")
 	}
 	res, err := a.txn(r.Context(), conditions, k.ops(sdk.OpDelete))
 	if err != nil {

@@ -101,7 +101,7 @@ func (a *API) checksOfNode(r *request) error {
 
 func (a *API) checksInState(r *request) error {
 	if _, known := consulview.ParseStatus(r.name); !known && r.name != "any" {
-		return badRequest("%q is not a state: use any, passing, warning or critical", r.name)
+		return badRequest("%q is not a valid check state: use any, passing, warning or critical", r.name)
 	}
 	return a.lookup(r, topic{kind: allHealth}, func(s selection) (any, error) {
 		return filtered(r, checksOf(s.all(), func(c consulview.Check) bool { return r.name == "any" || c.Status == r.name }))
@@ -190,7 +190,7 @@ func (a *API) datacenters(r *request) error {
 		case err != nil:
 			return err
 		case !snap.LinksKnown():
-			return noPath(fmt.Errorf("the linked data centres have not been read yet: try again; the agent needs read permission for %s", linkstate.Prefix))
+			return noPath(fmt.Errorf("the agent has not loaded the list of linked data centres yet: try again; the agent needs read permission for %s", linkstate.Prefix))
 		}
 	}
 	age := a.cfg.Catalog.Staleness()

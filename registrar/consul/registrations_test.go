@@ -66,7 +66,7 @@ func TestDamagedFileKeepsItsGoodEntries(t *testing.T) {
 		for range 2 {
 			r.restart(0)
 			r.do("GET health/service/web?passing").is(200, `"ID":"web"`)
-			r.wantProblems("services.damaged", `"default/nil" was not restored: name: is missing`)
+			r.wantProblems("services.damaged", `"default/nil" was not restored: name: a service name is required`)
 		}
 	})
 }
@@ -170,7 +170,7 @@ func TestCheckRoutesRejectWhatTheyCannotApply(t *testing.T) {
 			{`check/update/service:web {"Status":"fine"}`, 400, "Invalid check status"},
 			{`check/update/service:web {`, 400, "decode failed"},
 			{`check/register {`, 400, "decode failed"},
-			{`check/register {"Name":"c","TTL":"1h"}`, 400, "give a ServiceID"},
+			{`check/register {"Name":"c","TTL":"1h"}`, 400, "specify a ServiceID"},
 			{`check/register {"Name":"c","ServiceID":"nosuch","TTL":"1h"}`, 404, "Unknown service"},
 			{`check/register {"Name":"c","ServiceID":"web","Args":["true"]}`, 403, "not allowed"},
 			{`check/register {"Name":"c","ServiceID":"web"}`, 400, "exactly one"},

@@ -53,7 +53,7 @@ func TestWatchersShareOneEncodingAndLimitIsReported(t *testing.T) {
 		}
 		r.blocked(done)
 		room := api.freeSlots.Swap(0)
-		r.do("GET counted").is(429, "requests in flight")
+		r.do("GET counted").is(429, "concurrent requests")
 		api.freeSlots.Store(room)
 		long := strings.Repeat("x", 8000)
 		r.register("web", fmt.Sprintf(`,"Meta":{"a":%q,"b":%q,"c":%q}`, long, long, long))

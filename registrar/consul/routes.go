@@ -98,7 +98,7 @@ func (a *API) route(r *request) (handler, error) {
 		case named && name == "" && route.path != "kv/":
 			return nil, badRequest("a name is missing after %s", r.URL.Path)
 		case !route.filters && r.query.Get("filter") != "":
-			return nil, badRequest("/v1/%s takes no filter", route.path)
+			return nil, badRequest("/v1/%s does not support the filter parameter", route.path)
 		case r.query.Get("peer")+r.query.Get("sameness-group") != "" || r.query.Get("partition") != "" && r.query.Get("partition") != "default":
 			return nil, badRequest("peers, partitions and sameness groups are not supported: use dc and ns")
 		default:
@@ -116,8 +116,8 @@ func (a *API) route(r *request) (handler, error) {
 	return nil, statusError(http.StatusNotFound, "Muster does not serve %q: docs/reference/consul.md lists the supported part of Consul's API", r.URL.Path)
 }
 
-const noSessions = "Consul's sessions are not supported: use Muster's locks and elections, or the program's etcd backend"
+const noSessions = "Consul's sessions are not supported: use Muster's locks and elections, or configure your application to use its etcd backend"
 
 func rejectCatalogWrite(*API, *request) error {
-	return badRequest("the catalog can't be written directly, since nothing would ever expire: use /v1/agent/service/register and deregister")
+	return badRequest("direct writes to the catalog are not supported, because such entries would never expire: use /v1/agent/service/register and /v1/agent/service/deregister")
 }

@@ -89,7 +89,7 @@ func (a *API) restore() error {
 			continue
 		}
 		if old.err == nil {
-			a.cfg.Logger.Error("a service from the API was not restored", "id", id, "error", err)
+			a.cfg.Logger.Error("cannot restore a service that was registered through the API", "id", id, "error", err)
 		}
 		left[id] = unrestored{entry{body: old.body, user: old.user, ref: e.ref}, err}
 	}
@@ -168,10 +168,10 @@ func (a *API) parse(id, body string) (e entry, err error) {
 		return e, &httpx.Error{Status: http.StatusBadRequest, Err: err}
 	}
 	if s.ID != "" && s.ID != id {
-		return e, httpx.Errorf(http.StatusBadRequest, "id: the body says %.80q and the path %.80q: leave it out of the body", s.ID, id)
+		return e, httpx.Errorf(http.StatusBadRequest, "id: %.80q in the body differs from %.80q in the path: omit id from the body", s.ID, id)
 	}
 	if slices.ContainsFunc(s.Checks, func(c registrar.CheckConfig) bool { return c.Container != "" }) {
-		return e, httpx.Errorf(http.StatusForbidden, "container: only a local file may name a container: give the container muster.* labels instead")
+		return e, httpx.Errorf(http.StatusForbidden, "container: container checks are allowed only in local files: add muster.* labels to the container instead")
 	}
 	e.body, s.ID, s.Name, s.Foreign = body, id, cmp.Or(s.Name, id), true
 	e.ref, err = a.cfg.Registrar.Vet(APIName, *s)

@@ -52,9 +52,9 @@ func (h handler) serve(w http.ResponseWriter, q *http.Request) {
 		// Closing a connection with unread bytes resets it, and the client would miss the error.
 		_, _ = io.CopyN(io.Discard, q.Body, maxDiscard)
 	case !utf8.Valid(body):
-		err = httpx.Errorf(http.StatusBadRequest, "the body is not valid UTF-8: send JSON in that encoding")
+		err = httpx.Errorf(http.StatusBadRequest, "the body is not valid UTF-8: encode the JSON as UTF-8")
 	case q.URL.RawQuery != "":
-		err = httpx.Errorf(http.StatusBadRequest, "this route takes no parameters: put the settings in the body")
+		err = httpx.Errorf(http.StatusBadRequest, "this route accepts no query parameters: put the settings in the body")
 	default:
 		answer, err = h(q, bytes.TrimSpace(body))
 	}
@@ -142,7 +142,7 @@ func (a *API) claim(q *http.Request, e *entry) error {
 	for _, s := range services {
 		if isNew && s.Source != APIName && s.Instance.NS == e.ref.NS && localID(s) == e.service.ID {
 			if err := a.permit(q, s.Instance.Ref()); err != nil {
-				return fmt.Errorf("the id %.80q belongs to another service of this host: choose another: %w", e.service.ID, err)
+				return fmt.Errorf("the id %.80q belongs to another service of this host: choose another id: %w", e.service.ID, err)
 			}
 		}
 	}
@@ -194,7 +194,7 @@ func (a *API) replace(q *http.Request, e *entry) error {
 	return a.change(func(entries map[string]entry) error {
 		switch now, has := entries[id]; {
 		case has && now.ref != old.ref && (e == nil || now.ref != e.ref):
-			return httpx.Errorf(http.StatusConflict, "%.80q was registered by another request meanwhile: try again", id)
+			return httpx.Errorf(http.StatusConflict, "%.80q was registered concurrently by another request: try again", id)
 		case e != nil:
 			entries[id] = *e
 		case !has:
@@ -214,7 +214,7 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 		"": discovery.StatusPassing, "passing": discovery.StatusPassing, "warning": discovery.StatusWarning, "critical": discovery.StatusCritical,
 	}[strings.ToLower(update.Status)]
 	if !known || err != nil && len(body) > 0 {
-		return nil, httpx.Errorf(http.StatusBadRequest, `send no body to pass, or {"status": "passing|warning|critical", "output": "…"}`)
+		return nil, httpx.Errorf(http.StatusBadRequest, `send an empty body to mark the check as passing, or send {"status": "passing|warning|critical", "output": "…"}`)
 	}
 	id := q.PathValue("id")
 	found := slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return localID(s) != id })
@@ -241,5 +241,5 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 	case 1:
 		return nil, a.cfg.Registrar.Report(probe.Key{Instance: found[0].Instance.Ref(), Check: q.PathValue("check")}, status, update.Output)
 	}
-	return nil, httpx.Errorf(http.StatusConflict, "%d services have the id %.80q: give each its own", len(found), id)
+	return nil, httpx.Errorf(http.StatusConflict, "%d services have the id %.80q: use a unique id for each service", len(found), id)
 }

@@ -157,14 +157,14 @@ func (d *Dir) Reload() {
 		}
 		err := d.state.Save(byName)
 		if d.mu.unsaved = err != nil; err != nil {
-			errs = append(errs, fmt.Errorf("a restart will forget the last good version of each file: %w: free some disk space", err))
+			errs = append(errs, fmt.Errorf("cannot save the last valid version of each service file for use after a restart: %w: free some disk space", err))
 		}
 	}
 	var problems []string
 	for _, err := range errs {
 		text := strings.ReplaceAll(err.Error(), "\n", "; ")
 		if problems = append(problems, text); !slices.Contains(d.mu.problems, text) {
-			d.log.Error("service file not applied", "error", text)
+			d.log.Error("cannot apply a service file", "error", text)
 		}
 	}
 	d.mu.problems = problems
@@ -174,7 +174,7 @@ func (d *Dir) Reload() {
 func (d *Dir) Problems() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Concat(d.mu.problems, statefile.Problems(d.state.Path, "the last good versions of service files may be lost"))
+	return slices.Concat(d.mu.problems, statefile.Problems(d.state.Path, "the last valid versions of service files may be lost"))
 }
 
 // dirContents is the result of reading all files.

@@ -37,7 +37,7 @@ func (f *serviceFile) parse(path string) (err error) {
 			err = errors.New(`the file names no service: write Consul's {"service": …}, or end its name in .yaml for Muster's fields`)
 		}
 	case ".hcl":
-		err = errors.New("HCL is not supported: write the service in Consul's JSON or in YAML")
+		err = errors.New("HCL is not supported: define the service in Consul's JSON or in YAML")
 	default:
 		f.services, err = parseYAML(f.Data)
 	}
@@ -69,7 +69,7 @@ func parseYAML(data []byte) ([]registrar.ServiceConfig, error) {
 		err = v.Decode(&file.Services[0])
 	}
 	if err == nil && file.Services == nil {
-		err = errors.New("the file names no service: delete it, or write services: []")
+		err = errors.New("the file defines no service: delete it, or set its content to 'services: []'")
 	}
 	return file.Services, err
 }

@@ -67,7 +67,7 @@ func (f *dirContents) supplies(c consuljson.ExternalCheck) bool {
 // trust level of all files that contributed to it.
 func (f *dirContents) addChecks(s registrar.ServiceConfig, paths []string) (registrar.ServiceConfig, error) {
 	if path, ok := f.unloaded[consulID(s)]; ok {
-		return s, fmt.Errorf("service %q is held back, because its check in %s could not be loaded: correct or remove that file", s.Name, path)
+		return s, fmt.Errorf("service %q is not registered, because its check in %s could not be loaded: correct or remove that file", s.Name, path)
 	}
 	for _, path := range paths {
 		file := f.good[path]
@@ -100,7 +100,7 @@ func (f *dirContents) strayChecks() map[string]string {
 	}
 	for id, path := range paths {
 		if !f.defines(id) && !f.refused[id] {
-			reasons[id] = fmt.Sprintf("its check in %s runs only for a service in that directory: define both in one place, or remove that file", path)
+			reasons[id] = fmt.Sprintf("the check in %s applies only to services defined in the same directory: define the service and the check in one place, or remove that file", path)
 		}
 	}
 	return reasons
@@ -137,14 +137,14 @@ func (d *Dir) merge(files *dirContents) (services []registrar.ServiceConfig, err
 	for _, c := range slices.Concat(owned, others) {
 		switch owner, taken := owners[c.ref]; {
 		case taken:
-			errs = append(errs, fmt.Errorf("%s: %s is also defined in %s: give it another id", c.path, c.ref, owner))
+			errs = append(errs, fmt.Errorf("%s: %s is also defined in %s: use a different id", c.path, c.ref, owner))
 		case len(services) < maxServices:
 			file := files.good[c.path]
 			file.Owns = append(file.Owns, c.ref)
 			files.good[c.path], owners[c.ref], services = file, c.path, append(services, c.service)
 		case !excess[c.path]:
 			excess[c.path] = true
-			errs = append(errs, fmt.Errorf("%s: %s and later services are left out: at most %d are allowed in a directory", c.path, c.ref, maxServices))
+			errs = append(errs, fmt.Errorf("%s: %s and the services after it are ignored: at most %d services are allowed in a directory", c.path, c.ref, maxServices))
 		}
 	}
 	return services, errs

@@ -24,7 +24,7 @@ func ParseFlag(text string) (registrar.ServiceConfig, error) {
 	name, rest, hasPort := strings.Cut(text, ":")
 	// without this check, a typo would register an oddly named worker
 	if strings.ContainsAny(name, "=,/ ") {
-		return s, errors.New("write NAME:PORT, NAME:PORT/PATH, NAME or {name: NAME, …}")
+		return s, errors.New("use the form NAME:PORT, NAME:PORT/PATH, NAME or {name: NAME, …}")
 	}
 	s.Name, s.NS, _ = strings.Cut(name, ".")
 	if !hasPort {

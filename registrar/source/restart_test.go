@@ -152,10 +152,10 @@ func TestCheckInAnotherFileRunsOrHoldsItsServiceBack(t *testing.T) {
 		for _, c := range []struct{ name, text, want, problem string }{
 			{"c.json", `{"check": {"name": "up", "service_id": "web", "tcp": "localhost:1"}}`, "db:2/0 job:3/0 web:1/1", ""},
 			{"c.json", `{"check": {"name": "up", "service_id": "job", "ttl": "5s"}}`, "db:2/0 job:3/1 web:1/0", ""},
-			{"c.json", `{"check": {"name": "up", "service_id": "web", "h2ping": "x"}}`, "db:2/0 job:3/0", "held back"},
+			{"c.json", `{"check": {"name": "up", "service_id": "web", "h2ping": "x"}}`, "db:2/0 job:3/0", "is not registered, because its check"},
 			{"c.json", `{"check": {"name": "up", "service_id": "web", "http": "no url"}}`, "db:2/0 job:3/0", "checks[0]"},
-			{"c.json", `{"check": {"name": "up", "ServiceID": "web", `, "db:2/0 job:3/0", "held back"},
-			{"c.hcl", `check { service_id = "web" }`, "db:2/0 job:3/0", "held back"},
+			{"c.json", `{"check": {"name": "up", "ServiceID": "web", `, "db:2/0 job:3/0", "is not registered, because its check"},
+			{"c.hcl", `check { service_id = "web" }`, "db:2/0 job:3/0", "is not registered, because its check"},
 			{"c.json", `{"check": {"name": "up", "service_id": "nosuch", "ttl": "5s"}}`, all, "nosuch"},
 			{"c.json", `{"service": {"name": "new", "port": 4}, "check": {"name": "up", "service_id": "nwe", "ttl": "5s"}}`, all, "nwe"},
 		} {
@@ -263,7 +263,7 @@ func TestCopiesOfACheckFileHoldNothingBack(t *testing.T) {
 		h.write("d.json", check)
 		h.keeps("web:1/1", "d.json")
 		h.write("e.json", `{"check": {"id": "other", "service_id": "web", "http": "no url"}}`)
-		h.keeps("", "held back")
+		h.keeps("", "is not registered, because its check")
 	})
 }
 

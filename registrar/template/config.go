@@ -61,7 +61,7 @@ func (c *Command) UnmarshalYAML(read func(any) error) error {
 		return read((*[]string)(c))
 	}
 	if i := strings.IndexAny(line, "|&;<>$`'\""); i >= 0 {
-		return fmt.Errorf("%q needs a shell, and commands run without one: write a list of arguments, or call a script", line[i])
+		return fmt.Errorf("%q requires a shell, but commands are run without a shell: specify a list of arguments, or call a script", line[i])
 	}
 	*c = strings.Fields(strings.ReplaceAll(line, "{{ .Path }}", pathMark))
 	return nil
@@ -125,19 +125,19 @@ func prepare(f File) (j job, err error) {
 	j.Wait.Max = cmp.Or(f.Wait.Max, 4*j.Wait.Min)
 	switch {
 	case f.Dest == "":
-		return j, errors.New("dest: is missing: name the file to write")
+		return j, errors.New("dest: the path of the output file is required")
 	case (f.Source == "") == (f.Contents == ""):
-		return j, errors.New("source: give either source, the template's path, or contents, its text")
+		return j, errors.New("source: specify exactly one of source (the template's path) and contents (the template's text)")
 	case filepath.Clean(f.Source) == filepath.Clean(f.Dest):
-		return j, errors.New("dest: is the template itself: name another file")
+		return j, errors.New("dest: the output file is the template itself: specify another file")
 	case j.Timeout < 0:
-		return j, errors.New("timeout: is negative: write a duration such as 30s")
+		return j, errors.New("timeout: must not be negative: specify a duration such as 30s")
 	case j.Wait.Min < 0 || j.Wait.Max < j.Wait.Min:
-		return j, errors.New("wait: min is negative or greater than max: write, for example, {min: 2s, max: 10s}")
+		return j, errors.New("wait: min is negative or greater than max: use values such as {min: 2s, max: 10s}")
 	case f.OnEmpty != "" && f.OnEmpty != "keep" && f.OnEmpty != "render":
-		return j, fmt.Errorf("on_empty: %q is unknown: write keep or render", f.OnEmpty)
+		return j, fmt.Errorf("on_empty: %q is unknown: use keep or render", f.OnEmpty)
 	case len(f.Check) > 0 && !strings.Contains(strings.Join(f.Check, " "), pathMark):
-		return j, errors.New("check: would not see the new file: write " + pathMark + " where its path belongs")
+		return j, errors.New("check: the command does not refer to the new file: use " + pathMark + " as a placeholder for the file's path")
 	}
 	if j.Dest, err = filepath.Abs(f.Dest); err != nil {
 		return j, fmt.Errorf("dest: %w", err)
@@ -145,7 +145,7 @@ func prepare(f File) (j job, err error) {
 	if f.Perms != "" {
 		mode, err := strconv.ParseUint(strings.TrimPrefix(f.Perms, "0o"), 8, 9)
 		if err != nil || mode&0o400 == 0 {
-			return j, fmt.Errorf("perms: %q is not a mode that lets the owner read: write an octal number such as 0644", f.Perms)
+			return j, fmt.Errorf("perms: %q is not a file mode with read permission for the owner: specify an octal number such as 0644", f.Perms)
 		}
 		j.mode = fs.FileMode(mode)
 	}
@@ -162,10 +162,10 @@ func (j *job) load() {
 
 func (j *job) lookUpOwner() (err error) {
 	if j.uid, err = numericID(j.User, user.Lookup, func(u *user.User) string { return u.Uid }); err != nil {
-		return fmt.Errorf("user: %w: create the user, or write its numeric ID", err)
+		return fmt.Errorf("user: %w: create the user, or specify its numeric ID", err)
 	}
 	if j.gid, err = numericID(j.Group, user.LookupGroup, func(g *user.Group) string { return g.Gid }); err != nil {
-		return fmt.Errorf("group: %w: create the group, or write its numeric ID", err)
+		return fmt.Errorf("group: %w: create the group, or specify its numeric ID", err)
 	}
 	return nil
 }
@@ -220,7 +220,7 @@ func numericID[T any](name string, lookup func(string) (T, error), id func(T) st
 func parse(name, text string) (*template.Template, error) {
 	t, err := template.New(name).Option("missingkey=zero").Funcs(helpers()).Funcs(new(pass).funcs()).Parse(text)
 	if err != nil && strings.HasSuffix(err.Error(), "not defined") {
-		err = fmt.Errorf("%w: docs/guides/templates.md lists the functions; none of them runs programs or touches other files", err)
+		err = fmt.Errorf("%w: docs/guides/templates.md lists the available functions; functions that run programs or access other files are not supported", err)
 	}
 	return t, err
 }

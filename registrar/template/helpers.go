@@ -179,7 +179,7 @@ func byTag(list any) (map[string][]any, error) {
 			add(s, s.Tags)
 		}
 	default:
-		return nil, errors.New("expected the result of service or services")
+		return nil, errors.New("expected the result of the 'service' or 'services' function")
 	}
 	return groups, nil
 }
@@ -227,12 +227,12 @@ func loop(args ...any) ([]int64, error) {
 		args = []any{0, args[0]}
 	}
 	if len(args) != 2 {
-		return nil, errors.New("expected an end, or a start and an end")
+		return nil, errors.New("expected one argument (end) or two arguments (start and end)")
 	}
 	from, badFrom := strconv.ParseInt(fmt.Sprint(args[0]), 10, 32)
 	to, badTo := strconv.ParseInt(fmt.Sprint(args[1]), 10, 32)
 	if badFrom != nil || badTo != nil || to-from > maxLoop {
-		return nil, fmt.Errorf("expected whole numbers at most %d apart", maxLoop)
+		return nil, fmt.Errorf("start and end must be integers that differ by at most %d", maxLoop)
 	}
 	var out []int64
 	for i := from; i < to; i++ {

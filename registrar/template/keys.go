@@ -60,7 +60,7 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 	}
 	res, err := k.client.Get(ctx, s.key, at(k.rev)...)
 	if errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated) {
-		return nil, fmt.Errorf("the agent's user may not read %q: %w; grant that with 'muster ctl role grant-permission'", s.key, err)
+		return nil, fmt.Errorf("the agent's user may not read %q: %w; grant read permission with 'muster ctl role grant-permission'", s.key, err)
 	}
 	if err != nil {
 		return nil, unknownError(fmt.Sprintf("key %q can't be read: %v", s.key, err))
@@ -102,7 +102,7 @@ func (p *pass) get(s span) ([]sdk.KV, error) {
 				return nil, err
 			}
 			kvs = last
-			p.noteStale("%v; the file keeps its last value", err)
+			p.noteStale("%v; the output file keeps the last known value", err)
 		}
 	}
 	p.keys[s] = kvs

@@ -58,17 +58,17 @@ func computeOrLast[T any](p *pass, key string, q query, compute func() T) (resul
 	}
 	p.remote[key] = last
 	if !loading && !p.w.retains() {
-		p.noteStale("%v; the file lists nothing from that data centre", q.unavailable)
+		p.noteStale("%v; the output file lists no instances from that data centre", q.unavailable)
 		return *new(T), nil
 	}
-	p.noteStale("%v; the file keeps what was last known from that data centre", q.unavailable)
+	p.noteStale("%v; the output file keeps the last known instances from that data centre", q.unavailable)
 	return result, nil
 }
 
 // noteMissing records that a query has an empty result only because a replica is unusable.
 func (p *pass) noteMissing(cause error, loading bool) {
 	p.missing, p.loading = cmp.Or(p.missing, cause), p.loading || loading
-	p.noteStale("%v; the file lists nothing from that data centre", cause)
+	p.noteStale("%v; the output file lists no instances from that data centre", cause)
 }
 
 // awaitReplicas returns an error if a rendering with missing results must not be installed yet.

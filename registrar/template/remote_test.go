@@ -132,7 +132,7 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 		r.expect("[web9eu][web1][]", "kept")
 		r.catalog.FollowLinks()
 		r.put(linkstate.Key("eu", refOf("web9").OverrideKey()), `{"admin":"drain"}`)
-		r.expect("[][web1][]", "stale: web can't fail over")
+		r.expect("[][web1][]", "stale: cannot fail over web")
 
 		r.openCatalog()
 		must(0, os.Remove(r.file.Dest))

@@ -186,14 +186,14 @@ func TestFileIsUnchangedWhileInputIsUnknown(t *testing.T) {
 		r.start()
 		r.expect("old", `waiting: key "a" does not exist`)
 		r.put("a", "1")
-		r.expect("old", "kept: none of its services")
+		r.expect("old", "kept: none of the template's services")
 		r.register("web1", 0, up)
 		r.expect("1[web1]", "current")
 		if mode := must(os.Stat(r.file.Dest)).Mode(); mode != 0o600 {
 			r.Errorf("the mode became %v", mode)
 		}
 		r.client.Close()
-		r.expect("1[web1]", "waiting: the cluster is out of reach")
+		r.expect("1[web1]", "waiting: the cluster is unreachable")
 	})
 }
 
@@ -219,7 +219,7 @@ func TestOutputIsCheckedInstalledAndReloadedOnce(t *testing.T) {
 		r.file.Check, r.file.Command = Command{"grep", "good", pathMark}, Command{"sh", "-c", `cat "$0" >> "$1"`, pathMark, log}
 		r.put("a", "good1")
 		r.start()
-		r.expect("good1", "failed: the file is installed, but its command failed")
+		r.expect("good1", "failed: the output file was installed, but the template's command failed")
 		r.stop()
 		must(0, os.Mkdir(filepath.Dir(log), 0o700))
 		r.start() // the reload is still pending

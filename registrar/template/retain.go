@@ -43,7 +43,7 @@ func (p *pass) retain(key string, q query, list []instance) []instance {
 		var err error
 		if deregistered, err = p.lastRemovalWasDeliberate(q, discovery.Ref{NS: name.NS, Svc: name.Name}); err != nil {
 			deregistered, p.causeUnknown = false, true
-			p.noteStale("it is not known yet why the instances of %s were removed: %v", q.name, err)
+			p.noteStale("cannot determine yet why the instances of %s were removed: %v", q.name, err)
 		}
 	}
 	reason := "expired"
@@ -58,7 +58,7 @@ func (p *pass) retain(key string, q query, list []instance) []instance {
 	}
 	if len(list) > 0 {
 		p.lists[key] = list
-		p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the file still lists the last ones", list[0].Name, reason))
+		p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the output file keeps the last known instances", list[0].Name, reason))
 	}
 	return list
 }

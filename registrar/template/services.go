@@ -134,7 +134,7 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 	p.noteLink(site.DC)
 	p.noteRetained(site.Service)
 	if !route.UnheardSince.IsZero() {
-		p.noteStale("%s can't fail over to a stale replica without healthy instances: see 'muster ctl dc list'", q.name)
+		p.noteStale("cannot fail over %s: the replica of the other data centre is stale and has no healthy instances; see 'muster ctl dc list'", q.name)
 	}
 	for _, i := range consulview.Instances(site.Service) {
 		if item := instanceOf(view, i); q.tagged(&i.Instance) && q.wants(item.Status) {
@@ -156,7 +156,7 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 // restored or replaced. s may be nil.
 func (p *pass) noteRetained(s *catalog.ServiceView) {
 	if s != nil && !s.RetainedSince.IsZero() {
-		p.noteStale("the cluster was restored or bootstrapped again, and the instances of %s have not registered since", s.Name)
+		p.noteStale("the cluster was restored or bootstrapped again, and the instances of %s have not registered again yet", s.Name)
 	}
 }
 
@@ -241,7 +241,7 @@ func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
 func (p *pass) datacenters() ([]string, error) {
 	q := query{remote: true}
 	if p.readAll = true; !p.snap.LinksKnown() {
-		q.unavailable = errors.New("the linked data centres have not been read yet; the agent needs read permission for /muster/far/")
+		q.unavailable = errors.New("the agent has not loaded the list of linked data centres yet; the agent needs read permission for /muster/far/")
 	}
 	return computeOrLast(p, "datacenters", q, func() []string { return slices.Sorted(slices.Values(consulview.Datacenters(p.snap))) })
 }

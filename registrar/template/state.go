@@ -59,7 +59,7 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	if err == nil {
 		m.record, m.saved = r, data
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		logger.Warn("a template's state is unreadable and will be replaced", "file", m.path, "error", err)
+		logger.Warn("cannot read a template's state file; it will be replaced", "file", m.path, "error", err)
 		_, err = os.Stat(dest)
 		m.ReloadDue = err == nil // the lost state may have had a reload pending
 	}

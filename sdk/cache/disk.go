@@ -149,7 +149,7 @@ func (k *diskCache) save(end bool) {
 	k.mu.next = time.Now().Add(time.Duration(size) * time.Second / saveRate)
 	if err != nil {
 		if k.writeErr.Swap(&err) == nil {
-			k.log.Warn("cannot write the cache file; a restart during an outage would find old data or none", "file", k.path, "error", err)
+			k.log.Warn("cannot write the cache file; after a restart during a store outage, cached data would be stale or missing", "file", k.path, "error", err)
 		}
 		return
 	}
@@ -162,11 +162,11 @@ func (k *diskCache) save(end bool) {
 // problem implements [Feed.FileError]. A damaged file is reported until the operator deletes it.
 func (k *diskCache) problem() error {
 	if err := k.writeErr.Load(); err != nil {
-		return fmt.Errorf("%s is not up to date (%w), so a restart during an outage would find old data or none: check the disk", k.path, *err)
+		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", k.path, *err)
 	}
 	if k.readErr != nil {
 		if _, err := os.Lstat(k.path + asideSuffix); err == nil {
-			return fmt.Errorf("%s was moved aside at the start (%w): check the disk, then delete %s", k.path, k.readErr, k.path+asideSuffix)
+			return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", k.path, k.readErr, k.path+asideSuffix)
 		}
 	}
 	return nil

@@ -109,7 +109,7 @@ func TestUnusableFileIsIgnored(t *testing.T) {
 	}{
 		{"Damaged", func(file string) error { return os.Truncate(file, 100) }, cache.Config{}, true, "damaged"},
 		{"Foreign", func(file string) error { return os.WriteFile(file, []byte("my diary"), 0o600) }, cache.Config{}, true, "not a cache file"},
-		{"OfOtherKeys", func(string) error { return nil }, cache.Config{Prefix: "other/"}, true, "caches the prefix"},
+		{"OfOtherKeys", func(string) error { return nil }, cache.Config{Prefix: "other/"}, true, "caches a different prefix"},
 		{"TooOld", func(string) error { return nil }, cache.Config{MaxAge: 1}, false, "too old"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

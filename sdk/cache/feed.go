@@ -268,7 +268,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 
 var (
 	// errResync makes follow return, so that the prefix is listed again.
-	errResync = errors.New("listing the prefix again")
+	errResync = errors.New("the prefix must be listed again")
 	// errReplaced ends a listing or a watch when the client switches to a restored or new cluster.
 	errReplaced = errors.New("the cluster was restored or replaced")
 )

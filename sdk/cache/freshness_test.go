@@ -212,7 +212,7 @@ func TestFileProblemsAreReportedUntilRepaired(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer f.Close()
-		for _, step := range [][2]string{{"not up to date", ".tmp"}, {"moved aside", ".unusable"}} {
+		for _, step := range [][2]string{{"not up to date", ".tmp"}, {"has been renamed", ".unusable"}} {
 			pass(5 * time.Second)
 			if err := f.FileError(); err == nil || !strings.Contains(err.Error(), step[0]) {
 				t.Errorf("got %v, want %q", err, step[0])

@@ -158,7 +158,7 @@ func (m *valueMirror[T]) Commit(int64) {
 		s := &valueState[T]{listed: true, valid: true, next: make(chan struct{})}
 		if s.value, s.err = m.decode(ev); s.err != nil {
 			s.value, s.valid = old.value, old.valid
-			m.cfg.Logger.Warn("ignoring the stored value", "key", m.cfg.Key, "error", s.err)
+			m.cfg.Logger.Warn("cannot load the key's value; keeping the previous value, if any", "key", m.cfg.Key, "error", s.err)
 		}
 		m.mu.Lock()
 		m.mu.state = s
@@ -172,7 +172,7 @@ func (m *valueMirror[T]) decode(ev sdk.Event) (value T, err error) {
 	case ev.Type == sdk.Delete && m.cfg.Default != nil:
 		return *m.cfg.Default, nil
 	case ev.Type == sdk.Delete:
-		return value, fmt.Errorf("%w: %q; write it, or set ValueConfig.Default", ErrNoValue, m.cfg.Key)
+		return value, fmt.Errorf("%w: %q; create the key, or set ValueConfig.Default", ErrNoValue, m.cfg.Key)
 	case m.cfg.Decode != nil:
 		value, err = m.cfg.Decode(ev.KV.Value)
 	default:

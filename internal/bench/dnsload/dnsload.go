@@ -67,7 +67,7 @@ func (cfg *Config) setDefaults() error {
 	cfg.Connections = cmp.Or(cfg.Connections, 4)
 	cfg.Window = cmp.Or(cfg.Window, 32)
 	if cfg.Connections < 0 || cfg.Window < 0 || cfg.Window > maxWindow {
-		return fmt.Errorf("dnsload: %d connections with a window of %d: use at least 1, and a window up to %d", cfg.Connections, cfg.Window, maxWindow)
+		return fmt.Errorf("dnsload: invalid Connections %d or Window %d: both must be at least 1, and Window at most %d", cfg.Connections, cfg.Window, maxWindow)
 	}
 	cfg.Timeout = cmp.Or(cfg.Timeout, time.Second)
 	if len(cfg.Types) == 0 {

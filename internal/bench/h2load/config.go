@@ -68,7 +68,7 @@ func (cfg *Config) authority() string { return cfg.Addrs[0] }
 
 func (cfg *Config) setDefaults() error {
 	if len(cfg.Addrs) == 0 {
-		return errors.New("h2load: no server: give at least one host:port")
+		return errors.New("h2load: no server address: specify at least one host:port")
 	}
 	cfg.Conns = max(cfg.Conns, 1)
 	cfg.Clients = cmp.Or(cfg.Clients, cfg.Conns)

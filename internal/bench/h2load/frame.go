@@ -22,7 +22,7 @@ const (
 )
 
 // ErrProtocol is wrapped by errors for peers that violate HTTP/2 or gRPC, or use another protocol.
-var ErrProtocol = errors.New("not a gRPC server, or a broken one")
+var ErrProtocol = errors.New("the server does not follow the gRPC protocol")
 
 func protocolError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrProtocol, fmt.Errorf(format, args...))

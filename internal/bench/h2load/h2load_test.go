@@ -288,7 +288,7 @@ func TestSilentServerTimesOut(t *testing.T) {
 	r, err := Run(t.Context(), Config{
 		Addrs: []string{addr}, Clients: 2, Method: putMethod, Total: 10, Timeout: 50 * time.Millisecond, Next: always(&pb.PutRequest{}),
 	})
-	if err == nil || !strings.Contains(err.Error(), "no answer for 50ms") || r.Failed() != 2 {
+	if err == nil || !strings.Contains(err.Error(), "no answer from the server for 50ms") || r.Failed() != 2 {
 		t.Errorf("%v, errors %v", err, r.Errors)
 	}
 }

@@ -53,7 +53,7 @@ func (s *session) frame(t http2.FrameType, flags http2.Flags, id uint32, p []byt
 		}
 		if flags.Has(http2.FlagHeadersPriority) {
 			if len(p) < 5 {
-				return protocolError("a HEADERS frame of %d bytes", len(p))
+				return protocolError("invalid HEADERS frame length %d", len(p))
 			}
 			p = p[5:]
 		}
@@ -73,7 +73,7 @@ func (s *session) frame(t http2.FrameType, flags http2.Flags, id uint32, p []byt
 		}
 	case http2.FrameRSTStream:
 		if len(p) != 4 {
-			return protocolError("a RST_STREAM frame of %d bytes", len(p))
+			return protocolError("invalid RST_STREAM frame length %d", len(p))
 		}
 		if sl := s.slot(id); sl != nil {
 			s.end(sl, now, "reset: "+http2.ErrCode(binary.BigEndian.Uint32(p)).String())
@@ -82,14 +82,14 @@ func (s *session) frame(t http2.FrameType, flags http2.Flags, id uint32, p []byt
 		return s.settings(flags, p)
 	case http2.FramePing:
 		if len(p) != 8 {
-			return protocolError("a PING frame of %d bytes", len(p))
+			return protocolError("invalid PING frame length %d", len(p))
 		}
 		if !flags.Has(http2.FlagPingAck) {
 			s.out = append(appendFrame(s.out, 8, http2.FramePing, http2.FlagPingAck, 0), p...)
 		}
 	case http2.FrameGoAway:
 		if len(p) < 8 {
-			return protocolError("a GOAWAY frame of %d bytes", len(p))
+			return protocolError("invalid GOAWAY frame length %d", len(p))
 		}
 		s.goingAway = true
 		if code := http2.ErrCode(binary.BigEndian.Uint32(p[4:])); code != http2.ErrCodeNo {
@@ -97,7 +97,7 @@ func (s *session) frame(t http2.FrameType, flags http2.Flags, id uint32, p []byt
 		}
 	case http2.FrameWindowUpdate:
 		if len(p) != 4 {
-			return protocolError("a WINDOW_UPDATE frame of %d bytes", len(p))
+			return protocolError("invalid WINDOW_UPDATE frame length %d", len(p))
 		}
 		n := int64(binary.BigEndian.Uint32(p) & maxStream)
 		if id == 0 {
@@ -119,14 +119,14 @@ func (s *session) settings(flags http2.Flags, p []byte) error {
 		return nil
 	}
 	if len(p)%6 != 0 {
-		return protocolError("a SETTINGS frame of %d bytes", len(p))
+		return protocolError("invalid SETTINGS frame length %d", len(p))
 	}
 	for ; len(p) > 0; p = p[6:] {
 		v := binary.BigEndian.Uint32(p[2:])
 		switch http2.SettingID(binary.BigEndian.Uint16(p)) {
 		case http2.SettingHeaderTableSize:
 			if v < 4096 {
-				return fmt.Errorf("the server's header table of %d bytes is not supported: it must hold 4096", v)
+				return fmt.Errorf("the server's header table size of %d bytes is not supported: at least 4096 bytes are required", v)
 			}
 		case http2.SettingMaxConcurrentStreams:
 			s.maxStreams = int(min(v, maxStream))
@@ -155,7 +155,7 @@ func unpad(flags http2.Flags, p []byte) ([]byte, error) {
 		return p, nil
 	}
 	if len(p) == 0 || int(p[0]) >= len(p) {
-		return nil, protocolError("a frame with more padding than bytes")
+		return nil, protocolError("frame padding exceeds the frame length")
 	}
 	return p[1 : len(p)-int(p[0])], nil
 }

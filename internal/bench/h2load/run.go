@@ -80,7 +80,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 func firstOf(errs []error) error {
 	failed := slices.DeleteFunc(slices.Clone(errs), func(err error) bool { return err == nil })
 	if len(failed) > 1 {
-		return fmt.Errorf("%d of %d connections failed, the first: %w", len(failed), len(errs), failed[0])
+		return fmt.Errorf("%d of %d connections failed; first error: %w", len(failed), len(errs), failed[0])
 	}
 	return cmp.Or(failed...)
 }
@@ -205,7 +205,7 @@ func (w *worker) run(ctx context.Context, start time.Time) error {
 			return nil
 		}
 		if !s.waiting() && s.goingAway {
-			return w.failed(errors.New("the server is going away"))
+			return w.failed(errors.New("the server is going away (it sent GOAWAY)"))
 		}
 		// Setting a deadline is expensive, so the idle deadline is moved only twice per timeout.
 		if wake := min(next, now+w.cfg.Timeout); wake == next || deadline < now+w.cfg.Timeout/2 {
@@ -225,7 +225,7 @@ func (w *worker) run(ctx context.Context, start time.Time) error {
 		case !s.waiting() || w.cfg.Push:
 			lastRead = time.Since(start)
 		case time.Since(start)-lastRead >= w.cfg.Timeout:
-			return w.failed(fmt.Errorf("no answer for %v", w.cfg.Timeout))
+			return w.failed(fmt.Errorf("no answer from the server for %v", w.cfg.Timeout))
 		}
 	}
 }

@@ -23,7 +23,7 @@ func CPU(pid int) (time.Duration, error) {
 	const sched = 2
 	var ts unix.Timespec
 	if err := unix.ClockGettime(int32(^pid<<3|sched), &ts); err != nil {
-		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
+		return 0, fmt.Errorf("cannot read the CPU time of process %d: %w", pid, err)
 	}
 	return time.Duration(ts.Nano()), nil
 }
@@ -33,12 +33,12 @@ func CPU(pid int) (time.Duration, error) {
 func Ticks(pid int) (user, kernel uint64, err error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return 0, 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
+		return 0, 0, fmt.Errorf("cannot read the CPU time of process %d: %w", pid, err)
 	}
 	// The command name is in parentheses and may contain any character.
 	fields := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
 	if len(fields) < 13 {
-		return 0, 0, fmt.Errorf("CPU time of process %d: %q is too short", pid, b)
+		return 0, 0, fmt.Errorf("cannot read the CPU time of process %d: too few fields in stat file %q", pid, b)
 	}
 	user, err = strconv.ParseUint(fields[11], 10, 64)
 	kernel, kernelErr := strconv.ParseUint(fields[12], 10, 64)
@@ -68,7 +68,7 @@ func MemoryOf(pid int) (Memory, error) {
 	var m Memory
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
-		return m, fmt.Errorf("memory of process %d: %w", pid, err)
+		return m, fmt.Errorf("cannot read the memory use of process %d: %w", pid, err)
 	}
 	for line := range bytes.Lines(b) {
 		name, value, _ := strings.Cut(string(line), ":")
@@ -83,12 +83,12 @@ func MemoryOf(pid int) (Memory, error) {
 		}
 		kb, err := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(value), " kB"), 10, 64)
 		if err != nil {
-			return m, fmt.Errorf("memory of process %d: %q: %w", pid, line, err)
+			return m, fmt.Errorf("cannot read the memory use of process %d: invalid line %q: %w", pid, line, err)
 		}
 		*into = kb << 10
 	}
 	if m.Resident == 0 {
-		return m, fmt.Errorf("memory of process %d: the process has exited", pid)
+		return m, fmt.Errorf("cannot read the memory use of process %d: the process has exited", pid)
 	}
 	return m, nil
 }
@@ -149,7 +149,7 @@ func listening(table string, port int, sockets map[string]bool) error {
 func Cores() ([]int, error) {
 	var set unix.CPUSet
 	if err := unix.SchedGetaffinity(os.Getpid(), &set); err != nil {
-		return nil, fmt.Errorf("cores of this process: %w", err)
+		return nil, fmt.Errorf("cannot get the CPU affinity of this process: %w", err)
 	}
 	var cores []int
 	for i := range len(set) * 64 {
@@ -167,7 +167,7 @@ func StartOn(cmd *exec.Cmd, core int) error {
 	defer runtime.UnlockOSThread()
 	var before, one unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &before); err != nil {
-		return fmt.Errorf("cores of this thread: %w", err)
+		return fmt.Errorf("cannot get the CPU affinity of this thread: %w", err)
 	}
 	one.Set(core)
 	if err := unix.SchedSetaffinity(0, &one); err != nil {
@@ -178,7 +178,7 @@ func StartOn(cmd *exec.Cmd, core int) error {
 		// The thread is still pinned and must not be reused. Locking it once more makes the thread
 		// exit when this goroutine does.
 		runtime.LockOSThread()
-		err = errors.Join(err, fmt.Errorf("cores of this thread: %w", back))
+		err = errors.Join(err, fmt.Errorf("cannot restore the CPU affinity of this thread: %w", back))
 	}
 	return err
 }

@@ -21,11 +21,11 @@ func unsupported(what string) error {
 }
 
 // CPU is not supported on this system.
-func CPU(int) (time.Duration, error) { return 0, unsupported("CPU time of a process") }
+func CPU(int) (time.Duration, error) { return 0, unsupported("reading the CPU time of a process") }
 
 // Ticks is not supported on this system.
 func Ticks(int) (user, kernel uint64, err error) {
-	return 0, 0, unsupported("CPU time of a process")
+	return 0, 0, unsupported("reading the CPU time of a process")
 }
 
 // MemoryOf is not supported on this system.
@@ -40,7 +40,7 @@ func Listener(int) (int, error) {
 }
 
 // Cores is not supported on this system.
-func Cores() ([]int, error) { return nil, unsupported("cores of this process") }
+func Cores() ([]int, error) { return nil, unsupported("reading the CPU affinity of this process") }
 
 // StartOn is not supported on this system.
 func StartOn(*exec.Cmd, int) error { return unsupported("choosing a core") }

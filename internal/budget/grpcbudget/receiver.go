@@ -60,7 +60,7 @@ var headers = sync.Pool{New: func() any { return new([headerSize]byte) }}
 func (r *Receiver) Receive(ctx context.Context, m any, single bool) (_ *budget.Hold, err error) {
 	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream)
 	if !ok {
-		return nil, status.Error(codes.Internal, "the gRPC transport does not support reading within a budget")
+		return nil, status.Error(codes.Internal, "the gRPC transport does not support reading requests under a memory budget")
 	}
 	buf := headers.Get().(*[headerSize]byte)
 	defer headers.Put(buf)

@@ -36,7 +36,7 @@ func root(t *testing.T) string {
 			return dir
 		}
 		if dir == filepath.Dir(dir) {
-			t.Fatal("there is no go.mod above the test")
+			t.Fatal("cannot find go.mod in the test's directory or its parents")
 		}
 	}
 }

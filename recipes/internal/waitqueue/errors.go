@@ -50,7 +50,7 @@ func Busy(sentinel error, name string, err error) error {
 // the key name, and the commands that grant them.
 func GrantsFor(name string) string {
 	const grant = "muster ctl role grant-permission ROLE readwrite"
-	return fmt.Sprintf("the user needs the key %[2]q and the prefix %[3]q: %[1]s %[2]q; %[1]s %[3]q --prefix", grant, name, name+"/")
+	return fmt.Sprintf("the user needs read and write permission for the key %[2]q and the prefix %[3]q; to grant it, run: %[1]s %[2]q; %[1]s %[3]q --prefix", grant, name, name+"/")
 }
 
 // withContextError makes err match the error and the cause of ctx, if ctx has ended.

@@ -102,7 +102,7 @@ func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (co
 		}
 	}
 	if history == "" || history != c.History() {
-		return nil, fmt.Errorf("the mark of key %q does not carry the cluster's current history ID", m.Key)
+		return nil, fmt.Errorf("cannot verify that key %q was created after the cluster was last restored: its recorded history ID is missing or out of date", m.Key)
 	}
 	return s.users.As(ctx, user), nil
 }

@@ -20,7 +20,7 @@ import (
 const parkDelay = 20 * time.Millisecond
 
 // errExpired means that a waiter lost its place because its short lease was not renewed in time.
-var errExpired = errors.New("the waiting key expired")
+var errExpired = errors.New("the waiter's key expired because its lease was not renewed in time")
 
 type remoteKey struct{}
 

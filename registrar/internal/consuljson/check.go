@@ -66,10 +66,10 @@ func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 		HTTP: c.HTTP, TCP: withHost(c.TCP), UDP: withHost(c.UDP), GRPC: withHost(c.GRPC), Alias: c.AliasService, TTL: time.Duration(c.TTL),
 	}
 	if c.Script != "" {
-		return out, fmt.Errorf("script: %w: commands run without a shell, and only from local files: write args there", registrar.ErrForbidden)
+		return out, fmt.Errorf("script: %w: commands run without a shell, and only from local files: use args instead of script, in a local service file", registrar.ErrForbidden)
 	}
 	if c.CheckID == "" {
-		return out, errors.New("name: is missing: give the check a name")
+		return out, errors.New("name: a check name is required")
 	}
 	if args := slices.Concat(c.Args, c.ScriptArgs); len(args) > 0 {
 		out.Exec = &args

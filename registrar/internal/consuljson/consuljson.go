@@ -44,7 +44,7 @@ func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) 
 	var external []ExternalCheck
 	for _, c := range append(file.Check, file.Checks...) {
 		if c.ServiceID == "" {
-			return nil, nil, fmt.Errorf("check %q: service_id must name a service; checks of a whole node are not supported", redact.Text(c.OwnID()))
+			return nil, nil, fmt.Errorf("check %q: service_id must name a service; node-level checks are not supported", redact.Text(c.OwnID()))
 		}
 		if i := slices.IndexFunc(services, func(s Service) bool { return s.ID == c.ServiceID }); i >= 0 {
 			services[i] = services[i].With(c)
@@ -103,7 +103,7 @@ func Unmarshal(data []byte, into any) error {
 		if !known {
 			want = "an object"
 		}
-		return fmt.Errorf("found a JSON %s: write %s", e.Value, want)
+		return fmt.Errorf("found a JSON %s, expected %s", e.Value, want)
 	}
 	return err
 }
@@ -174,7 +174,7 @@ func (d *duration) UnmarshalJSON(data []byte) error {
 		*d = duration(v)
 	}
 	if *d < 0 {
-		return errors.New("is negative: write a duration such as 10s")
+		return errors.New("the duration is negative: specify a duration such as 10s")
 	}
 	return nil
 }

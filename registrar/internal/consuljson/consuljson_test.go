@@ -42,15 +42,15 @@ func TestParseErrors(t *testing.T) {
 		``:                                       "line 1",
 		"{\n\"service\": }":                      "line 2",
 		`[]`:                                     "write an object",
-		`{"services": [null]}`:                   "name: is missing",
-		`{"service": {"port": "80"}}`:            "port: found a JSON string: write a number",
+		`{"services": [null]}`:                   "name: a service name is required",
+		`{"service": {"port": "80"}}`:            "port: found a JSON string, expected a number",
 		`{"service": {"port": 70000}}`:           "0 to 65535",
 		`{"service": {"kind": "connect-proxy"}}`: `"kind" is not supported`,
 		`{"service": {"connect": {"sidecar_service": {}}}}`:       `"connect" is not supported`,
 		`{"service": {"check": {"docker_container_id": "c"}}}`:    `check: "docker_container_id" is not supported`,
-		`{"service": {"check": {"ttl": -1}}}`:                     "ttl: is negative",
+		`{"service": {"check": {"ttl": -1}}}`:                     "ttl: the duration is negative",
 		`{"service": {"name": "a", "check": {"script": "true"}}}`: "without a shell",
-		`{"check": {"name": "mem", "ttl": "5s"}}`:                 "whole node",
+		`{"check": {"name": "mem", "ttl": "5s"}}`:                 "node-level checks",
 	} {
 		if _, _, err := ParseFile([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", file, err, want)

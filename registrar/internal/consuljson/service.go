@@ -92,9 +92,9 @@ func (s Service) Config() (registrar.ServiceConfig, error) {
 	ports := s.Ports
 	switch {
 	case s.Name == "":
-		return out, errors.New("name: is missing: give the service a name")
+		return out, errors.New("name: a service name is required")
 	case s.Port != 0 && len(ports) > 0:
-		return out, errors.New("port and ports exclude each other")
+		return out, errors.New("port and ports are mutually exclusive")
 	case s.Port != 0:
 		ports = []port{{Port: s.Port}}
 	}
@@ -103,7 +103,7 @@ func (s Service) Config() (registrar.ServiceConfig, error) {
 	}
 	names := slices.Sorted(maps.Keys(out.Ports))
 	if len(names) < len(ports) || slices.ContainsFunc(ports, func(p port) bool { return p.Default && p.Name != names[0] }) {
-		return out, errors.New("ports: give each port its own name, and the default port the name that comes first in the alphabet")
+		return out, errors.New("ports: port names must be unique, and the name of the default port must come first in alphabetical order")
 	}
 	for name, a := range s.TaggedAddresses {
 		if out.TaggedAddrs == nil {

@@ -20,10 +20,10 @@ const damagedSuffix = ".damaged"
 // SetAside renames a damaged file and logs the cause.
 func SetAside(path string, cause error, log *slog.Logger) {
 	if err := os.Rename(path, path+damagedSuffix); err != nil {
-		log.Error("damaged state file is ignored and cannot be renamed", "file", path, "cause", cause, "error", err)
+		log.Error("cannot rename a damaged state file; ignoring it", "file", path, "cause", cause, "error", err)
 		return
 	}
-	log.Error("damaged state file was set aside", "file", path, "kept_as", path+damagedSuffix, "cause", cause)
+	log.Error("renamed a damaged state file; continuing without it", "file", path, "kept_as", path+damagedSuffix, "cause", cause)
 }
 
 // Problems returns a one-line message if SetAside has left a damaged version of path. consequence
@@ -35,7 +35,7 @@ func Problems(path, consequence string) []string {
 	if _, err := os.Lstat(path + damagedSuffix); err != nil {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s was damaged and set aside, so %s: delete %s to clear this message", path, consequence, path+damagedSuffix)}
+	return []string{fmt.Sprintf("%s was damaged and has been renamed, so %s: delete %s to clear this message", path, consequence, path+damagedSuffix)}
 }
 
 // A Table is a JSON file of the form {"version": Version, Field: {KEY: VALUE, ...}}. If Path is
@@ -72,7 +72,7 @@ func (t Table[V]) LoadWithUsers(log *slog.Logger) (entries map[string]V, users m
 	SetAside(t.Path, err, log)
 	if len(entries) > 0 {
 		if err := t.SaveWithUsers(entries, users); err != nil {
-			log.Error("entries salvaged from a damaged state file were not saved", "file", t.Path, "error", err)
+			log.Error("cannot save the entries recovered from a damaged state file", "file", t.Path, "error", err)
 		}
 	}
 	return entries, users

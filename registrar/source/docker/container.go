@@ -114,7 +114,7 @@ func (cfg *Config) setPorts(in *container.InspectResponse, w *labels.Workload) {
 				return ip.String(), p, nil
 			}
 		}
-		return "", p, fmt.Errorf("has no address on network %s: connect it to that network", cfg.Network)
+		return "", p, fmt.Errorf("the container has no address on network %s: connect it to that network", cfg.Network)
 	}
 }
 
@@ -130,7 +130,7 @@ func setPublishedPorts(ports network.PortMap, w *labels.Workload) {
 	w.Locate = func(p registrar.Port) (addr string, _ registrar.Port, _ error) {
 		b, ok := bound[p]
 		if !ok {
-			return "", p, fmt.Errorf("port %d/%s is not published: publish it with -p, or give the agent --docker-network", p.Number, p.Proto)
+			return "", p, fmt.Errorf("port %d/%s is not published: publish it with -p, or start the agent with --docker-network", p.Number, p.Proto)
 		}
 		if b.HostIP.IsValid() && !b.HostIP.IsUnspecified() {
 			addr = b.HostIP.String()

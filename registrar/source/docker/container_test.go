@@ -61,11 +61,11 @@ func TestLabelsBecomeServices(t *testing.T) {
 
 func TestInvalidLabelErrors(t *testing.T) {
 	for words, want := range map[string]string{
-		"muster.enable=true": "has 2 ports", "muster.port=81": "not published", "muster.prot=80": `"prot" is unknown`,
+		"muster.enable=true": "found 2 ports", "muster.port=81": "not published", "muster.prot=80": `"prot" is unknown`,
 		"muster.addr=10.0.0.2": `"addr" is unknown`, "muster.weight=much": `weight: invalid value "much"`,
 		"muster.ports.a=80 muster.ports.b=53/udp": "different addresses",
 		"muster.check.http=http://localhost:81/":  "own ports", "muster.check.tcp=localhost:81": "own ports",
-		"muster.check.exec=true": "can't name a command", "SERVICE_80_CHECK_SCRIPT=true": "can't name a command",
+		"muster.check.exec=true": "cannot define exec or container checks", "SERVICE_80_CHECK_SCRIPT=true": "cannot define exec or container checks",
 	} {
 		if c, _ := new(Config).describe(inspected(t, words), "h1"); len(c.services) > 0 || !strings.Contains(c.problem, want) {
 			t.Errorf("%s: got %+v", words, c)

@@ -81,7 +81,7 @@ func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []
 			case err != nil:
 				problems = append(problems, fmt.Sprintf("container %s: %v", c.name, err))
 			case owners[ref] != "":
-				problems = append(problems, fmt.Sprintf("container %s: %s belongs to container %s: give it another id", c.name, ref, owners[ref]))
+				problems = append(problems, fmt.Sprintf("container %s: instance %s already belongs to container %s: use a different id", c.name, ref, owners[ref]))
 			case !s.isUnknownLocked(c.id) || slices.ContainsFunc(service.Checks, func(c registrar.CheckConfig) bool { return c.Container+c.Alias == "" }):
 				owners[ref], services = c.name, append(services, service)
 			}

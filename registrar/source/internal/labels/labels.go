@@ -75,7 +75,7 @@ func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
 		if group != "" && groups[""] != nil && looksLikeCheck(groups[group]) {
 			delete(groups, "")
 			services, err := w.build(groups)
-			return services, errors.Join(err, fmt.Errorf("the main service is held back, because muster.%.80s.* may be its check: write muster.check.*", group))
+			return services, errors.Join(err, fmt.Errorf("the main service is not registered, because the labels muster.%.80s.* look like a misspelled health check: use muster.check.*", group))
 		}
 	}
 	return w.build(groups)
@@ -106,7 +106,7 @@ func enabled(keys map[string]string) (bool, error) {
 
 func (w *Workload) build(groups map[string]map[string]string) (services []registrar.ServiceConfig, err error) {
 	if len(groups) > maxServices {
-		return nil, fmt.Errorf("it has %d services: at most %d are allowed", len(groups), maxServices)
+		return nil, fmt.Errorf("the labels define %d services: at most %d are allowed", len(groups), maxServices)
 	}
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
 		on, invalid := enabled(groups[group])
@@ -132,7 +132,7 @@ func (w *Workload) service(group string, keys map[string]string) (registrar.Serv
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		switch field, rest, _ := strings.Cut(key, "."); {
 		case !slices.Contains(fields, field):
-			return s, fmt.Errorf("%.80q is unknown: there are %s", key, strings.Join(fields, ", "))
+			return s, fmt.Errorf("%.80q is unknown: valid fields are %s", key, strings.Join(fields, ", "))
 		case field == "check":
 			put(&check, rest, keys[key])
 		case key != "enable" && key != "port":
@@ -182,9 +182,9 @@ func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
 	}
 	switch {
 	case c.Exec != nil || c.Container != "":
-		return c, errors.New("a label can't name a command or a container: give the container a HEALTHCHECK, which is always followed")
+		return c, errors.New("labels cannot define exec or container checks: add a HEALTHCHECK to the container, and its result is used automatically")
 	case c.HTTP != "" && c.HTTP[0] != '/', strings.Contains(c.TCP+c.UDP+c.GRPC, ":"):
-		return c, errors.New("a label's check may only reach the service's own ports: write a path such as /healthz, a port's name, or true")
+		return c, errors.New("a check defined in labels may only connect to the service's own ports: specify a path such as /healthz, a port's name, or true")
 	}
 	for kind, port := range map[string]*string{"tcp": &c.TCP, "udp": &c.UDP, "grpc": &c.GRPC} {
 		if yes, _ := parse.Bool(*port); yes {
@@ -198,7 +198,7 @@ func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
 func (w *Workload) locate(s *registrar.ServiceConfig, port string) error {
 	switch {
 	case port != "" && s.Ports != nil:
-		return errors.New("has both port and ports.NAME: use one of them")
+		return errors.New("both port and ports.NAME are set: use only one of them")
 	case port == "none" || s.Ports != nil:
 	case port != "":
 		p, err := registrar.ParsePort(port)
@@ -207,7 +207,7 @@ func (w *Workload) locate(s *registrar.ServiceConfig, port string) error {
 		}
 		s.Ports = map[string]registrar.Port{"": p}
 	case len(w.Ports) > 1:
-		return fmt.Errorf("has %d ports: choose one with the label muster.port, or name them with muster.ports.NAME", len(w.Ports))
+		return fmt.Errorf("found %d ports: choose one with the label muster.port, or name them with muster.ports.NAME", len(w.Ports))
 	case len(w.Ports) == 1:
 		s.Ports = map[string]registrar.Port{"": w.Ports[0]}
 	}
@@ -217,7 +217,7 @@ func (w *Workload) locate(s *registrar.ServiceConfig, port string) error {
 			return err
 		}
 		if i > 0 && addr != s.Addr {
-			return errors.New("its ports are published on different addresses: publish them on one, or make two services")
+			return errors.New("the service's ports are published on different addresses: publish them on one address, or define separate services")
 		}
 		s.Addr, s.Ports[name] = addr, p
 	}

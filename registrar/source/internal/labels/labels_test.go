@@ -11,12 +11,12 @@ import (
 func TestServiceWithAnUnreadableCheckIsHeldBack(t *testing.T) {
 	for _, c := range []struct{ labels, env, want, problem string }{
 		{"muster.name=web muster.check.http=/", "", "[web:1]", ""},
-		{"muster.name=web muster.checks.http=/", "", "[]", "held back"},
-		{"muster.name=web muster.healthcheck.tcp=true muster.db.port=80", "", "[db:0]", "held back"},
+		{"muster.name=web muster.checks.http=/", "", "[]", "the main service is not registered"},
+		{"muster.name=web muster.healthcheck.tcp=true muster.db.port=80", "", "[db:0]", "the main service is not registered"},
 		{"muster.name=web muster.db.prot=80", "", "[web:0]", "prot"},
 		{"muster.name=web muster.db.check.htp=/", "", "[web:0]", "htp"},
 		{"muster.name=web muster.check.h2ping=x", "", "[]", "h2ping"},
-		{"muster.name=web muster.check.exec=true", "", "[]", "command"},
+		{"muster.name=web muster.check.exec=true", "", "[]", "cannot define exec"},
 		{"SERVICE_NAME=web SERVICE_CHECK_UDP=true", "", "[]", "SERVICE_CHECK_UDP"},
 		{"", "SERVICE_NAME=web SERVICE_80_CHECK_HTP=/", "[]", "SERVICE_CHECK_HTP"},
 		{"", "SERVICE_NAME=web SERVICE_CHECK_TCP=true SERVICE_CHECK_TOKEN=secret", "[web:1]", ""},

@@ -107,7 +107,7 @@ func TestBodyErrorsUseJSONTerms(t *testing.T) {
 		`{"tags":"v1"}`:                 "tags: want a list in [], got a string",
 		`{"endpoints":[{"port":"80"}]}`: "endpoints.port: want a non-negative whole number, got a string",
 		`[]`:                            "the body is a JSON array: want an object",
-		`{} {}`:                         "there is more than one value",
+		`{} {}`:                         "unexpected data after the JSON value",
 		`{"tag":[]}`:                    `unknown field "tag"`,
 		" ":                             "the body is empty",
 		`{"ttl":30,"tags":["` + strings.Repeat("x", 1000): "the body is too long: send at most 500 bytes",

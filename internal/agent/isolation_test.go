@@ -141,7 +141,7 @@ func TestAnAliasCheckSeesOnlyWhatItsRegistrantMayRead(t *testing.T) {
 		f.awaitCheck("default/blog/h1-blog/1", text)
 		f.awaitCheck("default/blog/h1-b2/alias", text)
 	}
-	const denied = "critical: the user who registered this check may not read"
+	const denied = "critical: the user who registered this check has no read permission for"
 	both(denied)
 	f.awaitCheck("default/blog/h1-blog/2", denied)
 
@@ -213,6 +213,6 @@ func TestAnAliasCheckKeepsItsUserWhenAnotherChangesTheService(t *testing.T) {
 	f.start(settings) // restart, so that all checks run again
 	f.awaitCheck("default/blog/h1-blog/roots", "passing: pay is PASSING")
 	for _, id := range []string{"first", "second"} {
-		f.awaitCheck("default/blog/h1-blog/"+id, "critical: the user who registered this check may not read")
+		f.awaitCheck("default/blog/h1-blog/"+id, "critical: the user who registered this check has no read permission for")
 	}
 }

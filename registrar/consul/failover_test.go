@@ -80,7 +80,7 @@ func TestReplicaBecomesStaleAndExpiresWithoutAWrite(t *testing.T) {
 		routed, named = r.watch(failingOver), r.watch("health/service/web?dc=eu&")
 		r.pass(11 * time.Second)
 		r.woken(routed).is(200, "=[]").aged(time.Minute, 61*time.Second).after(stale)
-		r.woken(named).is(500, "No path to datacenter", "last heard")
+		r.woken(named).is(500, "No path to datacenter", "last known to be current")
 		r.write("health web/a -")
 		r.do("GET "+failingOver).is(200, localAddr).current()
 	})

@@ -48,7 +48,7 @@ func TestLocalBackendsAreFollowedWhateverHappensToAReplica(t *testing.T) {
 
 		r.heard(2 * time.Hour)
 		r.register("web2", 0, up)
-		r.expect("[web1web2][web8web9]", `stale: no usable replica of the data centre "eu": it was last heard`)
+		r.expect("[web1web2][web8web9]", `stale: no usable replica of the data centre "eu": the replica has expired`)
 		r.openCatalog() // simulate a restart after which the replicas cannot be read
 		r.deregister("web1")
 		r.start()

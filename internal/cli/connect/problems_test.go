@@ -36,7 +36,7 @@ func TestProblemsNameUnusableCredentialFiles(t *testing.T) {
 		{secure, 200, `"host" in ` + path("cert") + " expired"},
 		{secure, -200, "check this host's clock"},
 		{Access{CA: path("ca")}, 2000, `"ca" in ` + path("ca") + " expired"},
-		{Access{CA: path("empty")}, 0, "no certificate in it"},
+		{Access{CA: path("empty")}, 0, "contains no certificate"},
 		{Access{User: "a", PasswordFile: path("empty")}, 0, "the first line is empty"},
 	} {
 		got := strings.Join(c.access.Problems(time.Now().Add(c.hours*time.Hour)), "\n")

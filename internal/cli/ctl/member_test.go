@@ -52,7 +52,7 @@ func TestMemberCommandsMatchEtcdctl(t *testing.T) {
 		{"member promote " + id, 1, "", "Error: etcdserver: can only promote a learner member which is in sync with leader\n"},
 		{"member update " + id + " --peer-urls=http://127.0.0.1:4", 0, `^Member +` + id + ` updated in cluster`, ""},
 		{"member update " + id, 128, "", "Error: member peer urls not provided"},
-		{"member add m2 --peer-urls=abc", 1, "", `--peer-urls: "abc" is not a URL: write http://host:port`},
+		{"member add m2 --peer-urls=abc", 1, "", `--peer-urls: "abc" is not a URL: use the form http://host:port`},
 		{"member add m2 --peer-urls=http://a:1,http://b", 1, "", `--peer-urls: "http://b" has no port`},
 		{"member update " + id + " --peer-urls=ftp://a:1", 1, "", `scheme "ftp" is not supported`},
 		{"member add m2 --peer-urls=http://a:1/", 1, "", "without a path"},
@@ -125,9 +125,9 @@ func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 	for flags, want := range map[string]string{
 		"--initial-cluster=default=ftp://a:1":                                           `scheme "ftp" is not supported`,
 		"--initial-cluster=default=http://a":                                            "has no port",
-		"--initial-cluster=m1=http://a:1":                                               `name "default" is not in it`,
+		"--initial-cluster=m1=http://a:1":                                               `name "default" is not listed`,
 		"--initial-advertise-peer-urls=a:1":                                             "--initial-advertise-peer-urls",
-		"--initial-cluster=default=http://a:1 --initial-advertise-peer-urls=http://b:1": "make them equal",
+		"--initial-cluster=default=http://a:1 --initial-advertise-peer-urls=http://b:1": "use the same URLs in both flags",
 		"--name=m1 --initial-cluster=m1=http://a:1,m2=http://a:1":                       "each member needs its own",
 	} {
 		args := append([]string{"snapshot", "restore", file, "--data-dir", data + "3"}, strings.Fields(flags)...)

@@ -101,7 +101,7 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	ap.serve()
 	ap.ctl("dc name ap")
 	us.answers("web.svc.eu.dc", eu.wan)
-	w.eventually("all four copies hold deletes", func() bool { return strings.Count(us.ctl("dc list"), "deletes wait") == 4 })
+	w.eventually("all four copies hold deletes", func() bool { return strings.Count(us.ctl("dc list"), "deletions from the replica are postponed") == 4 })
 	ap.ctl(`put /muster/v1/inst/default/new/1 '{"endpoints":[{"addr":"192.0.2.1","port":80}]}'`)
 	us.answers("new.svc.ap.dc", "192.0.2.1")
 	us.answers("web.svc.ap.dc", ap.wan)

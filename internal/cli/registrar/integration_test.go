@@ -206,7 +206,7 @@ func TestChecksUpdateHealthOnARealServer(t *testing.T) {
 	w := watch(t, s)
 	p := launch(t, "registrar", webArgs(s, "--check", "http:"+strings.TrimPrefix(app.URL, "http:")+"/healthz", "--check-interval", "100ms", "--log-level", "debug")...)
 	w.await(t, "h1-web=STARTING", waitTimeout)
-	p.await(t, "waiting for its first pass: 503 from "+app.URL)
+	p.await(t, "waiting for the health check to pass for the first time: 503 from "+app.URL)
 	code.Store(200)
 	w.await(t, "h1-web=PASSING", waitTimeout)
 	code.Store(500)

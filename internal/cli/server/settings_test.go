@@ -130,18 +130,18 @@ func TestConfigFileEncodingsAreAccepted(t *testing.T) {
 func TestInvalidValueErrorsShowTheExpectedForm(t *testing.T) {
 	for _, c := range []struct{ name, typed, right string }{
 		{"suspect-time", "soon", "expected a duration such as 5s"},
-		{"heartbeat-interval", "fast", "write milliseconds, such as 100"},
-		{"election-timeout", "2s", "write it in milliseconds: 2000"},
+		{"heartbeat-interval", "fast", "must be a number of milliseconds, such as 100"},
+		{"election-timeout", "2s", "must be a number of milliseconds without a unit: use 2000"},
 		{"quota-backend-bytes", "much", "expected a size in bytes, such as"},
 		{"max-txn-ops", "1.5", "expected a whole number"},
-		{"max-concurrent-streams", "0", "write a whole number between 1 and"},
+		{"max-concurrent-streams", "0", "must be a whole number between 1 and"},
 		{"enable-v2", "maybe", "expected true or false"},
 		{"pre-vote", "maybe", "expected true or false"},
-		{"listen-client-urls", "127.0.0.1:2379", "write http://host:port"},
-		{"listen-client-urls", "http://::1:2379", "write http://[::1]:2379"},
+		{"listen-client-urls", "127.0.0.1:2379", "use the form http://host:port"},
+		{"listen-client-urls", "http://::1:2379", "use the form http://[::1]:2379"},
 		{"dns-listen", "8600", "host:port"},
 		{"log-level", "loud", "expected debug, info, warn or error"},
-		{"auto-compaction-retention", "1.5", "neither whole hours nor a duration"},
+		{"auto-compaction-retention", "1.5", "specify a whole number of hours, a duration"},
 	} {
 		for place, give := range map[string]struct {
 			args, environ []string
@@ -160,7 +160,7 @@ func TestInvalidValueErrorsShowTheExpectedForm(t *testing.T) {
 		}
 	}
 	for file, want := range map[string]string{
-		"- name: m1\n":               "line 1: the file is a list: write settings",
+		"- name: m1\n":               "line 1: expected a mapping of settings, but found a list: use one setting per line",
 		"name: {a: b}\n":             `line 1: field "name": `,
 		"name: m1\nname: m2\n":       "line 2",
 		"\tname: m1\n":               "indent with spaces",

@@ -59,7 +59,7 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		}
 	}
 	contains(t, follow(t, hosts[1].http, "web?rev=1")(), "snapshot", `"reset":true`, "h2-web")
-	contains(t, hosts[1].agent("status"), "the cluster can't be read")
+	contains(t, hosts[1].agent("status"), "cannot read from the cluster")
 
 	for i := range 3 {
 		c.Restart(i)

@@ -178,7 +178,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
 		for range 2 {
 			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+startStableCluster(t, 1).Members[0].Client)
-			if err := link.AwaitLine(within(t, time.Minute), "the source was listed"); err != nil {
+			if err := link.AwaitLine(within(t, time.Minute), "loaded all keys from the source"); err != nil {
 				t.Fatal(err)
 			}
 			link.Kill()

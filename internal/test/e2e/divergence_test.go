@@ -100,7 +100,7 @@ func requireStopped(t *testing.T, m *Member, id string, before ...string) {
 		log = line.ReplaceAllString(log, "")
 	}
 	requireRefusal(t, result{m.Cmd.ProcessState.ExitCode(), "", log}, 1,
-		m.Name, id, "diverged", "at index", "its hash is", "theirs is", "member remove "+id, "--initial-cluster-state=existing")
+		m.Name, id, "diverged", "at index", "this member's hash is", "the majority's hash is", "member remove "+id, "--initial-cluster-state=existing")
 }
 
 // requireRemedy runs, verbatim, the recovery commands that the member printed on exit.
@@ -229,7 +229,7 @@ func TestHashTieSuspendsServiceUntilDivergedLeaderStops(t *testing.T) {
 
 	two.MakeLeader(t, cl, odd)
 	third.Launch(t)
-	requireStopped(t, odd, id, "no majority agrees")
+	requireStopped(t, odd, id, "no majority has the same hash")
 	for _, m := range []*Member{other, third} {
 		one := connect(t, m.Client)
 		eventually(t, m.Name+" serves", func() bool {

@@ -103,7 +103,7 @@ func TestFullDiskStopsMemberWithoutLosingAcknowledgedWrites(t *testing.T) {
 		}
 	}
 	m.wait(t, waitTimeout)
-	requireRefusal(t, result{m.Cmd.ProcessState.ExitCode(), "", m.Log()}, 1, "no space left on device", m.Dir, "make room")
+	requireRefusal(t, result{m.Cmd.ProcessState.ExitCode(), "", m.Log()}, 1, "no space left on device", m.Dir, "free up disk space")
 	// A restart on the full disk reports the same error and damages nothing.
 	requireStartFails(t, m, 1, "no space left on device", m.Dir)
 	v.mount(t, "size=800m")

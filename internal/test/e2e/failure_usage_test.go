@@ -62,7 +62,7 @@ func TestServerUsageErrorsSuggestRemedy(t *testing.T) {
 	}{
 		{"unknown flag", []string{"--no-such-flag=1"}, []string{"unknown flag: --no-such-flag"}},
 		{"a number that is none", []string{"--heartbeat-interval=soon"}, []string{"--heartbeat-interval", `"soon"`}},
-		{"advertised URL differs from initial cluster", []string{"--name=a", "--initial-cluster=a=http://127.0.0.1:1"}, []string{"--initial-cluster", "--initial-advertise-peer-urls", "make them equal"}},
+		{"advertised URL differs from initial cluster", []string{"--name=a", "--initial-cluster=a=http://127.0.0.1:1"}, []string{"--initial-cluster", "--initial-advertise-peer-urls", "use the same URLs in both flags"}},
 		{"own name missing", []string{"--name=a", "--initial-cluster=b=http://127.0.0.1:1"}, []string{"--initial-cluster", `"a"`, "--name"}},
 		{"initial cluster garbled", []string{"--initial-cluster=nonsense"}, []string{"--initial-cluster", "name=url"}},
 		{"scheme", []string{"--listen-client-urls=ftp://127.0.0.1:1"}, []string{"--listen-client-urls", `"ftp"`, "http"}},

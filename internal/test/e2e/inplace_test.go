@@ -118,7 +118,7 @@ func TestStrictReconfigCheckFollowsReceivingMember(t *testing.T) {
 		m.AwaitReady(t)
 	}
 	// Until the feature level rises, the leader's setting applies, as in earlier releases.
-	if err := lax.AwaitLine(within(t, waitTimeout), "all members speak a newer feature level"); err != nil {
+	if err := lax.AwaitLine(within(t, waitTimeout), "raised the cluster's feature level"); err != nil {
 		t.Fatal(err)
 	}
 	c.MakeLeader(t, connect(t, c.Endpoints()...), c.Members[0])

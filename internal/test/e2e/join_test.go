@@ -177,8 +177,8 @@ func TestRejectedJoinReportsReason(t *testing.T) {
 	first.Start(t)
 	token := first.Args[len(first.Args)-1]
 	for _, x := range []struct{ name, flag, says string }{
-		{"m1", token, "run `muster ctl member remove` with its id"},
-		{"m2", "--join-token-file=", "give all members the same --join-token-file"},
+		{"m1", token, "remove it with `muster ctl member remove`"},
+		{"m2", "--join-token-file=", "use the same --join-token-file on all members"},
 	} {
 		m := newMember(t, x.name, "--join=http://"+first.Peer, x.flag)
 		m.Launch(t)

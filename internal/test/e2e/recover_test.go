@@ -27,7 +27,7 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 				leader.Args = append(leader.Args, "--force-new-cluster")
 			} else {
 				r := runProgram(t, nil, "", muster, "ctl", "cluster", "recover", "--data-dir", leader.Dir)
-				if r.code != 0 || !strings.Contains(r.stdout, "May be lost: later writes that m") || !strings.Contains(r.stdout, "is a new cluster of its own now") {
+				if r.code != 0 || !strings.Contains(r.stdout, "Any later writes that m") || !strings.Contains(r.stdout, "is now a new single-member cluster") {
 					t.Fatalf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 				}
 			}

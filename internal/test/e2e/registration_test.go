@@ -40,7 +40,7 @@ func TestPendingInstanceReasonAppearsInListShowAndLog(t *testing.T) {
 	p := startSidecar(t, c, "web", "--port=http="+port, "--check=http:/healthz")
 	closed := freePort(t)
 	startSidecar(t, c, "db", "--port="+closed[strings.LastIndexByte(closed, ':')+1:], "--check=tcp")
-	want := "waiting for its first pass: 404 from " + backend.URL + "/healthz"
+	want := "waiting for the health check to pass for the first time: 404 from " + backend.URL + "/healthz"
 	awaitCommandOutput(t, "default, web, 0, 1, web-1: "+want, "ctl", "--endpoints="+m.Client, "service", "list")
 	awaitCommandOutput(t, "web-1, STARTING, ", "ctl", "--endpoints="+m.Client, "service", "show", "web")
 	awaitCommandOutput(t, want, "ctl", "--endpoints="+m.Client, "service", "show", "web")
@@ -57,8 +57,8 @@ func TestSecondRegistrarOfNodeTakesOver(t *testing.T) {
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)
 	second := startSidecar(t, c, "web", "--port=http=8080", "--node=h1")
 	for p, warning := range map[*process]string{
-		first:  "two registrars run for this node, and the later one has its instances",
-		second: "took instances over from another registrar of this node; if it still runs, stop one of the two",
+		first:  "two registrars use this node name, and the newer registrar has taken over the instances",
+		second: "took over instances from another registrar with the same node name; if it is still running, stop one of the two",
 	} {
 		if err := p.AwaitLine(within(t, waitTimeout), warning); err != nil {
 			t.Error(err)

@@ -156,7 +156,7 @@ func TestEveryRegistryRouteWorksOverPlainHTTP(t *testing.T) {
 	a.want(t, 400, "PUT", "/v1/services/web/instances/web-1", `{"endpoint":[]}`, `unknown field \"endpoint\"`)
 	a.want(t, 400, "PUT", "/v1/services/web/instances/web-1", `{"endpoints":[{"addr":"0.0.0.0","port":1}]}`, "use the address that clients connect to")
 	a.want(t, 400, "PUT", "/v1/services/we_b/instances/web-1", `{}`, "not a DNS label")
-	a.want(t, 400, "GET", "/v1/watch", "", "give 1 to")
+	a.want(t, 400, "GET", "/v1/watch", "", "specify 1 to")
 	if r, err := connect(t, c.Members[0].Client).Leases(within(t, waitTimeout)); err != nil || len(r.Leases) != 0 {
 		t.Errorf("%d leases left behind: %v", len(r.Leases), err)
 	}

@@ -44,7 +44,7 @@ func TestRenewalReportsLostInstances(t *testing.T) {
 	// Another program takes over the instance. The first program's requests must no longer affect
 	// the instance.
 	theirs := b.register(t, "web.shop/instances/two", at(2, `,"ttl":60`)).Lease
-	renew(409, mine, "another program has registered web.shop/two", `"instances":["web.shop/two"]`)
+	renew(409, mine, "another program has taken over web.shop/two", `"instances":["web.shop/two"]`)
 	renew(200, theirs)
 	health := `{"status":"critical","lease":"` + mine + `"}`
 	a.want(t, 409, "PUT", "/v1/services/web.shop/instances/two/health", health)

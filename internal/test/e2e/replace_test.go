@@ -26,7 +26,7 @@ func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	}
 	out := lost.out
 	command := start(t, out, "", nil, muster, "ctl", "--endpoints="+c.Members[0].Client, "member", "replace", lost.Name)
-	if err := command.AwaitLine(within(t, waitTimeout), "Start it with these settings"); err != nil {
+	if err := command.AwaitLine(within(t, waitTimeout), "Start the new member with these settings"); err != nil {
 		t.Fatal(err)
 	}
 	cluster := regexp.MustCompile(`ETCD_INITIAL_CLUSTER="(.*)"`).FindStringSubmatch(command.Log())

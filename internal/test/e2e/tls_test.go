@@ -116,7 +116,7 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 		{"a revoked certificate", "it is revoked", "certificate is revoked: CN=bob", d.ctl("bob")},
 		{"an expired certificate", "expired: renew it", "certificate has expired", d.ctl("carl")},
 		{"a foreign certificate", "does not trust the CA", "is from an untrusted CA", append(foreign.ctl("anne"), "--cacert", d.path("ca.crt"))},
-		{"a foreign member", "give the CA's certificate with --cacert", "", foreign.ctl("anne")},
+		{"a foreign member", "specify the CA's certificate with --cacert", "", foreign.ctl("anne")},
 	} {
 		t.Run(w.who, func(t *testing.T) {
 			t.Parallel() // each case retries until its timeout

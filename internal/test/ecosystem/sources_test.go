@@ -130,10 +130,10 @@ func TestServiceDirectoryIsWatchedAndBadFileIsHarmless(t *testing.T) {
 	os.Chmod(script, 0o666)
 	os.Symlink(script, filepath.Join(dir, "script.yaml"))
 	h.reports("exec: not allowed")
-	h.reports("bare.json: the file names no service")
+	h.reports("bare.json: the file defines no service")
 	h.reports("copy.yaml: default/web/h1-web is also defined")
 	h.awaitInstances("job PASSING", "web:80 PASSING")
-	if out, err := h.run("agent", "reload"); err == nil || !strings.Contains(out, "web.yaml: the file names no service") {
+	if out, err := h.run("agent", "reload"); err == nil || !strings.Contains(out, "web.yaml: the file defines no service") {
 		t.Errorf("reload: %v: %s", err, out)
 	}
 	if _, err := os.Stat(filepath.Join(h.dir, "ran")); err == nil {

@@ -110,7 +110,11 @@ func (v *invocation) withAcquired(ctx context.Context, ttl int, wait func(*sdk.S
 }
 
 func (v *invocation) warnWaiting(err error) {
-	fmt.Fprintf(v.err, "Warning: %s; waiting for the cluster (check --endpoints if this lasts)\n", message(err))
+	next := "waiting for the cluster (check --endpoints if this lasts)"
+	if errors.Is(err, sdk.ErrSessionLost) {
+		next = "waiting again with a new lease"
+	}
+	fmt.Fprintf(v.err, "Warning: %s; %s\n", message(err), next)
 }
 
 // warnIfUnreachable prints a warning if the cluster cannot be reached. Commands that wait through

@@ -89,7 +89,7 @@ func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 		return phrase.New("cluster.troubled", "count", len(troubles)), troubles
 	}
 	kind, leader, rev := "cluster.well", "nobody", int64(0)
-	if len(e.Members) == 1 && e.Inside {
+	if len(e.Members) == 1 {
 		kind = "cluster.well_alone"
 	}
 	for _, m := range e.Members {

@@ -80,7 +80,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 			m2.Kill()
 			m3.Kill()
 			return func(t *testing.T) { m2.Launch(t); m3.Launch(t); m2.AwaitReady(t); m3.AwaitReady(t) }
-		}, []string{"There is no quorum", "m2 and m3 are not", "Start them"}},
+		}, []string{"There is no quorum", "Not running: m2 and m3.", "Start them"}},
 		{"a slow disk", func(t *testing.T) func(*testing.T) {
 			const syncs = "fsync,fdatasync"
 			strace := start(t, program.NewOutput(), "", nil, requireTool(t, "strace", "strace"),

@@ -224,7 +224,7 @@ func (u *upgrade) steps(t *testing.T) {
 		}
 	}
 	if u.oldLevelIsLower(t) {
-		if r := runProgram(t, nil, "", muster, "ctl", "--endpoints", first.Client, "doctor"); !strings.Contains(r.stdout, "run different releases: m3 runs an older one") {
+		if r := runProgram(t, nil, "", muster, "ctl", "--endpoints", first.Client, "doctor"); !strings.Contains(r.stdout, "run different releases: the oldest release is on m3.") {
 			t.Errorf("unexpected doctor output: %s%s", r.stdout, r.stderr)
 		}
 	}

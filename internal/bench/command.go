@@ -56,7 +56,8 @@ type options struct {
 	access h2load.Access
 }
 
-// addFlags declares the shared flags. The usage strings call the operations noun, such as "puts".
+// addFlags declares the shared flags. The parameter noun is the word for the operations in the
+// usage strings, such as "puts".
 func (o *options) addFlags(f *pflag.FlagSet, noun string) {
 	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
 	f.IntVar(&o.conns, "conns", 100, "number of connections")
@@ -129,7 +130,7 @@ func address(endpoint string) (addr string, secure bool, err error) {
 	return addr, secure, nil
 }
 
-// load returns the h2load configuration for calling method.
+// load returns the h2load configuration for a load that calls the given gRPC method.
 func (o *options) load(method string) h2load.Config {
 	return h2load.Config{
 		Addrs: o.addrs, Access: o.access, Conns: o.conns, Clients: o.clients, Method: method,

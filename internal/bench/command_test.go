@@ -249,8 +249,8 @@ func TestErrorNamesUnreachableServer(t *testing.T) {
 	}
 }
 
-// TestComparisonOfTheProgramWithItself uses the muster binary as etcd, which it emulates when it is
-// run under that name.
+// TestComparisonOfTheProgramWithItself uses the muster binary in place of etcd. The binary emulates
+// etcd when it is run under the name "etcd".
 func TestComparisonOfTheProgramWithItself(t *testing.T) {
 	if program == "" {
 		t.Skip("skipped with -short: needs the muster binary")

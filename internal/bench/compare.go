@@ -308,7 +308,8 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 	return &res, nil
 }
 
-// loadDNS measures total DNS queries to s. It first sends total/10 queries as a warm-up.
+// loadDNS sends s the number of DNS queries given by total, and measures them. It first sends a
+// tenth as many as a warm-up.
 func (c *comparison) loadDNS(ctx context.Context, s *serverProcess, name, qtype string, total int) (*result, error) {
 	args := []string{"dns", name, "--type", qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid()), "--total"}
 	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(total/10, 1)))...); err != nil {
@@ -454,7 +455,7 @@ func millionKeys(ctx context.Context, r *run) error {
 }
 
 // lists measures the list requests that the Kubernetes API server makes. The API server reads small
-// pages for its clients. To fill its watch cache it reads large pages or, in newer releases, one
+// pages for its clients. It fills its watch cache by reading large pages or, in newer releases, one
 // streamed list.
 func lists(ctx context.Context, r *run) error {
 	n := r.size.objects

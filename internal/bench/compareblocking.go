@@ -68,7 +68,8 @@ func (c *registryComparison) measureBlocking(ctx context.Context, kind, dir stri
 	if err != nil {
 		return err
 	}
-	// Compression is disabled because Consul and Muster enable it at different response sizes.
+	// Compression is disabled because Consul and Muster start compressing responses at different
+	// sizes.
 	transport := &http.Transport{MaxIdleConnsPerHost: c.watchers + 1, DisableCompression: true}
 	defer transport.CloseIdleConnections()
 	d := &registryServer{serverProcess: servers[len(servers)-1], client: &http.Client{Transport: transport}, consulAPI: true}

@@ -97,7 +97,8 @@ type registryServer struct {
 	client *http.Client
 	domain string // DNS suffix of service names
 	lease  string // Muster only: lease of the preloaded instances
-	// consulAPI is set for Consul, and for the Consul port of Muster's agent.
+	// consulAPI is set if the client uses Consul's HTTP API, whether Consul or Muster's agent
+	// serves it.
 	consulAPI bool
 }
 
@@ -209,7 +210,8 @@ func (d *registryServer) register(ctx context.Context, svc, id string, port int)
 	return err
 }
 
-// fill registers the nth preloaded instance, as its host's agent would.
+// fill registers the nth of the instances that are loaded before measuring. It uses the request
+// that an agent on the instance's host would send.
 func (d *registryServer) fill(ctx context.Context, n int) error {
 	const perService, perHost = 50, 50
 	svc, id, host, port := fmt.Sprintf("svc-%d", n/perService), fmt.Sprintf("i-%d", n), n/perHost, 1+n%65535

@@ -99,7 +99,8 @@ func idleLoad(ctx context.Context, r *run) error {
 	return nil
 }
 
-// footprint measures the memory of connections, and of keys before and after a restart.
+// footprint measures the server's memory use for connections, and its memory use for keys before
+// and after a restart.
 func footprint(ctx context.Context, r *run) error {
 	r.logStep("idle connections")
 	res, err := r.load(ctx, grpcLoad{operation: "idle", conns: 1000, clients: 1000}.args(r.size, r.size.perLoad)...)

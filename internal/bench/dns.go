@@ -72,8 +72,8 @@ func resolveServer(cmd *cobra.Command, server string) (string, error) {
 	return net.JoinHostPort(ips[0], port), nil
 }
 
-// measureDNS runs a DNS load and prints the result. Lost queries and response codes other than
-// NOERROR and NXDOMAIN count as failures.
+// measureDNS runs a DNS load and prints the result. A query counts as failed if it is lost, or if
+// its response code is neither NOERROR nor NXDOMAIN.
 func (o *options) measureDNS(cmd *cobra.Command, cfg dnsload.Config) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()

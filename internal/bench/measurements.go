@@ -12,7 +12,8 @@ import (
 // A metric is a quantity that is measured on both Muster and the server that it is compared with.
 type metric struct {
 	name, what, unit string
-	target           float64 // maximum ratio of Muster to etcd, or 0 for none
+	// goal: the highest acceptable ratio of Muster's value to etcd's; 0 for none
+	target float64
 }
 
 // measurements holds the values of all rounds and the order in which metrics were first recorded.

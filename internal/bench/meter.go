@@ -80,8 +80,8 @@ func (m *meter) cpu() (server, self time.Duration) {
 		}
 		server += d
 	}
-	// The error is ignored here, because measuring the servers would fail in the same way, and that
-	// error is recorded.
+	// This error can be ignored: if process.CPU fails here, it has also failed for the servers
+	// above, and that error is recorded.
 	self, _ = process.CPU(os.Getpid())
 	return server, self
 }

@@ -84,8 +84,8 @@ func (l *recipeLoad) fail(ctx context.Context, err error) {
 	l.end()
 }
 
-// measure calls prepare and then work, which must return when its context is done. It returns the
-// result of the operations that work recorded.
+// measure calls the functions prepare and work, in that order, and returns the result of the
+// operations that were recorded meanwhile. The function work must return when its context is done.
 func (l *recipeLoad) measure(ctx context.Context, name string, prepare func(context.Context) error, work func(context.Context)) (*result, error) {
 	m, err := newMeter(&l.o)
 	if err != nil {

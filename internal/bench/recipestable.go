@@ -146,7 +146,8 @@ func (c *loadGroup) close() {
 	c.wg.Wait()
 }
 
-// run lets the load run for d. If the load ends earlier, run returns the error that ended it.
+// run lets the load run for the duration d. If the load ends earlier, run returns the error that
+// ended it.
 func (c *loadGroup) run(d time.Duration) error {
 	retry.Sleep(c.ctx, d)
 	return context.Cause(c.ctx)
@@ -238,8 +239,8 @@ func (t *recipesTable) queues(ctx context.Context, label string, clients []*sdk.
 	return nil
 }
 
-// queue measures one queue. With more than tableWorkers workers, it then stalls the member and
-// measures the queue again.
+// queue measures one queue. If there are more than tableWorkers workers, it then pauses the
+// member's process for a while, and measures the queue again afterwards.
 func (t *recipesTable) queue(ctx context.Context, clients []*sdk.Client, workers int) (steady, stalled rates, err error) {
 	c := newLoadGroup(ctx)
 	defer c.close()

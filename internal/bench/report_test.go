@@ -194,7 +194,8 @@ func TestSyncsDuringCheckpointsAreReportedSeparately(t *testing.T) {
 	seen := observations{
 		at(250, 100, 0, 0, 0, 100<<20),
 		at(500, 200, 0, 0, 0, 100<<20),
-		at(750, 300, 50, 0, 0, 280<<20), // a checkpoint of 0.4 s ended at about 900 ms
+		// a 0.4 s checkpoint ends after this sample, at about 900 ms
+		at(750, 300, 50, 0, 0, 280<<20),
 		at(1000, 400, 100, 1, 0.4, 276<<20),
 		at(1250, 500, 100, 1, 0.4, 200<<20),
 	}

@@ -86,7 +86,7 @@ func (s scrape) bucketsOf(name string) cumulative {
 // cumulative is a Prometheus histogram, whose bucket counts are cumulative.
 type cumulative []bucket
 
-// A bucket counts the values that are at most bound.
+// A bucket counts the values that are less than or equal to its bound.
 type bucket struct{ bound, count float64 }
 
 // count returns the total number of values.

@@ -21,8 +21,8 @@ import (
 const (
 	compactMethod = "/etcdserverpb.KV/Compact"
 
-	// Resident memory may be at most timesLive times the live bytes plus headroom. syncP99Limit
-	// limits the latency of log syncs during a checkpoint.
+	// The limit on resident memory is timesLive*live + headroom, where live is the store's size
+	// in use, in bytes. syncP99Limit limits the latency of log syncs during a checkpoint.
 	headroom     = 256 << 20
 	timesLive    = 2
 	syncP99Limit = 10 * time.Millisecond
@@ -170,8 +170,8 @@ const (
 	metricKeys       = "etcd_debugging_mvcc_keys_total"
 )
 
-// observe samples the server immediately, four times a second, and once more when the load is done.
-// It compacts every second.
+// observe samples the server's state: once at the start, then four times a second, and once more
+// when the load is done. It also compacts the store every second.
 func (s *soak) observe(ctx context.Context, server *serverProcess, done <-chan struct{}, p *progress) (observations, error) {
 	const pause, compactEvery = 250 * time.Millisecond, 4
 	metrics := newScraper(server.addr)

@@ -178,7 +178,8 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 	return errors.Join(err, o.print(ctx, cmd, m.result("watch", r)))
 }
 
-// put writes keys sequentially, staying within the window, and waits for all deliveries.
+// put writes keys one at a time, and waits until all their events are delivered. At most w.window
+// puts are undelivered at any time.
 func (w *watches) put(ctx context.Context, o *options, f *fanout, broken <-chan error, p *progress) error {
 	c, err := h2load.Dial(ctx, o.addrs[0], o.access)
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/config"
 )
 
-// ctlCommand returns the ctl command for the API version that args or the environment select, and
-// the arguments to pass to it. If asEtcdctl is true, the command is a standalone etcdctl.
+// ctlCommand returns the ctl command and the arguments to pass to it. The command's etcd API
+// version is selected by args or by the environment. If asEtcdctl is true, the command is a
+// standalone etcdctl.
 func ctlCommand(asEtcdctl bool, args []string) (*cobra.Command, []string) {
 	switch v2 := apiVersion(args) == "2"; {
 	case v2 && asEtcdctl:

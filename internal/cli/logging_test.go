@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// daemons returns a command line for each daemon. The cluster is a socket that does not exist, or a
-// closed loopback port.
+// daemons returns a command line for each daemon. The cluster endpoint in it is unreachable: a
+// socket that does not exist, or a closed loopback port.
 func daemons() map[string][]string {
 	const cluster, port = "--endpoints=unix://no.sock", "127.0.0.1:0"
 	return map[string][]string{

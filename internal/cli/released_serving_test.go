@@ -24,7 +24,8 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// A serving value holds a running member and the API surface found in its responses.
+// A serving value holds a running member, and collects the routes, fields and metrics seen in its
+// responses.
 type serving struct {
 	program       string
 	endpoint      string
@@ -73,7 +74,8 @@ func TestReleasedAnswersStay(t *testing.T) {
 
 	t.Run("HTTP", func(t *testing.T) {
 		var served map[string]bool
-		// while a new release is being recorded, its record is incomplete
+		// While the API of a new release is being recorded, the list of its routes is still
+		// incomplete.
 		if compat.Recording() == "" {
 			served = compat.Names(t, compat.HTTP, "")
 		}
@@ -82,7 +84,8 @@ func TestReleasedAnswersStay(t *testing.T) {
 				t.Errorf("%s fails, but earlier releases served it: %s.\n\t%s", r[0], compat.HTTP.Breaks, r[1])
 			}
 		}
-		if !t.Failed() { // later responses depend on the failed writes
+		// if a write failed, later responses differ, so comparing them is pointless
+		if !t.Failed() {
 			compat.Hold(t, compat.HTTP, s.http, nil)
 		}
 	})
@@ -126,7 +129,7 @@ func (s *serving) start(t *testing.T, args ...string) (await func(method, url st
 	go func() {
 		defer close(ended)
 		defer cancel()
-		_ = cmd.Wait() // the test kills the process, which logs any other failure
+		_ = cmd.Wait() // the test kills the process; any other failure shows in the process's log
 	}()
 	t.Cleanup(func() {
 		cancel()

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// offered records the commands and flags under cmd. It records inherited flags separately, in the
-// implied set.
+// offered adds the commands and flags under cmd to the set named now. Inherited flags go to the set
+// named implied instead.
 func offered(cmd *cobra.Command, path string, now, implied compat.Offer) {
 	cmd.InitDefaultHelpFlag()
 	now[path] = "command"

@@ -24,8 +24,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// command prepares to run the program under the given name, in an empty directory and with only
-// PATH and env in its environment.
+// command prepares to run muster under the given program name, in an empty directory. Its
+// environment holds only PATH and the variables in env.
 func command(t *testing.T, name string, env []string, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()

@@ -25,8 +25,8 @@ import (
 const (
 	// pollInterval is how often the proxy checks whether users or roles have changed.
 	pollInterval = 2 * time.Second
-	// confirmationTTL is how long permissions that the cluster has confirmed are trusted without
-	// asking again, while the cluster is reachable.
+	// confirmationTTL is how long the proxy trusts permissions after the cluster has confirmed
+	// them. After that it asks again, if the cluster is reachable.
 	confirmationTTL = time.Second
 )
 
@@ -114,7 +114,8 @@ func (a *accessCache) refresh(ctx context.Context) (*accessState, error) {
 
 func (a *accessCache) history() historyid.ID { return a.binding.Current().History }
 
-// isUsable reports whether s has been confirmed and has the agent's current history ID.
+// isUsable reports whether s has a known epoch and its history ID agrees with the agent's. The
+// history ID changes when the cluster is restored or replaced.
 func (a *accessCache) isUsable(s *accessState) bool {
 	return s.header != nil && !s.version.History.Conflicts(a.history())
 }
@@ -123,8 +124,8 @@ func (a *accessCache) isRecent(unixNano int64) bool {
 	return unixNano > a.lastAuthCall.Load() && time.Since(time.Unix(0, unixNano)).Abs() < confirmationTTL
 }
 
-// confirm refetches the caller's cached permissions from the cluster, unless they are recent and at
-// least as new as the store revision rev. It reports whether the permissions are now current.
+// confirm refetches the caller's cached permissions from the cluster, unless they were confirmed
+// recently and at store revision rev or later. It reports whether the permissions are now current.
 func (a *accessCache) confirm(ctx context.Context, c caller, rev int64) bool {
 	s := a.state.Load()
 	if !a.isUsable(s) || s.header.GetRevision() < rev || !a.isRecent(s.confirmedAt.UnixNano()) {
@@ -176,8 +177,8 @@ func (a *accessCache) authorize(c caller, r *pb.RangeRequest) error {
 
 // fetchAccount verifies a token at the cluster and stores the user's account with its current
 // permissions. Changing a password invalidates the user's tokens, so a valid token also confirms
-// the password. The account is labelled with the epoch from before the requests, so that a
-// concurrent change of users or roles invalidates the account.
+// the password. The account records the epoch that was current before fetchAccount contacted the
+// cluster, so that a concurrent change of users or roles invalidates the account.
 func (a *accessCache) fetchAccount(ctx context.Context, user, token string, known account) bool {
 	ctx, cancel := context.WithTimeout(caller{token: token}.outgoing(ctx), clusterTimeout)
 	defer cancel()

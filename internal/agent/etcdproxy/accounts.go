@@ -18,10 +18,12 @@ import (
 // The name and format of the file that holds savedAccounts.
 const accountsFile, accountsFormat = "etcd-accounts", "muster etcd accounts 1"
 
-// deadlineSlack is the margin by which a member may see a deadline expire earlier than the agent.
+// deadlineSlack allows for a call's deadline expiring slightly earlier on a member than on the
+// agent.
 const deadlineSlack = 20 * time.Millisecond
 
-// account is a user that has logged in through this proxy.
+// account holds the cached credentials and permissions of a user who has logged in through this
+// proxy.
 type account struct {
 	// Hash verifies the password during an outage.
 	Hash  authcache.Verifier   `json:"hash"`

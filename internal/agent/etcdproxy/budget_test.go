@@ -106,7 +106,7 @@ func TestStalledReadersDoNotHarmAnotherUser(t *testing.T) {
 	request := &pb.RangeRequest{Key: []byte("app/eve/large")}
 	eve, leave := context.WithCancel(r.as("eve"))
 	defer leave()
-	for range 40 { // alice uses the same connection
+	for range 40 { // eve's stalled calls share the connection that alice uses below
 		s := must(r.through.conn.NewStream(eve, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
 		r.wantError("sending", s.SendMsg(request), nil)
 	}

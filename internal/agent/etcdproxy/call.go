@@ -47,7 +47,8 @@ func (c *call) close() {
 
 func (c *call) account() string { return c.proxy.account(c.Context()) }
 
-// account returns the budget account of a call: its user if known, and otherwise its address.
+// account returns the name under which the memory budget charges a call: the client's user name if
+// it is known, and otherwise the client's address.
 func (p *Proxy) account(ctx context.Context) string {
 	var address string
 	if from, ok := peer.FromContext(ctx); ok {
@@ -83,9 +84,9 @@ func fromGateway(ctx context.Context) bool {
 // call ends.
 func (c *call) reserve(ctx context.Context, n int) error {
 	if fromGateway(c.Context()) { //nolint:contextcheck // the stream's context names the client
-		// A waiting JSON request uses as much memory for goroutine stacks as a waiting gRPC request
-		// uses for its flow-control window. It therefore counts against the same limit on waiting
-		// requests.
+		// A JSON request that waits for memory holds goroutine stacks. They are as large as the
+		// flow-control window that a waiting gRPC request holds, so both kinds of request count
+		// against the same limit on waiting requests.
 		return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error { //nolint:contextcheck // the stream's context names the client
 			return c.sender.Reserve(ctx, jsonCopies*n)
 		}))
@@ -113,12 +114,12 @@ func (c *call) RecvMsg(m any) error {
 	return err
 }
 
-// wait returns once the transport has written all but a few small messages.
+// wait blocks until the transport has written the queued messages, except for a few small ones.
 func (c *call) wait() error { return budgetStatus(c.Context(), c.sender.Wait(c.Context())) }
 
 // events is an encoded part of a batch of watch events. SendMsg queues it without waiting for the
-// transport. A batch is not charged to the memory budget between leaving the feed and being queued,
-// so the sender must wait for the transport before it takes the batch.
+// transport. The sender must therefore call wait before it takes a batch from the feed, because the
+// memory budget does not count the batch from then until it is queued.
 type events struct {
 	data   mem.BufferSlice
 	shared int // bytes that are charged to another call

@@ -29,7 +29,8 @@ const noToken = "anonymous"
 // it, and translateError then reports the real cause.
 const throttledToken = "throttled"
 
-// tokenFromLogin returns the token that an HTTP request uses after its login attempt.
+// tokenFromLogin returns the token to use for an HTTP request, given the result of its login. If
+// the login failed, it returns throttledToken or noToken.
 func tokenFromLogin(login *pb.AuthenticateResponse, err error) string {
 	if status.Code(err) == codes.ResourceExhausted {
 		return throttledToken
@@ -89,14 +90,15 @@ func (c caller) outgoing(ctx context.Context) context.Context {
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-// outgoingShared is like outgoing for a stream that other callers may join. The stream requires a
-// leader, so that it moves away from a partitioned member.
+// outgoingShared is like outgoing, but for a stream that other callers may join. It asks the member
+// to end the stream if it has no leader, so that callers do not stay on a partitioned member.
 func (c caller) outgoingShared(ctx context.Context) context.Context {
 	c.metadata = []string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader}
 	return c.outgoing(ctx)
 }
 
-// translateError replaces errors that were caused by metadata that the proxy added to a call.
+// translateError replaces an error that the client did not cause: one that is due to metadata that
+// the proxy added to the call, such as a placeholder token.
 func (c caller) translateError(err error) error {
 	switch {
 	case err == nil:
@@ -120,16 +122,16 @@ func isBadToken(text string) bool {
 	return text == rpctypes.ErrGRPCInvalidAuthToken.Error() || text == rpctypes.ErrGRPCAuthOldRevision.Error()
 }
 
-// An identity is a key that is equal for callers that may share a stream. It depends on the
-// password as well as the name, so that a client with an old password cannot keep using another
-// client's stream after the password has changed.
+// An identity is a key that groups callers: those with the same identity may share a stream. It
+// depends on the password as well as the user name, so that a client with an old password cannot
+// keep using another client's stream after the password has changed.
 type identity string
 
 // login describes a token that was issued through this proxy.
 type login struct {
 	user     string
 	identity identity
-	// used is when the token last served a call. confirmed is when the cluster last verified the
+	// used is when a call last presented the token. confirmed is when the cluster last verified the
 	// token. Both are in Unix nanoseconds.
 	used, confirmed atomic.Int64
 }

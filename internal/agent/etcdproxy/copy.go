@@ -36,8 +36,8 @@ type prefixCopy struct {
 	changed chan struct{} // signaled when keys have changed
 
 	binding *binding.Binding
-	// forbidden is set if the cluster has denied the agent's user access since the prefix was last
-	// loaded in full.
+	// forbidden is set if the cluster has denied the agent's user access to the prefix. It is
+	// cleared when the prefix is next loaded in full.
 	forbidden atomic.Bool
 
 	// The following fields are used only by the feed's goroutine.
@@ -49,7 +49,8 @@ type prefixCopy struct {
 // An origin identifies the cluster from which the cached keys were loaded.
 type origin struct {
 	id historyid.ID
-	// from Proxy.history; detects a replaced cluster even if members send no history ID
+	// ctx is the result of Proxy.history. It is canceled if the cluster is replaced, even if
+	// members send no history ID.
 	ctx context.Context
 }
 
@@ -133,7 +134,7 @@ var orders = map[pb.RangeRequest_SortTarget]func(a, b *mvccpb.KeyValue) int{
 	pb.RangeRequest_MOD:     func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) },
 }
 
-// evaluate executes a valid request as a member would.
+// evaluate executes a valid Range request on the snapshot, with the same result as on a member.
 func (v *view) evaluate(r *pb.RangeRequest, header *pb.ResponseHeader) *pb.RangeResponse {
 	within := func(rev, low, high int64) bool { return (low == 0 || rev >= low) && (high == 0 || rev <= high) }
 	span, out := interval.Of(r.Key, r.RangeEnd), &pb.RangeResponse{Header: headerAt(header, v.rev)}

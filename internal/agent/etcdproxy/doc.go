@@ -4,9 +4,9 @@
 // # Calls
 //
 //   - Most calls are forwarded to a member undecoded, with the caller's token (forward.go).
-//   - Every watch starts with its own upstream watch, called a feed, so that a member authorizes
-//     it. It then moves to an identical feed of the same user, once that feed has reached the same
-//     revision (feed.go, watch.go).
+//   - Every client watch starts with its own upstream watch, called a feed, so that a member
+//     authorizes it. The client watch then moves to an identical feed of the same user, once that
+//     feed has reached the same revision (feed.go, watch.go).
 //   - The first renewal of a keep-alive stream is sent on its own upstream stream. Later renewals
 //     share one stream per user (keepalive.go).
 //   - Serializable reads under the configured prefixes are served from a local cache (copy.go,

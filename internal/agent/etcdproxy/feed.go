@@ -23,8 +23,8 @@ const (
 	backlog   = 1 << 20
 	// batchOverhead is the memory that a batch uses in addition to its bytes.
 	batchOverhead = 128
-	// maxFeeds is half of a member's default stream limit per connection, which leaves the rest for
-	// other calls.
+	// maxFeeds bounds the number of feeds. It is half of a member's default limit on streams per
+	// connection, which leaves the other half for other calls.
 	maxFeeds    = 1 << 15
 	maxWatchers = 1 << 18
 	// createTimeout is how long a member may take to respond to a new watch.
@@ -60,7 +60,7 @@ type topic struct {
 	prevKV, noPut, noDelete, fragment bool
 }
 
-// batch holds the immutable events of whole revisions, as the member encoded them.
+// batch holds all events of one or more revisions, as the member encoded them. It is immutable.
 type batch struct {
 	first, last int64
 	parts       []raw // WatchResponses without a watch ID; several if the member sent fragments
@@ -71,8 +71,8 @@ type batch struct {
 
 // feed is one upstream watch on its own stream, together with its recent events.
 //
-// Invariant: log holds every event of the topic from revision base up to and including upto. A
-// watcher whose next revision is between base and upto+1 can therefore join without missing or
+// Invariant: f.log holds every event of the topic with a revision in the range [f.base, f.upto]. A
+// watcher whose next revision is in [f.base, f.upto+1] can therefore join without missing or
 // repeating an event.
 type feed struct {
 	hub     *watchHub
@@ -83,8 +83,8 @@ type feed struct {
 	stop    context.CancelCauseFunc
 	resume  chan struct{} // wakes a paused reader
 	account string
-	// reserved is the memory reserved for events whose size a member has announced, or for the
-	// first events of a feed that starts at a past revision.
+	// reserved is memory set aside for events that have not arrived yet: either events whose size a
+	// member has announced, or the first events of a feed that starts at a past revision.
 	reserved *budget.Hold
 
 	// Guarded by hub.mu.
@@ -100,18 +100,18 @@ type feed struct {
 	hold    *budget.Hold
 	charged int
 	ticks   int   // number of periodic progress notifications received
-	want    int64 // progress is requested until upto reaches this revision
-	// The numbers of attempts to get a progress response (see startRoundLocked) that were started,
-	// were completed and are needed.
+	want    int64 // the feed requests progress notifications until f.upto reaches this revision
+	// These count progress rounds: how many have started, how many have finished, and how many must
+	// finish. A round is one attempt to get a progress response; see startRoundLocked.
 	roundsStarted, roundsDone, roundsNeeded int
 	// set if the member canceled the watch
 	canceled *pb.WatchResponse
 	err      error // set once the stream has ended
 }
 
-// openFeed creates a watch with the caller's own token and returns the member's first response. The
-// feed is nil if the member rejected the watch. ctx bounds the wait for that response, and parent
-// bounds the lifetime of the feed.
+// openFeed creates an upstream watch with the caller's own token, and returns its feed and the
+// member's first response. The feed is nil if the member rejected the watch. The context ctx bounds
+// the wait for that response, and the context parent bounds the lifetime of the feed.
 func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start int64) (*feed, *pb.WatchResponse, error) {
 	create := &pb.WatchCreateRequest{Key: []byte(t.key), RangeEnd: []byte(t.end), StartRevision: start, PrevKv: t.prevKV, Fragment: t.fragment, ProgressNotify: true}
 	if t.noPut {
@@ -280,7 +280,8 @@ func (f *feed) notifyLocked(header *pb.ResponseHeader) {
 	clear(f.waiting)
 }
 
-// trim drops the batches that are no longer needed, and reports whether the reader must pause.
+// trim drops the batches that are no longer needed, and reports whether the feed must pause reading
+// from the member.
 func (f *feed) trim() bool {
 	f.hub.mu.Lock()
 	defer f.hub.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 // its memory, because its watchers can read the same events from a member again.
 
 const (
-	// feedUnit is the granularity at which a feed's log is charged, so that most events do not take
-	// the budget's lock.
+	// feedUnit is the step in which a feed's buffered events are charged to the budget. Charging in
+	// steps means that most events do not need the budget's lock.
 	feedUnit = 16 << 10
 	// maxPause is the longest that a feed leaves its stream unread. An unread stream makes the
 	// member buffer data on a connection that all callers share.
@@ -30,7 +30,7 @@ const (
 	catchUpCost = 2 << 20
 )
 
-// chargeLocked sets the number of bytes that the feed is charged for.
+// chargeLocked sets how many bytes of the memory budget the feed uses.
 func (f *feed) chargeLocked(size int) {
 	if len(f.watchers) == 0 {
 		size = 0
@@ -59,8 +59,8 @@ func (f *feed) evict() {
 	}
 }
 
-// awaitResume waits until a watcher has taken events, and ends the feed if that takes longer than
-// maxPause.
+// awaitResume waits until a watcher has taken events from the paused feed. It ends the feed if the
+// wait exceeds maxPause.
 func (f *feed) awaitResume() {
 	select {
 	case <-f.resume:
@@ -71,8 +71,8 @@ func (f *feed) awaitResume() {
 	}
 }
 
-// reserveCatchUp waits until it can reserve memory for the events since revision start. It returns
-// nil if the events need no reservation.
+// reserveCatchUp reserves memory for the past events of a watch that begins at revision start,
+// waiting if necessary. It returns nil if the events need no reservation.
 func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) (*budget.Hold, error) {
 	if start <= 0 || s.watches.budget == nil {
 		return nil, nil
@@ -135,8 +135,9 @@ func (f *feed) endReservation() {
 	f.reserved = nil
 }
 
-// hasLargeBacklog reports whether the first response of a watch from start would be a large
-// message.
+// hasLargeBacklog reports whether a watch that begins at revision start would receive its first
+// events in a large message. It finds out by opening a temporary watch that accepts only small
+// messages.
 func (s *watchStream) hasLargeBacklog(ctx context.Context, t topic, start int64) bool {
 	account := s.caller.call.account() //nolint:contextcheck // the stream's context names the client
 	if s.probing.Enter(ctx, account) != nil {

@@ -33,8 +33,9 @@ func (p *Proxy) ping(ctx context.Context) (*pb.ResponseHeader, error) {
 	return r.GetHeader(), err
 }
 
-// dispatchInHistory serves a call that carries a history ID, which identifies a cluster between two
-// restores. It checks and reports the ID as a member would; see package historyid.
+// dispatchInHistory serves a call that carries a history ID. A cluster gets a new history ID each
+// time it is restored. dispatchInHistory checks and reports the ID as a member would; see package
+// historyid.
 func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	ctx := s.Context()
 	if c.history != historyid.Query {
@@ -75,15 +76,16 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	return err
 }
 
-// historyMismatch is the prefix of the error with which members reject a client that expects
-// another history ID.
+// historyMismatch is how a member's error message begins when the client expects a different
+// history ID.
 const historyMismatch = "muster: the client expects history"
 
 func isHistoryMismatch(err error) bool {
 	return status.Code(err) == codes.FailedPrecondition && strings.Contains(err.Error(), historyMismatch)
 }
 
-// checkHistory returns the same error as a member if the caller expects another history ID.
+// checkHistory returns an error if the caller expects a different history ID than the agent's. The
+// error is the one that a member would return.
 func (p *Proxy) checkHistory(s grpc.ServerStream, c caller) error {
 	current := p.binding.Current().History
 	if !c.expectedHistory.Conflicts(current) {
@@ -138,8 +140,8 @@ func (s *watchStream) leaveHistory(ctx context.Context) error {
 	return nil
 }
 
-// lostHistory returns the response that cancels a watch from before the cluster was restored or
-// replaced. h is a header from the new cluster.
+// lostHistory returns the response that cancels a watch that was created before the cluster was
+// restored or replaced. h is a response header from the new cluster.
 func lostHistory(h *pb.ResponseHeader) *pb.WatchResponse {
 	rev := max(1, h.GetRevision())
 	return &pb.WatchResponse{Header: headerAt(h, rev), CompactRevision: rev}

@@ -33,7 +33,7 @@ type renewalHub struct {
 	groups map[groupKey]*renewalGroup
 }
 
-// groupKey is equal for clients that may share an upstream.
+// groupKey identifies a group of clients that may share one keep-alive stream to a member.
 type groupKey struct {
 	identity identity
 	history  context.Context // see Proxy.history
@@ -243,8 +243,8 @@ func (r *renewer) renewShared(ctx context.Context, leases []int64) (replies []ra
 	return replies
 }
 
-// renewAlone renews a lease on a new upstream with the client's own token, and then offers that
-// upstream for sharing to the other clients in the client's group.
+// renewAlone renews a lease on a new upstream with the client's own token. It then lets the other
+// clients in the group share that upstream.
 func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err error) {
 	account := r.caller.call.account() //nolint:contextcheck // the stream's context names the client
 	if r.opening.Enter(ctx, account) != nil {

@@ -110,8 +110,8 @@ type clientConn struct {
 func (c *clientConn) Read(b []byte) (int, error) { return c.reader.Read(b) }
 func (c *clientConn) RemoteAddr() net.Addr       { return c.addr }
 
-// clientAddr is a client's address together with its TLS connection, from which call handlers get
-// the name in the client's certificate.
+// clientAddr is a client's address together with its TLS connection. RPC handlers use the
+// connection to get the name in the client's certificate.
 type clientAddr struct {
 	net.Addr
 	commonName string

@@ -157,7 +157,7 @@ func (r *rig) play(rng *rand.Rand) (clients []*recorder) {
 	rev := r.put("k0", "")
 	for range 4 {
 		c := &recorder{Watch_WatchClient: must(r.through.Watch(r.ctx))}
-		c.create(rng, rev) // never canceled, so that progress is always answered
+		c.create(rng, rev) // this watch is never canceled, so progress requests always get a reply
 		clients = append(clients, c)
 		go c.run(r.T)
 	}

@@ -134,8 +134,8 @@ func (l *local) observe(c caller, method string, reply raw, err error) {
 	}
 }
 
-// age returns 0 while the cluster is reachable, and otherwise the time since c was last known to be
-// current.
+// age returns how stale the cache c is: 0 while the cluster is reachable, and otherwise the time
+// since c was last known to be current.
 func (l *local) age(c *prefixCopy) time.Duration {
 	age := c.feed.Staleness()
 	if s := l.access.state.Load(); age == 0 && l.access.down.Load() && !s.confirmedAt.IsZero() {

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/binding"
 )
 
-// The file was written by an agent of release 0.3.0. It lets anne read config/.
+// The test's accounts file was written by an agent of release 0.3.0. It lets the user anne read
+// config/.
 func TestReleasedAccountsFileAnswersTheSameUsersInAnOutage(t *testing.T) {
 	p := &Proxy{cfg: Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}, logins: newLogins(), binding: binding.New(binding.Config{})}
 	released, file := must(os.ReadFile("testdata/etcd-accounts-0.3.0")), p.cfg.path(accountsFile)
@@ -27,7 +28,7 @@ func TestReleasedAccountsFileAnswersTheSameUsersInAnOutage(t *testing.T) {
 	r.wantError("a permitted key", a.authorize(anne, &pb.RangeRequest{Key: []byte("config/limit")}), nil)
 	r.wantError("another key", a.authorize(anne, &pb.RangeRequest{Key: []byte("other")}), rpctypes.ErrGRPCPermissionDenied)
 
-	// A file written today must be readable after a downgrade.
+	// A file that the current code writes must still be readable after a downgrade.
 	must(0, os.Remove(file))
 	openAccess(p, nil).save(a.state.Load())
 	if written := must(os.ReadFile(file)); !bytes.Equal(written, released) {

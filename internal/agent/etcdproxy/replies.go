@@ -17,15 +17,15 @@ import (
 // unknown until it arrives.
 
 const (
-	// maxConcurrentWrites bounds the writes in flight that may return values. Each may have one
-	// flow-control window of its reply buffered.
+	// maxConcurrentWrites bounds the writes in flight whose replies may contain values. For each of
+	// them, gRPC may buffer up to one flow-control window of the reply.
 	maxConcurrentWrites = 128
 	// maxConcurrentReceives bounds how many replies to such writes are received at once.
 	maxConcurrentReceives = 2
-	// maxConcurrentSizings limits how many transactions with at least manyRanges ranges one account
-	// may send at once without reserved memory. For such a first attempt, a member may build a
-	// large reply only to report its size. That work delays the calls that have already reserved
-	// memory.
+	// maxConcurrentSizings limits the wide transactions (those with at least manyRanges ranges)
+	// that one account may have in flight without reserved memory. A member may build a large reply
+	// to such a transaction only to report its size. That work delays the calls that have already
+	// reserved memory.
 	maxConcurrentSizings = 4
 	manyRanges           = 8
 )
@@ -111,7 +111,8 @@ func (p *Proxy) invokeWithBudget(ctx context.Context, c caller, method string, r
 	wide := readsManyRanges(method, request)
 	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error {
 		if wide {
-			// A retry has already reserved memory, so it must not wait behind first attempts.
+			// Only the first attempt waits for p.sizing. A retry already holds reserved memory, so
+			// it must not wait behind other calls' first attempts.
 			wide = false
 			leave, err := p.sizing.Enter(ctx, c.call.account()) //nolint:contextcheck // the stream's context names the client
 			if err != nil {
@@ -204,8 +205,8 @@ func (c *call) reserveUntilGranted(ctx context.Context, size int) error {
 	}
 }
 
-// reserveForObserver reserves memory for the first reply of an Observe call. It learns the size by
-// calling Leader, which has the same reply.
+// reserveForObserver reserves memory for the first reply of an election's Observe RPC. It learns
+// the size by calling the Leader RPC, which returns the same reply.
 func (p *Proxy) reserveForObserver(ctx context.Context, c caller, request *raw) error {
 	var reply relayed
 	err := p.invokeWithBudget(ctx, c, leaderMethod, request, &reply)

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// maxCompacted bounds the IDs of compacted watches that a stream remembers. Like a member, the
-// stream does not reuse such an ID until the client cancels the watch.
+// maxCompacted is how many IDs a stream remembers of watches that were canceled by a compaction.
+// Like a member, the stream does not reuse such an ID until the client cancels the watch.
 const maxCompacted = 256
 
 // watchStream serves one client's Watch stream. One goroutine handles the requests and sends all
@@ -54,7 +54,7 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 	s := &watchStream{Proxy: p, client: client, caller: c, identity: p.logins.identify(c), watchers: map[int64]*watcher{}, wake: make(chan struct{}, 1)}
 	s.history = p.history()
 	defer func() {
-		// the proxy is closing; report that instead of a shared watch's failure
+		// If the proxy is closing, report that instead of the failure of a shared watch.
 		if p.ctx.Err() != nil {
 			err = errStopping
 		}

@@ -140,7 +140,7 @@ func TestWatchIDsErrorsAndCompactionMatchMember(t *testing.T) {
 		createRequest(&pb.WatchCreateRequest{Key: k, RangeEnd: k}),
 		createRequest(&pb.WatchCreateRequest{Key: k, StartRevision: -1}),
 		createRequest(&pb.WatchCreateRequest{Key: k, StartRevision: 1}),
-		{}, // the cancellation for compaction
+		{}, // reads the response that cancels the previous watch as compacted
 		createRequest(&pb.WatchCreateRequest{Key: k, WatchId: 2}),
 		cancelRequest(2), cancelRequest(0), createRequest(&pb.WatchCreateRequest{}), progressRequest,
 	} {

@@ -56,8 +56,8 @@ func (w *watcher) moveLocked(to *feed) {
 }
 
 // mergeLocked moves the watcher to an older feed that can continue from the watcher's next
-// revision. If no feed can yet, it requests progress on the watcher's feed or on an older feed,
-// whichever is behind, so that a later attempt can succeed.
+// revision. If there is no such feed yet, it requests a progress notification for whichever is
+// behind, the watcher's feed or an older one, so that a later attempt can succeed.
 func (w *watcher) mergeLocked() {
 	current := w.feed
 	if !current.listed {
@@ -101,7 +101,7 @@ type delivery struct {
 	stranded bool               // whether the watcher needs a new feed
 }
 
-// takeLocked returns the watcher's pending events up to the revision limit, and advances the
+// takeLocked returns the watcher's pending events whose revision is at most limit, and advances the
 // watcher past them.
 func (w *watcher) takeLocked(limit int64) (d delivery) {
 	f := w.feed

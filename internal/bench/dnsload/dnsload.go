@@ -31,7 +31,8 @@ type Config struct {
 	Connections int
 	// Window is how many queries a connection keeps in flight; 0 means 32.
 	Window int
-	// Total and Duration end the run when either is reached. At least one is required.
+	// The run ends after Total queries or after Duration, whichever comes first. At least one of
+	// them must be set.
 	Total    int
 	Duration time.Duration
 	// Timeout is the time after which an unanswered query counts as lost; 0 means 1 s.
@@ -241,7 +242,8 @@ func (w *worker) send(b *mmsg.Batch, now time.Time) error {
 		at := w.free[len(w.free)-1]
 		w.free = w.free[:len(w.free)-1]
 		s := &w.slots[at]
-		// The new ID maps to the same slot, unless the addition overflows.
+		// A query ID modulo the number of slots is its slot's index. The addition preserves that,
+		// unless it overflows.
 		s.id += uint16(len(w.slots))
 		if int(s.id)%len(w.slots) != int(at) {
 			s.id = at

@@ -17,8 +17,8 @@ import (
 // lockTimes are the median durations of an uncontended lock and unlock.
 type lockTimes struct{ Ours, Theirs time.Duration }
 
-// compareLocks alternates between Muster's lock and etcd's lock for d, so that both run under the
-// same conditions.
+// compareLocks alternates between Muster's lock and etcd's lock for the duration d, so that both
+// run under the same conditions.
 func compareLocks(ctx context.Context, endpoint string, d time.Duration) (lockTimes, error) {
 	client, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{endpoint}})
 	if err != nil {
@@ -60,8 +60,8 @@ func compareLocks(ctx context.Context, endpoint string, d time.Duration) (lockTi
 	var times [2][]time.Duration
 	for end := time.Now().Add(d); len(times[0]) == 0 || time.Now().Before(end); {
 		for i, cycle := range cycles {
-			// Run each lock in a batch, so that its background work is not attributed to the other
-			// lock.
+			// Use each lock several times in a row, so that its background work is not attributed
+			// to the other lock.
 			for range 20 {
 				began := time.Now()
 				if err := cycle(); err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// A Client prepares client number i and returns the function that performs one operation.
+// A Client sets up the ith client of a load, and returns the function that performs one operation.
 type Client func(ctx context.Context, conn *grpc.ClientConn, i int) (operation func() error, err error)
 
 // Run repeats each client's operation until cfg's total or duration is reached, or ctx is done. If

@@ -46,8 +46,8 @@ func Dial(ctx context.Context, addr string, access Access) (*Client, error) {
 // Close closes the connection.
 func (c *Client) Close() { c.worker.conn.Close() }
 
-// Call makes a unary call and returns the reply, which is valid until the next call. The Client is
-// unusable after a context is cancelled or the connection fails.
+// Call makes a unary call and returns the reply, which is valid until the next call. If ctx is
+// cancelled or the connection fails, the Client cannot be used again.
 func (c *Client) Call(ctx context.Context, method string, request []byte) ([]byte, error) {
 	s := c.worker.session
 	switch first, again := requestHeaders(&c.cfg, method); {

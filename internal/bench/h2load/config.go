@@ -35,22 +35,26 @@ type Config struct {
 	Conns, Clients int
 	// Method is the path, such as "/etcdserverpb.KV/Put".
 	Method string
-	// Next returns, for one connection, a function that appends a client's next request to dst.
-	// That function is called only from the connection's goroutine.
+	// Next generates the requests. It is called once per connection, and returns a function that
+	// appends a client's next request to dst. That function is called only from the connection's
+	// goroutine.
 	Next func(conn int) func(client int, dst []byte) []byte
-	// Receive returns, for one connection, a function that is called with each reply and the time
-	// since the start of the run. An error marks the call as failed. msg must not be retained. If
-	// Receive is nil, replies are counted without being parsed.
+	// Receive handles the replies. It is called once per connection, and returns a function that
+	// gets each reply and the time since the start of the run. That function must not retain msg,
+	// and an error from it marks the call as failed. If Receive is nil, replies are counted without
+	// being parsed.
 	Receive func(conn int) func(client int, msg []byte, at time.Duration) error
 	// Stream keeps one stream open per client, on which each request gets one reply.
 	Stream bool
-	// Push implies Stream and expects unsolicited messages. Each client opens a stream, sends its
-	// initial messages (see Opening), and receives until the context is done.
+	// Push implies Stream, and is for servers that send messages unasked, as for a watch. Each
+	// client opens a stream, sends its initial messages (see Opening), and receives until the
+	// context is done.
 	Push bool
-	// Opening returns the number of initial messages on a connection's streams. nil means 1.
+	// Opening returns how many messages are sent at the start of each stream on a connection. If it
+	// is nil, one message is sent.
 	Opening func(conn int) int
-	// Total and Duration end the run when either is reached; 0 means no limit. Run then waits for
-	// the calls in flight.
+	// The run ends after Total calls or after Duration, whichever comes first; 0 means no limit.
+	// Run then waits for the calls in flight.
 	Total    int
 	Duration time.Duration
 	// Rate is the total number of calls per second; 0 means unlimited.

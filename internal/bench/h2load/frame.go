@@ -51,9 +51,9 @@ func openingBytes() []byte {
 	return appendWindowUpdate(b, 0, ourWindow-defaultWindow)
 }
 
-// requestHeaders encodes two header blocks for a method. A connection's first call uses the first
-// block, which adds the fields to the server's dynamic table. All later calls use the second block,
-// which only refers to those table entries.
+// requestHeaders encodes two header blocks for a gRPC method. A connection's first call uses the
+// first block, which adds the header fields to the server's HPACK dynamic table. All later calls
+// use the second block, which only refers to those table entries.
 func requestHeaders(cfg *Config, method string) (first, next []byte) {
 	// Static table indexes and the first dynamic index, from RFC 7541, appendix A.
 	const (
@@ -90,8 +90,8 @@ func requestHeaders(cfg *Config, method string) (first, next []byte) {
 	return first, next
 }
 
-// withPath returns a copy of a header block in which the path is replaced by method, encoded as a
-// literal without indexing.
+// withPath returns a copy of a header block whose :path is the given gRPC method. The path is
+// encoded as an HPACK literal without indexing.
 func withPath(next []byte, method string) []byte {
 	const pathAt, literalPath = 2, 4
 	b := append([]byte(nil), next[:pathAt]...)

@@ -92,7 +92,7 @@ func (cfg *Config) durationOrForever() time.Duration {
 	return forever
 }
 
-// report calls progress four times a second until ctx is done.
+// report calls the function progress four times a second until ctx is done.
 func (l *load) report(ctx context.Context, progress func(int64)) {
 	if progress == nil {
 		return
@@ -109,7 +109,8 @@ func (l *load) report(ctx context.Context, progress func(int64)) {
 	}
 }
 
-// A worker performs the network I/O of one session, which only the worker's goroutine may use.
+// A worker performs the network I/O of one session. Only the worker's goroutine may use that
+// session.
 type worker struct {
 	cfg     *Config
 	conn    net.Conn
@@ -207,7 +208,8 @@ func (w *worker) run(ctx context.Context, start time.Time) error {
 		if !s.waiting() && s.goingAway {
 			return w.failed(errors.New("the server is going away (it sent GOAWAY)"))
 		}
-		// Setting a deadline is expensive, so the idle deadline is moved only twice per timeout.
+		// Setting a deadline is expensive, so the idle deadline is moved only twice per timeout
+		// period.
 		if wake := min(next, now+w.cfg.Timeout); wake == next || deadline < now+w.cfg.Timeout/2 {
 			deadline = wake
 			_ = w.conn.SetReadDeadline(start.Add(deadline))

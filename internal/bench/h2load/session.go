@@ -122,8 +122,8 @@ func newSession(cfg *Config, number, clients int, l *load) *session {
 	return s
 }
 
-// pump starts the calls that are due. It returns the time at which the next call is due, or the
-// constant forever if the next call must wait for a reply.
+// pump starts the calls that are due. It returns the time at which the next call is due. If the
+// next call must wait for a reply, it returns the constant named forever.
 func (s *session) pump(now time.Duration) (time.Duration, error) {
 	for len(s.idle) > 0 && !s.load.stop.Load() && !s.goingAway {
 		client := s.idle[len(s.idle)-1]

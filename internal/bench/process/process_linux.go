@@ -125,8 +125,8 @@ func Listener(port int) (pid int, err error) {
 	return 0, fmt.Errorf("port %d: %w: the listener belongs to another user", port, ErrNoListener)
 }
 
-// listening reads a socket table in /proc/net and adds the sockets that listen on port to the set.
-// The keys have the form of the link targets in /proc/*/fd.
+// listening finds the sockets that listen on the given port in a socket table under /proc/net, and
+// adds them to the map sockets. The map's keys have the form of the link targets in /proc/*/fd.
 func listening(table string, port int, sockets map[string]bool) error {
 	f, err := os.Open(table)
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 // Access holds the settings for connecting to a cluster. Only Endpoints is required.
 type Access struct {
 	Endpoints []string
-	// CA, Cert and Key are the paths of the CA certificates that verify members, the client
-	// certificate, and the client's private key. The files are read again for each new connection.
+	// CA, Cert and Key are file paths. CA holds the CA certificates for verifying members, Cert the
+	// client certificate, and Key the client's private key. The files are read again for each new
+	// connection.
 	CA, Cert, Key string
 	// TLS enables TLS for endpoints without a scheme. Setting CA, Cert or Key also enables TLS.
 	TLS bool
@@ -32,8 +33,8 @@ type Access struct {
 	PasswordFile string
 	// Ask, if set, prompts for the password when none is configured.
 	Ask func() (string, error)
-	// Said holds the names of the flags or configuration fields that set the TLS files, for use in
-	// error messages.
+	// Said names the flags or configuration fields from which CA, Cert and Key came. It is the
+	// prefix of error messages about those files.
 	Said string
 }
 

@@ -11,7 +11,8 @@ import (
 )
 
 // Discover returns the client endpoints in the SRV records of domain. It omits endpoints without
-// TLS unless insecure is true. name is an optional suffix for the service name.
+// TLS unless insecure is true. If name is not empty, it is appended to the SRV service name, as in
+// "etcd-client-NAME".
 func Discover(ctx context.Context, domain, name string, insecure bool, warnings io.Writer) ([]string, error) {
 	if name != "" {
 		name = "-" + name

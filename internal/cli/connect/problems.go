@@ -28,15 +28,15 @@ func (a Access) Problems(now time.Time) (problems []string) {
 	return problems
 }
 
-// CheckCertificate returns an error if the first certificate in a PEM file is not valid at now. It
-// ignores a file that it cannot read.
+// CheckCertificate returns an error if the first certificate in a PEM file is not valid at the
+// given time. It ignores a file that it cannot read.
 func CheckCertificate(file string, now time.Time) error {
 	certs := readCertificates(file)
 	return checkAny(file, certs[:min(1, len(certs))], now)
 }
 
-// CheckCAs returns an error if no certificate in a PEM file is valid at now. It ignores a file that
-// it cannot read.
+// CheckCAs returns an error if no certificate in a PEM file is valid at the given time. It ignores
+// a file that it cannot read.
 func CheckCAs(file string, now time.Time) error { return checkAny(file, readCertificates(file), now) }
 
 func checkAny(file string, certs []*x509.Certificate, now time.Time) (err error) {

@@ -16,7 +16,8 @@ import (
 // Prefixes are the prefixes of the environment variables that set the flags of `muster ctl`.
 var Prefixes = clientenv.Prefixes
 
-// A Conflict is the error for two environment variables that name different members.
+// A Conflict is the error for two environment variables that hold the endpoints of different
+// cluster members.
 type Conflict = clientenv.Conflict
 
 // overriddenBy maps a flag to the flags that override it. If one of those is given on the command

@@ -140,7 +140,7 @@ exit code is 0 for yes and 1 for no. Use "get" to check watch access, and "put" 
 			roles := make(map[string][]*authpb.Permission)
 			for _, name := range user.GetRoles() {
 				if name == auth.Root {
-					continue // the root role allows everything and need not be stored
+					continue // the root role allows everything and may not exist as a stored role
 				}
 				r, err := callAuth(ctx, v, pb.AuthClient.RoleGet, &pb.AuthRoleGetRequest{Role: name})
 				if err != nil {
@@ -167,8 +167,8 @@ exit code is 0 for yes and 1 for no. Use "get" to check watch access, and "put" 
 	return cmd
 }
 
-// explainAccess reports whether the named roles, alone or combined, pass the check function. It
-// also returns the reason.
+// explainAccess reports whether the named roles, alone or combined, allow an access, and gives the
+// reason. The function check returns nil if a set of permissions allows that access.
 func explainAccess(names []string, roles map[string][]*authpb.Permission, check func(*auth.Access) error) (allowed bool, reason string) {
 	if slices.Contains(names, auth.Root) {
 		return true, "the user has the root role, which allows everything"

@@ -63,8 +63,8 @@ func (c *check) command(g *globals, name, short, long string, run func(context.C
 	return cmd
 }
 
-// selectLoad returns the element of sizes that --load selects. The elements are ordered from small
-// to extra large.
+// selectLoad returns the element of the sizes array that the --load flag selects. The elements are
+// ordered from small to extra large.
 func selectLoad[T any](c *check, sizes [4]T) (T, error) {
 	i, ok := map[string]int{"s": 0, "small": 0, "m": 1, "medium": 1, "l": 2, "large": 2, "xl": 3, "xLarge": 3}[c.load]
 	if !ok {

@@ -102,7 +102,8 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 		t.Errorf("after an interrupt, the command exited with %d: %s", code, r.err)
 	}
 
-	// Waiter markers are skipped, both in the initial copy and in later changes.
+	// make-mirror does not copy the keys under waitkey.MarksPrefix, either in the initial copy or
+	// in later changes.
 	write(sdk.OpPut(waitkey.MarksPrefix+"2/job/a/m", nil), sdk.OpPut("_muster/x", []byte("1")))
 	r = start(t, endpoint, strings.NewReader(""), "make-mirror", endpoint, "--prefix", "_muster/", "--dest-prefix", "to/")
 	await("PUT to/x=1")

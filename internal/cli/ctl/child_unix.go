@@ -17,9 +17,9 @@ type child struct {
 	hasGroup bool // the command has its own process group
 }
 
-// newChild prepares cmd to run as a child. On a terminal the command stays in this process's group,
-// so that it can read input and receive Ctrl-C. Without a terminal it gets its own process group,
-// which can be signaled as a whole.
+// newChild prepares cmd to run as a child. On a terminal the command stays in the same process
+// group as ctl, so that it can read input and receive Ctrl-C. Without a terminal it gets its own
+// process group, which can be signaled as a whole.
 func newChild(cmd *exec.Cmd, terminal bool) *child {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: !terminal}
 	dieWithParent(cmd.SysProcAttr)
@@ -29,10 +29,10 @@ func newChild(cmd *exec.Cmd, terminal bool) *child {
 }
 
 // startWatchdog starts a shell that kills the command's process group if this process is killed.
-// Without it, the kernel would kill only the command, and the command's descendants would keep
-// running after another client acquired the lock. The shell starts first, and the command joins the
-// shell's process group. The returned function stops the shell. If there is no shell, as in a
-// minimal container, startWatchdog does nothing.
+// Without it, the kernel would kill only the command. The command's descendants would keep running
+// after another client had acquired the lock that "ctl lock" held for them. The shell starts first,
+// and the command joins the shell's process group. The returned function stops the shell. If there
+// is no shell, as in a minimal container, startWatchdog does nothing.
 func (c *child) startWatchdog() (end func()) {
 	if !c.hasGroup {
 		return func() {}
@@ -59,8 +59,8 @@ func (c *child) signal(s syscall.Signal) {
 	_ = c.cmd.Process.Signal(s)
 }
 
-// interrupt forwards the signal recorded in cause to the child, unless the terminal has already
-// sent SIGINT to the child.
+// interrupt forwards to the child the signal that this process received, which the error cause
+// records. It does nothing if the terminal has already sent SIGINT to the child.
 func (c *child) interrupt(cause error) {
 	s := signaled{syscall.SIGTERM}
 	errors.As(cause, &s)

@@ -22,8 +22,8 @@ func (*child) startWatchdog() (end func()) { return func() {} }
 
 func (c *child) signal(syscall.Signal) { _ = c.cmd.Process.Kill() }
 
-// interrupt kills the command unless the cause is Ctrl-C, which the console has also sent to the
-// command.
+// interrupt kills the command, unless the interruption was Ctrl-C. The console has already sent
+// Ctrl-C to the command.
 func (c *child) interrupt(cause error) {
 	s := signaled{syscall.SIGTERM}
 	if errors.As(cause, &s); s.signal != syscall.SIGINT {

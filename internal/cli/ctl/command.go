@@ -102,7 +102,8 @@ func configureTree(root *cobra.Command, g *globals, path string) {
 	root.SetUsageTemplate(usageTemplate(root))
 	visit(root, func(cmd *cobra.Command) {
 		if cmd.HasSubCommands() {
-			// Without this, cobra answers an unknown subcommand with help and success.
+			// Without this, cobra would respond to an unknown subcommand by printing help and
+			// exiting with status 0.
 			cmd.Args = cobra.ArbitraryArgs
 			cmd.RunE = func(cmd *cobra.Command, args []string) error {
 				if len(args) == 0 {

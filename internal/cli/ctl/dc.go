@@ -118,8 +118,9 @@ because the source was restored (holding). Only this cluster is queried.`,
 	}
 }
 
-// storeIsFull reports whether the NOSPACE alarm is raised. A link cannot report this problem
-// itself, because it cannot write its status to a full store.
+// storeIsFull reports whether the NOSPACE alarm is raised. A link (the process that replicates
+// another data centre) cannot report this problem itself, because it cannot write its status to a
+// full store.
 func storeIsFull(ctx context.Context, client *sdk.Client) bool {
 	// An error is ignored, because the age of the replicated data still reveals the problem.
 	r, _ := pb.NewMaintenanceClient(client.Conn()).Alarm(ctx, &pb.AlarmRequest{})

@@ -12,10 +12,11 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// rangeDeleteDelay is the time that the user has to cancel a range deletion without --range.
+// rangeDeleteDelay is how long del waits before it deletes a range of keys, so that the user can
+// cancel. The --range flag skips the wait.
 const rangeDeleteDelay = 2 * time.Second
 
-// delFlags holds the flags of del, both as a command and as a line of a transaction.
+// delFlags holds the flags of del, which is both a command and an operation in the input of txn.
 type delFlags struct {
 	prefix, fromKey, ranged, prevKV bool
 }

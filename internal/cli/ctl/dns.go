@@ -26,8 +26,8 @@ them, together with the records that external-dns, SkyDNS and CoreDNS store unde
 	return cmd
 }
 
-// onRecords returns a RunE function that checks the number of arguments, calls the function do with
-// the --command-timeout deadline, and prints the result.
+// onRecords returns a RunE function for a dns subcommand. It checks the number of arguments, calls
+// the callback with the --command-timeout deadline, and prints the result.
 func onRecords(g *globals, shape result, least, most int, do func(context.Context, *invocation, *sdk.Client, []string) (result, error)) func(*cobra.Command, []string) error {
 	return g.runWithPrinter(shape, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) < least || len(args) > most {

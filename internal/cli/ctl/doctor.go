@@ -147,8 +147,8 @@ func (v *invocation) httpClient() (*http.Client, error) {
 	return &http.Client{Timeout: v.g.commandTimeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}, nil
 }
 
-// scrapeMetrics returns a member's metrics, and the time by which the member's clock is ahead of
-// the local clock. The offset has a resolution of one second.
+// scrapeMetrics returns a member's metrics, and how far the member's clock is ahead of the local
+// clock. That offset has a resolution of one second.
 func (v *invocation) scrapeMetrics(ctx context.Context, web *http.Client, endpoint string) (metrics, time.Duration) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/metrics", http.NoBody)
 	if err != nil {
@@ -201,7 +201,8 @@ func (m metrics) value(name string) float64 {
 	return 0
 }
 
-// label returns the value of a label of a metric with one series, or "".
+// label returns the value of the given label in a metric that has a single series, or "" if there
+// is none.
 func (m metrics) label(name, label string) string {
 	for _, metric := range m[name].GetMetric() {
 		for _, l := range metric.GetLabel() {

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// linkFindings reports links to other data centres whose data is stale or whose deletes are being
-// held back. It reports nothing if the link state cannot be read, because the user may lack
-// permission and other findings cover problems of the local cluster.
+// linkFindings reports links to other data centres whose replicated data is stale, or that are
+// postponing deletes. It reports nothing if the link state cannot be read: the user may lack
+// permission, and other findings report problems of the local cluster.
 func (v *invocation) linkFindings(ctx context.Context) []finding {
 	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
 	defer cancel()

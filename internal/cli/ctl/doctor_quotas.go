@@ -61,7 +61,7 @@ func (n quotaNote) finding() (f finding, warn bool) {
 }
 
 // quotaHistory returns a warning if quotas are set and some member has automatic compaction
-// disabled. As leader, that member would keep all history.
+// disabled. If that member became leader, old revisions would never be discarded.
 func quotaHistory(quotas []quotaNote, retentions []string) *finding {
 	if len(quotas) == 0 || !slices.Contains(retentions, "0") {
 		return nil
@@ -74,7 +74,7 @@ func quotaHistory(quotas []quotaNote, retentions []string) *finding {
 	}
 }
 
-// maxQuotaLines is the maximum number of quotas with free space that doctor lists.
+// maxQuotaLines limits how many quotas doctor lists among those that still have free space.
 const maxQuotaLines = 10
 
 // printQuotas prints the warnings about full and nearly full quotas, and then the usage of the

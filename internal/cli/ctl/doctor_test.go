@@ -137,7 +137,7 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 	defer cases.Wait()
 	for name, c := range map[string]struct {
 		ail      func(p []*fakeMember)
-		also     int // index of an additional endpoint
+		also     int // if not 0, the index of a fake member to add to --endpoints
 		format   string
 		findings int
 		want     string

@@ -35,8 +35,8 @@ type failure struct {
 	text  string
 	hint  string
 	cause error
-	// started is set if the command had already begun its work. If the error is a failed login, the
-	// command then exits with this failure's own code instead of exitConnection.
+	// started is set if the command had already begun its work. A failed login normally exits with
+	// exitConnection; if started is set, it exits with this failure's own code.
 	started bool
 }
 
@@ -48,8 +48,8 @@ func badArgs(format string, args ...any) error {
 	return &failure{code: exitArgs, text: fmt.Sprintf(format, args...)}
 }
 
-// wrapFailure wraps err with an exit code. A non-empty format is applied to err's message. It
-// returns nil if err is nil.
+// wrapFailure wraps err with an exit code. If the format argument is not empty, it is used to
+// format err's message. wrapFailure returns nil if err is nil.
 func wrapFailure(code int, format string, err error) error {
 	if err == nil {
 		return nil
@@ -72,7 +72,7 @@ func (s signaled) Error() string { return "ended by signal: " + s.signal.String(
 func (s signaled) ExitCode() int { return 128 + int(s.signal) }
 func (signaled) Reported() bool  { return true }
 
-// A reported error has already been printed. The main function uses only its exit code.
+// A reported is an error that has already been printed. The main function uses only its exit code.
 type reported struct {
 	error
 	code int
@@ -154,7 +154,8 @@ func advice(err error, g *globals) string {
 		text string
 	}{
 		{sdk.ErrUnknownOutcome, "the request was sent but no response arrived, so it may or may not have taken effect; check whether it did before you retry"},
-		// ErrNoLeader must precede ErrUnavailable, because such an error matches both.
+		// ErrNoLeader must precede ErrUnavailable, because an error for a missing leader matches
+		// both.
 		{sdk.ErrNoLeader, adviceNoLeader},
 		{sdk.ErrUnavailable, unavailableAdvice(err, g)},
 		{sdk.ErrLeaseNotFound, adviceLeaseNotFound},

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// getFlags holds the flags of get, both as a command and as a line of a transaction.
+// getFlags holds the flags of get, which is both a command and an operation in the input of txn.
 type getFlags struct {
 	consistency, order, sortBy           string
 	limit, rev                           int64

@@ -23,8 +23,8 @@ import (
 //
 //	MUSTER_CTL_RECORD=/path/to/etcdctl go test ./internal/cli/ctl -run TestOutputMatchesEtcdctl -rewrite
 //
-// The first line of a block is the command, and the rest is its input. until=N stops the command
-// after N lines of output. Each "lease grant" defines $1, $2 and so on for later commands.
+// The first line of a block is the command, and the rest is its input. The option until=N stops the
+// command after N lines of output. Each "lease grant" defines $1, $2 and so on for later commands.
 func TestOutputMatchesEtcdctl(t *testing.T) {
 	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	run := map[string]runner{"ours": inProcess, "ctl": inProcess}

@@ -109,7 +109,8 @@ func call[Req, Resp any](
 	return method(ctx, req, grpc.MaxCallSendMsgSize(cmp.Or(v.g.maxRequestBytes, 2<<20)))
 }
 
-// invoke connects to the cluster and calls method on the service that newClient creates.
+// invoke connects to the cluster, creates a gRPC service client with newClient, and calls the given
+// method on it.
 func invoke[Client, Req, Resp any](
 	ctx context.Context, v *invocation, newClient func(grpc.ClientConnInterface) Client,
 	method func(Client, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,

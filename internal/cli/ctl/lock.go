@@ -55,8 +55,8 @@ COMMAND inherits standard input. If it has flags, put '--' before it.`,
 	return cmd
 }
 
-// withSession calls fn with a new session and then revokes its lease, which releases everything
-// attached to it at once.
+// withSession calls fn with a new session. Afterwards it revokes the session's lease, which
+// immediately releases everything attached to the lease.
 func (v *invocation) withSession(ctx context.Context, ttl int, fn func(*sdk.Session) error) (err error) {
 	client, err := v.open(ctx)
 	if err != nil {
@@ -80,9 +80,9 @@ func (v *invocation) withSession(ctx context.Context, ttl int, fn func(*sdk.Sess
 	return fn(s)
 }
 
-// withAcquired creates a session, calls the wait function to acquire a lock or similar resource,
-// and passes the result to the use function. During an outage it prints a warning and keeps
-// waiting, with a new session if necessary.
+// withAcquired creates a session and acquires a lock or similar resource by calling wait(session).
+// It then calls use(session, resource). During an outage it prints a warning and keeps waiting,
+// with a new session if necessary.
 func (v *invocation) withAcquired(ctx context.Context, ttl int, wait func(*sdk.Session) (held, error), use func(*sdk.Session, held) error) error {
 	for warned := false; ; {
 		acquired := false
@@ -132,8 +132,8 @@ type held interface {
 	Key() string
 }
 
-// hold prints h's key and blocks until interrupted. If command is not empty, it runs the command
-// instead.
+// hold prints h's key and blocks until interrupted. If the command argument is not empty, hold runs
+// that command instead.
 func (v *invocation) hold(ctx context.Context, s *sdk.Session, p Printer, h held, command []string) error {
 	if len(command) == 0 {
 		if err := v.printKey(ctx, p, h.Key(), 0, v.cmd.Name()+" lost on init"); err != nil {

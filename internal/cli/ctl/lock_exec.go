@@ -31,14 +31,16 @@ func (v *invocation) runInSession(ctx context.Context, s *sdk.Session, cmd *exec
 	return v.runWhile(ctx, s, s.Context(), cmd)
 }
 
-// runWhile is like runInSession, but also stops the command when the held context is done.
+// runWhile is like runInSession, but also stops the command when the context passed as held is
+// done, which means that the lock or similar resource was lost.
 func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.Context, cmd *exec.Cmd) error {
 	child := newChild(cmd, isTerminal(v.in))
 	defer child.startWatchdog()()
 	exited := make(chan error, 1)
 	started := make(chan error)
 	go func() {
-		// The parent-death signal is tied to the thread that starts the child.
+		// On Linux, the child gets its parent-death signal when the thread that started it exits,
+		// so this goroutine must keep its thread.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
@@ -65,7 +67,9 @@ func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.
 				return sessionLostError(s, "session expired while the command ran")
 			case held.Err() != nil:
 				return holdEnded(held, s, "session expired while the command ran")
-			case late: // many programs exit with 0 on SIGTERM without having finished
+			case late:
+				// ignore the exit code: many programs exit with 0 on SIGTERM without having
+				// finished
 				return sessionLostError(s, "session about to expire; the command was sent SIGTERM")
 			}
 			return childExitError(err)

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Exit code 2 would wrongly indicate that the command never ran.
+// Exit code 2 means a failure to connect, so it would wrongly suggest that the command never ran.
 func TestLockLostToLoginFailureExitsWith1(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := sdk.NewSession(t.Context(), membertest.Open(t).Client(t))

@@ -146,7 +146,8 @@ func addPeerURLHint(err error, peerURLs string) error {
 	return &failure{code: exitError, text: message(err), hint: hint, cause: err}
 }
 
-// changeMember applies change to the member in args and prints the result.
+// changeMember calls the function change with the ID of the member that args names, and prints the
+// result.
 func (v *invocation) changeMember(
 	ctx context.Context, args []string, done string, change func(context.Context, pb.ClusterClient, uint64) (changedMembers, error),
 ) error {

@@ -73,7 +73,7 @@ func TestMemberCommandsMatchEtcdctl(t *testing.T) {
 	}
 }
 
-// Leadership is often moved because a member is down.
+// Operators often run move-leader precisely because a member is down.
 func TestMoveLeaderSkipsUnreachableEndpoints(t *testing.T) {
 	live := strings.TrimPrefix(mustertest.Start(t, 1).Endpoints()[0], "http://")
 	_, out, _ := runAgainst(t, live, "member", "list")

@@ -131,7 +131,7 @@ func (m *mirror) run(ctx context.Context) error {
 				ops, rev = nil, ev.KV.ModRevision
 			}
 			if strings.HasPrefix(ev.KV.Key, waitkey.MarksPrefix) {
-				continue // the markers of lock waiters are meaningless in another cluster
+				continue // keys that record lock waiters are meaningless in another cluster
 			}
 			if ev.Type == sdk.Delete {
 				ops = append(ops, sdk.OpDelete(m.destKey(ev.KV.Key)))
@@ -195,7 +195,7 @@ func (m *mirror) write(ctx context.Context, ops []sdk.Op) error {
 	return nil
 }
 
-// signalOr returns the cause of ctx if it is done, and otherwise err.
+// signalOr returns context.Cause(ctx) if ctx is done, and otherwise err.
 func signalOr(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

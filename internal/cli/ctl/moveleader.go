@@ -32,7 +32,8 @@ func moveLeaderCommand(g *globals) *cobra.Command {
 			var failures []error
 			for _, e := range endpoints {
 				st, err := v.status(ctx, client, e)
-				// Skip this endpoint, because leadership is often moved while a member is down.
+				// Skip an endpoint that fails, because operators often run move-leader while a
+				// member is down.
 				if err != nil {
 					fmt.Fprintf(v.err, "Failed to get the status of endpoint %s (%s)\n", e, message(err))
 					failures = append(failures, err)

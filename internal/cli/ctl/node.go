@@ -45,8 +45,8 @@ func nodeListCommand(g *globals) *cobra.Command {
 	}
 }
 
-// nodeChange fills in cmd so that it calls the function do for a node. With --wait, the command
-// then waits until the change has reached the watchers of the node's services.
+// nodeChange completes cmd as a command that changes a node by calling the given callback. With
+// --wait, the command then waits until the change has reached the watchers of the node's services.
 func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, string) (change, error)) *cobra.Command {
 	var wait waitFlag
 	name := cmd.Name()

@@ -69,7 +69,7 @@ func unsupported(format string, r result) error {
 	}
 }
 
-// A text writes lines of output and remembers the first write error.
+// A text is a writer for lines of output. It remembers the first write error.
 type text struct {
 	w        io.Writer
 	hex      bool
@@ -87,8 +87,8 @@ func (t *text) printf(format string, args ...any) {
 	}
 }
 
-// data writes a key or a value, followed by a newline. On a terminal the bytes pass through the
-// escape function. Scripts get the raw bytes.
+// data writes a key or a value, followed by a newline. On a terminal, it writes the result of
+// escape(b). Otherwise it writes the raw bytes, which scripts need.
 func (t *text) data(b []byte, escape func(string) string) {
 	s := string(b)
 	if t.hex {

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// putFlags holds the flags of put, both as a command and as a line of a transaction.
+// putFlags holds the flags of put, which is both a command and an operation in the input of txn.
 type putFlags struct {
 	lease                            string
 	prevKV, ignoreValue, ignoreLease bool

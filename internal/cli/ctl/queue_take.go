@@ -71,8 +71,8 @@ dead'.`,
 	return cmd
 }
 
-// run takes one item or, with --forever, takes items until interrupted. It replaces lost sessions,
-// and waits through an outage unless --no-wait is set.
+// run takes one item or, with --forever, takes items until interrupted. If its session is lost, it
+// creates a new one. During an outage it keeps waiting, unless --no-wait is set.
 func (t *queueWorker) run(ctx context.Context, v *invocation, p Printer) error {
 	for warned := false; ; warned = true {
 		err := v.withSession(ctx, t.ttl, func(s *sdk.Session) error {

@@ -108,8 +108,8 @@ func (r roleResult) simple(t *text) {
 	}
 }
 
-// formatRange formats a key range as etcdctl does, including the unclosed bracket that scripts
-// match.
+// formatRange formats a key range as etcdctl does. That includes the unclosed bracket in "[key,
+// <open ended>", because scripts match that text.
 func formatRange(key, end []byte) string {
 	if len(end) == 0 {
 		return string(key)

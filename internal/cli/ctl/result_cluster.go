@@ -56,8 +56,8 @@ func (r membersResult) fields(t *text) {
 	}
 }
 
-// json formats the IDs in hexadecimal if --hex is set. Only results about members honor that flag
-// in JSON.
+// json formats the IDs in hexadecimal if --hex is set. In JSON output, that flag affects only
+// results about members.
 func (r membersResult) json(hex bool) any {
 	if !hex {
 		return r.MemberListResponse

@@ -50,7 +50,8 @@ func (r memberAdded) initialCluster() string {
 }
 
 // advice returns a warning if the cluster had only one member before the addition, and otherwise
-// "". If that member lost its data, its current flags would make it bootstrap a new cluster.
+// "". The warning is that the original member's flags would bootstrap a new cluster if it lost its
+// data.
 func (r memberAdded) advice() string {
 	if len(r.GetMembers()) != 2 {
 		return ""

@@ -14,7 +14,8 @@ type serviceLine struct {
 	Name      string `json:"name"`
 	Serving   int    `json:"serving"`
 	Instances int    `json:"instances"`
-	// Waiting names an instance that has never served, and gives the reason.
+	// Waiting holds the ID of an instance that is still starting, and the reason why it does not
+	// serve yet.
 	Waiting string `json:"waiting,omitempty"`
 	// Original is the name that the service was registered with, if that name is not a valid DNS
 	// label.
@@ -116,7 +117,7 @@ type serviceResult struct {
 	Name      string             `json:"name"`
 	Policy    *discovery.Service `json:"policy,omitempty"`
 	Instances []instanceLine     `json:"instances"`
-	// Notes records manual deregistrations and resumptions, by instance ID.
+	// Notes records, by instance ID, where an operator has deregistered or resumed an instance.
 	Notes map[string]discovery.Note `json:"notes,omitempty"`
 }
 

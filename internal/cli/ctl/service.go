@@ -55,7 +55,7 @@ instance has never served, the reason is shown too.`,
 	return cmd
 }
 
-// count adds an instance to its service's line.
+// count adds an instance to the counts in its service's line of output.
 func (s *serviceLine) count(l instanceLine) {
 	s.Instances++
 	if l.Record != nil && l.Record.GivenName() != l.Record.Svc {

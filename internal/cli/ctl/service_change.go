@@ -53,8 +53,8 @@ type change struct {
 	rev     int64
 }
 
-// changeCommand fills in cmd so that it calls the function do for each instance in its arguments
-// and prints the changes.
+// changeCommand completes cmd as a command that changes instances. The command calls the given
+// callback for each instance in its arguments, and prints the changes.
 func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, discovery.Ref) (change, error)) *cobra.Command {
 	var namespace string
 	var wait waitFlag

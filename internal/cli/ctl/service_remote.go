@@ -15,9 +15,9 @@ import (
 
 const dcUsage = "name of a linked data centre; read its services from the local replica"
 
-// readCopy reads the locally replicated registry of the data centre dc. It reads the service svc,
-// or all services if svc is zero. It prints a warning if the data is stale, and returns nil if dc
-// is the local data centre.
+// readCopy reads the local replica of the registry of data centre dc. It reads the service svc, or
+// all services if svc is the zero value. It prints a warning if the data is stale, and returns nil
+// if dc is the local data centre.
 func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.ServiceName) (*catalog.Snapshot, error) {
 	if dc == "" {
 		return nil, nil
@@ -131,8 +131,8 @@ func (v *invocation) readRoute(ctx context.Context, policy discovery.Service) (c
 	return route, route.Err
 }
 
-// warnUnlinked warns about failover data centres that are not linked to this cluster, so that a
-// typo is noticed before an outage.
+// warnUnlinked warns about each data centre in a failover list that is not linked to this cluster,
+// so that a typo is noticed before an outage.
 func (v *invocation) warnUnlinked(ctx context.Context, dcs []string) {
 	if len(dcs) == 0 {
 		return

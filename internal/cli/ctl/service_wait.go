@@ -58,8 +58,8 @@ func (p waitFlag) await(ctx context.Context, v *invocation, client *sdk.Client, 
 	if !retry.Sleep(ctx, time.Duration(ttl)*time.Second) {
 		return ctx.Err()
 	}
-	// Check again, because members recognize clients of release 0.1.0 only after they have been
-	// connected for a few seconds.
+	// Check again, because the first check may have missed watchers that run release 0.1.0. A
+	// member recognizes such a client only after it has been connected for a few seconds.
 	_, err = v.awaitDelivery(ctx, httpClient, members, query)
 	return err
 }

@@ -70,7 +70,7 @@ func (o *topOptions) run(ctx context.Context, v *invocation, p Printer, _ []stri
 		} else if err != nil {
 			return err
 		}
-		if n > 0 { // the first request starts the measurement
+		if n > 0 { // the first request only starts the measurement, so there is nothing to print
 			if screen {
 				fmt.Fprint(v.out, "\x1b[H\x1b[2J")
 			}

@@ -65,7 +65,8 @@ func badInput(format string, args ...any) error {
 	return &failure{code: exitInput, text: fmt.Sprintf(format, args...), hint: "see 'txn --help' for the input format"}
 }
 
-// readTxn reads the conditions, the success requests and the failure requests.
+// readTxn reads a transaction's three sections: the conditions, the requests to run if they hold,
+// and the requests to run otherwise.
 func readTxn(in io.Reader, prompt func(string)) (*pb.TxnRequest, error) {
 	lines := bufio.NewReader(in)
 	req := &pb.TxnRequest{}

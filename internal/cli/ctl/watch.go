@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 )
 
-// watchFlags holds the flags of watch, both as a command and as a line in interactive mode.
+// watchFlags holds the flags of the watch command, which are also accepted on an input line in
+// interactive mode.
 type watchFlags struct {
 	rev                      int64
 	prefix, prevKV, progress bool

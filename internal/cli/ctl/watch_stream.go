@@ -85,8 +85,8 @@ func isRetryable(err error) bool {
 	return false
 }
 
-// runOnce watches on one stream until it breaks. responded reports whether the server sent
-// anything.
+// runOnce watches on one stream until it breaks. The result named responded is true if the server
+// sent anything.
 func (s *watchStream) runOnce(ctx context.Context, fn watchHandler) (responded bool, err error) {
 	streaming, cancel := context.WithCancel(ctx)
 	defer cancel()

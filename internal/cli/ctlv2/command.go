@@ -15,8 +15,8 @@ import (
 // against its output.
 const etcdctlVersion = "3.4.23"
 
-// Command returns the command tree. The use argument is the root command's name, and path is the
-// command name shown in examples.
+// Command returns the command tree. The first argument is the root command's name, and the second
+// is the command name shown in examples.
 func Command(use, path string) *cobra.Command {
 	g := &globals{}
 	root := &cobra.Command{
@@ -60,8 +60,8 @@ func visit(cmd *cobra.Command, fn func(*cobra.Command)) {
 	}
 }
 
-// rejectUnknown returns the RunE function of a command group. It prints help if there are no
-// arguments, and otherwise fails with code.
+// rejectUnknown returns the RunE function of a command group. That function prints help if there
+// are no arguments, and otherwise fails with the given exit code.
 func rejectUnknown(code int) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -78,8 +78,8 @@ func group(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// SingleDash rewrites -flag, which etcdctl also accepted, to --flag. Arguments after "--" are left
-// unchanged.
+// SingleDash rewrites long flags with one dash (-flag), which etcdctl accepted, to --flag.
+// Arguments after "--" are left unchanged.
 func SingleDash(args []string) []string {
 	end := slices.Index(args, "--")
 	if end < 0 {

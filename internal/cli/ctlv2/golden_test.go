@@ -121,9 +121,9 @@ func (b *block) String() string {
 	return s.String() + b.output
 }
 
-// play runs the command against the recorded responses. If a server is given, it records that
-// server's responses instead. It interrupts a command that waits for more responses than were
-// recorded.
+// play runs the command against the recorded responses. If a server is given, play records that
+// server's responses instead. A command that waits for more responses than were recorded is
+// interrupted.
 func (b *block) play(t *testing.T, server string, run func(context.Context, []string, io.Writer) int) string {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -173,8 +173,8 @@ func (b *block) play(t *testing.T, server string, run func(context.Context, []st
 	return text
 }
 
-// record forwards the command's request to the server. If the request is a watch, it then makes the
-// block's next change, which the watch is waiting for.
+// record forwards the command's request to the server. If the request is a watch, record then makes
+// the change that the watch is waiting for, which is the block's next "|" line.
 func (b *block) record(t *testing.T, server string, r *http.Request, body, request string, waits bool) {
 	send := func(method, uri, contentType, body string, user *http.Request) (string, error) {
 		req, err := http.NewRequest(method, server+uri, strings.NewReader(body))

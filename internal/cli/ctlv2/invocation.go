@@ -118,7 +118,7 @@ func (v *invocation) askPassword(prompt string) (string, error) {
 	return password, err
 }
 
-// argument returns args[i] or, if it is missing, all of standard input.
+// argument returns args[i] or, if there is no such argument, the whole content of standard input.
 func (v *invocation) argument(args []string, i int) (string, error) {
 	if i < len(args) {
 		return args[i], nil

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
 )
 
-// onKey returns a RunE function that calls the function do with the key in args[0] and prints the
-// response.
+// onKey returns a RunE function that calls the given callback with the key in args[0] and prints
+// the response.
 func (g *globals) onKey(do func(context.Context, *client.Client, string) (*client.Response, error)) func(*cobra.Command, []string) error {
 	return g.run(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) == 0 {
@@ -44,7 +44,7 @@ func (g *globals) onValue(do func(_ context.Context, _ *client.Client, key, valu
 	})
 }
 
-// request calls the function do with the client, and formats any error with prefixedError.
+// request calls the given callback with the client, and formats any error with prefixedError.
 func (v *invocation) request(ctx context.Context, do func(context.Context, *client.Client) (*client.Response, error)) (*client.Response, error) {
 	ctx, c, err := v.open(ctx)
 	if err != nil {

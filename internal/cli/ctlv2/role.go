@@ -51,8 +51,8 @@ func getRole(ctx context.Context, v *invocation, c *client.Client, args []string
 	return v.confirm(err, "Role: %s\nKV Read:\n%sKV Write:\n%s", r.Name, paths(r.Grants.KV.Read), paths(r.Grants.KV.Write))
 }
 
-// rolePathCommand returns the "role grant" or "role revoke" command. The set function stores the
-// change in the matching field of the request.
+// rolePathCommand returns the "role grant" or "role revoke" command. The callback stores the paths
+// in the request's Grant or Revoke field.
 func rolePathCommand(g *globals, name, short, unchanged string, set func(*client.Role, *client.Grants)) *cobra.Command {
 	var target string
 	var read, write, both bool

@@ -54,7 +54,8 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	}
 	us.ctl("service set web --failover eu,ap")
 	us.answers("web.svc", eu.wan)
-	for _, s := range []*site{us, alone} { // give the two compared sites the same read load
+	// the test compares these two sites, so give them the same read load
+	for _, s := range []*site{us, alone} {
 		s.start("dns --listen 127.0.0.1:8601")
 		s.start("agent --endpoints 127.0.0.1:2379 --dns-listen 127.0.0.1:8602 --data-dir agent-" + s.name)
 	}

@@ -133,8 +133,8 @@ func (o *options) run(ctx context.Context) error {
 	return err
 }
 
-// openLocal opens a client that accepts responses only from the first cluster that it reaches, even
-// after a long outage.
+// openLocal opens a client for the local cluster. The client accepts responses only from the first
+// cluster that it reaches, and does not switch to another even after a long outage.
 func openLocal(ctx context.Context, cfg sdk.Config) (*sdk.Client, error) {
 	b := binding.New(binding.Config{Policy: binding.Strict, Logger: cfg.Logger})
 	return sdk.Open(binding.NewContext(ctx, b), cfg)

@@ -19,11 +19,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// insideEnv holds the path of the program once the test runs in its own namespaces.
+// insideEnv is the name of an environment variable that holds the path of the muster binary. It is
+// set only when the test re-executes itself in new namespaces (see enter).
 const insideEnv = "MUSTER_LINK_TEST_PROGRAM"
 
-// A world has two networks: 10.9.0.0/24 is the WAN, and 10.8.0.0/24 lets the test reach each
-// cluster even when the WAN is cut.
+// A world is the test's simulated environment. It has two networks: 10.9.0.0/24 is the WAN, and
+// 10.8.0.0/24 lets the test reach each cluster even when the WAN is cut.
 type world struct {
 	*testing.T
 	dir, muster string
@@ -54,7 +55,7 @@ func (w *world) ok(_ any, err error) {
 	}
 }
 
-// sh runs a script in which muster is the program under test.
+// sh runs a shell script, with the muster binary under test first in its PATH.
 func (w *world) sh(format string, args ...any) string {
 	w.Helper()
 	cmd := exec.Command("bash", "-ec", fmt.Sprintf(format, args...))
@@ -105,7 +106,7 @@ func (w *world) site(name string) *site {
 	return s
 }
 
-// start runs the program in the site's namespace.
+// start runs the muster binary in the site's network namespace.
 func (s *site) start(args string) *program.Process {
 	p, err := program.Start(program.NewOutput(), s.dir, nil, "ip", append([]string{"netns", "exec", s.name, s.muster}, strings.Fields(args)...)...)
 	s.ok(p, err)

@@ -122,7 +122,8 @@ func (o *options) issue(authority, key, dir, file string, r pki.Request) error {
 	if err != nil {
 		return err
 	}
-	// An identical copy is left in place, so that it keeps its owner and mode.
+	// Do not rewrite the CA certificate if it is unchanged, so that the file keeps its owner and
+	// mode.
 	if old, err := os.ReadFile(o.path(dir, authority)); err != nil || !bytes.Equal(old, trusted) {
 		temp := o.path(dir, ".new-"+rand.Text())
 		if err := atomicfile.WriteFile(o.path(dir, authority), atomicfile.Options{Temp: temp}, trusted); err != nil {

@@ -57,8 +57,8 @@ func inForeground(f *os.File) bool {
 }
 
 // reap waits for child processes until the wrapped command has exited. If this process is PID 1, it
-// also inherits orphans and must reap them. This process exits soon after the command, so later
-// orphans need no reaping.
+// also inherits orphans and must reap them. Orphans that exit after the command need no reaping,
+// because this process is about to exit too.
 func (c *child) reap() {
 	defer close(c.done)
 	for {

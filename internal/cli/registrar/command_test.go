@@ -23,8 +23,8 @@ import (
 	lib "github.com/musterhq/muster/registrar"
 )
 
-// TestMain lets the test binary run as the program, because code that reaps all children cannot
-// share a process with the tests.
+// TestMain lets the test binary run as muster registrar in a separate process. The registrar reaps
+// all child processes, so it cannot run in the same process as the tests.
 func TestMain(m *testing.M) {
 	switch os.Getenv("MUSTER_TEST_AS") {
 	case "init": // act as PID 1 and adopt orphans
@@ -150,7 +150,7 @@ func (p *program) signal(t *testing.T, s syscall.Signal) {
 	}
 }
 
-// offlineArgs name an unreachable cluster. The command must run regardless.
+// offlineArgs are arguments whose endpoint is unreachable. The wrapped command must run regardless.
 var offlineArgs = []string{"run", "--name", "web", "--port", "http=8080", "--node", "h1", "--addr", "10.0.0.1", "--endpoints", "127.0.0.1:1"} //nolint:gochecknoglobals // a constant
 
 func wrap(extra []string, script string) []string {

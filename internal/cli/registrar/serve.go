@@ -15,7 +15,7 @@ import (
 	lib "github.com/musterhq/muster/registrar"
 )
 
-// service holds the parameters of serve.
+// service holds the parameters of the function serve.
 type service struct {
 	cfg     lib.Config
 	reload  func() (lib.Config, error) // nil if SIGHUP does not reload
@@ -49,8 +49,9 @@ func serve(ctx context.Context, s service) error {
 		}
 		return err
 	}
-	defer func() { _ = closeAgent() }() // only the command determines the exit code
-	if cmd == nil {                     // a wrapped command reports its own readiness
+	// ignore the error: only the wrapped command determines the exit code
+	defer func() { _ = closeAgent() }()
+	if cmd == nil { // a wrapped command reports its own readiness
 		systemd.Notify(s.logger, systemd.Ready)
 	}
 

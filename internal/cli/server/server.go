@@ -170,7 +170,7 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 	load := runtimetune.New()
 	load.Urgent = p.DNSAnswers
 	cfg.OnTick, cfg.OnMemoryPressure = load.Tick, load.Squeeze
-	// A signal also cancels recovery.
+	// A signal also cancels the recovery of the store at startup.
 	opening, opened := context.WithCancel(ctx)
 	type result struct {
 		s   *server.Server
@@ -184,8 +184,9 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 	var r result
 	select {
 	case r = <-results:
-		// Recovery leaves about as much garbage as the store has live data. Return that memory to
-		// the operating system now rather than over the next few minutes.
+		// Recovering the store at startup leaves about as much garbage on the heap as the store has
+		// live data. Return that memory to the operating system now rather than over the next few
+		// minutes.
 		go debug.FreeOSMemory()
 	case sig = <-signals:
 		cfg.Logger.Info("received signal; aborting startup", "signal", sig.String())
@@ -241,11 +242,11 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 	return sig, failure
 }
 
-// errCloseLimit reports a shutdown that timed out. No data is lost, because startup recovers from
-// crashes.
+// errCloseLimit reports a shutdown that timed out. No data is lost, because the next start recovers
+// the store as it would after a crash.
 var errCloseLimit = errors.New("the member did not shut down in time; no acknowledged write is lost, and the next start recovers from the log")
 
-// closeWithin calls closeMember and waits at most limit for it to return.
+// closeWithin calls closeMember and waits for it to return, but no longer than the given limit.
 func closeWithin(limit time.Duration, closeMember func() error) error {
 	closed := make(chan error, 1)
 	go func() { closed <- closeMember() }()

@@ -47,8 +47,8 @@ func resolveSettings(t *testing.T, args, environ []string, file string) (allSett
 	return cfg, err
 }
 
-// Each informal spelling must equal its canonical form, whether it is given as a flag, an
-// environment variable or a field of the configuration file.
+// Each alternative spelling of a value must give the same settings as its canonical form, whether
+// it is given as a flag, an environment variable or a field of the configuration file.
 func TestEquivalentSpellingsGiveEqualSettings(t *testing.T) {
 	for _, c := range []struct{ name, clean, typed string }{
 		{"name", "0123", "0123"},
@@ -126,7 +126,8 @@ func TestConfigFileEncodingsAreAccepted(t *testing.T) {
 	}
 }
 
-// An error names the source, the value and the expected form, and contains no Go parser text.
+// An error must name where the value was set, the value and the expected form. It must not contain
+// the error text of Go's parsers.
 func TestInvalidValueErrorsShowTheExpectedForm(t *testing.T) {
 	for _, c := range []struct{ name, typed, right string }{
 		{"suspect-time", "soon", "expected a duration such as 5s"},

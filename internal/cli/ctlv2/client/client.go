@@ -190,7 +190,7 @@ func (r request) httpRequest(ctx context.Context, endpoint string) (*http.Reques
 	return req, nil
 }
 
-// requestError returns the cause of ctx if it is done, and otherwise err without its *url.Error
+// requestError returns context.Cause(ctx) if ctx is done, and otherwise err without its *url.Error
 // wrapper.
 func requestError(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
@@ -229,8 +229,9 @@ func (a *rawResponse) serverError(endpoint string) error {
 // errNotJSON is returned if the endpoint is not a member.
 var errNotJSON = errors.New("client: response is invalid json. The endpoint is probably not valid etcd cluster endpoint")
 
-// call sends r with the JSON encoding of the value in as its body, and decodes the response into
-// out. Both in and out may be nil. It returns an error if the status is not listed in want.
+// call sends the request r and decodes the JSON response into out. The request's body is the JSON
+// encoding of the parameter named in. Both that parameter and out may be nil. call returns an error
+// if the HTTP status is not one of the values in want.
 func (c *Client) call(ctx context.Context, r request, in, out any, want ...int) error {
 	if in != nil {
 		b, err := json.Marshal(in)

@@ -116,8 +116,9 @@ func (c *Client) Delete(ctx context.Context, key string, d Delete) (*Response, e
 	return c.keys(ctx, formRequest(http.MethodDelete, key, query, nil, true))
 }
 
-// Watch calls fn for each change of key, in order, until fn returns false or an error. It starts
-// after the given index, or at the current index if after is 0.
+// Watch calls fn for each change of key, in order, until fn returns false or an error. It reports
+// the changes whose index is greater than the parameter named after. If that is 0, it starts at the
+// current index.
 func (c *Client) Watch(ctx context.Context, key string, after uint64, recursive bool, fn func(*Response) (more bool, err error)) error {
 	next := uint64(0)
 	if after > 0 {

@@ -1,12 +1,37 @@
 package ctl
 
 import (
+	"cmp"
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/sdk"
 )
+
+func testRevokedWaiter(t *testing.T, client *sdk.Client, endpoint string) {
+	none := strings.NewReader("")
+	holder := start(t, endpoint, none, "lock", "revoked")
+	holder.awaitOutput("revoked/")
+	waiter := start(t, endpoint, none, "lock", "revoked", "--", "true")
+	awaitKeys(t, client, "revoked/", 2)
+	keys, err := client.Get(t.Context(), "revoked/", sdk.WithPrefix())
+	if err != nil {
+		t.Fatal(err)
+	}
+	newest := slices.MaxFunc(keys.KVs, func(a, b sdk.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+	if err := client.Revoke(t.Context(), newest.Lease); err != nil {
+		t.Fatal(err)
+	}
+	if !waiter.err.wait("waiting again with a new lease") || strings.Contains(waiter.err.String(), "--endpoints") {
+		t.Errorf("the waiter warned %q; want the new lease mentioned, and no advice about endpoints", waiter.err)
+	}
+	holder.interrupt()
+	if a, b := holder.wait(), waiter.wait(); a != 0 || b != 0 {
+		t.Errorf("exit codes %d and %d; want 0", a, b)
+	}
+}
 
 func testSemaphore(t *testing.T, client *sdk.Client, endpoint string) {
 	none := strings.NewReader("")

@@ -199,6 +199,7 @@ func TestWithAServer(t *testing.T) {
 		nothingLeft(t, "e1/")
 	})
 
+	t.Run("a waiter whose lease is revoked waits again", func(t *testing.T) { testRevokedWaiter(t, client, endpoint) })
 	t.Run("a released permit passes to the next waiter", func(t *testing.T) { testSemaphore(t, client, endpoint) })
 	t.Run("lowering a barrier releases its waiters", func(t *testing.T) { testBarrier(t, endpoint) })
 	t.Run("a mirror copies existing keys and later changes", func(t *testing.T) { testMirror(t, client, endpoint) })

@@ -142,6 +142,10 @@ func TestMemberFaultsLoseAndDuplicateNoItems(t *testing.T) {
 			b.At(call, recipetest.Hold(late))
 			b.produce(10)
 			pass(moment)
+			if len(late) == 0 {
+				stop()
+				b.Fatalf("the member sent no transaction that matches %q", call)
+			}
 			b.is((<-late)(), nil)
 			b.produce(10)
 			b.drained(stop)

@@ -6,8 +6,8 @@ import "context"
 type Caller struct {
 	// User is the name of the user whose permissions apply.
 	User string
-	// Revision is the auth revision at which the caller was authenticated. It is stored in the log
-	// entry with User, so that a permission revoked in the meantime is detected.
+	// Revision is the auth revision at which the caller was authenticated. A write's log entry
+	// stores it with User, so that a permission revoked after authentication is detected.
 	Revision uint64
 	// Reads is set instead of User if the caller is an internal component. The component may only
 	// read keys with this prefix.
@@ -33,7 +33,8 @@ func From(ctx context.Context) Caller {
 // HasCaller reports whether ctx carries a caller, even an anonymous one.
 func HasCaller(ctx context.Context) bool { return ctx.Value(callerKey{}) != nil }
 
-// A Part names an internal component. It is the remote address of its in-process connections.
+// A Part names an internal component, such as the DNS server. It serves as the remote address of
+// the in-process connections that the component opens.
 type Part struct {
 	Name  string // for example "dns"
 	Reads string // see Caller.Reads; empty grants no access

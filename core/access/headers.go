@@ -18,7 +18,8 @@ const (
 	smallHeader = 12 << 10
 )
 
-// headerListener charges large request headers to the client's address: the user is not known yet.
+// headerListener counts large request headers against the memory budget. It charges them to the
+// client's address, because the user is not known yet.
 type headerListener struct {
 	net.Listener
 	ctx    context.Context // the server's context

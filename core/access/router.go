@@ -24,8 +24,9 @@ const bodyTimeout = 30 * time.Second
 // RouterConfig configures a Router.
 type RouterConfig struct {
 	Authorizer *Authorizer
-	// Identify, if set, returns the request's context with the caller added. An agent sets it,
-	// because an agent leaves checking credentials to the cluster instead of using Authorizer.
+	// Identify, if set, returns the request's context with the caller added. An agent sets it
+	// instead of using Authorizer, because the cluster checks the credentials of the agent's
+	// clients.
 	Identify func(*http.Request) context.Context
 	// Hosts are the accepted host names, besides localhost and IP addresses. "*" accepts any name.
 	Hosts []string
@@ -114,8 +115,8 @@ func (r *Router) Mount(pattern string, h http.Handler) error {
 	return nil
 }
 
-// Partial sets whether more routes will be mounted later. While the setting is true, requests for
-// missing API routes get status 503 instead of 404.
+// Partial sets whether more routes will be mounted later. While that is the case, a request for an
+// API route that is not mounted gets status 503 instead of 404.
 func (r *Router) Partial(more bool) { r.partial.Store(more) }
 
 // Patterns returns the mounted patterns, sorted.
@@ -176,8 +177,8 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 }
 
 // acceptsHost reports whether the request's host name is allowed, or its route accepts any host.
-// This prevents DNS rebinding, by which another site could appear to have the same origin. IP
-// addresses cannot be rebound.
+// The check prevents DNS rebinding, in which another site points its own name at this server so
+// that browsers treat both as one origin. IP addresses cannot be rebound.
 func (r *Router) acceptsHost(q *http.Request) bool {
 	host, trusted := httpx.TrustedHost(q, r.cfg.Hosts)
 	if trusted {
@@ -229,8 +230,8 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 		}
 		q = q.WithContext(ctx)
 	}
-	// Call Carry even without authentication, because the journal records the client's address with
-	// each write.
+	// Call Carry even if authentication is disabled: it also passes on the client's address, which
+	// the journal records with each write.
 	if r.cfg.Carry != nil && row.Access != Public {
 		q = q.WithContext(r.cfg.Carry(q.Context()))
 	}
@@ -297,7 +298,7 @@ type timedBody struct {
 func (b *timedBody) Read(p []byte) (int, error) {
 	if !b.begun {
 		b.begun = true
-		// Only in-process and test connections lack deadlines.
+		// Ignore the error: only in-process and test connections do not support deadlines.
 		_ = b.control.SetReadDeadline(time.Now().Add(bodyTimeout))
 	}
 	n, err := b.ReadCloser.Read(p)

@@ -12,14 +12,15 @@ import (
 // set carries its own rules, and can be mounted at any pattern.
 type Route struct {
 	http.Handler
-	// Path is the root of the paths that an entry of [Routes] covers. Routes with the same Path
+	// Path is the path prefix to which an entry of [Routes] applies. Routes with the same Path
 	// share their concurrency slots.
 	Path   string
 	Access Access
 	// Body is the maximum size of a request body in bytes, or one of the constants [Message] and
 	// [Stream].
 	Body int64
-	// AnyHost accepts any host name, since monitors and load balancers often use their own.
+	// AnyHost makes the route accept any host name. Monitors and load balancers often send a name
+	// that the server does not know.
 	AnyHost bool
 	// Writes marks a route whose methods other than GET and HEAD may write. Like Put and Txn, such
 	// requests are rejected immediately while the member is overloaded.

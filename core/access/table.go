@@ -4,7 +4,7 @@ package access
 type Access uint8
 
 const (
-	// Closed calls are always rejected. It is the access of calls that are not in the table.
+	// Closed calls are always rejected. Any call that is not in the access table is Closed.
 	Closed Access = iota
 	// Public calls need no credentials.
 	Public
@@ -19,7 +19,8 @@ const (
 	// Requests calls are streams that any client may open. Each request on the stream is authorized
 	// separately, as a Keys call.
 	Requests
-	// Mounted calls act only through other calls, which are authorized with the caller's identity.
+	// Mounted calls go to a service, such as the lock service, that does all its work by making
+	// further calls. Those calls are authorized with the original caller's identity.
 	Mounted
 )
 
@@ -53,8 +54,9 @@ type Method struct {
 	Service, Name string
 	Access        Access
 	Shape         Shape
-	// Learner is set if a learner, whose data may be arbitrarily stale, serves the method. The
-	// handler of Range further restricts learners to serializable reads.
+	// Learner is set if the method may be called on a learner, which is a non-voting member whose
+	// data may be arbitrarily stale. The handler of Range further restricts learners to
+	// serializable reads.
 	Learner bool
 }
 

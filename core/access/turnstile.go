@@ -9,9 +9,9 @@ import (
 )
 
 // A Turnstile throttles connections whose requests were just rejected: such a connection must wait
-// for one of a few slots before each read. Clients that retry immediately would otherwise keep one
-// goroutine per connection runnable, and delay every step of lease renewals and heartbeats. Other
-// connections are unaffected.
+// for one of a few slots before each read. Otherwise, clients that retry immediately would keep one
+// goroutine busy per connection. Those goroutines would compete with lease renewals and heartbeats
+// for the processors. Other connections are unaffected.
 type Turnstile struct{ turns chan struct{} }
 
 const (

@@ -7,8 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LimitUnsent bounds what the kernel queues for a client beyond the data in flight. By default it
-// queues megabytes, which count against a container's memory and hide a slow client's progress.
+// LimitUnsent limits how much data the kernel queues on c before it can send that data. By default
+// the kernel queues megabytes, which count against a container's memory and hide a slow client's
+// progress.
 func LimitUnsent(c net.Conn) {
 	const maxUnsent = 256 << 10
 	if c, ok := c.(syscall.Conn); ok {

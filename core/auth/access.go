@@ -16,7 +16,7 @@ type Access struct {
 var fullAccess = &Access{all: true}
 
 // Access returns the permissions of a user who was authenticated at the given auth revision. It
-// rejects an empty user name, and a revision older than the last change.
+// rejects an empty user name, and a revision older than the last change to users or roles.
 func (s *State) Access(user string, revision uint64) (*Access, error) {
 	if !s.Enabled {
 		return fullAccess, nil
@@ -53,8 +53,8 @@ func (s *State) accessOf(u *authpb.User) *Access {
 }
 
 // CheckAdmin returns an error unless the user has the root role. As in etcd, it uses the current
-// roles and ignores the revision at which the user was authenticated. Checking the revision would
-// reject one of two concurrent auth changes.
+// roles and ignores the revision at which the user was authenticated. If it checked that revision,
+// the first of two concurrent auth changes would cause the second to be rejected.
 func (s *State) CheckAdmin(user string) error {
 	if !s.Enabled {
 		return nil

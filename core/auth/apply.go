@@ -42,7 +42,8 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 }
 
 // enable turns authentication on. As in etcd, it does not raise the auth revision. That is safe
-// because requests accepted earlier have no user, and are rejected from now on.
+// because a request that was submitted earlier carries no user, and so is rejected if it is applied
+// after this change.
 func (s *State) enable() (*State, error) {
 	if s.Enabled {
 		return s, nil

@@ -4,8 +4,8 @@
 // # Main types
 //
 //   - State holds all users and roles at one revision. It is immutable: Apply returns the next
-//     State. Every view of the machine keeps the State it was published with, so a read is
-//     authorized against the same state that serves it.
+//     State. Each view (an immutable version of the store) includes its own State, so a read
+//     takes its permissions and its data from the same version.
 //   - Access holds one user's permissions in one State. core/machine uses it to check every range
 //     that a request accesses.
 //

@@ -245,8 +245,8 @@ func compareAccess(a *auth.Access, all bool, grants []grant) error {
 	return nil
 }
 
-// restored round-trips a state through records as a foreign snapshot may store them: unsorted, and
-// without default options.
+// restored encodes s as records and restores a State from them. It leaves the records unsorted and
+// without default options, as a snapshot written by another program might.
 func restored(s *auth.State) *auth.State {
 	var users []*authpb.User
 	for _, u := range slices.Backward(s.Users()) {

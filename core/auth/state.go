@@ -79,9 +79,9 @@ func lookup[R record](records []R, name string) (found R, ok bool) {
 	return found, ok
 }
 
-// replace returns a copy of records in which r replaces the record of the same name, or in which
-// that record is deleted if remove is set. change is the resulting difference in the sum of
-// digests.
+// replace returns a copy of records in which r replaces the record of the same name. If remove is
+// set, it deletes that record instead. The second result is the amount by which the sum of the
+// records' digests changes.
 func replace[R record](records []R, r R, remove bool) (next []R, change uint64) {
 	next = slices.Clone(records)
 	i, found := find(next, string(r.GetName()))
@@ -145,7 +145,7 @@ func (s *State) User(name string) *authpb.User {
 
 // Added returns the revision at which a user was added, which distinguishes the user from an
 // earlier one of the same name. It returns 0 for an unknown user. The result can differ between
-// members, so no replicated decision may use it.
+// members, so it must not influence the replicated state.
 //
 // Checkpoints do not record this revision, so Restore estimates it. A user with a password gets 0,
 // because the salted hash already distinguishes users of the same name. A user without a password

@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Basic authenticates users with HTTP basic credentials. It caches a keyed digest of each verified
-// password until the user's password changes, because a bcrypt comparison costs as much as
-// thousands of requests.
+// Basic authenticates users with HTTP basic credentials. A bcrypt comparison costs as much as
+// serving thousands of requests, so Basic caches a keyed digest of each verified password. The
+// cached digest is valid until the user's password changes.
 type Basic struct {
 	users *Users
 	guard *Guard

@@ -12,14 +12,14 @@
 //
 // # Logins
 //
-// After the password is verified, the digest of a new simple token goes through the log under the
-// user's name. Every member records it (Users.Learn), so the client may present the token to any
-// member. The token ends with the entry's index, which tells a lagging member that it must
-// catch up first. A signed token needs no log entry.
+// After the password is verified, the user's name and the digest of a new simple token are written
+// to the Raft log. Every member records them (Users.Learn), so the client may present the token to
+// any member. The last part of the token is the index of that log entry, which tells a lagging
+// member that it must catch up first. A signed token needs no log entry.
 //
 // # Invariants
 //
-//   - Passwords and tokens are never logged, stored or included in an error. Entries hold a
+//   - Passwords and tokens are never logged, stored or included in an error. Log entries hold a
 //     password's bcrypt hash and a token's SHA-256.
 //   - A simple token becomes invalid when its user's password changes. A signed token becomes
 //     invalid with any change to users or roles.

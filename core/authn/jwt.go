@@ -63,7 +63,7 @@ func newSigner(o map[string]string, now func() time.Time) (*signer, error) {
 	return s, nil
 }
 
-// readKeys reads the private key, the public key, or both, in which case they must match.
+// readKeys reads the private key, the public key, or both. If both are given, they must match.
 func (s *signer) readKeys(private, public string) error {
 	var pem [2][]byte
 	for i, file := range [...]string{private, public} {

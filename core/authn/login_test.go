@@ -164,8 +164,8 @@ func TestFailedLoginsAreLoggedWithAddress(t *testing.T) {
 	}
 }
 
-// Failures are counted per address. Using the member's address would let one client throttle all
-// others.
+// Failed logins are counted per address. If the member's own address were used for HTTP logins, one
+// client's failures would throttle all other clients.
 func TestAPasswordOverHTTPIsCheckedWithTheClientsAddress(t *testing.T) {
 	t.Parallel()
 	m := &loginModel{gate: openGate(t)}

@@ -326,8 +326,8 @@ func (m *loginModel) write(h *modeltest.History, key string) error {
 	return err
 }
 
-// markRevoked marks the streams that a change has ended. A stream whose access was later restored
-// may or may not have survived.
+// markRevoked marks the watch streams whose users have lost access. It closes and forgets a stream
+// whose access was later restored, because the server may or may not have ended it.
 func (m *loginModel) markRevoked() {
 	m.watches = slices.DeleteFunc(m.watches, func(w *pass) bool {
 		over := m.on && (!m.isCurrent(*w) || !m.may(w.name, w.key))

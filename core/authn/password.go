@@ -35,9 +35,9 @@ var ErrNoPassword = errors.New("auth: authentication failed, password was given 
 // delays its responses to further failures by increasing amounts. Logins from other networks are
 // unaffected, so an attacker cannot lock a user out.
 //
-// Logins wait for the CPU in one queue per user, and all suspected guessers share one queue. Only a
-// bounded number of logins from each queue compete for the hashing slots, so a flood delays only
-// its own queue.
+// Logins wait for the CPU in one queue per user. Those from a source with repeated failures wait in
+// a single shared queue instead. Only a bounded number of logins from each queue compete for the
+// hashing slots, so a flood of logins delays only those in the same queue.
 type Guard struct {
 	cost  int
 	log   *slog.Logger
@@ -161,8 +161,8 @@ func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
 }
 
 // queueTimeout returns a channel that is closed when a queued login should give up. That is shortly
-// before ctx ends, or after guesserTimeout if the source has too many failures. Other logins need
-// no time limit, because their queues advance with each password comparison.
+// before ctx ends, or after guesserTimeout if the source has too many failures. Logins from other
+// sources need no such timeout, because their queues advance with each password comparison.
 func (g *Guard) queueTimeout(ctx context.Context, m *failures) (giveUp <-chan struct{}, stop func()) {
 	waiting, cancel := context.WithTimeout(ctx, beforeDeadline(ctx, math.MaxInt64))
 	var review func()
@@ -203,7 +203,8 @@ func (g *Guard) finish(src source) {
 func (g *Guard) Check(ctx context.Context, s *auth.State, a Attempt) error {
 	err := g.check(ctx, s, a)
 	if errors.Is(err, auth.ErrFailed) || errors.Is(err, ErrNoPassword) {
-		name := fmt.Sprintf("%.100s", a.Name) // a client can send a name as long as a request
+		// Truncate the name for the log: it can be as long as a whole request.
+		name := fmt.Sprintf("%.100s", a.Name)
 		g.log.Warn("a login was refused", "user", name, "from", a.From, "error", err)
 	}
 	return err
@@ -299,7 +300,7 @@ func (g *Guard) queueOf(name string) chan struct{} {
 func (g *Guard) resetFailures(src source, m *failures) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	m.count = 0 // logins that are still queued refer to m
+	m.count = 0 // Reset m as well as removing it, because logins that are still queued refer to it.
 	g.failures.Remove(src)
 }
 

@@ -74,7 +74,7 @@ func TestFailuresAreCountedByUserAndNetwork(t *testing.T) {
 			for range freeFailures {
 				timeOf(t, g, s, c.first)
 			}
-			// Neither of these logins clears the count.
+			// Neither of these logins resets the count of failures.
 			timeOf(t, g, s, Attempt{"anna", "right", c.first.From})
 			timeOf(t, g, s, Attempt{"ann", "right", "192.0.2.99"})
 			if took := timeOf(t, g, s, c.then); (took > 0) != c.shared {

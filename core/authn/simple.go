@@ -62,7 +62,8 @@ func newSessions(ttl time.Duration, now func() time.Time) *sessions {
 
 const minSweep = 1024
 
-// add records a login made at the given time. It ignores expired logins from a replayed log.
+// add records a login made at the given time. It ignores a login that has already expired, as
+// happens when the log is replayed.
 func (s *sessions) add(digest []byte, user, password string, at time.Time) {
 	if s.now().Sub(at) > s.ttl {
 		return

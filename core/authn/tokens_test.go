@@ -49,8 +49,8 @@ func newMember(t *testing.T, token string, ttl time.Duration) *member {
 	return m
 }
 
-// after advances the clock and authenticates with a token issued to ann. It also presents a
-// certificate name, which must be ignored.
+// after advances the clock by d, and then authenticates with a token issued to ann. It also
+// presents a certificate's common name, which must be ignored.
 func (m *member) after(d time.Duration, token string, refusal error) {
 	m.t.Helper()
 	m.now = m.now.Add(d)

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// DefaultTTL is the default lifetime of a token, measured from its last use for a simple token and
-// from its creation for a signed one.
+// DefaultTTL is the default lifetime of a token. A simple token's lifetime counts from its last
+// use, and a signed token's from its creation.
 const DefaultTTL = 5 * time.Minute
 
 // ErrInvalidToken reports a token that is unknown, expired or revoked.
@@ -149,8 +149,8 @@ func (s *session) isValid(state *auth.State) bool {
 	return user != nil && string(user.Password) == s.password
 }
 
-// Issue returns a token for a user whose password was verified against s. record must commit the
-// digest to the log under the user's name, and return the entry's index.
+// Issue returns a token for a user whose password was verified against s. The function record must
+// commit the token's digest and the user's name to the log, and return the index of that entry.
 func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (index uint64, err error)) (string, error) {
 	if u.signer != nil {
 		return u.signer.issue(name, s.Revision)
@@ -163,7 +163,8 @@ func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (in
 	return fmt.Sprintf("%s.%d", random, index), nil
 }
 
-// Learn records a login from the log, made at the given time. s is the state after that entry.
+// Learn records a login that was read from the log and made at the given time. s is the auth state
+// after the login's log entry.
 func (u *Users) Learn(s *auth.State, name string, digest []byte, at time.Time) {
 	if user := s.User(name); user != nil {
 		u.sessions.add(digest, name, string(user.Password), at)

@@ -30,8 +30,8 @@ func must(t testing.TB, errs ...error) {
 	}
 }
 
-// each yields pairs through buffers that are overwritten afterwards, as the
-// contract allows.
+// each returns an iterator over pairs. It reuses and overwrites the buffers that it yields, as the
+// package's contract allows.
 func each(pairs []pair) iter.Seq2[[]byte, []byte] {
 	return func(yield func([]byte, []byte) bool) {
 		var k, v []byte
@@ -188,8 +188,8 @@ func TestBboltReadsWrittenFiles(t *testing.T) {
 	}
 }
 
-// boundaryPairs returns buckets whose only page is just below, at and above the inline limit and
-// the page size.
+// boundaryPairs returns single-page buckets with sizes just below, at and above two boundaries: the
+// largest size that is stored inline, and the page size.
 func boundaryPairs() map[string][]pair {
 	content := make(map[string][]pair)
 	for _, size := range []int{1024, 4096} {

@@ -130,7 +130,7 @@ func (d *Dir) load() error {
 	}
 	slices.SortFunc(d.mu.held, newestFirst)
 	// A killed process may have renamed its last checkpoint without syncing the directory. Sync the
-	// directory now, because the WAL is about to be truncated up to that checkpoint.
+	// directory now, because the WAL entries up to that checkpoint are about to be deleted.
 	return d.cfg.FS.SyncDir(d.cfg.Dir)
 }
 
@@ -192,8 +192,9 @@ func (d *Dir) anyDamaged() bool {
 	return slices.ContainsFunc(d.mu.held, func(h *storedFile) bool { return h.damaged })
 }
 
-// NeedsSpare reports whether damage has left too few intact checkpoints. A new checkpoint is then
-// due even if little has changed, because further damage would leave no fallback.
+// NeedsSpare reports whether too few intact checkpoints remain because some are damaged. A new
+// checkpoint should then be written even if little has changed, because further damage would leave
+// no fallback.
 func (d *Dir) NeedsSpare() bool { return d.anyDamaged() && len(d.List()) < keep }
 
 // update calls the given function on a checkpoint's entry while holding the lock, and reports
@@ -335,7 +336,7 @@ func (d *Dir) add(info Info, write func(temp string) (size int64, err error)) (I
 	}
 	info.Size = size
 	d.mu.Lock()
-	// Drop a damaged file that was just replaced.
+	// Forget the entry of a damaged file, if the new file has just replaced one.
 	d.mu.held = slices.DeleteFunc(d.mu.held, func(h *storedFile) bool { return h.name() == name })
 	d.mu.held = append(d.mu.held, &storedFile{Info: info, verified: true})
 	slices.SortFunc(d.mu.held, newestFirst)
@@ -362,8 +363,8 @@ func (d *Dir) reserve(info *Info) (done bool, err error) {
 	return false, nil
 }
 
-// prune removes the files older than the two newest intact ones. Newer damaged files are kept for
-// diagnosis.
+// prune removes the checkpoint files that are older than the two newest intact checkpoints. Damaged
+// files that are newer are kept for diagnosis.
 func (d *Dir) prune() {
 	d.mu.Lock()
 	var good int

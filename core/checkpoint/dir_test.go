@@ -325,7 +325,8 @@ func TestOneIndexIsWrittenOnceAtATime(t *testing.T) {
 
 func TestCrashAtEveryOperationLeavesTheNewestCheckpointWhole(t *testing.T) {
 	mem := vfs.NewMem()
-	acked, next := uint64(0), uint64(0) // acked must survive a crash; next may survive
+	// The checkpoint at index acked must survive a crash. The one at index next may survive.
+	acked, next := uint64(0), uint64(0)
 	crashes := 0
 	inject := func(op vfs.Op) error {
 		if !op.Kind.Changes() {

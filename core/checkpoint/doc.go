@@ -28,8 +28,8 @@
 //
 // The pairs of a bucket must be in strictly ascending key order and equal in both passes, with keys
 // of 1 to 32768 bytes. Slices passed in either direction are valid only during the call. The source
-// must not change during Write. A Reader is not safe for concurrent use. A Dir is, and holds no
-// lock while it reads or writes files.
+// must not change during Write. A Reader is not safe for concurrent use. A Dir is safe for
+// concurrent use, and holds no lock while it reads or writes files.
 //
 // A file with a checkpoint's name was complete and synced before it got that name. Reader returns
 // ErrCorrupt for nested buckets, truncated files, page references that are out of range or cyclic,

@@ -51,9 +51,9 @@ func mangle(b, patch []byte, at uint32, longer int16) []byte {
 	return out
 }
 
-// FuzzDamagedFile mangles the newer of a member's two checkpoints. The file must either be skipped
-// or be unchanged and read back correctly. The same applies to a checkpoint received from the
-// leader.
+// FuzzDamagedFile mangles the newer of a member's two checkpoints. Dir must skip the file, unless
+// the mangling left it unchanged; then it must read back correctly. The same applies to a
+// checkpoint received from the leader.
 func FuzzDamagedFile(f *testing.F) {
 	want := map[string][]pair{"key": records(300, 50), "meta": records(3, 8), "big": {{[]byte("k"), make([]byte, 9000)}}}
 	template := vfs.NewMem()

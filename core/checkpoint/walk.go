@@ -128,8 +128,8 @@ func (w *walk) readPage(id uint64) ([]byte, error) {
 }
 
 // fetch returns n bytes at offset off. A read near the end of the read-ahead window advances the
-// window. Any other read, usually of a branch page, uses a separate buffer. If that read turns out
-// to be a leaf page, the window moves to that page.
+// window. Any other read outside the window, usually of a branch page, uses a separate buffer. If
+// the page turns out to be a leaf, the window moves to that page.
 func (w *walk) fetch(off, n int64) ([]byte, error) {
 	end := w.winOff + int64(len(w.window))
 	switch {

@@ -134,7 +134,7 @@ func (b *builder) build(buckets []Bucket) (root uint64, err error) {
 	return top.finish()
 }
 
-// writeBucket writes one bucket and returns its value in the root bucket.
+// writeBucket writes one bucket and returns the value to store for it in the root bucket.
 func (b *builder) writeBucket(bucket Bucket) ([]byte, error) {
 	t := &tree{b: b}
 	if bucket.Pairs != nil {
@@ -247,7 +247,8 @@ func (t *tree) flushLevel(level int) error {
 	return nil
 }
 
-// inline returns the tree's only page if bbolt would keep it in the parent.
+// inline returns the tree's only page if it is small enough for bbolt to store it inside the parent
+// bucket. Otherwise it returns nil.
 func (t *tree) inline() *node {
 	switch {
 	case len(t.levels) == 0:

@@ -43,8 +43,8 @@ func (d Backlog) Paid() bool {
 	return d.flushedLocked()
 }
 
-// flushedLocked reports whether the backlog has been sent. It assumes that the reader dequeues a
-// response only after it has sent the previous one.
+// flushedLocked reports whether the backlog has been sent. It assumes that the goroutine that reads
+// the stream dequeues a response only after it has sent the previous one.
 func (d Backlog) flushedLocked() bool {
 	m := &d.stream.mu
 	return m.closed || m.behind == 0 && (m.waiting || m.queue.head > d.last)

@@ -38,10 +38,11 @@ func (s *Stream) takeOverLocked() {
 	s.mu.dropped = nil
 }
 
-// catchUp reads one batch of past events for the watchers that are behind. The batch has about
-// limit bytes, but at least one whole revision. Watchers that reach the hub's revision are added to
-// the hub's index. One scan serves all watchers, starting at the oldest revision that any needs.
-// The package documentation explains why no event is lost or repeated.
+// catchUp reads one batch of past events for the watchers that are behind. The batch's size in
+// bytes is about the given limit, but it holds at least one whole revision. Watchers that reach the
+// hub's revision are added to the hub's index, and get new events from there. One scan serves all
+// watchers, starting at the oldest revision that any of them needs. The package documentation
+// explains why no event is lost or repeated.
 func (s *Stream) catchUp(ctx context.Context, limit int) error {
 	if len(s.lagging) == 0 {
 		return nil
@@ -110,8 +111,8 @@ func (s *Stream) cancelCompacted(compactRev int64) {
 	s.hub.log.Debug("canceled watchers because the revisions they need have been compacted", "compact_revision", compactRev, "watchers", canceled)
 }
 
-// readHistory collects events starting at revision from and returns the last revision covered, at
-// most target. It never stops within a revision.
+// readHistory collects the events of the revisions in [from, target], and returns the last revision
+// that it read. It may stop before target, but never within a revision.
 func (s *Stream) readHistory(view *mvcc.View, from, target int64, limit int) (to int64, err error) {
 	scanned, cost, gathered, rev := 0, 0, 0, from
 	to = target
@@ -147,8 +148,9 @@ func (s *Stream) readHistory(view *mvcc.View, from, target int64, limit int) (to
 	return to, err
 }
 
-// postponeHalf limits memory use by deferring revision rev and later ones to another batch for half
-// of the watchers. A revision cannot be split across batches, but the set of watchers can.
+// postponeHalf limits the memory that a batch uses. For half of the watchers, it leaves the events
+// of revision rev and later to another batch. One watcher's events of a revision cannot be split
+// across batches, but different watchers can get them in different batches.
 func (s *Stream) postponeHalf(rev int64) {
 	keep := false
 	for _, w := range s.touched {

@@ -35,12 +35,14 @@ type Config struct {
 	Logger *slog.Logger // nil discards logs
 
 	// StreamBudget bounds the bytes of undelivered events in one stream. Three quarters are for
-	// live events; beyond that, watchers fall behind and read history later. The rest is for one
-	// batch of history. The default is 4 MiB and the minimum 4 KiB.
+	// live events, which come from Notify. When that part is full, watchers fall behind and read
+	// history later. The rest is for one batch of history. The default is 4 MiB and the minimum 4
+	// KiB.
 	StreamBudget int
 
-	// MaxWatchers limits the number of watchers in the hub. The default is 1,048,576. Owners with
-	// few watchers may exceed the limit by an eighth, so that one owner cannot lock out the others.
+	// MaxWatchers limits the number of watchers in the hub. The default is 1,048,576. Owners (see
+	// Request.Owner) with few watchers may add more until the limit is exceeded by an eighth, so
+	// that one owner cannot lock out the others.
 	MaxWatchers int
 }
 
@@ -85,8 +87,9 @@ type Hub struct {
 	paused    atomic.Int64 // cost of the live events queued on paused streams
 }
 
-// NewHub returns a hub for a store at revision rev. view must return the latest published view,
-// which must include every revision passed to Notify or Reset. It is called without locks held.
+// NewHub returns a hub for a store at revision rev. The function view must return the store's
+// latest published view, including every revision passed to Notify or Reset. It is called without
+// locks held.
 func NewHub(rev int64, view func() *mvcc.View, cfg Config) *Hub {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -200,9 +203,10 @@ func (h *Hub) demoteLocked(w *watcher, next int64) {
 	w.stream.fallBehindLocked(w)
 }
 
-// Reset reports that the store was replaced by a checkpoint at revision rev, so the hub was not
-// notified of the events up to rev. Watchers read those events from history, or are canceled if the
-// events are compacted. Watchers that start after rev are unaffected.
+// Reset tells the hub that the store was replaced by a checkpoint at revision rev. The hub was
+// never notified of the events that the replacement skipped. Watchers read those events from
+// history, or are canceled if the events are compacted. Watchers that start after rev are
+// unaffected.
 func (h *Hub) Reset(rev int64) {
 	last, demoted := h.reset(rev)
 	h.log.Info("a checkpoint replaced the store; watchers will catch up by reading the missed events from the new store", "from_revision", last, "to_revision", rev, "watchers", demoted)

@@ -78,8 +78,8 @@ func TestOneEncodingIsSharedByAllWatchers(t *testing.T) {
 	for _, n := range got {
 		counts[n]++
 	}
-	// The first put has no previous value, so all four watchers share one encoding. The second has
-	// two encodings.
+	// The first put has no previous value, so all four watchers share one encoding. The second put
+	// is encoded twice: with and without its previous value.
 	if counts[4] != 1 || counts[2] != 2 || len(got) != 3 {
 		t.Errorf("encodings by number of watchers: %v, want one for four watchers and two for two each", counts)
 	}

@@ -137,8 +137,8 @@ func (s *Stream) Resume() {
 	s.hub.paused.Add(-int64(s.mu.live))
 }
 
-// overPaused reports whether a paused stream would exceed its limits if it added "extra" bytes to
-// the "queued" bytes that it already holds.
+// overPaused reports whether a paused stream would exceed its limits by queuing more bytes. The
+// arguments are the bytes that it already holds and the bytes that it would add.
 func (h *Hub) overPaused(queued, extra int) bool {
 	return queued+extra > pausedAllowance && h.paused.Load()+int64(extra) > pausedBudget
 }

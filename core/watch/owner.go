@@ -6,8 +6,8 @@ type owner struct {
 	watchers, keyBytes int
 }
 
-// extraKeyBytes is the total size of watched keys that each owner is allowed in addition to
-// keyBytesPerWatcher for each watcher.
+// extraKeyBytes is an allowance for long keys. An owner's watched keys may total this many bytes,
+// plus keyBytesPerWatcher for each of its watchers.
 const extraKeyBytes = 16 << 20
 
 // admitsLocked reports whether the limits allow another watcher for the named owner.

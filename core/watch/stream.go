@@ -69,7 +69,7 @@ type Stream struct {
 // maxControls is how many control responses may be queued before Admit blocks.
 const maxControls = 256
 
-// maxCompacted is how many ids canceled by compaction a stream remembers.
+// maxCompacted is how many IDs of watchers canceled by compaction a stream remembers.
 const maxCompacted = 256
 
 // lockBatch is how many watchers a bulk operation handles per acquisition of Hub.mu, so that it
@@ -99,8 +99,8 @@ func (s *Stream) ExcludeFromStats() {
 	s.hub.mu.internal.streams++
 }
 
-// Watch registers a watcher. The stream answers with a Created response, which
-// is also Canceled and carries Err if the request is refused.
+// Watch registers a watcher and queues a Created response. If the request is refused, that response
+// also has Canceled and Err set.
 func (s *Stream) Watch(r Request) {
 	if len(r.Key) == 0 {
 		r.Key = []byte{0}
@@ -183,10 +183,10 @@ func (s *Stream) refuseLocked(err error) {
 	s.controlLocked(nil, Response{WatchID: InvalidID, Rev: s.hub.Rev(), Created: true, Canceled: true, Err: err})
 }
 
-// Cancel removes a watcher and queues a Canceled response after its pending events. Dropping those
-// events would leave a gap before queued progress responses. An unknown ID is ignored. If
-// compaction has already canceled the watcher, Cancel sends another response, because etcd's client
-// tracks the watcher until its own cancel request is answered.
+// Cancel removes a watcher and queues a Canceled response after its pending events. The events are
+// kept because a queued progress response may tell the client that they were delivered. An unknown
+// ID is ignored. If compaction has already canceled the watcher, Cancel queues a second Canceled
+// response, because etcd's client tracks the watcher until its own cancel request is answered.
 func (s *Stream) Cancel(id int64) {
 	h := s.hub
 	h.mu.Lock()
@@ -206,9 +206,9 @@ func (s *Stream) Cancel(id int64) {
 	s.controlLocked(nil, Response{WatchID: id, Rev: h.Rev(), Canceled: true})
 }
 
-// Revoke calls allowed with each watcher's key range, cancels the watchers for which it fails, and
-// returns their IDs. Each gets a Canceled response with the error. Their queued events are dropped,
-// because they may be newer than the permission change.
+// Revoke calls the given function with each watcher's key range. It cancels the watchers for which
+// the function returns an error, and returns their IDs. Each gets a Canceled response with the
+// error. Their queued events are dropped, because they may be newer than the permission change.
 func (s *Stream) Revoke(allowed func(interval.Range) error) (ended []int64) {
 	h := s.hub
 	h.mu.Lock()
@@ -312,8 +312,8 @@ func (s *Stream) sortedLocked() []*watcher {
 	return ws
 }
 
-// controlLocked queues a response without events, strictly ordered with respect to earlier and
-// later events. w is set only for Tick's responses.
+// controlLocked queues a response without events. The response comes after all events queued so far
+// and before all later ones. w is set only for Tick's responses.
 func (s *Stream) controlLocked(w *watcher, r Response) {
 	s.mu.barrier = s.mu.queue.push(entry{kind: kindControl, w: w, ctl: &r})
 	s.mu.controls++

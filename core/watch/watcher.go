@@ -39,7 +39,7 @@ type Response struct {
 // InvalidID is the WatchID of a response that concerns no single watcher.
 const InvalidID = -1
 
-// A watcher is one watch registration. The fields from next onward belong to the hub (under Hub.mu)
+// A watcher is one watch registration. Its last group of fields belongs to the hub (under Hub.mu)
 // while the watcher is synced, and to the stream's reader goroutine while it is behind. Ownership
 // is transferred under Stream.mu.
 type watcher struct {
@@ -73,7 +73,8 @@ type watcher struct {
 	overflow  int64      // first revision left for a later batch, or 0
 }
 
-// wants reports whether an event with a matching key passes the filters and start revision.
+// wants reports whether ev passes the watcher's filters and is not before its start revision. It
+// assumes that the event's key matches.
 func (w *watcher) wants(ev *mvcc.Event) bool {
 	if ev.Delete {
 		return !w.noDelete && ev.Rev >= w.next
@@ -82,8 +83,8 @@ func (w *watcher) wants(ev *mvcc.Event) bool {
 }
 
 // collect adds an event to w.collected and reports whether it is the watcher's first in this batch.
-// If the cost exceeds limit, the event's revision and all later ones are left to be read from
-// history.
+// If the total cost of the collected events exceeds limit, the event's revision and all later ones
+// are left to be read from history.
 func (w *watcher) collect(c *encoder, limit int) (first bool) {
 	if w.overflow != 0 {
 		return false

@@ -29,7 +29,8 @@ func authError(status int, format string, args ...any) error {
 // response.
 type authCall func(q *http.Request, name string) (status int, body any, err error)
 
-// authCalls returns the handlers by method for a path below /v2/auth, if the path exists.
+// authCalls returns the handlers for a path below /v2/auth, keyed by HTTP method. ok is false if
+// there is no such path.
 func (h *Handler) authCalls(kind, name string) (calls map[string]authCall, allowed string, ok bool) {
 	all := name == ""
 	switch {
@@ -102,7 +103,8 @@ func (h *Handler) enableAuth(q *http.Request, _ string) (int, any, error) {
 	if err == nil && !on {
 		_, err = h.users.AuthEnable(q.Context(), &pb.AuthEnableRequest{})
 	} else if err == nil {
-		// Only root may learn that authentication is already enabled. UserList checks for root.
+		// Only root may learn that authentication is already enabled. UserList is called only
+		// because it fails for other users.
 		if _, err = h.users.UserList(q.Context(), &pb.AuthUserListRequest{}); err == nil {
 			err = authError(http.StatusConflict, "already enabled")
 		}

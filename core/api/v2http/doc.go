@@ -14,7 +14,7 @@
 //     (plan.go), and one transaction executes the plan if its preconditions still hold. Otherwise
 //     the transaction returns the new state, and the write is planned again (write.go).
 //   - A watch is a v3 watch (watch.go), translated to v2 events (event.go). v3 does not distinguish
-//     a set from an update, or an expiry from a delete, so each change records its kind; see
+//     a set from an update, or an expiry from a delete, so the kind of change is stored too; see
 //     machine.Origin.
 //   - A node with a TTL has its own lease, whose ID encodes the expiration time (ttl.go).
 //
@@ -29,8 +29,8 @@
 // # Directories
 //
 // A directory exists wherever there is a key below a path. An explicit directory, which may be
-// empty or have a TTL, is the v3 key "/a/". When its lease ends, its contents are deleted in the
-// same revision, including v3 keys.
+// empty or have a TTL, is stored as a marker key: the v3 key "/a/" for the directory /a. When the
+// marker's lease ends, the contents are deleted in the same revision, including v3 keys.
 //
 // v3 allows a path to be both a value and a directory. v2 then sees the directory. The value is
 // unaffected and becomes visible when the directory is deleted.
@@ -41,9 +41,9 @@
 //
 // # Differences from etcd
 //
-//   - An implicit directory has the created index of its oldest key. When a v2 request deletes its
-//     last key, the directory stays and gets its own key, "/a/", which v3 clients see. When the
-//     last key expires, or a v3 client deletes it, the directory disappears.
+//   - A directory without a marker key has the created index of its oldest key. When a v2 request
+//     deletes its last key, the directory stays and gets a marker key, which v3 clients see. When
+//     the last key expires, or a v3 client deletes it, the directory disappears.
 //   - A path has at most 128 segments, and is writable if it has at most 62, because each segment
 //     takes two operations of a transaction (--max-txn-ops).
 //   - History reaches back to the last compaction instead of a thousand events.
@@ -51,9 +51,9 @@
 //   - Several keys may change in one revision, through a v3 transaction or leases that end
 //     together. A stream reports all of them. A client that polls with the next waitIndex after
 //     each event gets only the first.
-//   - An in-order key is named after the index that its write was expected to have. Other writes
-//     may come first, so names always increase but do not always equal the key's index.
-//   - A TTL is raised to the minimum lease TTL, one and a half election timeouts.
+//   - An in-order key (created with POST) is named after the index that its write was expected to
+//     have. Names always increase, but differ from the key's index if other writes came first.
+//   - A short TTL is raised to the minimum lease TTL, which is one and a half election timeouts.
 //   - A node shows the expiration computed when its TTL was set, even if a v3 client renews the
 //     lease. Keys attached to leases granted through v3 show no expiration.
 //   - During an upgrade the cluster accepts v2 writes once all members support machine.Origin.

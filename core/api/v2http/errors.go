@@ -56,7 +56,7 @@ var errorCodes = map[int]struct {
 	codeRootReadOnly:  {"Root is read only", http.StatusBadRequest},
 	codeDirNotEmpty:   {"Directory not empty", http.StatusForbidden},
 	codeUnauthorized:  {"The request requires user authentication", http.StatusUnauthorized},
-	// not 5xx, which v2 clients retry
+	// not a 5xx status, because v2 clients would retry the request
 	codeQuota:          {"Prefix quota exceeded", http.StatusForbidden},
 	codePrevValue:      {"PrevValue is Required in POST form", http.StatusBadRequest},
 	codeTTLNotNumber:   {"The given TTL in POST form is not a number", http.StatusBadRequest},

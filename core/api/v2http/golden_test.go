@@ -40,8 +40,8 @@ type exchange struct {
 	Member  string // "leader" or "follower", in a cluster of three
 	Stop    bool   // stop both followers
 
-	// These fields record that etcd consumed a number of indices (Skipped) after a given index
-	// (After), for auth changes or for requests that Muster rejects.
+	// These fields record that etcd used up Skipped indices following the index After. It used them
+	// for auth changes, or for requests that Muster rejects.
 	After, Skipped int
 }
 
@@ -181,7 +181,8 @@ func (r *replay) compare(a *pendingResponse) {
 	}
 }
 
-// indices makes the two servers' indices comparable by counting from the first write.
+// indices converts a server's indices to offsets from its first write, so that those of Muster and
+// etcd can be compared.
 type indices struct {
 	first   int
 	skipped []gap
@@ -285,7 +286,7 @@ func masked(v any, name string, i *indices) any {
 		case "modifiedIndex", "createdIndex", "index":
 			return i.relative(fmt.Sprint(int(v)))
 		case "ttl":
-			return int(v+5) / 10 // allow for a slow machine
+			return int(v+5) / 10 // round the TTL, because it counts down further on a slow machine
 		}
 	case string:
 		switch name {

@@ -29,8 +29,9 @@ type Config struct {
 	ClusterID uint64
 	// Status returns the member's current status.
 	Status func() Status
-	// Allow blocks until the cluster can record the v2 action of each change. That becomes possible
-	// shortly after the cluster's first election. If Allow is nil, writes never wait.
+	// Allow blocks until the cluster can store the v2 action (such as "set" or "update") with each
+	// change. That becomes possible shortly after the cluster's first election. If Allow is nil,
+	// writes never wait.
 	Allow func(context.Context) error
 	// Followers holds the followers' response times.
 	Followers *Followers

@@ -26,8 +26,8 @@ type record struct {
 	value             string
 	created, modified int64
 	lease             int64
-	// v2 is set if the key was written through v2. A directory marker written through v2 also owns
-	// the directory's contents.
+	// v2 is set if the key was written through v2. If such a key is a directory marker, the end of
+	// its lease also deletes the directory's contents.
 	v2 bool
 }
 
@@ -44,8 +44,8 @@ type modelEvent struct {
 	prevRev     int64 // the revision of the previous value
 }
 
-// visible reports whether a v2 watcher of p receives e. A watcher inside a deleted directory
-// receives the deletion if the directory had any keys.
+// visible reports whether a v2 watcher of p receives e. If e deletes a directory above p, the
+// watcher receives e only if a key at or below p was deleted too.
 func (m *model) visible(e modelEvent, p string, recursive bool) bool {
 	at, below := strings.TrimSuffix(e.key, "/"), strings.TrimSuffix(p, "/")+"/"
 	return at == p || recursive && strings.HasPrefix(at, below) && !strings.Contains(at[len(below)-1:], "/_") ||
@@ -152,8 +152,8 @@ func (m *model) removeDir(action, p string) {
 	m.events = append(m.events, modelEvent{m.rev, action, p + "/", 0})
 }
 
-// preserveParent adds a marker key to the parent of p, without an event, if p was the parent's last
-// key.
+// preserveParent adds a marker key to the parent of p if deleting p has left the parent empty. It
+// causes no event.
 func (m *model) preserveParent(p string) {
 	if dir := path.Dir(p); dir != "/" && !m.isDir(dir) {
 		m.keys[dir+"/"] = record{created: m.rev, modified: m.rev, v2: true}

@@ -55,9 +55,9 @@ func (n *Node) setExpiration(lease int64, now time.Time) {
 	}
 }
 
-// dirNode returns the directory p with its children. The slice below holds the sorted v3 keys that
-// begin with dirKey(p). Keys that are not valid v2 paths are skipped. A path that is both a value
-// and a directory is shown as the directory.
+// dirNode returns the directory p with its children. It builds them from the sorted v3 keys that
+// begin with dirKey(p), and skips keys that are not valid v2 paths. A path that is both a value and
+// a directory is shown as the directory.
 func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) *Node {
 	root := &Node{Key: p, Dir: true}
 	nodes := map[string]*Node{p: root}
@@ -86,8 +86,9 @@ func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) 
 	return root
 }
 
-// makeDirs returns the node for a directory path. It creates the node if necessary, and any missing
-// ancestors under the directory top. A directory's created index is that of its oldest key.
+// makeDirs returns the node of the directory whose path is the parameter at. If necessary, it
+// creates that node and its ancestors, up to the directory named by top. A directory's created
+// index is that of its oldest key.
 func makeDirs(nodes map[string]*Node, at, top string, kv *mvccpb.KeyValue) *Node {
 	d := nodes[at]
 	var parent *Node

@@ -115,7 +115,8 @@ func (p *plan) update(r *request, s *pathState, lease int64, now time.Time) erro
 	if r.value != "" {
 		return newError(codeNotFile, p.key, s.header.Revision)
 	}
-	// Only a directory's TTL can change, and that requires a marker key.
+	// The TTL is the only thing that an update can change in a directory. To have a TTL, the
+	// directory needs a marker key.
 	p.dir, p.prev = true, s.target.node(now)
 	p.guard(unchanged(s.target.oldest))
 	kind := p.kind
@@ -126,7 +127,8 @@ func (p *plan) update(r *request, s *pathState, lease int64, now time.Time) erro
 	return nil
 }
 
-// swap plans to overwrite an existing value that meets the request's conditions.
+// swap plans to overwrite an existing value, provided that the value meets the request's
+// conditions.
 func (p *plan) swap(r *request, s *pathState, lease int64) error {
 	if err := p.compare(r, s); err != nil {
 		return err
@@ -204,7 +206,7 @@ func (p *plan) delete(r *request, s *pathState, now time.Time) error {
 	return nil
 }
 
-// guardAncestors adds the condition that no value has been created at the path of any ancestor.
+// guardAncestors makes the plan conditional on no ancestor of the path having become a value.
 func (p *plan) guardAncestors(s *pathState) {
 	for i := range s.ancestors {
 		if s.ancestors[i].file == nil {
@@ -241,7 +243,7 @@ func (p *plan) writeValue(r *request, lease int64) {
 	}
 }
 
-// put adds a put and a read of its result.
+// put adds two operations to the plan: the put r, and a read of the key that it stores.
 func (p *plan) put(r *pb.PutRequest, o machine.Origin) {
 	p.ops = append(p.ops,
 		&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: o.MarkPut(r)}},

@@ -57,7 +57,7 @@ func (h *Handler) getOnce(ctx context.Context, r *request) (*Event, *pb.Response
 	return nil, nil, s.missing()
 }
 
-// getValue is like get, for a caller that may not read the keys below the path.
+// getValue is like get, for a caller that lacks permission to read the keys below the path.
 func (h *Handler) getValue(ctx context.Context, r *request) (*Event, *pb.ResponseHeader, error) {
 	s, err := h.readRestricted(ctx, r.path)
 	switch {

@@ -34,7 +34,7 @@ func (g *grants) len() int {
 	return len(g.KV.Read) + len(g.KV.Write)
 }
 
-// maxChanges bounds the auth changes in one request, since each is a separate proposal.
+// maxChanges bounds the auth changes in one request, since each is a separate Raft proposal.
 const maxChanges = 1000
 
 var errTooManyChanges = authError(http.StatusBadRequest, "A request may name at most %d roles or permissions: split it into several requests", maxChanges)

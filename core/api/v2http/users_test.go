@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// withoutPasswords removes the password from a request, because hashing is slow, and appends it to
-// sent.
+// withoutPasswords removes the password from a request and appends the password to *sent. This
+// avoids hashing it, which is slow.
 func withoutPasswords(request any, sent *[]string) {
 	switch r := request.(type) {
 	case *pb.AuthUserAddRequest:

@@ -78,7 +78,7 @@ func openVersions(t *testing.T) (*versions, error) {
 	return v, nil
 }
 
-// follow opens a stream from an index, or from now if from is 0.
+// follow opens a watch stream that begins at the given index, or at the current one if that is 0.
 func (v *versions) follow(ctx context.Context, f *follower, from int64) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	f.ResponseRecorder = httptest.NewRecorder()
@@ -270,7 +270,8 @@ func (v *versions) doV2(ctx context.Context, h *modeltest.History, s modeltest.S
 	return nil
 }
 
-// aim turns a write into a swap or delete whose conditions hold, since random conditions seldom do.
+// aim turns w into a conditional swap or delete whose conditions are met. Random conditions are
+// seldom met.
 func (m *model) aim(w *write, s modeltest.Step) {
 	values := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return !m.isValue(p) })
 	if len(values) == 0 {
@@ -387,8 +388,8 @@ func TestBothVersionsShowWhatTheModelHas(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 20}, playInBubble, simbug.EndsForeignLease)
 }
 
-// The model test found these bugs: a refresh failed to create a node, watchers saw a directory's
-// refresh, and both cases leaked a lease.
+// The model test found two bugs: a refresh failed to create a node, and watchers saw a directory's
+// refresh. Both bugs also leaked a lease.
 func TestDirectoryRefreshLeaksNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, err := openVersions(t)

@@ -58,7 +58,8 @@ func (h *Handler) watch(w http.ResponseWriter, q *http.Request, r *request) {
 	}
 }
 
-// openWatch starts a v3 watch from the request's path to end, or on the path alone if end is empty.
+// openWatch starts a v3 watch on the key range [r.path, end), or on the key r.path alone if end is
+// empty.
 func (h *Handler) openWatch(ctx context.Context, r *request, end string) (pb.Watch_WatchClient, *pb.WatchResponse, error) {
 	stream, err := h.events.Watch(ctx, callSize)
 	if err != nil {

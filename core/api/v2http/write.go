@@ -90,7 +90,8 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 	}
 }
 
-// commit executes txn, adding keepParent if the caller may write the parent directory.
+// commit executes txn. It adds the operation keepParent to txn if the caller has permission to
+// write the parent directory.
 func (h *Handler) commit(ctx context.Context, txn *pb.TxnRequest, keepParent *pb.RequestOp) (*pb.TxnResponse, error) {
 	if keepParent != nil {
 		more := &pb.TxnRequest{Compare: txn.Compare, Success: append(slices.Clip(txn.Success), keepParent), Failure: txn.Failure}
@@ -114,7 +115,8 @@ func (h *Handler) readPathState(ctx context.Context, p string, stale bool) (*pat
 	return parsePathState(p, seen), nil
 }
 
-// readRestricted is like readPathState, for a caller that may read at most the value.
+// readRestricted is like readPathState, for a caller that lacks permission to read the keys above
+// or below p. It reads those keys with the server's identity.
 func (h *Handler) readRestricted(ctx context.Context, p string) (*pathState, error) {
 	value, err := h.kv.Range(ctx, &pb.RangeRequest{Key: []byte(p)})
 	if err != nil {

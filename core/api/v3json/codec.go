@@ -35,7 +35,7 @@ func (c *codec) Marshal(v any) ([]byte, error) {
 		b, err := c.JSONPb.Marshal(v)
 		return dropSpaces(b), err
 	}
-	// Preallocate: growing the buffer would produce five times the response's size in garbage.
+	// Preallocate the buffer. Growing it would produce garbage five times the size of the response.
 	b, err := c.MarshalAppend(make([]byte, 0, proto.Size(m)*3/2+256), m)
 	return dropSpaces(b), err
 }
@@ -87,8 +87,8 @@ func (s *splitter) next() (raw json.RawMessage, err error) {
 	return raw, err
 }
 
-// newDecoder returns a decoder that passes each JSON value in r to decode. A decoding error is
-// reworded by explain, and cancels the request.
+// newDecoder returns a decoder that passes each JSON value in r to the decode function. If decoding
+// fails, the decoder rewords the error with [explain] and cancels the request.
 func newDecoder(r io.Reader, decode func(raw []byte, v any) error) runtime.Decoder {
 	values := newSplitter(r)
 	return runtime.DecoderFunc(func(v any) error {

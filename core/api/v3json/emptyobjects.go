@@ -3,9 +3,9 @@ package v3json
 import "errors"
 
 const (
-	// minObjectBytes is the lowest average size of the JSON objects in a meaningful request. A
-	// typical small object is {"key":"YQ=="}. An empty object takes two bytes as JSON, but hundreds
-	// once it is decoded.
+	// minObjectBytes is the lowest average object size that is accepted in a request with many JSON
+	// objects. A typical small object is {"key":"YQ=="}. The limit exists because an empty object
+	// takes two bytes as JSON, but hundreds once it is decoded.
 	minObjectBytes = 8
 	// fewObjects is the number of objects that a request may have regardless of their size.
 	fewObjects = 1000
@@ -34,8 +34,8 @@ func (o *objectCounter) read(b []byte) {
 	}
 }
 
-// mostlyEmpty reports whether the objects counted so far, which took the given number of bytes, are
-// both numerous and smaller than minObjectBytes on average.
+// mostlyEmpty reports whether the request so far has more than fewObjects objects, with an average
+// size below minObjectBytes. The argument is the number of bytes read so far.
 func (o *objectCounter) mostlyEmpty(bytes int64) bool {
 	return o.n > fewObjects && int64(o.n)*minObjectBytes > bytes
 }

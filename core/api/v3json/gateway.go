@@ -80,7 +80,8 @@ func New(cfg Config) (*Gateway, error) {
 	return g, nil
 }
 
-// matchHeader forwards the trace propagation headers and the library's defaults as gRPC metadata.
+// matchHeader selects the HTTP headers that are forwarded as gRPC metadata: those that propagate
+// traces, and those that grpc-gateway forwards by default.
 func matchHeader(header string) (string, bool) {
 	switch header {
 	case "Traceparent", "Tracestate", "Baggage":
@@ -135,7 +136,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	switch how := q.Header.Get(BytesHeader); how {
 	case "", "base64":
-		// Treat every body as JSON, because curl declares a form by default.
+		// Treat every body as JSON, because curl sends the content type of a form by default.
 		q.Header.Del("Accept")
 		q.Header.Del("Content-Type")
 	case "text":
@@ -149,8 +150,8 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	defer cancel(nil)
 	q = q.WithContext(ctx)
 	b := &body{ReadCloser: q.Body, cancel: cancel, maxBytes: g.maxBytes}
-	// Only streamed bodies need a meter here. The bytes of other bodies are already charged to the
-	// budget.
+	// Only a streamed body needs a meter, which charges its messages to the memory budget. Other
+	// bodies are already charged.
 	if slices.Contains(bidiPaths, q.URL.Path) && !httpx.IsWebSocket(q) {
 		b.meter = budget.NewMeter(ctx, q.Body)
 		defer b.meter.Close()

@@ -52,7 +52,7 @@ func (t *textTypes) add(f protoreflect.FileDescriptor) error {
 		var err error
 		need := f.Imports().Get(i).FileDescriptor
 		if need.IsPlaceholder() {
-			// etcd's files import each other by longer names than they are registered under.
+			// etcd's files are imported by their full paths, but registered under their base names.
 			if need, err = protoregistry.GlobalFiles.FindFileByPath(path.Base(need.Path())); err != nil {
 				return err
 			}

@@ -24,8 +24,8 @@ import (
 // and maintain leadership.
 //
 // An admitted call counts against the capacity until its handler starts. If the client disconnects
-// first, the handler never starts, so reconcile corrects the count when the member is lightly
-// loaded.
+// first, the handler never starts and the call remains counted. The reconcile method removes such
+// calls from the count when the member is lightly loaded.
 type admission struct {
 	room    func() (free, of int)
 	bounded map[string]*method
@@ -89,7 +89,8 @@ func (a *admission) refuses(ctx context.Context, method string) bool {
 // maxDelayed returns how many rejections a member with the given capacity may delay at a time.
 func maxDelayed(room int) int64 { return int64(room / 4) }
 
-// chargeAddress returns a context whose commands count against the share of the client's host.
+// chargeAddress returns a context whose writes are attributed to the host in address. They count
+// against that host's share of the write capacity.
 func chargeAddress(ctx context.Context, address string) context.Context {
 	if host, _, err := net.SplitHostPort(address); err == nil && host != (access.Part{}).Network() {
 		address = host
@@ -97,8 +98,9 @@ func chargeAddress(ctx context.Context, address string) context.Context {
 	return node.WithAddress(ctx, address)
 }
 
-// refuse records that the node rejected a write of size bytes, so that tap can reject the caller's
-// next writes early. It waits for the pacer's delay, and then returns the error for the client.
+// refuse records that the node rejected a write, so that tap can reject the caller's next writes
+// early. It waits as long as the pacer requires for a write of this size, and then returns the
+// error for the client.
 func (a *admission) refuse(ctx context.Context, size int) error {
 	if o, ok := originOf(ctx); ok {
 		method, _ := grpc.Method(ctx)

@@ -47,8 +47,8 @@ func (l allowanceListener) Accept() (net.Conn, error) {
 	return conn, err
 }
 
-// bounded returns account, or budget.Unbounded if the caller has full access: it has the root role,
-// or authentication is disabled.
+// bounded returns the budget account to charge. That is the given account, unless the caller has
+// the root role or authentication is disabled. In those cases it is budget.Unbounded.
 func (l *limits) bounded(account string) string {
 	if state := l.guard.node.View().Auth; !state.Enabled || state.CheckAdmin(account) == nil {
 		return budget.Unbounded
@@ -56,8 +56,9 @@ func (l *limits) bounded(account string) string {
 	return account
 }
 
-// openTab returns a budget.Tab that is charged with cost plus the size of the call's headers. An
-// in-process call is not charged, because the client's request was charged when it arrived.
+// openTab opens a budget.Tab, which counts a call's memory, and charges it cost bytes plus the size
+// of the call's headers. An in-process call is not charged, because the client's request was
+// charged when it arrived.
 func (l *limits) openTab(ctx context.Context, cost int, account func() string) (*budget.Tab, error) {
 	o, ok := originOf(ctx)
 	if !ok {
@@ -71,7 +72,7 @@ func (l *limits) openTab(ctx context.Context, cost int, account func() string) (
 	return tab, nil
 }
 
-// openCallTab is like openTab, for a unary call that the guard may not have seen yet.
+// openCallTab is like openTab, for a unary call whose caller may not have been authenticated yet.
 func (l *limits) openCallTab(ctx context.Context, cost int) (*budget.Tab, error) {
 	return l.openTab(ctx, cost, func() string { return l.bounded(l.accountOfRequest(ctx)) })
 }

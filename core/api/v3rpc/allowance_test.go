@@ -35,7 +35,8 @@ func (a *authFixture) addUsers() {
 	a.enable()
 }
 
-// serveUsers is like serve, with the users of addUsers and a node that wraps n.
+// serveUsers is like serve, but also calls addUsers. The server runs on the given node, which must
+// wrap n.
 func serveUsers(t *testing.T, n *fakeNode, node Node) *authFixture {
 	conn, s := serve(t, n, func(c *Config) { c.Node = node }, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
 	a := &authFixture{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}

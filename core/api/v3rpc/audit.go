@@ -24,7 +24,8 @@ func (a *authServer) audit(ctx context.Context, r *pb.InternalRaftRequest, err e
 	if err != nil {
 		level := slog.LevelWarn
 		if p, ok := peer.FromContext(ctx); ok && p.Addr == (access.Part{Name: "founding"}) {
-			// every initial member attempts this change, and only the first succeeds
+			// Every founding member of the cluster attempts this change, and only the first
+			// succeeds.
 			level = slog.LevelDebug
 		}
 		a.log.LogAttrs(ctx, level, "failed to change users or roles", append(attrs, slog.Any("error", err))...)

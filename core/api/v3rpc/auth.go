@@ -114,7 +114,8 @@ func (a *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRev
 	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleRevokePermission: r}, new(pb.AuthRoleRevokePermissionResponse))
 }
 
-// read returns the auth state after a read barrier, if the caller is root or allowed returns true.
+// read returns the auth state after a read barrier. It fails unless the caller is root or the
+// function allowed returns true for the caller.
 func (a *authServer) read(ctx context.Context, allowed func(s *auth.State, caller string) bool) (*auth.State, error) {
 	if err := a.node.ReadBarrier(ctx); err != nil {
 		return nil, toStatus(err)

@@ -390,7 +390,7 @@ func TestAuthChangesAreLoggedWithCaller(t *testing.T) {
 			t.Errorf("%s is missing:\n%s", want, log)
 		}
 	}
-	// This call is denied, but it is not one that requires the root role.
+	// This call is denied but must not be logged, because it does not require the root role.
 	_, _ = a.auth.UserGet(t.Context(), &pb.AuthUserGetRequest{Name: "eve"})
 	if text := log.String(); strings.Count(text, "refused a call") != 1 || strings.Count(text, "user=bob") != 1 {
 		t.Errorf("too much is logged:\n%s", text)
@@ -413,7 +413,7 @@ func TestDeniedAdminCallLogIsRateLimited(t *testing.T) {
 	})
 }
 
-// An unset variable easily produces an empty password, which must not allow a login.
+// An unset shell variable easily produces an empty password, which must not allow a login.
 func TestEmptyPasswordCannotLogIn(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	c := pb.NewAuthClient(conn)

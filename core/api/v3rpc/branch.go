@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// heavyBranch is the amount of work above which an unlikely branch is omitted from a txn.
+// heavyBranch is the estimated work from which a txn's branch counts as expensive; see writeTxn.
 const heavyBranch = 1 << 20
 
 // writeTxn proposes a txn that may write.
@@ -30,7 +30,8 @@ func (k *kvServer) writeTxn(ctx context.Context, r *pb.TxnRequest) (any, error) 
 	return k.proposeTxn(ctx, r, func(bool) bool { return true })
 }
 
-// proposeTxn returns the reply to a txn, or nil if accept rejects the outcome of its comparisons.
+// proposeTxn proposes a txn and returns its reply. It passes the outcome of the txn's comparisons
+// to the function accept, and returns a nil reply if that function returns false.
 func (k *kvServer) proposeTxn(ctx context.Context, r *pb.TxnRequest, accept func(succeeded bool) bool) (any, error) {
 	a := k.limits.newReservation(ctx)
 	defer a.close()
@@ -66,7 +67,7 @@ func (k *kvServer) withoutHeavyBranch(ctx context.Context, r *pb.TxnRequest) (le
 	if work := branchWork(view, other); work < heavyBranch || work < 2*branchWork(view, taken) {
 		return nil, false
 	}
-	// These errors depend on both branches, so the full txn must be proposed.
+	// The errors for these three cases depend on both branches, so propose the full txn.
 	if view.HasAlarm(pb.AlarmType_NOSPACE) || k.checkSize(proto.Size(r)) != nil || !mayRun(ctx, view, r) {
 		return nil, false
 	}

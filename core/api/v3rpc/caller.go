@@ -151,14 +151,14 @@ func token(ctx context.Context) string {
 	return ""
 }
 
-// A carrier passes a caller and its address over an in-process connection as gRPC metadata. The
-// keys are chosen at random on each start, so a client cannot forge them through a gateway that
-// forwards headers.
+// A carrier passes a caller's identity and address over an in-process connection as gRPC metadata.
+// The metadata keys are chosen at random on each start, so a client cannot forge them through a
+// gateway that forwards headers.
 type carrier struct {
 	header, from string
 	// via is the metadata key that carries the client's address in calls made by a mounted gRPC
-	// service. Such calls count as internal, because the client's own call has already been
-	// counted.
+	// service, such as the lock service. Such calls are treated as internal, because the metrics
+	// have already counted the client's own call.
 	via string
 }
 
@@ -235,12 +235,12 @@ func (c carrier) unpack(ctx context.Context) (caller access.Caller, ok bool) {
 	if len(v) == 0 {
 		return caller, false
 	}
-	// Use the last value: a call made for a caller may lead to further calls for that caller.
+	// Use the last value, because each nested in-process call appends another one.
 	revision, user, _ := strings.Cut(v[len(v)-1], " ")
 	n, err := strconv.ParseUint(revision, 10, 64)
 	return access.Caller{User: user, Revision: n}, err == nil
 }
 
-// ForCaller returns a context whose calls on an in-process connection use the identity of the
-// caller in ctx instead of that of the component that owns the connection.
+// ForCaller returns a context for calls on an in-process connection. The calls use the identity of
+// the caller in ctx, not the identity of the component that owns the connection.
 func (s *Server) ForCaller(ctx context.Context) context.Context { return s.guard.carrier.pack(ctx) }

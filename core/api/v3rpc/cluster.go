@@ -52,7 +52,8 @@ func (c *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequ
 	return &pb.MemberRemoveResponse{Header: c.memberHeader(), Members: membersOf(all)}, nil
 }
 
-// MemberUpdate validates URLs like MemberAdd. etcd accepts URLs here that it cannot dial.
+// MemberUpdate validates URLs as MemberAdd does. etcd's MemberUpdate is less strict, and accepts
+// URLs that it cannot dial.
 func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
 	if err := c.checkSize(proto.Size(r)); err != nil {
 		return nil, err
@@ -91,8 +92,8 @@ func memberOf(m membership.Member) *pb.Member {
 }
 
 // parsePeerURLs accepts URLs that are valid in etcd and that a member can dial: scheme, host and
-// port, or a Unix socket. The check is strict because adding an unreachable voter can lose the
-// quorum that is needed to remove it again.
+// port, or a Unix socket. The check is strict because adding an unreachable voter can cost the
+// cluster its quorum, without which the voter cannot be removed again.
 func parsePeerURLs(given []string) ([]string, error) {
 	if len(given) == 0 {
 		return nil, rpctypes.ErrGRPCMemberBadURLs

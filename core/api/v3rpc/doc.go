@@ -7,7 +7,7 @@
 //   - [Node] is the interface that the services need from the member. *node.Node implements it.
 //   - [WatchServer] implements the Watch service on a watch.Hub.
 //   - The access table ([access.Methods]) lists every method and the access it requires. Calls to
-//     unlisted methods are rejected, and NewServer fails if a service has one.
+//     other methods are rejected, and NewServer fails if a service has a method not in the table.
 //   - The error table (errors.go) maps Muster's errors to etcd's strings and codes.
 //
 // # Fast paths
@@ -23,15 +23,15 @@
 //
 // # Limits
 //
-// Calls share the member's budget.Budget per user (limits.go). A large reply waits for memory
+// The member's budget.Budget is divided among users (limits.go). A large reply waits for memory
 // before it is built and stays charged until the transport has written it (reservation.go,
 // estimate.go). A long scan waits for a concurrency slot, and a stream sends no faster than its
 // client reads (limitedstream.go). Small calls bypass these limits.
 //
 // # Concurrency
 //
-// A Server is safe for concurrent use. It owns one goroutine, stopped by Shutdown, which ends
-// require-leader streams when there is no leader. Each watch or keep-alive stream has a receiving
+// A Server is safe for concurrent use. It owns one goroutine, stopped by Shutdown, which ends the
+// streams that require a leader when there is none. Each watch or keep-alive stream has a receiving
 // goroutine that ends with the stream. Handlers share only the Node and the hub, which must be safe
 // for concurrent use.
 //
@@ -39,8 +39,8 @@
 //
 //   - The executed request is the one that was validated: a request that is not canonically encoded
 //     is re-encoded before it is proposed.
-//   - A call that names a history ID is rejected if the cluster has since been restored or
-//     replaced (history.go).
+//   - A call that names a history ID is rejected if the cluster has since been restored or replaced
+//     (history.go).
 //   - A reply aliases immutable stored bytes or its own memory, never a request's buffer.
 //   - A request's content is never logged, except for the users, roles and keys named in a change
 //     of permissions (audit.go). Traces contain keys too. Neither contains values.

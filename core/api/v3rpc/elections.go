@@ -13,15 +13,15 @@ const (
 	leaderMethod  = "/v3electionpb.Election/Leader"
 	observeMethod = "/v3electionpb.Election/Observe"
 
-	// electionTurnTime limits how long an Observe call keeps its concurrency slot if there is no
-	// leader to report.
+	// electionTurnTime limits how long an Observe call keeps its concurrency slot if the observed
+	// election has no leader to report.
 	electionTurnTime = time.Second
 )
 
 // electionTurn waits for a concurrency slot if a request reads an election with large values. The
-// slot is needed because the election service keeps the leader's value in memory between its own
-// calls, and that memory is not charged to the budget. The caller must call leave once it has
-// charged the reply.
+// slot is needed because the election service keeps the value of the election's leader in memory
+// between its own calls, and that memory is not charged to the budget. The caller must call leave
+// once it has charged the reply to the budget.
 func (l *limits) electionTurn(ctx context.Context, request any) (leave func(), err error) {
 	r, ok := request.(interface{ GetName() []byte })
 	if !ok || !hasLargeValue(l.guard.node.View().KV, string(r.GetName())+"/") {

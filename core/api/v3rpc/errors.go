@@ -24,9 +24,9 @@ type translation struct{ ours, wire error }
 
 // errorTable maps internal errors to gRPC statuses.
 //
-// Two rows differ from etcd, which mistakenly maps "too many requests" and "not enough started
-// members" to client-side error values, so that they are sent as Unknown. Here they have the codes
-// that etcd declares.
+// Two rows differ from etcd: "too many requests" and "not enough started members". By mistake, etcd
+// maps them to error values meant for clients, so they are sent with the code Unknown. Here they
+// have the codes that etcd declares for them.
 func errorTable() []translation {
 	return []translation{
 		{mvcc.ErrCompacted, rpctypes.ErrGRPCCompacted},
@@ -98,8 +98,8 @@ func errorTable() []translation {
 }
 
 // detailedErrors lists the errors that are sent with their own text, because the text names a key
-// prefix. Released SDKs treat ResourceExhausted as a write that was definitely not executed only if
-// the message begins with "etcdserver: ".
+// prefix. A ResourceExhausted message must begin with "etcdserver: ". Only then do released SDKs
+// conclude that the write was definitely not executed.
 var detailedErrors = [...]struct {
 	ours   error
 	code   codes.Code

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// skipsPerKey is how many deleted keys a scan passes in the time that it takes to examine one key.
+// skipsPerKey is how many deleted keys a scan can skip in the time needed to examine one live key.
 const skipsPerKey = 16
 
 // keysExamined estimates how many keys, live or deleted, a range request examines. The estimate
@@ -24,7 +24,7 @@ func keysExamined(view *mvcc.View, o mvcc.RangeOptions) int64 {
 
 func asKeys(examined, skipped int64) int64 { return examined + skipped/skipsPerKey }
 
-// readOf returns the range whose records the reply to op contains, if any.
+// readOf returns the key range that op reads for its reply. ok is false if op returns no records.
 func readOf(op *pb.RequestOp) (o mvcc.RangeOptions, ok bool) {
 	if r := op.GetRequestRange(); r != nil {
 		return mvcc.RangeOptions{
@@ -93,8 +93,8 @@ func txnReplySize(view *machine.View, r *pb.TxnRequest) int {
 type txnCost struct{ size, reads int }
 
 // add returns the receiver's cost plus the cost of the more expensive branch of r. The argument
-// "earlier" lists the preceding puts, which reads in r can see. The result "all" lists those puts
-// plus the puts of both branches.
+// "earlier" lists the puts that precede r, whose values are visible to the reads in r. The result
+// "all" lists those puts plus the puts of both branches.
 func (before txnCost) add(view *machine.View, r *pb.TxnRequest, earlier []*pb.PutRequest) (most txnCost, all []*pb.PutRequest) {
 	const longAnswer, lookCost, opOverhead = 64 << 20, 16, 64
 	all = earlier
@@ -125,7 +125,8 @@ func (before txnCost) add(view *machine.View, r *pb.TxnRequest, earlier []*pb.Pu
 	return most, all
 }
 
-// putsSize returns the size of the records that puts add to a later range of the same txn.
+// putsSize returns how many bytes the given puts add to the reply of o, a later range read in the
+// same txn.
 func putsSize(puts []*pb.PutRequest, o mvcc.RangeOptions) (size int) {
 	const recordOverhead = 64
 	if o.CountOnly || o.Rev > 0 {

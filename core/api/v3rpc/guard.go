@@ -21,9 +21,9 @@ import (
 	"github.com/musterhq/muster/core/reqstats"
 )
 
-// guard applies the checks common to all calls: the access table, the rules for learners and
-// require-leader clients, and the metrics. Generated services use it through the interceptors. The
-// KV fast paths use it through guard.hot, which does not allocate.
+// guard applies what is common to all calls: the access table, the rules for learners and for
+// clients that require a leader, and the metrics. Generated services use it through the
+// interceptors. The KV fast paths use it through guard.hot, which does not allocate.
 type guard struct {
 	node       Node
 	authorizer *access.Authorizer
@@ -48,7 +48,7 @@ func (g *guard) method(full string) (*method, error) {
 	return nil, status.Errorf(codes.PermissionDenied, "muster: method %s cannot be called, because no access rule is defined for it", full)
 }
 
-// countedFor returns the variant of m whose counters apply to the caller.
+// countedFor returns m, or for an internal call the variant of m whose counters are not exported.
 func (g *guard) countedFor(ctx context.Context, m *method) *method {
 	if g.carrier.isInternal(ctx) {
 		return m.internal
@@ -93,8 +93,8 @@ func (g *guard) checkServable(ctx context.Context, m *method) (requireLeader boo
 	return g.checkLeader(ctx, m)
 }
 
-// checkLeader rejects a require-leader call while there is no leader. For a method that is served
-// from local state, it also waits for the member's initial catch-up.
+// checkLeader rejects a call that requires a leader while there is none. For a method that is
+// served from local state, it also waits until the member has caught up after starting.
 func (g *guard) checkLeader(ctx context.Context, m *method) (requireLeader bool, err error) {
 	if v := headerOf(ctx).requireLeader; len(v) > 0 && v[0] == rpctypes.MetadataHasLeader {
 		requireLeader = true
@@ -124,8 +124,8 @@ func servedLocally(full string) bool {
 // A hotHandler is a fast-path handler that decodes its own request.
 type hotHandler func(ctx context.Context, decode func(any) error) (any, error)
 
-// hot adapts serve to a grpc handler. It bypasses grpc's interceptors, which allocate two objects
-// per call, but applies the guard's checks.
+// hot turns the given fast-path handler into a grpc handler. It bypasses grpc's interceptors, which
+// allocate two objects per call, but applies the guard's checks.
 func (g *guard) hot(full string, serve hotHandler) (grpc.MethodHandler, error) {
 	m, err := g.method(full)
 	if err != nil {
@@ -307,7 +307,8 @@ func (s *guardedStream) RecvMsg(m any) error {
 }
 
 // A causeContext returns its cancellation cause from Err. A handler that returns ctx.Err() then
-// reports "no leader" rather than "canceled", which a client would attribute to itself.
+// reports "no leader". If it reported "canceled", the client would assume that it had canceled the
+// call itself.
 type causeContext struct{ context.Context }
 
 func (c causeContext) Err() error {

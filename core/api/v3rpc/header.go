@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// callHeader holds the metadata that the guard checks for every call. admission.tap extracts it,
-// because it can look keys up directly in the header map, whereas grpc's lookup of an absent key
-// scans the whole header.
+// callHeader holds the metadata that the guard checks for every call. It is filled in by
+// admission.tap, which can look keys up directly in the header map. A later lookup through grpc
+// would scan the whole header whenever a key is absent.
 type callHeader struct {
 	history, apiVersion, requireLeader []string
 }

@@ -15,8 +15,8 @@ import (
 // maxKeyProbers bounds the number of remembered clients.
 const maxKeyProbers = 1024
 
-// keyProbers records when each client last read one particular missing key. Some kinds of client
-// can be identified by that read.
+// keyProbers records when each client last read Config.ProbeKey, a key that does not exist. Only
+// certain client programs read that key, so the read identifies them.
 type keyProbers struct {
 	key string
 

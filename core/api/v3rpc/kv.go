@@ -263,9 +263,9 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 	return a.finish(k.id.splice(view.KV.Rev(), k.node.Term(), body)), nil //nolint:contextcheck // the reservation holds ctx
 }
 
-// readsOf counts the ranges of a read-only txn and reports whether all are serializable. Callers
-// must treat a txn with comparisons but no ranges as linearizable, although etcd may serve it from
-// stale state.
+// readsOf counts the range reads in a read-only txn and reports whether all are serializable. If a
+// txn has comparisons but no range reads, callers must treat it as linearizable, although etcd may
+// serve it from stale state.
 func readsOf(r *pb.TxnRequest) (ranges int, serializable bool) {
 	serializable = true
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {

@@ -137,7 +137,8 @@ func (s *limitedStream) SendMsg(m any) error {
 func (s *limitedStream) reserveBuilt(size int) error {
 	defer s.limits.waiting.Add(-int64(size))
 	if s.limits.waiting.Add(int64(size)) > maxWaiting {
-		// Proceed only if memory is available immediately, as it is for an account below its share.
+		// Too many bytes are waiting already. Proceed only if memory is available immediately,
+		// which is the case for an account that is below its share of the budget.
 		ctx, cancel := context.WithTimeout(s.admitted, time.Millisecond)
 		defer cancel()
 		if s.sender.Reserve(ctx, size) != nil {
@@ -148,7 +149,7 @@ func (s *limitedStream) reserveBuilt(size int) error {
 	return budgetStatus(s.sender.Reserve(s.admitted, size))
 }
 
-// pauseTime is how long a watch stream waits before it counts as paused.
+// pauseTime is how long a watch stream may be blocked before watchPacer pauses it.
 const pauseTime = 100 * time.Millisecond
 
 // watchPacer pulls responses from a watch stream no faster than the client reads them. It also
@@ -192,7 +193,8 @@ func (p *watchPacer) Reserve(ctx context.Context, n int) error {
 
 func (p *watchPacer) Release() { p.sender.Release() }
 
-// wait calls try until it succeeds, and pauses the stream if that takes long.
+// wait calls the function try until it succeeds. If that takes longer than pauseTime, it pauses the
+// stream for the rest of the wait.
 func (p *watchPacer) wait(ctx context.Context, try func(context.Context) error) error {
 	brief, cancel := context.WithTimeout(ctx, pauseTime)
 	defer cancel()

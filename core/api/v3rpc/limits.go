@@ -71,7 +71,7 @@ func (l *limits) exempt(ctx context.Context) bool {
 // account returns the account of a call that the guard has admitted.
 func (l *limits) account(ctx context.Context) string { return budget.Account(l.guard.client(ctx)) }
 
-// accountOfRequest is like account, for a call that the guard may not have seen yet.
+// accountOfRequest is like account, for a call whose caller may not have been authenticated yet.
 func (l *limits) accountOfRequest(ctx context.Context) string {
 	if entered, err := l.guard.authorizeFor(ctx, access.Keys); err == nil {
 		ctx = entered
@@ -142,7 +142,8 @@ func (l *limits) chargeRequest(serve grpc.MethodHandler, mounted bool) grpc.Meth
 	}
 }
 
-// countUnread counts a sampled reply as unread until the transport has written it.
+// countUnread encodes a reply and counts it as unread by the client until the transport has written
+// it. It is called only for a random sample of replies; see grpcbudget.Sampled.
 func countUnread(ctx context.Context, reply any) (any, error) {
 	bufs, err := marshal(reply)
 	if err != nil {
@@ -159,8 +160,8 @@ type unaryRequest struct {
 	mounted bool
 }
 
-// receive decodes the request. It returns r to the pool first, because r would no longer be in the
-// CPU cache by the end of a write.
+// receive decodes the request. It returns r to the pool now, while r is still in the CPU cache,
+// instead of after the call has finished.
 func (r *unaryRequest) receive(m any) error {
 	l, ctx, mounted := r.limits, r.ctx, r.mounted
 	r.ctx = nil
@@ -174,7 +175,7 @@ func (r *unaryRequest) receive(m any) error {
 	return err
 }
 
-// largeRequests keeps large requests charged until their calls return.
+// largeRequests keeps large requests charged to the memory budget until their calls return.
 type largeRequests struct {
 	count atomic.Int32
 	holds sync.Map // *budget.Hold by the call's context
@@ -254,7 +255,8 @@ func takeListTurn(ctx context.Context, items int64) error {
 	return nil
 }
 
-// marshal is like codec.Marshal, but avoids pooled buffers, which may be thirty times too large.
+// marshal is like codec.Marshal, but avoids pooled buffers, which may be thirty times as large as
+// the message.
 func marshal(message any) (bufs mem.BufferSlice, err error) {
 	if m, ok := message.(proto.Message); ok {
 		var b []byte

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// Load returns the clients' load per second, including the currently open watches, and the length
-// of the measurement window. See [reqstats.Meter.Read].
+// Load returns the load that clients cause per second, including their currently open watches. It
+// also returns the length of the measurement window. See [reqstats.Meter.Read].
 func (s *Server) Load() (reqstats.Tally, time.Duration) {
 	g := s.guard
 	tally, over := g.meter.Read(time.Now())
@@ -60,8 +60,8 @@ func (g *guard) count(ctx context.Context, key []byte, c reqstats.Counts) {
 	g.meter.Add(time.Now(), user, address, key, c)
 }
 
-// serveMetered adds a fast-path call to the request statistics, and serves it unless refusal is
-// set.
+// serveMetered adds a fast-path call to the request statistics. If refusal is nil it serves the
+// call, and otherwise it returns refusal as the error.
 func (g *guard) serveMetered(ctx context.Context, refusal error, serve hotHandler, decode func(any) error) (reply any, err error) {
 	key, c, err := []byte(nil), reqstats.Counts{Requests: 1}, refusal
 	if err == nil {
@@ -85,7 +85,8 @@ func (g *guard) countEvents(ctx context.Context, st *watch.Stream, r *watch.Resp
 	g.count(ctx, []byte(st.Key(r.WatchID)), reqstats.Counts{BytesOut: float64(size)})
 }
 
-// requestCost returns the key that a request refers to, if any, and the request's counts.
+// requestCost returns the key that a request refers to, if any, and the amounts that the request
+// adds to the statistics.
 func requestCost(request any) (key []byte, c reqstats.Counts) {
 	c = reqstats.Counts{Requests: 1, BytesIn: messageSize(request)}
 	switch r := request.(type) {
@@ -112,8 +113,8 @@ func requestCost(request any) (key []byte, c reqstats.Counts) {
 }
 
 // txnKey returns the key that a txn is attributed to in the statistics. It prefers the last write,
-// then the last read, then the first comparison. Earlier operations tend to be guards or parent
-// directories.
+// then the last read, then the first comparison. Earlier operations tend to check preconditions or
+// to concern parent directories.
 func txnKey(r *pb.TxnRequest) (key []byte) {
 	for _, op := range slices.Backward(r.Success) {
 		switch {

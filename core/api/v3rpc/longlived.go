@@ -16,7 +16,8 @@ func (s *Server) LongLivedContext(ctx context.Context) context.Context {
 		return ctx
 	}
 	user := snapshotUser(s.guard.node.View().Auth, caller)
-	caller.Revision = math.MaxUint64 // disable the revision check; the user snapshot replaces it
+	// Disable the check of the auth revision. The user is compared with the snapshot above instead.
+	caller.Revision = math.MaxUint64
 	return longLivedContext{
 		Context: s.ForCaller(access.With(ctx, caller)), anonymous: s.ForCaller(access.With(ctx, access.Caller{})),
 		valid: func() bool { return user.matches(s.guard.node.View().Auth, caller) },

@@ -72,8 +72,8 @@ func (m *maintenanceServer) Defragment(context.Context, *pb.DefragmentRequest) (
 }
 
 // alarms returns the active alarms of the given kind, as applied by this member. AlarmType_NONE
-// selects all kinds that etcd knows. That excludes AlarmSuspect, which concerns other hosts,
-// because etcd's clients treat a member with any alarm as unhealthy.
+// selects all kinds that etcd knows, so it excludes machine.AlarmSuspect. That alarm concerns other
+// hosts, but etcd's clients would treat a member that reports any alarm as unhealthy.
 func (m *maintenanceServer) alarms(kind pb.AlarmType) []*pb.AlarmMember {
 	var all []*pb.AlarmMember
 	for _, a := range m.node.View().ReportedAlarms(time.Now()) {

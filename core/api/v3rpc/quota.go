@@ -73,8 +73,8 @@ func (s quotaServer) change(kind machine.Kind) quotaHandler {
 	}
 }
 
-// list returns the quotas for which the caller may read the whole prefix. This reveals nothing new,
-// because such a caller could compute the usage by reading the keys.
+// list returns each quota whose whole prefix the caller may read. This reveals nothing new, because
+// such a caller could compute the usage by reading the keys.
 func (s quotaServer) list(ctx context.Context, _ []byte) ([]byte, error) {
 	if err := s.node.ReadBarrier(ctx); err != nil {
 		return nil, err

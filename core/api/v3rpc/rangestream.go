@@ -21,7 +21,8 @@ const streamedPart = 256 << 10
 // compactedTime is how long a streamed range may continue after its revision has been compacted.
 const compactedTime = time.Minute
 
-// etcd does not stream these requests either. Clients fall back to Range only on Unimplemented.
+// Errors for range requests that cannot be streamed, here or in etcd. The code is Unimplemented,
+// because only that code makes clients fall back to Range.
 var (
 	errStreamSorted   = status.Error(codes.Unimplemented, "RangeStream does not support custom sort orders")
 	errStreamFiltered = status.Error(codes.Unimplemented, "RangeStream does not support revision filters")
@@ -46,8 +47,8 @@ func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	case r.minMod != 0 || r.maxMod != 0 || r.minCreate != 0 || r.maxCreate != 0:
 		return errStreamFiltered
 	case o.SortBy != mvcc.SortKey:
-		// etcd would sort each part separately and resume after the part's last key, which skips
-		// keys.
+		// etcd would sort each part separately, and start the next part after the last sorted key.
+		// That would skip keys.
 		return errStreamSorted
 	}
 	state, err := k.viewForRange(s.Context(), r)

@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// refusalGap is the time between two refusals of small writes.
+	// refusalGap is the interval that the pacer keeps between two refusals of small writes.
 	refusalGap = 250 * time.Microsecond
-	// refusalBytes is the size of a write whose refusal takes one refusalGap.
+	// refusalBytes scales that interval: a write adds another refusalGap for each refusalBytes of
+	// its size.
 	refusalBytes = 2 << 10
 	// longestRefusal bounds the delay of one refusal.
 	longestRefusal = 2 * time.Second
@@ -30,8 +31,8 @@ type pacer struct {
 	next time.Time
 }
 
-// delay waits until the refusal of a write of size bytes is due. It returns at once if limit
-// refusals are being delayed already.
+// delay waits until it is time to refuse a write of the given size in bytes. It returns at once if
+// the number of refusals being delayed has reached limit.
 func (p *pacer) delay(ctx context.Context, size int, limit int64) {
 	if p.held.Load() >= limit {
 		return
@@ -45,7 +46,8 @@ func (p *pacer) delay(ctx context.Context, size int, limit int64) {
 	p.next = now.Add(wait + time.Duration(weight)*refusalGap)
 	p.mu.Unlock()
 	if deadline, ok := ctx.Deadline(); ok {
-		// unlike a timeout, a rejection proves that nothing was written
+		// Respond before the deadline: unlike a timeout, a rejection proves that nothing was
+		// written.
 		wait = min(wait, deadline.Sub(now)/2)
 	}
 	retry.Sleep(ctx, wait)
@@ -65,8 +67,8 @@ const (
 )
 
 // refusals records which callers on one connection have exceeded their share of the write capacity.
-// admission.tap consults it before authentication, but only to refuse calls, so a client gains
-// nothing by sending another user's token.
+// admission.tap consults it before the caller's token has been verified. That is safe because the
+// record is used only to refuse calls: a client gains nothing by sending another user's token.
 type refusals struct {
 	active atomic.Bool // at least one write on the connection has been refused
 

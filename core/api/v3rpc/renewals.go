@@ -20,14 +20,17 @@ import (
 const maxStreamRenewals = 256
 
 const (
-	// fewRenewals is the number of concurrent renewals above which a member limits each account.
+	// fewRenewals is how many renewals may run concurrently on a member before per-account limits
+	// apply.
 	fewRenewals = 512
-	// maxAccountRenewals is the number of additional concurrent renewals allowed per account.
+	// maxAccountRenewals is how many more concurrent renewals each account may start beyond
+	// fewRenewals.
 	maxAccountRenewals = 1024
 )
 
-// beginQuery waits until the caller may query the leader about a lease, so that one account's flood
-// cannot delay the renewals of others. On success, the caller must pass leave to endQuery.
+// beginQuery waits until the caller may query the leader about a lease, so that a flood of queries
+// from one account cannot delay the renewals of others. On success, the caller must pass the
+// returned function to endQuery.
 func (l *leaseServer) beginQuery(ctx context.Context) (leave func(), err error) {
 	if l.queries.Add(1) <= fewRenewals || l.limits.exempt(ctx) {
 		return nil, nil
@@ -48,8 +51,8 @@ func (l *leaseServer) endQuery(leave func()) {
 // concurrency slot.
 const manyKeyBytes = 4 << 10
 
-// mayRenew checks that the caller may write every key of a lease. Each account may have only one
-// large lease checked at a time, so that it cannot occupy all processors.
+// mayRenew checks that the caller may write every key of a lease. For each account, only one lease
+// with many keys is checked at a time, so that no account can occupy all processors.
 func (l *leaseServer) mayRenew(ctx context.Context, view *machine.View, id int64) error {
 	p, err := permit(ctx, view)
 	if err != nil {
@@ -79,9 +82,9 @@ func (l *leaseServer) renew(ctx context.Context, id int64) (ttl int64, err error
 const slowRenewal = 500 * time.Microsecond
 
 // renewals serves one keep-alive stream. A client renews all its leases on one stream, and each
-// renewal takes a round trip between members. If that takes milliseconds, a thousand sequential
-// renewals would let leases expire, so they then run concurrently. Responses are sent in request
-// order, as in etcd.
+// renewal takes a round trip between members. If a round trip takes milliseconds, leases would
+// expire during a thousand sequential renewals. Slow renewals therefore run concurrently. Responses
+// are sent in request order, as in etcd.
 type renewals struct {
 	*leaseServer
 	stream    grpc.ServerStream

@@ -65,8 +65,8 @@ func (e *encoded) setBytes(b []byte) *encoded {
 	return e
 }
 
-// byReference is the size from which stored bytes are passed to the transport without being copied.
-// It applies to a single record and to a whole reply of large records. Below this size, the
+// byReference is the minimum size at which stored bytes are passed to the transport without being
+// copied. It applies to a single record and to a whole reply of large records. Below this size, the
 // bookkeeping costs more than copying, and a slow client could keep a 1 MiB storage chunk in memory
 // for the sake of a few bytes.
 const byReference = 64 << 10
@@ -104,7 +104,7 @@ func (id *identity) rangeReply(rev int64, term uint64, kvs []mvcc.Record, more b
 		}
 		w.record(2, r)
 	}
-	w.ensure(2 + 11) // a record sent by reference leaves no open buffer
+	w.ensure(2 + 11) // There is no current buffer if the last record was passed without copying.
 	w.b = pbwire.AppendBool(w.b, 3, more)
 	w.b = pbwire.AppendInt(w.b, 4, count)
 	return w.finish(e)
@@ -123,9 +123,9 @@ func recordsSize(kvs []mvcc.Record, keysOnly bool) (size int) {
 	return size
 }
 
-// areLarge reports whether a reply of size bytes and n records should be sent without copying. This
-// matters for a page of Kubernetes objects, which is tens of megabytes and which the client may
-// read slowly.
+// areLarge reports whether a reply with the given size in bytes and n records should be sent
+// without copying. This matters for a page of Kubernetes objects, which is tens of megabytes and
+// which the client may read slowly.
 func areLarge(size, n int) bool { return size >= byReference && size/n >= 1<<10 }
 
 // references builds a message that aliases the stored records.

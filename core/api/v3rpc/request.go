@@ -14,9 +14,9 @@ import (
 // putRequest is an etcdserverpb.PutRequest decoded in place. body is the encoded message, which
 // normally becomes the command without being re-encoded.
 //
-// Every decoder must interpret body the same way. A message with a repeated, unknown, mistyped,
-// padded or out-of-order field is therefore re-encoded, so that the executed command is the
-// validated one.
+// Every decoder must interpret body the same way, so that the command that is executed is the one
+// that was validated. A message is therefore re-encoded if any of its fields is repeated, unknown,
+// mistyped, padded or out of order.
 type putRequest struct {
 	buf                      mem.Buffer // holds body until release
 	body                     []byte

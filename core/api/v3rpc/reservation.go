@@ -20,7 +20,7 @@ type reservation struct {
 	ctx    context.Context
 	leave  func()             // releases the slot for scanning keys; nil if none is held
 	sender *grpcbudget.Sender // nil unless memory is reserved
-	// reserves a huge reply's size in the budget a second time; see reserveCopy
+	// second holds the extra charge to the memory budget for a huge reply; see reserveCopy.
 	second *grpcbudget.Sender
 	unsent int // the expected size of a huge reply, until the reply has been built
 
@@ -59,7 +59,7 @@ func (a *reservation) reserve(size int) error {
 		return nil
 	}
 	a.sender = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
-	if a.leave != nil { // acquiring the slot has already waited for memory
+	if a.leave != nil { // The call already waited for memory when it acquired its slot.
 		a.sender.ReserveNow(size)
 		return nil
 	}
@@ -105,10 +105,11 @@ func (a *reservation) measureTxn(view *machine.View, r *pb.TxnRequest) (size int
 	return size, int64(size) + keyWork*keys + opWork*txnOps(r), nil
 }
 
-// reserveCopy is like reserve, for a reply that copies all its records into one buffer. The budget
-// caps the charge for one buffer at half of its limit, so it would admit two huge buffers. Together
-// with their garbage they would exceed the member's memory. A huge buffer is therefore charged
-// twice, which limits an account to one at a time.
+// reserveCopy is like reserve, for a reply that copies all its records into one buffer. A buffer is
+// huge if it exceeds half of the budget's limit. The budget charges no buffer more than that half,
+// so it would admit two huge buffers at once. With their garbage, they would exceed the member's
+// memory. reserveCopy therefore charges a huge buffer to the budget twice, which limits an account
+// to one at a time.
 func (a *reservation) reserveCopy(size int) error {
 	huge := size > budget.Small && int64(size) > a.limits.budget.Stats().Limit/2
 	if huge {
@@ -125,8 +126,8 @@ func (a *reservation) reserveCopy(size int) error {
 	return err
 }
 
-// collectGarbage forces a garbage collection before a huge reply is allocated, if the huge replies
-// since the last forced collection add up to the budget's limit.
+// collectGarbage may force a garbage collection before a huge reply is allocated. It does so once
+// the huge replies built since the last forced collection add up to the budget's limit.
 func (a *reservation) collectGarbage() {
 	if l := a.limits; a.second != nil && l.copied.Load() >= l.budget.Stats().Limit {
 		l.copied.Store(0)
@@ -201,7 +202,7 @@ func (a *reservation) finishWrite(reply any, err error) (any, error) {
 }
 
 func (a *reservation) close() {
-	if a.unsent > 0 { // an aborted txn has still filled its buffer
+	if a.unsent > 0 { // Count the buffer as garbage: the txn filled it even if it was then aborted.
 		a.limits.copied.Add(int64(a.unsent))
 	}
 	if a.sender != nil {

@@ -58,16 +58,17 @@ type Config struct {
 	// StorageVersion is the reported storage version. The default is 3.7.0.
 	StorageVersion string
 
-	// MaxMessageBytes is the size above which grpc rejects a message unread. It should be well
-	// above the cluster's request limit, so that an oversized request gets etcd's error rather than
-	// grpc's. The default is 2 MiB.
+	// MaxMessageBytes is the size above which grpc rejects a message without reading it. It should
+	// be well above the cluster's request limit, so that an oversized request gets etcd's error
+	// rather than grpc's. The default is 2 MiB.
 	MaxMessageBytes      int
 	MaxConcurrentStreams uint32 // per connection, default 65536
 	// Room returns the member's free and total capacity for pending writes. Nil means unlimited.
 	Room func() (free, of int)
 	// Budget bounds the memory that calls hold. The default is a private budget of 64 MiB.
 	Budget *budget.Budget
-	// ElectionTimeout determines how soon require-leader streams end. The default is 1 s.
+	// ElectionTimeout determines how soon streams that require a leader end when there is none. The
+	// default is 1 s.
 	ElectionTimeout time.Duration
 	// WarnAfter is how long a unary call may take before it is logged. The default is 300 ms. A
 	// negative value disables the logging.
@@ -87,8 +88,8 @@ type Config struct {
 }
 
 const (
-	// DefaultMaxMessageBytes matches etcd's default. DefaultMaxConcurrentStreams has no equivalent,
-	// because etcd does not limit streams by default.
+	// DefaultMaxMessageBytes matches etcd's default. DefaultMaxConcurrentStreams is Muster's own
+	// choice, because etcd does not limit streams by default.
 	DefaultMaxMessageBytes      = 2 << 20
 	DefaultMaxConcurrentStreams = 1 << 16
 )
@@ -179,8 +180,9 @@ func NewServer(cfg Config) (*Server, error) {
 
 // Transport tuning, measured to use 37 to 41 % less CPU per call than grpc-go's defaults.
 const (
-	// streamWorkers is the number of worker goroutines, which reuse their grown stacks. Long
-	// streams occupy workers; when none is free, grpc starts a goroutine per call.
+	// streamWorkers is the number of goroutines that run handlers. Reusing them avoids growing a
+	// new stack for each call. A long-lived stream keeps its worker busy, and when no worker is
+	// free, grpc starts a goroutine per call.
 	streamWorkers = 1024
 	// writeBuffer is the size of the pooled buffer that a connection holds while it writes.
 	writeBuffer = 64 << 10

@@ -75,7 +75,7 @@ func TestAServiceOutsideTheTableIsRefused(t *testing.T) {
 	}
 }
 
-// The differential tests compare the other downgrade requests with etcd.
+// Other downgrade requests are covered by the differential tests, which compare Muster with etcd.
 func TestEnablingDowngradeIsRejected(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	m := pb.NewMaintenanceClient(conn)

@@ -13,13 +13,13 @@ const (
 	keyWork = 128
 	// opWork is the fixed work of one operation or comparison.
 	opWork = 4 << 10
-	// slowWork is the amount of work from which a write counts as slow. It equals 65,536 keys or 8
-	// MiB, which take a few milliseconds.
+	// slowWork is the least work for which a write counts as slow. It equals examining 65,536 keys
+	// or copying 8 MiB, either of which takes a few milliseconds.
 	slowWork = 8 << 20
 	// restFactor is the pause after a slow write, as a multiple of the write's duration.
 	restFactor = 3
-	// workTime caps the time attributed to one unit of work. A write that takes longer was waiting
-	// for a quorum or a disk, which does not block other writes.
+	// workTime caps the time per unit of work when the pause is computed. A write that took longer
+	// was waiting for a quorum or a disk, and such waiting does not block other writes.
 	workTime = 16 * time.Nanosecond
 	// longestRest caps the pause, so that the next slow write can start before it times out.
 	longestRest = budget.MaxWait * 3 / 4
@@ -56,8 +56,8 @@ func (s *slowWrites) queue(caller context.Context, account string) (leave func()
 }
 
 // enter waits for the member's only slot for slow writes. The caller must have called queue and
-// reserved the write's memory. It calls begin when it proposes the write, and must always call
-// leave.
+// reserved the write's memory. The caller must then call the returned function begin when it
+// proposes the write, and must always call leave.
 func (s *slowWrites) enter(caller context.Context, work int64) (begin, leave func(), err error) {
 	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
 	defer cancel()
@@ -86,8 +86,9 @@ func restAfter(took time.Duration, work int64) time.Duration {
 	return min(restFactor*min(took, time.Duration(work)*workTime), longestRest)
 }
 
-// rest waits until the pause after the last slow write is over, unless there were no other writers.
-// It detects writes made through any member by the log index. It returns false if ctx ends first.
+// rest waits until the pause after the last slow write is over. It does not wait if there were no
+// other writes recently. It detects those from the growth of the log index, so writes made through
+// other members count too. It returns false if ctx ends first.
 func (s *slowWrites) rest(ctx context.Context) bool {
 	if s.node.View().Index > s.index+1 {
 		s.lastOtherWrite = s.ended

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/core/node/snapshot"
 )
 
-// Hash returns a hash of all replicated state. It is equal on all members at one applied index.
+// Hash returns a hash of all replicated state. Members with the same applied index return the same
+// hash.
 func (m *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
 	leave, err := m.fullScanTurn(ctx)
 	if err != nil {

@@ -71,8 +71,8 @@ func (a *authFixture) request(user string) context.Context {
 	return access.With(a.Context(), access.Caller{User: user, Revision: a.node.View().Auth.Revision})
 }
 
-// watch opens a watch on a/1. The returned function writes that key, and returns nil if the event
-// arrives.
+// watch opens a watch on the key "a/1". The returned function writes that key, and returns nil if
+// the event arrives.
 func (a *authFixture) watch(ctx context.Context) func() error {
 	w, err := pb.NewWatchClient(a.conn).Watch(ctx)
 	if err != nil {

@@ -36,15 +36,15 @@ type WatchConfig struct {
 	ClusterID, MemberID uint64
 	Term                func() uint64
 
-	// View returns the latest published state, which determines watch permissions. It is called
-	// once per response and must cost one atomic load.
+	// View returns the latest published state, against which the watchers' permissions are checked.
+	// It is called once per response and must cost one atomic load.
 	View func() *machine.View
 
 	// ProgressInterval is the interval between progress notifications to idle watchers that
 	// requested them. Up to a tenth is added at random to spread the load. The default is 10 min,
 	// and the minimum is 100 ms.
 	ProgressInterval time.Duration
-	// MaxFragmentBytes is the size from which a response is split, for watchers that requested
+	// MaxFragmentBytes is the size at which a response is split, for watchers that requested
 	// fragments. The default is 2 MiB.
 	MaxFragmentBytes int
 	Logger           *slog.Logger // nil disables logging
@@ -129,8 +129,8 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 	}
 }
 
-// watchChecks synchronizes a stream's two goroutines, so that a watcher that is created or canceled
-// during a permission recheck cannot escape it.
+// watchChecks synchronizes a stream's two goroutines while its watchers' permissions are rechecked.
+// Otherwise a watcher that is created or canceled at that moment could miss the check.
 type watchChecks struct {
 	// mu guards the fields below, and is held while a watcher is created or canceled.
 	mu    sync.Mutex
@@ -140,7 +140,8 @@ type watchChecks struct {
 	revoked []int64
 }
 
-// withCheckedView calls f with the latest view, after checking the watchers against that view.
+// withCheckedView calls f with the latest view, after checking the watchers' permissions against
+// that view.
 func (s *WatchServer) withCheckedView(ctx context.Context, st *watch.Stream, c *watchChecks, f func(*machine.View)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -219,7 +220,9 @@ func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *
 func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine.View, r *pb.WatchCreateRequest, progress *progressTimer) {
 	key := r.GetKey()
 	if len(key) == 0 {
-		key = []byte{0} // the smallest key; the authorized range must equal the watched range
+		// Substitute the smallest key now, so that permissions are checked for the range that is
+		// actually watched.
+		key = []byte{0}
 	}
 	// As in etcd, a negative revision is rejected before permissions are checked.
 	if r.GetStartRevision() >= 0 {
@@ -329,7 +332,8 @@ type watchMessage struct {
 
 func (m *watchMessage) marshalWire() (mem.BufferSlice, error) { return m.bufs, nil } //nolint:unparam // implements wireReply
 
-// shareFrom is the size from which watchers share an event's bytes instead of copying them.
+// shareFrom is the minimum event size at which watchers share the event's bytes instead of copying
+// them.
 const shareFrom = 128
 
 func (m *watchReply) encode() *watchMessage {

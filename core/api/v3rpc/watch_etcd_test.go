@@ -97,9 +97,10 @@ func (c *watchClient) next() *pb.WatchResponse {
 	return r
 }
 
-// quiet returns all responses so far. Muster responds in order, so quiet sends an invalid request
-// and waits for its response. It repeats that after the watchers have caught up. A real etcd (hub
-// is nil) does not respond in order, so quiet waits for a while instead.
+// quiet waits for all outstanding responses and returns them. Muster responds in order, so quiet
+// sends an invalid request and waits for its response. It repeats that after the watchers have
+// caught up. A real etcd (hub is nil) does not respond in order, so quiet waits for a while
+// instead.
 func (c *watchClient) quiet(hub *watch.Hub) (all []*pb.WatchResponse) {
 	c.t.Helper()
 	if hub != nil {

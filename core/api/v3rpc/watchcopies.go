@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// reserveCopies reserves memory for large live events if the client is an in-process handler.
-// Watchers share the bytes of an event, but each such handler decodes its own copy. releaseCopies
-// ends the reservation.
+// reserveCopies reserves memory for large, newly committed events if the client is an in-process
+// handler. Watchers share the bytes of an event, but each such handler decodes its own copy.
+// releaseCopies ends the reservation.
 func (p *watchPacer) reserveCopies(ctx context.Context, r *watch.Response) error {
 	if !p.inProcess {
 		return nil

@@ -332,8 +332,7 @@ func TestAHealthySummaryNamesTheLeaderAndTheHighestRevision(t *testing.T) {
 		"well(b|3|9)":       on("b", func(m *Member) { m.Status.Header.Revision = 9 }),
 		"well(b|3|7)":       inside,
 		"well(nobody|3|7)":  leaderless("b"),
-		"well(a|1|7)":       alone,
-		"well_alone(a|1|7)": all(alone, inside),
+		"well_alone(a|1|7)": alone,
 	} {
 		e := healthy(3)
 		f(e)

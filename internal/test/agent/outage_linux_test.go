@@ -83,7 +83,7 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 	t.Logf("down for %v with %d rounds of restarts and reboots; all agreed %v after", back.Sub(down), round, time.Since(back))
 }
 
-// readConfig logs in at the etcd endpoint and makes a serializable read.
+// readConfig logs in at the agent's etcd endpoint and makes a serializable read of config/a.
 func (h *host) readConfig() string {
 	client, err := sdk.Open(h.t.Context(), sdk.Config{Endpoints: []string{h.address("etcd-listen")}, Username: "reader", Password: "secret", Timeout: waitTimeout})
 	must(h.t, err)

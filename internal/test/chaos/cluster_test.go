@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// waitTimeout returns the timeout for steps that take at most a second on an idle machine. It is
-// larger for long runs, which are more likely to meet heavy load.
+// waitTimeout returns the timeout for steps that take at most a second on an idle machine. The
+// timeout is larger for long runs, during which the machine is more likely to become overloaded.
 func waitTimeout() time.Duration {
 	if *stormTime > 0 || *killCount > 0 || *registryFlag > 0 {
 		return 5 * time.Minute
@@ -76,7 +76,8 @@ func startCluster(t *testing.T, hosts []host) *cluster {
 		t.Fatal(err)
 	}
 	c := &cluster{t: t, home: home, http: &http.Client{Transport: &http.Transport{
-		// A dial can outlive its request, so it needs a timeout to end before the test does.
+		// A dial can continue after its request is canceled. The timeout makes sure that the dial
+		// ends before the test does.
 		DisableKeepAlives: true, DialContext: (&net.Dialer{Timeout: time.Second}).DialContext,
 	}}}
 	c.ctx, c.cancel = context.WithCancelCause(t.Context())
@@ -260,7 +261,7 @@ func (c *cluster) etcdClient(endpoints ...string) *clientv3.Client {
 	return cl
 }
 
-// trackClient registers a client for closeClients.
+// trackClient records a client so that closeClients will close it.
 func (c *cluster) trackClient(cl io.Closer) {
 	c.clients.Lock()
 	defer c.clients.Unlock()

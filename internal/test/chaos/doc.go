@@ -3,14 +3,14 @@
 //
 // The package contains only tests. Three of them have long variants:
 //
-//   - TestKills (make kills KILLS=200 SEED=n) kills some or all members with SIGKILL, as often
-//     during startup as while they serve. A supervisor restarts them immediately and does no other
-//     repair.
+//   - TestKills (make kills KILLS=200 SEED=n) kills some or all members with SIGKILL. Half of the
+//     kills interrupt a member's startup, and half happen while it serves. A supervisor restarts
+//     the members immediately and does no other repair.
 //   - TestStorm (make chaos TIME=10m SEED=n) injects every kind of fault in turn: kills, SIGSTOP,
 //     partitions of all shapes, packet loss, delay, reordering and duplication, slow links, clock
 //     offsets, a full disk, rolling restarts, leadership transfers and member replacement. No
-//     process is terminated in the first two fifths of the run, which checks that memory, goroutine
-//     and descriptor counts stay flat.
+//     process is terminated in the first two fifths of the run. During that phase, the test checks
+//     that memory use and the numbers of goroutines and descriptors do not grow.
 //   - TestRegistryUnderFaults (make discovery-chaos TIME=10m) runs agents with 2,000 instances,
 //     injects faults into agents and members, and queries DNS continuously. At the end it kills
 //     half of the agents at once. Package platform extends this test to all APIs, links, access
@@ -25,19 +25,19 @@
 // The load consists of a dozen etcd and SDK clients that contend for a few keys at a time; watchers
 // that start at the first revision, on each member and on the whole cluster; leases with and
 // without renewal; and a contended lock (recipes/lock). A writer of larger values grows the log to
-// force checkpoints, and a compactor compacts behind the watchers. After the run, the test checks
-// that:
+// force checkpoints, and a compactor compacts the revisions that all watchers have received. After
+// the run, the test checks that:
 //
 //   - all watchers received the same events, with each revision exactly once and in order;
 //   - every response matches the state at its revision, acknowledged writes were applied, rejected
 //     writes were not, and no write was applied twice;
 //   - a request that started after another completed has the later revision, across all keys;
-//   - porcupine, which sees only the responses, finds each key linearizable, treating writes with
-//     an unknown outcome as never completing;
+//   - each key is linearizable according to the checker porcupine, which sees only the responses
+//     and treats a write with an unknown outcome as one that never completes;
 //   - no lease expired earlier than its last renewal allowed, all abandoned leases expired, and
 //     each lease's keys were deleted in one revision;
-//   - lock holders never overlapped, fencing tokens increased, and guarded writes are in token
-//     order;
+//   - lock holders never overlapped, fencing tokens increased, and writes made under the lock are
+//     in token order;
 //   - all members are healthy, have the same HashKV, and hold the keys that the watch events imply;
 //   - no process exited unexpectedly or printed a stack trace.
 //
@@ -55,9 +55,9 @@
 //
 // # The sandbox
 //
-// TestStorm runs in a child process that is process 1 in new namespaces. However that child exits,
-// the kernel kills its children and removes its devices, mounts and namespaces. Each member has a
-// network namespace with a TUN device, and the test forwards the packets between them (see wire).
+// TestStorm runs in a child process that is process 1 in new namespaces. No matter how that child
+// exits, the kernel kills its children and removes its devices, mounts and namespaces. Each member
+// has a network namespace with a TUN device, and the test forwards the packets (see type wire).
 // This provides the features of tc's netem, separately for each direction, on kernels that lack
 // netem. The sandbox requires root, or user namespaces and a world-accessible /dev/net/tun.
 // If these are missing, make chaos reports the missing prerequisite, and make test skips TestStorm.

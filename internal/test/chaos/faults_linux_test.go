@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A fault is a kind of failure that a storm can inject.
+// A fault is a kind of failure that TestStorm can inject.
 type fault struct {
 	name string
 	// lethal means that the fault terminates processes. Such faults are excluded from the first
@@ -215,8 +215,8 @@ func (s *storm) skew() (string, func()) {
 	return fmt.Sprintf("%s by %v", m.name, offset), nothing
 }
 
-// offset returns a random clock offset of up to twelve days. Negative offsets are small, because a
-// clock must not be negative.
+// offset returns a random clock offset of up to twelve days. Negative offsets are small, because
+// the shifted clock must not fall below zero.
 func (s *storm) offset() time.Duration {
 	return time.Duration(s.rng.IntN(1_000_000)-300) * time.Second
 }
@@ -273,8 +273,8 @@ func (s *storm) replace() (string, func()) {
 	return what, nothing
 }
 
-// change retries a membership change until it succeeds. The cluster rejects changes that endanger
-// its quorum, and the promotion of a lagging learner.
+// change retries a membership change until it succeeds. Retries are needed because the cluster
+// rejects a change that endangers its quorum, and refuses to promote a lagging learner.
 func (s *storm) change(what string, do func(context.Context) error) {
 	s.t.Helper()
 	s.await(what, func() error {

@@ -130,7 +130,8 @@ func (f *follower) complain(format string, args ...any) {
 	f.complaints = append(f.complaints, fmt.Sprintf(format, args...))
 }
 
-// take checks that responses contain complete revisions, each once and in order.
+// take records the events of one watch response. It checks that each revision arrives complete,
+// only once and in order.
 func (f *follower) take(header int64, events []event) {
 	for _, e := range events {
 		if e.deleted {

@@ -31,7 +31,8 @@ func TestLeaderTransfersLeadershipOnSIGTERM(t *testing.T) {
 		if took > exitTime && !busy(from) {
 			t.Errorf("%s needed %v to stop, want at most %v:\n%s", leader.name, took, exitTime, program.Tail(p.Log()))
 		}
-		// Like etcd, the member dies from the signal. A shell reports 143, and systemd success.
+		// Like etcd, the member dies from the signal. A shell reports this as exit status 143, and
+		// systemd treats it as a clean exit.
 		if status, ok := p.Cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || status.Signal() != syscall.SIGTERM {
 			t.Errorf("%s ended with %v, want %v", leader.name, p.Cmd.ProcessState, syscall.SIGTERM)
 		}

@@ -108,7 +108,7 @@ func (h *history) holds(rev int64, key, value string) bool {
 	return slices.ContainsFunc(h.of(rev), func(e event) bool { return !e.deleted && e.key == key && e.value == value })
 }
 
-// A verdict collects check failures, keeping the first few of each kind.
+// A verdict collects the failed checks of a run. It keeps the first few failures of each kind.
 type verdict struct {
 	wrong  []string
 	counts map[string]int

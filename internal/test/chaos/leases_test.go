@@ -17,7 +17,8 @@ import (
 const leaseKeys = "lease/"
 
 // leases is a workload that grants leases, renews them for a while and then abandons them. Each
-// lease has two keys, which must exist until it expires and be deleted together soon afterwards.
+// lease has two keys. Both keys must exist until the lease expires, and must be deleted together
+// soon afterwards.
 type leases struct {
 	load *load
 	mu   struct {
@@ -138,7 +139,8 @@ func (s *leases) renewed(r *leaseRecord, deadline time.Duration) {
 	r.deadline = max(r.deadline, deadline)
 }
 
-// lost records that a lease was not found, which is allowed only after its deadline.
+// lost handles a response that says that a lease was not found. It fails the test unless the lease
+// has been revoked or its earliest allowed expiry has passed.
 func (s *leases) lost(r *leaseRecord, asked time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,7 +17,8 @@ const (
 	// callTime is the request timeout. It is short because a request may go to a stopped process.
 	callTime = time.Second
 	// slots is the number of keys that clients contend for at a time. A key is replaced after
-	// opsPerKey operations or unknownsPerKey unknown outcomes, to bound porcupine's run time.
+	// opsPerKey operations, or after unknownsPerKey operations whose outcome is unknown. This
+	// bounds the run time of porcupine, the linearizability checker.
 	slots, opsPerKey, unknownsPerKey = 4, 300, 6
 	// kept is the number of recent revisions that are not compacted.
 	kept = 2000
@@ -36,7 +37,7 @@ type load struct {
 	rates
 	seed      uint64
 	began     time.Time
-	ctx       context.Context // canceled first when the load stops
+	ctx       context.Context // canceled when the load stops, before the watchers stop
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 	watching  sync.WaitGroup // watchers run until they have received all events
@@ -257,8 +258,8 @@ func (l *load) readStale() {
 	}
 }
 
-// writeBallast grows the log, so that lagging followers need a checkpoint. It writes unique values
-// to a few keys.
+// writeBallast grows the raft log, so that lagging followers must catch up from a checkpoint. It
+// writes unique values to a few keys.
 func (l *load) writeBallast() {
 	cl := l.etcdClient(l.endpoints()...)
 	pace := time.NewTicker(l.ballastPace)
@@ -334,7 +335,7 @@ func (l *load) awaitWrites() time.Duration {
 	})
 }
 
-// outage returns the longest interval without an acknowledged write since from.
+// outage returns the longest interval without an acknowledged write after the given time.
 func (l *load) outage(from time.Duration) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -17,8 +17,8 @@ const (
 	guardedKey = "lock/guarded"
 )
 
-// locks is a workload of clients that contend for one lock. Holders must not overlap, and guarded
-// writes must be in the order of their fencing tokens.
+// locks is a workload of clients that contend for one lock. No two clients may hold it at the same
+// time, and writes guarded by the lock must be applied in the order of their fencing tokens.
 type locks struct {
 	load *load
 	mu   struct {
@@ -59,7 +59,7 @@ func (s *locks) contend(name string) {
 			s.load.leases.rest(10 * time.Millisecond)
 		}
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTime)
-		_ = session.Close(closing) // on failure the lease expires
+		_ = session.Close(closing) // if Close fails, the lease expires by itself
 		cancel()
 	}
 }
@@ -90,7 +90,7 @@ func (s *locks) turn(cl *sdk.Client, session *sdk.Session) {
 	s.leave(me)
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(s.load.ctx), 3*time.Second)
 	defer cancel()
-	_ = l.Unlock(leaving) // on failure the lease expires
+	_ = l.Unlock(leaving) // if Unlock fails, the lock is freed when its lease ends
 }
 
 func (s *locks) enter(me *holder) {

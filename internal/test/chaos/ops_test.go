@@ -164,7 +164,8 @@ func checkOrder(v *verdict, ops []op) {
 	}
 }
 
-// register is porcupine's model of one key. The state is the value and, if known, the mod revision.
+// register is the model of one key for the linearizability checker porcupine. The model's state is
+// the key's value and, if known, its mod revision.
 var register = porcupine.Model{
 	Init: func() any { return reading{} },
 	Step: func(st, in, _ any) (bool, any) {
@@ -193,7 +194,7 @@ var register = porcupine.Model{
 	},
 }
 
-// modUnknown is the mod revision after a write whose client received no response.
+// modUnknown stands for the mod revision of a key after a write that received no response.
 const modUnknown = -1
 
 func (o op) mod() int64 {

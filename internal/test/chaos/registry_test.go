@@ -24,7 +24,8 @@ import (
 
 // This file tests the registry while faults are injected into members and agents. Instances of a
 // healthy agent must stay in DNS. Instances of a dead agent must leave DNS within two seconds of
-// lease expiry, unless the cluster has marked them suspect. Every catalog must catch up.
+// lease expiry, unless the cluster keeps them as suspect because many expired at once. Every
+// catalog (an in-memory copy of the registry) must catch up with the store.
 
 const (
 	agentTTL     = 5 * time.Second
@@ -256,7 +257,8 @@ func (r *registryRun) queryDNS(rng *rand.Rand, stop chan struct{}) {
 			r.fail("%s, whose agent is healthy, is missing from DNS at %s: %v", ref, server, answer)
 			return
 		}
-		// During member faults, each new leader restarts the lease TTLs.
+		// Do not check the expiry time during member faults, because each new leader restarts the
+		// lease TTLs.
 		if before.dead.IsZero() || !there || calm == 0 || r.calm.Load() != calm {
 			continue
 		}
@@ -293,7 +295,7 @@ func (r *registryRun) storm(rng *rand.Rand, lasts time.Duration) (faults int) {
 			m.signal(syscall.SIGSTOP, false)
 			r.pause(upTo(3 * time.Second))
 			m.signal(syscall.SIGCONT, false)
-		case 3: // too short for the lease to expire
+		case 3: // pause the agent, too briefly for its lease to expire
 			a.mu.proc.Cmd.Process.Signal(syscall.SIGSTOP)
 			r.pause(upTo(agentTTL / 4))
 			a.mu.proc.Cmd.Process.Signal(syscall.SIGCONT)
@@ -319,7 +321,8 @@ func (r *registryRun) storm(rng *rand.Rand, lasts time.Duration) (faults int) {
 	return faults
 }
 
-// loseHalf kills half of the agents at once. Their instances must stay for a while, marked suspect.
+// loseHalf kills half of the agents at once. Their instances must stay in the registry for a while,
+// marked as suspect.
 func (r *registryRun) loseHalf() {
 	half := r.agents[:len(r.agents)/2]
 	for _, a := range half {

@@ -14,7 +14,7 @@ import (
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// inside names the environment variable that is set inside the sandbox.
+// inside is the name of an environment variable that is set only in the sandbox's child process.
 const inside = "MUSTER_CHAOS_INSIDE"
 
 // sandbox reruns the test in a child process with new PID, mount and network namespaces. The child

@@ -28,7 +28,7 @@ func (u usage) max(v usage) usage {
 	return usage{max(u.resident, v.resident), max(u.goroutines, v.goroutines), max(u.descriptors, v.descriptors)}
 }
 
-// within reports whether u exceeds v by at most the given share plus a constant. The margin allows
+// within reports whether u is at most v*(1+share) + constant for every resource. The margin allows
 // for fluctuation under a steady load.
 func (u usage) within(v usage, share float64, constant usage) bool {
 	fits := func(u, v, constant int64) bool { return float64(u) <= float64(v)*(1+share)+float64(constant) }
@@ -94,9 +94,9 @@ func (m *member) usage(ctx context.Context) (usage, error) {
 	return u, nil
 }
 
-// flat checks that resource usage does not grow in the phase without lethal faults. It compares the
-// peak in the last third of that phase with the peak in the middle third. Peaks are taken across
-// all members, because leadership moves between them.
+// flat checks that resource usage does not grow during the phase in which no process is terminated.
+// It compares the peak in the last third of that phase with the peak in the middle third. Peaks are
+// taken across all members, because leadership moves between them.
 func (s *soak) flat(v *verdict, from, to time.Duration) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

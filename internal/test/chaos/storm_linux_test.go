@@ -27,13 +27,13 @@ type storm struct {
 // An effect holds the measurements for one kind of fault.
 type effect struct {
 	outages []time.Duration // intervals without an acknowledged write
-	// times from the fault's end until all members were ready, where measured
+	// times from the end of the fault until all members were ready; not measured for every fault
 	back []time.Duration
 	busy int // measurements discarded because the machine was overloaded
 }
 
-// recoveryTime is how soon all members must be ready after a fault of any duration, unless the
-// machine is overloaded.
+// recoveryTime is the time within which all members must be ready after a fault ends, no matter how
+// long the fault lasted. The limit does not apply if the machine is overloaded.
 const recoveryTime = 15 * time.Second
 
 // logf prints a progress message immediately.
@@ -143,8 +143,8 @@ func startStorm(t *testing.T, seed uint64) *storm {
 	return s
 }
 
-// hasOwnClock checks that the member's process is in its own time namespace. Before Linux 6.3, only
-// the children of a process entered its new time namespace.
+// hasOwnClock checks that the member's process is in its own time namespace. Before Linux 6.3, a
+// process that created a time namespace did not enter it; only its children did.
 func (m *member) hasOwnClock() error {
 	own, err := os.Readlink("/proc/self/ns/time")
 	if err != nil {

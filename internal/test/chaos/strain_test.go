@@ -18,8 +18,8 @@ type lateness struct{ at, by time.Duration }
 
 const (
 	strainBeat = 20 * time.Millisecond
-	// strained is the timer delay that invalidates measurements. Members that are delayed this long
-	// start elections.
+	// strained is the timer delay at which timing measurements become invalid. Members that are
+	// delayed this long start elections.
 	strained = 500 * time.Millisecond
 )
 
@@ -41,7 +41,7 @@ func (s *strain) watch(ctx context.Context) {
 	}
 }
 
-// since returns the largest timer delay since from.
+// since returns the largest timer delay after the given time.
 func (s *strain) since(from time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -33,8 +33,8 @@ type port struct {
 	ns  string // namespace name; empty for this process's namespace
 	ip  string
 	tun *os.File
-	// busy is when the queued outgoing packets will have left a slow link. It is guarded by the
-	// lock of wire.rng.
+	// busy is the time at which a slow link will have sent all of this port's queued packets. It is
+	// guarded by the lock of wire.rng.
 	busy time.Time
 }
 
@@ -225,7 +225,8 @@ func (w *wire) applyRule(r *rule, from *port, size int) (copies int, delay time.
 	return 1, delay
 }
 
-// set applies r from each sender to each receiver, and returns a function that removes it.
+// set applies r to packets that the hosts in from send to the hosts in to. It returns a function
+// that removes the rule.
 func (w *wire) set(r rule, from, to []int) (heal func()) {
 	each := func(r *rule) {
 		for _, a := range from {

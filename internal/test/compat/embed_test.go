@@ -24,8 +24,8 @@ import (
 // This file is a program that embeds a member, written against release 0.3.0. It must keep
 // compiling against that release, so do not update its imports or the names that it uses.
 
-// lockService is the embedding program's own implementation of etcd's lock service. A member
-// accepts only services that are in its access table.
+// lockService is the embedding program's own implementation of etcd's lock service. It imitates an
+// existing service because a member accepts only gRPC services for which it has access rules.
 type lockService struct {
 	v3lockpb.UnimplementedLockServer
 }

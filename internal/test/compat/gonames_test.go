@@ -196,8 +196,8 @@ func signature(s *types.Signature) string {
 	}
 }
 
-// interfaceText lists all methods, because adding one breaks implementations. An interface with an
-// unexported method cannot be implemented elsewhere.
+// interfaceText lists all methods of an interface, because adding a method breaks existing
+// implementations. An interface with an unexported method cannot be implemented in other packages.
 func interfaceText(t *types.Interface) string {
 	var parts []string
 	for m := range t.Methods() {

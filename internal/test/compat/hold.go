@@ -34,9 +34,9 @@ var (
 // An Offer maps each name that a program provides to its definition.
 type Offer map[string]string
 
-// Hold checks that everything recorded for earlier releases is unchanged in now, the current names
-// and definitions. Entries in implied also count as provided, but are not recorded because they
-// follow from the entries in now.
+// Hold checks that every name recorded for earlier releases still exists with the same definition.
+// The now argument holds the current names and definitions. The implied argument holds further
+// names that count as existing, but that are never recorded because they follow from the others.
 func Hold(t *testing.T, kind Kind, now, implied Offer) {
 	t.Helper()
 	if *record != "" {
@@ -163,7 +163,8 @@ func readBreaks(t *testing.T) Offer {
 	return known
 }
 
-// Names returns the names in any release that begin with prefix, with the prefix removed.
+// Names returns the names that begin with prefix and were recorded for any release. It removes the
+// prefix from each.
 func Names(t *testing.T, kind Kind, prefix string) map[string]bool {
 	t.Helper()
 	names := map[string]bool{}

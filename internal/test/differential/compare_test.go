@@ -134,7 +134,7 @@ func shrink(prog Program, attempts int, fails func(Program) bool) Program {
 // simplifications returns the variants of s that have one part removed.
 func simplifications(s Step) (all []Step) {
 	if s.Mangle != 0 || s.Request == nil {
-		return nil // mangling depends on the whole request
+		return nil // corrupting a smaller request would change different bytes
 	}
 	cut := func(edit func(m protoreflect.Message)) {
 		less := s

@@ -43,8 +43,8 @@ func differences() []difference {
 			// etcd returns a hash that it cached before the compaction.
 			cached := strings.HasPrefix(etcd, "{header:") && field(etcd, "compact_revision") < field(etcd, "hash_revision")
 			if s.Method == hashMethod && cached && field(etcd, "hash_revision") == 0 {
-				// The store was compacted at revision 0. In other requests, 0 means the current
-				// revision.
+				// The store was compacted at revision 0, and etcd returns the hash that it cached
+				// then. Normally, revision 0 in a request means the current revision.
 				return field(ours, "compact_revision") >= 0
 			}
 			return s.Method == hashMethod && cached &&
@@ -68,7 +68,8 @@ func field(text, name string) (n int64) {
 	return n
 }
 
-// declared matches the codes that etcd declares for errors that it sends as Unknown.
+// declared matches Muster's text for the errors that etcd sends with the gRPC code Unknown. Muster
+// sends them with specific codes, such as those that etcd's API declares.
 var declared = regexp.MustCompile(`^(FailedPrecondition|ResourceExhausted|InvalidArgument|NotFound): (etcdserver|election): `)
 
 var unreadable = regexp.MustCompile(`^Internal: grpc: (error unmarshalling request|failed to unmarshal the received message): `)

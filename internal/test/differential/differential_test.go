@@ -54,7 +54,8 @@ const maxFailures = 5
 // servers regularly lets some programs run on a store that was never compacted.
 const treesPerPair = 1500
 
-// shortLease is the time limit for a program whose leases could expire.
+// shortLease is the time limit for a program whose leases could expire. If such a program runs
+// longer, its result is discarded.
 const shortLease = 1200 * time.Millisecond
 
 // A campaign runs many random programs.

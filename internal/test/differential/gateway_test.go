@@ -103,9 +103,9 @@ func fetch(t *testing.T, q *http.Request, lines int) string {
 	return strings.TrimRight(out, "\n") + "\n"
 }
 
-// converse sends each input line over a WebSocket, waiting for a response before the next, like a
-// browser script. It returns the given number of responses, or all until the server closes the
-// connection.
+// converse sends each line of input over a WebSocket. Like a browser script, it waits for a
+// response before it sends the next line. It returns as many responses as the lines argument
+// specifies or, if lines is negative, all responses until the server closes the connection.
 func converse(t *testing.T, url, input, token string, lines int) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
@@ -177,8 +177,8 @@ func (m marks) Replace(s string) string {
 	return s
 }
 
-// requireEveryMethod checks that every method in the access table was called. A new method needs a
-// request in gatewayFile.
+// requireEveryMethod checks that every gRPC method in access.Methods was called. When you add a
+// method, add a request for it to gatewayFile.
 func requireEveryMethod(t *testing.T, client string) {
 	t.Helper()
 	metrics := fetch(t, request(t, http.MethodGet, "http://"+client+"/metrics", ""), -1)

@@ -91,7 +91,8 @@ func (g generator) value() []byte {
 	return fmt.Appendf(nil, "v%d", g.IntN(4))
 }
 
-// revision usually returns 0, and otherwise a revision near a boundary.
+// revision usually returns 0. Otherwise it returns a revision near the current or the compacted
+// revision, or an extreme value.
 func (g generator) revision() int64 {
 	switch g.IntN(8) {
 	case 0:
@@ -240,7 +241,7 @@ func (g generator) branches(depth int) *pb.TxnRequest {
 	return r
 }
 
-// crowd fills an operation list to about the limit of 128.
+// crowd fills one of a transaction's lists, often to just below or above the limit of 128 entries.
 func (g generator) crowd(r *pb.TxnRequest) {
 	n := pick(g, 60, 100, 126, 127, 128, 129)
 	switch g.IntN(3) {

@@ -33,7 +33,7 @@ type server struct {
 	conn    *grpc.ClientConn // connection to the current member
 
 	rev, compactRev int64 // as of the last response
-	compacting      bool  // the last compaction has not been awaited
+	compacting      bool  // the last compaction may still be running
 	ids             map[uint64]uint64
 	leases          map[int64]int     // index of each server-assigned lease ID
 	chosen          []int64           // server-assigned lease IDs of the current program
@@ -101,8 +101,8 @@ func startServer(ctx context.Context, name string, command []string, home string
 	return s, nil
 }
 
-// settle waits until a new cluster accepts every kind of request. Some requests are rejected until
-// the members have established that all of them support those requests.
+// settle waits until a new cluster accepts every kind of request. A new cluster rejects some kinds
+// until it has confirmed that all of its members support them.
 func (s *server) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -162,7 +162,8 @@ func (s *server) nextMember(ctx context.Context) error {
 // member returns the member that currently receives requests.
 func (s *server) member() *member { return s.members[s.next] }
 
-// catchUp waits until m, if it is not the current member, has applied all acknowledged writes.
+// catchUp waits until m has applied all acknowledged writes. It returns immediately if m is the
+// member that currently receives requests.
 func (s *server) catchUp(ctx context.Context, m *member) error {
 	if m == s.member() {
 		return nil
@@ -170,7 +171,8 @@ func (s *server) catchUp(ctx context.Context, m *member) error {
 	return m.barrier(ctx)
 }
 
-// firstMember is the normalized ID of the first member. The other members have consecutive IDs.
+// firstMember is the placeholder that transcripts use for the ID of the first member. The other
+// members get the following numbers.
 const firstMember = 1000
 
 // running reports whether all processes are alive.

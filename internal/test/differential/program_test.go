@@ -172,10 +172,11 @@ func (p Program) String() string {
 	return b.String()
 }
 
-// tokenOf, followed by a user name, is a metadata placeholder for that user's latest token.
+// tokenOf is the prefix of a placeholder in request metadata. When the request is sent, tokenOf
+// plus a user name is replaced with that user's latest token.
 const tokenOf = "token of "
 
-// as returns the steps, changed to carry the token of an authenticated user.
+// as makes the steps carry the token of the given user, and returns them.
 func as(user string, steps ...Step) []Step {
 	for i := range steps {
 		steps[i].Meta = [2]string{"token", tokenOf + user}

@@ -197,8 +197,8 @@ func (s *server) call(ctx context.Context, step Step, request proto.Message, wir
 	return text, nil
 }
 
-// refusal formats an error response from the server as text. It returns other errors, such as
-// connection failures, as errors.
+// refusal formats an error response from the server as text. Any other failure, such as a broken
+// connection, is returned as an error.
 func (s *server) refusal(err error) (string, error) {
 	st, ok := status.FromError(err)
 	if !ok || !s.running() || strings.Contains(st.Message(), "error reading from server") || errors.Is(err, context.DeadlineExceeded) {
@@ -384,7 +384,7 @@ func (s *server) clean(ctx context.Context, p Program) error {
 			return err
 		}
 		if headerOf(want).GetRevision() != gone.Header.Revision || len(s.model.state.Leases()) > 0 {
-			s.model = nil // a lease expired at an unknown time on a busy machine
+			s.model = nil // stop using the model: a lease expired at an unknown time
 		}
 	}
 	s.rev = gone.Header.Revision
@@ -398,7 +398,7 @@ func (s *server) follow(r proto.Message, refused error) error {
 		return nil
 	}
 	if refused != nil {
-		s.model = nil // a lease expired at an unknown time
+		s.model = nil // stop using the model: a lease expired at an unknown time
 		return nil
 	}
 	_, err := s.model.state.Apply(r)
@@ -413,7 +413,7 @@ func (s *server) render(m proto.Message) string {
 	return b.String()
 }
 
-// missing replaces an ID that the server failed to set.
+// missing is the placeholder that a transcript shows for an ID that the server failed to set.
 const missing = 404
 
 // normalise removes the parts of a response that differ between any two servers.

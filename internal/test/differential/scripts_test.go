@@ -176,7 +176,7 @@ func alarm(action pb.AlarmRequest_AlarmAction, member uint64, kind pb.AlarmType)
 	return call(maintenanceService+"Alarm", &pb.AlarmRequest{Action: action, MemberID: member, Alarm: kind})
 }
 
-// writes returns requests of every kind, to test which are rejected.
+// writes returns reads and writes of every kind, to test which of them an alarm blocks.
 func writes() []Step {
 	return []Step{
 		set("a", "2"), get("a"),

@@ -77,7 +77,8 @@ func intoMuster(muster []string) []string {
 	return []string{muster[0], "ctl", "snapshot", "restore", "--bump-revision=0"}
 }
 
-// checkRestoredState checks that the inventory is complete and that permissions are enforced.
+// checkRestoredState checks that the member's state, as described by the inventory function, equals
+// want. It also checks that permissions are enforced.
 func checkRestoredState(t *testing.T, m *member, want string) {
 	t.Helper()
 	if got := inventory(t, logIn(t, m, "root")); got != want {
@@ -247,7 +248,8 @@ func save(t *testing.T, c *clientv3.Client, path string) {
 	}
 }
 
-// restored restores a snapshot with one command and starts a member on it with another.
+// restored runs the restore command line on a snapshot file. It then starts a member on the
+// restored data with the second command line, and returns that member.
 func restored(t *testing.T, file string, restore, command []string) *member {
 	t.Helper()
 	m := &member{Member: cluster.NewMember(t, "m0")}

@@ -31,7 +31,7 @@ type watchStream struct {
 	last     map[int64]int64 // revision of a watcher's last event
 	partial  map[int64]bool  // the watcher's last response was a fragment
 	progress int64           // all watchers have received all events up to this revision
-	fresh    bool            // some watcher is not yet covered by a progress notification
+	fresh    bool            // a watcher was created since the last call of settle
 }
 
 // watchStream returns stream n, opening it on first use.
@@ -173,7 +173,8 @@ func (w *watchStream) noteEvents(m *pb.WatchResponse) {
 	w.partial[id] = m.Fragment
 }
 
-// farAhead is how many revisions in the future a watcher may start for settle to wait for it.
+// farAhead is the largest number of revisions by which settle advances the store to reach a
+// watcher's start revision. It cancels watchers that start further in the future.
 const farAhead = 8
 
 // settle waits until every watcher has received all events. If compaction canceled a watcher,

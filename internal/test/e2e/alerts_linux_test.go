@@ -33,8 +33,8 @@ var alertsToo = flag.Bool("alerts", false, "fire every alert in a real Prometheu
 // are unchanged.
 const ruleSpeedup = 20
 
-// alertHoldTime replaces each rule's "for" duration. It allows for a member that is unresponsive
-// for a few seconds on a busy machine.
+// alertHoldTime replaces each rule's "for" duration. It is long enough that no alert fires when a
+// busy machine makes a member unresponsive for a few seconds.
 const alertHoldTime = 20 * time.Second
 
 func speedUpRules(rules string) string {
@@ -88,7 +88,7 @@ scrape_configs: [{job_name: none, file_sd_configs: [{files: [targets/*.json]}]}]
 	return m
 }
 
-// scrape adds the members as a separate job and waits until Prometheus scrapes them.
+// scrape adds the members to Prometheus as a separate scrape job, and waits until it scrapes them.
 func (m *monitoring) scrape(t *testing.T, job string, members ...*Member) {
 	t.Helper()
 	var endpoints []string
@@ -155,7 +155,8 @@ func (m *monitoring) hasNonzero(t *testing.T, query string) bool {
 	return false
 }
 
-// alertScenarios each inject a fault into real members and return the alerts that must fire.
+// alertScenarios holds the test cases. Each function injects a fault into real members and returns
+// the alerts that must fire.
 var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (alerts []string){
 	"a lost quorum": func(t *testing.T, watch func(...*Member)) []string {
 		c := startStableCluster(t, 3)
@@ -350,14 +351,14 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		m.Start(t)
 		watch(m)
 		for i := 0; metric(t, m, "process_open_fds") < 0.85*metric(t, m, "process_max_fds"); i++ {
-			// connections are limited per client address
+			// Use two source addresses, because the member limits the connections from each.
 			host := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(1+i%2))}}
 			cl := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{
 				Endpoints:   []string{m.Client},
 				DialOptions: withDialer(func(ctx context.Context, addr string) (net.Conn, error) { return host.DialContext(ctx, "tcp", addr) }),
 			}))
 			t.Cleanup(func() { cl.Close() })
-			// The member closes connections that never send a request.
+			// Send a request, because the member closes connections that never send one.
 			_ = must[*clientv3.GetResponse](t)(cl.Get(within(t, waitTimeout), "k"))
 		}
 		return []string{"MusterFilesLow"}

@@ -202,7 +202,7 @@ func memberStatus(t *testing.T, cl *clientv3.Client, m *Member) (*clientv3.Statu
 	return cl.Status(ctx, m.Client)
 }
 
-// statusOf returns the status of a running member, allowing for a busy machine.
+// statusOf returns the status of a running member. Its timeout is long enough for a busy machine.
 func statusOf(t *testing.T, cl *clientv3.Client, m *Member) *clientv3.StatusResponse {
 	t.Helper()
 	return must[*clientv3.StatusResponse](t)(cl.Status(within(t, waitTimeout), m.Client))

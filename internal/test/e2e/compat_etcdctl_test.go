@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// etcdctl runs the etcdctl of the etcd release whose protocol Muster implements.
+// etcdctl runs etcd's command-line client, built from the etcd release whose protocol Muster
+// implements.
 type etcdctl struct{ path, endpoints string }
 
 // buildEtcdctl builds the version pinned in etcdctl/go.mod. An etcdctl on PATH could be any version

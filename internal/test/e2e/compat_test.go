@@ -13,7 +13,7 @@ import (
 )
 
 // A compatTest checks one feature with etcd's official client. It has exclusive use of the key
-// prefix p, but shares revisions with other tests.
+// prefix p, but other tests write to the same store and advance its revision.
 type compatTest struct {
 	name string
 	run  func(t *testing.T, c *Cluster, cl *clientv3.Client, p string)
@@ -156,7 +156,7 @@ func testMembers(t *testing.T, c *Cluster, cl *clientv3.Client, _ string) {
 	if len(leaders) != 1 || leaders[0] {
 		t.Errorf("leaders = %v, want the same on all members", leaders)
 	}
-	// Each member serves both reads and writes as the client's only endpoint.
+	// A client that is connected to only one member must be able to both read and write.
 	for i, m := range c.Members {
 		one := connect(t, m.Client)
 		want := fmt.Sprint(i)

@@ -35,7 +35,8 @@ func querySRV(server, name string) (records, code int) {
 	return len(r.Answer), r.Rcode
 }
 
-// awaitAnswer polls without delay until name has want records, and returns the time of that answer.
+// awaitAnswer queries DNS in a tight loop until the answer for name has the wanted number of
+// records. It returns the time of that answer.
 func awaitAnswer(t *testing.T, server, name string, want int) time.Time {
 	t.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; {
@@ -94,7 +95,7 @@ func TestDNSAddsSidecarPromptlyAndRemovesItAfterKill(t *testing.T) {
 		answered := awaitAnswer(t, server, fqdn, 1)
 		visible, whole = append(visible, max(0, answered.Sub(put))), append(whole, answered.Sub(began))
 		if i > 1 {
-			continue // two kills are enough
+			continue // measure the effect of a kill only in the first two rounds
 		}
 		killed := time.Now()
 		p.Kill()

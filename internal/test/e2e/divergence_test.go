@@ -86,8 +86,9 @@ func memberID(t *testing.T, c *Cluster, m *Member) string {
 	return fmt.Sprintf("%x", statusOf(t, connect(t, m.Client), m).Header.MemberId)
 }
 
-// requireStopped waits for a member to detect its divergence and exit. The argument before lists
-// exactly the errors that the member must have logged earlier.
+// requireStopped waits for a member to detect that its data differs from the majority's, and to
+// exit. The last argument lists all the errors that the member must have logged before its final
+// one.
 func requireStopped(t *testing.T, m *Member, id string, before ...string) {
 	t.Helper()
 	m.wait(t, waitTimeout)
@@ -135,8 +136,8 @@ func hashes(t *testing.T, endpoints []string) map[string]bool {
 }
 
 func TestDivergedMemberStopsAndPrintsRemedy(t *testing.T) {
-	// With the strict check, the replacement must wait until the members have been connected for
-	// five seconds.
+	// Disable the strict check, which would delay replacing a member until the members had been
+	// connected for five seconds.
 	c := startCluster(t, 3, "--strict-reconfig-check=false")
 	cl := connect(t, c.Endpoints()...)
 	put(t, cl, disputedKey, trueValue)

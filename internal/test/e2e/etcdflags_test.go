@@ -58,7 +58,7 @@ func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 	}
 
 	m.Stop(t)
-	m.Args = plain // the data directory records the log's location
+	m.Args = plain // omit --wal-dir: the data directory records the log's location
 	m.Start(t)
 	if resp := get(t, cl, "k29"); len(resp.Kvs) != 1 {
 		t.Errorf("after a restart: %v", resp)

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// startEndpoint runs a command that serves the etcd endpoint.
+// startEndpoint runs a muster command that serves etcd's API as a proxy, and waits until it is
+// ready.
 func startEndpoint(t *testing.T, args ...string) *process {
 	t.Helper()
 	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, args...)
@@ -23,8 +24,9 @@ func startEndpoint(t *testing.T, args ...string) *process {
 	return p
 }
 
-// startBehindAgent starts a member with TLS and authentication, and an agent on the member's
-// advertised address. The agent uses root's certificate. The returned function restarts the agent.
+// startBehindAgent starts a member with TLS and authentication, and an agent that listens on the
+// member's advertised address and forwards requests to the member. The agent uses root's
+// certificate. The returned function restarts the agent.
 func startBehindAgent(t *testing.T) (c *Cluster, restart func()) {
 	t.Helper()
 	c = startSecured(t, "m1")

@@ -37,7 +37,7 @@ type exampleRig struct {
 	total    int    // the expected sum of the HTTP workers' items
 }
 
-// An exampleCheck waits for new evidence that an example works.
+// An exampleCheck waits until a running example shows again that it works.
 type exampleCheck func()
 
 // examples maps an example's name to a function that starts it.
@@ -105,7 +105,7 @@ func (r *exampleRig) requireSuccess(p *process) {
 	}
 }
 
-// await waits for a condition, during which the processes must keep running.
+// await waits until met returns true. The test fails if one of the processes exits first.
 func (r *exampleRig) await(what string, met func() bool, processes ...*process) {
 	r.t.Helper()
 	for deadline := time.Now().Add(recoveryTime); ; pause(50 * time.Millisecond) {
@@ -230,8 +230,8 @@ func (r *exampleRig) fencing() exampleCheck {
 	}
 }
 
-// rolling starts the rolling restart example twice, with one permit between the two processes. The
-// service becomes healthy only when the returned check runs.
+// rolling starts two processes of the rolling restart example, of which only one may restart the
+// service at a time. The service becomes healthy only when the returned check runs.
 func (r *exampleRig) rolling() exampleCheck {
 	var healthy atomic.Bool
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

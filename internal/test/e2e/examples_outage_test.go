@@ -16,8 +16,8 @@ var examplesOutage = flag.Bool("examples", false, "run the examples through an o
 // outageTime is four times the TTL of the examples' sessions.
 const outageTime = 40 * time.Second
 
-// Every example runs through the outage, the rolling restart and the restore, and is started once
-// more during the outage. `make examples-outage` runs this test.
+// Every example keeps running during the outage, the rolling restart and the restore. Another copy
+// of each is started during the outage. `make examples-outage` runs this test.
 func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	if !*examplesOutage {
 		t.Skip("takes two minutes: make examples-outage")

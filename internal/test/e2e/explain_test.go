@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// An incident is caused by real processes that connect to one member. The test then queries another
-// member for the explanation.
+// An incident is a test case in which real processes, connected to one member, cause a problem. The
+// test then asks another member to explain the problem.
 type incident struct {
 	*testing.T
 	through, asked *Member
@@ -86,7 +86,8 @@ func (i incident) hold(name, ttl string) *process {
 	return p
 }
 
-// A cause that is expected before "Timeline" must appear in the summary at the top of the output.
+// In the expected output of these cases, text before the word "Timeline" must appear in the summary
+// at the top of the explanation.
 var incidents = map[string]func(incident){
 	"a failing check": func(i incident) {
 		var broken atomic.Bool
@@ -209,7 +210,7 @@ func TestExplainReportsMemberDowntime(t *testing.T) {
 	i.answers("top", "missing.unreachable")
 	holder.Kill()
 
-	m3.Start(t) // m3's journal is empty, so it must query its peers
+	m3.Start(t) // m3's event journal is empty, so m3 must query its peers
 	incident{t, m3, m3}.says("explain key k", "was created…by 127.0.0.1:")
 	m1.Stop(t)
 	m2.Stop(t)

@@ -40,8 +40,8 @@ func patchFile(t *testing.T, file, text string, change func([]byte)) (offset int
 	return at
 }
 
-// killedWithLog returns a killed member whose log holds acknowledged records that are in no
-// checkpoint.
+// killedWithLog returns a member that was killed while some acknowledged writes were only in its
+// log, and not yet in a checkpoint.
 func killedWithLog(t *testing.T) *Member {
 	t.Helper()
 	m := newMember(t, "m1")
@@ -75,7 +75,7 @@ func TestCorruptLogRecordIsReportedWithFileAndOffset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the first failed start must not change the error of the second
+	for range 2 { // the second attempt to start must fail with the same error
 		requireStartFails(t, m, 1, filepath.Base(file), "offset", "corrupt", "restore")
 	}
 	after, err := os.ReadFile(file)

@@ -119,7 +119,8 @@ func TestFullDiskStopsMemberWithoutLosingAcknowledgedWrites(t *testing.T) {
 	}
 }
 
-// A restart must not need free space, in particular not enough for a whole log segment.
+// A restart must work on an almost full disk. In particular, it must not need room for a whole new
+// log segment.
 func TestAMemberOnAnAlmostFullDiskStartsAgain(t *testing.T) {
 	v := newVolume(t, "160m")
 	m := newMember(t, "m1")

@@ -149,7 +149,8 @@ func TestForeignDataDirectoryIsNotModified(t *testing.T) {
 		put(t, connect(t, m.Client), "k", "v")
 		m.Stop(t)
 		other := newMember(t, "other", "--initial-cluster-token=other")
-		// A single member may change its name and address, so describe a two-member cluster.
+		// Configure a two-member cluster, because the only member of a cluster is allowed to change
+		// its name and address.
 		other.Args = append(other.Args, "--initial-cluster=other=http://"+other.Peer+",second=http://"+freePort(t))
 		other.Dir = m.Dir
 		requireStartFails(t, other, 1, "belongs to another cluster", m.Dir, "--data-dir")

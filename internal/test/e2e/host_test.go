@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// agentHost is an agent with all of its listeners. It can be restarted as another release.
+// agentHost is an agent with all of its listeners. It can be restarted with the binary of another
+// release.
 type agentHost struct {
 	dir                     string // holds agent.yaml, the data directory and rendered files
 	dns, http, consul, etcd string
@@ -66,7 +67,8 @@ func (h *agentHost) rendered() string {
 	return string(text)
 }
 
-// awaitAddresses waits until a DNS server answers name with exactly these sorted addresses.
+// awaitAddresses waits until a DNS query for name returns exactly the addresses in want, which must
+// be sorted.
 func awaitAddresses(t *testing.T, server, name string, want ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s resolves to %v", name, want), func() bool {
@@ -86,7 +88,7 @@ func awaitAddresses(t *testing.T, server, name string, want ...string) {
 	})
 }
 
-// requestAs sends an HTTP request as login, which is NAME:PASSWORD or empty.
+// requestAs sends an HTTP request with the credentials in login, which is NAME:PASSWORD or empty.
 func requestAs(t *testing.T, login, method, url, body string) (status int, answer string) {
 	t.Helper()
 	q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), method, "http://"+url, strings.NewReader(body)))

@@ -186,8 +186,8 @@ func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 	}
 }
 
-// If the member started, there would be two healthy clusters, each receiving some of the clients'
-// writes.
+// If a member with another cluster's data started despite its flags to join, there would be two
+// healthy clusters, each receiving some of the clients' writes.
 func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 	t.Parallel()
 	cluster, own := newMember(t, "m1"), newMember(t, "m2")
@@ -210,7 +210,8 @@ func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 	}
 }
 
-// The cluster to join may start later than the joining member.
+// A joining member may start before the cluster that it is told to join. It then cannot detect at
+// startup that its data belongs to another cluster.
 func TestMemberReportsClusterMismatchUntilFlagsAreFixed(t *testing.T) {
 	t.Parallel()
 	cluster, own := newMember(t, "m1"), newMember(t, "m2")

@@ -117,7 +117,8 @@ func TestStrictReconfigCheckFollowsReceivingMember(t *testing.T) {
 	for _, m := range c.Members {
 		m.AwaitReady(t)
 	}
-	// Until the feature level rises, the leader's setting applies, as in earlier releases.
+	// Wait for the cluster's feature level to rise. Until then, the leader's
+	// --strict-reconfig-check setting applies to all requests, as in earlier releases.
 	if err := lax.AwaitLine(within(t, waitTimeout), "raised the cluster's feature level"); err != nil {
 		t.Fatal(err)
 	}

@@ -33,11 +33,13 @@ var (
 	lightEtcd = flag.String("light-user-etcd", "", "an etcd server to measure under the same writes and reads")
 )
 
-// These constants set the latency goal for each of the light user's operations.
+// These constants set the goals for each operation of the light user, who sends few requests while
+// another user loads the cluster.
 const (
 	leastSuccess  = 0.999
 	longestMedian = 100 * time.Millisecond
-	// the median may instead be this multiple of the idle median, if that is longer
+	// The median latency may exceed longestMedian if it is at most this multiple of the median on
+	// an idle cluster.
 	mostSlowdown = 5
 )
 
@@ -99,8 +101,8 @@ func startComparedEtcd(t *testing.T) (addr string) {
 	return addr
 }
 
-// runBeside measures the light user with and without load, prints both results and returns the
-// missed goals.
+// runBeside measures the light user's requests with and without the heavy user's load. It prints
+// both results and returns the goals that were missed.
 func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (missed []string) {
 	t.Helper()
 	token := prepareUsers(t, heavyAddr, load)

@@ -55,8 +55,8 @@ func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 	}
 }
 
-// hosts is the operator's shell session. It supplies the password when `--user root` prompts for
-// it.
+// hosts is the shell script that sets up the hosts and acts as the operator. It supplies the
+// password when `--user root` prompts for it.
 const hosts = `cd $0; export PATH=$0:$PATH
 mount -t tmpfs none /run; mkdir /run/netns; ip link set lo up
 ip link add br0 type bridge; ip addr add 10.0.0.100/24 dev br0; ip link set br0 up

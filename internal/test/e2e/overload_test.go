@@ -107,8 +107,8 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 		t.Errorf("%d flood writes were applied, %d acknowledged and %d sent", versions, done, begun)
 	}
 
-	// A stalled watcher may buffer no more than its budget. Both constants are in bytes, and
-	// smallest is the minimum size of an event.
+	// The member may buffer at most budget bytes for a stalled watcher. The constant smallest is
+	// the minimum size of an event in bytes.
 	const budget, smallest = 4 << 20, floodValue + 16
 	t.Logf("stalled watcher: %.0f of %d events are buffered in memory (%.1f MiB)", pending, versions, pending*smallest/(1<<20))
 	if pending*smallest > budget {
@@ -134,8 +134,9 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 
 const floodValue = 256
 
-// floodEnv makes the test binary run as the load generator. The generator runs in a separate
-// process so that client-side contention does not affect the measurements of the other clients.
+// floodEnv names the environment variable that makes the test binary run as the load generator. The
+// generator runs in a separate process so that client-side contention does not affect the
+// measurements of the other clients.
 const floodEnv = "MUSTER_E2E_FLOOD"
 
 type floodSpec struct {
@@ -178,7 +179,7 @@ func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration
 func floodWorker(text string) int {
 	const (
 		keys   = 1000
-		digits = 2 // offset past the protobuf tag and length
+		digits = 2 // size of the protobuf tag and length that precede the key
 	)
 	var spec floodSpec
 	err := json.Unmarshal([]byte(text), &spec)

@@ -38,8 +38,8 @@ func (a api) statuses(t *testing.T, service string) map[string]int {
 	return counts
 }
 
-// When the registry keeps unresponsive instances as suspect, it must neither keep them forever nor
-// report them as healthy.
+// When many instances stop renewing at once, the registry keeps them and marks them as suspect. It
+// must neither keep them forever nor report them as healthy.
 func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 	t.Parallel()
 	const agents, each, ttl = 12, 5, 3
@@ -65,7 +65,7 @@ func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 			a.want(t, 200, "POST", "/v1/leases/"+l+"/renew", "")
 		}
 	}
-	renew() // align the deadlines, however long registration took
+	renew() // give all leases the same deadline, however long registration took
 	began := time.Now()
 	renewing = leases[: agents/2 : agents/2]
 	await := func(what string, ok func() bool) time.Duration {

@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/recipes/queue"
 )
 
-// heldDuring is a handle with the context that lock.Do or election.Run passed to its function.
+// heldDuring wraps the handle of a lock or leadership. Its Context method returns the context that
+// lock.Do or election.Run passed to the callback.
 type heldDuring struct {
 	held
 	ctx context.Context
@@ -34,8 +35,8 @@ func leaseOfKey(key string) int64 {
 	return lease
 }
 
-// call acquires and releases the recipe once, with lock.Do or election.Run. Neither function may
-// fail because of an injected fault.
+// call acquires and releases the worker's lock or leadership once, with lock.Do or election.Run.
+// Neither function may fail because of an injected fault.
 func (w *worker) call(ctx context.Context, who string, _ bool) (err error) {
 	calls := 0
 	use := func(ctx context.Context, h held, key string) error {

@@ -42,9 +42,9 @@ func (a *clientAgent) start(t *testing.T) {
 	a.process = startEndpoint(t, a.args...)
 }
 
-// startRecipeClients starts the workers. released is the path of the last release's worker program.
-// In the short run it is empty, and each worker style is tested with only two of its recipes and
-// routes.
+// startRecipeClients starts the workers. The released argument is the path of the last release's
+// worker program. It is empty in the short run, which also tests fewer combinations of worker
+// style, recipe and connection (direct or through the agent).
 func startRecipeClients(t *testing.T, c *Cluster, agent *clientAgent, released string) (clients []*recipeClient) {
 	t.Helper()
 	self := must[string](t)(os.Executable())

@@ -25,7 +25,8 @@ type wire struct {
 	wg sync.WaitGroup
 	mu struct {
 		sync.Mutex
-		// Each channel is closed while bytes may flow: up toward the members, and down from them.
+		// up gates the bytes sent to the members, and down gates the bytes sent by them. A closed
+		// channel lets bytes pass; an open one blocks them.
 		up, down chan struct{}
 		conns    []*net.TCPConn
 		toServer []*net.TCPConn
@@ -188,8 +189,8 @@ type nemesis struct {
 	}
 }
 
-// A fault is one kind of failure. Its function returns when the fault has ended, except for client
-// suspensions.
+// A fault is one kind of failure. Its function returns once the fault has ended, except that the
+// function that suspends a client returns while the client is still suspended.
 type fault struct {
 	name string
 	do   func(*nemesis)
@@ -212,8 +213,8 @@ func recipeFaults() []fault {
 	}
 }
 
-// between returns a random duration from ms to toMS milliseconds, or a third of it in the short
-// run.
+// between returns a random duration between ms and toMS milliseconds. In the short version of the
+// test, it divides the result by three.
 func (n *nemesis) between(ms, toMS int) time.Duration {
 	d := time.Duration(ms+n.rng.IntN(toMS-ms)) * time.Millisecond
 	if *recipesFor == 0 {
@@ -258,8 +259,8 @@ func (n *nemesis) stall(up, down bool) {
 	w.resume()
 }
 
-// stopClient suspends a client that currently holds a recipe until its lease expires. Other faults
-// continue meanwhile.
+// stopClient finds a client that currently holds a lock or another recipe, and suspends it until
+// its lease expires. Other faults continue meanwhile.
 func (n *nemesis) stopClient() {
 	deadline := time.Now().Add(waitTimeout)
 	for time.Now().Before(deadline) {
@@ -298,7 +299,7 @@ func (n *nemesis) stopClient() {
 }
 
 // frontLease returns the lease of the first waiter in a wait queue, or 0 if the queue is empty or
-// unreadable.
+// cannot be read.
 func (n *nemesis) frontLease(line string) int64 {
 	ctx, cancel := context.WithTimeout(n.t.Context(), time.Second)
 	defer cancel()

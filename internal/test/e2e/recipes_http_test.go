@@ -119,7 +119,8 @@ func (w *worker) acquireHTTP(ctx context.Context, path string, byConnection bool
 	path += fmt.Sprintf("ttl=%d", int(w.callTTL().Seconds()))
 	if !byConnection {
 		if w.calm.Err() != nil {
-			// A client that disconnects may miss a granted lease, which then remains until it
+			// Let the server time out the request instead of canceling it. A client that
+			// disconnects may never learn that it was granted a lease, which then remains until it
 			// expires.
 			deadline, _ := ctx.Deadline()
 			path += fmt.Sprintf("&wait=%dms", max(time.Until(deadline).Milliseconds(), 0))
@@ -175,8 +176,9 @@ func (w *worker) holdHTTP(ctx context.Context, who string, _ bool) error {
 		return err
 	}
 	if stream != nil {
-		// A broken connection releases the recipe before the client can notice, so only the guard
-		// protects this write. checkHistory verifies the write.
+		// If the connection breaks, the server releases the lock or permit before the client can
+		// notice. Only the transaction's guard then protects this write, which checkHistory
+		// verifies.
 		r, err := w.client.Txn(ctx, sdk.Txn{
 			If:   httpHold{httpAnswer: a}.Guard(),
 			Then: []sdk.Op{sdk.OpPut(guardedKey(w.Line), fmt.Appendf(nil, "%d %s", a.Revision, who))},
@@ -199,7 +201,8 @@ func (w *worker) holdHTTP(ctx context.Context, who string, _ bool) error {
 	return errors.Join(err, w.finish(http.MethodDelete, path+"?lease="+a.Lease))
 }
 
-// jobHTTP puts an item and completes one, which may be another client's.
+// jobHTTP returns a turn that puts an item in the queue over HTTP and then completes an item, which
+// may be another client's.
 func (w *worker) jobHTTP() turn {
 	path, n := httpPath("queue", queueKey), 0
 	return func(ctx context.Context, who string, _ bool) error {

@@ -13,7 +13,8 @@ import (
 // A lineRule describes the guarantees of a recipe's wait queue.
 type lineRule struct {
 	recipe string
-	// served reports whether key is a holder, given the create revisions of all keys in the queue.
+	// served reports whether the waiter with this key holds the recipe. The standing argument maps
+	// every key in the queue to its create revision.
 	served func(standing map[string]int64, key string) bool
 	// maxHolders limits concurrent holders. Zero allows any number of non-exclusive holders.
 	maxHolders int
@@ -153,8 +154,8 @@ func checkHistory(t *testing.T, c *Cluster, cl *clientv3.Client) (writes, partie
 	return writes, parties
 }
 
-// lineOf returns the wait queue of a key, such as "line/lock" for "line/lock/7b-11". Fence keys are
-// stored next to their queue.
+// lineOf returns the wait queue of a key, such as "line/lock" for "line/lock/7b-11". It returns ""
+// for a key that is not a waiter's, such as a fence key stored next to the queue.
 func lineOf(key string) string {
 	parts := strings.SplitN(key, "/", 3)
 	if len(parts) < 3 || parts[0] != "line" || strings.Contains(key, "\x00") {
@@ -184,7 +185,8 @@ func checkWrite(t *testing.T, standing map[string]int64, line string, e *clientv
 }
 
 // barrierHistory records, for each arrival at the double barrier, the create revisions of the
-// participants already waiting. Arrivals up to revision last belong to earlier groups.
+// participants already waiting. The field last is the revision of the latest arrival that belongs
+// to an earlier group.
 type barrierHistory struct {
 	stood map[int64][]int64
 	last  int64

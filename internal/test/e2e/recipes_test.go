@@ -61,7 +61,8 @@ func TestRecipesUnderFaults(t *testing.T) {
 	n.injectFaults(time.Now().Add(*recipesFor))
 	c.CatchUp(t)
 	// On a slow machine, one round of faults produces too few operations to check, so inject more
-	// rounds. Each group that passes the barrier writes the barrier's key at most three times.
+	// rounds. The version of the barrier's key measures progress: each group that passes the
+	// barrier writes that key at most three times.
 	for round := 0; round < 10 && min(versionOf(t, admin, barrierKey), versionOf(t, admin, counterKey)/2) < 15; round++ {
 		n.injectFaults(time.Now())
 		c.CatchUp(t)

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// In addition to holding a recipe, every client runs the shared activities in this file, each in
-// its own goroutine.
+// Besides using its own lock, election or semaphore, every client runs the shared activities in
+// this file. Each activity has its own goroutine.
 const (
 	counterKey  = "line/counter"
 	barrierKey  = "line/barrier"
@@ -50,8 +50,8 @@ func (w *worker) adder() turn {
 	}
 }
 
-// meet passes through the double barrier. After the faults stop, too few other clients may remain
-// to open the barrier.
+// meet passes through the double barrier. It gives up once the faults have stopped, because too few
+// other clients may then remain to open the barrier.
 func (w *worker) meet(ctx context.Context, _ string, _ bool) error {
 	s, err := w.currentSession(ctx)
 	if err != nil {

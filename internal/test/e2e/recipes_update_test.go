@@ -73,7 +73,7 @@ func (w *worker) followLedger(ctx context.Context) {
 		Validate: func(n int64) error { return either(n%2 == 0, nil, fmt.Errorf("%d is odd", n)) },
 	}
 	ledger, err := cache.OpenValue(ctx, cfg)
-	for errors.Is(err, cache.ErrInvalidValue) { // there is no earlier value to keep
+	for errors.Is(err, cache.ErrInvalidValue) { // OpenValue fails if the first value is odd
 		pause(5 * time.Millisecond)
 		ledger, err = cache.OpenValue(ctx, cfg)
 	}

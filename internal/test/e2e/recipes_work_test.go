@@ -27,7 +27,8 @@ const (
 
 func workQueue(c *sdk.Client) *queue.Queue { return queue.New(c, queueKey, queue.WithMaxAttempts(0)) }
 
-// job returns a turn that puts an item and completes one, which may be another client's.
+// job returns a turn that puts an item in the queue and then completes an item, which may be
+// another client's.
 func (w *worker) job() turn {
 	var q *queue.Queue
 	var own *queue.Consumer
@@ -129,7 +130,7 @@ func (w *worker) listen(ctx context.Context) {
 type workReports struct {
 	due       map[string]time.Duration // earliest time at which each item may be claimed
 	claimed   map[string]time.Duration // time of each item's first claim
-	done      map[string]bool          // false means that the outcome is unknown
+	done      map[string]bool          // completed items; false if the outcome is unknown
 	published map[int64]string
 }
 
@@ -161,8 +162,8 @@ func (r *workReports) add(t *testing.T, e recipeEvent) {
 	}
 }
 
-// drain completes the remaining items after all clients have exited, and revokes the leases that
-// would otherwise have to expire.
+// drain completes the remaining items after all clients have exited. It also revokes long-lived
+// leases, so that the test need not wait for them to expire.
 func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 	t.Helper()
 	client, err := sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints()})

@@ -20,8 +20,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// recipeWorkerEnv makes the test binary run as a client that uses a recipe as documented. Each
-// client is a separate process, so that the test can suspend and resume it.
+// recipeWorkerEnv names the environment variable that makes the test binary run as a client that
+// uses a recipe as documented. Each client is a separate process, so that the test can suspend and
+// resume it.
 const recipeWorkerEnv = "MUSTER_E2E_RECIPE_WORKER"
 
 // The styles in which a worker uses the recipes.
@@ -35,7 +36,7 @@ const (
 type recipeSpec struct {
 	Name, Line string
 	Recipe     string // lock, election, semaphore or rwlock
-	// only for the last release's worker; the current worker reads MUSTER_ENDPOINTS
+	// Only the last release's worker reads Endpoints. The current worker reads MUSTER_ENDPOINTS.
 	Endpoints []string
 	TTL       time.Duration
 	Style     string
@@ -187,7 +188,8 @@ func (w *worker) currentSession(ctx context.Context) (*sdk.Session, error) {
 	return s, err
 }
 
-// A turn is one use of a recipe. If try is set, it uses the non-blocking variant, if any.
+// A turn is one use of a recipe. If try is true and the recipe has a non-blocking variant, the turn
+// uses that variant.
 type turn func(ctx context.Context, who string, try bool) error
 
 func (w *worker) work(who string, take turn) {

@@ -40,7 +40,8 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 				t.Errorf("a revision of the lost cluster could be reused: %d", resp.Kvs[0].CreateRevision)
 			}
 
-			// Leaving the flag set must not remove members that join later.
+			// Restarting with --force-new-cluster still set must not remove members that joined
+			// after the recovery.
 			next := newMember(t, "m4", "--join=http://"+leader.Peer)
 			next.Start(t)
 			leader.Stop(t)

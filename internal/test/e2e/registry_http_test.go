@@ -199,7 +199,7 @@ func TestStreamResumesAfterRestart(t *testing.T) {
 	a.register(t, "web/instances/c", one(2))
 	back.want(t, "change", `"changed":[{"id":"c"`, `"port":2`)
 
-	// Several services share one stream and its IDs. No event is repeated.
+	// One stream can carry several services, with one sequence of event IDs. No event is repeated.
 	both := a.follow(t, "/v1/watch?service=web&service=other", back.id)
 	a.register(t, "other/instances/y", one(1))
 	both.want(t, "change", `"service":"other"`, `"changed":[{"id":"y"`)
@@ -398,7 +398,7 @@ func TestEventSourceReconnectsDuringSlowStart(t *testing.T) {
 		if told {
 			return
 		}
-		for _, o := range others { // the member has responded without a quorum
+		for _, o := range others { // the member has responded without a quorum; start the others
 			o.Launch(t)
 		}
 		others = nil

@@ -95,9 +95,9 @@ func TestRegistryFieldsFollowKeyPermissions(t *testing.T) {
 	s := nar.follow(t, "/v1/services/web?status=any", "1")
 	s.want(t, "change", `"id":"w1"`, `"id":"w2","service":"web","namespace":"default","status":"UNKNOWN","serving":false,"endpoints"`)
 
-	// With access to both keys of a registration, the user can register an instance, renew its
-	// lease and learn that the instance was removed. The visibility of other fields depends on the
-	// user's current permissions.
+	// With access to both the instance key and the health key, the user can register an instance,
+	// renew its lease and learn that the instance was removed. The visibility of other fields
+	// depends on the user's current permissions.
 	ctlAsRoot(t, m, "user grant-role nar health")
 	nar.want(t, 200, "GET", "/v1/services/web?status=critical", "", "HEALTH-TEXT")
 	own := nar.register(t, "web/instances/w3", `{"endpoints":[{"addr":"10.0.0.9","port":1}],"ttl":3600}`).Lease

@@ -38,7 +38,8 @@ templates:
 `
 )
 
-// A sampleSite is an agent and a link in the data center us, which replicates from eu.
+// A sampleSite is two data centers, us and eu. The data center us has an agent, and a link that
+// replicates data from eu.
 type sampleSite struct {
 	us, eu *Member
 	agent  *agentHost

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// storedAt is the advertised peer URL in the recorded data. The member listens on a different
-	// address.
+	// storedAt is the flag that sets the peer URL stored in the recorded data. The member listens
+	// on a different address.
 	storedAt  = "--initial-advertise-peer-urls=http://127.0.0.1:2380"
 	rootsWord = "open sesame"
 	agentFile = "lease: {ttl: 1h, file: %s}\nnode: {name: h1, addr: 10.0.0.1}\nstore: {endpoints: [%q]%s}\napi: {http: %q}\nservices: [{name: web, ports: {http: 80}, tags: [v2]}]\n"
@@ -244,7 +244,7 @@ func unpack(file, dir string) error {
 		} else if err = os.MkdirAll(filepath.Dir(path), 0o700); err == nil {
 			var b []byte
 			if b, err = io.ReadAll(from); err == nil {
-				// Write the log's preallocated zeros as a sparse tail.
+				// The log ends in preallocated zeros. Write them as a hole in a sparse file.
 				err = errors.Join(os.WriteFile(path, bytes.TrimRight(b, "\x00"), 0o600), os.Truncate(path, h.Size))
 			}
 		}

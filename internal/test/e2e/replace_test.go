@@ -14,8 +14,8 @@ import (
 // The new member starts with exactly the settings that the command prints.
 func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	t.Parallel()
-	// With the strict check, the command must wait until the members have been connected for five
-	// seconds.
+	// Disable the strict check, which would make the command wait until the members had been
+	// connected for five seconds.
 	c := startCluster(t, 3, "--strict-reconfig-check=false")
 	cl := connect(t, c.Endpoints()...)
 	put(t, cl, "k", "v")

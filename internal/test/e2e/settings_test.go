@@ -31,9 +31,9 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	c.MakeLeader(t, clients[told], told)
 	eventually(t, "both have the leader's quota", func() bool { return quotaOf(told) == quota && quotaOf(untold) == quota })
 	c.MakeLeader(t, clients[untold], untold)
-	// A leader proposes its settings no later than the hash-check entry that follows each write.
-	// The first hash-check entry may be applied before the test reads the index, so the test writes
-	// twice.
+	// After each write, the leader proposes an entry that makes the members compare hashes. If it
+	// proposes its settings at all, it does so no later than that entry. The test writes twice,
+	// because the first such entry may be applied before the test reads the index.
 	written := func(key string) uint64 {
 		t.Helper()
 		put, err := clients[untold].Put(within(t, waitTimeout), key, "v")

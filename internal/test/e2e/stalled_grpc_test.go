@@ -29,7 +29,8 @@ import (
 
 func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-grpc", startStalledGRPC}) }
 
-// A largeCall is a call with a large or unbounded response. Other methods get generic clients.
+// A largeCall is a call with a large or unbounded response. Methods that have no largeCall are
+// tested with generic clients, which work for any method.
 type largeCall struct {
 	method, variant string
 	request         proto.Message
@@ -173,7 +174,8 @@ func seedLargeCalls(t *testing.T, root grpcUser) {
 	root.must(t, "v3electionpb.Election/Campaign", namedRequest("/election", 2, value))
 }
 
-// grpcUser makes a user's calls on one connection, whose streams stall when they are not read.
+// grpcUser makes a user's calls on one connection. A stream on that connection stalls if the test
+// does not read it.
 type grpcUser struct {
 	conn  *grpc.ClientConn
 	token string
@@ -235,7 +237,8 @@ func (u grpcUser) stallStream(call largeCall) func(*testing.T) io.Closer {
 	}
 }
 
-// crowds returns routes on which each client adds many calls or watchers to one connection.
+// crowds returns test cases in which each client adds many calls or watchers to a single
+// connection.
 func (u grpcUser) crowds(t *testing.T, addr string) []stalledRoute {
 	const calls, watchers = 30, 500
 	many := func(stall func(*testing.T) io.Closer) func(*testing.T) io.Closer {
@@ -311,7 +314,8 @@ func grpcOpening(method, token string, window uint32, body []byte, complete bool
 	return out.String()
 }
 
-// stallGRPC returns a client that makes a call with the given stream window and reads nothing.
+// stallGRPC returns a client that makes a call with the given flow-control window and reads
+// nothing.
 func stallGRPC(addr, method, token string, window uint32, body []byte, complete bool) func(*testing.T) io.Closer {
 	return stallAfter(addr, grpcOpening(method, token, window, body, complete))
 }

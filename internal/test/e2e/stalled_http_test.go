@@ -23,7 +23,8 @@ import (
 
 func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-http", startStalledHTTP}) }
 
-// A largeRequest is a request with a large response. Other routes get generic clients.
+// A largeRequest is a request with a large response. Routes that have no largeRequest are tested
+// with generic clients, which work for any route.
 type largeRequest struct {
 	route, query, body string
 	events, quick      bool
@@ -118,7 +119,8 @@ func seedLargeAnswers(t *testing.T, root httpUser) {
 	put("leader/1", value+value)
 }
 
-// stalledHTTPRoutes returns the large requests, and generic clients for every route that is served.
+// stalledHTTPRoutes returns a test case for each largeRequest, and test cases with generic clients
+// for every route that the member serves.
 func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalledRoute) {
 	header := func(pairs ...string) http.Header {
 		h := http.Header{"Authorization": {user.token}}
@@ -144,7 +146,8 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 		}
 	}
 
-	// Clients that wait for the next large value all get it at once.
+	// In these cases, many clients wait for a change, and one write sends a large value to all of
+	// them at once.
 	value, events := strings.Repeat("A", 1_000_000), header("Accept", "text/event-stream")
 	// The key is "live/1" in base64.
 	proclaim := func() { user.must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) }

@@ -26,12 +26,13 @@ type stalledSuite struct {
 	start func(t *testing.T) stalledTarget
 }
 
-// A stalledTarget is a running server against which the test stalls clients. It holds enough data
-// to make its responses large.
+// A stalledTarget is a running server that the test connects stalled clients to. A stalled client
+// stops reading or stops sending in the middle of a request. The server holds enough data to make
+// its responses large.
 type stalledTarget struct {
 	pid   int
 	limit int64 // maximum allowed resident memory, in bytes
-	// added, if set, returns the bytes of data that the routes have stored so far.
+	// added, if set, returns how many bytes of data the test's requests have stored so far.
 	added  func() int64
 	routes []stalledRoute
 	probe  func() error // makes another user's requests
@@ -49,7 +50,8 @@ type stalledRoute struct {
 	startCheck func(t *testing.T) func() bool
 }
 
-// generic reports whether the route uses a generic client instead of a tailored one.
+// generic reports whether the route is tested with a client that works for any route, instead of
+// one written for this route.
 func (r stalledRoute) generic() bool {
 	return !r.quick && (strings.Contains(r.name, "generic") || strings.HasSuffix(r.name, "(upload)"))
 }
@@ -60,8 +62,8 @@ type stallTimes struct{ least, flat, most time.Duration }
 
 var (
 	quickStall = stallTimes{least: 700 * time.Millisecond, most: 700 * time.Millisecond}
-	// fullStall lasts longer than 2 s. After that time, a server whose memory budget is exhausted
-	// evicts stalled clients in favour of waiting clients.
+	// fullStall lasts longer than 2 s, because a server whose memory budget is exhausted waits 2 s
+	// before it evicts stalled clients in favour of waiting clients.
 	fullStall = stallTimes{least: 2500 * time.Millisecond, flat: time.Second, most: 6 * time.Second}
 	// genericStall applies to a route with a generic client, unless the process's memory grows by
 	// genericGrowth bytes or more.
@@ -101,7 +103,8 @@ func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
 	}
 }
 
-// runRoute stalls clients on one route and probes the target meanwhile.
+// runRoute connects stalled clients to one route. Meanwhile, it checks that the server still
+// answers another user's requests.
 func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients int, times stallTimes) {
 	const resetPeak = "5"
 	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", target.pid), []byte(resetPeak), 0o200); err != nil {

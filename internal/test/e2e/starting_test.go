@@ -27,7 +27,8 @@ func probe(t *testing.T, addr, path string) (code int, text string) {
 	return r.StatusCode, string(b)
 }
 
-// requireAnswers checks that a member that cannot serve yet responds immediately with the reason.
+// requireAnswers checks a member that cannot serve yet. The member must respond immediately and
+// give the reason.
 func requireAnswers(t *testing.T, addr, reason string) {
 	t.Helper()
 	for path, want := range map[string]struct {

@@ -36,8 +36,9 @@ type supervised struct {
 	all    bool // NotifyAccess=all: accept notifications from any process of the unit
 }
 
-// startUnit runs a unit after applying replace, a list of old and new strings as for
-// strings.NewReplacer. environment is the text of the unit's environment files.
+// startUnit runs the systemd unit in text. It first edits the unit with replace, a list of old and
+// new strings as for strings.NewReplacer. The environment argument is the content of the unit's
+// environment files.
 func startUnit(t *testing.T, text, environment string, replace ...string) supervised {
 	t.Helper()
 	options, err := unit.DeserializeOptions(strings.NewReader(strings.NewReplacer(replace...).Replace(text)))
@@ -223,7 +224,8 @@ func verifyUnit(t *testing.T, analyze, name, text string) {
 	if err := os.WriteFile(copied, []byte(strings.ReplaceAll(text, "/usr/bin/muster", muster)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// Unknown keys produce output but exit code 0, so check both.
+	// For an unknown key, systemd-analyze prints a warning but exits with 0. Check both the output
+	// and the exit code.
 	if r := runProgram(t, nil, "", analyze, "verify", "--man=no", copied); r.code != 0 || r.stdout+r.stderr != "" {
 		t.Errorf("systemd-analyze verify: %+v", r)
 	}

@@ -9,8 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// upgradeAgent is an agent that runs while the members change releases. It registers one instance
-// of the service "api", with a TTL check.
+// upgradeAgent is an agent that runs while the members are upgraded or rolled back. It registers
+// one instance of the service "api", with a TTL check.
 type upgradeAgent struct {
 	*agentHost
 	node, addr, binary string

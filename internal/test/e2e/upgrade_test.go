@@ -23,8 +23,8 @@ import (
 
 var upgradeTime = flag.Duration("upgrades", 0, "how long to switch members between releases at random; nonzero also upgrades one and three members from every release, 0 only three from the last")
 
-// releasesEnv passes the directory of the earlier releases' binaries to the test process in the
-// network namespace.
+// releasesEnv names the environment variable that holds the directory of the earlier releases'
+// binaries. The test sets it when it reruns itself in a network namespace.
 const releasesEnv = "MUSTER_E2E_RELEASES"
 
 // releaseSource extracts a commit into a temporary directory and returns that directory.
@@ -293,8 +293,8 @@ func (u *upgrade) finish(t *testing.T) {
 	if r := must[*clientv3.AlarmResponse](t)(u.cl.AlarmList(within(t, waitTimeout))); len(r.Alarms) != 0 {
 		t.Errorf("alarms %v", r.Alarms)
 	}
-	// An election takes up to two 500 ms timeouts, or twice that after a split vote. A single
-	// member restarts faster.
+	// The limit on the wait allows for an election, which takes up to two 500 ms timeouts, or twice
+	// that after a split vote. A single-member cluster restarts in less time than that.
 	t.Logf("%d writes, the longest wait for one was %v", u.load.written(), u.load.longest())
 	if u.load.longest() > 3*time.Second {
 		t.Errorf("writes were refused for %v", u.load.longest())
@@ -318,8 +318,8 @@ func (u *upgrade) stopClients(t *testing.T) {
 	eventually(t, "the old DNS server no longer resolves web", func() bool { return len(u.resolve()) == 0 })
 }
 
-// requireNoDowngrade checks that a fully upgraded cluster rejects a release with a lower feature
-// level, both when it joins and when it opens newer data.
+// requireNoDowngrade checks that a member of a release with a lower feature level can neither join
+// the fully upgraded cluster nor open an upgraded member's data.
 func (u *upgrade) requireNoDowngrade(t *testing.T, last *Member) {
 	t.Helper()
 	joiner := newMember(t, "m4", last.Args[0]+",m4=http://", "--initial-cluster-state=existing")

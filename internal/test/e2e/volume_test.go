@@ -58,8 +58,8 @@ func TestDataMayLiveAtAVolumesRoot(t *testing.T) {
 	}
 }
 
-// When the binary is invoked under the names of etcd's tools, each tool must find the output of the
-// tool that ran before it.
+// The test invokes the binary under the names of etcd's tools, one after another. Each tool must
+// find the files that the previous one wrote.
 func TestRestoreAndStartUnderEtcdToolNames(t *testing.T) {
 	t.Parallel()
 	old := newMember(t, "old", "--unsafe-no-fsync")

@@ -200,8 +200,8 @@ func (a *apiServer) call(ctx context.Context, method, path, body string, into an
 	return json.NewDecoder(answer).Decode(into)
 }
 
-// watch passes each watch event to handle until the test ends. If the watch ends early, it passes
-// the error.
+// watch passes each watch event to handle until the test ends. If the watch ends early, handle
+// receives the error.
 func (a *apiServer) watch(t *testing.T, path string, handle func(event string, o object, err error)) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

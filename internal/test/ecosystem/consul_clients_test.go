@@ -42,8 +42,8 @@ func startConsulPort(t *testing.T, member testEndpoint, config string, flags ...
 	return c
 }
 
-// onBothAgents runs a test against Muster. With -all it also runs the test against a real Consul,
-// to confirm that the expected behaviour is Consul's.
+// onBothAgents runs a test against a Muster agent. With -all it also runs the test against a real
+// Consul agent, to confirm that the test expects what Consul really does.
 func onBothAgents(t *testing.T, test func(*testing.T, consulPort)) {
 	t.Run("muster", func(t *testing.T) { test(t, startConsulPort(t, startEndpoint(t, ""), "")) })
 	t.Run("consul", func(t *testing.T) {
@@ -237,7 +237,8 @@ func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	agreeOn("maintenance")
 }
 
-// In this test the agent logs in as root, so any call made with the agent's identity would succeed.
+// The agent must make each call with the caller's identity. In this test the agent logs in as root,
+// so a forbidden call would succeed if the agent used its own identity.
 func TestConsulCallersActAsThemselves(t *testing.T) {
 	t.Parallel()
 	member := startEndpoint(t, "secret")

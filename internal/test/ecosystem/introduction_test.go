@@ -73,10 +73,11 @@ func awaitOutput(t *testing.T, p *program.Process, text string) {
 	}
 }
 
-// runTutorial runs the file's commands in a shell in which `etcdctl` invokes command. A step marked
-// "eventually" is retried until it succeeds. A "watch" step waits until the member has one more
-// watcher. A "watched" step waits for the watcher to exit and returns its output. If the step has
-// an "until" argument, the watcher is interrupted once it has printed that line.
+// runTutorial runs the file's commands in a shell in which `etcdctl` is an alias for the command
+// argument. A step marked "eventually" is retried until it succeeds. A "watch" step waits until the
+// member has one more watcher. A "watched" step waits for the watcher to exit and returns its
+// output. If the step has an "until" argument, the watcher is interrupted once it has printed that
+// line.
 func runTutorial(t *testing.T, command, member, file string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -117,7 +118,8 @@ func runTutorial(t *testing.T, command, member, file string) {
 			return watching.Log()
 		}
 		out, code := shell(t, d.Input)
-		// a join is rejected until the members have been connected for a few seconds
+		// Such steps are retried, because a join is rejected until the members have been connected
+		// for a few seconds.
 		if d.HasArg("eventually") {
 			eventually(t, d.Input, func() bool {
 				if code != 0 {

@@ -134,7 +134,8 @@ func TestKubernetesObjectsSurviveRollingRestart(t *testing.T) {
 	members.requireNoErrors(t)
 }
 
-// A tracker records the written and the watched versions of the objects of one kind.
+// A tracker follows the objects of one kind. It records the versions that the test wrote and the
+// versions that a watch delivered.
 type tracker struct {
 	api        *apiServer
 	kind, path string

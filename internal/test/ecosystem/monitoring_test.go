@@ -118,7 +118,8 @@ etcd_mvcc_db_total_size_in_bytes etcd_mvcc_db_total_size_in_use_in_bytes etcd_se
 etcd_network_client_grpc_received_bytes_total etcd_network_client_grpc_sent_bytes_total etcd_network_peer_received_bytes_total etcd_network_peer_sent_bytes_total
 etcd_server_proposals_applied_total etcd_server_proposals_committed_total etcd_server_proposals_pending`)
 
-// mayStayZero lists the metrics that this test's workload does not change.
+// mayStayZero lists the metrics that may be zero in this test, because its workload does not
+// reliably change them.
 var mayStayZero = []string{
 	"muster_leases_suspect",                            // needs hundreds of lost registrations
 	"muster_watch_fell_behind_total",                   // needs a stalled client

@@ -74,7 +74,7 @@ func TestDocumentedPythonLogsIn(t *testing.T) {
 	awaitOutput(t, p, `{"header":{"cluster_id"`)
 }
 
-// The upstream tests start three instances of a program named etcd and kill some. The
+// python-etcd's own tests start three instances of a program named etcd and kill some of them. Its
 // authentication tests are excluded because they expect the responses of etcd before 2.3.
 func TestPythonEtcdsOwnTestsPass(t *testing.T) {
 	requireAll(t)

@@ -96,8 +96,8 @@ func snippet(t *testing.T, heading, written, member string) string {
 	return strings.ReplaceAll(block, written, strings.ReplaceAll(written, "8600", member))
 }
 
-// run starts the resolver in front of a member's DNS port and returns its address. edit may change
-// the snippet.
+// run starts the resolver in front of a member's DNS port and returns the resolver's address. The
+// edit function may change the configuration snippet first.
 func (r resolver) run(t *testing.T, member string, edit func(string) string) string {
 	t.Helper()
 	path := findProgram(t, r.program)
@@ -255,8 +255,8 @@ func TestCoreDNSServesSkyDNSKeysFromAMember(t *testing.T) {
 	}
 }
 
-// A resolver that delegates only svc.muster.internal would reject negative answers that carry the
-// SOA record of the parent zone, muster.internal.
+// If a resolver forwards only svc.muster.internal to Muster, it rejects negative answers that carry
+// the SOA record of the parent zone, muster.internal.
 func TestResolversAcceptSOAOfNegativeAnswers(t *testing.T) {
 	requireAll(t)
 	_, port := startRegistry(t)
@@ -286,8 +286,8 @@ func TestReverseLookupThroughResolver(t *testing.T) {
 	}
 }
 
-// Despite negative caching, a service that was queried too early must resolve within six seconds of
-// its registration.
+// Resolvers cache negative answers. Even so, a service that was queried before it was registered
+// must resolve within six seconds of its registration.
 func TestNegativeCachingHidesNewServicesOnlyBriefly(t *testing.T) {
 	requireAll(t)
 	register, port := startRegistry(t)
@@ -382,7 +382,7 @@ func TestSystemdResolvedForwardsToMember(t *testing.T) {
 		{"in resolv.conf", "systemd-resolved with static servers", "--forward 10.9.8.7", `echo nameserver 10.9.8.7 > resolv.conf`},
 	} {
 		conf := write(t, t.TempDir(), "muster.conf", snippet(t, host.heading, "127.0.0.1:8600", "8600"))
-		// Another zone simulates the host's regular DNS servers.
+		// A second DNS server, with a different zone, stands in for the host's regular DNS servers.
 		got := runIsolated(t, `
 $0 dns --listen 10.9.8.7:53 --zone elsewhere.example. > theirs.log 2>&1 &
 $0 dns --listen 127.0.0.1:8600 `+host.forward+` > ours.log 2>&1 &

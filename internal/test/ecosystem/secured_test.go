@@ -21,7 +21,7 @@ type testEndpoint struct {
 }
 
 // forEachEndpoint runs a test in plain text without authentication, and over TLS with
-// authentication. It connects both directly and through an agent.
+// authentication. The test connects to the member both directly and through an agent.
 func forEachEndpoint(t *testing.T, test func(t *testing.T, e testEndpoint, plain bool)) {
 	t.Helper()
 	t.Run("over plain text", func(t *testing.T) { test(t, startEndpoint(t, ""), true) })

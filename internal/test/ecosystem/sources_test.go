@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// sourceHost is a member and the agent of the host h1.
+// sourceHost is a member together with an agent whose node name is h1.
 type sourceHost struct {
 	t       *testing.T
 	dir     string

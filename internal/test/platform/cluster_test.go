@@ -272,7 +272,7 @@ func (c *cluster) backUp() (restore func()) {
 	file := fmt.Sprintf("%s-%d.db", c.name, time.Now().UnixNano())
 	w.logf("back up %s", c.name)
 	revision := c.revision()
-	for _, m := range c.members { // a snapshot is one member's state, which may lag
+	for _, m := range c.members { // let all members catch up: a snapshot is one member's state
 		w.retry(m.name+" catches up", func() error {
 			ctx, cancel := context.WithTimeout(w.ctx, requestTime)
 			defer cancel()

@@ -15,8 +15,8 @@
 // service, a key, and a service that never changes, called the anchor.
 //
 //   - Within 45 s of an event, every reader returns the correct answer. Only a reader that the
-//     fault cuts off may instead return an error or a result marked stale. A disconnected link has
-//     another 45 s, after which its replica counts as stale.
+//     fault cuts off may instead return an error or a result marked stale. If the link is
+//     disconnected, readers have another 45 s to mark answers from its replica as stale.
 //   - Within 45 s of a fault's end, every reader returns the correct answer without marking it
 //     stale, and neither an agent's status nor the list of links shows a problem.
 //   - While an agent or the link is stuck, its status reports the problem.
@@ -24,9 +24,9 @@
 //   - Fencing tokens grow across restores, and a lock that is held is not granted again.
 //   - No process prints a stack trace, or exits unless the test stops it.
 //
-// A template counts as marked stale unless the agent's status reports it as current. The etcd
-// endpoint and balance.Lookup cannot mark a result as stale. During a fault, they must return an
-// answer that was correct at some time since the fault began.
+// The test treats a rendered template as stale unless the agent's status reports it as current. The
+// etcd endpoint and balance.Lookup cannot mark a result as stale. During a fault, they must return
+// an answer that was correct at some time since the fault began.
 //
 // A check returns as soon as all readers are correct, so a slow machine only lengthens the test.
 //

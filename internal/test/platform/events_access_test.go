@@ -21,8 +21,8 @@ func accessEvents() []event {
 	}
 }
 
-// missingGrant adds a service that the agent's role does not cover. The host's health changes
-// and its other registrations must still be stored.
+// missingGrant adds a service that the agent's role has no permission to register. The host's
+// health changes and its other registrations must still be stored.
 func missingGrant(w *world) {
 	h := pick(w, w.hosts)
 	w.serve(w.webOn(h))
@@ -56,8 +56,9 @@ func changedPassword(w *world) {
 	w.flip(w.webOn(h))
 }
 
-// lockedOut calls lock to take away an agent's access, and then makes one of the agent's instances
-// fail. The instance must disappear from all answers although the agent cannot write.
+// lockedOut calls the lock function, which takes away an agent's access, and then makes one of the
+// agent's instances fail. The instance must disappear from all answers although the agent cannot
+// write.
 func lockedOut(w *world, h *host, lock func()) {
 	w.serve(w.webOn(h))
 	lock()
@@ -84,7 +85,8 @@ func revokedRole(w *world) {
 	w.local.addUser(h.name, h.password)
 }
 
-// expiredCertificate requires that a renewed certificate takes effect without a restart.
+// expiredCertificate lets an agent's certificate expire and then renews it. The new certificate
+// must take effect without a restart.
 func expiredCertificate(w *world) {
 	h := pick(w, slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool { return h.usesPassword }))
 	lockedOut(w, h, func() {

@@ -75,7 +75,8 @@ func compactionWhileAway(w *world) {
 	h := pick(w, w.hosts)
 	h.freeze()
 	w.link.cut()
-	// if the members kept running, the changes would be buffered in the agent's sockets
+	// Restart the members to break their connections. Otherwise the changes would be buffered in
+	// the suspended agent's sockets, and the agent would not miss them.
 	w.local.kill()
 	w.local.start()
 	w.change()
@@ -87,8 +88,7 @@ func compactionWhileAway(w *world) {
 	h.thaw()
 }
 
-// fullQuota requires that a failing check and a drain take effect while the store is over its
-// quota.
+// fullQuota puts the store over its quota. A failing check and a drain must still take effect.
 func fullQuota(w *world) {
 	first := w.rng.IntN(len(w.hosts))
 	failed, drained := w.webOn(w.hosts[first]), w.webOn(w.hosts[(first+1)%len(w.hosts)])
@@ -164,7 +164,7 @@ func newBootstrap(w *world) {
 	w.anchored.Store(true)
 }
 
-// upgrade starts with the members, the link and one agent on the previous release. It first tests
+// upgrade begins when the members, the link and one agent run the previous release. It first tests
 // new agents with old members, and then the old agent with new members.
 func upgrade(w *world) {
 	for _, m := range w.local.members {

@@ -117,7 +117,8 @@ func damagedState(w *world) {
 		w.flip(w.webOn(h))
 		w.check()
 	})
-	// The agent reports the files that it has set aside until the operator deletes them.
+	// The agent renames damaged files and keeps reporting them as a problem until the operator
+	// deletes them.
 	for _, file := range h.stateFiles() {
 		if ext := filepath.Ext(file); ext == ".unusable" || ext == ".damaged" {
 			w.must(os.Remove(file))
@@ -125,8 +126,8 @@ func damagedState(w *world) {
 	}
 }
 
-// fullDisk makes all of an agent's file writes fail. Only the agent's template files may become
-// outdated.
+// fullDisk makes all of an agent's file writes fail. The files that the agent renders from
+// templates may become outdated, but all its other answers must stay correct.
 func fullDisk(w *world) {
 	h := pick(w, w.hosts)
 	pid := h.proc.Cmd.Process.Pid
@@ -167,9 +168,9 @@ func clone(w *world) {
 	twin.kill()
 }
 
-// foreignEndpoint gives an agent one endpoint of another cluster with the same users, and then
-// stops the agent's own cluster. The agent must not switch to the other cluster, which would grant
-// a lock that is already held.
+// foreignEndpoint adds an endpoint of another cluster, which has the same users, to an agent's
+// endpoints. It then stops the agent's own cluster. The agent must not switch to the other cluster,
+// which would grant a lock that is already held.
 func foreignEndpoint(w *world) {
 	h := pick(w, w.hosts)
 	h.endpoints = slices.Concat(w.local.endpoints(), w.foreign.endpoints())

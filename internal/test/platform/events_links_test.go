@@ -64,7 +64,8 @@ func linkKill(w *world) {
 	w.link.start()
 }
 
-// sourceRestored restores the remote data centre, reverting a health change, a drain and a key.
+// sourceRestored restores the remote data centre from a backup, which undoes a health change, a
+// drain and a write to a key.
 func sourceRestored(w *world) {
 	remote := w.instancesIn(w.remote)
 	w.serve(remote...)
@@ -77,8 +78,9 @@ func sourceRestored(w *world) {
 	acceptSource(w)
 }
 
-// acceptSource requires correct answers while the link postpones deletes because its source was
-// restored or replaced. It then ends that state with the documented procedure.
+// acceptSource runs after the link's source cluster was restored or replaced, which makes the link
+// postpone deletes. It checks that answers are correct in that state, and then ends the state with
+// --accept-source, as documented.
 func acceptSource(w *world) {
 	w.during(nobody, w.check)
 	name := "accept" + strconv.Itoa(len(w.processes))

@@ -59,8 +59,8 @@ func (w *world) newHost(name string, services ...string) *host {
 // previous reports whether the host runs the previous release.
 func (h *host) previous() bool { return h.binary == *previousFlag }
 
-// configure writes the configuration files of h's agent. The files use the name and user of the
-// host passed as the argument.
+// configure writes the configuration files of h's agent. The node name and the user in those files
+// are taken from the argument, which may be a different host.
 func (h *host) configure(as *host) {
 	w := h.w
 	config := map[string]any{
@@ -100,7 +100,8 @@ func (h *host) serviceFile(name string) string { return h.name + "/services/" + 
 
 func (h *host) rendered(q query) string { return h.w.path(h.name + "/" + q.name + ".out") }
 
-// start starts the agent, and looks up the anchor service until the agent has finished starting.
+// start starts the agent. While the agent is starting, start keeps querying it for the anchor
+// service (see doc.go), which must never be reported as absent.
 func (h *host) start() {
 	h.configure(h)
 	h.process.start()

@@ -74,7 +74,8 @@ func TestLookupsStayCorrect(t *testing.T) {
 	}
 }
 
-// exposedBy maps each known bug to an event of the short run that must expose the bug.
+// exposedBy maps each known bug that can be injected to the event that must reveal it. All of these
+// events are part of the short run.
 var exposedBy = map[simbug.Bug]string{
 	simbug.RefusalBlocksHost: "missing-grant",
 	simbug.ValueBlocksLink:   "oversized-value",

@@ -14,7 +14,8 @@ import (
 
 const (
 	// settleTime is how long readers may take to reflect an event. It is shorter than the
-	// registrar's one-minute resynchronisation, which would hide a lost notification.
+	// one-minute interval at which the registrar resynchronises, because a resynchronisation would
+	// hide a lost notification.
 	settleTime = 45 * time.Second
 	// linkStaleTime is how long a link may be silent before its replica counts as stale.
 	linkStaleTime = 45 * time.Second
@@ -27,23 +28,23 @@ type excuse func(*probe) bool
 func nobody(*probe) bool    { return false }
 func everybody(*probe) bool { return true }
 
-// remoteData is an excuse that allows stale results and errors for the queries whose answers may
-// depend on the link.
+// remoteData is the excuse for faults of the link. It allows stale results and errors for the
+// queries whose answers may depend on the link.
 func remoteData(p *probe) bool { return p.query.dc != "" || p.query.failover }
 
 func readersOn(h *host) excuse { return func(p *probe) bool { return p.at == h.process } }
 
-// during runs steps while a fault is in effect. Meanwhile, the agents and the link may report
-// problems.
+// during calls the steps function while a fault is in effect. Meanwhile, the probes that e excuses
+// may return stale results or errors, and the agents and the link may report problems.
 func (w *world) during(e excuse, steps func()) {
 	w.excuses = append(w.excuses, e)
 	steps()
 	w.excuses = w.excuses[:len(w.excuses)-1]
 }
 
-// check requires that, within settleTime, all readers return the correct answer at the same time.
-// Only excused readers may return a stale result or an error. Without a fault, no status may show a
-// problem.
+// check requires that, within settleTime, all readers return the correct answer at the same time. A
+// reader may return a stale result or an error only if a current fault excuses it. If no fault is
+// in effect, neither an agent nor the link may report a problem.
 func (w *world) check() {
 	began := time.Now()
 	var wrong []*probe
@@ -152,7 +153,7 @@ func (w *world) checkAnchor(p *probe) {
 
 // checkFencing acquires a lock, and requires a token above all earlier ones.
 func (w *world) checkFencing() {
-	const limit = 1e14 // Lua prints larger numbers inexactly
+	const limit = 1e14 // upper bound for tokens: Lua prints larger numbers inexactly
 	var lock struct{ Revision int64 }
 	w.retry("acquire a lock", func() error {
 		r, err := call(w.ctx, w.reader, http.MethodPost, w.local.anyMember().url+w.newLock()+"?wait=0&ttl=5", "")

@@ -34,7 +34,7 @@ func (w *world) newProcess(name string, args ...string) *process {
 }
 
 func (w *world) env() []string {
-	// Dozens of mostly idle processes share the machine.
+	// Limit GOMAXPROCS, because dozens of mostly idle processes share the machine.
 	return []string{simbug.Env + "=" + string(w.bug), "GOMAXPROCS=2"}
 }
 

@@ -50,7 +50,8 @@ type probe struct {
 	// cannotMark means that the reader's API cannot mark a result as stale. During a fault, the
 	// reader must return an answer that was correct at some time since the fault began.
 	cannotMark bool
-	// ignoresFailover, if set, reports whether the reader lacks the option to follow failover.
+	// ignoresFailover, if set, reports whether the reader is unable to fail over to another data
+	// centre. That is true of some readers in the previous release.
 	ignoresFailover func() bool
 }
 

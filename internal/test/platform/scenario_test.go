@@ -28,7 +28,8 @@ type event struct {
 	slow bool
 	// nests means that the event may also happen during another one. See world.meanwhile.
 	nests bool
-	// upgrade means that the event needs a world that started on the previous release.
+	// upgrade means that the event needs a scenario whose processes started on the previous
+	// release.
 	upgrade bool
 }
 
@@ -83,7 +84,8 @@ func shortRun() []scenario {
 	return scenarios
 }
 
-// randomPlan returns the events of one seed of a long run. Every third seed starts with an upgrade.
+// randomPlan returns the events that a long run applies for the given seed. For every third seed,
+// the first event is an upgrade.
 func randomPlan(seed uint64) []event {
 	plan := shuffled(seed, eventsWhere(func(e event) bool { return !e.upgrade }))[:12]
 	if seed%3 == 0 && *previousFlag != "" {
@@ -225,7 +227,7 @@ func (w *world) pause(d time.Duration) {
 	}
 }
 
-// poll calls try until it succeeds, and returns its last error once settleTime has passed.
+// poll calls try until it succeeds. If settleTime passes first, poll returns the last error of try.
 func (w *world) poll(try func() error) error {
 	for end := time.Now().Add(settleTime); ; w.pause(pollInterval) {
 		late := time.Now().After(end)

@@ -56,8 +56,8 @@ type truth struct {
 	failing   sync.Map // the IDs of instances that fail their checks
 	keys      map[string]string
 	writes    int
-	// recent holds all answers to each query that were correct at some time since the last check
-	// without a fault.
+	// recent holds, for each query, every answer that has been correct since the last check that
+	// ran while no fault was in effect.
 	recent map[query][]string
 	token  int64 // the highest fencing token so far
 	locks  int
@@ -107,8 +107,8 @@ func (w *world) serving(c *cluster, service string, withLockedOut bool) string {
 
 func canonical(addrs []string) string { return strings.Join(slices.Sorted(slices.Values(addrs)), " ") }
 
-// answers returns the correct answers to q. There are two while an agent is locked out, because its
-// healthy instances may or may not have expired.
+// answers returns the correct answers to q. There are two while an agent is denied write access,
+// because its healthy instances may or may not have expired.
 func (w *world) answers(q query) []string {
 	if q.key != "" {
 		return []string{w.keys[q.key]}
@@ -223,8 +223,9 @@ func (w *world) change() {
 	w.changeIn(w.remote)
 }
 
-// saveTruth returns a function that reverts the expected state that is stored only in the cluster:
-// keys, drains, and the health of instances without an agent.
+// saveTruth saves the part of the expected state that a restore of the cluster undoes: keys,
+// drains, and the health of instances without an agent. The returned function reverts that part to
+// the saved values.
 func (w *world) saveTruth(c *cluster) (revert func()) {
 	type state struct{ drained, healthy bool }
 	value, saved := w.keys[w.keyOf(c)], map[*instance]state{}

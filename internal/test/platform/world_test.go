@@ -154,7 +154,8 @@ func (w *world) createCertificates() {
 	w.must(err)
 	w.must(os.Mkdir(w.path("tls"), 0o700))
 	w.must(w.ca.Save(w.path("tls/ca.crt"), w.path("tls/ca.key")))
-	// Connections to a loopback address come from 127.0.0.1.
+	// The certificate also lists 127.0.0.1, because connections to any loopback address come from
+	// there.
 	w.issue("member", certificateTime, w.ip(), "127.0.0.1")
 	for _, user := range []string{"root", "reader", "nobody", "link-us", "copy-eu"} {
 		w.issue(user, certificateTime)
@@ -177,7 +178,8 @@ func (w *world) tlsOf(user string) *tls.Config {
 	return config
 }
 
-// tlsFlags returns the flags that present a user's certificate, with a prefix such as "from-".
+// tlsFlags returns the flags that present a user's certificate. Each flag name begins with prefix,
+// such as "from-".
 func tlsFlags(prefix, user string) []string {
 	return []string{"--" + prefix + "cacert=tls/ca.crt", "--" + prefix + "cert=tls/" + user + ".crt", "--" + prefix + "key=tls/" + user + ".key"}
 }

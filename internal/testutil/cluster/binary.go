@@ -10,9 +10,11 @@ import (
 )
 
 const (
-	// BinaryEnv names a muster binary that this module's tests use instead of building one.
+	// BinaryEnv names an environment variable that holds the path of a muster binary. If it is set,
+	// this module's tests use that binary instead of building one.
 	BinaryEnv = "MUSTER_E2E_BINARY"
-	// ServerEnv holds the command line of a server that accepts etcd's flags.
+	// ServerEnv names an environment variable that holds the command line of a server that accepts
+	// etcd's flags.
 	ServerEnv = "MUSTER_TEST_SERVER"
 
 	module = "github.com/musterhq/muster"
@@ -61,7 +63,8 @@ func findServer(tb testing.TB) string {
 	if listErr != nil || dir == "" {
 		tb.Fatalf("mustertest: found neither %s in PATH nor the source of %s (go list: %v); %s", binaryName, module, listErr, remedy)
 	}
-	// The user's go.sum lacks the server's dependencies, so the module is built on its own.
+	// Build Muster's module separately from the user's module, whose go.sum lacks the server's
+	// dependencies.
 	cmd := exec.Command("go", "build", "-mod=readonly", "-buildvcs=false")
 	cmd.Dir = dir
 	cmd.Env = append(cmd.Environ(), "GOWORK=off")
@@ -69,9 +72,9 @@ func findServer(tb testing.TB) string {
 }
 
 // buildCached runs goBuild and returns the path of the binary in dir. Linking takes longer than
-// most tests, so the binary is built in the user's cache directory, under a lock, where go build
-// relinks it only if it is stale. The file in dir is a hard link or a copy, so later builds do not
-// affect it.
+// most tests, so buildCached keeps the binary in the user's cache directory, where go build relinks
+// it only if it is stale. A lock protects that directory during the build. The file in dir is a
+// hard link or a copy, so later builds do not affect it.
 func buildCached(goBuild *exec.Cmd, dir string) (string, error) {
 	path := filepath.Join(dir, binaryName)
 	target := path

@@ -27,7 +27,8 @@ type Cluster struct {
 	Members []Member
 
 	tb testing.TB
-	// Each member's command line consists of command, the member's own flags, and flags.
+	// Each member's command line has three parts: the command field, the member's own flags, and
+	// the flags field.
 	command, flags []string
 	processes      []*program.Process // the latest process of each member
 }

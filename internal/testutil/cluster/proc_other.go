@@ -6,5 +6,6 @@ import "errors"
 
 func awaitStop(int) {}
 
-// lock is not supported on this platform, so every test links its own binary.
+// lock is not supported on this platform, so tests cannot share a cached binary and must link their
+// own.
 func lock(string) (unlock func(), err error) { return nil, errors.ErrUnsupported }

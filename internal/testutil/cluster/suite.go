@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// A Suite wraps the tests of a package that only tests the real binary. Pass it to
+// A Suite runs the tests of a package in which every test uses the real muster binary. Pass it to
 // goleak.VerifyTestMain after parsing the flags.
 type Suite struct {
 	M      *testing.M

@@ -31,7 +31,7 @@ func TestEachByteDecidesADrawAndChanceTheRest(t *testing.T) {
 
 func TestAScriptIsTakenFromTheFrontAndEndsInZeros(t *testing.T) {
 	b := binary.AppendVarint([]byte{9, 'a', 'b', 'c'}, -70000)
-	b = append(b, 0x80, 7, 'd') // 0x80 and 7 are one number, in more bytes than it takes
+	b = append(b, 0x80, 7, 'd') // 0x80 and 7 encode one varint
 	s := fuzzrand.ScriptOf(b, 100)
 	if got := s.Next(); got != 9 {
 		t.Errorf("the first byte is %d", got)

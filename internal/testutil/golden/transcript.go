@@ -1,6 +1,6 @@
-// Package golden runs transcript tests against the readers of a registry. A transcript is a file of
-// steps, each followed by its complete expected output, indented by a tab. A line that begins with
-// # describes the behaviour that the next steps test.
+// Package golden runs transcript tests against the APIs that read the service registry. A
+// transcript is a file of steps, each followed by its complete expected output, indented by a tab.
+// A line that begins with # describes the behaviour that the next steps test.
 //
 // To add a case, write its steps, run the test with -transcribe, and review the output that was
 // added to the file. Only tests import this package.
@@ -18,7 +18,7 @@ import (
 var transcribe = flag.Bool("transcribe", false, "write what each step prints into the transcripts")
 
 // Play runs each transcript that matches pattern in a testing/synctest bubble. It calls begin once
-// per file to get the function that executes a step and returns its output.
+// per file. The function that begin returns must execute one step and return the step's output.
 func Play(t *testing.T, pattern string, begin func(t *testing.T) func(step string) string) {
 	t.Helper()
 	paths, err := filepath.Glob(pattern)

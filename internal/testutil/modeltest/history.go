@@ -1,10 +1,10 @@
 // Package modeltest runs random sequences of steps, called histories, against an implementation and
 // its model. The test applies each step to both, and returns an error if they differ.
 //
-// [Check] runs seeded histories, briefly in `make test` or for a given time with `make models
-// TIME=5m`, and prints the shortest failing history that it finds. With the simbugs build tag it
-// enables each known bug in turn and requires the test to detect it. Only tests import this
-// package.
+// [Check] generates histories from seeds and runs them, briefly in `make test` or for a given time
+// with `make models TIME=5m`. It prints the shortest failing history that it finds. With the
+// simbugs build tag it enables each known bug in turn and requires the test to detect it. Only
+// tests import this package.
 package modeltest
 
 import (
@@ -143,8 +143,8 @@ func runWithLog(t *testing.T, play Play, steps []Step) (log string, err error) {
 // shrinkTimeout limits the time spent shrinking a failing history.
 const shrinkTimeout = 20 * time.Second
 
-// shrink removes steps for as long as the remaining history fails, in chunks of decreasing size
-// (Zeller's delta debugging).
+// shrink removes steps from a failing history for as long as the history still fails. It removes
+// them in chunks of decreasing size (Zeller's delta debugging).
 func shrink(t *testing.T, play Play, steps []Step, failure error) (_ []Step, log string, _ error) {
 	t.Helper()
 	began := time.Now()

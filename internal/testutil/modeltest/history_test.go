@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// In this test, a history fails at its second step with an odd first byte.
+// In this test, a history fails as soon as two of its steps have had an odd first byte.
 func TestFailingHistoryIsShrunkToMinimalSteps(t *testing.T) {
 	play := func(_ *testing.T, h *History) error {
 		odd := 0

@@ -81,7 +81,7 @@ func Start(out *Output, dir string, env []string, program string, args ...string
 	p.Cmd.Env = append([]string{"PATH=" + os.Getenv("PATH")}, env...)
 	p.Cmd.Stdout, p.Cmd.Stderr = out, out
 	p.Cmd.SysProcAttr = WithParent()
-	p.Cmd.WaitDelay = time.Second // a grandchild may hold the pipe
+	p.Cmd.WaitDelay = time.Second // the program's own children may keep its output pipe open
 	if err := p.Cmd.Start(); err != nil {
 		return nil, err
 	}

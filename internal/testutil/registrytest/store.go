@@ -68,7 +68,8 @@ func (s *Store) closeCatalog() {
 	}
 }
 
-// Begin empties the store and opens a new catalog on it, which calls onChange for each snapshot.
+// Begin empties the store and opens a new catalog on it. The catalog calls onChange for each new
+// snapshot of the registry.
 func (s *Store) Begin(t *testing.T, onChange func(catalog.Change)) *catalog.Catalog {
 	t.Helper()
 	s.closeCatalog()

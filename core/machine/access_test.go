@@ -14,8 +14,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// probeKeys returns enough keys to distinguish any two generated ranges: the generator's letters, a
-// near and a far successor of each, and both ends of the key space.
+// probeKeys returns enough keys to distinguish any two generated ranges: each letter that the
+// generator uses as a key, one key just after that letter and one far after it, and both ends of
+// the key space.
 func probeKeys() []string {
 	keys := []string{"\x00", "i", "\xff\xff"}
 	for c := 'a'; c <= 'h'; c++ {
@@ -120,7 +121,7 @@ func (m *accessModel) permitted(roles []*authpb.Role) bool {
 }
 
 // Users with random roles make random requests, including nested txns. The machine and the view
-// must reject exactly those that access a key that no role allows.
+// must reject a request if and only if it accesses a key that none of the user's roles allows.
 func TestRequestsAreDeniedExactlyWithoutPermission(t *testing.T) {
 	var allowed, denied int
 	for seed := range uint64(150) {

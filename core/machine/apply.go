@@ -266,9 +266,9 @@ func (m *Machine) applyRevoke(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// applyExpire revokes expired leases in a single revision, skipping those that no longer exist. It
-// rejects the command if the leader decided on the expiry in a different term from the log entry's
-// term, because a later leader may have renewed the leases.
+// applyExpire revokes expired leases in a single revision, skipping those that no longer exist. The
+// command records the term in which the leader decided on the expiry. If the log entry has a
+// different term, the command is rejected, because a later leader may have renewed the leases.
 func (m *Machine) applyExpire(body []byte, term uint64, want bool) ([]byte, error) {
 	leaderTerm, ids, err := parseLeaseExpire(body)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 )
 
 // A Permit holds one user's permissions, based on the users, roles and leases of one state. All
-// requests are authorized through a Permit: commands when they are applied, and reads against the
-// view that serves them.
+// requests are authorized through a Permit. A command is checked when it is applied, and a read is
+// checked against the view that serves it.
 type Permit struct {
 	access        *auth.Access
 	leases        interface{ Keys(id int64) [][]byte }
@@ -56,7 +56,7 @@ func (p Permit) Read(key, end []byte) error { return p.access.Read(key, end) }
 // ReadRange is like Read, but takes an interval.Range.
 func (p Permit) ReadRange(r interval.Range) error { return p.access.ReadRange(r) }
 
-// Readable returns the parts of a range that ReadRange allows, in order.
+// Readable returns the parts of r that the user may read, in key order.
 func (p Permit) Readable(r interval.Range) []interval.Range { return p.access.Readable(r) }
 
 // Txn returns an error unless the user may execute every branch of r. All branches are checked,
@@ -157,8 +157,8 @@ func (p Permit) checkOp(o *operation) error {
 }
 
 // authorize returns an error unless the command's user may execute it. The request was checked on
-// arrival, but users and roles may have changed since. Authentication may also have been enabled
-// since, in which case the command has no user.
+// arrival, but users and roles may have changed since then. Authentication may even have been
+// enabled in the meantime, in which case the command has no user.
 func (m *Machine) authorize(c *Encoded) error {
 	if !m.auth.Enabled {
 		return nil

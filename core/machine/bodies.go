@@ -65,9 +65,9 @@ func parseHashCheck(b []byte) (index, hash uint64, comparable bool, err error) {
 	return uint64(i), uint64(h), version == stateVersion, nil
 }
 
-// A Verdict resolves a hash mismatch at an index. It holds the hash of a majority of the voters and
-// the members whose hash differs. If no hash has a majority, Undecided is set and Diverged lists
-// the members that disagree.
+// A Verdict is the decision on which members are wrong after their state hashes differed at a log
+// index. It holds the hash that a majority of the voters share, and the members whose hash differs.
+// If no hash has a majority, Undecided is set and Diverged lists the members that disagree.
 type Verdict struct {
 	Index, Hash uint64
 	Diverged    []uint64 // member IDs

@@ -48,9 +48,10 @@ const (
 	musterFormat   = "format" // format version of this bucket only
 	musterFull     = "full"
 	musterDisputed = "disputed"
-	musterHash     = "hash"    // version, then value
+	musterHash     = "hash"    // hash version, then the running hash
 	musterHistory  = "history" // history ID: Lineage, then History
-	// backup time; present until a restored cluster has advanced its revision
+	// The value is the time of the backup. The key exists only until a restored cluster has
+	// advanced its revision.
 	musterAdvance  = "advance"
 	musterLevel    = "level"
 	musterMaxTime  = "maxTime"
@@ -60,8 +61,8 @@ const (
 	musterSettings = "settings"
 
 	musterFormatVersion = 1
-	// storageVersion is the first etcd version that checks the storage version. Later versions have
-	// the same schema.
+	// storageVersion is the etcd version that a checkpoint declares as its storage version. It is
+	// the first etcd version that checks this field. Later versions have the same schema.
 	storageVersion = "3.6.0"
 )
 
@@ -101,7 +102,7 @@ func (v *View) Buckets() ([]Bucket, error) {
 		{musterRevision, be64(uint64(v.KV.Rev()))},
 		{musterSettings, v.Settings.Encode()},
 	}
-	if v.Level > FirstLevel { // 0.1.0 has no levels and rejects unknown keys
+	if v.Level > FirstLevel { // release 0.1.0 would reject the unknown level key
 		muster = append(muster, pair{musterLevel, be64(uint64(v.Level))})
 	}
 	muster = append(muster, v.historyPairs()...)

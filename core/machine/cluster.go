@@ -102,8 +102,9 @@ func (a RaisedAlarm) encode() []byte {
 	return pbwire.AppendInt(pbwire.AppendInt(nil, 1, int64(a.Member)), 2, int64(a.Type))
 }
 
-// applyClusterVersion raises the version whose semantics all members follow. It rejects a
-// downgrade. A version newer than this release is fatal, because the member would diverge.
+// applyClusterVersion raises the cluster version, which selects the semantics that all members
+// follow. It rejects a downgrade. A version newer than this release is fatal, because the member
+// would diverge.
 func (m *Machine) applyClusterVersion(body []byte, want bool) ([]byte, error) {
 	var r membershippb.ClusterVersionSetRequest
 	if err := proto.Unmarshal(body, &r); err != nil {
@@ -190,8 +191,8 @@ func (m *Machine) applySettings(body []byte, want bool) ([]byte, error) {
 
 // applyHashCheck compares the leader's hash at an earlier index with this member's hash at that
 // index, and queues the result for TakeChecks. If the hashes differ, a later HashVerdict decides by
-// majority which member is wrong. Hashes from before the last restart are not kept, so such a check
-// is skipped.
+// majority which member is wrong. The check is skipped if the index is from before this member's
+// last restart, because hashes are not kept across restarts.
 func (m *Machine) applyHashCheck(body []byte, want bool) ([]byte, error) {
 	index, hash, comparable, err := parseHashCheck(body)
 	if err != nil {
@@ -203,10 +204,11 @@ func (m *Machine) applyHashCheck(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// applyVerdict returns ErrDiverged if this member's hash at the verdict's index differs from the
-// majority's hash. An undecided verdict raises the CORRUPT alarm, and a decided one clears that
-// alarm again. An alarm that an operator raised stays until it is disarmed, because the operator
-// may have found a difference that these hashes do not cover.
+// applyVerdict applies a HashVerdict command. It returns ErrDiverged if this member's hash at the
+// verdict's index differs from the majority's hash. If no hash had a majority, it raises the
+// CORRUPT alarm; a later verdict with a majority clears that alarm. An alarm that an operator
+// raised stays until it is disarmed, because the operator may have found a difference that these
+// hashes cannot detect.
 func (m *Machine) applyVerdict(body []byte, want bool) ([]byte, error) {
 	v, comparable, err := parseVerdict(body)
 	if err != nil {
@@ -245,7 +247,8 @@ func (m *Machine) applyVerdict(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// ConfChangeContext returns the raft configuration change for change, with c as its context.
+// ConfChangeContext converts a membership change to a raft configuration change. The context field
+// of the result holds the command c, with the membership change as its body.
 func ConfChangeContext(c Command, change membership.Change) (*raftpb.ConfChangeV2, error) {
 	body, err := change.Marshal()
 	if err != nil {
@@ -255,8 +258,8 @@ func ConfChangeContext(c Command, change membership.Change) (*raftpb.ConfChangeV
 	return change.ConfChange(c.AppendTo(nil))
 }
 
-// A ChangeCommand is a membership change encoded as a command, the form in which a member forwards
-// it to the leader.
+// A ChangeCommand is a membership change encoded as a command. Members forward changes to the
+// leader in this form.
 type ChangeCommand struct {
 	Encoded
 	Change membership.Change

@@ -11,7 +11,7 @@ import (
 // Kind identifies the type of a command. Its values are part of the log format.
 type Kind uint8
 
-// The command kinds. The variable kinds in level.go lists the feature level of each. A member stops
+// The command kinds. The kinds table in level.go lists the feature level of each. A member stops
 // when it encounters an unknown kind.
 const (
 	Put              Kind = 1  // body: etcdserverpb.PutRequest
@@ -29,7 +29,7 @@ const (
 	SetSettings      Kind = 13 // body: Settings.Encode
 	ConfChange       Kind = 14 // body: membership.Change; only in a configuration change
 	HashVerdict      Kind = 15 // body: Verdict.Encode
-	Noop             Kind = 16 // no body; proposed only to commit an entry
+	Noop             Kind = 16 // no body; its only purpose is to get a log entry committed
 	RaiseLevel       Kind = 17 // body: EncodeRaiseLevel
 	AuthChange       Kind = 18 // body: etcdserverpb.InternalRaftRequest with one auth change
 	Authenticate     Kind = 19 // body: digest of the user's new token
@@ -78,8 +78,8 @@ var (
 	ErrBadEntry = errors.New("unreadable log entry")
 )
 
-// AppendTo appends the encoded command to b. It panics if the user name, which the caller has
-// authenticated, is longer than 65,535 bytes.
+// AppendTo appends the encoded command to b. It panics if the user name is longer than 65,535
+// bytes. The caller must already have authenticated that user.
 func (c *Command) AppendTo(b []byte) []byte {
 	if len(c.User) > math.MaxUint16 {
 		panic(fmt.Sprintf("machine: user name is too long (%d bytes)", len(c.User)))
@@ -191,8 +191,8 @@ func Commands(entry []byte) iter.Seq2[Encoded, error] {
 	}
 }
 
-// FirstID returns the member and ID of an entry's first command, which a proposer uses to recognize
-// its own entries. ok is false if the entry has no valid first command.
+// FirstID returns the member ID and proposal ID of an entry's first command. A proposer uses them
+// to recognize its own entries. ok is false if the entry has no valid first command.
 func FirstID(entry []byte) (member, id uint64, ok bool) {
 	for c, err := range Commands(entry) {
 		return c.Member, c.ID, err == nil

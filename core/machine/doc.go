@@ -13,13 +13,13 @@
 //   - View is the state at a log entry boundary. Buckets exports it as a checkpoint in etcd's
 //     layout; Restore and RestoreAsNewCluster read a checkpoint, including one from etcd.
 //   - Level is the feature level: the set of commands that all members support.
-//   - View.History is the history ID, which a restore changes. BeginHistory sets it and, after a restore,
-//     advances the revision based on the leader's clock (history.go).
+//   - View.History is the history ID, which a restore changes. BeginHistory sets it and, after a
+//     restore, advances the revision based on the leader's clock (history.go).
 //   - Settings are the limits that affect results, such as the quota (quota.go). They are
 //     replicated, so a flag cannot make one member reject a command that the others accept. The
 //     leader's flags become the cluster's settings once per term.
-//   - PrefixQuota limits the live keys under a prefix. Every write updates its usage
-//     (prefixquota.go), and is checked by its net effect before it is executed
+//   - PrefixQuota limits the live keys under a prefix. Every write updates the quota's usage
+//     (prefixquota.go). Before a write is executed, its net effect is checked against the quota
 //     (prefixquota_check.go).
 //   - Permit holds a user's permissions in a View. It checks every range that a request accesses.
 //   - Origin records the v2 action that made a change. It is stored with the key.
@@ -32,7 +32,7 @@
 // support its Level. Everything added between two releases shares one level, Latest. If the commit
 // in .ci/last-release already has that level, increase Latest first.
 //
-//  1. Add the Kind (command.go) and its line in the kinds table (level.go), with Latest.
+//  1. Add the Kind (command.go) and its line in the kinds table (level.go), at level Latest.
 //  2. Add a case to execute (apply.go). Add new state to View, Buckets and Restore under its own
 //     keys, written only when present. Add a new effect to the running hash, and give new errors
 //     new codes in errorCode.
@@ -48,8 +48,8 @@
 // the same results as before.
 //
 // Tests of the machine start at FirstLevel, as clusters do; Apply does not check the level. One
-// simulator run in four is an upgrade, so a command that its clients send (core/simtest/client.go)
-// is also tested with members that lack it.
+// simulator run in four is an upgrade. If the simulator's clients send the new command
+// (core/simtest/client.go), it is therefore also tested with members that do not support it.
 //
 // # Concurrency
 //
@@ -85,7 +85,7 @@
 //   - A range with a sort target but no order is sorted before its limit is applied. etcd applies
 //     the limit first.
 //   - The NOSPACE alarm clears automatically. While it is raised, the registry's health reports and
-//     overrides use a reserve.
+//     overrides can still be written, using reserved space.
 //
 // internal/test/differential finds such differences, and lists them with those of the wire
 // protocol.

@@ -9,9 +9,9 @@ import (
 )
 
 // hashVersion identifies the definition of the running hash. It must change whenever an effect is
-// added, removed or folded differently, unless the effect occurs only at a new feature level.
-// stateVersion does the same for View.Hash, which includes the running hash. Members compare only
-// hashes of the same version.
+// added, removed or hashed differently, unless the effect occurs only at a new feature level.
+// Likewise, stateVersion identifies the definition of View.Hash, which includes the running hash.
+// Members compare only hashes of the same version.
 const (
 	hashVersion  = 1
 	stateVersion = 2
@@ -111,8 +111,8 @@ type Checked struct {
 	Differs     bool // the hash differs from the leader's
 }
 
-// keepChecks is the number of recent hash checks whose results are kept, so that a later
-// HashVerdict command can be compared with them.
+// keepChecks is the number of recent hash checks whose results are kept. A member needs them to
+// compare its own hash with the majority's hash in a later HashVerdict command.
 const keepChecks = 8
 
 func (m *Machine) recordCheck(c Checked) {

@@ -19,8 +19,8 @@ const (
 	clockEpoch = 1_767_225_600 * int64(time.Second)
 	// revisionPeriod allots 100,000 revisions to each second since clockEpoch.
 	revisionPeriod = int64(10 * time.Microsecond)
-	// maxClockRevision is the revision allotted to a time in 2054. It stays well below 10^14, the
-	// first integer that Lua clients print inexactly.
+	// maxClockRevision is the highest revision that is derived from the clock; it corresponds to a
+	// time in 2054. It stays well below 10^14, the first integer that Lua clients print inexactly.
 	maxClockRevision = 90_000_000_000_000
 	// FallbackBump is added to the revision of a restored cluster if the clock is unusable.
 	FallbackBump = 1_000_000_000
@@ -87,10 +87,10 @@ func (m *Machine) advanceRevision(now int64) {
 	m.hash.fold(effectCompact, uint64(start), 0)
 }
 
-// firstRevision returns the revision at which a cluster restored at time now starts. The backup was
-// taken at backupTime, at revision rev. The result grows with the clock faster than a cluster can
-// write, so each restore starts above the revisions of all earlier ones. A result of rev or less
-// means that the clock is unusable.
+// firstRevision returns the revision at which a restored cluster starts. The argument now is the
+// time of the restore; rev and backupTime are the revision and time of the backup. The result grows
+// with the clock faster than a cluster can write, so each restore starts above the revisions of all
+// earlier restores. A result of rev or less means that the clock is unusable.
 func firstRevision(rev, backupTime, now int64) int64 {
 	start := clockRevision(now)
 	// The backup's revision can be higher than the one allotted to its time, for example after a
@@ -102,7 +102,8 @@ func firstRevision(rev, backupTime, now int64) int64 {
 }
 
 // clockRevision returns the revision allotted to a time in Unix nanoseconds, or 0 if the time is
-// implausible. Clamping a far future time instead would use up the range for all later restores.
+// implausible. A time in the far future is not clamped to maxClockRevision, because that would
+// leave no higher revision for later restores.
 func clockRevision(t int64) int64 {
 	if t < clockEpoch || (t-clockEpoch)/revisionPeriod > maxClockRevision {
 		return 0

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// day returns the Unix nanoseconds of the nth day after 2026-01-01. A day has perDay revisions.
+// day returns the start of the nth day after 2026-01-01, in Unix nanoseconds. Each day is allotted
+// perDay revisions.
 func day(n int) int64 { return time.Date(2026, 1, 1+n, 0, 0, 0, 0, time.UTC).UnixNano() }
 
 const perDay = 86_400 * 100_000
@@ -30,8 +31,8 @@ func (r *rig) beginHistory(id historyid.ID, now int64) *machine.View {
 	return r.m.Publish()
 }
 
-// restored restores v as a new cluster, and returns the state that a member of that cluster loads
-// from its checkpoint.
+// restored creates a new cluster from v and writes a checkpoint of that cluster. It returns a
+// machine loaded from the checkpoint, like that of a starting member.
 func restored(t *testing.T, v *machine.View, bump int64, advance bool) *rig {
 	t.Helper()
 	m, err := machine.RestoreAsNewCluster(machine.Config{}, dump(t, v), bump, bump > 0, initialMembers()...)

@@ -57,8 +57,8 @@ var kinds = [...]struct {
 	RemoveQuota:  {"RemoveQuota", PrefixQuotaSince, true},
 }
 
-// Client reports whether clients may cause a command of this kind, so that a follower may forward
-// it. Only the leader proposes the other kinds.
+// Client reports whether a client request can result in a command of this kind. Followers may
+// forward such commands to the leader. Only the leader proposes the other kinds.
 func (k Kind) Client() bool { return int(k) < len(kinds) && kinds[k].client }
 
 // Since returns the level that introduced k. For an unknown kind it is higher than all levels.

@@ -34,7 +34,7 @@ func TestFeatureLevelOnlyRisesAndStopsOlderMembers(t *testing.T) {
 	}
 }
 
-// Checkpoints must stay readable by 0.1.0 until the level is raised.
+// Checkpoints must stay readable by release 0.1.0 until the feature level is raised.
 func TestCheckpointOmitsFirstLevel(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	if _, err := machine.Restore(machine.Config{Speaks: machine.FirstLevel}, dump(t, r.m.Publish())); err != nil {

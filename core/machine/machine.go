@@ -28,7 +28,7 @@ type Config struct {
 	// LoggedIn is called for each applied login, including during log replay. It must return
 	// quickly.
 	LoggedIn func(Login)
-	// Filling is called after each command if more than half of the quota is then in use. It must
+	// Filling is called after each command that leaves more than half of the quota in use. It must
 	// return quickly.
 	Filling func()
 }
@@ -87,16 +87,16 @@ type Machine struct {
 	// Output that the caller has not taken yet.
 	events       []mvcc.Event
 	leaseEffects []LeaseEffect
-	suspects     int // number of suspect leases
+	suspects     int // number of leases kept past their expiry (see Suspicion)
 	newChecks    []Checked
 
 	diverged  []uint64 // members found to have diverged since this process started
 	replayEnd uint64   // see SetReplayEnd
 }
 
-// SetReplayEnd sets the index up to which entries are being replayed after a restart. Replayed hash
-// verdicts about other members are neither logged nor counted, because they were reported when
-// first applied and the diverged member may have been replaced since.
+// SetReplayEnd sets the index up to which entries are being replayed after a restart. A replayed
+// HashVerdict that says another member has diverged is neither logged nor counted. It was reported
+// when first applied, and the diverged member may have been replaced since.
 func (m *Machine) SetReplayEnd(upTo uint64) { m.replayEnd = upTo }
 
 // A LeaseEffect reports a change of a lease to the leader's lessor. If none of Granted,
@@ -104,11 +104,12 @@ func (m *Machine) SetReplayEnd(upTo uint64) { m.replayEnd = upTo }
 type LeaseEffect struct {
 	ID      int64
 	Granted bool // the lease was granted with TTL
-	// Checkpointed means that Remaining seconds were recorded, or cleared if 0.
+	// Checkpointed means that the lease's remaining TTL was recorded as Remaining seconds. If
+	// Remaining is 0, the recorded value was cleared.
 	Checkpointed   bool
 	TTL, Remaining int64
-	// Suspicion means that the expired lease is kept until the Unix time Until, or is no longer
-	// suspect if Until is 0.
+	// Suspicion means that the lease has expired but is kept until the Unix time in Until. If Until
+	// is 0, the lease has returned to normal instead. See the type Suspicion.
 	Suspicion bool
 	Until     int64
 }

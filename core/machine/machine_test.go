@@ -198,7 +198,8 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 			}
 		}
 	}
-	// check returns b's result for a hash check, or nothing if b cannot compare the index.
+	// check applies a hash check to machine b and returns the result. It returns nothing if b has
+	// no hash for the index.
 	check := func(index, hash uint64) []machine.Checked {
 		t.Helper()
 		if res := b.apply(machine.HashCheck, machine.EncodeHashCheck(index, hash)); res.Err != nil {
@@ -234,7 +235,8 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 	verdict := func(index, hash uint64) error {
 		return b.apply(machine.HashVerdict, machine.Verdict{Index: index, Hash: hash, Diverged: []uint64{7}}.Encode()).Err
 	}
-	// Apply an undecided verdict, then a verdict that agrees with this member's hash.
+	// Apply a HashVerdict that found no majority, then one whose majority hash equals this member's
+	// hash.
 	b.apply(machine.HashVerdict, machine.Verdict{Index: b2.Index, Diverged: []uint64{7}, Undecided: true}.Encode())
 	for _, want := range []string{"level=ERROR", "no majority", "members=[7]", fmt.Sprintf("own=%016x", b2.Hash)} {
 		if !strings.Contains(logged.String(), want) {

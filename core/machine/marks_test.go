@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/waitkey"
 )
 
-// newMarksRig returns a machine with the leases 1 and 2, on which the user "app" may write a/, and
-// "system" may write _muster/ and b/.
+// newMarksRig returns a machine with leases 1 and 2 and two users. The user "app" may write a/, and
+// the user "system" may write _muster/ and b/.
 func newMarksRig(t *testing.T) *rig {
 	r := newRig(t, machine.Config{})
 	mustAll(t, r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(3)).Err)

@@ -30,7 +30,7 @@ const (
 	OriginDeleteIf
 	OriginExpire        // the key's lease has ended
 	OriginRefresh       // an update that v2 watchers do not see
-	OriginRefreshingSet // a set that v2 watchers do not see
+	OriginRefreshingSet // an OriginSet that v2 watchers do not see
 
 	originBits = 4
 )

@@ -19,14 +19,15 @@ const PrefixQuotaSince Level = 3
 const (
 	maxPrefixQuotas = 1000
 	maxQuotaPrefix  = 1024
-	maxQuotaLimit   = 1 << 60 // keeps sums with the margin from overflowing
+	maxQuotaLimit   = 1 << 60 // so that a limit plus its margin cannot overflow
 )
 
 // Special values of a limit.
 const (
 	// Unlimited means that there is no limit.
 	Unlimited = -1
-	// Unchanged, in a SetQuota command, keeps the current limit. A new quota gets Unlimited.
+	// Unchanged, in a SetQuota command, keeps the current limit. For a new quota it means
+	// Unlimited.
 	Unchanged = -2
 )
 
@@ -48,10 +49,10 @@ func recordSize(r mvcc.Record) int64 { return int64(len(r.Key()) + len(r.Value()
 type PrefixQuota struct {
 	Prefix      string
 	Limit, Used Amount
-	// base is the usage from which the margin is measured. The margin is extra space for privileged
-	// writes, such as health reports (see package reserve). base is the larger of the limit and the
-	// lowest usage since the quota was set, so a limit set below the current usage leaves the full
-	// margin available.
+	// base is the usage above which the margin begins. The margin is extra space for privileged
+	// writes, such as health reports (see package reserve). base is the lowest usage since the
+	// quota was set, but never less than the limit. The full margin is therefore available even if
+	// the limit was set below the current usage.
 	base Amount
 }
 
@@ -74,17 +75,17 @@ func (q *PrefixQuota) digest() uint64 {
 	return d
 }
 
-// quotaTable holds the prefix quotas. No prefix begins with another, so at most one quota covers a
-// key.
+// quotaTable holds the prefix quotas. No prefix begins with another, so at most one quota applies
+// to a key.
 type quotaTable struct {
 	list      []PrefixQuota // sorted by prefix
 	published bool          // a view shares list
 	touched   []int         // quotas whose usage the open transaction has changed
 }
 
-// find returns the index of the quota that covers key, or -1. A marker key, which announces that a
-// client is waiting on another key (see package waitkey), counts against the quota of that other
-// key, because any user who may write the other key may also write the marker.
+// find returns the index of the quota that applies to key, or -1. A marker key announces that a
+// client is waiting on another key (see package waitkey). The marker counts against the quota of
+// that other key, because any user who may write the other key may also write the marker.
 func (t *quotaTable) find(key []byte) int {
 	if mark, ok := parseMark(key); ok {
 		key = []byte(mark.Key)

@@ -162,8 +162,9 @@ func (w *writePlan) deletedAround(p plannedPut) (before, after bool) {
 	return before, after
 }
 
-// effect returns the txn's net growth under prefix. puts are the txn's puts under that prefix. It
-// also returns the lowest reserve class among the puts that add or enlarge a key.
+// effect returns the txn's net growth under prefix. The argument puts holds the txn's puts under
+// that prefix. effect also returns the lowest reserve class among the puts that add or enlarge a
+// key.
 func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, class reserve.Class) {
 	exists := func(key []byte) bool { _, ok := w.state.Get(key); return ok }
 	gone := w.deleted(prefix)
@@ -206,8 +207,8 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 	return Amount{Bytes: growth.Bytes - gone.Bytes, Keys: growth.Keys - gone.Keys}, class
 }
 
-// admit returns an error if the growth would exceed the quota's limit. A write with a reserve class
-// may exceed the limit by that class's margin.
+// admit returns an error if the growth would exceed the quota's limit. A privileged write, whose
+// class is not reserve.None, may exceed the limit by that class's margin.
 func (q *PrefixQuota) admit(growth Amount, class reserve.Class) error {
 	for _, d := range [...]struct {
 		unit                                 string

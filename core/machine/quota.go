@@ -10,11 +10,11 @@ import (
 // The quota counts logical bytes: all uncompacted versions, and leases. The count is equal on all
 // members, regardless of the memory that each has freed. Commands that take space (put, txn with a
 // put, grant) are rejected before they are applied if they would exceed the quota. Commands that
-// free space are always admitted. Some writes may use the reserve (reserve.go). A txn that only
-// ends a client's wait is also admitted (waiting.go).
+// free space are always admitted. Some essential writes may use extra space above the quota
+// (reserve.go). A txn that only ends a client's wait on a key is also admitted (waiting.go).
 
 const (
-	leaseCost = 64 // charged for a lease
+	leaseCost = 64 // bytes that each lease counts against the quota
 	putCost   = 64 // estimated overhead of a put, in addition to key and value
 )
 
@@ -57,8 +57,9 @@ func (m *Machine) admit(cost int64, member uint64) error {
 	return ErrNoSpace
 }
 
-// settleQuota updates the reserve and the NOSPACE alarm after each command. The argument is the
-// number of bytes that were in use before the command.
+// settleQuota runs after each command. It updates the usage of the reserve, and clears the NOSPACE
+// alarm if there is enough space again. The argument is the number of bytes that were in use before
+// the command.
 func (m *Machine) settleQuota(before int64) {
 	m.settleReserve(before)
 	if m.full {

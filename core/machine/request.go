@@ -141,7 +141,8 @@ func (c *comparison) parse(b []byte) error {
 	return nil
 }
 
-// operand returns the numeric operand in the given field, or 0 if another field was set.
+// operand returns the comparison's numeric operand if it was set in the protobuf field with the
+// given number, and 0 otherwise.
 func (c *comparison) operand(union protowire.Number) int64 {
 	if c.union != union {
 		return 0

@@ -42,8 +42,9 @@ func Restore(cfg Config, src Source) (*Machine, error) {
 // given members, and the keys, leases and prefix quotas of src. Settings come from cfg or, where
 // cfg has none, from src. The history ID keeps its Lineage part, and its History part is cleared.
 //
-// The revision is raised by bump. If markCompacted is set, all earlier revisions are marked
-// compacted, so that clients of the old cluster cannot mistake a new revision for an old one.
+// The argument bump is added to the revision. If markCompacted is set, all earlier revisions are
+// marked compacted, so that clients of the old cluster cannot mistake a new revision for an old
+// one.
 func RestoreAsNewCluster(cfg Config, src Source, bump int64, markCompacted bool, members ...membership.Member) (*Machine, error) {
 	if bump < 0 || bump > math.MaxInt64/2 {
 		return nil, fmt.Errorf("%w: revision bump %d is out of range", ErrBadCheckpoint, bump)
@@ -138,8 +139,8 @@ const maxRevision = 1 << 62
 
 func (r *restorer) finish(cfg Config, adjust func(rev, compactRev int64) (int64, int64)) (_ *Machine, err error) {
 	m := r.m
-	// Check the revision both before and after adjust, because the addition in adjust could
-	// overflow.
+	// Check the revision both before and after calling adjust, because the addition in that
+	// function could overflow.
 	rev, compactRev := max(r.rev, r.compactRev), r.compactRev
 	if rev <= maxRevision {
 		rev, compactRev = adjust(rev, compactRev)

@@ -73,7 +73,8 @@ func TestMachineScripts(t *testing.T) {
 					return true
 				})
 				return b.String()
-			case "as": // No name means no user. "old" authenticates before the last auth change.
+			case "as":
+				// Set or clear the user. With "old", the login predates the last auth change.
 				r.user, r.rev = "", r.m.Publish().Auth.Revision
 				if len(d.CmdArgs) > 0 {
 					r.user = d.CmdArgs[0].Key

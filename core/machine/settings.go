@@ -18,9 +18,9 @@ type Settings struct {
 	MaxRequestBytes int64
 	MinLeaseTTL     int64 // seconds
 	MaxLearners     int64
-	// AutoCompaction is 1 if members without a configured retention compact when space runs low.
-	// Only a SetSettings command sets it, and only at the feature level AutoCompactionLevel or
-	// higher.
+	// AutoCompaction is 1 if members should compact when space runs low even though they have no
+	// retention configured. Only a SetSettings command sets it, and only at the feature level
+	// AutoCompactionLevel or higher.
 	AutoCompaction int64
 }
 
@@ -82,8 +82,8 @@ func (s Settings) merge(b []byte) (Settings, error) {
 	return s, s.check()
 }
 
-// check rejects invalid settings. It applies to both commands and the initial state, so that merge
-// can read back every checkpoint.
+// check rejects invalid settings. It runs on the initial settings as well as on those from
+// commands, so that a checkpoint never holds settings that merge would reject.
 func (s Settings) check() error {
 	if s.MaxTxnOps < 1 || s.MaxTxnOps > math.MaxInt32 || s.MaxRequestBytes < 1 || s.MinLeaseTTL < 1 ||
 		s.MaxLearners < 1 || s.MaxLearners > math.MaxInt32 || s.Quota == 0 {

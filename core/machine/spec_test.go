@@ -170,7 +170,7 @@ func newPair(t testing.TB) *pair {
 	return &pair{t: t, m: m, s: spec.New()}
 }
 
-// apply fails the test unless both give the same answer to req.
+// apply fails the test unless the machine and the spec give the same answer to req.
 func (p *pair) apply(kind machine.Kind, req proto.Message) {
 	p.t.Helper()
 	if txn, ok := req.(*pb.TxnRequest); ok && machine.ReadOnly(txn) && machine.CheckTxn(txn, 128) == nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// AlarmSuspect is active while any lease is suspect. etcd has no such alarm, so it is reported only
-// to clients that request it by number.
+// AlarmSuspect is active while any expired lease is being kept (see Suspicion). etcd has no such
+// alarm, so it is reported only to clients that request it by number.
 const AlarmSuspect pb.AlarmType = 100
 
 // AlarmName returns the display name of an alarm type.
@@ -23,16 +23,16 @@ func AlarmName(t pb.AlarmType) string {
 	return t.String()
 }
 
-// A Suspicion is the body of a LeaseSuspect command, which marks expired leases as suspect instead
-// of revoking them. The keys of a suspect lease stay until the leader expires the lease. If the
-// owner renews the lease first, the leader lifts the suspicion.
+// A Suspicion is the body of a LeaseSuspect command, which keeps expired leases instead of revoking
+// them. Such a lease is called suspect. Its keys stay until the leader revokes it with a
+// LeaseExpire command. If the owner renews the lease first, the leader lifts the suspicion.
 //
-// A lease is kept only if it has keys and all of them have one of the prefixes in Below, so that
-// leases used for other purposes, such as locks and elections, expire on time. For the same reason,
-// a put treats a suspect lease as not found.
+// A lease is kept only if it has keys and all of them have one of the prefixes in the Below field.
+// Leases used for other purposes, such as locks and elections, therefore expire on time. For the
+// same reason, a put treats a suspect lease as not found.
 type Suspicion struct {
 	Term  uint64 // the command takes effect only in this term
-	Until int64  // latest expiry, in Unix seconds; 0 lifts the suspicion
+	Until int64  // keep the leases at most until this Unix second; 0 lifts the suspicion
 	Below []string
 	// Mark is the prefix of the marker keys that announce suspect leases to watchers. The prefix is
 	// followed by the lease ID in 16 hexadecimal digits. Each marker key is attached to its lease

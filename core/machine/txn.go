@@ -39,7 +39,7 @@ type txnRun struct {
 	path            []bool // branch taken by each txn, in depth-first order
 	next            int    // position in path during check and execution
 	bytes, readCost int64  // size of the store and cost of the reads so far; see overBudget
-	truncated       bool   // a read was skipped
+	truncated       bool   // a read was skipped because the response grew too large
 }
 
 // choosePath evaluates the comparisons and records the branches in t.path.
@@ -75,8 +75,9 @@ func (t *txnRun) nextBranch(r *txnRequest) (bool, []operation) {
 	return ok, r.branch(ok)
 }
 
-// holds evaluates one comparison. All keys of a range must match. A missing key has version,
-// revisions and lease 0, and any comparison of its value fails.
+// holds evaluates one comparison. For a range, the comparison must be true of all keys. A missing
+// key counts as having 0 for its version, revisions and lease, and any comparison of its value
+// fails.
 func (t *txnRun) holds(c *comparison) bool {
 	if len(c.end) == 0 {
 		r, ok := t.state.Get(c.key)
@@ -188,8 +189,8 @@ type writer interface {
 	deleteRange(key, end []byte, o Origin, visit func(prev mvcc.Record)) int64
 }
 
-// execute runs the chosen branch and appends the txn's response, without its header, to b. If want
-// is false, it builds no response and skips the reads.
+// execute runs the chosen branch and appends the txn's response, without its header, to b. If the
+// argument want is false, it builds no response and skips the reads.
 func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, error) {
 	ok, ops := t.nextBranch(r)
 	if !want {
@@ -237,9 +238,9 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 	return b, nil
 }
 
-// growForReads grows a reply that is already large to fit the remaining range operations, assuming
-// that each returns as many bytes as the last one. Letting append grow the buffer would produce
-// garbage of four times the reply's size.
+// growForReads enlarges the buffer of an already large reply so that the remaining range operations
+// fit. It assumes that each of them returns as many bytes as the previous one. Letting append grow
+// the buffer would produce garbage of four times the reply's size.
 func growForReads(b []byte, last int, rest []operation) []byte {
 	const large, slack = 8 << 20, 64
 	if len(b) < large || cap(b)-len(b) > last {
@@ -315,7 +316,7 @@ func Succeeds(v *View, r *pb.TxnRequest) bool {
 // txn must satisfy ReadOnly and CheckTxn.
 func ReadTxn(v *View, r *pb.TxnRequest) ([]byte, error) { return ReadTxnSized(v, r, 0) }
 
-// ReadTxnSized is ReadTxn for a response that is expected to take size bytes.
+// ReadTxnSized is like ReadTxn, but takes the expected size of the response in bytes.
 func ReadTxnSized(v *View, r *pb.TxnRequest, size int) (body []byte, err error) {
 	txn := txnOf(r)
 	t := txnRun{state: v.KV, leases: v.Leases, rev: v.KV.Rev(), compactRev: v.KV.CompactRev(), bytes: v.Used}

@@ -13,18 +13,18 @@ import (
 // commands as in earlier releases.
 
 const (
-	// elementsPerOp, multiplied by the cluster's limit on operations, bounds the comparisons and
-	// operations of a txn, including nested ones. An empty element takes two bytes on the wire but
-	// hundreds in memory.
+	// A txn may contain at most elementsPerOp times the cluster's operation limit in comparisons
+	// and operations, including nested ones. Even an empty comparison or operation, which takes two
+	// bytes on the wire, takes hundreds in memory.
 	elementsPerOp = 100
-	// scansPerOp, multiplied by the same limit, bounds the comparisons and operations that have a
-	// range end. It is 3 because a txn without nesting has three lists: compare, success and
-	// failure.
+	// A txn may contain at most scansPerOp times the cluster's operation limit in scans, which are
+	// comparisons and operations that have a range end. The factor is 3 because a txn without
+	// nesting has three lists: compare, success and failure.
 	scansPerOp = 3
 )
 
-// CheckTxnCost rejects an encoded txn whose cost is far out of proportion to its size, before it is
-// decoded. It leaves malformed input for the decoder to reject.
+// CheckTxnCost checks a txn before it is decoded, and rejects it if its cost is far out of
+// proportion to its size. It leaves malformed input for the decoder to reject.
 func CheckTxnCost(b []byte, maxOps int) error {
 	w := txnBudget{elements: elementsPerOp * maxOps, scans: scansPerOp * maxOps}
 	w.countTxn(b, 0)
@@ -86,12 +86,14 @@ func eachMessage(b []byte, yield func(protowire.Number, []byte) bool) {
 }
 
 // readBudget bounds the cost of a txn's reads, in bytes. If the store is larger than this, the
-// store's size is the bound instead, so that reads that do not overlap never exceed the budget.
+// store's size is the bound instead. A txn whose ranges do not overlap therefore never exceeds the
+// budget.
 const readBudget = 64 << 20
 
-// visitCost is the cost in bytes of examining one key.
+// visitCost is the number of bytes charged to the read budget for examining one key.
 const visitCost = 16
 
-// overBudget reports whether the txn has used up its read budget. Each read can return the whole
-// store, and a txn that also writes blocks all other commands while it runs.
+// overBudget reports whether the txn has used up its read budget. The budget is needed because each
+// read can return the whole store, and a txn that also writes blocks all other commands while it
+// runs.
 func (t *txnRun) overBudget() bool { return t.readCost > max(readBudget, t.bytes) }

@@ -33,9 +33,9 @@ type View struct {
 	Level          Level    // the cluster's feature level
 	MaxTime        int64    // latest wall clock of any leader, in Unix nanoseconds
 	Used           int64    // bytes that count against Settings.Quota
-	Disputed       bool     // CORRUPT is raised until a majority agrees on a hash
-	Suspects       int      // number of suspect leases
-	Diverged       []uint64 // members found diverged since startup; not replicated
+	Disputed       bool     // the CORRUPT alarm is raised because no hash had a majority
+	Suspects       int      // number of leases kept past their expiry (see Suspicion)
+	Diverged       []uint64 // members found to have diverged since startup; not replicated
 	Hash           uint64   // combined running and content hash; see stateVersion
 
 	running  runningHash

@@ -15,9 +15,10 @@ import (
 // that the cluster has reached this level if the cluster has a history ID.
 const waitingLevel = HistorySince
 
-// endsWait reports whether a put only moves a waiting client's key to the lease that is named in
-// the key. Like a delete, such a put is admitted when the store is full. It cannot be repeated to
-// fill the store further, because a full store rejects the put that would move the key back.
+// endsWait reports whether a put only reattaches a waiting client's key to its owner's lease, whose
+// ID is part of the key's name. Like a delete, such a put is admitted when the store is full. It
+// cannot be repeated to fill the store further, because a full store rejects the put that would
+// attach the key to another lease again.
 func (m *Machine) endsWait(p *putRequest) bool {
 	if m.level < waitingLevel || p.lease == 0 || len(p.key) > waitkey.MaxParked || waitkey.Owner(string(p.key)) != p.lease {
 		return false
@@ -59,8 +60,9 @@ func (p Permit) markTarget(key []byte) ([]byte, bool) {
 	return []byte(mark.Key), true
 }
 
-// checkMarkPut rejects a put of a waiter's marker key that has a value, has no lease, or is signed
-// with another user's name. Members act with the permissions of the user named in the signature.
+// checkMarkPut rejects a put of a waiter's marker key that has a value, has no lease, or whose name
+// identifies another user (see waitkey.Signature). The last check matters because members act with
+// the permissions of the user that the marker names.
 func (p Permit) checkMarkPut(r *putRequest) error {
 	mark, ok := parseMark(r.key)
 	if !ok || p.level < waitingLevel {

@@ -32,7 +32,7 @@ func reportCPU(b *testing.B) func() {
 }
 
 // filledStore returns a store with n keys and 100-byte values. It uses one transaction per key and
-// publishes after every 64.
+// publishes a view after every 64 keys.
 func filledStore(n int, key func([]byte, uint64) []byte) *Store {
 	s := New()
 	value := make([]byte, 100)

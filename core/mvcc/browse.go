@@ -10,15 +10,15 @@ import (
 // without reading their records, and it exposes deletions and earlier versions. It is not safe for
 // concurrent use.
 //
-// Only the methods that say so yield tombstones. A tombstone has Version 0.
+// A method yields tombstones only if its comment says so. A tombstone has Version 0.
 type Moment struct {
 	v   *View
 	rev int64
 	cut uint64 // sequence number of the first entry after rev
 
 	lookups uint64
-	// states holds one keyState for each entry from cut on, packed four per byte. It is built
-	// lazily.
+	// states holds one keyState for each entry whose sequence number is at least m.cut, packed four
+	// per byte. It is built lazily.
 	states []keyState
 }
 
@@ -216,8 +216,8 @@ func (m *Moment) Versions(key []byte) iter.Seq[Record] {
 }
 
 // WrittenSince yields, in write order, the key of every version in memory whose revision is at
-// least rev. This includes all existing keys written since rev, and is much faster than reading
-// them in key order.
+// least rev. The result includes all existing keys written since rev. This is much faster than
+// finding them with a scan in key order.
 func (v *View) WrittenSince(rev int64) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		v.h.each(v.h.seekRev(rev), func(_ position, _ uint64, e entry) bool { return e.tombstone() || yield(e.key()) })

@@ -8,8 +8,8 @@ import (
 
 // compaction tracks the background work that frees compacted versions.
 type compaction struct {
-	done   int64 // versions obsolete at this revision are marked dead
-	target int64 // revision that the current marking pass works up to; equals done between passes
+	done   int64 // revision up to which obsolete versions have been marked dead
+	target int64 // goal of the current marking pass; equal to the done field between passes
 	seq    uint64
 	sweep  int // next chunk to examine
 	state  phase
@@ -66,7 +66,7 @@ func (s *Store) CompactStep(n int) (more bool) {
 	return c.state != idle || s.compactRev > c.done
 }
 
-// mark scans up to n records and marks the versions that they make obsolete as dead.
+// mark scans up to n records and marks as dead the versions that those records make obsolete.
 func (s *Store) mark(n int) (read int) {
 	c := &s.physical
 	ended := true
@@ -112,7 +112,8 @@ func (h *history) markDead(p position) {
 	}
 }
 
-// unindex removes key from the index if the tombstone seq is still its newest version.
+// unindex removes key from the index if its newest version is still the tombstone with sequence
+// number seq.
 func (s *Store) unindex(key []byte, seq uint64) {
 	if ref, ok := lookup(&s.h, s.index.root, key); !ok || ref != seq|tombItem {
 		return
@@ -124,8 +125,8 @@ func (s *Store) unindex(key []byte, seq uint64) {
 // liveBytes returns the size of the entries that are not dead.
 func (c *chunk) liveBytes() int { return len(c.buf) - c.dead.bytes }
 
-// sweepChunk examines one sealed chunk and starts a merge if that is worthwhile. The tail is not
-// swept until it is sealed.
+// sweepChunk examines one sealed chunk and starts a merge if that is worthwhile. The last chunk,
+// which is still being appended to, is not examined until it is sealed.
 func (s *Store) sweepChunk() {
 	c, h := &s.physical, &s.h
 	if c.sweep >= len(h.sealed) {

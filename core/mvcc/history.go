@@ -66,8 +66,8 @@ func (e entry) jump() uint64 {
 
 func (e entry) setJump(s uint64) { binary.LittleEndian.PutUint64(e[headerSize:], s) }
 
-// renewedAt reports whether the version after e, whose create revision is rev, replaced a key that
-// still existed. Only Tx.Renew writes such a version.
+// renewedAt reports whether the key still existed when the version after e was written with create
+// revision rev. Only Tx.Renew gives an existing key a new create revision.
 func (e entry) renewedAt(rev int64) bool { return e != nil && !e.tombstone() && e.main() < rev }
 
 // A chunk is a run of entries ordered by sequence number, and therefore by revision. A sealed chunk
@@ -131,8 +131,8 @@ func (c *chunk) lowerBound(seq uint64) int {
 }
 
 // history holds all entries in revision order: the sealed chunks, then the tail. It also serves as
-// the revision index. Each View holds a shallow copy, so existing elements of firsts and sealed are
-// never modified; the slices are replaced instead.
+// the revision index. Each View holds a shallow copy, so existing elements of the firsts and sealed
+// slices are never modified; the slices are replaced instead.
 type history struct {
 	firsts  []uint64 // sealed[i].first, kept contiguous for binary search
 	sealed  []*chunk
@@ -203,8 +203,8 @@ func (h *history) newest(it uint64) entry {
 // rev. It returns false if there was none, or if it was a tombstone that has been compacted away.
 //
 // The versions of a key form a skip list. Each links to its predecessor and has a pseudorandom
-// level. One in eight also has a jump link to the nearest older version of a higher level. Skipping
-// a million versions therefore takes a few hundred steps.
+// level. One in eight also has a jump link to the nearest older version that has a higher level.
+// Skipping a million versions therefore takes a few hundred steps.
 func (h *history) versionAt(it uint64, rev int64) (seq uint64, e entry, ok bool) {
 	for seq = it &^ tombItem; seq != 0; seq = h.stepBack(e, rev) {
 		if e, ok = h.find(seq); !ok {
@@ -312,8 +312,9 @@ func (h *history) append(kv *KV, sub int64, tombstone bool, prev uint64, release
 	return seq, e
 }
 
-// isLarge reports whether a record of this size gets a chunk to itself if it does not fit into the
-// tail. Smaller records leave at most an eighth of a chunk unused.
+// isLarge reports whether a record of this size is large. A large record that does not fit into the
+// tail causes the tail to be sealed early. Smaller records leave at most an eighth of a chunk
+// unused.
 func (h *history) isLarge(size int) bool { return size >= h.size/8 }
 
 // makeRoom ensures that the tail has size bytes of free capacity.

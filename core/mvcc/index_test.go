@@ -55,7 +55,8 @@ func sorted(live map[string]bool) []string {
 	return ks
 }
 
-// checkIndex compares counts, pages and streams of random ranges with a sorted slice.
+// checkIndex reads random ranges as counts, pages and streams, and compares the results with a
+// sorted slice of the keys.
 func checkIndex(t *testing.T, rng *rand.Rand, v *View, live map[string]bool) {
 	t.Helper()
 	ks := sorted(live)

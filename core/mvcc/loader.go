@@ -63,8 +63,8 @@ func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 }
 
 // Finish returns the store at revision rev, compacted at compactRev (-1 for never). As in etcd, rev
-// is raised to at least compactRev and the newest record's revision. Records that are obsolete at
-// compactRev are freed. The Loader cannot be used afterwards.
+// is raised if it is below compactRev or below the newest record's revision. Records that are
+// obsolete at compactRev are freed. The Loader cannot be used afterwards.
 func (l *Loader) Finish(rev, compactRev int64) (*Store, error) {
 	s := l.s
 	if s == nil {
@@ -108,12 +108,12 @@ func (l *Loader) Finish(rev, compactRev int64) (*Store, error) {
 type sortItem struct {
 	part    uint64 // eight bytes of the key
 	ref     uint64
-	depth   uint32 // offset of part in the key
+	depth   uint32 // offset in the key at which those eight bytes start
 	sameKey bool   // same key as the previous item
 }
 
-// linkVersions links the versions of each key, which are adjacent in items, and marks the dead
-// ones. It returns the newest version of each key, reusing items.
+// linkVersions links the versions of each key, which are adjacent in items, and marks obsolete
+// versions as dead. It returns the newest version of each key, reusing the memory of items.
 func (s *Store) linkVersions(items []sortItem) []sortItem {
 	h := &s.h
 	n := 0
@@ -140,7 +140,7 @@ func (s *Store) linkVersions(items []sortItem) []sortItem {
 			}
 			if e.tombstone() && main < s.compactRev {
 				h.markDead(p)
-				newest = false // do not index a key that ends in a dead tombstone
+				newest = false // do not index a key whose newest version is a dead tombstone
 			}
 		}
 		before = it.ref &^ tombItem
@@ -285,7 +285,7 @@ func (t *tree) build(h *history, items []sortItem) {
 
 type span struct{ lo, hi int }
 
-// evenSpans divides [0, n) into spans of nearly equal length, at most size.
+// evenSpans divides [0, n) into spans of nearly equal length. No span is longer than size.
 func evenSpans(n, size int) func(yield func(span) bool) {
 	k := (n + size - 1) / size
 	return func(yield func(span) bool) {

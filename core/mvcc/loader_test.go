@@ -109,7 +109,7 @@ func TestLoaderRejectsCorruptRecords(t *testing.T) {
 	}
 }
 
-// Encodings with reordered fields or explicit zeros must be stored as the same bytes.
+// Encodings with reordered fields or explicit zeros must be stored in the canonical encoding.
 func TestLoaderNormalisesForeignEncodings(t *testing.T) {
 	odd := []byte{0x18, 2, 0x30, 0, 0x20, 1, 0x2a, 1, 'v', 0x10, 2, 0x0a, 1, 'k'}
 	l := NewLoader()
@@ -139,7 +139,8 @@ func FuzzForeignRecord(f *testing.F) {
 		if err := proto.Unmarshal(b, &want); err != nil {
 			t.Fatalf("%x: accepted, protobuf says %v", b, err)
 		}
-		// etcd's message has no origin, so protobuf keeps each occurrence as an unknown field.
+		// etcd's KeyValue has no origin field, so protobuf keeps each encoded origin as an unknown
+		// field.
 		var origin int64
 		for rest := want.ProtoReflect().GetUnknown(); len(rest) > 0; {
 			_, _, n := protowire.ConsumeTag(rest)

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// One write in a hundred creates a long-lived key, and the others overwrite a few keys. Freeing
-// only completely dead chunks would retain nearly everything.
+// One write in a hundred creates a long-lived key, and the others overwrite a few keys. If
+// compaction freed only chunks that are completely dead, nearly all memory would stay in use.
 func TestMemoryStaysWithinTwiceLiveData(t *testing.T) {
 	s := New()
 	s.h.size = 16 << 10
@@ -35,7 +35,7 @@ func TestMemoryStaysWithinTwiceLiveData(t *testing.T) {
 	for _, c := range s.h.sealed {
 		size += cap(c.buf)
 	}
-	// A thousand long-lived records of about 150 bytes.
+	// The live data is a thousand long-lived records of about 150 bytes each.
 	if living := int(s.Bytes()); size > 2*living+2*s.h.size || len(s.h.sealed) > 4+4*living/s.h.size {
 		t.Fatalf("%d bytes in %d chunks for %d live bytes", size, len(s.h.sealed), living)
 	}

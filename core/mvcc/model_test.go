@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// model is a naive store: a list of all changes that every query scans from the start. The list
-// only grows, so a copy of the model is a snapshot.
+// model is a naive store. It is a list of all changes, and every query scans that list from the
+// start. The list only grows, so a copy of the model is a snapshot.
 type model struct {
 	log        []change
 	rev        int64
@@ -222,7 +222,7 @@ func (m *model) charge() int64 {
 	for _, i := range m.alive() {
 		c := m.log[i]
 		if c.tomb && c.main <= m.compactRev {
-			continue // a tombstone is released at its own revision
+			continue // compacting at a tombstone's revision releases its bytes
 		}
 		sum += int64(len(c.record())) + recordOverhead
 	}
@@ -238,7 +238,7 @@ func (m *model) dump() []string {
 	return out
 }
 
-// hash follows etcd's kvHasher on a store whose compaction has finished.
+// hash computes the hash as etcd's kvHasher does on a store whose compaction has finished.
 func (m *model) hash(rev int64) uint32 {
 	keep := map[int]bool{}
 	for i, c := range m.log {

@@ -344,7 +344,8 @@ func checkMemory(tb testing.TB, s *Store) {
 
 func TestRandomHistoriesAgreeWithTheModel(t *testing.T) {
 	seeds := int64(40)
-	// the race detector runs in short mode, and adds little for a single goroutine
+	// Run less in short mode, which is used with the race detector. The detector finds little in a
+	// test with one goroutine.
 	if testing.Short() {
 		seeds = 6
 	}

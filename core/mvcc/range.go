@@ -28,8 +28,8 @@ const (
 )
 
 // RangeOptions describes a read. As in etcd, an empty End selects only Key, and "\x00" selects all
-// keys from Key on. Filters (0 disables one) and sorting apply before the limit. The count ignores
-// filters and limit.
+// keys from Key on. A revision filter is disabled if it is 0. Filters and sorting apply before the
+// limit. The count ignores filters and limit.
 type RangeOptions struct {
 	Key, End             []byte
 	Rev                  int64 // <= 0 means the current revision
@@ -138,7 +138,7 @@ func (s *snapshot) scan(key, end []byte, yield func(ref uint64) bool) {
 		}
 		return
 	}
-	// Look up the end once, so that the loop compares no keys.
+	// Find the index position of the range's end first, so that the loop need not compare keys.
 	var stop iterator
 	stop.seek(s.h, s.root, end)
 	leaf, pos := stop.path[stop.depth].nd, stop.path[stop.depth].i

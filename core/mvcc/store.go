@@ -24,14 +24,14 @@ type Store struct {
 	rev        int64
 	compactRev int64 // -1 until the first compaction, so that Compact(0) works once
 
-	// Running totals in bytes. The store's quota usage is written minus released.
+	// Running totals in bytes. The store's quota usage is s.written - s.released.
 	//   - written is the size of all versions ever written.
 	//   - released is the size of the versions that compaction has discarded.
-	//   - releasable is the size of all tombstones and all overwritten or deleted versions,
-	//     whether or not they have been discarded yet.
+	//   - releasable is the size of all tombstones and all overwritten or deleted versions, whether
+	//     or not they have been discarded yet.
 	//
-	// Each history entry stores the value of releasable at the time of its write, so Compact can
-	// read the new value of released from a single entry.
+	// Each history entry stores the value of s.releasable at the time of its write, so Compact can
+	// get the new value of s.released from a single entry.
 	written, released, releasable int64
 
 	tx       Tx

@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// fanout is the maximum number of items in a node, chosen to fill the 384-byte size class.
+	// fanout is the maximum number of items in a node. It is chosen so that a node fills the Go
+	// allocator's 384-byte size class.
 	fanout = 28
 	// maxHeight bounds the tree's height. A node splits only after at least fanout/2 inserts, so
 	// 2^60 inserts build at most 16 levels. The remaining levels allow for the effect of deletions.
@@ -17,10 +18,10 @@ const (
 
 // A node is a node of the copy-on-write B+ tree that maps each key to its newest version.
 //
-// Full keys are stored only in the records. All keys of a leaf share a prefix of skip bytes. For
-// each key, the leaf stores the four bytes after that prefix, called the key's "part". Parts decide
-// nearly every comparison without reading a record, even if all keys start with "/registry/". Inner
-// nodes hold the shortest possible separators.
+// Full keys are stored only in the records. All keys of a leaf share a prefix, whose length is in
+// the skip field. For each key, the leaf stores the four bytes after that prefix, called the key's
+// "part". Parts decide nearly every comparison without reading a record, even if all keys start
+// with "/registry/". Inner nodes hold the shortest possible separators.
 //
 // An item takes 12 bytes and has no pointers. Parts and references are in separate arrays, so that
 // a search touches few cache lines.
@@ -51,8 +52,9 @@ func keyPart[K string | []byte](key K, skip int) uint32 {
 	return binary.BigEndian.Uint32(b[:])
 }
 
-// search returns the position of key in a leaf, or where it would be inserted. fits is false if key
-// lacks the leaf's common prefix, which must then be shortened before key is inserted.
+// search returns the position of key in a leaf, or where it would be inserted. The result named
+// fits is false if key lacks the leaf's common prefix. That prefix must then be shortened before
+// key is inserted.
 func (nd *node) search(h *history, key []byte) (pos int, found, fits bool) {
 	skip, x := int(nd.skip), keyPart(key, int(nd.skip))
 	lo, hi := 0, int(nd.n)

@@ -90,8 +90,8 @@ func (t *tree) insert(h *history, leaf *node, pos int, fits bool, key []byte, re
 	t.insertSibling(leaf, right, sep)
 }
 
-// insertSibling inserts the node right as the next sibling of left, which is the leaf that seek
-// returned. It updates the live key counts of the ancestors.
+// insertSibling adds a new right sibling next to the leaf that seek returned, which is passed as
+// left. It updates the live key counts of the ancestors.
 func (t *tree) insertSibling(left, right *node, sep string) {
 	for d := t.depth - 1; d >= 0; d-- {
 		nd, i := t.path[d].nd, t.path[d].i
@@ -196,18 +196,18 @@ func (nd *node) prefixLen(h *history) int {
 	return commonPrefix(h.newest(nd.refs[0]).key(), h.newest(nd.refs[nd.n-1]).key())
 }
 
-// extendSkip raises skip to the length of the leaf's common prefix. The existing parts must be
-// valid.
+// extendSkip raises nd.skip to the length of the leaf's common prefix. The existing nd.parts must
+// be valid.
 func (nd *node) extendSkip(h *history) {
 	if p := nd.prefixLen(h); p > int(nd.skip) {
 		nd.setSkip(h, p)
 	}
 }
 
-// rebuildParts recomputes skip and parts of a leaf whose parts may be invalid.
+// rebuildParts recomputes nd.skip and nd.parts for a leaf. The existing parts may be invalid.
 func (nd *node) rebuildParts(h *history) { nd.setSkip(h, nd.prefixLen(h)) }
 
-// setSkip sets the prefix length and recomputes all parts.
+// setSkip sets the length of the common prefix and recomputes nd.parts.
 func (nd *node) setSkip(h *history, skip int) {
 	nd.skip = uint32(skip)
 	for i, ref := range nd.refs[:nd.n] {
@@ -215,7 +215,7 @@ func (nd *node) setSkip(h *history, skip int) {
 	}
 }
 
-// absorb appends the items of the node right to nd. sep is the separator between the two nodes.
+// absorb appends the items of nd's right sibling to nd. sep is the separator between the two nodes.
 func (nd *node) absorb(h *history, right *node, sep string) {
 	n := int(nd.n)
 	copy(nd.refs[n:], right.refs[:right.n])
@@ -248,13 +248,13 @@ func (nd *node) removeChild(i int) {
 	nd.rebuildSepParts()
 }
 
-// rebuildSepParts recomputes skip and parts of an inner node from its separators.
+// rebuildSepParts recomputes nd.skip and nd.parts for an inner node from its separators.
 func (nd *node) rebuildSepParts() {
 	nd.skip = 0
 	if nd.n < 2 {
 		return
 	}
-	if nd.n > 2 { // with one separator, the common prefix would be all of it
+	if nd.n > 2 { // a single separator would be all prefix, leaving no bytes for its part
 		nd.skip = uint32(commonPrefix(nd.seps[1], nd.seps[nd.n-1]))
 	}
 	for i := 1; i < int(nd.n); i++ {

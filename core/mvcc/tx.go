@@ -15,7 +15,7 @@ type Tx struct {
 type Event struct {
 	Rev    int64
 	Delete bool
-	KV     Record // for a delete, only key, mod_revision and origin
+	KV     Record // for a delete, holds only the key, mod_revision and origin
 	// Prev is the key's version before this revision. It is nil if there was no such version or if
 	// that version is compacted. It is also nil if the event creates the key, even if the same
 	// revision deleted the key first. Renew does not count as creating the key.
@@ -156,8 +156,9 @@ func (t *Tx) delete(old entry, visit func(prev Record)) {
 	}
 }
 
-// write appends a version, which is a tombstone if kv.Version is 0, and records its event. old is
-// the entry being replaced, and prev is the index reference to old. Both are zero for a new key.
+// write appends a version, which is a tombstone if kv.Version is 0, and records its event. The
+// argument old is the entry being replaced, and prev is that entry's index reference. Both are zero
+// for a new key.
 func (t *Tx) write(kv *KV, prev uint64, old entry) uint64 {
 	s := t.s
 	tombstone := kv.Version == 0
@@ -178,9 +179,9 @@ func (t *Tx) write(kv *KV, prev uint64, old entry) uint64 {
 	return seq
 }
 
-// releasedBy returns how many bytes a compaction releases because of one new entry: the charge for
-// the replaced version old, plus the entry's own charge if it is a tombstone. If old is a
-// tombstone, it was already counted when it was written.
+// releasedBy returns how many bytes a compaction releases because of one new entry. That is the
+// quota charge for old, the version that the entry replaced, plus the entry's own charge if it is a
+// tombstone. If old is a tombstone, it adds nothing, because it was counted when it was written.
 func releasedBy(charge int64, tombstone bool, old entry) int64 {
 	var n int64
 	if tombstone {

@@ -31,9 +31,9 @@ func (v *View) Keys() int64 { return v.keys }
 // Get returns the newest version of key. It allocates nothing.
 func (v *View) Get(key []byte) (Record, bool) { return v.get(key) }
 
-// Events calls yield for the changes in the revisions from through to, in order, until it returns
-// false. It stops at the View's revision. It returns ErrCompacted if from is below the compacted
-// revision.
+// Events calls yield, in order, for the changes at revisions in the range [from, to], until yield
+// returns false. It stops at the View's revision. It returns ErrCompacted if the range starts below
+// the compacted revision.
 //
 // An event at the compacted revision has no Prev, because the previous version is compacted.
 func (v *View) Events(from, to int64, yield func(Event) bool) error {
@@ -106,8 +106,8 @@ func (m *entrySet) has(p position) bool {
 
 // newestAt returns the set of each key's newest version at rev, restricted to versions at or below
 // the compacted revision. The set includes a tombstone only if the tombstones argument is true and
-// the tombstone is at the compacted revision. exist is the number of keys that existed at rev. The
-// result does not depend on the progress of CompactStep.
+// the tombstone is at the compacted revision. The second result is the number of keys that existed
+// at rev. The results do not depend on the progress of CompactStep.
 func (v *View) newestAt(rev int64, tombstones bool) (m entrySet, exist int64) {
 	m = entrySet{h: v.h, bits: make([][]uint64, len(v.h.sealed)+1)}
 	var it iterator
@@ -127,10 +127,10 @@ func (v *View) newestAt(rev int64, tombstones bool) (m entrySet, exist int64) {
 	return m, exist
 }
 
-// Dump calls yield, in revision order and until it returns false, for the versions that a
-// checkpoint must hold: all versions above the compacted revision, and each key's newest version at
-// or below it. Tombstones below the compacted revision are omitted. The result does not depend on
-// the progress of CompactStep.
+// Dump calls yield for the versions that a checkpoint must hold, in revision order, until yield
+// returns false. These are all versions above the compacted revision, and each key's newest version
+// at or below it. Tombstones below the compacted revision are omitted. The result does not depend
+// on the progress of CompactStep.
 func (v *View) Dump(yield func(main, sub int64, tombstone bool, r Record) bool) {
 	var m entrySet
 	if v.compactRev > 0 {

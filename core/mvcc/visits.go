@@ -2,10 +2,10 @@ package mvcc
 
 import "bytes"
 
-// Visits estimates, in logarithmic time, how many index entries Range would visit. examined counts
-// the entries whose version Range must look up. skipped counts the entries of deleted keys, which a
-// read of the current revision passes over cheaply. Any positive o.Rev is treated as an old
-// revision.
+// Visits estimates, in logarithmic time, how many index entries Range would visit. The first result
+// counts the entries whose version Range must look up. The second counts the entries of deleted
+// keys, which a read of the current revision passes over cheaply. Any positive o.Rev is treated as
+// an old revision.
 func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
 	if len(o.End) == 0 {
 		return 1, 0
@@ -66,7 +66,8 @@ func (v *View) countItems(key, end []byte) int64 {
 	return first.distance(&stop)
 }
 
-// distance estimates the number of items between the receiver and stop, which must not precede it.
+// distance estimates the number of items between two iterators. The iterator stop must not precede
+// the receiver.
 func (it *iterator) distance(stop *iterator) (n int64) {
 	for d := range it.depth {
 		a, b, height := it.path[d], stop.path[d], it.depth-d

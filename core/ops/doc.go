@@ -19,7 +19,7 @@
 // # Invariants
 //
 //   - /livez reports whether the process should be restarted, so it never fails on quorum loss.
-//     /readyz and /health do.
+//     /readyz and /health do fail then.
 //   - Every etcd metric is present from the first scrape. Metrics without an equivalent (bbolt's
 //     internals, the v2 store, the gRPC proxy) stay at zero; see placeholders.go.
 package ops

@@ -105,7 +105,8 @@ func (o *Ops) linearizableRead(ctx context.Context) error {
 	return o.cfg.Member.ReadBarrier(ctx)
 }
 
-// errNoLeader is returned immediately, because the prober might time out before a read fails.
+// errNoLeader fails the read check immediately when there is no leader. If the check waited for a
+// read to fail, the prober might time out first.
 var errNoLeader = errors.New("no leader")
 
 func (o *Ops) noCorruption(context.Context) error {
@@ -122,7 +123,8 @@ func (o *Ops) nonLearner(context.Context) error {
 	return nil
 }
 
-// serveProbe runs the checks not named by ?exclude, and lists them on failure or with ?verbose.
+// serveProbe runs the probe's checks, except those named in ?exclude. The response lists each
+// check's result if a check fails or ?verbose is set.
 func (o *Ops) serveProbe(w http.ResponseWriter, r *http.Request, p probe) {
 	if !requireGet(w, r) {
 		return

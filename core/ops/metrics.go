@@ -45,8 +45,9 @@ type Stats struct {
 type Instruments struct {
 	WALFsync, WALWrite prometheus.Observer // seconds
 	WALBytes           prometheus.Gauge    // total bytes written; a gauge, as in etcd
-	// CheckpointSync times one sync during a checkpoint, and Checkpoint the whole checkpoint. They
-	// are exported as etcd's backend commit and backend snapshot durations.
+	// CheckpointSync measures the duration of one disk sync during a checkpoint, and Checkpoint
+	// that of the whole checkpoint. They are exported as etcd's backend commit and backend snapshot
+	// durations.
 	CheckpointSync, Checkpoint prometheus.Observer // seconds
 	// PeerRoundTrip is labelled with the peer's ID in hexadecimal.
 	PeerRoundTrip                    *prometheus.HistogramVec
@@ -55,7 +56,8 @@ type Instruments struct {
 	ClientSentBytes, ClientRecvBytes prometheus.Counter
 }
 
-// NewInstruments creates the instruments and registers them. Call it once per registry.
+// NewInstruments creates the instruments and registers them. If extensive is set, all of the Go
+// runtime's metrics are exported too. Call it once per registry.
 func NewInstruments(reg prometheus.Registerer, extensive bool) (*Instruments, error) {
 	var all []prometheus.Collector
 	histogram := func(name, help string, first float64, n int) prometheus.Histogram {

@@ -30,7 +30,7 @@ type Member interface {
 // Config configures an Ops.
 type Config struct {
 	Member Member
-	// MemberID is shown by etcd_server_id.
+	// MemberID is reported by the etcd_server_id metric.
 	MemberID uint64
 	// Version, ClusterVersion and StorageVersion are reported by /version and the version metrics,
 	// for example 3.7.3, 3.7.0 and 3.7.0.

@@ -10,8 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Starting serves the operational endpoints while a member loads its data or waits for other
-// members or its initial users. It reports the member as alive but not ready, with the reason.
+// Starting serves the operational endpoints while a member is loading its data, waiting for other
+// members, or waiting for its initial users to be created. It reports the member as alive but not
+// ready, with the reason.
 type Starting struct {
 	version string
 	metrics http.Handler

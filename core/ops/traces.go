@@ -65,7 +65,8 @@ func (t *Traces) Provider() trace.TracerProvider { return t.provider }
 
 // Close sends the queued spans until ctx ends, drops the rest and stops the exporter.
 func (t *Traces) Close(ctx context.Context) {
-	// Shut down the queue directly: the provider's Shutdown does nothing once ctx has ended.
+	// Call the queue's Shutdown directly, because the provider's Shutdown does nothing once ctx has
+	// ended.
 	if err := t.queue.Shutdown(ctx); err != nil {
 		// The queue keeps retrying until the exporter is shut down.
 		_ = t.exporter.Shutdown(ctx)

@@ -181,7 +181,8 @@ func (i *Issued) save(certFile, keyFile string, exclusive bool) error {
 // disk is the file system that writePEM uses. Tests replace it.
 var disk = vfs.OS()
 
-// writePEM writes one PEM block atomically. Its random temporary name allows concurrent commands.
+// writePEM writes one PEM block to file atomically. The temporary file has a random name, so that
+// concurrent commands do not collide.
 func writePEM(file, kind string, der []byte, o atomicfile.Options) error {
 	o.FS, o.Temp = disk, filepath.Join(filepath.Dir(file), ".new-"+rand.Text())
 	return atomicfile.WriteFile(file, o, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))

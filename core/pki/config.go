@@ -32,7 +32,8 @@ type Config struct {
 	AllowedNames, AllowedHosts []string
 
 	CipherSuites []string // names as in crypto/tls; ignored for TLS 1.3
-	// MinVersion and MaxVersion are TLS1.2 or TLS1.3. They default to 1.2 and the newest version.
+	// MinVersion and MaxVersion are "TLS1.2" or "TLS1.3". MinVersion defaults to TLS 1.2, and
+	// MaxVersion to the newest version.
 	MinVersion, MaxVersion string
 	Logger                 *slog.Logger
 }
@@ -82,7 +83,8 @@ func (c *Config) Validate(prefix string) error {
 	return errors.Join(errs...)
 }
 
-// parseCipherSuites converts IANA names, and two older names that etcd accepts, to suite IDs.
+// parseCipherSuites converts cipher suite names to IDs. It accepts the IANA names, and two older
+// names that etcd also accepts.
 func parseCipherSuites(names []string) ([]uint16, error) {
 	known := map[string]uint16{
 		"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305":   tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,

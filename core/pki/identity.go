@@ -212,8 +212,9 @@ func (id *Identity) Server(protocols ...string) *tls.Config {
 	}
 }
 
-// Client returns the configuration for one outgoing connection to host. With an automatic
-// certificate and no CA, the connection is encrypted but the server is not verified.
+// Client returns the configuration for one outgoing connection to host. With a self-signed
+// certificate from Config.Auto and no CA, the connection is encrypted but the server is not
+// verified.
 func (id *Identity) Client(host string) *tls.Config {
 	m := id.current()
 	t := id.baseConfig()

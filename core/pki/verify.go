@@ -37,7 +37,7 @@ func readRevoked(file string) (revoked, error) {
 	return r, err
 }
 
-// readLists reads a file of PEM blocks, or of one list in DER.
+// readLists reads the revocation lists in a file, which holds either PEM blocks or one DER list.
 func readLists(file string) (lists []*x509.RevocationList, err error) {
 	b, err := readPEM(file)
 	if err != nil {
@@ -94,8 +94,9 @@ func CommonName(s tls.ConnectionState) string {
 	return s.VerifiedChains[0][0].Subject.CommonName
 }
 
-// Drain lets the remote side of a failed handshake read the alert before conn is closed. Closing a
-// connection with unread data would reset it, and the alert would be lost.
+// Drain discards incoming data after a failed handshake, so that the remote side can read the TLS
+// alert before conn is closed. Closing a connection with unread data would reset it, and the alert
+// would be lost.
 func Drain(conn net.Conn) {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
@@ -107,8 +108,8 @@ func Drain(conn net.Conn) {
 	_, _ = io.CopyN(io.Discard, conn, 64<<10) // ends when the remote side closes
 }
 
-// Explain adds a remedy to the error of a failed handshake, both on the side that rejected it and
-// on the side that only received an alert.
+// Explain adds advice on how to fix a failed handshake to its error. It works both on the side that
+// rejected the handshake and on the side that only received a TLS alert.
 func Explain(err error) error {
 	if err == nil {
 		return nil

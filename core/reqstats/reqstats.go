@@ -1,7 +1,8 @@
 // Package reqstats counts a member's requests by user, client host and key prefix.
 //
-// A [Meter] counts only while it is being read regularly. At other times a request costs one atomic
-// load. Its tables are bounded; names that do not fit are counted only in the total.
+// A [Meter] counts only while it is being read regularly. At other times it adds only one atomic
+// load to each request. Its tables have a limited size; once a table is full, requests with new
+// names are counted only in the total.
 package reqstats
 
 import (
@@ -14,11 +15,11 @@ import (
 )
 
 const (
-	// MaxDepth is the most path segments that a prefix has.
+	// MaxDepth is the maximum number of path segments in a counted prefix.
 	MaxDepth = 5
 	// Linger is how long a Meter keeps counting after it was last read.
 	Linger = time.Minute
-	// Window is the shortest time that a Meter reports on.
+	// Window is the minimum length of the interval over which a Meter measures the load.
 	Window = 900 * time.Millisecond
 
 	maxRows   = 4096
@@ -63,7 +64,7 @@ type Tally struct {
 	Prefixes       [MaxDepth]Table // indexed by depth minus 1
 }
 
-// Add counts c for a user, the host of an address and the prefixes of a key.
+// Add adds c to the counts of the user, of the host in address, and of each prefix of key.
 func (t *Tally) Add(user, address string, key []byte, c Counts) {
 	if host, _, err := net.SplitHostPort(address); err == nil {
 		address = host
@@ -125,9 +126,10 @@ func (m *Meter) Add(now time.Time, user, address string, key []byte, c Counts) {
 	m.current.Add(user, address, key, c)
 }
 
-// Read turns the meter on. It returns the load per second in the last complete window, and that
-// window's length: 0 if there is none yet. A window ends at the first Read after it has lasted for
-// Window, so several readers do not disturb each other.
+// Read turns the meter on. It returns the load per second in the last complete measurement window,
+// and that window's length, which is 0 if no window is complete yet. A Read ends the current window
+// only if it has lasted at least as long as the constant Window, so several readers do not disturb
+// each other.
 func (m *Meter) Read(now time.Time) (Tally, time.Duration) {
 	m.mu.Lock()
 	switch age := now.Sub(m.began); {

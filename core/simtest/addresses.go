@@ -13,7 +13,7 @@ import (
 // without modeling connections.
 type addresses struct {
 	peers map[uint64][]string // from the member list
-	// URLs announced by peers that are not in the member list or have moved
+	// URLs announced by peers that are not in the member list or have changed their URLs
 	announced map[uint64][]string
 	self      []string // URLs that this member announces
 	ids       []uint64 // scratch space for greet
@@ -63,8 +63,8 @@ func (m *member) lookUp(to uint64) *member {
 
 func (m *member) sharesCluster(r *member) bool { return r.up() && r.n.ClusterID == m.n.ClusterID }
 
-// probeForeignPeers contacts the peers that restarted as members of a different cluster, and stops
-// those that detect the conflict.
+// probeForeignPeers contacts each peer that has restarted as a member of a different cluster. If
+// the peer then detects that the two clusters conflict, its process is stopped.
 func (m *member) probeForeignPeers() {
 	for _, r := range m.w.members {
 		if !r.up() || m.sharesCluster(r) || m.w.now < r.pausedUntil || !m.w.net.reaches(m, r) {
@@ -82,9 +82,8 @@ func (m *member) probeForeignPeers() {
 	}
 }
 
-// connectedSince returns the time, on this member's clock, since which both this member and the
-// given peer have been running. It ignores cut links, which a member notices only through missing
-// messages.
+// connectedSince returns the later of this member's and the given peer's start times, on this
+// member's clock. It ignores cut links, which a member notices only through missing messages.
 func (m *member) connectedSince(id uint64) (time.Duration, bool) {
 	r := m.dial(id)
 	if r == nil {

@@ -18,8 +18,8 @@ func (m *member) checkpoint() {
 	m.w.after(m.w.between(0, 50*time.Millisecond), func() { m.do(life, func() { m.save(v) }) })
 }
 
-// save writes a checkpoint and releases the log that it covers. A member survives a failed
-// checkpoint, but not a failure of the log.
+// save writes a checkpoint and releases the log entries that the checkpoint includes. A member
+// survives a failed checkpoint, but not a failure of the log.
 func (m *member) save(v *machine.View) {
 	m.w.stats.Seen["checkpoint"]++
 	m.w.note('p', m.slot, nil)

@@ -17,14 +17,14 @@ import (
 type client struct {
 	w        *World
 	id       int
-	at       int // slot of the member in use
+	at       int // index in World.members of the member that the client is using
 	ops      int
 	lastOp   string // current operation, for failure reports
 	lastKey  string // key of the current operation, if any
 	done     bool   // an operation succeeded after the faults ended
 	stopping bool   // stop after the next successful operation
 
-	minRev int64 // highest revision acknowledged or read when the operation began
+	minRev int64 // highest revision that any client knew when the operation began
 
 	lease    int64
 	leaseTTL time.Duration
@@ -42,8 +42,9 @@ func newClient(w *World, id int) *client {
 	return c
 }
 
-// finish makes the client stop after one more successful operation. Every second client also renews
-// its lease once after the TTL has passed, which clears the suspicion if the lease is suspect.
+// finish makes the client stop after one more successful operation. Half of the clients also renew
+// their lease once after its TTL has passed. If the cluster has kept the expired lease (see
+// suspects.go), that renewal returns the lease to normal.
 func (c *client) finish() {
 	c.stopping = true
 	if c.id%2 == 0 {
@@ -133,8 +134,8 @@ func (c *client) guess(m *member, key string) string {
 	return ""
 }
 
-// call runs one operation. start submits it to the member under the given ID. finish receives the
-// outcome and whether it arrived before the timeout.
+// call runs one operation. The start callback submits it to the member under the given ID. The
+// finish callback receives the outcome and whether it arrived before the timeout.
 func (c *client) call(m *member, what, key string, start func(id uint64), finish func(outcome, bool)) {
 	w := c.w
 	c.lastOp, c.lastKey = what, key
@@ -372,7 +373,8 @@ func (c *client) leaseOp(m *member, value string) {
 }
 
 // register imitates a registrar: it writes an instance key and a health key, unless the instance
-// key has changed since it was read. If the previous lease was lost, the keys move to the new one.
+// key has changed since it was read. If the client's previous lease was lost, the keys are attached
+// to its new lease.
 func (c *client) register(m *member, lid int64, value string) {
 	key := fmt.Appendf(nil, "lease/of-%d", c.id)
 	health := append(bytes.Clone(key), "/health"...)

@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// requestUntilApplied retries a change until it is applied, or is rejected because it already was.
+// requestUntilApplied retries a membership change until it is applied, or until a rejection shows
+// that an earlier attempt was applied.
 func requestUntilApplied(w *World, c membership.Change, then func()) {
 	again := func() { w.after(100*time.Millisecond, func() { requestUntilApplied(w, c, then) }) }
 	via := w.operator.via()
@@ -71,7 +72,8 @@ func checkpointAll(w *World) {
 }
 
 // TestEveryCrashPointOfMembershipChanges runs joins, promotions, removals, replacements and
-// rejected changes with a crash at every I/O of an affected member.
+// rejected changes. It repeats each scenario once for every I/O of an affected member, and crashes
+// the member at that I/O.
 func TestEveryCrashPointOfMembershipChanges(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return

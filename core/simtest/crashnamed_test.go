@@ -12,8 +12,9 @@ import (
 )
 
 // lostExpiry is a script that isolates the leader after it has proposed a lease expiry. Renewals of
-// the lease then wait for a quorum that is unreachable. If the followers' disks stalled earlier,
-// the renewals instead wait for the outcome of the expiry, which the next leader inherits.
+// the lease then wait for a quorum that is unreachable. In a variant, the followers' disks stall
+// first, so the next leader inherits the proposed expiry. The renewals then wait for the outcome of
+// that expiry instead.
 type lostExpiry struct {
 	stall    bool
 	granted  bool
@@ -32,7 +33,7 @@ func (s *lostExpiry) play(w *World) {
 	campaign(w)
 	cut, first := 2450*time.Millisecond, 2500*time.Millisecond
 	if s.stall {
-		// Earlier renewals would extend the lease.
+		// Start renewing later, because an earlier renewal would prevent the expiry.
 		cut, first = 3200*time.Millisecond, 2700*time.Millisecond
 		slow := func(d time.Duration) func() {
 			return func() { w.members[1].slow, w.members[2].slow = d, d }
@@ -108,7 +109,7 @@ func (s *fullDisk) play(w *World) {
 			s.saved, s.lived = w.stats.Seen["checkpoint failed"] == failed, m.incarnation == life
 		}
 		if m.up() {
-			m.freeDisk() // before the log needs more space
+			m.freeDisk() // free the space before the log needs more
 		}
 	})
 	w.after(600*time.Millisecond, m.freeDisk)
@@ -144,9 +145,9 @@ func (s *fullDisk) check(t *testing.T) {
 	}
 }
 
-// TestEveryCrashPointOfNamedScripts runs scenarios that caused bugs in other systems, with a power
-// cut at every I/O of an affected member. TestEveryCrashPoint and the membership tests cover more
-// of them.
+// TestEveryCrashPointOfNamedScripts runs scenarios that caused bugs in other systems. It repeats
+// each one for every I/O of an affected member, and cuts the power at that I/O. TestEveryCrashPoint
+// and the membership tests cover more such scenarios.
 func TestEveryCrashPointOfNamedScripts(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return

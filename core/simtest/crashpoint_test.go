@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// small returns a shape with segments, log window and budgets so small that a run exercises every
-// disk code path within two seconds.
+// small returns a shape with tiny log segments, log window and budgets. With it, a run exercises
+// every disk code path within two seconds.
 func small() *shape {
 	return &shape{think: 200 * time.Millisecond, segmentBytes: 4 << 10, keepBytes: 1, checkpoints: 0.001, drift: 0, streamBudget: 4 << 10, leaseTTL: 2, learners: 1}
 }
@@ -46,8 +46,8 @@ func workload(restart int) func(*World) {
 	}
 }
 
-// TestEveryCrashPoint runs the workload with a crash at every I/O of one member, including
-// recovery, in every crash mode.
+// TestEveryCrashPoint repeats the workload for every I/O of one member and every crash mode, and
+// crashes the member at that I/O. This includes the I/Os of recovery.
 func TestEveryCrashPoint(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return
@@ -69,9 +69,10 @@ func TestEveryCrashPoint(t *testing.T) {
 	}
 }
 
-// crashEverywhere runs a script without a power cut and passes the result to check. It then reruns
-// the script in every crash mode, with a power cut before each disk change and a second cut during
-// recovery. It tests every stride-th crash point, or all of them under make sim-crash.
+// crashEverywhere runs a script without a power cut and passes the result to the check callback. It
+// then reruns the script for each disk change and crash mode, with a power cut before that change
+// and a second cut during recovery. It tests only one in every stride disk changes, except under
+// `make sim-crash`, which tests all of them.
 func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*World)) {
 	t.Helper()
 	plain, err := crashAt(t, opts, slot, powerCut{})
@@ -116,8 +117,8 @@ func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*W
 // recoveryChanges exceeds the number of disk changes that a recovery makes (18 to 31).
 const recoveryChanges = 32
 
-// A powerCut specifies the disk change before which the power fails, and after how many more
-// changes it fails again.
+// A powerCut schedules two power failures. The first comes just before the disk change with the
+// number in the at field. The again field is the number of further changes until the second.
 type powerCut struct {
 	at, again int
 	mode      crashMode
@@ -167,7 +168,7 @@ func TestACrashBetweenInstallingACheckpointAndResettingTheLogIsSurvived(t *testi
 // entries that follow the checkpoint being sent, so that one checkpoint is enough.
 func TestOneCheckpointIsEnoughForAFollowerBeyondTheWindow(t *testing.T) {
 	shape := small()
-	shape.keepBytes = 1 << 10 // a few round trips of entries
+	shape.keepBytes = 1 << 10 // holds only the entries of a few round trips
 	w := prepare(t, Options{
 		Seed: 5, Members: 3, Clients: 4, Duration: 5 * time.Second, think: 10 * time.Millisecond, shape: shape,
 		script: func(w *World) {

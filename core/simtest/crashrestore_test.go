@@ -63,8 +63,8 @@ func put(t *testing.T, fs vfs.FS, name string, b []byte) {
 }
 
 // TestEveryCrashPointOfARestore cuts the power at each I/O of `muster ctl snapshot restore`. A
-// restore that reported success must be complete. Any other must leave nothing that looks like a
-// restored member.
+// restore that reported success must be complete. Any other restore must leave nothing that looks
+// like a restored member.
 func TestEveryCrashPointOfARestore(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return

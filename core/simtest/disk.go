@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// A crashMode is a vfs.CrashMode or killed.
+// A crashMode is either a vfs.CrashMode or the constant killed.
 type crashMode int8
 
 // killed means that the process dies but the machine keeps running. Unsynced writes remain visible,
@@ -39,7 +39,7 @@ var (
 
 // disk holds the current and scheduled faults of a member's disk.
 type disk struct {
-	changes int // number of mutating operations, over all incarnations
+	changes int // number of mutating operations, counted across restarts
 	// If cutAt is not 0, the power fails just before the mutating operation with this number.
 	cutAt int
 	// If cutAgain is not 0, the power fails a second time, this many operations after the first
@@ -47,7 +47,8 @@ type disk struct {
 	// recovering then.
 	cutAgain  int
 	secondCut bool // cutAt refers to the second cut
-	// fail, if set, is called for each operation until it returns an error, which is injected.
+	// fail, if set, is called for each operation until it returns an error. That operation then
+	// fails with the error.
 	fail func(vfs.Op) error
 	// faulted is set if a disk fault was injected since the member last started. The member is then
 	// allowed to exit with an error.
@@ -68,7 +69,7 @@ type bitFlip struct {
 	mask   byte
 }
 
-// resetFaulted prepares the disk for the member's next incarnation.
+// resetFaulted clears d.faulted before the member's next start, unless the disk is still full.
 func (d *disk) resetFaulted() {
 	d.faulted = d.full
 }
@@ -176,8 +177,8 @@ func (m *member) corruptFile() bool {
 	return done
 }
 
-// repairFile undoes a corruption after the member has started despite it, so that at most one file
-// is corrupt at a time.
+// repairFile undoes the corruption of a file once the member has started in spite of it. This
+// ensures that at most one file is corrupt at a time.
 func (m *member) repairFile() {
 	m.disk.damaged, m.disk.mirror = false, nil
 	r := m.disk.flipped

@@ -107,8 +107,8 @@ func (t *oracle) checkOldRevision(w *World, m *member) {
 	}
 }
 
-// planAlarm schedules an alarm at a random time and, in half of the runs, its deactivation. The
-// alarm's type has no effect, so it can stay active for a long time.
+// planAlarm schedules an alarm at a random time and, in half of the runs, its deactivation. It uses
+// an unknown alarm type that blocks no requests, so the alarm can stay active for a long time.
 func (w *World) planAlarm() {
 	rng := rand.New(rand.NewPCG(w.opts.Seed, 0x616c61726d))
 	order := func(action pb.AlarmRequest_AlarmAction) func() {
@@ -147,8 +147,8 @@ func (w *World) leaseCheckpointInterval() time.Duration {
 }
 
 // settings returns a member's settings. Each member gets a slightly different quota, which is too
-// large for any run to reach. The cluster uses the leader's quota, so a member that falls back to
-// its own configured quota is detected.
+// large for any run to reach. All members must use the leader's quota, and the differences expose a
+// member that uses its own configured quota instead.
 func (w *World) settings(slot int) machine.Settings {
 	return machine.Settings{Quota: 1<<30 + int64(slot), MinLeaseTTL: 2, MaxLearners: w.shape.learners}
 }

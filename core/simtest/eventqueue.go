@@ -41,13 +41,14 @@ func (a *eventQueue) add(at time.Duration, do func()) {
 	a.heap = h
 }
 
-// addTimeout is like add, but at must not be earlier than in any previous call of addTimeout.
+// addTimeout is like add, but the event's time must not be earlier than that of any event
+// previously passed to addTimeout.
 func (a *eventQueue) addTimeout(at time.Duration, do func()) {
 	a.seq++
 	a.timeouts = append(a.timeouts, simEvent{at: at, seq: a.seq, do: do})
 }
 
-// next removes and returns the first event if it is due at or before end.
+// next removes and returns the first event, unless it is due after the given time.
 func (a *eventQueue) next(end time.Duration) (first simEvent, ok bool) {
 	if len(a.timeouts) > 0 && (len(a.heap) == 0 || a.timeouts[0].before(&a.heap[0])) {
 		if first = a.timeouts[0]; first.at > end {

@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// A faultKind is one kind of fault. do injects it and reports whether it took effect.
+// A faultKind is one kind of fault. Its do function injects the fault and reports whether it took
+// effect.
 type faultKind struct {
 	name   string
 	weight int

@@ -56,7 +56,8 @@ func (w *World) finish(c *call, result string, known bool) {
 
 func (w *World) drop(c *call) { c.dropped = true }
 
-// register is the model of one key: a value, empty if the key is absent.
+// register is the linearizability model of one key. Its state is the key's value, which is empty if
+// the key is absent.
 var register = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(st, in, o any) (bool, any) {

@@ -74,7 +74,7 @@ func (m *member) handleJoinError(err error) bool {
 		m.retire()
 	case m.isSelfJoining(): // the simulator retries discovery by restarting the host
 		w.stats.Seen["looked for the cluster"]++
-		// The known peers may have moved.
+		// Refresh the --join list, because the peers' URLs may have changed.
 		if via := w.operator.via(); via != nil && (w.calm || w.chance(0.1)) {
 			m.cfg.JoinPeers = w.operator.joinURLs(via, m.urls[0])
 		}

@@ -10,8 +10,9 @@ import (
 )
 
 // loseDisk crashes m, erases its disk and restarts it with the same flags after the given delay.
-// Three seconds after the restart, it stops m for good and fails the test if m is running under its
-// old member ID, because a member that has forgotten its votes could vote twice in one term.
+// Three seconds after the restart, it stops m for good. It fails the test if m was then running
+// under its old member ID, because a member that has forgotten its votes could vote twice in one
+// term.
 func (m *member) loseDisk(after time.Duration) {
 	id := m.id
 	m.crash(killed)
@@ -38,9 +39,9 @@ func restartAll(w *World, a, b, loser *member) {
 	w.after(60*time.Millisecond, func() { b.step(func(s *node.Stepper) { s.Campaign() }) })
 }
 
-// yetToReplay kills all members, and one of them loses its disk. That member queries the others
-// before they have replayed their logs. At that point they have loaded only their checkpoints,
-// which were written before the wiped member published its name.
+// yetToReplay is a scenario in which all members are killed and one of them loses its disk. That
+// member queries the others before they have replayed their logs. At that point they have loaded
+// only their checkpoints, which were written before the wiped member published its name.
 func yetToReplay(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 2, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax, o.shape.checkpoints = true, 0
@@ -69,8 +70,8 @@ func yetToReplay(o *Options) {
 
 func TestMemberDoesNotConfirmJoinBeforeReplay(t *testing.T) { mustRun(t, yetToReplay) }
 
-// initialYetToReplay is like yetToReplay for an initial member. The members have only the first
-// checkpoint, which holds no names.
+// initialYetToReplay is like yetToReplay, but the wiped member is one of the initial members. The
+// members have only the first checkpoint, which holds no member names.
 func initialYetToReplay(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.checkpoints = 0
@@ -180,8 +181,8 @@ func bootstrapAgain(o *Options) {
 
 func TestWipedSoleInitialMemberDoesNotBootstrapAgain(t *testing.T) { mustRun(t, bootstrapAgain) }
 
-// overOlderCluster bootstraps a cluster, one member at a time, on the URLs of a running cluster, so
-// each new member finds members of both.
+// overOlderCluster bootstraps a new cluster, one member at a time, on the URLs of a running
+// cluster. Each new member therefore finds members of both clusters.
 func overOlderCluster(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 3, 6*time.Second, small(), 20*time.Millisecond
 	o.older, o.script = true, func(w *World) { campaign(w) }
@@ -195,8 +196,8 @@ func TestBootstrapOnURLsOfRunningCluster(t *testing.T) {
 }
 
 // loseDiskUnnamed wipes and restarts a host that has responded to the leader but has not published
-// its name. If othersKilled is set, the other members restart too, and so know only their persisted
-// state.
+// its name. If othersKilled is set, the other members restart too, so they know only what they had
+// written to disk.
 func loseDiskUnnamed(w *World, m *member, othersKilled bool) {
 	if !m.up() || m.written < 3 {
 		w.after(time.Millisecond, func() { loseDiskUnnamed(w, m, othersKilled) })
@@ -240,7 +241,8 @@ func addedAndLost(o *Options) {
 	}
 }
 
-// bootstrappedAndLost is like addedAndLost for an initial member that has contacted the others.
+// bootstrappedAndLost is like addedAndLost, but the host that loses its disk is an initial member
+// that has already contacted the others.
 func bootstrappedAndLost(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax = true

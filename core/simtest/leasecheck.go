@@ -13,8 +13,8 @@ type leaseChecker struct{ leases map[int64]*leaseRecord }
 
 type leaseRecord struct {
 	ttl time.Duration
-	// validUntil is the latest time until which a client was promised the lease: the start of an
-	// acknowledged grant or renewal plus the TTL.
+	// validUntil is the time until which the lease was promised to last. It is the time at which
+	// the latest acknowledged grant or renewal was sent, plus the TTL.
 	validUntil time.Duration
 	lastTry    time.Duration // time of the last grant or renewal attempt
 	endedAt    time.Duration // time at which a member first deleted the lease, or 0

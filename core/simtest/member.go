@@ -51,15 +51,15 @@ type member struct {
 	dead bool // the power has failed
 
 	installed  uint64 // index of the last checkpoint received from a leader
-	savesSince int    // checkpoints written locally since that one
+	savesSince int    // checkpoints written locally since the last one received from a leader
 	needsSpare bool   // a corrupt checkpoint has not been replaced yet
 
 	rate     float64       // speed of its monotonic clock
 	boot     time.Duration // world time at which its monotonic clock started
 	skew     int64         // offset of its wall clock
 	answered uint64        // last term in which this member responded to a leader
-	// late means that the member may start on the previous release after the feature level was
-	// raised.
+	// late means that the member is allowed to start with the previous release even after the
+	// cluster's feature level was raised. See upgrade.go.
 	late        bool
 	slow        time.Duration // extra disk latency
 	lag         time.Duration // extra time to apply entries
@@ -80,12 +80,14 @@ type member struct {
 	held        []func() // events that arrived while the member was paused
 	jobs        jobs
 
-	known           addresses
-	solo            bool // sole member, so reads need no quorum; see Stepper.Solo
-	named           bool // its name has been published
-	ticks           int
-	leaving         int             // incarnation that is stopping because of a removal
-	removalNotified int             // incarnation in which a peer reported the removal
+	known addresses
+	solo  bool // sole member, so reads need no quorum; see Stepper.Solo
+	named bool // its name has been published
+	ticks int
+	// the incarnation, if any, that is stopping because the member was removed
+	leaving int
+	// the incarnation in which a peer told the member of its removal
+	removalNotified int
 	written         uint64          // highest log index on its disk, checkpoints included
 	seen            listing         // member list at the last check
 	startRev        int64           // highest revision known to any client when the member started
@@ -115,8 +117,8 @@ func newMember(w *World, slot int) *member {
 		ConnectedSince:   m.connectedSince,
 		Logger:           w.log.With("member", m.name),
 		Wall:             func() time.Time { return time.Unix(0, m.wall()) },
-		// An attempt to join or bootstrap ends after one round of requests. The supervisor retries
-		// in virtual time.
+		// Each attempt to join or bootstrap ends after one round of requests. The simulated
+		// supervisor then restarts the member, so that the retries happen in virtual time.
 		Ask: m.queryPeer, RequestTimeout: time.Nanosecond, Introduce: m.requestAdmission, SeekOnce: true, Admits: true,
 	}
 	return m
@@ -202,18 +204,19 @@ func (m *member) handleStartError(err error) {
 	case m.dead:
 		m.crashDisk(m.w.crashMode())
 	case m.disk.damaged && m.savesSince > 0 && !m.needsSpare && m.w.stats.Faults["misdirected checkpoint write"] == 0 && errors.Is(err, checkpoint.ErrCorrupt):
-		// Runs with misdirected writes are exempt: such a write may hit a later checkpoint than
-		// intended.
+		// This check is skipped in runs with misdirected writes, because such a write may damage a
+		// later checkpoint than intended.
 		m.w.fail("%s cannot start, although one of its two checkpoints is intact: %v", m.name, err)
 		return
 	case m.disk.damaged && (errors.Is(err, checkpoint.ErrCorrupt) || errors.Is(err, wal.ErrCorrupt) || m.savesSince == 0 && (errors.Is(err, node.ErrLogGap) || errors.Is(err, node.ErrNoCheckpoint))):
 		// The member correctly rejected the corrupt file, so restore the uncorrupted copy of the
-		// disk, as an operator would. A log gap is also a correct error: if the log was reset after
-		// a checkpoint from the leader, an older checkpoint cannot replace the corrupt one.
+		// disk, as an operator would. Reporting a gap in the log is also correct. If the log was
+		// reset when a checkpoint arrived from the leader, an older checkpoint cannot replace the
+		// corrupt one.
 		m.w.stats.Seen["damage refused"]++
 		m.mem, m.disk.damaged, m.disk.flipped = m.disk.mirror, false, bitFlip{}
 		if !m.disk.full {
-			m.mem.SetCapacity(0) // the mirror may have been taken while the disk was full
+			m.mem.SetCapacity(0) // the copy may have been taken while the disk was full
 		}
 	case m.handleJoinError(err):
 		return
@@ -489,7 +492,7 @@ func (m *member) startApply() {
 	m.applying = true
 	takes := m.lag + m.w.between(10*time.Microsecond, 500*time.Microsecond)
 	if m.applies[0].Restore != nil || m.w.chance(0.005) {
-		// Loading a checkpoint is slow, and so is an occasional apply.
+		// Loading a checkpoint is slow. Applying entries is occasionally slow too.
 		takes = m.w.between(time.Millisecond, 400*time.Millisecond)
 	}
 	m.w.after(takes, m.jobs.apply)

@@ -90,9 +90,9 @@ func TestLastMemberReadsWritesOfRemovedMember(t *testing.T) {
 	}
 }
 
-// raft silently replaces a change with an empty entry if the previous change, or the first entry of
-// the leader's term, has not been applied. The oracle fails a run that has such an entry, and every
-// caller must get a response.
+// raft silently replaces a membership change with an empty entry if the previous change has not
+// been applied yet. It does the same until the first entry of the leader's term is applied. The
+// oracle fails a run that has such an entry, and every caller must get a response.
 func TestChangesThatRaftWouldDropFailOrWait(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 8, Members: 3, Clients: 2, Duration: 6 * time.Second, shape: small(),
@@ -135,15 +135,16 @@ func TestChangesThatRaftWouldDropFailOrWait(t *testing.T) {
 			outcomes[q.err.Error()]++
 		}
 	}
-	// Three requests went to the leader that crashed.
+	// Up to three outcomes may be unknown, because three requests went to the leader that crashed.
 	if outcomes["accepted"] < 5 || outcomes["under way"] < 50 || outcomes["unknown"] > 3 {
 		t.Fatalf("change results = %v", outcomes)
 	}
 	t.Log(outcomes)
 }
 
-// freedURL starts a new host on a removed member's URL before the host is added. The only peer that
-// the host can reach is lagging, and still lists the removed member as added but never started.
+// freedURL starts a new host on a removed member's URL before the host is added to the cluster. The
+// only peer that the host can reach is lagging. In that peer's member list, the removed member
+// still appears as added but never started.
 func freedURL(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape = 3, 2, 15*time.Second, small()
 	o.shape.lax = true // strict checks would reject the removal while so few members have names
@@ -192,7 +193,7 @@ func TestAHostOnARemovedMembersURLDoesNotTakeItsID(t *testing.T) {
 // soon as it applies the removal, so no peer can confirm that the removal was committed. Found by
 // seed 1795380361950358950.
 func TestLastVoterRemembersRemovalAfterPowerCut(t *testing.T) {
-	for _, stays := range []int{0, 1} { // the leader, or the target of its leadership transfer
+	for _, stays := range []int{0, 1} { // the member that stays: the leader, or its successor
 		w := prepare(t, Options{
 			Seed: 1, Members: 2, Clients: 1, Duration: 3 * time.Second, shape: small(), think: 10 * time.Second,
 			script: func(w *World) {
@@ -214,8 +215,9 @@ func TestLastVoterRemembersRemovalAfterPowerCut(t *testing.T) {
 	}
 }
 
-// Found by seed 1797616356441283596. A learner learns of the removal while the remaining voter is
-// still persisting the commit index, and rejects the removed member.
+// Found by seed 1797616356441283596. One of two voters is removed. A learner applies the removal
+// and starts rejecting the removed member, while the remaining voter is still persisting the commit
+// index.
 func TestRemovalIsNotAnnouncedBeforeCommitIsDurable(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 1, Members: 2, Clients: 1, Duration: 5 * time.Second, shape: small(), think: 10 * time.Second,
@@ -317,8 +319,9 @@ func TestPausedLeaderDoesNotRemoveHealthyMember(t *testing.T) {
 	}
 }
 
-// A leader that was paused knows a learner's progress, but not that the learner has since stopped.
-// Promoting the learner would leave only one of two voters running. Found by seed 1795404939319584473.
+// A leader resumes after a pause. It knows that a learner had caught up, but not that the learner
+// has since stopped. Promoting the learner would leave only one of two voters running. Found by
+// seed 1795404939319584473.
 func TestPausedLeaderDoesNotPromoteDeadLearner(t *testing.T) {
 	var asked *request
 	w := prepare(t, Options{
@@ -347,9 +350,10 @@ func TestPausedLeaderDoesNotPromoteDeadLearner(t *testing.T) {
 	}
 }
 
-// Found by seed 1795386514697609844. The lagging member of two loses power after storing a
-// checkpoint but before acknowledging it. It restarts at the leader's index, nothing can be
-// committed without it, and the leader offers the same checkpoint again.
+// Found by seed 1795386514697609844. In a cluster of two, the lagging member loses power after
+// storing a checkpoint but before acknowledging it. It restarts at the leader's index, and the
+// leader offers the same checkpoint again. Nothing can be committed until the member acknowledges
+// it.
 func TestMemberAcknowledgesCheckpointItAlreadyHas(t *testing.T) {
 	s := small()
 	s.lax = true // allows removing the third member while the second is down
@@ -390,8 +394,9 @@ func TestMemberAcknowledgesCheckpointItAlreadyHas(t *testing.T) {
 	}
 }
 
-// onceListed runs the callback as soon as m's member list contains a matching entry or, if listed
-// is false, no longer contains one. The response to the membership change arrives later, if at all.
+// onceListed runs the callback as soon as m's member list contains a matching entry. If the listed
+// argument is false, it waits until the list has no such entry instead. The response to the
+// membership change arrives after the callback, if at all.
 func onceListed(w *World, m *member, is func(membership.Member) bool, listed bool, then func()) {
 	if slices.ContainsFunc(m.n.View().Members, is) != listed {
 		w.after(10*time.Microsecond, func() { onceListed(w, m, is, listed, then) })
@@ -400,8 +405,9 @@ func onceListed(w *World, m *member, is func(membership.Member) bool, listed boo
 	then()
 }
 
-// moving is a scenario with three members. The leader, member 0, stops as soon as it applies member
-// 1's new URL, before it responds to the request. Member 1 no longer listens on its old URL.
+// moving is a scenario in which member 1 of three changes its peer URL. The leader, member 0, stops
+// as soon as it applies the change, before it responds to the request. Member 1 no longer listens
+// on its old URL.
 type moving struct {
 	lags    int  // the follower that has not received the change
 	restart bool // both followers also lose power and restart
@@ -437,8 +443,8 @@ func (c moving) play(o *Options) {
 	}
 }
 
-// mustBeLedWithout checks that, at the given time, *done is set and the leader is not the lost
-// member. It then restarts the lost member.
+// mustBeLedWithout checks two things at the given time: *done must be true, and a member other than
+// the lost one must be the leader. It then restarts the lost member.
 func mustBeLedWithout(w *World, lost *member, at time.Duration, done *bool) {
 	w.after(at, func() {
 		if !*done || w.leader() == nil {
@@ -548,7 +554,7 @@ func (c leaderLost) play(o *Options) {
 }
 
 // Found by seed 1795414957838888623. The only member that responds to a joining host is unaware of
-// its own removal, and the members that it lists have moved.
+// its own removal, and the peer URLs in its member list are out of date.
 func TestOperatorRefreshesPeersOfRejectedHost(t *testing.T) {
 	w := mustRun(t, func(o *Options) {
 		o.Members, o.Clients, o.Duration, o.shape = 3, 1, 12*time.Second, small()

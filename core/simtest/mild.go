@@ -17,7 +17,8 @@ import (
 // because they cannot distinguish a lease lost to a fault from a lease lost to a bug.
 
 // A leaseHolder is a client that depends on one lease, like the holder of a lock. Like etcd's
-// client, it renews every third of the TTL, with one renewal in flight.
+// client, it renews the lease at intervals of a third of the TTL, with at most one renewal in
+// flight.
 type leaseHolder struct {
 	w     *World
 	lease int64
@@ -28,7 +29,7 @@ type leaseHolder struct {
 const renewTimeout = 7 * time.Second
 
 // isMild reports whether o selects a mild run. Soak tests use large seeds, and one in eight of
-// those is mild. The small seeds that TestMutants uses are mild only on request.
+// those is mild. The small seeds that TestMutants uses are mild only if o.mild is set.
 func isMild(o Options) bool {
 	return o.mild || o.Seed > 1<<32 && o.Seed%8 == 0 && o.script == nil && o.kinds == nil && !o.NoFaults
 }
@@ -127,8 +128,8 @@ func (w *World) writeNow(m *member) {
 	m.proposeEncoded(id, machine.Noop, nil)
 }
 
-// mustNotLead fails the run if m is still the leader of the given term although a disk write has
-// been stuck long enough for the healthy members to elect another leader.
+// mustNotLead fails the run if m is still the leader of the given term. It is called once a disk
+// write of m has been stuck long enough for the healthy members to elect another leader.
 func (m *member) mustNotLead(term uint64) {
 	if hangs := m.w.now - m.writeStart; m.writing && hangs > 3*electionTicks*tick && m.n.Step.Term() == term && m.n.Step.Role() == raft.StateLeader {
 		m.w.fail("%s is still the leader although a disk write has been stuck for %v", m.name, hangs)
@@ -170,7 +171,8 @@ func mildFaults() []faultKind {
 			m.slow = d // delays the next write by d
 			w.after(200*time.Millisecond, func() { m.slow = 0 })
 			life := m.incarnation
-			// exempt a leader elected later, which has had no time to step down
+			// Check only the term that is current after one second. A leader elected later has had
+			// no time to step down.
 			w.after(time.Second, func() {
 				m.do(life, func() {
 					term := m.n.Step.Term()

@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// A mutant gives the number of seeds within which a bug must be found and, optionally, restricts
-// the kind of run. Seeds start at 1. The test prints how many seeds it took to find each bug.
+// A mutant describes the search for one deliberately enabled bug: the number of seeds within which
+// the simulator must find it and, optionally, the kind of run. Seeds start at 1. The test prints
+// how many seeds it took to find each bug.
 type mutant struct {
 	seeds  uint64
 	narrow func(*Options)
@@ -86,7 +87,7 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.RevisionFalls:      {seeds: 20},
 	simbug.TxnRangeLocal:      {seeds: 20},
 	simbug.LeaseKeyOutlives:   {seeds: 5},
-	simbug.LeaseKeysStay:      {seeds: 60}, // one run in eight shows it
+	simbug.LeaseKeysStay:      {seeds: 60}, // one run in eight exposes this bug
 	simbug.CatchUpGap:         {seeds: 5},
 	simbug.JoinGap:            {seeds: 5},
 	simbug.OverflowGap:        {seeds: 5},
@@ -137,7 +138,8 @@ func sendingCheckpoints(o *Options) {
 
 func damaging(o *Options) {
 	only("bit rot at rest", "misdirected checkpoint write", "checkpoint at a bad moment")(o)
-	o.shape, o.Duration = small(), 3*time.Minute // most bytes of a file are unused
+	// Run for a long time, because most bytes of a file are unused, so most damage has no effect.
+	o.shape, o.Duration = small(), 3*time.Minute
 }
 
 func cutWhileInstalling(o *Options) {

@@ -20,7 +20,7 @@ type network struct {
 	links [][]link // indexed by sender and receiver slot
 	spare []*delivery
 
-	at      map[string]*member // listener of each URL
+	at      map[string]*member // the host that listens on each URL
 	changes int                // incremented whenever a listener is added or removed
 }
 

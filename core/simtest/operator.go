@@ -165,9 +165,9 @@ func (op *operator) add(via *member, url, name string, learner bool) bool {
 }
 
 // mayAddVoter reports whether another voter can be added safely. Without strict reconfiguration
-// checks, only the operator ensures that the previously added voter has started. If two of four
-// voters had not started, and the other two had an uncommitted change in their logs, the new voters
-// could never join.
+// checks, it is up to the operator to wait until the previously added voter has started. Otherwise
+// two of four voters might not have started while the other two have an uncommitted change in their
+// logs. The new voters could then never join.
 func (op *operator) mayAddVoter() bool {
 	coming := func(p membership.Member) bool { return !p.IsLearner && op.w.memberOf(p.ID) == nil }
 	return !op.w.shape.lax || op.pending == 0 && !slices.ContainsFunc(op.w.oracle.roster.members, coming)
@@ -256,8 +256,8 @@ func (op *operator) promote(via *member) bool {
 }
 
 // remove removes a random member. It usually does nothing if the cluster is below its initial size.
-// While some member's host is lost, it removes only such a member, because the leader may not have
-// noticed the loss.
+// While any member's host is permanently down, only such a member is removed, because the leader
+// may not have noticed that the host is down.
 func (op *operator) remove(via *member) bool {
 	if len(via.n.View().Members) < op.w.opts.Members && op.w.chance(0.8) {
 		return false
@@ -428,9 +428,9 @@ func (op *operator) requestDuringTransfer(*member) bool {
 	return true
 }
 
-// cleanUp runs every second and removes members that have no host. requestInvalid can add such a
-// member if its change becomes valid in the meantime. If there is no leader, cleanUp starts a host
-// for such a member instead, to restore the quorum.
+// cleanUp runs every second and removes members that have no host. Such a member can result from
+// requestInvalid, if the requested change becomes valid before it is applied. If there is no
+// leader, cleanUp starts a host for such a member instead, to restore the quorum.
 func (op *operator) cleanUp() {
 	w := op.w
 	w.after(time.Second, op.cleanUp)

@@ -27,7 +27,7 @@ import (
 // the oracle.
 type oracle struct {
 	events    [][]change // by revision
-	lastIndex uint64     // highest index applied anywhere
+	lastIndex uint64     // highest index that any member has applied
 	term      uint64     // term of the entry at that index
 	compact   int64      // highest compacted revision
 	keys      map[string][]change
@@ -60,7 +60,7 @@ type entry struct {
 	applied bool   // applied by at least one member
 	data    []byte // contents of the applied entry
 	hashed  bool
-	hash    uint64 // running hash of the first member to publish this index
+	hash    uint64 // running hash at this index, from the first member that published it
 }
 
 // entry returns the record for index, creating it if necessary.
@@ -103,7 +103,8 @@ func (t *oracle) init() {
 	t.spec, t.users, t.tokens = spec.New(), auth.New(), map[string]bool{}
 }
 
-// notified records or checks the events that a member is about to send to its watchers.
+// notified receives the events that a member is about to send to its watchers. It records those of
+// new revisions, and checks the others against the record.
 func (t *oracle) notified(w *World, m *member, rev int64, events []mvcc.Event) {
 	for len(events) > 0 {
 		rev := events[0].Rev
@@ -166,8 +167,8 @@ func (t *oracle) at(key string, rev int64) *change {
 
 func equalChanges(a, b []change) bool { return slices.EqualFunc(a, b, change.equal) }
 
-// applying is called before a member applies a task. It applies new entries to the specification
-// and checks that the others match the entries that other members applied.
+// applying is called before a member applies a task. Entries that no member has applied before are
+// applied to the specification. The remaining entries must match those that other members applied.
 func (t *oracle) applying(w *World, m *member, task *replica.ApplyTask) {
 	for _, e := range task.Entries {
 		index := e.GetIndex()
@@ -273,7 +274,8 @@ func (t *oracle) applyCommand(w *World, term uint64, c *machine.Encoded) {
 	}
 }
 
-// expire applies a lease expiry, unless it was proposed in a different term than that of its entry.
+// expire applies a lease expiry, unless the term in which it was proposed differs from the term of
+// its log entry.
 func (t *oracle) expire(body []byte, term uint64) {
 	var of uint64
 	var ids []int64
@@ -375,7 +377,7 @@ func (t *oracle) checkResult(w *World, m *member, res *machine.Result) {
 	withoutHeader(want.resp)
 	var err error
 	if t.body, err = (proto.MarshalOptions{}).MarshalAppend(t.body[:0], want.resp); err == nil && bytes.Equal(t.body, res.Body) {
-		return // fast path; equal messages can also have different encodings
+		return // fast path; if the bytes differ, the decoded messages may still be equal
 	}
 	got := want.resp.ProtoReflect().New().Interface()
 	if err := proto.Unmarshal(res.Body, got); err != nil {

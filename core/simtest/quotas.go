@@ -18,8 +18,8 @@ import (
 // quotaPrefixes are the prefixes that get quotas. "q" overlaps the two that follow it.
 var quotaPrefixes = [...]string{"q", "q/a/", "q/b/", "t", "lease/", "lock/", "/muster/v1/"}
 
-// quotaKeys are the keys that quotaOp writes. Some of them are privileged and may exceed a quota's
-// limit by its margin.
+// quotaKeys are the keys that quotaOp writes. Writes to some of them are privileged, and may exceed
+// a quota's limit by a margin (see package reserve).
 var quotaKeys = [...]string{
 	"q/a/1", "q/a/2", "q/a/3", "q/a/ready/1", "q/a/held/work/1", "q/b/1", "q/b/2", "q/c",
 	"/muster/v1/inst/a", "/muster/v1/inst/b", "/muster/v1/health/a", "/muster/v1/ovr/b",
@@ -62,8 +62,8 @@ func (c *client) quotaOp(m *member, value string) {
 	c.call(m, "quota", "", func(id uint64) { m.propose(id, kind, req) }, func(outcome, bool) {})
 }
 
-// changeQuota applies SetQuota or RemoveQuota to the specification. The answer has no response;
-// compareQuotas checks the result.
+// changeQuota applies SetQuota or RemoveQuota to the specification. The returned answer holds no
+// response message, because compareQuotas checks the result instead.
 func (t *oracle) changeQuota(kind machine.Kind, body []byte) answer {
 	q, err := machine.ParseQuota(body)
 	if err != nil {

@@ -219,8 +219,8 @@ func (m *member) checkVoters() {
 	}
 }
 
-// checkRole checks that a learner never campaigns. raft takes the membership from the newest
-// checkpoint on disk, even if it has not been loaded yet.
+// checkRole checks that a learner never campaigns. If the member has stored a checkpoint but not
+// yet loaded it, the check uses that checkpoint's membership, as raft does.
 func (m *member) checkRole() {
 	if m.n.Step.Role() == raft.StateFollower {
 		return

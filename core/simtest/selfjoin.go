@@ -114,7 +114,8 @@ func (w *World) admit(via, host *member, life, steps int) {
 					w.after(w.between(0, time.Second), func() {
 						w.operator.request(via, c, func(q *request) {
 							if errors.Is(q.err, membership.ErrIDRemoved) && c.Op == membership.AddLearner && host.isSelfJoining() {
-								host.cfg.Visitor += "+" // a restarted process gets a new visitor ID
+								// a restarted process joins under a new temporary name
+								host.cfg.Visitor += "+"
 							}
 							if !q.refused() {
 								w.admit(via, host, life, steps-1)

@@ -37,8 +37,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fixedSeeds and mildSeeds are the numbers of seeds that `make test` runs. Add seeds that have
-// failed to regressions.
+// fixedSeeds and mildSeeds are the numbers of seeds that `make test` runs. When a seed exposes a
+// bug, add it to the regressions list below.
 const (
 	fixedSeeds = 50
 	mildSeeds  = 10 // see mild.go
@@ -142,8 +142,8 @@ func optionsFromFlags() Options {
 	return opts
 }
 
-// TestShrink prints the smallest run it finds in which a seed fails, as a command and
-// as the script of its faults.
+// TestShrink searches for the smallest run in which a seed still fails. It prints the command that
+// replays that run, and the script of its faults.
 func TestShrink(t *testing.T) {
 	if !*shrinkFlag {
 		return
@@ -209,7 +209,7 @@ func reductions(o Options, script []injectedFault) []Options {
 		with(func(o *Options) { o.Duration = d / 2 })
 		with(func(o *Options) { o.Duration = d * 4 / 5 })
 	}
-	// Half of the faults, a quarter, and so on (Zeller's delta debugging).
+	// Try removing half of the faults, then a quarter, and so on (Zeller's delta debugging).
 	numbers := []int{}
 	for _, f := range script {
 		numbers = append(numbers, f.number)

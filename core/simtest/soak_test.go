@@ -26,8 +26,8 @@ import (
 // duration of the slowest seed.
 const seedLimit = 5 * time.Minute
 
-// workerMemory is the heap size at which a worker collects garbage. A few seeds allocate this much,
-// and almost all of it is garbage by then.
+// workerMemory is the heap size at which a worker collects garbage. It takes a few seeds to
+// allocate this much, and almost all of it is garbage by then.
 const workerMemory = 256 << 20
 
 // TestSoak runs fresh seeds for a given time. It uses one process per core, because simulations in
@@ -231,8 +231,8 @@ func TestSoakWorker(t *testing.T) {
 	}
 }
 
-// useHugePages requests huge pages for the future heap. In a virtual machine, page table lookups
-// otherwise take an eighth of the time.
+// useHugePages requests huge pages for the memory that the heap will use. In a virtual machine,
+// page table lookups otherwise take an eighth of the run time.
 func useHugePages() {
 	const madvHugepage = 14 // in Linux; package syscall lacks the name
 	if runtime.GOOS == "linux" {

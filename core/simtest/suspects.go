@@ -12,8 +12,8 @@ import (
 )
 
 // Keys under "lease/" represent service registrations in the simulator. If the leases of two
-// clients expire together, those leases are kept as suspect for a while. Leases with keys under
-// "lock/" must never be kept.
+// clients expire together, the cluster keeps those leases and their keys for a while instead of
+// revoking them. Such leases are called suspect. Leases with keys under "lock/" must never be kept.
 
 const suspectMark = "lease/suspect/"
 
@@ -24,8 +24,8 @@ func suspects(keep time.Duration) node.SuspectConfig {
 	}
 }
 
-// suspect applies a LeaseSuspect command to the specification, marking leases as suspect or
-// clearing the mark.
+// suspect applies a LeaseSuspect command to the specification. The command either keeps expired
+// leases as suspect, or returns suspect leases to normal.
 func (t *oracle) suspect(w *World, body []byte, term uint64) {
 	s, err := machine.ParseSuspicion(body)
 	if err != nil || s.Term != term {
@@ -51,6 +51,6 @@ func (t *oracle) suspect(w *World, body []byte, term uint64) {
 	w.stats.Seen["suspect leases renewed"] += int64(len(before))
 }
 
-// isMark reports whether key is a suspect marker. Members write these keys, and their values may
-// repeat.
+// isMark reports whether key is a marker that announces a suspect lease. Members write these keys
+// and, unlike the values that clients write, their values may repeat.
 func isMark(key string) bool { return strings.HasPrefix(key, suspectMark) }

@@ -17,9 +17,10 @@ import (
 // lower feature level, and are upgraded one at a time during the other faults. Some are rolled back
 // for a while, and some joining hosts run the previous release.
 //
-// Rolled-back members, such joining hosts, and initial members that have never served may start
-// after the level was raised. The cluster must then reject them, and the simulator upgrades them.
-// No other member may ever encounter an unknown command or format.
+// Three kinds of host may start with the previous release after the level was raised: rolled-back
+// members, joining hosts, and initial members that have never served requests. The cluster must
+// then reject them, and the simulator upgrades them. No other member may ever encounter an unknown
+// command or format.
 
 // upgrade holds the state of a rolling upgrade. It uses its own random generator.
 type upgrade struct {
@@ -85,9 +86,9 @@ func (m *member) runAs(speaks machine.Level) {
 
 func (m *member) speaks() machine.Level { return cmp.Or(m.cfg.Machine.Speaks, machine.Latest) }
 
-// noteLevelRaises scans new entries for proposals to raise the feature level. The leader does not
-// wait for members that have neither published a name nor responded to it, so those members are
-// marked as possibly too old for the new level.
+// noteLevelRaises scans new entries for proposals to raise the feature level. The leader proposes
+// this without waiting for members that have neither published a name nor responded to it. Those
+// members may be too old for the new level, so their late field is set.
 func (w *World) noteLevelRaises(tasks []*replica.AppendTask) {
 	if w.upgrade.rng == nil {
 		return

@@ -65,7 +65,8 @@ func (c *client) authOp(m *member, value string) {
 }
 
 // nextAuthChange returns the next step towards enabling authentication or, once it is enabled, a
-// change to eve's permissions. If s is stale, all members must reject the change.
+// change to eve's permissions. If s is stale, the change may be invalid, and all members must then
+// reject it.
 func (c *client) nextAuthChange(s *auth.State) *pb.InternalRaftRequest {
 	key := []byte(evesKeys[c.w.rng.IntN(len(evesKeys))])
 	switch {
@@ -98,7 +99,8 @@ func (m *member) submitCommand(c *machine.Command) {
 	m.step(func(s *node.Stepper) { s.Submit(b) })
 }
 
-// commandOf builds a command. In runs with users, it runs as root at any auth revision.
+// commandOf builds a command. In runs with users, the command runs as root, with the highest
+// possible auth revision so that it is never rejected as outdated.
 func (m *member) commandOf(id uint64, kind machine.Kind, body []byte) *machine.Command {
 	c := &machine.Command{Kind: kind, ID: id, Member: m.id, Body: body}
 	if m.w.opts.users {
@@ -111,8 +113,8 @@ func (m *member) commandOf(id uint64, kind machine.Kind, body []byte) *machine.C
 // the second result is true, the answer is final and the request must not be passed to the
 // specification.
 //
-// The oracle's auth state comes only from the log, never from a checkpoint. The check covers only
-// the keys of puts; core/machine's tests cover the other requests.
+// The oracle's auth state comes only from the log, never from a checkpoint. Permissions are checked
+// only for the keys of puts; core/machine's tests cover the other requests.
 func (t *oracle) authorized(by machine.Command, req proto.Message) (_ answer, done bool) {
 	if r, ok := req.(*pb.InternalRaftRequest); ok {
 		next, err := t.users.Apply(r)

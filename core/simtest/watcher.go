@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// A watcher watches all keys or a range of keys, moves between members, and checks every response
-// against the oracle.
+// A watcher watches all keys or a range of keys, occasionally reconnects to another member, and
+// checks every response against the oracle.
 type watcher struct {
 	w           *World
 	name        string
@@ -193,8 +193,8 @@ func (x *watcher) events(evs []*watch.Encoded) {
 	}
 }
 
-// A ranged watcher picks one of these ranges: a single key, some transaction keys, the clients'
-// keys, the leased keys, or all keys.
+// A watcher whose ranged field is set picks one of these ranges: a single key, some transaction
+// keys, the clients' keys, the leased keys, or all keys.
 var (
 	everything = [2][]byte{{0}, {0}}
 	ranges     = [][2][]byte{{[]byte("t2"), nil}, {[]byte("t0"), []byte("t3")}, {[]byte("k"), []byte("l")}, {[]byte("lease/"), []byte("lease0")}, everything}
@@ -227,8 +227,8 @@ func (x *watcher) wants(key []byte) bool {
 	return bytes.Compare(key, from) >= 0 && (end[0] == 0 || bytes.Compare(key, end) < 0)
 }
 
-// firstMissing returns the first revision before end that should have been delivered but was not,
-// or 0.
+// firstMissing returns the first revision that should have been delivered but was not, or 0. It
+// considers only revisions below the given one.
 func (x *watcher) firstMissing(end int64) int64 {
 	for rev := x.next; rev < min(end, int64(len(x.w.oracle.events))); rev++ {
 		if len(x.committed(rev)) > 0 {

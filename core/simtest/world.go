@@ -26,13 +26,13 @@ type Options struct {
 	Watchers int           // default 3
 	NoFaults bool
 	Without  []string // kinds of fault to leave out
-	Faults   []int    // numbers of the faults to inject; nil means all
+	Faults   []int    // sequence numbers of the faults to inject; nil means all
 
 	// LoseSyncs introduces a bug that the run must detect: the log acknowledges unsynced writes.
 	LoseSyncs bool
 	Verbose   bool // write all members' logs to stderr
 
-	// script replaces the random faults.
+	// script, if set, runs instead of the random faults.
 	script func(*World)
 	think  time.Duration // if not 0, overrides shape.think
 	shape  *shape
@@ -66,8 +66,8 @@ type shape struct {
 	learners     int64 // maximum number of learners
 	churn        bool  // membership changes are frequent
 	lax          bool  // disable etcd's strict reconfiguration checks
-	// keep is how long suspect leases are kept. It may be shorter than, close to, or much longer
-	// than their TTL.
+	// keep is how long expired leases are kept as suspect (see suspects.go). It may be shorter
+	// than, close to, or much longer than their TTL.
 	keep time.Duration
 }
 
@@ -147,8 +147,8 @@ type World struct {
 	clients  []*client
 	watches  []*watcher
 	faults   int           // number of faults drawn
-	quiet    time.Duration // mild runs: no new fault before this time
-	busy     time.Duration // mild runs: responses may be slow until this time
+	quiet    time.Duration // in mild runs, no new fault starts before this time
+	busy     time.Duration // in mild runs, responses may be slow until this time
 	injected []injectedFault
 	oracle   oracle
 	history  []*call
@@ -279,7 +279,7 @@ func (w *World) play() {
 }
 
 const (
-	calmTime = 48 * time.Second // time allowed for recovery, plus shape.keep
+	calmTime = 48 * time.Second // recovery may take this long, plus shape.keep
 	maxSteps = 250_000          // ten times the steps of the busiest run
 )
 

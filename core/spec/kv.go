@@ -31,8 +31,8 @@ func (c *change) commit() {
 	c.s.lowerBases()
 }
 
-// contains reports whether key is in a range. The arguments from and end are etcd's key and
-// range_end.
+// contains reports whether key is in a range. The first two arguments give the range, as etcd's key
+// and range_end fields do.
 func contains(from, end, key []byte) bool {
 	switch {
 	case len(end) == 0:

@@ -47,9 +47,10 @@ func (s *State) Expire(ids ...int64) {
 	c.commit()
 }
 
-// Suspect marks expired leases as suspect until the given Unix time, or clears the suspicion if
-// until is 0. A lease is marked only if it has keys and each key has one of the given prefixes.
-// Each suspect lease gets a marker key. Puts treat a suspect lease as not found.
+// Suspect keeps expired leases until the given Unix time instead of revoking them. Such a lease is
+// called suspect. A time of 0 returns suspect leases to normal. A lease is kept only if it has keys
+// and each key has one of the given prefixes. Each suspect lease gets a marker key. Puts treat a
+// suspect lease as not found.
 func (s *State) Suspect(until int64, below []string, mark func(id int64) (key, value []byte), ids ...int64) {
 	c := change{s: s}
 	for _, id := range ids {

@@ -17,14 +17,14 @@ var (
 	ErrQuotaNotFound = errors.New("prefix quota not found")
 )
 
-// Amount is a number of bytes and of keys, in this order. As a limit, -1 means none.
+// Amount is a number of bytes and a number of keys, in this order. In a limit, -1 means unlimited.
 type Amount [2]int64
 
 // Quota limits the live keys under a prefix.
 type Quota struct {
 	Limit Amount
-	// Base is the usage from which the margin, the extra space for privileged writes, is measured.
-	// It is the larger of the limit and the lowest usage since the quota was set.
+	// Base is the usage above which the margin begins. The margin is extra space for privileged
+	// writes. Base is the lowest usage since the quota was set, but never less than the limit.
 	Base Amount
 }
 
@@ -92,14 +92,15 @@ func (s *State) lowerBases() {
 	}
 }
 
-// checkQuotas tries a write on a copy of the keys. It rejects the write if the bytes or keys of a
-// prefix grow beyond the ceiling for that write.
+// checkQuotas tries a write on a copy of the keys. It rejects the write if the bytes or keys under
+// a prefix grow beyond the quota's limit or, for a privileged write, beyond the share of the margin
+// that the write may use.
 func (s *State) checkQuotas(write func(*change)) error {
 	if len(s.quotas) == 0 {
 		return nil
 	}
 	after := *s
-	after.keys = maps.Clone(s.keys) // appended events do not change the length of s.past
+	after.keys = maps.Clone(s.keys) // s.past needs no copy; appends do not change its length
 	write(&change{s: &after})
 	for prefix, q := range s.quotas {
 		oldUse, newUse, quarters := s.Use(prefix), after.Use(prefix), s.marginQuarters(&after, prefix)
@@ -125,8 +126,8 @@ var (
 	queueItem     = regexp.MustCompile(`/(ready|held|dead)/`)
 )
 
-// marginQuarters returns how many quarters of a quota's margin a write may use. Each key that the
-// write adds or enlarges has an allowance, and the smallest allowance applies.
+// marginQuarters returns how many quarters of a quota's margin a write may use. The number depends
+// on the kind of key. If the write adds or enlarges several keys, the smallest number applies.
 func (s *State) marginQuarters(after *State, prefix string) int64 {
 	deleted := 0
 	for key := range s.keys {

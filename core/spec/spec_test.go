@@ -60,7 +60,8 @@ func TestAKeyHasAHistoryUntilItIsCompacted(t *testing.T) {
 	if err != nil || len(events) != 3 {
 		t.Fatalf("%v, %v", events, err)
 	}
-	// The previous version of the event at revision 3 is compacted; that of revision 4 is not.
+	// The event at revision 3 has no previous version, because that version is compacted. The event
+	// at revision 4 has one.
 	if events[0].PrevKv != nil || string(events[1].PrevKv.GetValue()) != "b" || events[1].Type != mvccpb.Event_DELETE || events[2].PrevKv != nil {
 		t.Errorf("%v", events)
 	}
@@ -119,7 +120,7 @@ func TestCloneIsIndependentAndEqualMeansEqual(t *testing.T) {
 	if a.Equal(b) || get(t, a, "x", 0) != "absent" || get(t, b, "y", 0) != "absent" {
 		t.Fatal("writes to a clone affect the original")
 	}
-	// States with different histories are equal once those are compacted.
+	// States with different histories are equal once the histories are compacted.
 	c, d := spec.New(), spec.New()
 	put(t, c, "k", "1")
 	put(t, d, "k", "2")

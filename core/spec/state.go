@@ -24,7 +24,7 @@ type State struct {
 	keys       map[string]*mvccpb.KeyValue
 	past       []*mvccpb.Event  // all changes, oldest first
 	leases     map[int64]int64  // id → TTL in seconds
-	suspects   map[int64]int64  // id → end of the suspicion
+	suspects   map[int64]int64  // id → Unix time until which the expired lease is kept
 	quotas     map[string]Quota // by prefix
 }
 
@@ -48,7 +48,8 @@ func (s *State) Clone() *State {
 	c.keys = maps.Clone(s.keys)
 	c.leases, c.suspects = maps.Clone(s.leases), maps.Clone(s.suspects)
 	c.quotas = maps.Clone(s.quotas)
-	c.past = slices.Clip(s.past) // events are immutable, and Clip makes the next append copy
+	// events are immutable; Clip forces the next append to copy the slice
+	c.past = slices.Clip(s.past)
 	return &c
 }
 

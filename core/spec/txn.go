@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// Txn executes a transaction. It evaluates all comparisons and checks against the state before the
-// transaction, then executes the operations of the chosen branches in order.
+// Txn executes a transaction. It first evaluates all comparisons and validates the chosen
+// operations, using the state before the transaction. It then executes those operations in order.
 func (s *State) Txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if err := checkTxn(r, s.MaxTxnOps); err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func (s *State) plan(r *pb.TxnRequest) *plan {
 }
 
 // holds evaluates a comparison for every key of its range. A range without keys is treated as one
-// key with version, revisions and lease 0, and any comparison of its value fails.
+// key that has 0 for its version, revisions and lease. Any comparison of that key's value fails.
 func (s *State) holds(c *pb.Compare) bool {
 	kvs := inRange(s.keys, c.Key, c.RangeEnd)
 	if len(kvs) == 0 {

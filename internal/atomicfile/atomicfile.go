@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Options configure [Write]. The zero value replaces a file that only its owner can read.
+// Options configure [Write]. With the zero value, Write replaces any existing file, and only the
+// new file's owner can read it.
 type Options struct {
 	// FS is the file system. The default is the operating system's.
 	FS vfs.FS
@@ -35,8 +36,9 @@ type Options struct {
 	// BeforeRename, if not nil, is called when the temporary file is complete. If it returns an
 	// error, the destination is left unchanged.
 	BeforeRename func() error
-	// Exclusive makes Write fail with [os.ErrExist] if the destination exists. The name is reserved
-	// just before the rename, so a crash at that moment can leave an empty file.
+	// Exclusive makes Write fail with [os.ErrExist] if the destination exists. Write reserves the
+	// name by creating an empty file just before the rename. A crash at that moment can leave the
+	// empty file behind.
 	Exclusive bool
 }
 
@@ -59,8 +61,9 @@ func WriteFile(path string, o Options, data []byte) error {
 	})
 }
 
-// Write passes a temporary file to write, syncs it, renames it to path and syncs the directory. On
-// failure it removes the temporary file, and path is unchanged unless only the last step failed.
+// Write calls the write function to fill a temporary file. It then syncs the file, renames it to
+// path and syncs the directory. On failure it removes the temporary file, and path is unchanged
+// unless only the last step failed.
 func Write(path string, o Options, write func(io.Writer) error) error {
 	if o.FS == nil {
 		o.FS = vfs.OS()
@@ -115,7 +118,8 @@ func (o *Options) rename(temp, path string) error {
 	if !o.Exclusive {
 		return o.FS.Rename(temp, path)
 	}
-	// A hard link would need no placeholder, but not every file system has hard links.
+	// Reserve the name with an empty file. A hard link would avoid the need for this placeholder,
+	// but not every file system has hard links.
 	placeholder, err := o.FS.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_EXCL, vfs.FilePerm)
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ const rejectionTTL = time.Second
 // Config configures a Binding. The zero value is what an SDK client uses by default.
 type Config struct {
 	Policy Policy
-	// File, if set, keeps the binding across restarts.
+	// File, if set, is the path of a file that preserves the binding across restarts.
 	File   string
 	Logger *slog.Logger
 	// Origin, if set, provides the initial cluster. It is called once, and only if File names no
@@ -32,7 +32,7 @@ type Binding struct {
 	cfg       Config
 	epoch     atomic.Pointer[Epoch]                  // written under mu
 	recognize func(context.Context, string) Evidence // see Origin
-	// a lock, held while the endpoints are probed and the result is applied
+	// surveying is a lock that is held while the endpoints are probed and the result is applied.
 	surveying chan struct{}
 
 	mu struct {
@@ -108,8 +108,9 @@ func (b *Binding) Current() *Epoch {
 	return b.epoch.Load()
 }
 
-// Check handles a member's report of its identity. It returns the epoch that the member belongs
-// to, which may be a new one, or a [Mismatch] if the member must not be used.
+// Check handles the identity, seen, that the member at an endpoint has reported. It returns the
+// epoch that the member belongs to, which may be a new one, or a [Mismatch] if the member must not
+// be used.
 func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Identity) (*Epoch, error) {
 	endpoints := c.Endpoints()
 	if b.MissesHistory(endpoint, seen) {
@@ -193,7 +194,7 @@ func (b *Binding) checkWithoutSurvey(endpoints []string, endpoint string, seen I
 	return b.epoch.Load(), nil
 }
 
-// learnLocked fills in the identifiers that the binding lacks.
+// learnLocked copies from seen the identifiers that the bound identity lacks.
 func (b *Binding) learnLocked(seen Identity) {
 	e := *b.epoch.Load()
 	if id := e.completedBy(seen); id != e.Identity {
@@ -206,7 +207,8 @@ func (b *Binding) learnLocked(seen Identity) {
 	}
 }
 
-// confirmLocked records a report that does not conflict with the bound identity.
+// confirmLocked records that an endpoint leads to the bound cluster, if the reported identity
+// proves it. That identity must not conflict with the bound one.
 func (b *Binding) confirmLocked(endpoints []string, endpoint string, seen Identity) {
 	if !seen.proves(b.epoch.Load().Identity) {
 		return
@@ -227,8 +229,9 @@ func (b *Binding) recordLocked(s survey) {
 			working = working || a.HasLeader
 		}
 	}
-	// A cluster that runs while the bound cluster still has a leader is not its successor. Forget
-	// its endpoints, so that it is not adopted later merely for having taken over a known address.
+	// While the bound cluster still has a leader, no other cluster can be its successor. Forget the
+	// endpoints that now lead to another cluster, so that the binding does not adopt that cluster
+	// later merely because it took over a known address.
 	for endpoint, a := range s.answers {
 		if working && a.Conflicts(b.epoch.Load().Identity) {
 			delete(b.mu.known, endpoint)
@@ -244,8 +247,8 @@ func (b *Binding) rejectLocked(endpoint string, m *Mismatch) *Mismatch {
 	return m
 }
 
-// adoptLocked ends the current epoch before it publishes the next, so that no call of an old
-// session can reach the new cluster.
+// adoptLocked switches the binding to the cluster id. It ends the current epoch before it publishes
+// the next, so that no call of an old session can reach the new cluster.
 func (b *Binding) adoptLocked(s survey, id Identity, reason string) {
 	old := b.epoch.Load()
 	old.end(fmt.Errorf("%w: %w", ErrSessionLost, &Mismatch{old.Identity, id, reason}))
@@ -263,7 +266,7 @@ type Status struct {
 	// Provisional is set if the choice of Bound is not final: another cluster would replace it by
 	// responding at a majority of the endpoints.
 	Provisional bool
-	// Strangers holds the reason why each endpoint that leads to another cluster is not used.
+	// Strangers maps each endpoint that leads to another cluster to the reason why it is not used.
 	Strangers map[string]*Mismatch
 	// FileErrors reports a file that is damaged or cannot be written.
 	FileErrors []error

@@ -38,8 +38,9 @@ type network struct {
 	probes int
 }
 
-// set configures the response of each endpoint: a cluster's letter (upper case if its member has no
-// leader), '-' for none, '~' for a frozen member, or ' ' if the endpoint is not configured.
+// set configures how the endpoints respond. layout has one character per endpoint: a cluster's
+// letter (upper case if its member has no leader), '-' for no response, '~' for a frozen member, or
+// ' ' if the endpoint is not configured.
 func (n *network) set(layout string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -74,7 +75,8 @@ func (n *network) Probe(ctx context.Context, endpoint string) Answer {
 	return a
 }
 
-// call reports the identity at an endpoint, as a client does for a response.
+// call passes the identity of the member at an endpoint to the binding, as a client does when it
+// receives a response.
 func (n *network) call(t *testing.T, endpoint string) error {
 	t.Helper()
 	_, err := n.b.Check(t.Context(), n, endpoint, n.Probe(t.Context(), endpoint).Identity)

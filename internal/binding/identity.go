@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// The SDK exports these errors. They are defined here because an epoch ends with them.
+// The SDK exports these errors. They are defined here because an epoch's context is cancelled with
+// them as its cause.
 var (
 	ErrOtherCluster = errors.New("sdk: another cluster answers")
 	ErrSessionLost  = errors.New("sdk: session lost; its lease may have expired")
@@ -30,7 +31,7 @@ func (id Identity) Conflicts(other Identity) bool {
 	return id.History.Conflicts(other.History) || id.Cluster != 0 && other.Cluster != 0 && id.Cluster != other.Cluster
 }
 
-// Extends reports whether id has every identifier that earlier has.
+// Extends reports whether id has every identifier that is known in the earlier identity.
 func (id Identity) Extends(earlier Identity) bool { return earlier.completedBy(id) == id }
 
 // completedBy returns id with its unknown fields taken from other.
@@ -42,7 +43,7 @@ func (id Identity) completedBy(other Identity) Identity {
 	return id
 }
 
-// proves reports whether a member that reports id certainly belongs to the cluster bound. It
+// proves reports whether a member that reports id certainly belongs to the bound cluster. It
 // returns false for a member that has not loaded its history ID yet.
 func (id Identity) proves(bound Identity) bool {
 	return id.Known() && !id.Conflicts(bound) && (id.History.Known() || !bound.History.Known())

@@ -28,8 +28,9 @@ type Origin struct {
 	Identity  Identity
 	Endpoints Endpoints
 	// Recognize compares the stored data with the cluster at an endpoint. It is used if the data
-	// does not name its cluster. A Strict binding then prefers a cluster that matches the data,
-	// then one at a majority of all endpoints, and then one that is Plausible.
+	// does not name its cluster. A Strict binding then chooses, in order of preference, a cluster
+	// that matches the data, a cluster that answers at a majority of all endpoints, or a cluster
+	// for which the result is Plausible.
 	Recognize func(ctx context.Context, endpoint string) Evidence
 }
 
@@ -64,8 +65,8 @@ func (b *Binding) restore(e Endpoints) {
 	}
 }
 
-// chooseFirst returns the cluster for a binding that has none, or the zero Identity if it must
-// wait. It also reports whether the stored data matches that cluster.
+// chooseFirst chooses the cluster for a binding that has none yet. It returns the zero Identity if
+// no cluster can be chosen yet. It also reports whether the stored data matches the chosen cluster.
 func (b *Binding) chooseFirst(ctx context.Context, s survey) (id Identity, recognized bool) {
 	largest := s.largest()
 	if b.recognize == nil || s.count(largest) == len(s.endpoints) {

@@ -18,20 +18,21 @@ const (
 	// Any adopts whichever cluster answers.
 	Any
 	// Strict first binds to the cluster that most endpoints lead to. If those are a minority of all
-	// endpoints, the choice is provisional, and a cluster at a majority replaces it. Otherwise
-	// Strict adopts only:
-	//   - a restore of the bound cluster at a known endpoint;
-	//   - a cluster at a majority of the known endpoints;
-	//   - a cluster at a majority of all endpoints, after the endpoints were changed.
+	// endpoints, the choice is provisional, and a cluster that answers at a majority replaces it.
+	// Otherwise Strict adopts only:
+	//   - a restored copy of the bound cluster that answers at a known endpoint;
+	//   - a cluster that answers at a majority of the known endpoints;
+	//   - a cluster that answers at a majority of all endpoints, after the endpoint list has
+	//     changed.
 	Strict
 )
 
 // SuccessorDelay is how long the Default policy waits for the bound cluster to return.
 const SuccessorDelay = 30 * time.Second
 
-// restoredRevision distinguishes restored clusters from newly bootstrapped ones. A restore derives
-// its revision from the clock, which gives larger values since April 2026. A new cluster starts at
-// revision 1.
+// restoredRevision is the revision above which a cluster counts as restored rather than newly
+// bootstrapped. A restore derives its revision from the clock, and since April 2026 the result
+// exceeds this value. A new cluster starts at revision 1.
 const restoredRevision = 1e12
 
 // Provisional explains [Status.Provisional] to an operator.
@@ -39,9 +40,9 @@ const Provisional = "the choice of cluster is provisional: only a minority of th
 
 const replaced = "the earlier cluster was restored or bootstrapped again, and its sessions and watches have ended"
 
-// Succeeds reports whether a Strict binding would replace the cluster bound with the cluster at
-// endpoint. The argument last says where the bound cluster was last seen. answers has an entry for
-// each endpoint, which is zero if the endpoint did not respond.
+// Succeeds reports whether a Strict binding would replace the bound cluster with the cluster at the
+// given endpoint. The argument last says where the bound cluster was last seen. The answers map has
+// an entry for each endpoint, and the entry is zero if the endpoint did not respond.
 func Succeeds(bound Identity, last Endpoints, answers map[string]Answer, endpoint string) bool {
 	b := New(Config{Policy: Strict, Origin: func() Origin { return Origin{Identity: bound, Endpoints: last} }})
 	s := survey{slices.Collect(maps.Keys(answers)), answers}

@@ -7,10 +7,10 @@ import (
 
 const historyLost = "the cluster no longer reports a history ID, so it was restored or bootstrapped again with an earlier Muster release"
 
-// MissesHistory reports whether seen has no history ID although the endpoint has reported one
-// before. A cluster cannot lose its history ID, so the member is still starting, belongs to another
-// cluster, or is behind a proxy that drops the ID. Only a [Strict] binding, whose endpoints are
-// normally members, distinguishes these cases.
+// MissesHistory reports whether the identity seen at an endpoint has no history ID although the
+// endpoint has reported one before. A cluster cannot lose its history ID, so the member is still
+// starting, belongs to another cluster, or is behind a proxy that drops the ID. Only a [Strict]
+// binding, whose endpoints are normally members, distinguishes these cases.
 func (b *Binding) MissesHistory(endpoint string, seen Identity) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

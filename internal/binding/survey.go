@@ -74,7 +74,8 @@ func (s survey) count(id Identity) (n int) {
 
 func (s survey) hasMajority(id Identity) bool { return 2*s.count(id) > len(s.endpoints) }
 
-// largest returns the cluster that most endpoints lead to. The first listed wins a tie.
+// largest returns the cluster that most endpoints lead to. In a tie, the cluster whose endpoint is
+// listed first wins.
 func (s survey) largest() (id Identity) {
 	most := 0
 	for _, endpoint := range s.endpoints {
@@ -142,8 +143,9 @@ func (b *Binding) probeInterval(endpoint string, answered bool) time.Duration {
 	return unknownInterval
 }
 
-// Accept binds to the cluster at an endpoint at an operator's request, regardless of the policy. It
-// returns the bound identities before and after the call; see [Identity.Extends].
+// Accept binds to the cluster that answers at the given endpoint, regardless of the policy. It is
+// called at an operator's request. It returns the bound identities before and after the call; see
+// [Identity.Extends].
 func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, after Identity, err error) {
 	endpoints := c.Endpoints()
 	if !slices.Contains(endpoints, endpoint) {

@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	// Small is the size up to which a message need not be counted.
+	// Small is the size up to which a message need not be charged to a budget.
 	Small = 32 << 10
 	// MaxWait is how long a caller waits for memory or for a slot of a Gate. The caller may wait
 	// longer if its queue is making progress; see isAdvancing.
 	MaxWait = 10 * time.Second
-	// fewClients is the number of large requests that count as ordinary load. Up to this number, a
-	// request that waits for memory is not refused as long as the clients that hold the memory make
-	// progress.
+	// fewClients is the largest number of concurrent large requests that counts as ordinary load.
+	// Under ordinary load, a request that waits for memory is not refused as long as the clients
+	// that hold the memory make progress.
 	fewClients = 32
 )
 
@@ -46,8 +46,9 @@ type Budget struct {
 
 	mu   sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used int64
-	// excess is the sum of the bytes by which individual accounts exceed the whole limit. These
-	// bytes do not count when another account overdraws the budget.
+	// excess is the sum of the bytes by which individual accounts exceed the limit of the whole
+	// budget. These bytes are ignored when deciding whether another account may overdraw the
+	// budget.
 	excess    int64
 	accounts  map[string]*account // accounts that hold bytes or a slot, or are waiting
 	waiting   map[*queue]struct{} // the queues that are not empty
@@ -107,9 +108,9 @@ func (b *Budget) Stats() Stats {
 	return s
 }
 
-// manyRequests is the number of open HTTP requests that counts as memory pressure. The stacks and
-// buffers of requests are not charged, and at this number they take about as much memory as a whole
-// budget.
+// manyRequests is the number of open HTTP requests that counts as memory pressure. The goroutine
+// stacks and buffers of requests are not charged, but those of this many requests take about as
+// much memory as a whole budget.
 const manyRequests = 500
 
 // Pressed reports whether there is memory pressure from clients: half of b is in use, a caller is
@@ -136,7 +137,7 @@ func (b *Budget) forgetIfIdle(a *account) {
 
 func (b *Budget) share() int64 { return b.limit / int64(max(1, len(b.accounts))) }
 
-// ceiling returns the usage at which even accounts below their share must wait.
+// ceiling returns the total usage at which even accounts that use less than their share must wait.
 func (b *Budget) ceiling() int64 { return b.limit + b.limit/4 }
 
 func (b *Budget) hasRoom(a *account) bool {

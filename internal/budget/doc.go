@@ -6,12 +6,13 @@
 //
 // A [Hold] counts the bytes of one request, stream or connection. Acquire waits for free memory
 // before the bytes are allocated, and Charge counts bytes that already exist. Acquire succeeds
-// while the budget is not full, so a sole account may use all of it. An account below an equal
-// share may overdraw a full budget by a quarter, and so does not wait for the others. A caller that
-// has waited for [MaxWait] gets [ErrExhausted], unless its queue is advancing.
+// while the budget is not full, so a sole account may use all of it. An account that uses less than
+// an equal share may exceed the limit of a full budget by a quarter, and so does not wait for the
+// others. A caller that has waited for [MaxWait] gets [ErrExhausted], unless its queue is
+// advancing.
 //
-// While the budget is full, it aborts holders whose clients make no progress, starting with the
-// largest account.
+// While the budget is full, it aborts Holds whose clients make no progress, starting with the
+// account that uses the most memory.
 //
 // Requests that are being read have a separate budget, [Budget.Inbound], so that they cannot use up
 // the memory that their responses need.

@@ -42,7 +42,8 @@ func (x *exchange) WriteHeader(code int) {
 	x.mu.Lock()
 	refused := x.refused
 	x.mu.Unlock()
-	// Keep more specific codes, such as 504 for an unknown outcome.
+	// Turn a generic error into 429, but keep more specific codes, such as 504 for an unknown
+	// outcome.
 	if refused && slices.Contains(genericErrors, code) {
 		code = http.StatusTooManyRequests
 		x.Header().Set("Retry-After", "1")
@@ -175,7 +176,7 @@ func (x *exchange) endTurn() {
 	}
 }
 
-// note records whether err is ErrExhausted, and returns err.
+// note marks the request as refused if err is ErrExhausted, and returns err.
 func (x *exchange) note(err error) error {
 	if errors.Is(err, ErrExhausted) {
 		x.mu.Lock()
@@ -185,7 +186,7 @@ func (x *exchange) note(err error) error {
 	return err
 }
 
-// abort fails the blocked read or write, which also cancels the context of the request.
+// abort makes the blocked read or write fail, which also cancels the context of the request.
 func (x *exchange) abort() {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -11,9 +11,9 @@ import (
 // Gate bounds how many large responses of one kind are built at once. It serves accounts in
 // round-robin order.
 //
-// A gate has one slot fewer than there are processors, which leaves a processor for small requests.
-// An account that holds no slot gets an extra one, so it does not wait for another account's
-// long-running work.
+// The number of slots is the number of processors minus one, which leaves a processor for small
+// requests. If all slots are taken, an account that holds none gets an extra slot, so it does not
+// wait for another account's long-running work.
 type Gate struct {
 	budget  *Budget
 	slots   int
@@ -33,8 +33,8 @@ func (b *Budget) NewGate() *Gate {
 }
 
 // Enter waits for a slot and for free memory in the budget. It fails with ErrExhausted or the error
-// of ctx. The caller must charge the memory that it has allocated and call leave before it waits
-// for a client or an event. Calling leave more than once is safe.
+// of ctx. Before the caller waits for a client or an event, it must charge the memory that it has
+// allocated and then call leave. Calling leave more than once is safe.
 func (g *Gate) Enter(ctx context.Context, account string) (leave func(), err error) {
 	if g == nil {
 		return func() {}, nil
@@ -54,7 +54,8 @@ func (g *Gate) Enter(ctx context.Context, account string) (leave func(), err err
 	}), nil
 }
 
-// queue holds the callers of one account that wait at one gate, or for bytes if gate is nil.
+// queue holds the callers of one account that wait at one gate. If gate is nil, they wait only for
+// memory.
 type queue struct {
 	account *account
 	gate    *Gate

@@ -57,7 +57,7 @@ func (b *Budget) OpenRelayed(account string, abort func()) *Hold {
 	return h
 }
 
-// Acquire waits for free memory and then counts n more bytes. It fails with ErrExhausted or the
+// Acquire waits for free memory and then charges n more bytes. It fails with ErrExhausted or the
 // error of ctx. A caller that waits must not hold other large buffers.
 func (h *Hold) Acquire(ctx context.Context, n int) error {
 	if h == nil {
@@ -70,7 +70,7 @@ func (h *Hold) Acquire(ctx context.Context, n int) error {
 	return err
 }
 
-// Charge counts n more bytes without waiting. Use it for bytes that exist already.
+// Charge charges n more bytes without waiting. Use it for bytes that are already allocated.
 func (h *Hold) Charge(n int) {
 	if h == nil {
 		return
@@ -105,7 +105,7 @@ func (h *Hold) Close() {
 }
 
 // Progress records that the client has made progress and that the server is now waiting for the
-// client. Charging an empty Hold implies Progress. It takes no lock.
+// client. Charging an empty Hold has the same effect. Progress takes no lock.
 func (h *Hold) Progress() {
 	if h != nil {
 		h.since.Store(new(time.Now()))
@@ -120,9 +120,9 @@ func (h *Hold) Busy() {
 	}
 }
 
-// weight returns the bytes that count against the budget, at most half of its limit. The cap keeps
-// a response that is larger than the budget from blocking all others, or from being aborted for its
-// size alone.
+// weight returns how many of h's bytes count against the budget, which is at most half of the
+// budget's limit. Without this cap, a response that is larger than the budget would block all
+// others, or be aborted for its size alone.
 func (h *Hold) weight() int64 { return min(h.bytes, h.budget.limit/2) }
 
 func (h *Hold) add(n int64) {
@@ -247,7 +247,8 @@ func (b *Budget) othersWait(a *account) bool {
 	return false
 }
 
-// hasStarvedAccount reports whether an account below its share has waited for graceOverShare.
+// hasStarvedAccount reports whether an account that uses less than its share has been waiting for
+// at least graceOverShare.
 func (b *Budget) hasStarvedAccount() bool {
 	for q := range b.waiting {
 		if q.account.used < b.share() && time.Since(q.first().since) >= graceOverShare {

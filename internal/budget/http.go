@@ -22,10 +22,10 @@ const (
 // Policy determines how Serve treats a request.
 type Policy struct {
 	Account string
-	// Gate is the gate of the route, which [Build] enters.
+	// Gate is the gate that [Build] enters for requests to this route.
 	Gate *Gate
-	// Eager makes Serve enter the gate before it calls the handler. A handler that blocks must
-	// then call [Yield] first.
+	// Eager makes Serve enter the gate before it calls the handler. The handler must then call
+	// [Yield] before it blocks.
 	Eager bool
 	// Stream stops Serve from charging the request body. The handler must read each message through
 	// a [Meter].
@@ -38,9 +38,9 @@ type Policy struct {
 }
 
 // Serve calls h within the budget. It reserves memory for a large request body, charges writes
-// while they block, and disconnects a client that stalls. The request releases its slot of the gate
-// with its first write. After the budget has refused any part of the request, an error status
-// becomes 429.
+// while they block, and disconnects a client that stalls. The request's first write releases its
+// slot of the gate. If the budget has refused the request memory or a slot at any point, a generic
+// error status from the handler is replaced with 429.
 func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.Handler) {
 	if b == nil {
 		h.ServeHTTP(w, q)
@@ -121,8 +121,9 @@ func Keep(ctx context.Context, n int) {
 	}
 }
 
-// Convert waits for a concurrency slot to encode the bytes charged by Keep. Unlike Build, it cannot
-// fail, and it does not wait for free memory, because those same bytes may be filling the budget.
+// Convert waits for a concurrency slot, which the handler needs to encode the bytes charged by
+// Keep. Unlike Build, it cannot fail, and it does not wait for free memory, because those same
+// bytes may be filling the budget.
 func Convert(ctx context.Context) {
 	if x := exchangeOf(ctx); x != nil {
 		// Ignore the error: the reply already exists, so rejecting it would save nothing.
@@ -137,9 +138,9 @@ func NoteRefusal(ctx context.Context) {
 	}
 }
 
-// WaitsForRoom reports whether a timed-out read should be retried, because it was waiting for
-// memory behind clients that are making progress. If the budget is full and no client is making
-// progress, it records a refusal.
+// WaitsForRoom reports whether a read request that timed out should be retried. That is the case if
+// the budget is full but the clients that hold the memory are making progress. If the budget is
+// full and no client is making progress, WaitsForRoom records a refusal.
 func WaitsForRoom(ctx context.Context) bool {
 	x := exchangeOf(ctx)
 	if x == nil || ctx.Err() != nil {

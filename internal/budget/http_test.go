@@ -122,7 +122,7 @@ func TestADozenSlowReadersOfLargeAnswersAreAllServed(t *testing.T) {
 						defer conn.Close()
 						r, err := http.ReadResponse(bufio.NewReader(conn), nil)
 						for read := 0; read < size && err == nil; read += chunk {
-							// half of the total size of the responses
+							// 3*b.limit is half of what all the responses together would be charged
 							if used := b.Stats().Used; used > 3*b.limit {
 								t.Errorf("%d bytes are in use", used)
 							}

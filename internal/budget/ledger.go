@@ -20,9 +20,9 @@ type Ledger struct {
 // Unbounded is an account that a Ledger neither limits nor counts.
 const Unbounded = "\x00\x00"
 
-// NewLedger returns a ledger of limit bytes. b.Pressed returns true while the ledger's Tabs hold
-// more than a quarter of the limit, including allowances and unbounded accounts. A budget has at
-// most one ledger.
+// NewLedger returns a ledger whose limit is the given number of bytes. b.Pressed returns true while
+// the ledger's Tabs hold more than a quarter of the limit. That total includes bytes taken from
+// allowances and bytes of the Unbounded account. A budget has at most one ledger.
 func (b *Budget) NewLedger(limit int64) *Ledger {
 	l := &Ledger{limit: limit, accounts: map[string]int64{}}
 	b.ledger.Store(l)
@@ -40,8 +40,8 @@ func (l *Ledger) take(account string, n int64) bool {
 		if held == 0 {
 			accounts++
 		}
-		// An account may take at most half of the remaining overdraft, which leaves some for the
-		// next account.
+		// The ledger may exceed its limit by a quarter. An account may take at most half of what is
+		// left of that margin, which leaves some for the next account.
 		if held+n > min(l.limit/accounts, l.limit+l.limit/4-after) {
 			return false
 		}
@@ -93,7 +93,7 @@ type Tab struct {
 	closed         bool
 }
 
-// Open returns an empty Tab. The Tab calls account when the allowance first runs out.
+// Open returns an empty Tab. The Tab calls the account function when the allowance first runs out.
 func (l *Ledger) Open(allowance *Allowance, account func() string) *Tab {
 	return &Tab{ledger: l, allowance: allowance, account: account}
 }
@@ -136,7 +136,7 @@ func (t *Tab) Release(n int) {
 	t.release(int64(n))
 }
 
-// Close returns all bytes. Later calls on t count nothing.
+// Close releases all of t's bytes. After Close, t cannot take any more.
 func (t *Tab) Close() {
 	if t == nil {
 		return

@@ -3,8 +3,8 @@ package budget
 import "context"
 
 // LimitOversize limits each account to one oversize response at a time. A response is oversize if
-// it exceeds half of b, and so is not counted in full. A stalled oversize response is aborted if
-// another one is waiting. LimitOversize must be called before b is used.
+// it exceeds half of b's limit; such a response is not counted in full. A stalled oversize response
+// is aborted if another one is waiting. LimitOversize must be called before b is used.
 func (b *Budget) LimitOversize() { b.oversize = &Gate{budget: b, slots: 1} }
 
 func (h *Hold) needsSlot(n int64) bool {

@@ -14,7 +14,7 @@ import (
 // of `muster ctl`.
 var Prefixes = [...]string{"MUSTERCTL_", "ETCDCTL_"}
 
-// These environment variables list the member endpoints for all commands.
+// These environment variables list the endpoints of the members. All commands read them.
 const (
 	MusterEndpoints = "MUSTER_ENDPOINTS"
 	EtcdEndpoints   = "ETCDCTL_ENDPOINTS"
@@ -52,7 +52,8 @@ func (c *Conflict) Error() string {
 }
 
 // CheckEndpoints returns a [Conflict] if MUSTER_ENDPOINTS takes effect and ETCDCTL_ENDPOINTS names
-// other members. secure reports whether endpoints without a scheme use TLS. parse splits a list.
+// other members. The secure argument says whether endpoints without a scheme use TLS. The parse
+// function splits a list into endpoints.
 func CheckEndpoints(getenv func(string) string, secure bool, parse func(...string) ([]string, error)) error {
 	name, ours := Lookup(getenv, "endpoints")
 	etcds := getenv(EtcdEndpoints)

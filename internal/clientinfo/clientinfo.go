@@ -17,15 +17,17 @@ var ErrSilent = errors.New("sdk: the member has stopped answering")
 
 // Conn is implemented by the SDK's connection.
 type Conn interface {
-	// OneUser reports whether the client's token is independent of a call's context.
+	// OneUser reports whether the client uses the same authentication token for every call,
+	// regardless of the call's context.
 	OneUser() bool
 	// CallTimeout returns the time limit of a call whose context has no deadline.
 	CallTimeout() time.Duration
 }
 
 // Allowed reports whether a call with ctx may share a request, a stream or a lease with other such
-// calls. Sharing is not allowed if the context may select the user, either through a token source
-// or through gRPC metadata. A member uses metadata when it makes calls on behalf of its clients.
+// calls. Sharing is not allowed if the context can determine which user makes the call, either
+// through a token source or through gRPC metadata. A member uses metadata when it makes calls on
+// behalf of its clients.
 func Allowed(ctx context.Context, conn grpc.ClientConnInterface) bool {
 	if c, ok := conn.(Conn); !ok || !c.OneUser() {
 		return false

@@ -74,8 +74,8 @@ func Prefixed(getenv func(string) string, prefixes ...string) Lookup {
 	}
 }
 
-// Bind sets each flag that is still unset from its environment variable. It reports every invalid
-// value, with the name of the variable.
+// Bind sets each flag that has not been set yet to the value of its environment variable. It
+// reports every invalid value, with the name of the variable.
 func Bind(fs *pflag.FlagSet, lookup Lookup) error {
 	var errs []error
 	fs.VisitAll(func(f *pflag.Flag) { errs = append(errs, BindFlag(fs, f, lookup)) })

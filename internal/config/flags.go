@@ -79,7 +79,8 @@ func normalizerFor(f *pflag.Flag) func(string) (string, error) {
 	return nil
 }
 
-// normalizer returns a function that parses a value with read and formats it with write.
+// normalizer returns a function that parses a value with the read function and formats it with the
+// write function.
 func normalizer[T any](read func(string) (T, error), write func(T) string) func(string) (string, error) {
 	return func(s string) (string, error) {
 		v, err := read(s)

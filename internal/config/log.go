@@ -37,7 +37,8 @@ func DefaultLog() Log {
 	return Log{Level: "info", Format: "console", Outputs: []string{"default"}, Rotation: DefaultLogRotation}
 }
 
-// LogFlags defines the logging flags on fs. The current values are the defaults.
+// LogFlags defines the logging flags on fs. The values that the arguments point to are the
+// defaults.
 func LogFlags(fs *pflag.FlagSet, level, format *string, outputs *[]string, rotate *bool, rotation *string) {
 	fs.Var(Word(level), "log-level", "minimum log level: debug, info, warn or error")
 	fs.Var(Word(format), "log-format", "log format: json or console")
@@ -51,8 +52,8 @@ func (l *Log) AddFlags(fs *pflag.FlagSet) {
 	LogFlags(fs, &l.Level, &l.Format, &l.Outputs, &l.Rotate, &l.Rotation)
 }
 
-// BindLog is like [Bind] for only the logging flags of fs and their MUSTER_ environment variables.
-// It is for daemons whose other flags cannot be set from the environment.
+// BindLog is like [Bind], but sets only the logging flags of fs, from their MUSTER_ environment
+// variables. It is for daemons whose other flags cannot be set from the environment.
 func BindLog(fs *pflag.FlagSet) error {
 	logFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(Log).AddFlags(logFlags)

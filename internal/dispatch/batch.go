@@ -8,7 +8,7 @@ import (
 )
 
 // batchLen is the number of requests at which a transaction is full. Each request needs up to two
-// operations and two conditions, and members allow 128 by default.
+// operations and two conditions, and by default a member allows 128 of each in a transaction.
 const batchLen = 60
 
 // batch is one transaction and the calls that it serves. The keys that it writes are documented in
@@ -20,7 +20,8 @@ type batch struct {
 	count  bool // also count ready items and waiter keys
 }
 
-// item adds the condition and the items/ key that every put needs.
+// item adds to the transaction what every Put request needs: a condition that the item does not
+// exist, and a write of its key under items/.
 func (b *batch) item(put *call) {
 	key := b.prefix + "items/" + put.ID
 	b.calls = append(b.calls, put)
@@ -28,7 +29,8 @@ func (b *batch) item(put *call) {
 	b.txn.Then = append(b.txn.Then, sdk.OpPut(key, nil))
 }
 
-// consumer adds the conditions on the lease marker that every wait needs.
+// consumer adds to the transaction what every Wait request needs: the conditions on the consumer's
+// lease marker.
 func (b *batch) consumer(wait *call) {
 	b.calls = append(b.calls, wait)
 	marker := b.prefix + "marks/" + wait.Owner
@@ -45,7 +47,8 @@ func (b *batch) addWaiter(c *call) {
 	b.txn.Then = append(b.txn.Then, sdk.OpPut(b.prefix+"waiting/"+c.Owner+"/"+c.ID, nil, sdk.WithLease(c.Lease)))
 }
 
-// pair writes a new item as the claim of a waiting consumer.
+// pair matches a Put request with a Wait request. It writes the new item as already claimed by the
+// waiting consumer.
 func (b *batch) pair(put, wait *call) {
 	b.item(put)
 	b.consumer(wait)

@@ -25,7 +25,8 @@ var errNoReply = fmt.Errorf("%w: the member did not answer a write to the queue"
 const (
 	// busyCalls is the number of calls within a second at which a client opens a stream.
 	busyCalls = 16
-	// quietTime is how long a stream may be idle or receive no replies before it is closed.
+	// quietTime is how long a stream may go without a reply, or without any requests, before it is
+	// closed.
 	quietTime = 5 * time.Second
 	// cancelGrace is how long a call whose context has ended still waits for its reply.
 	cancelGrace = 200 * time.Millisecond
@@ -43,9 +44,9 @@ type Client struct {
 	prefix string
 
 	mu        sync.Mutex // guards the fields below and those of the streams
-	current   *stream    // accepts requests; nil if none does
+	current   *stream    // the stream that accepts requests; nil if there is none
 	running   bool       // a stream is being opened or served
-	calls     int        // number of calls since the time in counted
+	calls     int        // number of calls since the time stored in the counted field
 	counted   time.Time
 	notBefore time.Time // when the next stream may be opened
 }
@@ -66,7 +67,7 @@ type stream struct {
 
 type waiter struct {
 	replies chan<- reply
-	due     time.Time // zero if the call's context has a deadline
+	due     time.Time // when the reply is overdue; zero if the call's context has a deadline
 }
 
 // NewClient returns a client for the queue whose keys begin with prefix.
@@ -205,7 +206,7 @@ func (c *Client) run(ctx context.Context) error {
 
 // supervise returns when s has been inactive for quietTime, or ctx has ended. It returns
 // clientinfo.ErrSilent as soon as a reply is overdue. One timer serves all requests, because a
-// timer for each would slow them down.
+// separate timer for each request would slow them down.
 func (c *Client) supervise(ctx context.Context, s *stream) error {
 	const checks = 5
 	tick := time.NewTicker(quietTime / checks)
@@ -236,7 +237,7 @@ func (c *Client) supervise(ctx context.Context, s *stream) error {
 	return nil
 }
 
-// untilDue returns the time before which no reply on s can be overdue.
+// untilDue returns the time left until the earliest moment at which a reply on s can be overdue.
 func (c *Client) untilDue(s *stream) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -256,7 +257,7 @@ func (c *Client) send(ctx context.Context, s *stream, conn grpc.ClientStream) {
 			return
 		case <-s.wake:
 		}
-		runtime.Gosched() // lets a worker's ack and its next wait share a message
+		runtime.Gosched() // lets a worker's Ack request and its next Wait request share a message
 		c.mu.Lock()
 		b := s.unsent
 		s.unsent, s.sent = nil, s.last

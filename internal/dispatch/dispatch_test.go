@@ -20,7 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig is a member with the service, and a consumer "m" of the queue "q".
+// rig is a test fixture with a member that runs the dispatch service, and a consumer "m" of the
+// queue "q".
 type rig struct {
 	*testing.T
 	member *membertest.Member

@@ -17,11 +17,12 @@ const (
 	// stays valid for countTime.
 	countInterval = 5 * time.Millisecond
 	countTime     = 50 * time.Millisecond
-	// One in shareEvery items goes to ready/ if waiter keys exist. Otherwise consumers without a
-	// stream to this member would get no work.
+	// If waiter keys exist, one in shareEvery items is written to ready/ instead of being handed to
+	// a Wait request. Otherwise consumers without a stream to this member would get no work.
 	shareEvery = 32
-	// A transaction starts when the previous one has ended or has run for overlapTime, or when it
-	// is full. A slow disk or network thus adds no round trip to a request.
+	// A transaction starts when it is full, or when the previous one has ended or has run for
+	// overlapTime. Even with a slow disk or network, a request thus does not have to wait for the
+	// whole round trip of the previous transaction.
 	overlapTime = 3 * time.Millisecond
 	maxRunning  = 16
 )
@@ -36,12 +37,12 @@ type group struct {
 
 	mu     sync.Mutex
 	writes []*call // puts and acks, oldest first
-	waits  []*call // oldest first
+	waits  []*call // Wait requests, oldest first
 
 	// Only the run goroutine uses the fields below.
 	counts    counts
 	requested time.Time // when counts were last requested
-	paired    int       // items paired with waits since the last put to ready/
+	paired    int       // items handed to Wait requests since the last put to ready/
 }
 
 // counts holds the number of keys under ready/ and under waiting/ at one revision.
@@ -110,8 +111,8 @@ func (g *group) run() {
 	}
 }
 
-// commitAll commits batches until the channel is closed. A goroutine for each batch would have to
-// grow its stack each time.
+// commitAll commits batches until the channel is closed. The goroutine is reused, because a new
+// goroutine for each batch would have to grow its stack each time.
 func (g *group) commitAll(batches <-chan *batch, finished chan<- counts) {
 	for b := range batches {
 		finished <- b.commit(g.store)
@@ -130,7 +131,8 @@ func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.writes, g.waits = slices.DeleteFunc(g.writes, declineIfUnreachable), slices.DeleteFunc(g.waits, declineIfUnreachable)
-	// A new item may bypass ready/ only if there is a consumer for each item that is already there.
+	// A new item may go straight to a consumer, bypassing ready/, only if there is a waiter key for
+	// each item that is already in ready/.
 	bypass := now.Sub(g.counts.received) < countTime && g.counts.ready <= g.counts.waiters
 	b = &batch{prefix: g.prefix}
 	n := 0
@@ -155,7 +157,8 @@ func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
 			g.paired = 0
 			continue
 		}
-		// The newest wait probably came with an ack in this batch, so both share one reply message.
+		// Pick the newest Wait request. It probably came with an Ack in this batch, so that the two
+		// replies can share one message.
 		last := len(g.waits) - 1
 		b.pair(c, g.waits[last])
 		g.waits = slices.Delete(g.waits, last, last+1)

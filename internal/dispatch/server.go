@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// These limits bound the memory of the service. Clients beyond them send their own transactions.
+// These limits bound the memory of the service. A client whose request would exceed them sends the
+// transaction itself.
 const (
 	maxStreams = 2048
 	maxPending = 4096     // unanswered requests across all streams
@@ -81,7 +82,7 @@ type call struct {
 	peer    *peer
 	seq     uint64
 	arrived time.Time
-	item    *call // the put that a wait is paired with
+	item    *call // for a Wait request, the Put request that it is paired with
 }
 
 // serve sends the replies of a stream until it ends.
@@ -128,7 +129,7 @@ func (s *server) receive(p *peer, conn grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	// Check that the caller may read the queue before it counts against maxStreams.
+	// Check that the caller may read the queue before counting the stream against maxStreams.
 	if _, err := store.Get(p.ctx, key.prefix+"ready/", sdk.WithPrefix(), sdk.WithCountOnly()); err != nil {
 		if known, ok := errors.AsType[*sdk.Error](err); ok {
 			return known.GRPCStatus().Err()
@@ -187,7 +188,8 @@ func (s *server) leave(key groupKey, g *group) {
 	}
 }
 
-// admit counts a request unless the stream is closed or the client has exceeded its limit.
+// admit counts a request as unanswered. It returns an error instead if the stream is closed or
+// already has the maximum number of unanswered requests.
 func (p *peer) admit(seq uint64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

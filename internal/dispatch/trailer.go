@@ -15,8 +15,9 @@ const trailerKey = "muster-declined-bin"
 // drainTime bounds how long a failed stream waits for the outcomes of its requests.
 const drainTime = time.Second
 
-// trailer stops accepting requests and returns the stream's trailer. unsent holds the replies that
-// could not be sent. The caller has ended p.ctx, so requests that have not begun are declined.
+// trailer stops accepting requests and returns the stream's trailer. The unsent argument holds the
+// replies that could not be sent. The caller has cancelled p.ctx, so requests that have not begun
+// are declined.
 func (p *peer) trailer(unsent []byte) metadata.MD {
 	timeout := time.NewTimer(drainTime)
 	defer timeout.Stop()
@@ -43,7 +44,7 @@ func (p *peer) trailer(unsent []byte) metadata.MD {
 	return metadata.Pairs(trailerKey, string(value))
 }
 
-// declineListed answers the requests of s that were not executed according to the trailer.
+// declineListed declines the requests on s that the trailer reports as not executed.
 func (c *Client) declineListed(s *stream, trailer metadata.MD) {
 	values := trailer.Get(trailerKey)
 	if len(values) != 1 {
@@ -57,7 +58,7 @@ func (c *Client) declineListed(s *stream, trailer metadata.MD) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.current, s.unsent, s.sent = nil, nil, min(s.sent, n[0])
-	s.last = s.sent // keeps send from raising s.sent again
+	s.last = s.sent // keeps the send method from raising s.sent again
 	for b, ok = next(b, n[:], nil); ok; b, ok = next(b, n[:], nil) {
 		if w, found := s.waiting[n[0]]; found {
 			w.replies <- reply{outcome: declined}

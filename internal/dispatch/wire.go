@@ -34,8 +34,9 @@ const (
 	// Request.Rev.
 	Ack
 	// Wait either claims a new item by writing the key held/OWNER/=ID+ITEM, or creates the waiter
-	// key for Request.ID on Request.Lease. The lease marker Request.Owner must have the create
-	// revision Request.Rev, and must not have been written after the revision Request.Seen.
+	// key for Request.ID, attached to Request.Lease. The lease marker named by Request.Owner must
+	// have the create revision Request.Rev, and must not have been written after the revision
+	// Request.Seen.
 	Wait
 )
 
@@ -131,7 +132,8 @@ func appendNumbers(b []byte, numbers ...uint64) []byte {
 	return b
 }
 
-// next decodes a record: varints, and then fields that each begin with their length.
+// next decodes one record from b. A record consists of varints, which are stored in numbers,
+// followed by length-prefixed byte strings, which are stored in fields.
 func next(b []byte, numbers []uint64, fields [][]byte) (rest []byte, ok bool) {
 	for i := range numbers {
 		n, size := binary.Uvarint(b)

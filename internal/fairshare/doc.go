@@ -8,8 +8,8 @@ import "context"
 
 type userKey struct{}
 
-// WithUser returns a context for which [User] calls resolve. The name is resolved on demand,
-// because resolving it may need a call to the cluster.
+// WithUser returns a context for which [User] obtains the user's name from the resolve function.
+// The name is resolved on demand, because resolving it may need a call to the cluster.
 func WithUser(ctx context.Context, resolve func(context.Context) string) context.Context {
 	return context.WithValue(ctx, userKey{}, resolve)
 }

@@ -7,8 +7,8 @@ import (
 )
 
 // Gate is a semaphore that is fair among users. A user that holds less than an equal share of the
-// slots is admitted even if all are held, because holders cannot be preempted. A Gate is safe for
-// concurrent use.
+// slots is admitted even if all slots are taken, because a slot cannot be taken away from its
+// holder. A Gate is safe for concurrent use.
 type Gate struct {
 	slots int
 
@@ -20,7 +20,7 @@ type Gate struct {
 
 type userQueue struct {
 	held    int
-	served  uint64          // clock value at the last release, or at arrival
+	served  uint64          // value of Gate.clock when the user arrived or last released a slot
 	waiting []chan struct{} // each channel is closed to grant a slot
 }
 

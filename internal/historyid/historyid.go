@@ -24,7 +24,8 @@ import (
 const (
 	// Key is the name of the gRPC metadata that carries an ID.
 	Key = "muster-history"
-	// Query is the value of Key that requests the member's ID without expecting one.
+	// Query is a value for the Key metadata. It asks for the member's ID without stating an
+	// expected ID.
 	Query = "?"
 )
 

@@ -32,7 +32,8 @@ type ErrorBody struct {
 	Error string `json:"error"`
 }
 
-// WriteError writes an error response with an [ErrorBody], unless [DeferStream] applies.
+// WriteError writes an error response with an [ErrorBody], unless [DeferStream] answers the request
+// with an empty event stream.
 func WriteError(w http.ResponseWriter, r *http.Request, status int, text string) {
 	if !DeferStream(w, r, status, text) {
 		WriteJSON(w, status, ErrorBody{text})
@@ -43,7 +44,7 @@ func WriteError(w http.ResponseWriter, r *http.Request, status int, text string)
 // request before the handler runs.
 type Handler struct{ http.HandlerFunc }
 
-// Refuse reports an error on behalf of the router.
+// Refuse writes the error response for a request that the router has rejected.
 func (Handler) Refuse(w http.ResponseWriter, r *http.Request, status int, err error) {
 	WriteError(w, r, status, err.Error())
 }

@@ -85,7 +85,7 @@ func comment(text string) []byte {
 
 var lineBreaks = strings.NewReplacer("\n", " ", "\r", " ")
 
-// AppendEvent appends an event with data, which must be encodable as JSON. The id may be empty.
+// AppendEvent appends an event to out. The data must be encodable as JSON, and the id may be empty.
 func AppendEvent(out *bytes.Buffer, name, id string, data any) {
 	fmt.Fprintf(out, "event: %s\n", name)
 	if id != "" {
@@ -98,8 +98,8 @@ func AppendEvent(out *bytes.Buffer, name, id string, data any) {
 	out.WriteByte('\n')
 }
 
-// paddedWriter reserves space for one more line after each write. Appending that line would
-// otherwise double the buffer of a large event.
+// paddedWriter reserves space for one more line after each write. Appending that line to a large
+// event would otherwise double the size of the buffer.
 type paddedWriter struct{ out *bytes.Buffer }
 
 func (w paddedWriter) Write(p []byte) (int, error) {

@@ -14,7 +14,8 @@ type Credentials struct {
 	// Basic reports whether the request has a Name and a Password.
 	Basic          bool
 	Name, Password string
-	// Token is the Authorization header without the scheme "Bearer", which is optional as in etcd.
+	// Token is the value of the Authorization header without the "Bearer" prefix. As in etcd, the
+	// prefix is optional.
 	Token string
 }
 
@@ -41,7 +42,8 @@ type BrowserPolicy uint8
 const (
 	// NoBrowsers rejects every request with a header that only browsers send.
 	NoBrowsers BrowserPolicy = iota
-	// NoPages rejects requests that a page caused, but accepts a URL that the user typed.
+	// NoPages rejects requests that a web page caused the browser to send, but accepts a request
+	// for a URL that the user typed.
 	NoPages
 	// NoCrossOriginWrites rejects writes and WebSockets from pages of another origin.
 	NoCrossOriginWrites
@@ -55,8 +57,8 @@ var (
 // Check returns an error if the policy rejects the request.
 func (p BrowserPolicy) Check(r *http.Request) error {
 	if p == NoCrossOriginWrites {
-		// Check the handshake as a write: it is a GET, which any site may send, but the WebSocket
-		// can then write.
+		// Treat a WebSocket handshake as a write. The handshake is a GET, which any site may send,
+		// but the page can then write through the WebSocket.
 		if IsWebSocket(r) {
 			write := *r
 			write.Method = http.MethodPost

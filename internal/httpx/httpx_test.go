@@ -18,7 +18,7 @@ func TestBrowserPolicies(t *testing.T) {
 	const other = "http://other.example"
 	for _, c := range []struct {
 		r        *http.Request
-		accepted [3]bool // by policy
+		accepted [3]bool // indexed by BrowserPolicy
 	}{
 		{request("PUT"), [3]bool{true, true, true}},
 		{request("GET", "Sec-Fetch-Site", "none"), [3]bool{false, true, true}},

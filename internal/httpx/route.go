@@ -34,15 +34,15 @@ type Route struct {
 	Access Access
 	// Body is the largest request body in bytes, or MessageBody.
 	Body int64
-	// Writes makes the router reject methods other than GET and HEAD while the member is
-	// overloaded.
+	// Writes marks a route that modifies data. While the member is overloaded, the router rejects
+	// its requests, except for GET and HEAD.
 	Writes bool
 	// Large makes a GET wait for a concurrency slot before the handler runs.
 	Large bool
 	// OwnTurns gives the route its own concurrency slots. By default it shares slots with the
 	// routes whose paths have the same first two segments.
 	OwnTurns bool
-	// Fallback marks a handler for unknown paths. The router responds with 405 instead of calling
-	// it if another route serves the path for other methods.
+	// Fallback marks a handler for unknown paths. If another route serves the path for other
+	// methods, the router responds with 405 instead of calling this handler.
 	Fallback bool
 }

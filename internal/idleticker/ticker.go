@@ -1,13 +1,13 @@
 // Package idleticker provides a ticker that wakes an idle process only once per tick.
 //
-// A time.Ticker causes four wake-ups: two in the network poller, which sleeps in whole
-// milliseconds, and two in the runtime's monitor thread, which wakes for each timer and again to
-// find the process idle. After a few idle ticks, this ticker enters idle mode and waits on a kernel
-// timer, which the runtime treats as a file.
+// A time.Ticker causes four wake-ups per tick. Two are in the network poller, which sleeps in whole
+// milliseconds. The other two are in the runtime's monitor thread, which wakes for each timer and
+// again to find the process idle. After a few idle ticks, this ticker enters idle mode and waits on
+// a kernel timer, which the runtime treats as a file.
 //
 // The monitor thread then sleeps and cannot preempt long-running goroutines. Ordinary system calls
-// wake it, but those of socket.Direct do not. Code that starts work after such a read must call
-// [Ticker.Stir].
+// wake it, but those of socket.Direct do not. Code that starts work after reading from a
+// socket.Direct connection must call [Ticker.Stir].
 //
 // Idle mode requires Linux and a free file descriptor.
 package idleticker
@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// idleTicks is the number of ticks without activity before idle mode starts. Waking the monitor
-// costs about as much as two idle ticks save.
+// idleTicks is the number of ticks without activity before idle mode starts. Leaving idle mode
+// wakes the runtime's monitor thread, which costs about as much as two ticks in idle mode save.
 const idleTicks = 4
 
 // A Ticker delivers periodic ticks. The zero value is ready to use. A nil Ticker never enters idle
@@ -40,8 +40,8 @@ func (t *Ticker) Stir() {
 	}
 }
 
-// Run sends on ticks once per period until ctx is done. Like time.Ticker, it keeps its phase and
-// drops ticks if the channel is full.
+// Run sends the time on the ticks channel once per period until ctx is done. Like time.Ticker, it
+// does not drift, and it drops ticks if the channel is full.
 func (t *Ticker) Run(ctx context.Context, period time.Duration, ticks chan<- time.Time) {
 	var kernel alarm
 	if t != nil {

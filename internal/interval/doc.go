@@ -1,5 +1,5 @@
 // Package interval finds the key ranges that contain a key or overlap a range, without scanning all
-// ranges. The watch hub uses it for every event, and txn validation for every put.
+// ranges. The watch hub uses it for every event, and transaction validation uses it for every put.
 //
 // # Types
 //
@@ -21,8 +21,8 @@
 //
 // # Invariants
 //
-// The heights of siblings differ by at most one, and each node's greatest end is that of its
-// subtree. Tests check both after every step of random histories.
+// The heights of siblings differ by at most one, and the end that each node stores is the greatest
+// in its subtree. Tests check both after every step of random sequences of operations.
 //
 // # Edge cases
 //

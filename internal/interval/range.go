@@ -35,8 +35,8 @@ func Prefix(p []byte) Range {
 	return From(p)
 }
 
-// Of converts the key and range_end of an etcd request. An empty end selects only key, and "\x00"
-// selects all keys from key on.
+// Of converts the key and range_end of an etcd request to a Range. An empty end selects only the
+// given key, and the end "\x00" selects all keys >= key.
 func Of(key, end []byte) Range {
 	switch {
 	case len(end) == 0:

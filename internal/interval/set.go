@@ -28,8 +28,8 @@ func Union(ranges ...Range) Set {
 	return Set{slices.Clip(parts)}
 }
 
-// Covers reports whether every key of r is in the set. An empty range is covered if its begin is in
-// the set.
+// Covers reports whether every key of r is in the set. An empty range is covered if its begin key
+// is in the set.
 func (s Set) Covers(r Range) bool {
 	i := s.floor(r.begin)
 	if i >= 0 && r.Empty() {

@@ -47,13 +47,14 @@ func (t *Tree[V]) Delete(h *Handle[V]) bool {
 	return true
 }
 
-// VisitPoint calls yield for each range that contains key, in the order of All, until it returns
-// false. It does not allocate.
+// VisitPoint calls yield for each range that contains key, in the same order as [Tree.All], until
+// yield returns false. It does not allocate.
 func (t *Tree[V]) VisitPoint(key []byte, yield func(*Handle[V]) bool) {
 	visitPoint(t.root, key, yield)
 }
 
-// Visit calls yield for each range that overlaps r, in the order of All, until it returns false.
+// Visit calls yield for each range that overlaps r, in the same order as [Tree.All], until yield
+// returns false.
 func (t *Tree[V]) Visit(r Range, yield func(*Handle[V]) bool) {
 	if !r.Empty() {
 		visitOverlaps(t.root, r, yield)
@@ -67,8 +68,8 @@ func (t *Tree[V]) Intersects(r Range) bool {
 	return hit
 }
 
-// All calls yield for every range, including empty ones, until it returns false. Ranges are ordered
-// by begin, then end, then insertion.
+// All calls yield for every range, including empty ones, until yield returns false. Ranges are
+// ordered by begin key, then by end key, then by order of insertion.
 func (t *Tree[V]) All(yield func(*Handle[V]) bool) { visitAll(t.root, yield) }
 
 func visitPoint[V any](n *node[V], key []byte, yield func(*Handle[V]) bool) bool {

@@ -31,8 +31,8 @@ func SetName(ctx context.Context, c *sdk.Client, name string, force bool) (strin
 	return string(kv.Value), nil
 }
 
-// Forget removes a data centre's registry replica, cursors and locks in one transaction, which
-// makes its replicators exit. It returns the number of keys removed.
+// Forget removes a data centre's registry replica, cursors and locks in one transaction. The
+// replicators of that data centre then exit. Forget returns the number of keys removed.
 func Forget(ctx context.Context, c *sdk.Client, dc string) (deleted int64, err error) {
 	var txn sdk.Txn
 	for _, prefix := range []string{Root(dc), StateRoot(dc)} {

@@ -20,8 +20,9 @@ const (
 	Heartbeat = 15 * time.Second
 	// StaleAfter is how long a replica counts as current after the last confirmation.
 	StaleAfter = 3 * Heartbeat
-	// HoldDeletes is how long a registry replica keeps the records that its source lost in a
-	// restore or replacement. The delay gives registrars time to register them again.
+	// HoldDeletes is how long a registry replica keeps the records that the source cluster lost
+	// when it was restored or replaced. The delay gives registrars time to register the records
+	// again.
 	HoldDeletes = 10 * time.Minute
 
 	version = 1
@@ -41,12 +42,12 @@ type Cursor struct {
 	// Witness is the last change under the replicated prefix as of Source.Revision. It is used to
 	// detect that the source was replaced.
 	Witness Witness `json:"witness,omitzero"`
-	// Relist is set if the source must be listed before it is watched again.
+	// Relist is set if all keys must be reloaded from the source before it is watched again.
 	Relist bool `json:"relist,omitempty"`
 	// Count is the number of instances, or of plain keys, in the replica.
 	Count int `json:"count"`
-	// Heard is when the replica was last known to be current. It is zero until the first listing is
-	// complete.
+	// Heard is when the replica was last known to be current. It is zero until the first full copy
+	// from the source is complete.
 	Heard time.Time `json:"heard,omitzero"`
 	// Replaced is when a restore or new bootstrap of the source was detected. Deletes are delayed
 	// while it is set.
@@ -66,8 +67,8 @@ type Cursor struct {
 	// deletion is being delayed, or if its new value could not be written and its previous value
 	// could not be removed.
 	Outdated int `json:"outdated,omitempty"`
-	// Endpoints says where the replicator last saw Source. It decides which cluster may replace
-	// Source.
+	// Endpoints says where the replicator last saw Source. The replicator uses it to decide which
+	// cluster may replace Source.
 	Endpoints binding.Endpoints `json:"endpoints,omitzero"`
 	// Warnings lists faults that do not affect replication yet.
 	Warnings []string `json:"warnings,omitempty"`

@@ -43,8 +43,8 @@ func StateRoot(dc string) string { return StatePrefix + dc + "/" }
 // CursorKey returns the cursor key for a data centre's registry replica.
 func CursorKey(dc string) string { return Root(dc) + "cursor" }
 
-// KeysState returns the prefix of the cursor and lock for the keys that are replicated from dc to
-// the local prefix dest.
+// KeysState returns the prefix that holds the cursor and lock of one key replica. That replica
+// copies keys from the data centre dc to the local prefix dest.
 func KeysState(dc, dest string) string { return StateRoot(dc) + "keys/" + url.PathEscape(dest) + "/" }
 
 // Key maps a key or prefix of a data centre's registry to its key in the local replica.
@@ -72,7 +72,7 @@ type Identity struct {
 	History historyid.ID `json:"history,omitzero"`
 }
 
-// Continues reports whether i may be a later state of the cluster identified by earlier, with no
+// Continues reports whether i and the earlier identity may describe the same cluster, with no
 // restore or replacement in between.
 func (i Identity) Continues(earlier Identity) bool {
 	return i.Cluster == earlier.Cluster && (earlier.ID == "" || i.ID == earlier.ID) &&
@@ -86,7 +86,7 @@ func IdentityOf(c *sdk.Client, h sdk.Header) Identity {
 	return Identity{Cluster: h.ClusterID, Revision: h.Revision, History: history}
 }
 
-// Identify reads a cluster's identity from a quorum.
+// Identify reads a cluster's identity with a linearizable read, which needs a quorum.
 func Identify(ctx context.Context, c *sdk.Client) (Identity, error) {
 	r, err := c.Get(ctx, IdentityPrefix, sdk.WithPrefix())
 	id := IdentityOf(c, r.Header)

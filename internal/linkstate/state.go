@@ -8,8 +8,8 @@ import (
 
 // The states of a replica, from worst to best.
 const (
-	StateNew     = "new"     // the first listing is not complete
-	StateStale   = "stale"   // unconfirmed for StaleAfter
+	StateNew     = "new"     // the first full copy is not complete
+	StateStale   = "stale"   // not confirmed as current for StaleAfter
 	StateStuck   = "stuck"   // the replicator reports an error
 	StatePartial = "partial" // some keys could not be copied
 	StateHolding = "holding" // the replica retains records that a replaced source lacks
@@ -34,14 +34,14 @@ func (c Cursor) State(now time.Time) string {
 }
 
 // Diverges reports whether the replica may have records that differ from the source. Earlier
-// releases write neither Sum nor Outdated, so for their cursors it reports whether deletes are
-// delayed.
+// releases write neither Sum nor Outdated. For a cursor from such a release, Diverges reports
+// whether deletes are being delayed.
 func (c Cursor) Diverges() bool { return c.Outdated > 0 || c.Sum == nil && !c.Replaced.IsZero() }
 
 // Stale reports whether the replica has gone unconfirmed for too long, or was never complete.
 func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfter }
 
-// Holding describes the condition that delayed deletes wait for, or returns "" if none are delayed.
+// Holding returns a message that says until when deletes are delayed, or "" if none are delayed.
 func (c Cursor) Holding() string {
 	switch {
 	case c.Replaced.IsZero():

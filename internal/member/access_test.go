@@ -32,9 +32,10 @@ import (
 // access /app and the registry; bob has no permissions.
 var testUsers = []string{"", "bob", "alice", "root"}
 
-// A route holds the expected result for each caller with authentication enabled: "-" for
-// unauthenticated, "x" for permission denied and "o" for success. NAME is replaced by the caller's
-// name, so that callers do not contend for locks.
+// A route is a test request with the expected results while authentication is enabled. The want
+// field has one character per caller: "-" for unauthenticated, "x" for permission denied and "o"
+// for success. NAME in the request is replaced by the caller's name, so that callers do not contend
+// for locks.
 type route struct{ want, path, body string }
 
 func routes() map[string]route {
@@ -212,7 +213,7 @@ func (w *testMember) enableAuth() {
 	}
 }
 
-// request sends an HTTP request and returns the letter for its result.
+// request sends an HTTP request and returns the character that stands for its result; see route.
 func (w *testMember) request(pattern string, r route, name string) (byte, string) {
 	w.Helper()
 	method, _, ok := strings.Cut(pattern, " ")
@@ -259,7 +260,7 @@ func (w *testMember) request(pattern string, r route, name string) (byte, string
 	return 'o', a.Status + " " + string(said)
 }
 
-// call makes a gRPC call and returns the letter for its result.
+// call makes a gRPC call and returns the character that stands for its result; see route.
 func (w *testMember) call(name, method string, req, resp proto.Message) (byte, string) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), 20*time.Second)
@@ -278,7 +279,7 @@ func (w *testMember) call(name, method string, req, resp proto.Message) (byte, s
 	return verdict(said), said
 }
 
-// verdict returns the letter for a gRPC error message.
+// verdict returns the result character for a gRPC error message; see route.
 func verdict(message string) byte {
 	switch {
 	case strings.Contains(message, "user name is empty"):
@@ -289,8 +290,9 @@ func verdict(message string) byte {
 	return 'o'
 }
 
-// Mounted parts have no permissions of their own: each request runs as its caller. A route or call
-// without a row fails the test, so that every new one gets an explicit decision.
+// Mounted parts have no permissions of their own: each request runs as its caller. The test fails
+// for a route or call that has no expected results in the tables above, so that someone must decide
+// who may use each new one.
 func TestMountedRoutesEnforceCallerPermissions(t *testing.T) {
 	w, s := startTestMember(t)
 	if _, err := w.client.Put(t.Context(), "/app/k", "v"); err != nil {

@@ -146,8 +146,8 @@ func discoverFromRegistry(ctx context.Context, cfg *server.Config) error {
 	return nil
 }
 
-// registeredMembers returns the keys of the first size members to register, and the revision of the
-// read.
+// registeredMembers returns the keys of the members that registered first, limited to the given
+// cluster size. It also returns the revision at which it read them.
 func registeredMembers(ctx context.Context, client *sdk.Client, root string, size int) ([]sdk.KV, int64, error) {
 	all, err := client.Get(ctx, root+"/members/", sdk.WithPrefix())
 	if err != nil {

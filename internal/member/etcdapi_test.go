@@ -33,8 +33,9 @@ const (
 	etcdMetrics = "testdata/etcd-3.7.3-metrics.txt"
 )
 
-// compared maps each difference that the differential tests allow to the affected call or field, or
-// to "" if it is general. The differences are described in the doc.go file of those tests.
+// compared lists the differences from etcd that the differential tests allow. It maps each one to
+// the affected call or field, or to "" if the difference is general. The differences are described
+// in the doc.go file of those tests.
 func compared() map[string]string {
 	return map[string]string{
 		"text of malformed messages":          "",
@@ -72,7 +73,8 @@ func apart() map[string]string {
 	}
 }
 
-// absent returns the metrics that only etcd has. core/ops explains those that are always zero.
+// absent returns the metrics that only etcd has. Metrics that Muster always reports as zero are
+// explained in core/ops instead.
 func absent() map[string]string {
 	const (
 		snapshots = "checkpoint transfers between members are not counted"
@@ -97,7 +99,7 @@ func absent() map[string]string {
 }
 
 // TestThePageOfEtcdsAPIIsTrue checks a running member against etcd's descriptors and metrics, and
-// checks that the page is up to date. Pass -write to regenerate the page.
+// checks that docs/reference/etcd-api.md is up to date. Pass -write to regenerate that page.
 func TestThePageOfEtcdsAPIIsTrue(t *testing.T) {
 	w, _ := startTestMember(t)
 	differ, general, uncompared := differences(t)
@@ -142,8 +144,9 @@ A test generates the page from a running member and etcd's protobuf descriptors.
 	}
 }
 
-// differences returns the differences by call, field or metric, the general differences, and the
-// cases that are not compared. It reads most of them from the differential tests' doc.go.
+// differences returns three collections: the differences from etcd, keyed by call, field or metric;
+// the general differences; and the cases that the differential tests do not compare. It reads most
+// of them from the doc.go file of those tests.
 func differences(t *testing.T) (differ map[string]string, general, uncompared []string) {
 	t.Helper()
 	doc, err := os.ReadFile("../test/differential/doc.go")
@@ -227,8 +230,8 @@ func (w *testMember) serves(call protoreflect.MethodDescriptor) bool {
 	return status.Code(s.RecvMsg(new(emptypb.Empty))) != codes.Unimplemented
 }
 
-// metricNames returns etcd's metric names. Metrics that Muster lacks or always reports as zero are
-// added to the map differ.
+// metricNames returns etcd's metric names. It adds to the differ map the metrics that Muster lacks
+// or always reports as zero.
 func (w *testMember) metricNames(differ map[string]string) []string {
 	w.Helper()
 	recorded, err := os.ReadFile(etcdMetrics)
@@ -266,8 +269,8 @@ func list(page *strings.Builder, items []string) {
 	}
 }
 
-// section writes a table of the names that are in the map differ, and removes them from the map. It
-// returns the other names, grouped by service, message or metric prefix.
+// section writes a table of the names that have an entry in the differ map, and removes those
+// entries. It returns the other names, grouped by service, message or metric prefix.
 func section(page *strings.Builder, title string, all []string, differ map[string]string) (same groups) {
 	fmt.Fprintf(page, "\n## %s\n\n| Differs from etcd | Behaviour in Muster |\n|---|---|\n", title)
 	for _, name := range all {

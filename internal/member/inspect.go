@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/inspect"
 )
 
-// mountInspect makes the member serve the routes behind the console, `muster ctl explain` and
-// `muster ctl top`.
+// mountInspect makes the member serve the routes that the console, `muster ctl explain` and `muster
+// ctl top` use.
 func mountInspect(cfg *server.Config, index *lazyCatalog) {
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		return inspect.Serve(ctx, local, index.dns.Load)

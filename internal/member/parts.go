@@ -27,8 +27,8 @@ func DefaultParts() Parts {
 	}
 }
 
-// AddFlags defines the parts' flags on fs. Pass the core's flag set, so that each flag is also an
-// environment variable and a key of the configuration file.
+// AddFlags defines the parts' flags on fs. Pass the flag set of core/server, so that each flag can
+// also be set by an environment variable or in the configuration file.
 func (p *Parts) AddFlags(fs *pflag.FlagSet) {
 	p.console.addFlags(fs)
 	p.dns.addFlags(fs)

@@ -43,8 +43,8 @@ func mountRecipes(cfg *server.Config) {
 		return member.Lasting(ctx), nil
 	})
 	var api atomic.Pointer[httpapi.API]
-	// End the waiting calls before the member closes, because they can delete their keys only while
-	// it still accepts writes.
+	// End the waiting Lock and Campaign calls before the member closes, because they can delete
+	// their keys only while the member still accepts writes.
 	cfg.BeforeClose = append(cfg.BeforeClose, func() {
 		var stopping sync.WaitGroup
 		if api := api.Load(); api != nil {

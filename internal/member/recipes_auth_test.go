@@ -79,8 +79,8 @@ func TestWaitingLockCalls(t *testing.T) {
 		return string(held.GetKey()), done
 	}
 
-	// A call without a lease uses a short-lived lease while it waits. Once it holds the lock, its
-	// key is attached to the lease that the key's name contains.
+	// A call without a lease uses a short-lived lease while it waits. Once the call holds the lock,
+	// its key is attached to the lease whose ID is in the key's name.
 	onOwnLease := func(r *clientv3.GetResponse) bool {
 		kv := r.Kvs[len(r.Kvs)-1]
 		return kv.Lease == waitkey.Owner(string(kv.Key))

@@ -14,10 +14,12 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// withdrawTimeout bounds how long a stopping member waits for its waiters to delete their keys.
+// withdrawTimeout bounds how long a stopping member waits for pending Lock and Campaign calls to
+// delete their keys.
 const withdrawTimeout = 2 * time.Second
 
-// waiters tracks the Lock and Campaign calls of a member, so that it can end them before it stops.
+// waiters tracks the Lock and Campaign calls of a member, so that the member can end them before it
+// stops.
 type waiters struct {
 	// lasting returns a context whose credentials stay valid when other users or roles change.
 	lasting func(context.Context) (context.Context, error)
@@ -34,7 +36,7 @@ func newWaiters(lasting func(context.Context) (context.Context, error)) *waiters
 	return w
 }
 
-// stop cancels the calls, rejects new ones, and waits until they have returned.
+// stop cancels the running calls, rejects new ones, and waits for the cancelled calls to return.
 func (w *waiters) stop() {
 	w.mu.Lock()
 	w.cancel()
@@ -50,7 +52,7 @@ func (w *waiters) stop() {
 	}
 }
 
-// track wraps the handler of a waiting method.
+// track wraps the handler of Lock or Campaign, so that the stop method can cancel its calls.
 func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
 		w.mu.Lock()
@@ -72,7 +74,7 @@ func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
 	}
 }
 
-// withLasting returns an interceptor that first runs the interceptor next, which identifies the
+// withLasting returns an interceptor that first runs the given interceptor, which identifies the
 // caller. It then runs the handler with a context from w.lasting.
 func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -87,8 +89,8 @@ func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServer
 	}
 }
 
-// explainLostLogin replaces the error of a call whose user was deleted or changed its password
-// while the call waited.
+// explainLostLogin returns a clearer error for a call whose user was deleted, or had its password
+// changed, while the call waited. It returns other errors unchanged.
 func explainLostLogin(ctx context.Context, err error) error {
 	if status.Convert(err).Message() != status.Convert(rpctypes.ErrGRPCUserEmpty).Message() {
 		return err
@@ -125,7 +127,7 @@ type lastingStream struct {
 
 func (s lastingStream) Context() context.Context { return s.ctx }
 
-// registrar returns a registrar that adds services to r and tracks their waiting methods.
+// registrar returns a registrar that adds services to r and tracks their Lock and Campaign calls.
 func (w *waiters) registrar(r grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return trackingRegistrar{r, w}
 }

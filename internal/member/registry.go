@@ -52,8 +52,8 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 }
 
 // suspectConfig returns the policy for mass expiry: leases are kept if more than 15% of the
-// registrations, and at least 20, would expire at once. The loss of a single host never triggers
-// the policy, however many services the host has.
+// registrations, and at least 20 registrations, would expire at once. The loss of a single host
+// never triggers the policy, however many services the host has.
 func suspectConfig(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
 		Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: keep,
@@ -71,7 +71,7 @@ func watchBacklog(local server.InProcess) func(string) []httpapi.Debt {
 	}
 }
 
-// legacyReaders returns a function that lists the connected clients of release 0.1.0. The DNS
+// legacyReaders returns a function that lists the connected clients that run release 0.1.0. The DNS
 // server and SDK catalog of that release ignore operator overrides. Such clients can be recognized
 // because every 5 s they read a key that no later release reads.
 func legacyReaders(local server.InProcess) func() []string {

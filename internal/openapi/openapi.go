@@ -13,7 +13,8 @@ type object = map[string]any
 type Schemas struct {
 	// All is the document's components.schemas.
 	All map[string]any
-	// EncodedAs maps a struct with its own MarshalJSON to the struct that it writes.
+	// EncodedAs maps a struct type that has its own MarshalJSON method to the struct type that the
+	// method actually encodes.
 	EncodedAs map[reflect.Type]reflect.Type
 }
 
@@ -59,8 +60,8 @@ func (c Schemas) Of(t reflect.Type) object {
 	}
 }
 
-// addFields adds the fields of a struct, including embedded ones, to properties and returns the
-// names of the required ones.
+// addFields adds the fields of a struct, including embedded ones, to the properties object. It
+// returns the names of the required fields.
 func (c Schemas) addFields(t reflect.Type, properties object) (required []string) {
 	for f := range t.Fields() {
 		if f.Anonymous {

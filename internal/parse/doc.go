@@ -2,5 +2,5 @@
 // and requests, such as 5 or 5s, 2MiB, yes and "a, b,". internal/config applies it to the flags of
 // all commands.
 //
-// Errors describe the expected form. The caller adds the source and the value.
+// Errors describe the expected form. The caller adds the value and where it came from.
 package parse

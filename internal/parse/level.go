@@ -8,7 +8,8 @@ import (
 
 var errLevel = errors.New("expected debug, info, warn or error")
 
-// Level parses the name of a log level. etcd's levels above error map to error.
+// Level parses the name of a log level. etcd's levels that are more severe than "error" are treated
+// as "error".
 func Level(s string) (slog.Level, error) {
 	switch strings.ToLower(strings.TrimSpace(s)) {
 	case "debug":

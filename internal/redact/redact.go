@@ -21,8 +21,8 @@ var (
 	bareUserInfo = regexp.MustCompile(`[^\s"/:@]+:[^\s"/]+@([\w.-]+|\[[\w:.]+\])(:\d|/)`)
 )
 
-// URL returns one URL, path or address without its user information, query and fragment. The
-// argument need not be valid.
+// URL returns s, which is a single URL, path or address, without its user information, query and
+// fragment. The argument need not be valid.
 func URL(s string) string {
 	if scheme, rest, ok := strings.Cut(s, "://"); ok && !strings.ContainsAny(scheme, "?#") {
 		// A password may contain any character, so a URL that does not parse may still have one.
@@ -59,7 +59,7 @@ func Text(s string) string {
 // minSecret is the length below which a value is too common to be removed from text.
 const minSecret = 6
 
-// Values replaces each occurrence of the values in s. It leaves very short values alone.
+// Values redacts each occurrence of the given values in s. It leaves very short values alone.
 func Values(s string, values []string) string {
 	values = slices.Clone(values)
 	slices.SortFunc(values, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
@@ -71,7 +71,8 @@ func Values(s string, values []string) string {
 	return s
 }
 
-// Secrets returns the query of u and its values, encoded and decoded, for [Values].
+// Secrets returns the strings in u that [Values] should redact: the query, the fragment, and each
+// query value in both encoded and decoded form.
 func Secrets(u *url.URL) []string {
 	secrets := []string{u.RawQuery, u.Fragment}
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {

@@ -1,5 +1,6 @@
-// Package relaylimit lets a process that calls members on behalf of its own clients reserve memory
-// for a reply before receiving it. gRPC would otherwise read any number of large replies at once.
+// Package relaylimit is for processes that call members on behalf of their own clients. It lets
+// such a process reserve memory for a reply before receiving it. gRPC would otherwise read any
+// number of large replies at once.
 //
 // A call is first made with a small size limit. gRPC rejects a larger reply after reading its
 // length prefix, and the call is repeated once the memory is reserved. A small reply therefore
@@ -39,8 +40,9 @@ type limiter struct {
 // one read at a time may receive a reply of up to a quarter of b's limit without a reservation.
 func DialOptions(b *budget.Budget) []grpc.DialOption {
 	l := &limiter{budget: b}
-	// gRPC widens a stream's window only for a message that is being read, and replenishes the
-	// connection's window on arrival. An unread stream therefore does not delay other streams.
+	// gRPC widens a stream's window only for a message that is being read, but replenishes the
+	// connection's window as soon as data arrives. An unread stream therefore does not delay other
+	// streams.
 	return []grpc.DialOption{
 		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(4 << 20),
 		grpc.WithChainUnaryInterceptor(l.interceptCall), grpc.WithChainStreamInterceptor(l.interceptStream),
@@ -56,7 +58,8 @@ type client struct {
 }
 
 // ForClient returns a context whose reads and watches reserve memory in b for the given account. A
-// reservation lasts until the reply has been received; the caller must account for it from then on.
+// reservation lasts until the reply has been received. From then on, the caller must charge the
+// reply to the budget itself.
 func ForClient(ctx context.Context, b *budget.Budget, account string) context.Context {
 	c := &client{b, account}
 	return dialopt.WithResume(context.WithValue(ctx, clientKey{}, c), c.resume)
@@ -75,7 +78,8 @@ func withLimit(opts []grpc.CallOption, limit int) []grpc.CallOption {
 	return append(slices.Clip(opts), grpc.MaxCallRecvMsgSize(limit))
 }
 
-// withSlack returns the limit for repeating a call, whose reply may have grown meanwhile.
+// withSlack returns the size limit for repeating a call whose reply had the given size. It adds a
+// margin, because the reply may have grown meanwhile.
 func withSlack(size int) int { return min(size, math.MaxInt32-size/8) + size/8 }
 
 // Rejected reports whether a call failed because a message was too large.

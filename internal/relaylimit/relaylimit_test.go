@@ -25,7 +25,8 @@ import (
 
 const large = 100_000
 
-// rig is a limited client and a server. The key of each request specifies the size of its reply.
+// rig is a test fixture with a server and a client that uses this package's limits. The key of each
+// request specifies the size of its reply.
 type rig struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
@@ -77,7 +78,7 @@ func (r *rig) get(ctx context.Context, size int) error {
 	return err
 }
 
-// fill uses up the budget on the account "heavy".
+// fill uses up the budget by charging it to the account "heavy".
 func (r *rig) fill() (empty func()) {
 	a, b := r.budget.Open("heavy", nil), r.budget.Open("heavy", nil)
 	a.Charge(1 << 20)

@@ -22,8 +22,9 @@ type read struct {
 	first bool
 }
 
-// Read runs a unary call that is safe to repeat. If the reply is too large, Read calls reserve,
-// which must wait for n more bytes of the budget, and repeats the call.
+// Read runs a unary call that is safe to repeat. If the reply is too large, Read calls the reserve
+// function and then repeats the call. That function must wait until it has reserved n more bytes of
+// the budget.
 func Read(ctx context.Context, reserve func(n int) error, call func(context.Context) error) error {
 	for r, reserved := (read{small, true}), 0; ; reserved = r.limit {
 		err := call(context.WithValue(ctx, callKey{}, r))
@@ -39,7 +40,8 @@ func Read(ctx context.Context, reserve func(n int) error, call func(context.Cont
 }
 
 // ReadForClient calls Read with the account set by [ForClient]. Reads in such a context are limited
-// even without ReadForClient, but their wait for memory then counts against the call's timeout.
+// even without ReadForClient, but the time that they wait for memory then counts against the call's
+// timeout.
 func ReadForClient(ctx context.Context, call func(context.Context) error) error {
 	c := clientOf(ctx)
 	if c == nil {
@@ -72,9 +74,9 @@ type write struct {
 }
 
 // Write returns a context for a unary call that must not be repeated. When the member begins to
-// reply to the given method, the call runs await, and only then receives the reply. The size passed
-// to await is 0 unless the member has announced it. If await fails, the call drops the reply and
-// returns that error.
+// reply to the given method, the call runs the await function, and only then receives the reply.
+// The size passed to that function is 0 unless the member has announced the reply's size. If the
+// function fails, the call drops the reply and returns that error.
 //
 // A member that expects a large reply rejects the call; see grpcbudget.RoomNeeded.
 func Write(ctx context.Context, method string, await func(size int) error) context.Context {
@@ -129,9 +131,9 @@ func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientCo
 	}
 	if header, _ := s.Header(); header != nil { // if Header fails, RecvMsg reports the error
 		if err := w.await(grpcbudget.AnnouncedSize(header)); err != nil {
-			// Sending a second request ends the stream synchronously. Canceling would fill in the
-			// call's options only later, so the caller could conclude that the write was never
-			// sent.
+			// End the stream by sending a second request, which gRPC rejects synchronously. After a
+			// cancellation, gRPC would fill in the results of the call's options only later, so the
+			// caller could conclude that the write was never sent.
 			_ = s.SendMsg(request)
 			return err
 		}

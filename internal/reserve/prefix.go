@@ -3,7 +3,8 @@ package reserve
 import "bytes"
 
 // A prefix quota has a margin above its limit, like the reserve above the store's quota. The margin
-// admits failures, drains, and the writes that consumers need to empty a queue.
+// admits writes that record failures or drain instances, and the writes that consumers need to
+// empty a queue.
 
 // The smallest margins of a prefix quota.
 const (
@@ -12,7 +13,8 @@ const (
 )
 
 // maxRecordGrowth is how much one exempt write may enlarge an instance's record or a link's cursor.
-// A change of state fits; new metadata is an ordinary write.
+// It is enough for a change of state. A write that adds more, such as new metadata, counts as an
+// ordinary write.
 const maxRecordGrowth = 1 << 10
 
 // Margin returns how far a write of class c may raise a prefix's usage above base.
@@ -35,9 +37,9 @@ type Growth struct {
 	Token bool  // the key will have a lease and an empty value
 }
 
-// Class returns the class of the put for prefix quotas; exists reports whether a key exists before
-// the write. If moved is true, the class applies only if the transaction deletes another key of the
-// same quota in exchange.
+// Class returns the class of the put for prefix quotas. The exists function reports whether a key
+// exists before the write. If the result moved is true, the class applies only if the transaction
+// deletes another key under the same quota in exchange.
 func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
 	if g.Bytes > MaxPut {
 		return None, false
@@ -58,7 +60,8 @@ func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
 	case g.Token && containsAny(g.Key, "/marks/", "/present/", "/waiting/", "/keepers/"):
 		return Operator, false
 	case containsAny(g.Key, "/held/work/"):
-		// Claims of queue items get a higher class than the records of failed attempts.
+		// A claim of a queue item gets a higher class than the record of a failed attempt to
+		// process the item.
 		return Operator, g.New
 	case containsAny(g.Key, "/ready/", "/held/", "/dead/"):
 		return Status, g.New

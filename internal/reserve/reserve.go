@@ -1,5 +1,6 @@
 // Package reserve defines which writes may use the reserve, which is the space that members allow
-// above the quota. The reserve lets failures and drains reach the registry while the store is full.
+// above the store's quota. The reserve lets health failures and drains be recorded in the registry
+// while the store is full.
 //
 // Members apply these rules to the replicated log from feature level 3 on. Changing a rule changes
 // the result of old log entries, and therefore needs a new feature level.
@@ -13,9 +14,9 @@ type Class uint8
 const (
 	// None is the class of ordinary writes, which stop at the quota.
 	None Class = iota
-	// Status is the class of health reports, changes to registered instances, and links' cursors
-	// and locks. They may use three quarters of the reserve, so that flapping checks leave space
-	// for operators' writes.
+	// Status is the class of health reports, changes to registered instances, and the cursors and
+	// locks of data centre links. These writes may use three quarters of the reserve, so that
+	// flapping checks leave space for operators' writes.
 	Status
 	// Operator is the class of overrides, their notes and their leases. They may use the whole
 	// reserve.
@@ -67,8 +68,8 @@ func OfKey(key []byte) (c Class, overwriteOnly bool) {
 	return None, false
 }
 
-// ofCursor implements OfKey for the keys of links. It recognizes a cursor by a path that has depth
-// segments followed by "/cursor".
+// ofCursor implements OfKey for the keys of data centre links. A path names a cursor if it consists
+// of as many segments as the depth argument says, followed by "/cursor".
 func ofCursor(path []byte, depth int) (c Class, overwriteOnly bool) {
 	if bytes.Count(path, []byte("/")) == depth && bytes.HasSuffix(path, []byte("/cursor")) {
 		return Status, true
@@ -76,8 +77,9 @@ func ofCursor(path []byte, depth int) (c Class, overwriteOnly bool) {
 	return None, false
 }
 
-// leaseTag is the upper 32 bits of the lease IDs that may be granted from the reserve. A grant
-// names no key, so only its ID can distinguish an override's lease from any other.
+// leaseTag is the upper 32 bits of the lease IDs that may be granted from the reserve. A request to
+// grant a lease names no key, so only the lease ID can distinguish an override's lease from any
+// other.
 const leaseTag = 0x6d757374
 
 // LeaseID returns the nth lease ID that may be granted from the reserve.

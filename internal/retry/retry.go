@@ -33,7 +33,8 @@ func Jittered(first, limit time.Duration) Backoff {
 // themselves. A negative n is treated as 0.
 func (b Backoff) Delay(n int) time.Duration {
 	d := b.Max
-	if n = max(n, 0); b.First <= b.Max>>n { // shifting Max instead of First cannot overflow
+	// shift Max right, because shifting First left could overflow
+	if n = max(n, 0); b.First <= b.Max>>n {
 		d = b.First << n
 	}
 	return b.jitter(d)

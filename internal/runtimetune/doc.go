@@ -6,8 +6,8 @@
 //
 // A request passes through about six goroutines. With idle processors, each handoff wakes a thread
 // that finds no work, and those wake-ups cost more than the request. With one processor, the
-// request runs on one thread. Blocking system calls, such as the log's sync, still get their own
-// threads.
+// request runs on one thread. Blocking system calls, such as syncing the write-ahead log, still get
+// their own threads.
 //
 // On one processor, a short request can wait behind a long one for up to Go's 10 ms time slice.
 // That is too long for DNS, so light mode keeps a second processor for a minute after each DNS
@@ -18,9 +18,9 @@
 // runs on one processor for up to two ticks. When a member becomes idle, it returns free memory to
 // the operating system.
 //
-// The garbage headroom is a fixed size rather than Go's multiple of the live heap. A multiple would
-// cause a collection every few milliseconds with a small heap, and gigabytes of garbage with a
-// large one.
+// The headroom, which is the garbage allowed before a collection, is a fixed size rather than Go's
+// multiple of the live heap. A multiple would cause a collection every few milliseconds with a
+// small heap, and gigabytes of garbage with a large one.
 //
 // While clients hold much of the memory budget, a soft memory limit reduces garbage
 // (Governor.Squeeze).

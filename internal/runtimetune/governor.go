@@ -11,7 +11,7 @@ import (
 const (
 	busyShare  = 0.9 // fraction of one core
 	idleShare  = 0.05
-	stillShare = 0.01 // ticks and heartbeats alone stay below it
+	stillShare = 0.01 // a member that only handles ticks and heartbeats stays below this
 	// busyQueue is the number of runnable goroutines that indicates load. It detects load even if
 	// competing programs keep the member from using a whole core.
 	busyQueue = 16
@@ -19,7 +19,7 @@ const (
 	// second. It detects bursts that fall between ticks.
 	busyGarbage = 40 << 20
 	calmTime    = 2 * time.Second
-	urgentTime  = time.Minute // how long an urgent request keeps a second processor
+	urgentTime  = time.Minute // how long a second processor is kept after an urgent request
 )
 
 // policy decides the mode.
@@ -37,8 +37,8 @@ func (p *policy) observe(elapsed, cpu time.Duration, runnable, allocated uint64)
 // A quietPeriod is how long CPU use has stayed below a fraction of one core.
 type quietPeriod time.Duration
 
-// reached updates l with the latest usage. It returns true only at the moment when l reaches
-// calmTime.
+// reached updates l with the latest CPU usage. The share argument is the fraction of one core above
+// which the period restarts. The result is true only for the call in which l reaches calmTime.
 func (l *quietPeriod) reached(share float64, elapsed, cpu time.Duration) bool {
 	before := *l
 	if *l += quietPeriod(elapsed); float64(cpu) > share*float64(elapsed) {
@@ -64,8 +64,8 @@ func (u *urgency) observe(elapsed time.Duration, count uint64) bool {
 
 // A Governor switches between the modes. It starts in busy mode.
 type Governor struct {
-	// Urgent counts the requests that must not wait behind other work. It may be nil. Set it before
-	// Start.
+	// Urgent returns the total number of requests so far that must not wait behind other work. It
+	// may be nil. Set it before Start.
 	Urgent func() uint64
 
 	ownsProcs bool
@@ -119,8 +119,8 @@ func (g *Governor) Tick() {
 		g.light, g.urgent = light, urgent
 		g.apply()
 	}
-	// Under light load, do not return the normal garbage headroom to the system. Requests would
-	// need the memory again, and would only be delayed.
+	// Under light load, do not return the memory of the normal garbage headroom to the operating
+	// system. Requests would need that memory again, so returning it would only delay them.
 	idle, still := g.idle.reached(idleShare, elapsed, used), g.still.reached(stillShare, elapsed, used)
 	if g.heap != nil && (still || idle && reclaimable() > 2*lightHeadroom) {
 		g.heap.returnGarbage()
@@ -135,8 +135,8 @@ func (g *Governor) apply() {
 	case g.light:
 		runtime.GOMAXPROCS(1)
 	default:
-		// Use two processors even on one core. With one, reads wait during each log sync, which
-		// costs 10 to 24 % of the throughput.
+		// Use two processors even on one core. With one processor, read requests have to wait
+		// during each log sync, which costs 10 to 24 % of the throughput.
 		if runtime.SetDefaultGOMAXPROCS(); runtime.GOMAXPROCS(0) < 2 {
 			runtime.GOMAXPROCS(2)
 		}

@@ -10,19 +10,20 @@ import (
 )
 
 const (
-	// A put allocates about 1.5 KB, and a collection has little to trace because the store has no
-	// pointers. This headroom causes a collection of a few milliseconds every 40,000 puts. 96 MiB
-	// was no faster.
+	// busyHeadroom is how much garbage may accumulate between collections in busy mode. A put
+	// allocates about 1.5 KB, so there is a collection every 40,000 puts. It takes only a few
+	// milliseconds, because the store has no pointers to trace. A headroom of 96 MiB was no faster.
 	busyHeadroom  = 64 << 20
 	lightHeadroom = 16 << 20
 )
 
 // heap adjusts GOGC after each collection, so that the next cycle has the mode's headroom.
 type heap struct {
-	mu        sync.Mutex
-	light     bool
-	percent   int
-	allocated uint64 // total bytes allocated when memory was last returned
+	mu      sync.Mutex
+	light   bool
+	percent int
+	// total bytes allocated at the time when memory was last returned to the system
+	allocated uint64
 
 	ownsLimit     bool // GOMEMLIMIT is not set
 	limited       bool

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// squeezedMemory is the lowest memory limit that Squeeze sets for the runtime. Together with
-	// the program's code, it stays within the 256 MiB that a member needs besides its data.
+	// squeezedMemory is the lowest memory limit that Squeeze sets for the runtime. This limit plus
+	// the program's code fits in the 256 MiB that a member needs in addition to its data.
 	squeezedMemory = 192 << 20
 	squeezeTime    = 5 * time.Second
 )
@@ -41,9 +41,9 @@ func (h *heap) limitLocked() {
 	}
 }
 
-// memoryLimit returns the soft memory limit for a live heap. The limit is always well above the
-// memory in use, so that the collector does not thrash. The second argument is the runtime's memory
-// outside heap objects, such as stacks.
+// memoryLimit returns the soft memory limit for a live heap of the given size. The limit is always
+// well above the memory in use, so that the collector does not thrash. The second argument is the
+// runtime's memory outside heap objects, such as stacks.
 func memoryLimit(live, other int64) int64 {
 	const leastHeadroom = 32 << 20
 	return max(squeezedMemory, other+live+max(leastHeadroom, live/6))

@@ -27,14 +27,14 @@ const (
 	maxWaiting            = 4096 // per user
 )
 
-// Gate limits the logins that a proxy forwards. A member throttles by user and address, so one
-// client's guesses would otherwise lock the user out for all clients of the proxy. A password
-// counts as verified if it is in the proxy's configuration or the cluster has accepted it. Logins
-// with a verified password run immediately, and all others wait in a queue per user. A Gate is safe
-// for concurrent use.
+// Gate limits the logins that a proxy forwards. A member throttles logins by user and address.
+// Without the gate, one client that guesses passwords would lock the user out for all clients of
+// the proxy. A password counts as verified if it is in the proxy's configuration or the cluster has
+// accepted it. Logins with a verified password run immediately, and all others wait in a queue per
+// user. A Gate is safe for concurrent use.
 type Gate struct {
 	configured func(name, password string) bool
-	accepted   *fairshare.Table[string, struct{}] // by digest
+	accepted   *fairshare.Table[string, struct{}] // verified passwords, keyed by Digest
 
 	mu     sync.Mutex
 	queues map[string]*queue // by user, while in use
@@ -46,8 +46,8 @@ type queue struct {
 	last   error // the result of the latest login; guarded by Gate.mu
 }
 
-// NewGate returns a gate. If configured is not nil, it reports whether a password is in the proxy's
-// own configuration.
+// NewGate returns a gate. The function argument, which may be nil, reports whether a password is in
+// the proxy's own configuration.
 func NewGate(configured func(name, password string) bool) *Gate {
 	return &Gate{configured: configured, accepted: fairshare.NewTable[string, struct{}](maxVerified), queues: map[string]*queue{}}
 }
@@ -94,8 +94,8 @@ func (g *Gate) Do(ctx context.Context, name, password string, login func() error
 	return err
 }
 
-// acquire waits for a slot. It gives up if the logins ahead are failing, or shortly before the
-// deadline, because the caller would mistake a timeout for an outage.
+// acquire waits for a slot. It gives up if the logins ahead of it are failing. It also gives up
+// shortly before the deadline of ctx, because the caller would mistake a timeout for an outage.
 func (g *Gate) acquire(ctx context.Context, l *queue) error {
 	select {
 	case l.slots <- struct{}{}:
@@ -109,8 +109,8 @@ func (g *Gate) acquire(ctx context.Context, l *queue) error {
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	// The check runs on a timer, because leaving the select below would lose this login's position
-	// in the queue.
+	// Check from a timer whether the logins ahead are failing. Leaving the select below to check
+	// would lose this login's position in the queue.
 	var check func()
 	check = func() {
 		if g.isFailing(l) {

@@ -55,8 +55,8 @@ type Login struct {
 // Account serializes the logins of one user. It is safe for concurrent use.
 type Account struct {
 	slot chan struct{}
-	// rejected is the last login if it was rejected, and otherwise nil. It is written only while
-	// slot is held.
+	// rejected describes the last login if that login was rejected, and is nil otherwise. It is
+	// written only while the slot field is held.
 	rejected atomic.Pointer[rejection]
 }
 

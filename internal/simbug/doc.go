@@ -5,8 +5,8 @@
 //
 //	if simbug.On(simbug.SkipSync) { return nil }
 //
-// A hook is an if statement without else whose condition begins with the call, so deleting the
-// statement leaves the plain product code. A test enforces this form.
+// Such a statement is called a hook. It has no else branch, and its condition begins with the call
+// of On, so deleting the statement leaves the plain product code. A test enforces this form.
 //
 // Without the build tag simbugs, On is constant false and the compiler removes the hooks, so
 // released binaries contain none. With the tag, one bug at a time can be enabled. core/simtest must
@@ -29,7 +29,7 @@ const (
 	SkipDirSync Bug = "skip-dir-sync"
 	// the old log is kept after a crash between installing a checkpoint and resetting the log
 	LogNotReset Bug = "log-not-reset"
-	// entries that the older checkpoint needs are released
+	// log entries that the older checkpoint needs are deleted
 	ReleaseTooMuch  Bug = "release-too-much"
 	RotInCheckpoint Bug = "rot-in-checkpoint" // a checkpoint's digest is not verified
 	// a log segment's end is not synced before the next one begins
@@ -40,7 +40,7 @@ const (
 	TailUnsynced      Bug = "tail-unsynced"
 	OneCheckpoint     Bug = "one-checkpoint"     // no older checkpoint is kept as a fallback
 	InstallUnverified Bug = "install-unverified" // a checkpoint from the leader is not verified
-	// the start counter is not synced, so command IDs are reused
+	// the file that counts a member's starts is not synced, so command IDs are reused
 	StartsForgotten Bug = "starts-forgotten"
 	RotInLog        Bug = "rot-in-log" // a log batch's checksum is not verified
 
@@ -58,16 +58,16 @@ const (
 	// Reads.
 
 	NoReadBarrier Bug = "no-read-barrier" // a linearizable read skips the read barrier
-	// a sole voter confirms reads before its term's first entry
+	// a sole voter confirms reads before the first entry of its term is committed
 	ReadBeforeTerm Bug = "read-before-term"
-	// the response to an abandoned read index request confirms the next batch (20418)
+	// the response to an abandoned read index request confirms the next batch of reads (20418)
 	OldReadIndex Bug = "old-read-index"
-	ReusedReadID Bug = "reused-read-id" // read batch IDs restart with each process
+	ReusedReadID Bug = "reused-read-id" // the IDs of read index requests are reused
 	// a member serves local reads before it has caught up after starting
 	ServeEarly   Bug = "serve-early"
 	RestoreEarly Bug = "restore-early" // a checkpoint counts as applied before it is loaded
 
-	// Membership.
+	// Membership. A "change" is a membership change.
 
 	LearnerVotes   Bug = "learner-votes"   // a learner is added to raft as a voter
 	LearnerReads   Bug = "learner-reads"   // a learner skips the read barrier
@@ -81,7 +81,7 @@ const (
 	ChangeAtProposal Bug = "change-at-proposal" // the leader applies a change when it proposes it
 	// a change is acknowledged when it has been proposed
 	ChangeAckEarly Bug = "change-ack-early"
-	// a change is acknowledged while the remaining members could still forget its commit
+	// a change is acknowledged while the remaining members could still forget that it was committed
 	ChangeUnconfirmed Bug = "change-unconfirmed"
 	ChangeToldRefused Bug = "change-told-refused" // a change is proposed but reported as rejected
 	// a duplicate of a forwarded change is proposed again
@@ -102,19 +102,20 @@ const (
 	MoveUnseen Bug = "move-unseen"
 	// member names that are in the log but not yet applied are not reported to a joining member
 	VouchEarly Bug = "vouch-early"
-	// a joining member accepts its ID from the first member that responds
+	// a joining member uses its member ID although no majority of the voters has confirmed the ID
 	JoinUnvouched Bug = "join-unvouched"
 	// a linearizable read is served before its read index is applied
 	ReadUnapplied Bug = "read-unapplied"
 	// leases expire while renewals cannot be processed
 	ClockRunsOn    Bug = "clock-runs-on"
 	ClaimForgotten Bug = "claim-forgotten" // two hosts can claim the same member ID in turn
-	// an initial member that never published its name bootstraps again although peers have
-	// contacted it
+	// an initial member that never published its name bootstraps again, although its peers have
+	// already been in contact with it
 	MetForgotten Bug = "met-forgotten"
 	// a member that bootstrapped alone ignores probes from an older cluster
 	FoundAgain Bug = "found-again"
-	// a bootstrap is aborted if a previous cluster still responds at the URLs of unstarted members
+	// a bootstrap is aborted if a previous cluster still responds at the URLs of members that have
+	// not started yet
 	OlderStops Bug = "older-stops"
 	// the last remaining member serves reads before applying the removed member's writes
 	SoloEarly Bug = "solo-early"
@@ -166,9 +167,9 @@ const (
 	// a watcher is cancelled for a compaction that did not happen
 	CancelEarly Bug = "cancel-early"
 
-	// Leases.
+	// Leases. A suspect lease is one that is kept past its TTL because many expired at once.
 
-	// a renewal succeeds although the expiry is in the log (20590)
+	// a renewal succeeds although the lease's expiry is already in the log (20590)
 	RenewExpiring    Bug = "renew-expiring"
 	RenewUnconfirmed Bug = "renew-unconfirmed" // a deposed leader keeps renewing leases
 	// a deposed leader keeps expiring leases by forwarding expiries to the new leader (15247)
@@ -195,7 +196,8 @@ const (
 const (
 	// a lease that is no longer suspect keeps its suspect deadline
 	TrustUntimed Bug = "trust-untimed"
-	// a leader that was deposed while clearing a lease's suspect state never clears one again
+	// a leader that was deposed while clearing a lease's suspect state never clears the suspect
+	// state of any lease again
 	TrustStuck Bug = "trust-stuck"
 	// a leader with a stalled disk transfers leadership to an unreachable member
 	AbsentLeads    Bug = "absent-leads"
@@ -215,9 +217,9 @@ const (
 	RemovalUnmoved Bug = "removal-unmoved"
 	// a host's instances stay drained after the drain has ended
 	HostStaysDrained Bug = "host-stays-drained"
-	// a re-registration without health keeps the previous health
+	// an instance that is registered again without a health status keeps its previous status
 	OldHealthStays Bug = "old-health-stays"
-	// instances stay suspect after their lease has been renewed
+	// instances stay marked as suspect after their lease has been renewed
 	SuspectForGood Bug = "suspect-for-good"
 	// a cached negative answer survives the creation of the name
 	DenialStands Bug = "denial-stands"

@@ -15,11 +15,11 @@ import (
 // Direct returns a TCP connection whose reads and small writes bypass the scheduler's system call
 // bookkeeping. Other connections are returned unchanged.
 //
-// Sockets never block, but package net marks each call as potentially blocking. In an idle process
-// that wakes the runtime's monitor thread, which then polls every 20 µs until the process is idle
-// again. The monitor also preempts goroutines, so with Direct a long computation after an idle
-// period may keep its processor until the next timer fires. That is at most one raft tick if the
-// reader wakes the ticker (see internal/idleticker).
+// Sockets never block, but package net marks each call as potentially blocking. In an idle process,
+// such a call wakes the runtime's monitor thread, which then polls every 20 µs until the process is
+// idle again. Direct lets the monitor sleep. However, the monitor also preempts goroutines, so a
+// long computation after an idle period may keep its processor until the next timer fires. That
+// takes at most one raft tick if the reader wakes the ticker (see internal/idleticker).
 func Direct(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
@@ -35,8 +35,8 @@ func Direct(c net.Conn) net.Conn {
 	return d
 }
 
-// directWrite is the largest write that bypasses the scheduler. Writes up to this size finish too
-// quickly for a processor handoff to help.
+// directWrite is the largest write that bypasses the scheduler. Writes up to this size finish so
+// quickly that handing the processor to another goroutine would not help.
 const directWrite = 16 << 10
 
 type direct struct {

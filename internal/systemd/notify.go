@@ -24,9 +24,9 @@ func Notify(log *slog.Logger, state string) {
 	}
 }
 
-// Watch sends a watchdog notification each time alive returns nil, until ctx is done. If alive
-// hangs, the notifications stop and systemd restarts the process. Watch returns immediately if the
-// unit has no WatchdogSec.
+// Watch sends a watchdog notification each time the alive function returns nil, until ctx is done.
+// If that function hangs, the notifications stop and systemd restarts the process. Watch returns
+// immediately if the unit has no WatchdogSec.
 func Watch(ctx context.Context, log *slog.Logger, alive func(context.Context) error) {
 	timeout, err := daemon.SdWatchdogEnabled(false)
 	if err != nil {

@@ -27,7 +27,7 @@ const releaseTime = 2 * time.Second
 type Store struct {
 	log       *slog.Logger
 	notify    string              // systemd's socket
-	inherited map[string]*os.File // not claimed yet
+	inherited map[string]*os.File // inherited sockets that have not been claimed yet
 	released  time.Time
 }
 
@@ -43,8 +43,8 @@ func Inherit(log *slog.Logger) Store {
 // Keeps reports whether sockets may outlive the process.
 func (s *Store) Keeps() bool { return s.notify != "" }
 
-// Listen returns a "tcp" or "unix" listener. purpose, such as a flag's name, identifies the socket
-// across restarts. A socket file gets the given mode.
+// Listen returns a "tcp" or "unix" listener. The purpose argument, such as a flag's name,
+// identifies the socket across restarts. A socket file gets the given mode.
 func (s *Store) Listen(purpose, network, address string, mode fs.FileMode) (net.Listener, error) {
 	if network != "unix" {
 		return open(s, purpose+" tcp "+address, net.FileListener, func() (net.Listener, error) { return net.Listen(network, address) })

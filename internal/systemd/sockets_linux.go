@@ -25,8 +25,8 @@ func deposit(notify, name string, socket syscall.Conn) error {
 	return errors.Join(err, sent, syscall.Close(sender))
 }
 
-// shorten returns a name for path that fits a socket address. The name is valid until done is
-// called.
+// shorten returns an equivalent of path that is short enough for a Unix socket address. The result
+// is valid until done is called.
 func shorten(path string) (short string, done func()) {
 	if len(path) >= len(syscall.RawSockaddrUnix{}.Path) {
 		if dir, err := os.Open(filepath.Dir(path)); err == nil {

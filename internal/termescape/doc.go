@@ -1,12 +1,12 @@
 // Package termescape escapes user-supplied text for terminals and logs. Any client with write
-// access chooses names, reasons and keys, and their control characters could change colours, erase
-// output, set the window title, reverse the text direction or forge a line.
+// access can choose names, reasons and keys. Control characters in such text could change colours,
+// erase output, set the window title, reverse the text direction or forge a line.
 //
 // # Main functions
 //
-// Text escapes a string to one line. Lines keeps its line breaks. Fprintf applies Text to each
-// argument. JSON escapes an encoder's output without changing its meaning, and Log escapes a whole
-// log.
+// [Text] escapes a string so that it stays on one line. [Lines] is similar, but keeps line breaks.
+// [Fprintf] applies Text to each argument. [JSON] escapes an encoder's output without changing its
+// meaning, and [Log] escapes a whole log.
 //
 // # Concurrency
 //

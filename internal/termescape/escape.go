@@ -59,7 +59,8 @@ func wrapArgs(args []any) {
 	for i, a := range args {
 		switch a.(type) {
 		case int, int64, uint64, bool, float64:
-			// need no escaping, and an int may be the operand of a * width
+			// These types need no escaping. An int must also stay unwrapped, because it may be the
+			// operand of a * width.
 		default:
 			args[i] = argument{a}
 		}

@@ -1,5 +1,6 @@
 // Package trustedexec runs commands from configuration files. Only a file that root controls may
-// name one: ReadFile reports whether a file qualifies, and Run runs a command without a shell.
+// specify a command. ReadFile reports whether a file qualifies, and Run runs a command without a
+// shell.
 package trustedexec
 
 import (
@@ -29,7 +30,7 @@ type File struct {
 // ReadFile reads a file of at most 4 MiB.
 func ReadFile(path string) (File, error) {
 	// Check the path before opening the file. If the check passes, only root can change what the
-	// path refers to in between.
+	// path refers to between the check and the open.
 	untrusted := checkRootOwned(path)
 	f, err := os.Open(path)
 	if err != nil {

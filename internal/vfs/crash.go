@@ -37,8 +37,8 @@ func (m CrashMode) String() string {
 }
 
 // Crash returns the file system as it would be after a power cut, with all contents durable and no
-// locks held. It does not change the contents of m, which may be crashed again. Equal seeds give
-// equal results.
+// locks held. It does not change the contents of m, so it may be called on m again. The same seed
+// for rng gives the same result.
 func (m *Mem) Crash(rng *rand.Rand, mode CrashMode) *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -143,7 +143,8 @@ func (c *crash) file(f *memFile) *memFile {
 	return out
 }
 
-// sectors mixes durable and current pages sector by sector.
+// sectors returns the pages of f after the crash. Each sector comes from either the durable or the
+// current contents.
 func (c *crash) sectors(f *memFile, size int64) []*page {
 	out := make([]*page, pages(size))
 	copy(out, f.durable)

@@ -6,7 +6,7 @@
 //   - OS uses the operating system's files.
 //   - Mem is an in-memory file system whose Crash method simulates a power cut. Only contents
 //     synced by File.Sync and names synced by FS.SyncDir are certain to survive. Depending on the
-//     mode, whole or partial 512-byte sectors of the rest survive too.
+//     crash mode, whole or partial 512-byte sectors of unsynced data survive too.
 //   - Fault wraps another FS to count operations and to fail, shorten, stall or corrupt them.
 //
 // # Durability contract

@@ -98,7 +98,8 @@ type Fault struct {
 	counts [numKinds]atomic.Int64
 }
 
-// NewFault wraps inner; inject may be nil for counting only.
+// NewFault returns a Fault that wraps the given file system. If the injector is nil, the Fault only
+// counts operations.
 func NewFault(inner FS, inject func(Op) error) *Fault {
 	return &Fault{inner: inner, inject: inject}
 }

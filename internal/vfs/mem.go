@@ -42,8 +42,8 @@ func (m *Mem) SetCapacity(bytes int64) {
 	m.mu.capacity = bytes
 }
 
-// Kill simulates the death of the process: it releases all locks and keeps all writes. Unlike after
-// Crash, unsynced writes may still be lost later.
+// Kill simulates the death of the process: it releases all locks and keeps all writes. Unlike
+// Crash, it does not make the kept writes durable, so a later crash may still lose unsynced ones.
 func (m *Mem) Kill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -82,8 +82,8 @@ func (f osFile) Preallocate(size int64) error {
 	if err != nil || done {
 		return err
 	}
-	// The system cannot reserve space, so write zeros. Later writes within size must neither run
-	// out of space nor change the file's size.
+	// The system cannot reserve space, so write zeros. Later writes within the preallocated size
+	// must neither run out of space nor change the file's size.
 	zeros := make([]byte, min(size-have, 1<<20))
 	for off := have; off < size; {
 		n, err := f.WriteAt(zeros[:min(size-off, int64(len(zeros)))], off)

@@ -16,7 +16,8 @@ func syncData(f *os.File) error {
 	}
 }
 
-// allocate reserves the range [from, to). done is false if the file system does not support that.
+// allocate reserves disk space for the byte range [from, to) of f. The result done is false if the
+// file system does not support reserving space.
 func allocate(f *os.File, from, to int64) (done bool, err error) {
 	for {
 		err := unix.Fallocate(int(f.Fd()), 0, from, to-from)

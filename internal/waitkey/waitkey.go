@@ -13,13 +13,13 @@ import (
 )
 
 // MaxParked limits the combined size of a parked waiter's key and value. A key is parked when it is
-// moved to a short lease while it waits. Up to this size, the key may move back to its owner's
-// lease even if the store is full.
+// attached to a short-lived lease while it waits. Up to this size, the key may be attached to its
+// owner's lease again even if the store is full.
 const MaxParked = 64 << 10
 
 // Owner returns the lease ID in a waiter's key, which has the form NAME/LEASE or NAME/LEASE-NONCE.
-// It returns zero for other keys. A key that is attached to another lease may move to the returned
-// lease even while the store is full.
+// It returns zero for other keys. If the key is attached to another lease, it may be reattached to
+// the returned lease even while the store is full.
 func Owner(key string) int64 {
 	slash := strings.LastIndexByte(key, '/')
 	name, _, _ := strings.Cut(key[slash+1:], "-")
@@ -72,7 +72,7 @@ func Marked(mark string) (m Mark, ok bool) {
 
 // Signature returns the suffix that identifies the user in a mark's name. Earlier releases let any
 // user write any mark. The suffix includes the history ID, which did not exist in those releases,
-// so it cannot have been forged then.
+// so a mark that was written under them cannot have a valid suffix.
 func Signature(history, user string) string {
 	return "." + hex.EncodeToString([]byte(history+" "+user))
 }

@@ -92,7 +92,8 @@ func (d *decoder) decodeValue(v Value, field string, to reflect.Value) {
 	}
 }
 
-// splitList converts a scalar that holds a list of items to a List. It returns v if that fails.
+// splitList converts a scalar that holds a list of items to a List. It returns v unchanged if the
+// scalar cannot be parsed as a list.
 func splitList(v Value) Value {
 	items, err := parse.List(v.Text)
 	if err != nil {

@@ -12,8 +12,8 @@ const (
 	maxAddedBytes  = 8 << 20
 )
 
-// Unmarshal decodes the first document of data with YAML's own types, as the library does. It
-// applies the same limits to aliases and merge keys as Parse.
+// Unmarshal decodes the first document of data as the YAML library does, with YAML's own rules for
+// the types of scalars. It applies the same limits to aliases and merge keys as Parse.
 func Unmarshal(data []byte, out any) error {
 	if doc, ok := parseJSON(data); ok {
 		return doc.Decode(out)
@@ -39,7 +39,7 @@ func checkExpansion(doc *yaml.Node) error {
 type extent struct{ values, bytes int }
 
 type expansion struct {
-	anchors map[*yaml.Node]extent // an anchor precedes its aliases
+	anchors map[*yaml.Node]extent // sizes of the anchored nodes; an anchor precedes its aliases
 	added   extent
 }
 
@@ -54,7 +54,8 @@ func (e *expansion) measure(n *yaml.Node) (extent, error) {
 		if err != nil {
 			return size, err
 		}
-		// A merge copies its fields even if they are written in place.
+		// A merge key copies the merged fields even if they are written inline instead of through
+		// an alias.
 		if n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Tag == "!!merge" && child.Kind != yaml.AliasNode {
 			if err := e.add(child, extent{values: part.values}); err != nil {
 				return size, err

@@ -9,9 +9,9 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// parseJSON returns the nodes of data, or false if data is not valid JSON. The YAML library
-// rejects or alters some JSON: surrogate escapes, long keys, tabs, line breaks before a colon, and
-// several control characters.
+// parseJSON parses data as JSON and returns it as YAML nodes, or false if data is not valid JSON.
+// It is needed because the YAML library rejects or alters some JSON: surrogate escapes, long keys,
+// tabs, line breaks before a colon, and several control characters.
 func parseJSON(data []byte) (*yaml.Node, bool) {
 	if !json.Valid(data) || !utf8.Valid(data) {
 		return nil, false
@@ -23,7 +23,7 @@ func parseJSON(data []byte) (*yaml.Node, bool) {
 	for line, offset := 1, int64(0); ; {
 		token, err := d.Token()
 		if err != nil {
-			return doc, true // data is valid, so this is its end
+			return doc, true // data is valid JSON, so the error means end of input
 		}
 		line += bytes.Count(data[offset:d.InputOffset()], []byte("\n"))
 		offset = d.InputOffset()

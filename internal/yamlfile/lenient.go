@@ -14,7 +14,8 @@ import (
 // This file accepts input that the YAML library rejects but that has one clear meaning. Releases up
 // to 0.2.0 read such files.
 
-// marker is a private-use character that marks a repair until the file has been parsed.
+// marker is a private-use character. It marks each place where the input was repaired, until the
+// file has been parsed; see parseRepaired.
 const marker = "\U0010FFFD"
 
 var (

@@ -14,8 +14,8 @@ import (
 )
 
 // A gRPC client learns the size of a message only by receiving it. A client with a budget can
-// therefore request that a member announce sizes, and reserve memory first. Older members ignore
-// the request.
+// therefore ask a member to announce sizes in advance, so that the client can reserve memory first.
+// Older members ignore the request.
 
 const (
 	// sizeKey is the metadata key that requests announcements, and the header that carries a
@@ -24,9 +24,9 @@ const (
 	// smallKey is the metadata key that makes a member reject a write whose reply may be large.
 	smallKey  = "muster-small-reply"
 	needsRoom = "etcdserver: the write was not executed: its reply needs room for %d bytes"
-	// AnnouncementID is the watch ID of a watch response that announces a large response. The
-	// announcement's compact revision holds the size of the large response, and its header holds
-	// the revision before the first event.
+	// AnnouncementID is the watch ID of an announcement, a watch response that precedes a large
+	// one. The announcement's compact revision field holds the size of the large response. Its
+	// header holds the revision before that response's first event.
 	AnnouncementID = -2
 	// AnnounceFrom is the size above which a watch response is announced. A smaller response fits
 	// in the stream's window, so it arrives whether or not the client reads it.
@@ -61,8 +61,8 @@ func AnnouncedSize(header metadata.MD) int {
 	return 0
 }
 
-// AskForSmallReply returns a context for a write. A member refuses the write if it expects the
-// reply to be large; see RoomNeeded.
+// AskForSmallReply returns a context for a write request. With this context, a member refuses the
+// write if it expects the reply to be large; see RoomNeeded.
 func AskForSmallReply(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, smallKey, "1")
 }

@@ -39,13 +39,13 @@ func Wrap(c net.Conn) net.Conn {
 
 type conn struct {
 	net.Conn
-	writes atomic.Uint64 // incremented before and after each write, so odd during one
+	writes atomic.Uint64 // incremented before and after each write, so it is odd during a write
 	reads  atomic.Uint64 // incremented for each read in which a frame begins
 	unread atomic.Int64  // bytes of queued replies that are not charged; see TrackReply
 	// estimated memory of calls whose tiny replies are queued; see CountUnread
 	sampled    atomic.Int64
 	resetting  atomic.Bool  // whether resets is non-empty
-	wasReset   atomic.Bool  // a read may have been interrupted
+	wasReset   atomic.Bool  // reset has been called, so a read may have been interrupted
 	inProgress atomic.Int32 // len(requests)
 
 	credited time.Time // used only by the writing goroutine
@@ -105,8 +105,8 @@ const (
 	creditInterval = 100 * time.Millisecond
 )
 
-// creditSenders reports progress for all streams. They share the link, so an individual stream may
-// appear stalled although the client is reading.
+// creditSenders records progress for all streams of the connection. They share its bandwidth, so an
+// individual stream may appear stalled although the client is reading.
 func (c *conn) creditSenders() {
 	c.credited = time.Now()
 	c.mu.Lock()
@@ -175,8 +175,8 @@ func (c *conn) reset(stream uint32) {
 const resetTimeout = 2 * time.Second
 
 // abort resets a stream, and calls done after resetTimeout, by which time the stream's data has
-// been dropped. It closes the connection instead if the connection has been stuck in one write or
-// in the middle of one client frame, because that stalls all streams.
+// been dropped. If the connection was stuck for all that time in one write or in the middle of one
+// client frame, all its streams are stalled, so abort closes the connection.
 func (c *conn) abort(stream uint32, done func()) {
 	if stream == 0 {
 		_ = c.Close()
@@ -225,8 +225,8 @@ func (c *conn) remove(s *Sender) {
 	delete(c.senders, s)
 }
 
-// observe makes each DATA frame of a stream count as progress for the given Hold. A nil Hold stops
-// that.
+// observe makes each DATA frame of a stream count as progress for the given Hold. If the Hold is
+// nil, the stream is no longer observed.
 func (c *conn) observe(stream uint32, hold *budget.Hold) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

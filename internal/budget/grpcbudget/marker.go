@@ -28,7 +28,8 @@ func (m *marker) Free() {
 	}
 }
 
-// withSteps inserts a marker that calls progress after about every progressStep bytes of message.
+// withSteps inserts a marker into the message about every progressStep bytes. Each marker calls the
+// progress function when the transport frees it.
 func withSteps(message mem.BufferSlice, size int, progress func()) mem.BufferSlice {
 	if size <= progressStep {
 		return message

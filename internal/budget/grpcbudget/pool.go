@@ -6,8 +6,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// grpc-go's default pool has no buffer size between 32 KiB and 1 MiB, so a message could occupy 32
-// times the memory that it is charged for. The pool may only be replaced during initialization.
+// Replace grpc-go's default buffer pool. That pool has no buffer size between 32 KiB and 1 MiB, so
+// a message could occupy 32 times the memory that it is charged for. The pool may only be replaced
+// during initialization.
 func init() {
 	experimental.SetDefaultBufferPool(mem.NewTieredBufferPool(256, 4<<10, 8<<10, 16<<10, 32<<10, 64<<10, 128<<10, 256<<10, 512<<10, 1<<20))
 }

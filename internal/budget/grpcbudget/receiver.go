@@ -29,7 +29,7 @@ type transportStream interface {
 type Receiver struct {
 	Budget *budget.Budget
 	Codec  encoding.CodecV2
-	// MaxBytes is the size of the largest message, compressed or not.
+	// MaxBytes is the maximum size of a message, both before and after decompression.
 	MaxBytes int
 	// Account returns the account of a call. It is called only for large requests.
 	Account func(context.Context) string
@@ -79,8 +79,8 @@ func (r *Receiver) Receive(ctx context.Context, m any, single bool) (_ *budget.H
 	if compressed && (header[0] != 1 || encoding.GetCompressor(stream.RecvCompress()) == nil) {
 		return nil, status.Errorf(codes.Internal, "grpc: unexpected payload format %d with encoding %q", header[0], stream.RecvCompress())
 	}
-	// A compressed message reserves the maximum size until its real size is known. Waiting for more
-	// memory while holding some could deadlock.
+	// For a compressed message, reserve the maximum size until the real size is known. Waiting for
+	// more memory while holding some could deadlock.
 	reserved := int(size)
 	if compressed {
 		reserved = r.MaxBytes

@@ -20,9 +20,10 @@ const (
 	// adaptive window would grow to 16 MiB for each stream.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
-	// replyCopies is the factor by which a reply is charged. It covers the decoded reply, the data
-	// that a handler derives from it, and the encoded response. With a lower factor, the budget
-	// would admit further calls between receiving the reply and writing the response.
+	// replyCopies is the factor by which a reply's size is multiplied when it is charged. It covers
+	// the decoded reply, the data that a handler derives from it, and the encoded response. With a
+	// lower factor, the budget would admit further calls between receiving the reply and writing
+	// the response.
 	replyCopies = 4
 )
 
@@ -34,7 +35,7 @@ type ReplyMeter struct {
 	Converts bool
 }
 
-// DialOptions returns the options for a connection that handlers call through.
+// DialOptions returns the options for a gRPC connection on which HTTP handlers make calls.
 func (m ReplyMeter) DialOptions() []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow),
@@ -51,8 +52,8 @@ func (m ReplyMeter) unary(ctx context.Context, method string, req, reply any, cc
 	return m.received(ctx, reply, next(ctx, method, req, reply, cc, opts...))
 }
 
-// meteredCodec charges a reply before it decodes it. The server has already released its own
-// charge, so the budget would otherwise admit further calls for as long as decoding takes.
+// meteredCodec charges a reply before decoding it. The server has already released its own charge
+// for the reply, so the budget would otherwise admit further calls for as long as decoding takes.
 type meteredCodec struct {
 	encoding.CodecV2
 	meter ReplyMeter
@@ -72,7 +73,8 @@ func (m ReplyMeter) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.
 	return &meteredStream{ClientStream: s, meter: m, ctx: ctx}, nil
 }
 
-// received accounts for the outcome of a call, and returns err.
+// received charges the reply of a successful call to the budget, or records that the call was
+// refused because of overload. It returns err.
 func (m ReplyMeter) received(ctx context.Context, reply any, err error) error {
 	if err != nil {
 		if s := status.Convert(err); s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "too many requests") {

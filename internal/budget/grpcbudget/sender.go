@@ -26,8 +26,8 @@ const (
 	queueCost = 24 << 10
 	// progressStep is the unit in which progress within a message is observed.
 	progressStep = 64 << 10
-	// sharedTimeout is how long a client may make no progress before it is also charged for the
-	// bytes that it shares with other streams.
+	// sharedTimeout is how long a stream's client may make no progress. After that, the stream is
+	// also charged for the bytes that it shares with other streams.
 	sharedTimeout = 5 * time.Second
 )
 
@@ -39,32 +39,34 @@ type Sender struct {
 	ctx     context.Context
 	budget  *budget.Budget
 	account func() string
-	full    atomic.Bool // cost has reached queueCost; written under mu
+	full    atomic.Bool // whether the cost field has reached queueCost; written under mu
 
-	mu            sync.Mutex   // guards the fields below
-	hold          *budget.Hold // nil until something is charged
-	conn          *conn        // set together with the hold field; may be nil
-	reserved      int
-	queued        int // bytes of the large messages in the transport
-	shared        int // queued bytes that are charged to other streams
-	charged       int // max(reserved, withCopies(queued-shared))
-	batch         int // cost of the messages since the last marker
-	cost          int // cost of the messages in the transport that a marker tracks
-	progress      time.Time
-	deadline      *time.Timer
-	written       chan struct{} // closed when cost falls; nil unless a caller is waiting
+	mu       sync.Mutex   // guards the fields below
+	hold     *budget.Hold // nil until something is charged
+	conn     *conn        // set together with the hold field; may be nil
+	reserved int
+	queued   int // bytes of the large messages in the transport
+	shared   int // queued bytes that are charged to other streams
+	charged  int // max(reserved, withCopies(queued-shared))
+	batch    int // cost of the messages since the last marker
+	cost     int // cost of the messages in the transport that a marker tracks
+	progress time.Time
+	deadline *time.Timer
+	// closed when the cost field falls below queueCost; nil unless a caller is waiting
+	written       chan struct{}
 	pausesAllowed bool
 	dropped       bool
 }
 
-// NewSender returns the sender of the call that ctx belongs to. It calls account when it first
-// charges bytes. The caller must call Close.
+// NewSender returns the sender of the call that ctx belongs to. The sender calls the account
+// function when it first charges bytes. The caller must call Close.
 func NewSender(ctx context.Context, b *budget.Budget, account func() string) *Sender {
 	return &Sender{ctx: ctx, budget: b, account: account}
 }
 
-// DisableCompression must be called before a call sends its header. The transport would otherwise
-// queue a compressed copy of each message, which no Sender can follow.
+// DisableCompression turns off compression for the messages that a call sends. It must be called
+// before the call sends its header. The transport would otherwise queue a compressed copy of each
+// message, which no Sender can track.
 func DisableCompression(ctx context.Context) {
 	if s, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream); ok && s.RecvCompress() != "" {
 		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // fails only if the call has ended
@@ -79,8 +81,8 @@ func (s *Sender) AllowPauses() {
 	s.pausesAllowed = true
 }
 
-// Reserve waits for n bytes of memory that the caller is about to allocate. The reservation covers
-// queued messages up to that size, and lasts until Release or Close.
+// Reserve waits for n bytes of memory that the caller is about to allocate. Queued messages up to
+// that size cause no further charge. The reservation lasts until Release or Close.
 func (s *Sender) Reserve(ctx context.Context, n int) error {
 	n = s.withCopies(n)
 	s.mu.Lock()
@@ -339,8 +341,8 @@ func (s *Sender) abort() {
 	}
 }
 
-// drop releases the messages of a stream that has ended, whether or not the transport frees them.
-// A reservation stays, because the handler may still be using it.
+// drop releases the charge for the messages of a stream that has ended, whether or not the
+// transport frees them. A reservation stays, because the handler may still be using it.
 func (s *Sender) drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -356,8 +358,8 @@ const (
 	connAllowance = 64 << 10
 )
 
-// TrackReply is Track for the reply of a unary call that has made no reservation. It also charges
-// a small reply if many are queued on the connection.
+// TrackReply is like [Sender.Track] for the reply of a unary call that has made no reservation. It
+// also charges a small reply if many small replies are queued on the connection.
 func TrackReply(ctx context.Context, b *budget.Budget, account func() string, reply mem.BufferSlice) mem.BufferSlice {
 	size := reply.Len()
 	if size <= Tiny {

@@ -13,12 +13,12 @@ const (
 	// callOverhead is the approximate memory that the transport uses for a call until its reply is
 	// written.
 	callOverhead = 2 << 10
-	// cloggedBytes is the total memory of calls with unwritten replies at which a connection counts
-	// as clogged.
+	// A connection counts as clogged once its calls with unwritten replies use cloggedBytes of
+	// memory in total.
 	cloggedBytes = 12 << 20
 )
 
-// Sampled randomly reports whether a unary reply should be passed to CountUnread. Tiny replies are
+// Sampled decides at random whether a unary reply should be passed to CountUnread. Tiny replies are
 // too frequent to track individually.
 func Sampled() bool { return rand.N(sampleRate) == 0 }
 

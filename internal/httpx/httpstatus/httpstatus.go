@@ -22,9 +22,9 @@ type Rule struct {
 	Status int
 }
 
-// common holds the rules that apply to all routes. It has none for compacted or future revisions: a
-// route that takes a revision checks it itself, and any other revision was chosen by the server, so
-// a retry chooses a new one.
+// common holds the rules that apply to all routes. There is no rule for compacted or future
+// revisions. A route that accepts a revision from the client checks that revision itself. Any other
+// revision was chosen by the server, which chooses a new one when the client retries.
 var common = []Rule{
 	{sdk.ErrUnauthenticated, http.StatusUnauthorized},
 	{rpctypes.ErrGRPCAuthOldRevision, http.StatusUnauthorized},
@@ -39,8 +39,9 @@ var common = []Rule{
 	{sdk.ErrInvalid, http.StatusBadRequest},
 }
 
-// Of returns the HTTP status for err. It first looks for an [httpx.Error], then applies the given
-// rules, which cover the calling API's errors, and then the common rules. The default is 503.
+// Of returns the HTTP status for err. It first looks for an [httpx.Error]. It then applies the
+// given rules, which cover the errors specific to the calling API, and finally the common rules.
+// The default is 503.
 func Of(err error, own ...Rule) int {
 	if e, ok := errors.AsType[*httpx.Error](err); ok {
 		return e.Status

@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// isAddrSpec reports whether s is an address specification that must be resolved on this host.
+// isAddrSpec reports whether s is an address specification, such as iface:NAME or cidr:PREFIX, that
+// must be resolved to one of this host's addresses.
 func isAddrSpec(s string) bool {
 	return s == "" || strings.HasPrefix(s, "iface:") || strings.HasPrefix(s, "cidr:")
 }

@@ -25,40 +25,46 @@ type agent struct {
 	ttl    time.Duration
 	owner  string
 	epoch  uint64
-	// awaits reports whether a source of services has yet to make its first call to Set and is
-	// still expected to make it.
+	// awaits reports whether the registrar is still waiting for the named source of services to
+	// make its first call to Set.
 	awaits func(source string) bool
 	// nodeAddr returns this host's address.
 	nodeAddr func() (string, error)
 
-	// stranded lists the replaced leases that could not be revoked. Their instances may still get
-	// traffic, so a drain waits for them to end.
-	stranded       []int64
-	removedEarlier atomic.Bool // a drain has removed a record of another lease
+	// stranded lists old leases that the agent has replaced but could not revoke. Their instances
+	// may still get traffic, so a drain waits for those leases to end.
+	stranded []int64
+	// removedEarlier is set if a drain has removed a record that an earlier registrar of this node
+	// left on another lease.
+	removedEarlier atomic.Bool
 
-	history      historyid.ID // the cluster's history ID at the time of the grant
+	history      historyid.ID // the cluster's history ID when the lease was granted
 	inherited    bool         // the lease comes from the lease file
 	rebooted     bool         // the lease was reclaimed after a reboot
 	leaseChecked bool         // this pass has renewed the lease after a permission error
 	former       formerLease
-	shared       int64 // the lease that was left to a clone of this host; 0 once it has ended
-	draining     bool  // as saved in the lease file
-	saveErr      error // result of the last write of the lease file
-	rejected     map[discovery.Ref]*rejection
+	// shared is a lease that the agent gave up because a clone of this host also uses it. It is
+	// reset to 0 once that lease has ended.
+	shared   int64
+	draining bool  // as saved in the lease file
+	saveErr  error // result of the last write of the lease file
+	rejected map[discovery.Ref]*rejection
 
 	lease      int64
 	grantedTTL time.Duration // the TTL that the store granted
 	renewAt    time.Time
 	stored     map[discovery.Ref]storedRecord
-	synced     bool // stored matches the store; if false, the next pass rereads all records
-	resyncAt   time.Time
+	// synced is set while the field "stored" matches the store. If it is false, the next pass
+	// rereads all records.
+	synced   bool
+	resyncAt time.Time
 	// conflicts maps each instance that another registrar holds to the state that this agent tried
 	// to write.
 	conflicts map[discovery.Ref]discovery.State
 	logged    map[discovery.Ref]string // conflicts that were already logged
 	adopted   map[discovery.Ref]bool
 	trackers  map[discovery.Ref]*healthTracker
-	healthDue time.Time // when rate-limited health may be written
+	healthDue time.Time // when the rate limit next allows health to be written
 
 	failures    int
 	retryAt     time.Time
@@ -69,7 +75,8 @@ type agent struct {
 // resyncEvery is the interval between routine rereads of all records.
 const resyncEvery = 60 * time.Second
 
-// timeout returns the timeout of one store call, short enough for several calls between renewals.
+// timeout returns the timeout of one store call. It is short enough that several calls fit between
+// two renewals of the lease.
 func (a *agent) timeout() time.Duration {
 	return min(5*time.Second, max(time.Second, a.ttl/6))
 }
@@ -108,10 +115,10 @@ func (a *agent) backoff(failures int) time.Duration {
 	return b.Delay(failures - 1)
 }
 
-// step does the work that is due and returns when it should be called next. done reports whether
-// the stored records are current enough that clients will not be directed to the wrong instances.
-// The desired state is read after the lease is confirmed. After a failure, step does nothing until
-// the backoff has passed.
+// step does the work that is due and returns when it should be called next. The result "done" is
+// true if the stored records are current enough that clients will not be directed to the wrong
+// instances. step reads the desired state only after it has confirmed the lease. After a failure,
+// step does nothing until the backoff has passed.
 func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (next time.Time, done bool) {
 	if a.file.unverified != nil && len(desired()) == 0 {
 		_ = a.reclaim(ctx, nil) // the next step retries
@@ -212,7 +219,8 @@ func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]de
 	return err
 }
 
-// reconcile makes the store match the desired state. A rejected instance does not delay the others.
+// reconcile makes the store match the desired state. If the store rejects one instance, the others
+// are not delayed.
 func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	desired, records := getDesired(), map[discovery.Ref]discovery.Record{}
 	reread := !a.synced || !now().Before(a.resyncAt)
@@ -221,7 +229,7 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 		if records, err = a.read(ctx, desired, now); err != nil {
 			return err
 		}
-		desired = getDesired() // read may have adopted instances, which changes their desired state
+		desired = getDesired() // a.read may have adopted instances, changing their desired state
 		a.resyncAt = now().Add(time.Duration(float64(resyncEvery) * (0.9 + 0.2*a.random())))
 	}
 	p := diff(desired, a.stored, a.conflicts, now())
@@ -244,7 +252,7 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 		return err
 	}
 	if again := now().Add(a.grantedTTL / 10); len(a.conflicts) > 0 && again.Before(a.resyncAt) {
-		a.resyncAt = again // the other registrar may exit at any time
+		a.resyncAt = again // recheck soon: the other registrar may exit at any time
 	}
 	if err := a.withdraw(ctx, desired, now); err != nil {
 		return err
@@ -333,8 +341,8 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 		}
 		stored[ref] = h
 	}
-	// An instance adopted from an earlier process waits for its check results only as long as its
-	// record is still in the store.
+	// An instance adopted from an earlier process waits for its first check results before its
+	// record is rewritten. Stop waiting if that record is no longer in the store.
 	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { _, ok := stored[ref]; return !ok })
 	a.stored, a.synced, a.conflicts = stored, true, map[discovery.Ref]discovery.State{}
 	return records, nil

@@ -23,7 +23,7 @@ type CheckConfig struct {
 	HTTP string `yaml:"http"`
 	// TCP is host:port, or the name of one of the service's ports.
 	TCP string `yaml:"tcp"`
-	// TTL is how long a report to the check stays valid.
+	// TTL makes this a check whose status the service reports itself. Each report is valid for TTL.
 	TTL time.Duration `yaml:"ttl"`
 	// ID names the check and must be a DNS label. The default is the check's kind.
 	ID       string        `yaml:"id"`
@@ -41,10 +41,12 @@ type CheckConfig struct {
 	// engine reports for it.
 	Container string `yaml:"container"`
 	// Alias is a service (db, db.shop) or an instance (db/h1-db) whose health the check follows.
-	// The original name or id of a service on this host works too.
+	// For a service on this host, it may also be the name or ID as given, before conversion to a
+	// DNS label.
 	Alias string `yaml:"alias"`
 
-	// Damp is how long a flapping check must stay healthy to count as healthy. Zero disables it.
+	// Damp is how long a check that keeps changing status must pass continuously before it counts
+	// as healthy. Zero disables damping.
 	Damp time.Duration `yaml:"damp"`
 	// Initial is the status before the first result: passing, warning or critical (the default).
 	Initial string `yaml:"initial"`

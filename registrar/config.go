@@ -109,7 +109,8 @@ type APIConfig struct {
 }
 
 // ServiceConfig describes one service instance on this node. An instance without ports is a worker.
-// A name or ID that is not a DNS label is mapped to one, and the original is also stored.
+// A name or ID that is not a DNS label is converted to a DNS label, and the original is also
+// stored.
 type ServiceConfig struct {
 	Name string `yaml:"name"`
 	NS   string `yaml:"ns"`
@@ -127,7 +128,7 @@ type ServiceConfig struct {
 	// not recorded here selects the default.
 	Zero   discovery.Zeros `yaml:"-"`
 	Checks []CheckConfig   `yaml:"checks"`
-	// TaggedAddrs are other addresses of the instance by name, such as "wan".
+	// TaggedAddrs holds the instance's other addresses, keyed by a name such as "wan".
 	TaggedAddrs map[string]string `yaml:"tagged_addrs"`
 	// DeregisterAfter removes the instance from the store once a check has been critical for that
 	// long. The instance is registered again when it recovers.
@@ -140,9 +141,9 @@ type ServiceConfig struct {
 	Draining bool `yaml:"-"`
 	// Trust limits the targets and kinds of the service's checks.
 	Trust Trust `yaml:"-"`
-	// Registrant is the user who registered the service through an API, if known. The limits on a
-	// source's services and on concurrent probes are shared equally among users. A user's alias
-	// checks see only the services that [Options.MayFollow] allows.
+	// Registrant is the user who registered the service through an API, if known. Users get equal
+	// shares of two limits: the number of services per source, and the number of concurrent probes.
+	// A user's alias checks see only the services that [Options.MayFollow] allows.
 	Registrant string `yaml:"-" json:",omitempty"`
 }
 

@@ -29,7 +29,7 @@ type definition struct {
 
 func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }
 
-// lapsed reports whether a check in state s has been failing for deregisterAfter.
+// lapsed reports whether a check in state s has been failing for at least d.deregisterAfter.
 func (d *definition) lapsed(s probe.State, now time.Time) bool {
 	return d.deregisterAfter > 0 && s.Decided && !s.Status.Serving() && now.Sub(s.Since) >= d.deregisterAfter
 }

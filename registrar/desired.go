@@ -16,15 +16,16 @@ import (
 type desiredRecord struct {
 	instance discovery.Instance
 	health   *discovery.Health // nil if the instance has no checks
-	// pending is set while the desired state is unknown: the address is unresolved, or the instance
-	// was adopted from an earlier process and its checks have no verdict (a deciding result) yet.
-	// An existing record is left unchanged.
+	// pending is set while the desired state is unknown. That is the case while the address is
+	// unresolved, or while an instance adopted from an earlier process has checks without a
+	// verdict. A verdict is a result that decides the check's status. While pending is set, an
+	// existing record is left unchanged.
 	pending bool
 	failed  bool // the checks have decided that the instance is unhealthy
-	// undecided is set for an adopted instance whose checks have no verdict yet.
+	// undecided is set for an adopted instance whose checks have not decided its health yet.
 	undecided bool
-	// unreported is set while a ttl check has no verdict, and probing is set while any other check
-	// has none.
+	// unreported is set while a ttl check has no deciding result yet. probing is set while any
+	// other check has none.
 	unreported, probing bool
 }
 
@@ -38,16 +39,18 @@ func (w desiredRecord) same(other desiredRecord) bool {
 type healthTracker struct {
 	// passedOnce is set once the checks have passed. Until then the instance is registered as
 	// starting.
-	passedOnce  bool
-	wasHealthy  bool // the instance has been healthy, if only through its checks' initial status
+	passedOnce bool
+	// the instance has been healthy, even if only because its checks' initial status is healthy
+	wasHealthy  bool
 	status      discovery.Status
 	since       time.Time
 	transitions uint32
 }
 
-// computeDesired computes the desired records from the definitions and the check states. adopted
-// lists the instances that were already registered at startup. trackers persists between calls;
-// entries of removed instances are deleted. computeDesired reads no clock and does no I/O.
+// computeDesired computes the desired records from the definitions and the check states. The map
+// "adopted" lists the instances that were already registered at startup. The caller keeps the map
+// "trackers" between calls; computeDesired deletes the entries of removed instances from it.
+// computeDesired reads no clock and does no I/O.
 func computeDesired(
 	defs map[discovery.Ref]definition, states map[probe.Key]probe.State, adopted map[discovery.Ref]bool,
 	trackers map[discovery.Ref]*healthTracker, draining bool, epoch uint64, now time.Time,
@@ -92,10 +95,10 @@ func computeDesired(
 type checkSummary struct {
 	health          discovery.Health
 	failing, output string // the first non-passing check and the first line of its output
-	decided         bool   // all checks have a verdict, or one has failed
+	decided         bool   // all checks have a deciding result, or one has failed
 	lapsed          bool
-	unreported      bool // a ttl check has no verdict yet
-	probing         bool // a probed check has no verdict yet
+	unreported      bool // a ttl check has no deciding result yet
+	probing         bool // a probed check has no deciding result yet
 }
 
 func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, now time.Time) checkSummary {
@@ -153,9 +156,10 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 	w.health = &h
 }
 
-// overAdopted returns the record to store in place of the adopted record h while the checks of w
-// have no verdict. A ttl check may go hours without a report, so after a reboot or during a drain
-// the record is written without waiting for a report.
+// overAdopted returns the record to store in place of h, a record adopted from an earlier process,
+// while the checks of w have no deciding result. Normally h is left unchanged. But a ttl check may
+// go hours without a report, so after a reboot or during a drain the record is written without
+// waiting for one.
 func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord {
 	switch {
 	case rebooted && w.unreported:

@@ -1,6 +1,6 @@
 // Package registrar keeps a host's services registered. It runs their health checks, holds one
-// lease, and reconciles the store with the configuration, the sources and the check results, across
-// any number of cluster outages.
+// lease, and updates the store to match the configuration, the sources of services and the check
+// results. It keeps doing so through any number of cluster outages.
 //
 // # Types
 //
@@ -14,8 +14,8 @@
 // # How it works
 //
 // The registrar merges the configuration and the sources into definitions (sources.go). Pure
-// functions compute the desired state from the definitions and check results (desired.go), and its
-// difference from the stored state (plan.go). One goroutine applies that difference after each
+// functions compute the desired state from the definitions and check results (desired.go), and then
+// its difference from the stored state (plan.go). One goroutine applies that difference after each
 // change, after a reconnect, and every 60 seconds (agent.go). It renews the lease at a third of its
 // TTL ±10 % and then lists the lease's keys, so a lost lease or a deleted key is repaired within
 // one renewal. It retries failures indefinitely, with a jittered backoff of at most a third of the
@@ -25,7 +25,7 @@
 // the reason. Health is written when a status changes, at most once per second.
 //
 // An instance that the store rejects is retried separately and listed in Status.Problems
-// (reject.go). If the rejected write recorded a failed check, a drain or a new address, the
+// (reject.go). If the rejected write was to record a failed check, a drain or a new address, the
 // instance is deregistered instead.
 //
 // A restarted registrar adopts the lease in lease.file, unless the file was copied or the cluster
@@ -34,18 +34,18 @@
 // (reports.go).
 //
 // If two registrars have the same node name, the newer one takes over each instance once its own
-// checks pass. The older one logs this and checks every few seconds whether the instances are free
-// again.
+// checks of that instance pass. The older one logs this and checks every few seconds whether the
+// instances are free again.
 //
 // The default address is the local address of the route to the cluster. It is a loopback address
 // only if the whole cluster is on loopback (addr.go).
 //
 // # Invariants
 //
-// A process renews one lease. It writes the lease file before the first key, and continues if that
-// fails. The registrar changes only keys of its own lease, or of an earlier process of the same
-// owner. Reload and Set are atomic. Drain and Close wait only a few seconds for an unresponsive
-// store.
+// A process renews one lease. It writes the lease file before the first key, but continues if the
+// file cannot be written. The registrar changes only keys that are attached to its own lease or
+// that an earlier process of the same owner wrote. Reload and Set are atomic. Drain and Close wait
+// only a few seconds for an unresponsive store.
 //
 // # Concurrency
 //

@@ -20,9 +20,9 @@ const (
 )
 
 // Drain takes the instances out of traffic. It stores them as DRAINING, so that DNS and watchers
-// omit them, and then waits for the configured delay. It waits at most drain.timeout for the write,
-// and returns [ErrStoreAway] after a few seconds if the store does not respond at all. If ctx is
-// done, Drain returns immediately and the instances stay draining.
+// omit them, and then waits for the configured delay. The drain.timeout setting limits the wait for
+// the write. If the store does not respond at all, Drain returns [ErrStoreAway] after a few
+// seconds. If ctx is done, Drain returns immediately and the instances stay draining.
 func (r *Registrar) Drain(ctx context.Context) error {
 	r.mu.Lock()
 	if r.mu.closed {

@@ -17,8 +17,8 @@ import (
 var (
 	errNewHistory  = errors.New("the cluster was restored or replaced")
 	errLeaseShared = errors.New("another registrar is using the same lease")
-	// errLeaseDenied arises because renewing a lease, or attaching a key to it, requires write
-	// permission for all of the lease's keys.
+	// errLeaseDenied occurs when the user loses write permission for one of the lease's keys.
+	// Renewing a lease, or attaching a key to it, requires that permission for all of its keys.
 	errLeaseDenied = errors.New("this user no longer has write permission for a key attached to the lease")
 )
 
@@ -26,8 +26,8 @@ var (
 type formerLease struct {
 	id   int64
 	refs []discovery.Ref // the instances known to be attached to the lease
-	// revoke is false if the cluster was restored or replaced after the grant, because the lease ID
-	// may now belong to another client.
+	// revoke says whether to revoke the lease. It is false if the cluster was restored or replaced
+	// after the lease was granted, because the lease ID may now belong to another client.
 	revoke bool
 }
 
@@ -61,7 +61,7 @@ func (a *agent) storeHistory() historyid.ID {
 // historyChanged reports whether the cluster was restored or replaced after the lease was granted.
 func (a *agent) historyChanged() bool { return a.lease != 0 && a.history.Conflicts(a.storeHistory()) }
 
-// ensureLease grants a lease if there is none, or renews it if it is due.
+// ensureLease obtains a lease if there is none, or renews the lease if a renewal is due.
 func (a *agent) ensureLease(ctx context.Context, now func() time.Time) error {
 	if a.lease == 0 {
 		return a.grant(ctx, now)
@@ -145,7 +145,7 @@ func (a *agent) keysOf(ctx context.Context, lease int64) (keys []string, err err
 	return keys, err
 }
 
-// refsOf returns the instance of each instance key and health key.
+// refsOf returns the instances to which the given instance keys and health keys belong.
 func refsOf(keys []string) (refs []discovery.Ref) {
 	for _, k := range keys {
 		if kind, ref, err := discovery.ParseKey(k); err == nil && (kind == discovery.KindInstance || kind == discovery.KindHealth) {
@@ -192,8 +192,8 @@ func (a *agent) dropLease() { a.lease, a.stored = 0, map[discovery.Ref]storedRec
 // hasOldTTL reports whether the lease was adopted from a process with another TTL setting.
 func (a *agent) hasOldTTL() bool { return a.inherited && (a.grantedTTL-a.ttl).Abs() >= time.Second }
 
-// replaceLease obtains a new lease. It moves the instances whose desired state is not known yet to
-// that lease, and leaves the other instances for reconcile to move. If the grant fails, the agent
+// replaceLease obtains a new lease. It moves an instance to the new lease only if the instance's
+// desired state is not known yet; reconcile moves the others later. If the grant fails, the agent
 // keeps the old lease.
 func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	old, stored := a.lease, a.stored
@@ -218,8 +218,8 @@ func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desi
 	return nil
 }
 
-// retireFormer removes the instances of the replaced lease that are no longer desired. On error
-// they are left to expire.
+// retireFormer removes the instances that are attached to the replaced lease and are no longer
+// desired. On error they are left to expire.
 func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desiredRecord) {
 	former := a.former
 	if a.former = (formerLease{}); former.id == 0 || former.id == a.lease {
@@ -256,7 +256,8 @@ func (a *agent) leave(ctx context.Context) error {
 	}
 	defer a.save()
 	if len(a.stored) > 0 {
-		// Deregister first, because readers cannot distinguish a revoked lease from an expired one.
+		// Deregister before revoking. Readers cannot distinguish a revoked lease from an expired
+		// one, so a revocation alone would look like a crash.
 		_ = a.store.Deregister(ctx, a.lease, sortedRefs(a.stored)...)
 	}
 	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {

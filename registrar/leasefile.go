@@ -33,7 +33,8 @@ type leaseState struct {
 	Host string `json:"host,omitempty"`
 	// Inode is the inode of the writer's lock file. Unlike Host, it survives a reboot.
 	Inode uint64 `json:"inode,omitempty"`
-	// Stranded lists agent.stranded in hexadecimal, separated by spaces.
+	// Stranded lists the replaced leases that could not be revoked (agent.stranded), in hexadecimal
+	// and separated by spaces.
 	Stranded string `json:"stranded,omitempty"`
 	// Draining is set from Drain until Undrain or Close.
 	Draining bool `json:"draining,omitempty"`
@@ -58,15 +59,15 @@ type leaseFile struct {
 	// and at each boot.
 	host  string
 	inode uint64
-	// unverified holds the file's content if the file was written before a reboot, and a zero
-	// leaseState if the file was damaged. In both cases the agent may reclaim the previous
-	// process's lease.
+	// unverified holds the file's content if the file was written before a reboot. It holds a zero
+	// leaseState if the file was damaged. In both cases the agent may try to take over the previous
+	// process's lease; see agent.reclaim.
 	unverified *leaseState
 }
 
-// openLeaseFile locks the file against a second registrar and reads it. The returned state is zero
-// if the file is absent, is damaged or has another owner. If the file was copied from elsewhere,
-// the state has no lease.
+// openLeaseFile locks the file, so that no second registrar can use it, and reads it. The returned
+// state is zero if the file is absent, is damaged or has another owner. If the file was copied from
+// elsewhere, the state has no lease.
 func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState, error) {
 	f := &leaseFile{path: path}
 	if path == "" {
@@ -74,7 +75,7 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 	}
 	lock, err := os.OpenFile(path+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if errors.Is(err, syscall.ENOSPC) {
-		return f, leaseState{}, nil // save reports the full disk
+		return f, leaseState{}, nil // agent.save will report that the disk is full
 	}
 	if err != nil {
 		return nil, leaseState{}, fmt.Errorf("%w: %w: create its directory or change lease.file", ErrLeaseFile, err)

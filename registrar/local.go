@@ -16,7 +16,8 @@ type Service struct {
 	Instance discovery.Instance
 	// Checks are in the order of ServiceConfig.Checks.
 	Checks []ServiceCheck
-	// Lapsed reports that the instance was deregistered by ServiceConfig.DeregisterAfter.
+	// Lapsed reports that the instance was deregistered because a check stayed critical for
+	// ServiceConfig.DeregisterAfter.
 	Lapsed bool
 	// Registrant is ServiceConfig.Registrant.
 	Registrant string

@@ -7,9 +7,9 @@ import (
 )
 
 // defaultNodeName returns the first label of the host name. In a Kubernetes pod that has its own
-// host name, it returns the pod's whole name instead. A pod's name may contain dots, and its host
-// name is cut to 63 characters, so only the whole name is unique. readFile is called only inside
-// Kubernetes.
+// host name, it returns the pod's whole name instead. Only the whole name is unique, because a
+// pod's name may contain dots and its host name is cut to 63 characters. readFile is called only
+// inside Kubernetes.
 func defaultNodeName(host string, getenv func(string) string, readFile func(string) ([]byte, error)) string {
 	first, _, _ := strings.Cut(host, ".")
 	if getenv("KUBERNETES_SERVICE_HOST") == "" && getenv("POD_NAMESPACE") == "" {

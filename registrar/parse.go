@@ -32,8 +32,9 @@ func reservedFields(path string) []string {
 }
 
 // Parse parses a YAML configuration, applies the override functions (for example, from flags), and
-// normalizes and validates the result. String fields keep their literal text. Errors name the line
-// of an unknown field, and distinguish fields that are not supported yet.
+// normalizes and validates the result. String fields keep their literal text. The error for an
+// unknown field gives its line. A field that is reserved for a future feature gets a different
+// error, which says that it is not supported yet.
 func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	var c Config
 	if len(data) > maxConfig {
@@ -64,7 +65,8 @@ func (s *ServiceConfig) UnmarshalYAML(read func(any) error) error {
 	if err := read((*plain)(s)); err != nil {
 		return err
 	}
-	again := plain{Weight: 1, WarnWeight: 1, Priority: 1} // omitted fields stay 1
+	// Decode again, starting from 1. Omitted fields stay 1, so any 0 was explicit.
+	again := plain{Weight: 1, WarnWeight: 1, Priority: 1}
 	err := read(&again)
 	s.Zero = discovery.Zeros{Weight: again.Weight == 0, WarnWeight: again.WarnWeight == 0, Priority: again.Priority == 0}
 	return err

@@ -33,8 +33,8 @@ func (h storedRecord) misleads(w desiredRecord) bool {
 }
 
 // outdated reports whether a record adopted from an earlier process must be replaced without
-// waiting for the checks of d to decide. That is the case if the addresses have changed and some
-// check will not be decided by its first probe.
+// waiting for the checks of d to decide. That is the case if the addresses have changed and the
+// wait could be long: an undecided check is a ttl check, or has already been probed once.
 func (h storedRecord) outdated(d definition, states map[probe.Key]probe.State) bool {
 	ref, slow := d.instance.Ref(), false
 	for id, c := range d.checks {
@@ -53,16 +53,17 @@ type plan struct {
 	register   []discovery.Ref
 	health     []discovery.Ref
 	deregister []discovery.Ref
-	// healthDue is when a rate-limited health record may be written, or zero if there is none.
+	// healthDue is when the rate limit allows a postponed health write, or zero if no write is
+	// postponed.
 	healthDue time.Time
 }
 
 // healthGap is the minimum time between health writes for one instance.
 const healthGap = time.Second
 
-// diff returns the plan that turns stored into desired. conflicts maps each instance that another
-// registrar holds to the state that this agent tried to write. That write is not tried again until
-// all records are reread.
+// diff returns the plan that turns the stored records into the desired ones. The map "conflicts"
+// has an entry for each instance that another registrar holds, with the state that this agent tried
+// to write. That write is not tried again until all records are reread.
 func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]storedRecord, conflicts map[discovery.Ref]discovery.State, now time.Time) plan {
 	var p plan
 	for _, ref := range sortedRefs(desired) {

@@ -12,12 +12,13 @@ import (
 
 // This file handles the records that this host left under earlier leases.
 
-// strandedPoll is how often a drain checks whether the replaced leases that could not be revoked
-// (agent.stranded) have ended.
+// strandedPoll is how often a drain checks whether the stranded leases have ended. Those are the
+// leases that were replaced but could not be revoked (agent.stranded).
 const strandedPoll = time.Second
 
-// reclaim adopts the previous process's lease after a reboot or a damaged lease file. A cloned
-// machine looks like a rebooted one, so the lease must hold an instance at this host's address.
+// reclaim adopts the previous process's lease after a reboot, or if the lease file was damaged. A
+// cloned machine looks like a rebooted one, so reclaim adopts the lease only if it holds an
+// instance at this host's address.
 func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRecord) error {
 	m := a.file.unverified
 	if m == nil || a.lease != 0 {
@@ -74,9 +75,9 @@ func sameAddresses(x, y *discovery.Instance) bool {
 	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
 }
 
-// removeEarlier removes the records that earlier leases hold for failed or drained instances, and
-// returns those instances. It keeps a record with different endpoints, because that record belongs
-// to a clone or predecessor of this host.
+// removeEarlier removes the records of failed or drained instances that are still attached to
+// earlier leases, and returns those instances. It keeps a record whose endpoints differ from the
+// instance's, because that record belongs to a clone or predecessor of this host.
 func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]desiredRecord) (removed []discovery.Ref, err error) {
 	if a.file.path == "" {
 		return nil, nil // without the file lock, the earlier registrar may still be running

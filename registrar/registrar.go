@@ -69,10 +69,10 @@ type Registrar struct {
 		sync.Mutex
 		sources map[string]map[discovery.Ref]ServiceConfig
 		addrs   map[string]string // the last address found for each specification
-		// holds stores the arguments of HoldBack by source.
+		// holds stores, for each source, the reasons that it passed to HoldBack.
 		holds map[string]map[string]string
-		// batches counts the open calls of Batch. leaving holds the definitions that were removed
-		// while a batch was open.
+		// batches counts the batches that Batch has opened and that have not ended. The field
+		// "leaving" holds the definitions that were removed while a batch was open.
 		batches int
 		leaving map[discovery.Ref]definition
 	}
@@ -122,7 +122,8 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r.cancel = cancel
 	r.agent = &agent{
 		store: opts.Store, file: file, logger: opts.Logger, random: opts.Random, ttl: cfg.Lease.TTL, owner: cfg.Node.Name,
-		// The clock makes epochs increase across restarts even if the file is lost.
+		// Use the clock too, so that the epoch increases across restarts even if the lease file is
+		// lost.
 		epoch:  max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
 		stored: map[discovery.Ref]storedRecord{}, conflicts: map[discovery.Ref]discovery.State{}, logged: map[discovery.Ref]string{},
 		adopted: map[discovery.Ref]bool{}, trackers: map[discovery.Ref]*healthTracker{}, rejected: map[discovery.Ref]*rejection{},
@@ -176,7 +177,7 @@ func (r *Registrar) run(ctx context.Context) {
 		draining := r.mu.draining
 		r.mu.Unlock()
 		if draining != r.agent.draining {
-			// a drain cannot wait for a backoff
+			// retry at once: a drain must not wait for the backoff to pass
 			r.agent.retryAt, r.agent.draining = time.Time{}, draining
 			r.agent.save()
 		}
@@ -198,13 +199,13 @@ const (
 	// historyPoll is how often an idle registrar checks whether the cluster was restored or
 	// replaced.
 	historyPoll = time.Second
-	// historyJitter spreads out the hosts' new registrations after the cluster was restored or
-	// replaced.
+	// historyJitter is the maximum random delay before a host registers again after the cluster was
+	// restored or replaced. It keeps all hosts from registering at once.
 	historyJitter = time.Second
 )
 
-// wait returns at the time next, when the agent is woken, or shortly after the cluster's history ID
-// has changed.
+// wait blocks until the time given by "next", until the agent is woken, or until shortly after the
+// cluster's history ID has changed.
 func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	a := r.agent
 	timer := time.NewTimer(time.Until(next))
@@ -259,7 +260,8 @@ func (r *Registrar) startsHealthy(k probe.Key) bool {
 	return r.definitions()[k.Instance].checks[k.Check].Initial.Serving()
 }
 
-// checksToSave returns the ttl checks, and the failed checks whose initial status is healthy.
+// checksToSave returns the checks whose state must survive a restart: all ttl checks, and the
+// failed checks that would otherwise start again with a healthy initial status.
 func (r *Registrar) checksToSave() map[probe.Key]probe.State {
 	states := r.Checks()
 	maps.DeleteFunc(states, func(k probe.Key, s probe.State) bool {
@@ -320,7 +322,7 @@ func (r *Registrar) Reload(cfg Config) error {
 	return r.rebuildDefinitions()
 }
 
-// configure replaces the configuration unless that needs a restart.
+// configure replaces the configuration, unless the change requires a restart.
 func (r *Registrar) configure(cfg Config) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -361,9 +363,9 @@ func (r *Registrar) warnAboutCommaTags(cfg Config) {
 	}
 }
 
-// Close deregisters all instances, revokes the lease and stops the registrar. It waits a few
-// seconds for the store, or until ctx is done, but for at least one second. If it returns an error,
-// the lease is left to expire. Close may be called more than once.
+// Close deregisters all instances, revokes the lease and stops the registrar. It waits up to a few
+// seconds for the store. If ctx is done, it gives up earlier, but allows at least one second. If it
+// returns an error, the lease is left to expire. Close may be called more than once.
 func (r *Registrar) Close(ctx context.Context) error {
 	if !r.stop(false) {
 		return nil
@@ -384,15 +386,15 @@ func (r *Registrar) Close(ctx context.Context) error {
 }
 
 // Abandon stops the registrar without contacting the store. The registrations remain until the
-// lease expires or a registrar with the same lease file adopts it.
+// lease expires, unless a registrar with the same lease file adopts the lease first.
 func (r *Registrar) Abandon() {
 	if r.stop(true) {
 		r.file.close()
 	}
 }
 
-// stop stops the goroutines and reports whether this was the first call. keepReports saves the
-// state of ttl checks for the next process.
+// stop stops the goroutines and reports whether this was the first call. If keepReports is set, it
+// saves the state of ttl checks for the next process.
 func (r *Registrar) stop(keepReports bool) bool {
 	r.closing.Lock()
 	defer r.closing.Unlock()

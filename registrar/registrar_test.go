@@ -90,8 +90,8 @@ func pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// eventually waits until the store shows want, and returns the time taken. It fails the test after
-// the duration within.
+// eventually waits until the store's content equals want, and returns the time taken. It fails the
+// test if the wait exceeds the parameter "within".
 func eventually(t *testing.T, f *fake, want string, within time.Duration) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -165,7 +165,7 @@ func TestStartingReasonIsStoredAndHealthIsWrittenOnlyOnTransitions(t *testing.T)
 			t.Fatalf("%d writes", f.writes)
 		}
 		c.set("10.0.0.1:8080", discovery.StatusCritical)
-		// The check fails after its interval times its fall count.
+		// The check fails after "fall" consecutive failed probes, one per interval.
 		eventually(t, f, "[default/web/h1-web CRITICAL]", 3*time.Second+100*time.Millisecond)
 		pass(time.Minute)
 		c.set("10.0.0.1:8080", discovery.StatusWarning)

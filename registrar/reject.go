@@ -28,8 +28,8 @@ type rejection struct {
 	retryAt   time.Time
 }
 
-// isRejection reports whether the store refused a request because of its content, so that a request
-// for other instances may succeed.
+// isRejection reports whether the store refused a request because of its content. If so, a request
+// for other instances may still succeed.
 func isRejection(err error) bool {
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated), errors.Is(err, sdk.ErrTooManyRequests), errors.Is(err, sdk.ErrUnknownOutcome):
@@ -64,8 +64,9 @@ func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
 	return fmt.Sprintf("%s cannot be stored: %s", ref, cause)
 }
 
-// isolate calls do for refs. If the store rejects the call, isolate bisects refs to find the
-// instances that cause it, and passes each of them to rejected. It returns any other error.
+// isolate calls the function "do" for refs. If the store rejects the call, isolate bisects refs to
+// find the instances that cause the rejection, and passes each of them to the function "rejected".
+// It returns any other error.
 func (a *agent) isolate(
 	ctx context.Context, refs []discovery.Ref, now func() time.Time,
 	do func([]discovery.Ref) error, rejected func(discovery.Ref, error),
@@ -107,9 +108,9 @@ func (a *agent) isolate(
 // retryBudget bounds the time that one pass spends on instances that were rejected before.
 const retryBudget = 250 * time.Millisecond
 
-// write calls the function do for refs, and records the instances that the store rejects. A
+// write calls the function "do" for refs, and records the instances that the store rejects. A
 // previously rejected instance is retried in a separate call after all others, once its backoff has
-// passed. If its desired state has changed, it is written together with the others.
+// passed. If its desired state has changed, it is instead written together with the others.
 func (a *agent) write(
 	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, now func() time.Time, do func([]discovery.Ref) error,
 ) error {
@@ -193,9 +194,9 @@ func (a *agent) misleading(desired map[discovery.Ref]desiredRecord) (refs []disc
 	return refs
 }
 
-// withdraw deregisters the instances for which the store rejected a failing status, a drain or a
-// new address. A full store still accepts deletes. The instances are registered again once the
-// store accepts their records.
+// withdraw deregisters an instance if the store rejected the write of its failing status, its drain
+// or its new address. This works even in a full store, which still accepts deletes. The instances
+// are registered again once the store accepts their records.
 func (a *agent) withdraw(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	return a.isolate(ctx, a.misleading(desired), now, func(refs []discovery.Ref) error {
 		if err := a.remove(ctx, refs); err != nil {

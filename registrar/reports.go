@@ -71,7 +71,8 @@ func (c savedCheck) state() probe.State {
 }
 
 // A reportFile preserves check states across restarts. It saves the status and deadline of each ttl
-// check, and the failure of each probed check whose initial status is healthy.
+// check. It also saves the status of a failed probed check, if that check would otherwise start
+// again with a healthy initial status.
 type reportFile struct {
 	table  statefile.Table[savedCheck]
 	logger *slog.Logger
@@ -82,8 +83,8 @@ type reportFile struct {
 	changed func()
 	problem atomic.Pointer[string]
 
-	// unclaimed holds the loaded checks that no source has defined yet. The probe runner takes this
-	// lock while it holds its own lock.
+	// unclaimed holds the checks that were loaded from the file but that no source has defined yet.
+	// The probe runner takes this lock while it holds its own lock.
 	unclaimed struct {
 		sync.Mutex
 		checks map[string]savedCheck
@@ -98,8 +99,8 @@ type reportFile struct {
 	}
 }
 
-// openReportFile loads the saved checks. It drops healthy reports from another boot or host,
-// because they came from a different process of the service.
+// openReportFile loads the saved checks. It drops healthy reports that were saved before a reboot
+// or on another host, because the service process that sent them is not the one running here now.
 func openReportFile(lease *leaseFile, log *slog.Logger, states func() map[probe.Key]probe.State, changed func()) *reportFile {
 	f := &reportFile{logger: log, host: lease.host, opened: time.Now(), states: states, changed: changed}
 	if lease.path != "" {

@@ -5,9 +5,9 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// maxSharedServices limits the services of a source that has several registrants. It exceeds
-// maxServices so that a new user can still register when others have filled the source, because
-// services are never evicted.
+// maxSharedServices limits the services of a source in which several users register services.
+// Services are never evicted, so the limit is higher than maxServices: a new user can then still
+// register after others have filled the source.
 const maxSharedServices = 4 * maxServices
 
 // checkCount enforces the hard limits on the number of services in a source.

@@ -56,8 +56,9 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	return r.rebuildDefinitions()
 }
 
-// Batch postpones the removal of instances until done is called. An instance that moves from one
-// source to another in the meantime stays registered, and its checks keep their state.
+// Batch postpones the removal of instances until the returned function is called. An instance that
+// moves from one source to another in the meantime stays registered, and its checks keep their
+// state.
 func (r *Registrar) Batch() (done func()) {
 	r.defining.Lock()
 	defer r.defining.Unlock()
@@ -86,10 +87,10 @@ func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery
 	return all
 }
 
-// HoldBack keeps services unregistered because source defines a check for them that cannot run. It
-// applies to services of the configuration and of other sources. reasons maps a service's ID, in
-// the form of Consul's service_id, to the cause and the remedy. Each call replaces the source's
-// earlier reasons.
+// HoldBack keeps services unregistered because the given source defines a check for them that
+// cannot run. It applies to services of the configuration and of other sources. The map "reasons"
+// gives the cause and the remedy for each service ID; IDs have the form of Consul's service_id.
+// Each call replaces the source's earlier reasons.
 func (r *Registrar) HoldBack(source string, reasons map[string]string) error {
 	r.defining.Lock()
 	defer r.defining.Unlock()
@@ -276,8 +277,8 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 	return out
 }
 
-// Awaits reports whether a source may still call Set for the first time, and claim the instances
-// that it had before a restart.
+// Awaits reports whether the registrar is still waiting, after a restart, for a source's first call
+// of Set. With that call the source can claim the instances that it had before the restart.
 func (r *Registrar) Awaits(source string) bool {
 	r.defining.Lock()
 	defer r.defining.Unlock()

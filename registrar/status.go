@@ -44,7 +44,8 @@ func (r *Registrar) Status() Status {
 	return s
 }
 
-// publish updates the status from the agent's state, and wakes Drain if drained is set.
+// publish updates the status from the agent's state. If the parameter "drained" is true, it also
+// wakes a waiting call of Drain.
 func (r *Registrar) publish(drained bool, resolveErr error) {
 	a := r.agent
 	s := Status{Lease: a.lease, Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(resolveErr, a.lastErr))}

@@ -10,8 +10,8 @@ import (
 
 // Store is the Registrar's interface to the cluster: one lease and the registrations under it.
 // Methods must return when ctx is done, and report an expired or revoked lease as
-// sdk.ErrLeaseNotFound. If a Store also implements [MemberLister], a registrar on the same host as
-// a member can avoid registering a loopback address.
+// sdk.ErrLeaseNotFound. A Store may also implement [MemberLister]. That lets a registrar avoid
+// registering a loopback address when it runs on the same host as a member.
 type Store interface {
 	Grant(ctx context.Context, ttl time.Duration) (sdk.Lease, error)
 	KeepAlive(ctx context.Context, lease int64) (sdk.Lease, error)

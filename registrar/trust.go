@@ -28,7 +28,7 @@ const (
 	TrustRoot
 )
 
-// ErrForbidden means that a check exceeds its service's Trust.
+// ErrForbidden means that the service's Trust level does not allow one of its checks.
 var ErrForbidden = errors.New("not allowed")
 
 // rejectExec rejects the command checks of a service that lacks TrustRoot. It runs before any other

@@ -22,15 +22,16 @@ import (
 // authentication before any member serves a client. Connections wait until then.
 
 // bootstrapAuthRevision is the auth revision after root has been added and granted its role.
-// Enabling authentication does not change the revision, but disabling it does. A member restarted
-// with --initial-root-password-file therefore does not undo "auth disable".
+// Enabling authentication does not change the revision, but disabling it does. A higher revision
+// thus shows that the bootstrap is over, so a member that restarts with
+// --initial-root-password-file does not undo "auth disable".
 const bootstrapAuthRevision = 3
 
 // maxPasswordBytes is bcrypt's limit.
 const maxPasswordBytes = 72
 
-// rootPassword returns the first line of --initial-root-password-file. It rejects passwords that
-// the cluster would reject, because the cluster could then never start serving.
+// rootPassword returns the first line of --initial-root-password-file. It rejects any password that
+// the cluster would reject, because with such a password the cluster could never start serving.
 func (c *Config) rootPassword() (string, error) {
 	line, err := textfile.FirstLine(c.InitialRootPasswordFile)
 	switch {

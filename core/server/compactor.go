@@ -31,7 +31,8 @@ type revisionSample struct {
 	rev int64
 }
 
-// interval returns the time between checks. As in etcd, it is a tenth of the period, within bounds.
+// interval returns how often to check whether a compaction is due. As in etcd, it is a tenth of the
+// retention period, subject to a minimum and a maximum. Revision mode uses a fixed interval.
 func (c *compactor) interval() time.Duration {
 	if c.keep.Period == 0 {
 		return 5 * time.Minute

@@ -22,7 +22,7 @@ func isAuto(retention string) bool {
 	return strings.EqualFold(strings.TrimSpace(retention), retentionAuto)
 }
 
-// storeUsage describes how full the store is, in bytes as the quota counts them.
+// storeUsage describes how full the store is. Its sizes are the bytes that count against the quota.
 type storeUsage struct {
 	used, history, quota int64
 	maxRequest           int64
@@ -38,9 +38,9 @@ func usageOf(v *machine.View) storeUsage {
 
 // excess returns how many bytes of the oldest history to discard, or 0.
 //
-// Compaction starts at three quarters of the quota, or earlier if the largest request would not fit
-// in the last quarter. History may always use half of the space that live data does not use, so
-// that watchers can still catch up in a nearly full store.
+// Compaction starts when three quarters of the quota are used, or earlier if the largest allowed
+// request would not fit in the last quarter. History may always fill half of the space that live
+// data leaves free, so that watchers can still catch up in a nearly full store.
 func (f storeUsage) excess() int64 {
 	if f.quota < 0 {
 		return 0
@@ -51,7 +51,8 @@ func (f storeUsage) excess() int64 {
 		return f.history - min(f.history, clears-live)/2
 	}
 	if f.noSpace || live >= f.quota {
-		// Compaction cannot clear the alarm, but it frees the space reserved for health reports.
+		// Compaction cannot clear the NOSPACE alarm here, but it frees the extra space beyond the
+		// quota that is reserved for health reports.
 		if f.used > f.quota && f.history >= reserve.Size(f.quota)/4 {
 			return half
 		}
@@ -106,8 +107,8 @@ func (in *Insight) Retention() string { return in.server.retentionInForce() }
 
 // recordAutoCompaction makes "auto" the default retention of a cluster that this member helps to
 // bootstrap. An initial member may start long after the others, so the cluster counts as new only
-// if this member is its leader or the store has no writes. Followers also propose the setting, in
-// case the first leader stops before proposing it.
+// if this member is its leader or nothing has been written to the store. Followers also propose the
+// setting, in case the first leader stops before proposing it.
 func (s *Server) recordAutoCompaction(ctx context.Context) {
 	leads := func() bool { return s.node.Leader() == s.node.ID() }
 	if s.node.WaitReady(ctx) != nil || !leads() && s.node.View().KV.Rev() > 1 {
@@ -136,7 +137,8 @@ func (s *Server) recordAutoCompaction(ctx context.Context) {
 // compactUnderPressure implements the "auto" retention while this member is the leader. It sleeps
 // while the store is less than half full.
 func (s *Server) compactUnderPressure(ctx context.Context) {
-	const settle = 2 * time.Millisecond // time to publish the write that woke the loop
+	// time for the write that woke the loop to appear in the node's view
+	const settle = 2 * time.Millisecond
 	for woken := false; ; {
 		v := s.node.View()
 		if n := usageOf(v).excess(); n > 0 && s.node.Leader() == s.node.ID() && s.retentionInForce() == retentionAuto {
@@ -144,7 +146,9 @@ func (s *Server) compactUnderPressure(ctx context.Context) {
 				return
 			}
 		}
-		var again <-chan time.Time // polls for a leader change while the store rejects writes
+		// again makes the loop poll. A full store rejects writes, so no write would wake the loop
+		// after this member becomes the leader.
+		var again <-chan time.Time
 		if quota := v.Settings.Quota; woken || quota >= 0 && v.Used > quota/2 {
 			again = time.After(time.Second)
 		}

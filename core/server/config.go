@@ -28,8 +28,8 @@ type Config struct {
 	Name    string
 	DataDir string // default <name>.muster
 	WALDir  string // default: inside DataDir
-	// SnapshotCount is the number of log entries that triggers a checkpoint while checkpoints are
-	// small. If it is 0, only the size of the log triggers checkpoints.
+	// SnapshotCount is the number of log entries after which a checkpoint is written. It applies
+	// only while checkpoints are small. If it is 0, only the size of the log triggers checkpoints.
 	SnapshotCount uint64
 
 	ListenClientURLs, AdvertiseClientURLs    []string
@@ -57,7 +57,7 @@ type Config struct {
 	// Join lists peer URLs of the cluster's members. This member uses them to add itself.
 	Join []string
 	// ForceNewCluster turns this member into a new single-member cluster that keeps its data. It
-	// takes effect only once.
+	// takes effect only once, even if it is still set at later starts.
 	ForceNewCluster bool
 	// JoinTokenFile names a file with a shared secret that members use to authenticate each other.
 	JoinTokenFile string
@@ -112,16 +112,16 @@ type Config struct {
 	retentionSet bool          // retention was set explicitly, even to 0
 	filling      chan struct{} // signalled while the store is over half full
 
-	// Logged holds extra key-value pairs for the startup log line: ignored etcd settings and the
-	// settings of mounted components.
+	// Logged holds extra key-value pairs for the startup log line. They describe the etcd settings
+	// that Muster ignores and the settings of mounted components.
 	Logged []any
 
-	// Suspects selects the leases to keep when too many would expire at once. The zero value keeps
-	// none.
+	// Suspects decides which leases to keep alive, marked as suspect, when too many leases would
+	// expire at once. With the zero value, they all expire.
 	Suspects node.SuspectConfig
 
-	// SoughtKey is a nonexistent key that certain clients read periodically, and by which they can
-	// be recognized. The member records the addresses of those clients; see [InProcess.Seekers].
+	// SoughtKey is a key that does not exist but that certain clients read periodically. The member
+	// recognizes those clients by that read and records their addresses; see [InProcess.Seekers].
 	SoughtKey string
 
 	// Services registers additional gRPC services. Their methods must be listed in the method table
@@ -130,7 +130,7 @@ type Config struct {
 	// Gateway holds the JSON routes of Services.
 	Gateway []v3json.Service
 	// Background functions start when the client port opens and run until Close. They may mount
-	// HTTP routes. An error returned before Close stops the server. Each function calls
+	// HTTP routes. If one returns an error before Close, the server stops. Each function calls
 	// [InProcess.Serving] once it is serving; the member waits for that call before it reports
 	// readiness.
 	Background []func(ctx context.Context, local InProcess) error

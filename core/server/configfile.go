@@ -84,8 +84,8 @@ func normalizeNumber(text string) string {
 	return text
 }
 
-// flattenSections replaces the two TLS sections of etcd's file with top-level fields named after
-// the corresponding flags.
+// flattenSections replaces the two TLS sections of etcd's configuration file with top-level fields
+// named after the corresponding flags.
 func flattenSections(settings []yamlfile.Field) (flat []yamlfile.Field) {
 	prefixes := map[string]string{"client-transport-security": "", "peer-transport-security": "peer-"}
 	for _, s := range settings {

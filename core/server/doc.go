@@ -8,10 +8,10 @@
 //     from Validate name the flag and the remedy.
 //   - [Server] is the running member. [Open] starts its components in order, and Close stops them
 //     in reverse.
-//   - portMux shares the client port between gRPC and HTTP/1, with and without TLS, by the first
-//     bytes of each connection.
-//   - [InProcess] lets components mounted by Config.Background call the services without a network,
-//     with their own identity or their caller's.
+//   - portMux shares the client port between gRPC and HTTP/1, with and without TLS. It tells them
+//     apart by the first bytes of each connection.
+//   - [InProcess] lets components mounted by Config.Background call the services without a network.
+//     A call carries the identity of the component, or of the client that the component is serving.
 //
 // # Adding a setting
 //
@@ -22,7 +22,7 @@
 //  4. Pass it to the member in nodeConfig (node.go), or to the services in Server.rpcConfig
 //     (server.go).
 //
-// An etcd flag without effect here belongs in ignoredFlags (flags_ignored.go).
+// An etcd flag that has no effect in Muster belongs in ignoredFlags (flags_ignored.go).
 //
 // # Concurrency
 //
@@ -35,14 +35,14 @@
 //
 //   - Listeners are bound before the data directory is touched, so a port in use causes one clear
 //     error and no side effect.
-//   - A connection holds one slot from accept to close. A silent or garbled connection holds
-//     nothing else.
+//   - A connection counts against the connection limit from accept to close. One that sends
+//     nothing, or sends garbage, holds no other resource.
 //
 // # Rejected configurations
 //
 //   - A new cluster that listens beyond this machine without TLS or without client authentication,
-//     unless Config.AllowInsecure is set (validate_tls.go). A member that has served before starts
-//     with a warning.
-//   - Unknown fields in the configuration file. Unknown ETCD_* and MUSTER_* variables cause a
+//     unless Config.AllowInsecure is set (validate_tls.go). A member that has served before is not
+//     rejected; it starts with a warning.
+//   - Unknown fields in the configuration file. Unknown ETCD_* and MUSTER_* variables only cause a
 //     warning.
 package server

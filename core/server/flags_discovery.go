@@ -14,8 +14,8 @@ type Founders struct {
 	// SRV is a domain whose _etcd-server._tcp and _etcd-server-ssl._tcp records list the members.
 	// SRVName is a suffix for those two service names.
 	SRV, SRVName string
-	// Token identifies the new cluster in the discovery cluster at Endpoints. The members register
-	// under /_etcd/registry there.
+	// Token identifies the new cluster within the other cluster, which is used for discovery and is
+	// reached at Endpoints. The new members register there under /_etcd/registry.
 	Token                       string
 	Endpoints                   []string
 	DialTimeout, RequestTimeout time.Duration

@@ -13,8 +13,8 @@ import (
 )
 
 // An ignoredFlag is an etcd setting that has no effect in Muster. It is accepted because start
-// scripts and etcd's sample configuration contain it. A value that requests different behaviour
-// causes one warning.
+// scripts and etcd's sample configuration contain it. A value that asks for something other than
+// Muster's behaviour causes one warning.
 type ignoredFlag struct {
 	reason  string // why the setting has no effect
 	boolean bool
@@ -172,7 +172,8 @@ func addIgnoredFlags(fs *pflag.FlagSet) {
 	fs.Lookup("feature-gates").Hidden = true
 }
 
-// ignoredFlagWarnings returns a warning for each ignored flag that requests different behaviour.
+// ignoredFlagWarnings returns a warning for each ignored flag whose value asks for something other
+// than Muster's behaviour.
 func (f *Flags) ignoredFlagWarnings() (warnings []string) {
 	f.set.Visit(func(fl *pflag.Flag) {
 		if m, ok := fl.Value.(interface{ warning() string }); ok && m.warning() != "" {

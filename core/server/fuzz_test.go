@@ -22,7 +22,8 @@ type nopHub struct{}
 func (nopHub) Notify(int64, []mvcc.Event) {}
 func (nopHub) Reset(int64)                {}
 
-// checkStarts fails the test unless a member with the validated cfg can start and restart.
+// checkStarts fails the test unless a member can start and restart with cfg, which has passed
+// validation.
 func checkStarts(t *testing.T, cfg Config) {
 	t.Helper()
 	for _, u := range slices.Concat(cfg.ListenClientURLs, cfg.ListenPeerURLs, cfg.ListenMetricsURLs) {

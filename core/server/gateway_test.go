@@ -57,7 +57,7 @@ func TestJSONMayHaveTextForBytesAndErrorsNameTheField(t *testing.T) {
 		{"kv/range", `{"key":"grün"}`, "", 400, `invalid value for bytes field key: \"grün\" (bytes fields must be base64-encoded; to send plain text, set the header \"Muster-Bytes: text\")`},
 		{"kv/range", `{"keys":"grün"}`, "text", 400, `unknown field \"keys\"`},
 		{"kv/range", `{"key":"grün"}`, "utf8", 400, `header Muster-Bytes: invalid value \"utf8\": use text or base64`},
-		// A stream also reports the error instead of waiting for a valid request.
+		// A streaming call also reports the decoding error, and does not wait for a valid request.
 		{"watch", `{"create_request":{"key":7}}`, "", 400, `{"error":{"code":3,"message":"proto: (line 1:26): invalid value for bytes field key: 7`},
 		{"kv/put", `{"key":"/w==","value":"/w=="}`, "", 200, `"revision":"3"`},
 		{"kv/range", `{"key":"a","range_end":"\u0000"}`, "text", 400, `mvccpb.KeyValue.key contains invalid UTF-8: repeat the request without the header Muster-Bytes`},
@@ -104,7 +104,7 @@ func TestJSONAPIEnforcesSizeLimitAndOrigin(t *testing.T) {
 
 func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
 	cfg, _ := testConfig(t)
-	// Enable tracing to check that a missing collector is harmless.
+	// Enable tracing to check that the member works although no trace collector is running.
 	cfg.EnableDistributedTracing, cfg.Traces.PerMillion = true, ops.MaxPerMillion
 	cfg.Traces.Collector = "127.0.0.1:1"
 	url := open(t, cfg).ClientURLs()[0]

@@ -156,8 +156,8 @@ func TestDecompressedRequestSizeIsLimited(t *testing.T) {
 	}
 }
 
-// Calls that are reset immediately are cheap for a client and must be cheap for the member too
-// (CVE-2023-44487).
+// A client can start calls and cancel them immediately at little cost. Such calls must cost the
+// member little too (CVE-2023-44487).
 func TestRapidResetDoesNotBlockOtherClients(t *testing.T) {
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
@@ -182,7 +182,7 @@ func TestRapidResetDoesNotBlockOtherClients(t *testing.T) {
 	}
 }
 
-// Only the number of watchers is limited, so each one must use little memory.
+// The member limits the number of watchers but not their memory, so each one must use little.
 func TestMemoryPerWatcherIsSmall(t *testing.T) {
 	const watchers, each = 100_000, 1 << 10 // 1 GB at the limit of a million
 	cfg, _ := testConfig(t)

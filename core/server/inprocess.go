@@ -24,8 +24,8 @@ import (
 type InProcess struct {
 	queue  *connQueue
 	router *access.Router
-	// forCaller derives a context from a request's context. Calls made with the derived context use
-	// the identity of the request's caller.
+	// forCaller derives a context from the context of an incoming request. Calls made with the
+	// derived context use the identity of the client that sent the request.
 	forCaller func(context.Context) context.Context
 	ready     func(context.Context) error
 	serving   func()
@@ -61,8 +61,8 @@ func (p InProcess) Seekers(since time.Time) []string { return p.rpc.KeyProbers(s
 // WaitReady blocks until the member is serving or ctx is done.
 func (p InProcess) WaitReady(ctx context.Context) error { return p.ready(ctx) }
 
-// Serving signals that the mounted component is serving. The member waits a limited time for this
-// signal before it reports readiness.
+// Serving signals that the mounted component is serving. Before the member reports readiness, it
+// waits for this signal, up to a time limit.
 func (p InProcess) Serving() { p.serving() }
 
 // Handle serves HTTP requests at a pattern of [http.ServeMux] on the client port. The handler must

@@ -19,7 +19,7 @@ import (
 )
 
 // Insight gives a mounted component read access to the member's state and statistics. It checks no
-// permissions: the component must check everything that it exposes with Permit.
+// permissions: the component must use Permit to check that a caller may see what it returns.
 type Insight struct {
 	Journal journal.Journal
 
@@ -44,8 +44,8 @@ func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instrumen
 	}
 }
 
-// AnswerWith sets the handler for Node.Query calls from other members. Until it is set, they
-// receive an empty response.
+// AnswerWith sets the handler for Node.Query calls from other members. Until a handler is set,
+// those calls receive an empty response.
 func (in *Insight) AnswerWith(answer func(question []byte) []byte) { in.answers.Store(&answer) }
 
 // Node returns the member's node.

@@ -25,19 +25,19 @@ type Node interface {
 	// Bootstrapping reports whether the member was opened as an initial member with an empty log.
 	Bootstrapping() bool
 	Hub() *watch.Hub
-	// Room returns the number of additional writes that the member accepts, and its limit.
+	// Room returns how many more writes the member can accept now, and its limit on pending writes.
 	Room() (free, of int)
 	// Allow returns nil once the cluster has reached the given feature level. The argument "what"
-	// names the feature in errors.
+	// is the name of the feature, for use in error messages.
 	Allow(ctx context.Context, what string, since machine.Level) error
 	// WaitReady blocks until the member knows a leader and has caught up.
 	WaitReady(ctx context.Context) error
 	// Alive returns nil once the member has shown that it is responsive.
 	Alive(ctx context.Context) error
-	// Query requests unreplicated state from another member; see Insight.AnswerWith.
+	// Query asks another member for state that is local to that member; see Insight.AnswerWith.
 	Query(ctx context.Context, member uint64, question []byte) ([]byte, error)
-	// Done returns a channel that is closed when the member stops. Err returns the cause, unless
-	// Close stopped it.
+	// Done returns a channel that is closed when the member stops. Err returns why it stopped, or
+	// nil if Close stopped it.
 	Done() <-chan struct{}
 	Err() error
 	Close(ctx context.Context) error
@@ -127,8 +127,8 @@ type opsMember struct{ Node }
 func (m opsMember) Alarms() []string {
 	var names []string
 	for _, a := range m.View().Alarms {
-		// Omit the suspect alarm: it reports failures of other hosts, so it must not make a
-		// supervisor restart this member.
+		// Omit AlarmSuspect, which means that too many leases stopped being renewed at once. That
+		// is a failure of other hosts, so it must not make a supervisor restart this member.
 		if a.Type != machine.AlarmSuspect {
 			names = append(names, a.Type.String())
 		}

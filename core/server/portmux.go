@@ -30,7 +30,8 @@ const (
 	sniffTimeout = 10 * time.Second
 	// acceptBackoff is the maximum delay after a failed accept.
 	acceptBackoff = time.Second
-	// defaultMaxConns caps client connections when the file descriptor limit is higher or unknown.
+	// defaultMaxConns is the maximum number of client connections. It applies if the file
+	// descriptor limit is unknown or would allow more.
 	defaultMaxConns = 1 << 16
 )
 
@@ -75,8 +76,8 @@ func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent pr
 	return m
 }
 
-// maxPerHost returns the connection limit for one host, which keeps a host that leaks connections
-// from locking out all others.
+// maxPerHost returns the connection limit for one host. Without it, a host that leaks connections
+// could lock out all others.
 func (m *portMux) maxPerHost() int { return (cap(m.slots)*3 + 3) / 4 }
 
 var errTooMany = errors.New("too many connections")
@@ -197,8 +198,9 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	}
 }
 
-// holdTime is how long a gRPC connection waits for a starting member. It exceeds the connect
-// timeout of most clients, and keeps abandoned connections from accumulating.
+// holdTime is how long a gRPC connection waits for a member that is still starting. It is longer
+// than the connect timeout of most clients. Without a limit, abandoned connections would
+// accumulate.
 const holdTime = 30 * time.Second
 
 // waitUntilServing blocks until the member serves gRPC clients. It returns false after holdTime or
@@ -273,8 +275,8 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 	return m.turns.Conn(inner, client), isHTTP2, nil
 }
 
-// track records a connection that no server owns yet, so that close can close it. It returns false
-// if the mux is closed.
+// track records a connection that no server owns yet, so that portMux.close can close it. It
+// returns false if the mux is closed.
 func (m *portMux) track(c net.Conn) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -345,7 +347,8 @@ func (c *sniffed) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// clientConn is an accepted connection. It counts traffic and frees its slot once.
+// clientConn is an accepted connection. It counts traffic, and frees its connection slot the first
+// time that it is closed.
 type clientConn struct {
 	sniffed
 	mux    *portMux

@@ -132,7 +132,7 @@ func TestSilentAndMalformedConnectionsDoNotBlockOthers(t *testing.T) {
 	waitFor(t, func() bool { return len(m.slots) == 0 }, "all slots to be free again")
 }
 
-// Consul lacked this limit (CVE-2020-7219).
+// Consul had no limit on connections (CVE-2020-7219).
 func TestConnectionsBeyondTheLimitAreClosedAtOnce(t *testing.T) {
 	m, addr := muxFixture(t, 2, time.Minute)
 	first, second := dial(t, addr), dial(t, addr)

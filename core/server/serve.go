@@ -82,7 +82,8 @@ func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
 		Handler:           h,
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
-		// This applies to responses outside the memory budget; the budget sets its own deadlines.
+		// This timeout applies only to responses that are not counted against the memory budget.
+		// The budget sets its own deadlines for the others.
 		WriteTimeout:   budget.StallTime,
 		MaxHeaderBytes: access.MaxHeaderBytes,
 		ConnState:      access.TrackHeaders,

@@ -264,8 +264,8 @@ func (s *Server) newUsers() (*authn.Users, error) {
 	return users, nil
 }
 
-// maxRequestBytes returns the request size from which message size limits are derived. Those limits
-// are fixed at startup, although the cluster can change its request limit at any time.
+// maxRequestBytes returns the maximum request size, from which the message size limits are derived.
+// Those limits are fixed at startup, although the cluster can change its maximum at any time.
 func (s *Server) maxRequestBytes() int {
 	return max(int(s.cfg.MaxRequestBytes), int(s.node.View().Settings.MaxRequestBytes))
 }
@@ -309,7 +309,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 }
 
 func (s *Server) startBackground() {
-	// used by the SDK clients of the tasks
+	// These dial options apply to the SDK clients that the background tasks create.
 	ctx := dialopt.With(s.ctx, grpcbudget.ReplyMeter{}.DialOptions()...)
 	for _, run := range s.cfg.Background {
 		serving := make(chan struct{})
@@ -379,8 +379,8 @@ func (s *Server) announceReady() {
 	close(s.ready)
 }
 
-// mountTimeout bounds the wait for mounted components before the member reports readiness. Clients
-// of etcd's services do not depend on components such as DNS.
+// mountTimeout bounds the wait for mounted components before the member reports readiness. The wait
+// is limited because clients of the etcd API do not need components such as DNS.
 const mountTimeout = 10 * time.Second
 
 // InProcess returns a handle that reaches the member's services without a network.
@@ -427,7 +427,8 @@ func (s *Server) Close(ctx context.Context) error {
 		for _, stop := range s.cfg.BeforeClose {
 			stop()
 		}
-		// Stop the mounted components and new connections before the services that they use.
+		// Stop the mounted components and refuse new connections first, because both use the
+		// services that are stopped below.
 		s.cancel()
 		s.mux.close()
 		drain, done := context.WithTimeout(ctx, drainTime)

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// identities holds the member's TLS identities for clients and for peers. An identity is nil if it
-// has no certificate.
+// identities holds the member's TLS identities for clients and for peers. Either is nil if the
+// member has no certificate for that side.
 type identities struct{ client, peer *pki.Identity }
 
 func (c *Config) identities() (ids identities, err error) {
@@ -73,9 +73,9 @@ func securePeers(nc *node.Config, c *Config, id *pki.Identity) {
 	}
 }
 
-// verifyPeerHost rejects a peer whose certificate is not valid for any host in its claimed URLs.
-// This keeps other holders of certificates from the same CA, such as clients, from acting as
-// members.
+// verifyPeerHost rejects a peer unless its certificate is valid for a host in one of the URLs that
+// the peer claims as its own. Otherwise anyone with a certificate from the same CA, such as a
+// client, could act as a member.
 func verifyPeerHost(conn net.Conn, urls []string) error {
 	t, ok := conn.(*tls.Conn)
 	if !ok {

@@ -74,7 +74,7 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 }
 
 // Members must authenticate each other even if only some of their token files have a byte order
-// mark. This includes members of earlier releases.
+// mark, and even if some of them run earlier releases.
 func TestJoinTokensIgnoreByteOrderMark(t *testing.T) {
 	const secret = "0123456789abcdef0123"
 	cfg := Default()
@@ -242,8 +242,8 @@ func TestARevokedCertificateIsRefusedOnEveryListener(t *testing.T) {
 		if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
 			return err
 		}
-		// An accepted client times out here. With TLS 1.3, a rejected client sees the error only on
-		// this read.
+		// If the client was accepted, this read times out. If it was rejected, TLS 1.3 does not
+		// report the error until this read.
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}

@@ -116,7 +116,8 @@ func (c *Config) validateCluster() []error {
 	return nil
 }
 
-// maxProgressInterval is long enough for any use and far from overflowing a time.Duration.
+// maxProgressInterval is the longest allowed interval between watch progress notifications. It is
+// long enough for any use and far from overflowing a time.Duration.
 const maxProgressInterval = 365 * 24 * time.Hour
 
 func (c *Config) validateLimits() []error {

@@ -18,8 +18,8 @@ import (
 // This file defines flag value types. They accept the formats that internal/parse and etcd accept.
 // Their errors are printed after the flag's name and value.
 
-// List returns the value of a flag that takes a comma-separated list. The second argument names the
-// items in help text. The configuration file may use a YAML list instead.
+// List returns a pflag.Value for a flag that takes a comma-separated list. The second argument
+// names the items in help text. The configuration file may use a YAML list instead.
 func List(to *[]string, of string) pflag.Value {
 	l := config.List{To: to, Of: of}
 	if of == "urls" {

@@ -12,7 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The image runs as the Compose file specifies, with a separate network and volume per container.
+// The test runs the image as the Compose file specifies, with a separate network and volume for
+// each container.
 func TestTheComposeFilesMembersAreACluster(t *testing.T) {
 	text, err := os.ReadFile("../compose/compose.yaml")
 	if err != nil {

@@ -41,8 +41,8 @@ func only(t *testing.T, dir, pattern string) string {
 	return path
 }
 
-// runIsolated runs a script in new mount, PID and network namespaces. $root is a writable copy of
-// the root file system, unless env overrides it.
+// runIsolated runs a script in new mount, PID and network namespaces. In the script, $root is the
+// path of a writable copy of the root file system, unless env sets that variable.
 func runIsolated(t *testing.T, script string, env ...string) {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -150,7 +150,7 @@ func TestBuildIsReproducible(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Simulate another clone, in which the files have different modification times.
+	// Simulate another git checkout, in which the files have different modification times.
 	for _, pattern := range []string{"*", "scripts/*", "../systemd/*", "../systemd/*/*"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil {
@@ -222,7 +222,7 @@ func unpackedImage(t *testing.T) (root string, config v1.Config) {
 	return root, file.Config
 }
 
-// imageFor finds an architecture's image as a container engine does.
+// imageFor finds the image for one architecture in the same way as a container engine.
 func imageFor(t *testing.T, dir, arch string) v1.Image {
 	t.Helper()
 	index, err := layout.ImageIndexFromPath(dir)

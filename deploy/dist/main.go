@@ -1,7 +1,7 @@
 // Command dist builds a release from muster binaries: archives, packages for Debian, RPM and
 // Alpine, a container image, a bill of materials for each binary, and checksums.
 //
-// It must run in its own directory, with one binary per platform as arguments. For macOS and
+// It must be run from deploy/dist, with one binary per platform as arguments. For macOS and
 // Windows it builds only archives. The version, timestamp and module list come from each binary's
 // build information. The output is reproducible.
 package main

@@ -78,7 +78,7 @@ func packageVersion(v string) (string, error) {
 		return strings.TrimPrefix(base, "v") + "-git" + at.Format("20060102150405"), err
 	}
 	if !semver.IsValid(v) {
-		return "", fmt.Errorf("%q is not a valid version: build in a git clone", v)
+		return "", fmt.Errorf("%q is not a valid version: build the binary from a git checkout", v)
 	}
 	number, pre, tagged := strings.Cut(strings.TrimPrefix(v, "v"), "-")
 	if tagged {
@@ -98,7 +98,8 @@ var services = map[string]string{
 	"lib/tmpfiles.d/muster.conf":                    "../systemd/tmpfiles.d/muster.conf",
 }
 
-// stage lays out a release in dir as it is installed under /usr, or /usr/local on macOS.
+// stage copies the release's files into dir, in the layout that they have when installed under /usr
+// (/usr/local on macOS).
 func (r *release) stage(dir, tool string) error {
 	put := func(path string, data []byte, mode fs.FileMode) error {
 		path = filepath.Join(dir, path)

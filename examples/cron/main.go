@@ -3,7 +3,8 @@
 //	go run ./examples/cron --every 1m -- echo "the nightly report"
 //
 // Each host takes a lock and reads the time of the last completed run. If a host dies during the
-// job, the next one repeats it. A job that must never start twice should record the time first.
+// job, the next host repeats it. If a job must never start twice, record the time before running
+// it.
 package main
 
 import (

@@ -58,7 +58,7 @@ func main() {
 	log.Print("stopped")
 }
 
-// work does the leader's job until ctx ends, which it does when the leadership is lost.
+// work does the leader's job until ctx ends. ctx ends when the leadership is lost.
 func work(ctx context.Context) error {
 	for tick := time.Tick(time.Second); ; {
 		select {

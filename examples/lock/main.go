@@ -47,8 +47,9 @@ func main() {
 	}
 }
 
-// run increments the counter exactly rounds times. If a reply is lost, the write may have happened,
-// so each write also records this process's progress in a key of its own.
+// run increments the counter as many times as the parameter rounds says, and no more. If a reply is
+// lost, the write may still have happened. To find out, each write also records this process's
+// progress in a separate key.
 func run(ctx context.Context, c *sdk.Client, name string, rounds int) error {
 	progress := counter + "-progress/" + rand.Text()
 	defer func() {
@@ -74,8 +75,9 @@ func run(ctx context.Context, c *sdk.Client, name string, rounds int) error {
 	return nil
 }
 
-// add increments the counter and applies record in the same transaction. The lock makes it safe to
-// read and write in two steps, and the guard keeps it safe if the lock is lost in between.
+// add increments the counter and applies the operation "record" in the same transaction. The lock
+// makes it safe to read and write in two steps. If the lock is lost between them, the lock's guard
+// makes the write fail.
 func add(ctx context.Context, c *sdk.Client, l *lock.Lock, record sdk.Op) error {
 	n, err := number(ctx, c, counter)
 	if err != nil {

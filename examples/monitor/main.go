@@ -72,8 +72,8 @@ func run(ctx context.Context, c *sdk.Client, name, join string, logf func(format
 	return nil
 }
 
-// stay keeps this process in the group until ctx ends. A long outage or a restore ends the
-// membership, so it joins again.
+// stay keeps this process in the group until ctx ends. If a long outage or a restore of the cluster
+// ends the membership, stay joins again.
 func stay(ctx context.Context, c *sdk.Client, g *group.Group, value string) error {
 	for {
 		err := joinOnce(ctx, c, g, value)

@@ -57,9 +57,9 @@ func main() {
 	}
 }
 
-// inTurn calls restart while it holds one of the semaphore's permits. If restart fails, it keeps
-// the permit until ctx ends. A long outage or a restore takes the permit away; inTurn then waits
-// for another one and repeats an interrupted restart.
+// inTurn calls restart while holding one of the semaphore's permits. If restart fails, inTurn keeps
+// the permit until ctx ends. A long outage or a restore of the cluster takes the permit away;
+// inTurn then waits for another one and, if the restart was interrupted, repeats it.
 func inTurn(ctx context.Context, c *sdk.Client, name string, most int, restart func(context.Context) error) error {
 	var failure error
 	for {

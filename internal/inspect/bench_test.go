@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// BenchmarkMillion times the routes over a million keys and 10,000 services. The keys are written
-// in random order, which is the worst case for reading them in key order.
+// BenchmarkMillion times the HTTP routes on a store with a million keys and 10,000 services. The
+// keys are written in random order, which is the worst case for reading them in key order.
 func BenchmarkMillion(b *testing.B) {
 	m := startMember(b)
 	for batch := range slices.Chunk(rand.Perm(1_000_000), 100) {
@@ -40,9 +40,9 @@ func BenchmarkMillion(b *testing.B) {
 	}
 }
 
-// BenchmarkPut measures gRPC puts by 64 writers per processor on a member that does not sync. It
-// runs three cases: without the journal, with the default configuration, and while the "top" route
-// is collecting statistics.
+// BenchmarkPut measures gRPC puts by 64 writers per processor on a member that does not sync to
+// disk. It runs three cases: without the event journal, with the default configuration, and while
+// the "top" route is collecting statistics.
 func BenchmarkPut(b *testing.B) {
 	for _, mode := range []string{"bare", "journal", "top"} {
 		b.Run(mode, func(b *testing.B) {

@@ -31,7 +31,8 @@ type dnsAnswer struct {
 }
 
 // resolve queries the member's own DNS port, so that the result is exactly what a resolver would
-// get. The caller chooses only the service, never an arbitrary name or server.
+// get. The caller chooses only the service, and cannot make the member query an arbitrary name or
+// server.
 func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 	ref := q.service("service")
 	r, err := a.readAll(ctx, q, prefix(ref.InstanceKey()))
@@ -74,9 +75,9 @@ func (r *reader) readsAllNames() bool {
 }
 
 // visibleRecords returns a filter for the DNS answers about a service. The name argument is the
-// service's DNS name. An answer can include data from other services, other data centres and static
-// records, through a policy or a host name. A caller who cannot read all of those sees only the
-// records derived from keys that the caller may read.
+// service's DNS name. Through a policy or a host name, an answer can include data from other
+// services, other data centres and static records. A caller who cannot read all of those sees only
+// the records derived from keys that the caller may read.
 func (r *reader) visibleRecords(ref discovery.Ref, name, zone string) func(dns.RR) bool {
 	if r.readsAllNames() {
 		return func(dns.RR) bool { return true }

@@ -101,7 +101,8 @@ func (r route) declare(path string) httpx.Route {
 	case "whoami":
 		d.Access, d.Large = httpx.Delegated, false
 	case "overview":
-		// Use separate concurrency slots, so that diagnosis does not wait behind key searches.
+		// Give this route its own concurrency slots, so that a request to diagnose the cluster does
+		// not wait behind key searches.
 		d.OwnTurns = true
 	case "top":
 		d.Access, d.OwnTurns = httpx.Admin, true
@@ -136,9 +137,9 @@ func (r route) respond(ctx context.Context, rawQuery string) (any, error) {
 	return answer, err
 }
 
-// yieldIfSlow releases the request's concurrency slot unless stop is called within briefWait, so
-// that a hung member does not block other requests. The slot is not released at once, because the
-// slots also limit the number of connections to peers.
+// yieldIfSlow releases the request's concurrency slot unless the returned function is called within
+// briefWait. A hung member thus does not block other requests. The slot is not released
+// immediately, because the slots also limit the number of connections to peers.
 func yieldIfSlow(ctx context.Context) (stop func() bool) {
 	return time.AfterFunc(briefWait, func() { budget.Yield(ctx) }).Stop
 }

@@ -99,8 +99,8 @@ func (a *API) keys(ctx context.Context, q *query) (any, error) {
 		list.Count = r.count(prefix(folder))
 		return list, nil
 	}
-	// The page covers the whole prefix, so sum its entries. At an old revision, r.count would visit
-	// every key again.
+	// The page lists everything under the prefix, so add up its entries. That is cheaper than
+	// r.count, which would visit every key again when reading an old revision.
 	for _, e := range list.Entries {
 		list.Count += max(e.Count, 1)
 	}

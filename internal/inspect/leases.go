@@ -43,7 +43,8 @@ func (a *API) leases(ctx context.Context, q *query) (any, error) {
 	switch l, found := table.Lookup(id); {
 	case q.Get("id") == "":
 		for l := range table.Each {
-			// Any user may revoke a lease without keys, so only root sees the IDs of such leases.
+			// Any user may revoke a lease that has no keys, so only root sees the IDs of such
+			// leases.
 			if !r.root && (r.permit.ReadLease(l.ID) != nil || len(table.Keys(l.ID)) == 0) {
 				continue
 			}

@@ -38,7 +38,7 @@ type participant struct {
 	Token int64           `json:"token"`
 	Value []byte          `json:"value,omitempty"`
 	Mode  string          `json:"mode,omitempty"`
-	Item  string          `json:"item,omitempty"` // queues only
+	Item  string          `json:"item,omitempty"` // set only for work queues
 	Etcd  bool            `json:"etcd,omitempty"`
 	By    *explain.Writer `json:"by,omitempty"`
 }
@@ -103,7 +103,8 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 }
 
 func (r *reader) lock(name string) lockEntry {
-	// If there are too many waiters to read, the queue is empty and only their number is shown.
+	// If there are too many waiters to read, ReadWaitQueue returns an empty queue, and the response
+	// shows only the number of waiters.
 	line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
 	show := func(records []mvcc.Record) []*participant {
 		places := []*participant{}

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// countOrphans corrects a queue's counts for orphaned items, which are claimed or delayed items
-// whose owner's lease has ended. As in queue.Stats, these items count as ready or as dead letters,
-// even if no consumer has updated their keys yet.
+// countOrphans corrects a queue's counts to allow for orphaned items. An orphan is a claimed or
+// delayed item whose owner's lease has ended. As in queue.Stats, these items count as ready or as
+// dead letters, even if no consumer has updated their keys yet.
 func (r *reader) countOrphans(e *queueEntry) {
 	if e.Claimed+e.Delayed == 0 {
 		return
@@ -39,13 +39,13 @@ func (r *reader) countOrphans(e *queueEntry) {
 	}
 }
 
-// offerPrefix begins the last key segment of an item that was offered to a consumer but not yet
-// accepted.
+// offerPrefix is how the last segment of an item's key begins if the item has been offered to a
+// consumer but not yet accepted.
 const offerPrefix = "+?"
 
 // orphanSpans returns the key ranges under "held/" that contain orphaned items. An item is orphaned
-// if its owner has no lease marker key, or if it was offered to a consumer that is no longer
-// present.
+// if the marker key that is attached to its owner's lease is gone, or if the item was offered to a
+// consumer that is no longer present.
 func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
 	var folders []string
 	for rec := range r.at.Live(prefix(queue + "/marks/")) {

@@ -36,7 +36,8 @@ type reply struct {
 	received time.Time
 }
 
-// maxRevs keeps a query within the transport's size limit.
+// maxRevs limits the number of revisions in one query, so that the query stays within the
+// transport's size limit.
 const maxRevs = 40000
 
 func (a *API) localReply(q peerQuery) (r reply) {

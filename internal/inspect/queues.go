@@ -61,8 +61,8 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	}
 	memory := a.readJournals(ctx, r, revs)
 	for p, rev := range joined {
-		// Another consumer may have dispatched the item, so the claim's revision gives the time of
-		// the claim but not the client that holds it.
+		// Another consumer may have written the claim on the holder's behalf. So use the claim's
+		// revision only for the time of the claim, not to identify the client that holds it.
 		if p.By = memory.Writer(rev); p.By != nil {
 			p.By.Time = cmp.Or(memory.Writes[p.Token].Time, p.By.Time)
 		}
@@ -71,8 +71,8 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	return list, nil
 }
 
-// consumers returns the claims or the waiting consumers of a queue. It also fills the map passed as
-// joined, which maps each returned entry to the revision at which its consumer joined the queue.
+// consumers returns the claims or the waiting consumers of a queue. For each returned entry, it
+// also stores in the map "joined" the revision at which the entry's consumer joined the queue.
 func (r *reader) consumers(queue, folder string, joined map[*participant]int64) []*participant {
 	places := []*participant{}
 	for rec := range r.at.Live(prefix(queue + folder)) {

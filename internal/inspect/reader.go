@@ -46,7 +46,7 @@ type reader struct {
 }
 
 // read returns a reader for the state that the query parameters "rev" and "at" select. It fails if
-// any parameter parsed so far was invalid.
+// any parameter of q that has been parsed so far was invalid.
 func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	rev := q.number("rev", 0, 0, math.MaxInt64)
 	var when time.Time
@@ -113,5 +113,5 @@ func prefix(p string) interval.Range { return interval.Prefix([]byte(p)) }
 
 func point(key string) interval.Range { return interval.Point([]byte(key)) }
 
-// page returns the range of the keys that have the prefix p and are not less than from.
+// page returns the range of keys that have the prefix p and sort at or after the key "from".
 func page(p, from string) interval.Range { return prefix(p).Intersect(interval.From([]byte(from))) }

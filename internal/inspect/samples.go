@@ -12,8 +12,8 @@ import (
 
 const (
 	sampleEvery = 10 * time.Second
-	// minSpacing is the minimum time between samples. It is needed because requests also trigger
-	// samples.
+	// minSpacing is the minimum time between samples. It is needed because samples are taken on
+	// requests as well as on a timer.
 	minSpacing = 1500 * time.Millisecond
 	sampleSpan = time.Hour
 )
@@ -52,7 +52,8 @@ func (a *API) takeSamples(ctx context.Context) {
 	}
 }
 
-// sample takes a sample unless the last one is recent, and returns all samples.
+// sample takes a new sample unless the last one is recent. It returns all the samples that are
+// kept.
 func (a *API) sample() []sample {
 	s := &a.samples
 	s.mu.Lock()

@@ -25,8 +25,9 @@ type Top struct {
 // A Row is the load of one user, host or prefix. All values are per second, except the number of
 // open watches.
 type Row struct {
-	Name  string `json:"name"`
-	Other bool   `json:"other,omitempty"` // the sum of all unlisted rows
+	Name string `json:"name"`
+	// marks the row that sums all the rows left out of the list
+	Other bool `json:"other,omitempty"`
 	reqstats.Counts
 }
 

@@ -52,7 +52,8 @@ func (a *API) local(r *request) []registrar.Service {
 	return slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return s.Lapsed || s.Instance.NS != ns })
 }
 
-// readable is like local, but omits services for which the caller may not read all the given keys.
+// readable is like local, but omits a service unless the caller may read all its keys. Each
+// function in keys returns one of those keys.
 func (a *API) readable(r *request, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
 	services := a.local(r)
 	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); !errors.Is(err, sdk.ErrPermissionDenied) {
@@ -101,7 +102,8 @@ func (r *request) decode(into any) error {
 	return nil
 }
 
-// mayChange checks that the caller has the permissions to write the instance directly.
+// mayChange checks that the caller has the permissions needed to write the instance to the store
+// without the agent.
 func (a *API) mayChange(r *request, ref discovery.Ref) error {
 	if err := a.cfg.MayWrite(r.Context(), ref.InstanceKey()); err != nil {
 		return err
@@ -126,15 +128,16 @@ func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error)
 	return ref, a.mayChange(r, ref)
 }
 
-// edit replaces the registration for id with the result of calling change. A nil argument or result
-// of change means no registration. The caller needs permission for both the old and the new
-// registration, because they may belong to different services.
+// edit calls the function "change" with the registration for id, and stores the result in its
+// place. In both the argument and the result, nil means no registration. The caller needs
+// permission for both the old and the new registration, because they may belong to different
+// services.
 func (a *API) edit(r *request, ns, id string, defined definitions, change func(old *registration) (*registration, error)) error {
 	key := tableKey(ns, id)
 	own := (*a.registrations.table.Load())[key]
 	for _, s := range a.cfg.Registrar.Services() {
-		// A service of another source that took the same ID later must not block changes to this
-		// registration.
+		// If a service from another source took the same ID later, that must not block changes to
+		// this registration.
 		if keyOf(&s) == key && s.Source != Source && (own == nil || discovery.Label(own.Service.Name) == s.Instance.Svc) {
 			return cmp.Or(a.mayChange(r, s.Instance.Ref()), errOtherSource(id, s.Source))
 		}
@@ -178,8 +181,8 @@ type definitions struct {
 	checks  []string // by CheckID
 }
 
-// claim records the caller as the author of the parts of next that the request defines. All other
-// parts keep their previous authors.
+// claim updates the authors in next, the new registration. The caller becomes the author of the
+// parts that the request defines. All other parts keep their previous authors.
 func (a *API) claim(r *request, old, next *registration, defined definitions) error {
 	user := fairshare.User(r.Context())
 	if defined.service {
@@ -192,7 +195,8 @@ func (a *API) claim(r *request, old, next *registration, defined definitions) er
 		if old != nil && !slices.Contains(defined.checks, c.CheckID) {
 			definer = cmp.Or(old.Definers[c.CheckID], old.Registrant)
 		} else if user == "" && !unchanged {
-			// Check the permission now, because the probes cannot check it for an unknown user.
+			// The caller has no user name, so the probes could not check later whether the caller
+			// may read the alias target. Check that permission now.
 			if err := aliases.Permit(r.Context(), a.cfg.MayRead, c.AliasService); err != nil {
 				return err
 			}
@@ -235,7 +239,7 @@ func reflects(i *catalog.InstanceView, reg *registration) bool {
 const storeTimeout = 2 * time.Second
 
 // awaitStored waits until the catalog shows a write, so that clients read their own writes as in
-// Consul. The write is already on disk, so a timeout is not an error.
+// Consul. The registration is already saved on this host's disk, so a timeout is not an error.
 func (a *API) awaitStored(ctx context.Context, ref discovery.Ref, stored func(*catalog.InstanceView) bool) {
 	woken, leave := a.indexes.subscribe(topic{service: catalog.ServiceName{NS: ref.NS, Name: ref.Svc}})
 	defer leave()

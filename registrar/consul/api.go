@@ -67,7 +67,8 @@ type API struct {
 	wg            sync.WaitGroup
 }
 
-// maxRequests limits the requests in flight. A Prometheus server holds one open for each service.
+// maxRequests limits the requests in flight. It is high because a Prometheus server keeps one
+// request open for each service.
 const maxRequests = 16384
 
 // Open returns an API and passes the saved registrations to the registrar. It does not wait for the
@@ -99,8 +100,8 @@ func (a *API) Close() {
 
 // Changed wakes the affected blocking queries. Call it from catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
-	// Indexes that an earlier process returned are no higher than those of the snapshot loaded from
-	// disk.
+	// On the first snapshot, record its revision. If the snapshot was loaded from disk, no index
+	// that an earlier agent process returned is higher than that revision.
 	if ch.Old == nil {
 		a.keyNumbers.observe(ch.New.History(), ch.New.Rev())
 	}

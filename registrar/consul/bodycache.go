@@ -39,13 +39,14 @@ type body struct {
 // result describes the answer to a lookup.
 type result struct {
 	version  version
-	shared   bool // an equal request may use the same body
+	shared   bool // identical requests may share the encoded body
 	redacted bool
 	costly   bool // the body must not be built until budget.Build returns
 	build    func() (any, error)
 }
 
-// get returns an encoded result. It waits for budget.Build if the body is large or costly to build.
+// get returns an encoded result. If the body is large or costly to build, get first waits in
+// budget.Build until the memory budget allows it.
 func (c *bodyCache) get(r *request, res result) (*body, error) {
 	q := r.query
 	key := fmt.Sprintf("%q%q%q%q%q%q%q%q%t%t", r.URL.Path, r.namespace(), res.version.dc, q["failover"], q["passing"], q["tag"], q["node-meta"], q["filter"], q.Has("pretty"), res.redacted)
@@ -73,7 +74,7 @@ func (c *bodyCache) findLocked(key string, res result) *body {
 	return nil
 }
 
-// encode returns the body of an equal request, or builds one.
+// encode returns the body cached for an identical request, or builds a new body.
 func (c *bodyCache) encode(r *request, key string, res result) (*body, error) {
 	for {
 		b := c.findOrAdd(r, key, res)

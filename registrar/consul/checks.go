@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// registered returns the registration of a local service, or an empty one if it has another source.
+// registered returns the registration of a local service. The result is empty if the service was
+// not registered through this API.
 func (a *API) registered(s *registrar.Service) *registration {
 	if reg := (*a.registrations.table.Load())[keyOf(s)]; reg != nil && s.Source == Source {
 		return reg
@@ -65,9 +66,9 @@ func (a *API) localChecks(r *request) error {
 	}
 	out := map[string]consulview.Check{}
 	for _, c := range checks {
-		// If two services use the same check ID, one of the checks is listed under a qualified ID.
-		// If the check ID was derived from one service's ID, that service's check keeps the plain
-		// ID. Otherwise the first check keeps it.
+		// If two services use the same check ID, one of the checks is listed under an ID that
+		// includes its service's ID. If the check ID is the default for one of the services, that
+		// service's check keeps the plain ID. Otherwise the first check keeps it.
 		if other, taken := out[c.CheckID]; taken {
 			if isDefaultID(c.ServiceID, c.CheckID) {
 				out[c.CheckID], c = c, other
@@ -101,9 +102,9 @@ func (a *API) matches(r *request) (found []match) {
 	return found
 }
 
-// findCheck returns the check that the path names, among those whose health the caller may write.
-// It prefers the caller's checks and then checks without a registrant, so that another user cannot
-// hijack an ID.
+// findCheck returns the check that the path names. It considers only checks whose health the caller
+// may write. It prefers the caller's own checks, and then checks that no user registered, so that
+// another user cannot hijack an ID.
 func (a *API) findCheck(r *request) (service *registrar.Service, check registrar.ServiceCheck, err error) {
 	found := a.matches(r)
 	if len(found) == 0 {

@@ -144,7 +144,8 @@ func TestABlockingQueryFollowsANamedDataCentre(t *testing.T) {
 	})
 }
 
-// The catalog reports no change for a replica without services.
+// The catalog reports no change when a replica that has no services becomes stale. The API must
+// notice it anyway.
 func TestAnEmptyResultBecomesStaleWithAnEmptyReplica(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.write("key dc/name us", `svc web {"failover_dcs":["eu"]}`, "heard eu 40s")
@@ -175,7 +176,7 @@ func TestPassingFailsOverFromInstancesThatOnlyWarn(t *testing.T) {
 		r.write("health eu:web/e WARNING")
 		r.do("GET "+failingOver).is(200, "=[]").current()
 
-		// The threshold selects eu, but the only passing instance is local.
+		// failover_below selects the data centre eu, but the only passing instance is local.
 		r.write(`svc web {"failover_dcs":["eu"],"failover_below":1}`, "health web/a -", "inst web/b 10.0.0.2:80", "health web/b CRITICAL")
 		r.do("GET health/service/web?failover").is(200, remoteAddr)
 		r.do("GET "+failingOver).is(200, localAddr, "!"+remoteAddr)

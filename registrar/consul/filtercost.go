@@ -13,7 +13,8 @@ const (
 	// A filter may take baseSteps plus stepsPerItem per item. A step is about one field read.
 	baseSteps    = 200_000
 	stepsPerItem = 1000
-	// maxPatternSize bounds the instructions of all regular expressions in a filter.
+	// maxPatternSize bounds the total number of compiled instructions in a filter's regular
+	// expressions.
 	maxPatternSize = 10_000
 	// matchesPerStep is how many regular expression operations count as one step. An operation
 	// applies one instruction to one byte.
@@ -34,7 +35,8 @@ type filterStopped struct{ err error }
 func (m *filterMeter) visit(v reflect.Value) reflect.Value {
 	m.left--
 	switch v.Kind() {
-	case reflect.Map: // charge for all keys now, because iterating over them does not call visit
+	case reflect.Map:
+		// count all keys as steps now, because iterating over them does not call visit
 		m.left -= v.Len() * (1 + m.patternSize/64)
 	case reflect.String:
 		m.left -= v.Len() * (1 + m.patternSize) / matchesPerStep

@@ -94,7 +94,7 @@ func TestARestoreIsReportedAndItsRetainedServicesAreStale(t *testing.T) {
 		list := r.do("GET catalog/services").is(200, `"db"`).aged(time.Millisecond, 2*noticed)
 
 		one, all := r.watch("health/service/db?"), r.watch("catalog/services?")
-		r.pass(r.cfg.MaxStale) // retention ends without a write
+		r.pass(r.cfg.MaxStale) // the retained instances are dropped, with no write to the store
 		r.woken(one).is(200, "=[]").current().after(db)
 		r.woken(all).is(200, `!"db"`).current().after(list)
 	})
@@ -108,12 +108,13 @@ func TestNumberingOffsetsOnlyRevisionsThatMayRepeat(t *testing.T) {
 		rev, want int64
 	}{
 		{"", 5, 0},
-		{id(1, 1), 10, 0},     // an upgraded member reports a history ID
-		{"", 10, 0},           // an older member reports none
-		{id(1, 2), 100, 0},    // a restore that continues at a higher revision
-		{id(1, 3), 100, 100},  // a restore that repeats a revision
-		{id(1, 3), 110, 100},  // the same history ID
-		{id(2, 4), 1000, 210}, // a new bootstrap, whose older keys may have any revision
+		{id(1, 1), 10, 0},    // an upgraded member reports a history ID
+		{"", 10, 0},          // an older member reports none
+		{id(1, 2), 100, 0},   // a restore that continues at a higher revision
+		{id(1, 3), 100, 100}, // a restore that repeats a revision
+		{id(1, 3), 110, 100}, // the same history ID
+		// a newly bootstrapped cluster, whose existing keys may have any revision
+		{id(2, 4), 1000, 210},
 	} {
 		if got := n.observe(step.history, step.rev); got != step.want {
 			t.Errorf("step %d: offset %d, want %d", i, got, step.want)

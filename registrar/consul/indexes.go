@@ -40,8 +40,8 @@ type state struct {
 // indexes follows the catalog and wakes blocked queries by topic.
 //
 // A topic's index is normally the revision of its last change. Some changes have no new revision: a
-// replica expires, retained instances are dropped, or the replicas lag behind the registry. These
-// increment the index, because clients ignore a result whose index they already have.
+// replica expires, retained instances are dropped, or the replicas lag behind the registry. Such a
+// change still increments the index, because clients ignore a result whose index they already have.
 type indexes struct {
 	numbers numbering
 
@@ -112,7 +112,8 @@ func (x *indexes) replicaIndexLocked() (index int64) {
 	return index
 }
 
-// subscribe returns a channel that is signalled when t changes. The caller must call leave.
+// subscribe returns a channel that is signalled when t changes. The caller must call the returned
+// function, leave, to unsubscribe.
 func (x *indexes) subscribe(t topic) (woken chan struct{}, leave func()) {
 	woken = make(chan struct{}, 1)
 	x.mu.Lock()
@@ -185,8 +186,9 @@ func (x *indexes) applyLocked(ch catalog.Change) {
 	}
 }
 
-// raiseLocked sets the index of a changed topic to at least minIndex. rev and replicas are the
-// indexes that the registry and the replicas have reached.
+// raiseLocked sets the index of a changed topic to at least minIndex. The parameter rev is the
+// index that the registry has reached, and the parameter replicas is the one that the replicas of
+// other data centres have reached.
 func (x *indexes) raiseLocked(t topic, minIndex, rev, replicas int64) {
 	delete(x.raised, t)
 	switch {

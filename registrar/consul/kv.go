@@ -18,14 +18,14 @@ import (
 )
 
 // flagsPrefix is prepended to a key to form the key that stores its Consul flags. The flags are
-// stored separately so that etcd clients see unmodified values. They are valid only if they were
-// written at the same revision as the value, so a write without flags needs no permission for this
-// prefix.
+// stored separately so that etcd clients see unmodified values. Flags are valid only if they were
+// written at the same revision as the value. A write without flags therefore need not delete the
+// old flags, and needs no permission for this prefix.
 const flagsPrefix = "/muster/consul/flags/"
 
 // A keyRange is one key or, if prefix is set, all keys that begin with it. Consul's keys never
-// begin with a slash. The keys of the registry and of Kubernetes do, so listing or deleting all
-// Consul keys does not touch them.
+// begin with a slash, while the keys of the registry and of Kubernetes always do. Listing or
+// deleting all Consul keys therefore does not touch those of the registry or Kubernetes.
 type keyRange struct {
 	key    string
 	prefix bool
@@ -46,7 +46,8 @@ func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
 	return k, nil
 }
 
-// ops returns the get or delete operations for the range. The last one covers the flags.
+// ops returns the get or delete operations for the range. The last operation applies to the keys
+// that store the Consul flags.
 func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option) []sdk.Op {
 	with := func(o sdk.Option) []sdk.Option { return append([]sdk.Option{o}, opts...) }
 	switch {
@@ -86,7 +87,7 @@ type pair struct {
 }
 
 // A listing is the content of a range at one revision. The fields rev and index, and the indexes in
-// pairs, are Consul indexes, which are revisions plus the offset.
+// the field pairs, are Consul indexes. A Consul index is a revision plus an offset; see numbering.
 type listing struct {
 	pairs      []pair
 	rev, index int64
@@ -145,7 +146,8 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 	return l, nil
 }
 
-// awaitListing lists a range once it has changed after the request's index or the wait times out.
+// awaitListing waits until a range has changed after the request's index, or until the wait times
+// out. It then lists the range.
 func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blocking) (listing, error) {
 	wasStale := a.cfg.Catalog.Staleness() > 0
 	l, err := a.list(ctx, k, keysOnly, b.stale)
@@ -158,7 +160,7 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	}
 	from := b.index // watch from the client's index, because a listing does not show deletions
 	if !k.prefix && l.index == b.index {
-		from = l.rev // the key's own revision may be compacted
+		from = l.rev // the client's index is the key's revision, which may be compacted
 	}
 	dropped := l.size() > maxIdleListing
 	if dropped {
@@ -198,8 +200,8 @@ func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, err
 	if k.prefix {
 		opts = append(opts, sdk.WithPrefix())
 	}
-	// Reject large events without reading them, because many queries may be waiting for the same
-	// event. The rejection is enough to show that the range changed.
+	// Make the watch reject large events without reading them, because many queries may be waiting
+	// for the same event. The rejection is enough to show that the range changed.
 	for batch, err := range a.cfg.Client.Watch(relaylimit.SmallOnly(ctx), k.key, opts...) {
 		switch {
 		case ctx.Err() != nil:
@@ -213,8 +215,8 @@ func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, err
 	return false, nil
 }
 
-// awaitStaleness waits until ctx is done or the catalog is in the given state: stale if stale is
-// true, and current otherwise.
+// awaitStaleness waits until ctx is done or the catalog is in the wanted state. That state is stale
+// if the parameter "stale" is true, and current otherwise.
 func (a *API) awaitStaleness(ctx context.Context, stale bool) {
 	woken, leave := a.indexes.subscribe(topic{kind: keys})
 	defer leave()

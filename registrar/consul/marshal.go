@@ -6,8 +6,8 @@ import (
 	"reflect"
 )
 
-// marshal is json.Marshal, but encodes a list element by element. Package json would grow one
-// buffer to several times the size of the list, and keep it in a pool.
+// marshal is like json.Marshal, but encodes a list element by element. json.Marshal would grow one
+// buffer to several times the size of the list, and then keep that buffer in a pool.
 func marshal(v any) ([]byte, error) {
 	list := reflect.ValueOf(v)
 	if list.Kind() != reflect.Slice || list.Len() < 2 || list.Type().NumMethod() > 0 || list.Type().Elem().Kind() == reflect.Uint8 {

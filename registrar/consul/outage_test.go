@@ -60,7 +60,7 @@ func TestKeysAreNeverServedFromBeforeAnOutage(t *testing.T) {
 	})
 }
 
-// The catalog's own connection is cut, as a member without a quorum would cut it.
+// The test cuts the connection that the catalog uses, as a member without a quorum would.
 func TestAStaleReadOfKeysHasTheAgeOfTheOutage(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.do("PUT kv/a 1").is(200)

@@ -56,8 +56,9 @@ func keyOf(s *registrar.Service) string {
 
 const tableVersion = 1
 
-// registrations keeps the table, its file and the registrar consistent. The file is needed because
-// Consul clients register once and expect the agent to persist the registration.
+// registrations keeps three things consistent: the table, the file in which it is saved, and the
+// registrar. The file is needed because Consul clients register once and expect the agent to
+// persist the registration.
 type registrations struct {
 	registrar *registrar.Registrar
 	file      string
@@ -79,7 +80,7 @@ func (g *registrations) stateFile() statefile.Table[*registration] {
 	return statefile.Table[*registration]{Path: g.file, Field: "services", Version: tableVersion}
 }
 
-// load registers the saved services. It sets a damaged file aside.
+// load registers the saved services. If the file is damaged, load renames it.
 func (g *registrations) load() error {
 	g.table.Store(&table{})
 	g.unrestored = map[string]unrestored{}
@@ -165,7 +166,8 @@ func (g *registrations) save(t table) error {
 	return g.stateFile().Save(all)
 }
 
-// change calls edit on a copy of the table, then saves and applies it. On error it changes nothing.
+// change calls edit on a copy of the table, then saves and applies the copy. On error it changes
+// nothing.
 func (g *registrations) change(edit func(table) error) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -187,7 +189,8 @@ func (g *registrations) change(edit func(table) error) error {
 
 var errRaced = errors.New("the registration was changed concurrently")
 
-// swap replaces old with next, or returns errRaced if old is outdated. Nil means no registration.
+// swap replaces the registration "old" with "next". It returns errRaced if old is no longer the
+// current registration. Nil means no registration.
 func (g *registrations) swap(key string, old, next *registration) error {
 	return g.change(func(t table) error {
 		if t[key] != old {
@@ -221,9 +224,9 @@ func isDefaultID(serviceID, checkID string) bool {
 
 const reapEvery = 5 * time.Second
 
-// reap deletes the registrations of services that DeregisterCriticalServiceAfter has deregistered.
-// Without this, the registrar would register such a service again as soon as another program
-// listened on its port.
+// reap deletes the registrations of services that were deregistered because of their
+// DeregisterCriticalServiceAfter setting. Without this, the registrar would register such a service
+// again as soon as another program listened on its port.
 func (g *registrations) reap(ctx context.Context) {
 	for retry.Sleep(ctx, reapEvery) {
 		err := g.change(func(t table) error {

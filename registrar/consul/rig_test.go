@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig runs the API on a real member, catalog and registrar under synctest. A caller may access the
-// keys that contain its token as a substring.
+// rig runs the API on a real member, catalog and registrar under synctest. A caller may access each
+// key that contains the caller's token as a substring.
 type rig struct {
 	*testing.T
 	cfg     Config
@@ -137,7 +137,8 @@ type answer struct {
 	line string
 }
 
-// do sends "METHOD path-below-v1 [body]" with headers given as name, value.
+// do sends the request in line, which has the form "METHOD path-below-v1 [body]". headers holds
+// alternating names and values.
 func (r *rig) do(line string, headers ...string) answer {
 	parts := strings.SplitN(line, " ", 3)
 	q := httptest.NewRequestWithContext(r.Context(), parts[0], "http://localhost/v1/"+parts[1], strings.NewReader(strings.Join(parts[2:], "")))
@@ -151,8 +152,8 @@ func (r *rig) do(line string, headers ...string) answer {
 	return a
 }
 
-// is checks the status and substrings of the body. A part that begins with ! must be absent, and
-// one that begins with = must be the whole body.
+// is checks the response's status code, and that the body contains each of parts. A part that
+// begins with ! must instead be absent, and one that begins with = must be the whole body.
 func (a answer) is(code int, parts ...string) answer {
 	a.rig.Helper()
 	body, ok := a.Body.String(), a.Code == code

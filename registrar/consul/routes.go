@@ -66,7 +66,8 @@ func patterns(routes []route) string {
 	return strings.Join(all, ",")
 }
 
-// withBudget makes a handler whose response may be large wait for budget.Build first.
+// withBudget wraps a handler whose response may be large. The wrapper first waits in budget.Build
+// until the memory budget allows the response.
 func withBudget(serve handler) handler {
 	return func(a *API, r *request) error {
 		if err := budget.Build(r.Context()); err != nil {
@@ -92,8 +93,8 @@ func (a *API) route(r *request) (handler, error) {
 		case r.Method != route.method && !asGET:
 			allowed = append(allowed, route.method)
 		case asGET && strings.HasPrefix(r.UserAgent(), "Mozilla/"):
-			// When a web page loads an image or follows a link, the user agent may be the only sign
-			// of a browser.
+			// A web page can send a GET by loading an image or following a link. The User-Agent
+			// header may then be the only sign that the request came from a browser.
 			return nil, errWebPage
 		case named && name == "" && route.path != "kv/":
 			return nil, badRequest("a name is missing after %s", r.URL.Path)

@@ -33,7 +33,8 @@ type APIConfig struct {
 	// File is where the services are saved across restarts.
 	File string
 	// MayRead and MayWrite return nil if the caller may read a key prefix or write a key. The
-	// registrar writes as its own user, so only these functions enforce the caller's permissions.
+	// registrar writes to the store with its own credentials, so only these functions enforce the
+	// caller's permissions.
 	MayRead, MayWrite func(ctx context.Context, key string) error
 }
 

@@ -108,7 +108,8 @@ func (a *API) list(q *http.Request, _ []byte) (any, error) {
 	return map[string]any{"services": all}, nil
 }
 
-// permit checks that the caller has the permissions to register the instance directly.
+// permit checks that the caller has the permissions needed to write the instance to the store
+// without the agent.
 func (a *API) permit(q *http.Request, ref discovery.Ref) error {
 	if err := a.cfg.MayWrite(q.Context(), ref.InstanceKey()); err != nil {
 		return err
@@ -221,8 +222,8 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 	if len(found) == 0 {
 		return nil, a.notFound(q, "this host has no service %.80q: register it again", id)
 	}
-	// Several sources may use the same ID. Another user's service must not shadow the caller's
-	// service.
+	// Several sources may use the same ID. If another user's service has this ID too, it must not
+	// be chosen instead of the caller's service.
 	found = slices.DeleteFunc(found, func(s registrar.Service) bool { //nolint:contextcheck // uses the request's context
 		err = a.cfg.MayWrite(q.Context(), s.Instance.Ref().HealthKey())
 		return err != nil

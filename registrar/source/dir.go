@@ -27,7 +27,8 @@ const DirName = "files"
 
 const (
 	pollEvery = time.Second
-	// catches changes that keep a file's size and time, such as a new owner
+	// rereadEvery is how often all files are read even if they look unchanged. This catches changes
+	// that affect neither size nor modification time, such as a new owner.
 	rereadEvery = time.Minute
 )
 
@@ -70,8 +71,8 @@ func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logge
 	return d
 }
 
-// Run polls the directory until ctx is done. It loads a change only after two polls agree, so that
-// it does not read a file that is still being written.
+// Run polls the directory until ctx is done. It loads a change only after two consecutive polls see
+// the same files, so that it does not read a file that is still being written.
 func (d *Dir) Run(ctx context.Context) error {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
@@ -93,8 +94,8 @@ func (d *Dir) Run(ctx context.Context) error {
 	}
 }
 
-// conflictStamp returns a string that changes whenever a source that conflicts with a file adds or
-// removes an instance.
+// conflictStamp returns a string for detecting changes in the other sources that conflict with a
+// file. The string changes whenever such a source adds or removes an instance.
 func (d *Dir) conflictStamp() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -180,8 +181,8 @@ func (d *Dir) Problems() []string {
 // dirContents is the result of reading all files.
 type dirContents struct {
 	good map[string]serviceFile // by path
-	// unloaded maps a service ID to a file that defines a check for that service but could not be
-	// loaded.
+	// unloaded maps a service ID to the path of a file that could not be loaded and that defines a
+	// check for that service.
 	unloaded map[string]string
 	// refused holds the service IDs in file versions that were rejected.
 	refused map[string]bool
@@ -253,8 +254,9 @@ func (d *Dir) readLocked() (files *dirContents, errs []error) {
 	return files, errs
 }
 
-// vetChecksLocked adds the checks from the files in paths to s, which is defined in the file at the
-// path home. If the checks make s invalid, it returns the changed file that causes the error.
+// vetChecksLocked tests whether the service s stays valid when the checks from the files in paths
+// are added to it. The parameter home is the path of the file that defines s. If s becomes invalid,
+// vetChecksLocked returns the path of the changed file that causes the error.
 func (d *Dir) vetChecksLocked(files *dirContents, s registrar.ServiceConfig, home string, paths []string) (culprit string, err error) {
 	changed := func(path string) bool {
 		now, before := files.good[path], d.mu.good[path]
@@ -307,7 +309,8 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 	return file, duplicate
 }
 
-// sourceOf returns the source that defines an instance, or "" for the configuration.
+// sourceOf returns the source that defines an instance, or "" if the registrar's configuration
+// defines it.
 func (d *Dir) sourceOf(ref discovery.Ref) string {
 	for _, s := range d.reg.Services() {
 		if s.Instance.Ref() == ref {

@@ -19,9 +19,11 @@ type serviceFile struct {
 	Data []byte `json:"data,omitempty"`
 	// Trusted records that only root could change the file.
 	Trusted bool `json:"trusted,omitempty"`
-	// Owns lists the instances that the file keeps if another file defines them too.
+	// Owns lists the instances that belong to this file. If another file defines one of them too,
+	// this file's definition wins.
 	Owns []string `json:"owns,omitempty"`
-	// YieldedTo names the source whose instance conflicts with the file's current version.
+	// YieldedTo is set if the file's current version conflicts with an instance from another
+	// source. It is the name of that source.
 	YieldedTo string `json:"yielded_to,omitempty"`
 
 	services []registrar.ServiceConfig

@@ -31,7 +31,8 @@ func (f *dirContents) defines(id string) bool {
 	return false
 }
 
-// noteUnloaded records the services that lack a check because a version of a file was rejected.
+// noteUnloaded is called when a version of a file is rejected. It records the services that lack a
+// check as a result.
 func (f *dirContents) noteUnloaded(path string, refused serviceFile) {
 	if ext := strings.ToLower(filepath.Ext(path)); ext != ".json" && ext != ".hcl" {
 		return // only Consul's formats have service_id
@@ -90,7 +91,8 @@ func (f *serviceFile) addChecks(s registrar.ServiceConfig) registrar.ServiceConf
 	return s
 }
 
-// strayChecks returns a HoldBack reason for each service ID that a check names and no file defines.
+// strayChecks finds the service IDs that a check refers to but that no file defines. For each, it
+// returns a reason to pass to Registrar.HoldBack.
 func (f *dirContents) strayChecks() map[string]string {
 	paths, reasons := maps.Clone(f.unloaded), map[string]string{}
 	for path, file := range f.good {

@@ -24,12 +24,13 @@ type File struct {
 	Contents string `yaml:"contents"`
 	// Dest is the file to write. Its directory must exist.
 	Dest string `yaml:"dest"`
-	// Perms (octal), User and Group default to those of the existing file. A new file has 0644.
+	// Perms (octal), User and Group default to those of the existing file. For a new file, Perms
+	// defaults to 0644.
 	Perms string `yaml:"perms"`
 	User  string `yaml:"user"`
 	Group string `yaml:"group"`
-	// Check must succeed before the output is installed. {{.Path}} in its arguments is replaced
-	// with the path of the temporary file.
+	// Check is a command that must succeed before the output replaces Dest. {{.Path}} in its
+	// arguments is replaced with the path of the temporary file that holds the output.
 	Check Command `yaml:"check"`
 	// Command runs after the file has changed.
 	Command Command `yaml:"command"`
@@ -153,7 +154,7 @@ func prepare(f File) (j job, err error) {
 	return j, nil
 }
 
-// load sets either parsed or loadErr.
+// load reads and parses the template. It sets either j.parsed or j.loadErr.
 func (j *job) load() {
 	if j.loadErr = cmp.Or(j.lookUpOwner(), j.parseTemplate()); j.loadErr != nil {
 		j.parsed = nil
@@ -192,8 +193,8 @@ func (j *job) readSource() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The commands load the rendered file, and such a file can make them run programs, so the
-	// template must be trusted.
+	// The check and reload commands load the rendered file, and a malicious file could make them
+	// run other programs. The template must therefore be trusted.
 	if source.Untrusted != nil && len(j.Check)+len(j.Command) > 0 {
 		return nil, fmt.Errorf("%w: a template with a check or a command must be writable by root alone", source.Untrusted)
 	}

@@ -2,8 +2,8 @@
 // consul-template's function names.
 //
 // A [Renderer] has one goroutine for each [File]. That goroutine renders the template, runs the
-// check command on a temporary file, renames it over the destination and runs the reload command.
-// It then waits for a change in any data that the template read.
+// check command on a temporary file, renames that file over the destination and runs the reload
+// command. It then waits for a change in any data that the template read.
 //
 // # Invariants
 //
@@ -13,9 +13,9 @@
 //   - A list of instances becomes empty only on purpose: by deregistration, a drain or a change of
 //     tags. If the last instances expire or fail their checks, the template still sees them, and
 //     the rest of the file is still updated (retain.go).
-//   - An unusable replica of another data centre, or a key that may no longer be read, does not
-//     block the rest of the file. The template sees the last known result, and the status reports
-//     this (remote.go).
+//   - An unusable replica of another data centre, or a key that the agent may no longer read, does
+//     not block the rest of the file. The template sees the last known result, and the status
+//     reports this (remote.go).
 //   - Each installed file is followed by a successful reload. A failed reload is retried, even
 //     after a restart.
 //

@@ -220,8 +220,8 @@ func explode(pairs []pair) (map[string]any, error) {
 
 const maxLoop = 1 << 20
 
-// loop returns the integers from start up to but not including end. Its arguments are (end) or
-// (start, end); start defaults to 0.
+// loop returns consecutive integers. Its arguments are (end) or (start, end). The result begins at
+// start, which defaults to 0, and stops before end.
 func loop(args ...any) ([]int64, error) {
 	if len(args) == 1 {
 		args = []any{0, args[0]}
@@ -253,8 +253,8 @@ func number[T int64 | float64](x any) (T, bool) {
 	return 0, false
 }
 
-// arithmetic returns the template function for op. Integers yield integers; "a | subtract b" is
-// a-b.
+// arithmetic returns the template function for the operator op. Integer operands yield an integer.
+// The piped value is the left operand, so "a | subtract b" is a-b.
 func arithmetic(op byte) func(b, a any) (any, error) {
 	return func(b, a any) (any, error) {
 		if reflect.ValueOf(a).CanFloat() || reflect.ValueOf(b).CanFloat() {
@@ -288,7 +288,8 @@ func calculate[T int64 | float64](left any, op byte, right any) (T, error) {
 	return a - b*T(int64(a/b)), nil
 }
 
-// scratch holds a template's variables for one rendering. The setters return "" to print nothing.
+// scratch holds a template's variables for one rendering. The setters return "" so that calling
+// them in a template prints nothing.
 type scratch map[string]any
 
 func (s scratch) Get(key string) any { return s[key] }

@@ -44,7 +44,8 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 			gid = oldGID
 		}
 	}
-	// The name is hidden and has its own extension, so "include conf.d/*.conf" never matches it.
+	// The temporary file is hidden and has a different extension, so a directive such as "include
+	// conf.d/*.conf" never matches it.
 	temp := filepath.Join(filepath.Dir(j.Dest), "."+filepath.Base(j.Dest)+".muster-new")
 	var checkErr error
 	err = atomicfile.WriteFile(j.Dest, atomicfile.Options{

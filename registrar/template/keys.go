@@ -47,8 +47,9 @@ func (k *keys) reset() {
 	k.outdated.Store(false)
 }
 
-// errReadAgain restarts a rendering with an empty cache when it needs an uncached key. That key
-// cannot be read at the cached revision, which may be very old by now.
+// errReadAgain is returned when a rendering that uses cached keys needs a key that is not cached.
+// The rendering then restarts with an empty cache. The key cannot be read at the cache's revision,
+// which may be very old by now.
 var errReadAgain = errors.New("keys must be read again")
 
 func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
@@ -72,7 +73,8 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 	k.read[s], k.cancels = res.KVs, append(k.cancels, cancel)
 	changes := k.client.Watch(ctx, s.key, append(at(k.rev+1), sdk.WithRequireLeader())...)
 	k.watching.Go(func() {
-		// Keep reporting changes after the first one, so that the worker can wait until they pause.
+		// Keep reporting changes after the first one, so that the worker can wait for a pause in
+		// the changes.
 		for batch, err := range changes {
 			if ctx.Err() == nil && (err != nil || len(batch.Events) > 0) {
 				k.outdated.Store(true)
@@ -140,8 +142,8 @@ type pair struct {
 	CreateIndex, ModifyIndex int64
 }
 
-// lister returns the template function "ls", or "tree" if deep is set. If safe is set, an empty
-// listing postpones the rendering until a key exists.
+// lister returns the template function "ls", or "tree" if the parameter "deep" is true. If "safe"
+// is true, an empty listing postpones the rendering until a key exists.
 func (p *pass) lister(deep, safe bool) func(string) ([]pair, error) {
 	return func(folder string) ([]pair, error) {
 		if folder != "" {

@@ -19,9 +19,11 @@ type pass struct {
 	heldKeys bool // the keys were read by an earlier rendering
 	depth    int  // nesting depth of executeTemplate
 
-	read       map[catalog.ServiceName]bool
-	readAll    bool
-	retainable bool // some query's result is eligible for retention
+	read    map[catalog.ServiceName]bool
+	readAll bool
+	// retainable is set if some query's instances would be kept in the file after they expire; see
+	// pass.retain.
+	retainable bool
 	lists      map[string][]instance
 	remote     map[string]json.RawMessage
 	keys       map[span][]sdk.KV

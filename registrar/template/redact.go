@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// A template may read secrets with the agent's permissions, while its errors go to the log and to
-// the agent's status. This file keeps values out of those errors.
+// A template may read secrets with the agent's permissions, but its errors go to the log and to the
+// agent's status. This file keeps the values of keys out of those errors.
 
 // hideInput wraps a parser so that its error does not quote the input.
 func hideInput[T any](want string, parse func(string) (T, error)) func(string) (T, error) {
@@ -37,7 +37,8 @@ var (
 	quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
-// A redactor removes the key values that a rendering has read from messages.
+// A redactor removes secrets from messages. It treats the values of all keys that a rendering has
+// read as secrets.
 type redactor struct {
 	template *template.Template
 	read     map[span][]sdk.KV
@@ -45,8 +46,9 @@ type redactor struct {
 	output []byte
 }
 
-// secrets returns the words to hide. These are the words in the values that were read and, if there
-// are any, the words in the output. Words that appear in the template's own text are not secret.
+// secrets returns the words to hide. These are the words in the values that were read and, if any
+// values were read, the words in the rendered file. Words that appear in the template's own text
+// are not secret.
 func (r redactor) secrets() map[string]bool {
 	words := map[string]bool{}
 	add := func(text []byte) {
@@ -120,7 +122,8 @@ func (r redactor) commandOutput(out string) string {
 	})
 }
 
-// containsSecret reports whether w is a secret, or contains a long one, as in "token_" + value.
+// containsSecret reports whether the word w is one of the secrets or contains a long secret. The
+// second case arises when a template joins text to a value, as in "token_" + value.
 func containsSecret(w string, secrets map[string]bool) bool {
 	const long = 8
 	if secrets[w] {

@@ -28,8 +28,8 @@ func (p *pass) noteLink(dc string) {
 }
 
 // computeOrLast returns the result of calling compute, which reads the data centre that q names. If
-// that data centre has no usable replica, it returns the result that the installed file was
-// rendered with, or the zero value.
+// that data centre has no usable replica, computeOrLast instead returns the result that the
+// installed file was rendered with, or the zero value.
 func computeOrLast[T any](p *pass, key string, q query, compute func() T) (result T, err error) {
 	if q.unavailable == nil {
 		if result = compute(); q.remote {

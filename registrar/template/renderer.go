@@ -21,8 +21,8 @@ type Config struct {
 	Client *sdk.Client
 	// Node is this host's name.
 	Node string
-	// StateDir, if set, is an existing directory that stores retained instances and pending
-	// reloads.
+	// StateDir, if set, is an existing directory for state that must survive a restart: the expired
+	// or failing instances that files still list, and the reloads that are pending.
 	StateDir string
 	Logger   *slog.Logger
 }
@@ -83,8 +83,8 @@ func (r *Renderer) Set(ctx context.Context, files []File) error {
 // Update is like [Renderer.Set], but tolerates a template that is missing, empty or invalid, or
 // whose user or group is unknown. Such a template affects only its own destination. The destination
 // keeps its previous template and settings, if any, and has the state "failed" until the new
-// template can be loaded. skipped describes these templates. If err is not nil, nothing has
-// changed.
+// template can be loaded. The result "skipped" describes these templates. If err is not nil,
+// nothing has changed.
 func (r *Renderer) Update(ctx context.Context, files []File) (skipped, err error) {
 	jobs, err := prepareAll(files)
 	if err != nil {

@@ -19,8 +19,9 @@ import (
 
 func (j *job) retains() bool { return j.OnEmpty != "render" }
 
-// retain records a query's result under key and returns it. If the result is empty, retain instead
-// returns the instances that the installed file lists, except those that were removed on purpose.
+// retain records list, the result of a query, under key and returns it. If list is empty, retain
+// instead returns the instances that are in the installed file, except those that were removed on
+// purpose.
 func (p *pass) retain(key string, q query, list []instance) []instance {
 	if !p.w.retains() || !q.wants(consulview.Passing) {
 		return list
@@ -70,8 +71,8 @@ func (p *pass) mayFailOver(q query, name catalog.ServiceName, dc string) bool {
 }
 
 // lastRemovalWasDeliberate reports whether the service's most recently removed instance was
-// deregistered. It considers only removals after the installed file was rendered. A lease that ends
-// while its instance is draining also counts as a deregistration.
+// deregistered, as opposed to expired. It considers only removals after the installed file was
+// rendered. An instance whose lease ends while it is draining counts as deregistered.
 func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliberate bool, err error) {
 	from := p.w.state.Rev + 1
 	if otherHistory(p.w.state.History, p.snap.History()) {
@@ -86,8 +87,8 @@ func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliber
 	return deliberate, err
 }
 
-// leaseEnded reports whether a lease's end caused the change. It reads the origin field that
-// members add to etcd's KeyValue (core/machine.Origin).
+// leaseEnded reports whether the change was caused by a lease that ended. It reads the origin field
+// that members add to etcd's KeyValue (core/machine.Origin).
 func leaseEnded(kv *mvccpb.KeyValue) bool {
 	const originField, kindBits, expired = 15, 0xf, 7
 	for rest := []byte(kv.ProtoReflect().GetUnknown()); ; {
@@ -106,14 +107,15 @@ func leaseEnded(kv *mvccpb.KeyValue) bool {
 const historyTimeout = 10 * time.Second
 
 // forEachDeletion calls fn for each uncompacted deletion below prefix between two revisions. It
-// uses the gRPC API directly, because the SDK's events omit the origin.
+// uses the gRPC API directly, because the SDK's events omit the origin field that leaseEnded reads.
 func forEachDeletion(ctx context.Context, c *sdk.Client, prefix string, from, to int64, fn func(*mvccpb.Event)) error {
 	if from > to {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
-	// Make a unary call first, because it renews an expired token and opening a stream does not.
+	// Make a unary call first. Such a call renews an expired auth token, whereas opening a stream
+	// does not.
 	if _, err := c.Get(ctx, prefix, sdk.WithCountOnly()); err != nil {
 		return err
 	}

@@ -94,7 +94,8 @@ func (q *query) wants(status string) bool {
 	return slices.Contains(q.statuses, status) || slices.Contains(q.statuses, "any")
 }
 
-// failsOver reports whether the query selects only serving instances and names no data centre.
+// failsOver reports whether the query may follow a failover policy. That requires that it select
+// only serving instances and name no data centre.
 func (q *query) failsOver() bool {
 	return q.dc == "" && !slices.ContainsFunc(q.statuses, func(s string) bool { return s != consulview.Passing && s != consulview.Warning })
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// The actions of a UTF-16 template would not be recognised, so its raw text would be installed.
+// In a UTF-16 template, the {{...}} actions would not be recognised, so the template's raw text
+// would be installed.
 func TestATemplateInUTF16IsRefused(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "in")
 	must(0, os.WriteFile(source, []byte("\xff\xfe{\x00{\x00"), 0o600))

@@ -66,8 +66,8 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	return m
 }
 
-// save writes the state file. On failure it only sets saveErr, because a full state disk must not
-// block updates of a load balancer's configuration.
+// save writes the state file. On failure it only sets saveErr, because the rendered file, such as a
+// load balancer's configuration, must still be updated when the state directory's disk is full.
 func (m *fileState) save() {
 	if m.path == "" {
 		return

@@ -45,8 +45,8 @@ var (
 // render returns the objects that an installation with these values creates.
 func render(values string) ([]runtime.Object, error) { return renderWith(engine.Engine{}, values) }
 
-// renderWith is like render, but uses the given engine. An engine may support cluster lookups, as
-// Helm's does, or not, as in Argo CD.
+// renderWith is like render, but uses the given template engine. Under Helm, templates can look up
+// objects in the cluster; under Argo CD they cannot.
 func renderWith(helm engine.Engine, values string) ([]runtime.Object, error) {
 	chart, err := loader.Load("../muster")
 	if err != nil {
@@ -202,7 +202,7 @@ func TestAnAPIServerAcceptsInstallationsAndUpgrades(t *testing.T) {
 	}
 }
 
-// joinToken waits until Kubernetes has created the token.
+// joinToken waits until Kubernetes has created the join token, and returns it.
 func joinToken(t *testing.T, config *rest.Config, namespace string) string {
 	t.Helper()
 	secrets := kubernetes.NewForConfigOrDie(config).CoreV1().Secrets(namespace)

@@ -22,7 +22,8 @@ type Exam struct {
 	Members []*Member
 	Strays  []Stray
 	Now     time.Time
-	// Inside is set if a member collected the facts from its peers, so client URLs were not tested.
+	// Inside is set if a member collected the facts from its peers. In that case the client URLs
+	// were not tested.
 	Inside bool
 }
 
@@ -35,9 +36,11 @@ type Member struct {
 	// Elsewhere is the ID of a different member that responded at this member's URL, or 0.
 	Elsewhere uint64
 	// Older is set if the member runs a release that does not support peer queries.
-	Older        bool
-	Vitals       *Vitals       // nil if unavailable
-	Ahead        time.Duration // offset from the examiner's clock; valid only if Vitals is set
+	Older  bool
+	Vitals *Vitals // nil if unavailable
+	// how far the member's clock is ahead of the clock that collected the Exam; valid only if
+	// Vitals is set
+	Ahead        time.Duration
 	Certificates []Certificate
 }
 
@@ -51,8 +54,8 @@ type Vitals struct {
 	Level     int           `json:"level"` // highest supported feature level
 	Suspects  int           `json:"suspects"`
 	// History is the number of bytes that a compaction would release. Retention is the effective
-	// --auto-compaction-retention. It is empty if the member runs an earlier release, which reports
-	// neither field.
+	// --auto-compaction-retention. Retention is empty if the member runs an earlier release, which
+	// reports neither field.
 	History   int64  `json:"history,omitempty"`
 	Retention string `json:"retention,omitempty"`
 }
@@ -106,7 +109,7 @@ func (m *Member) name() string {
 }
 
 // TwoClusters returns the errors in a member's status that report a second cluster. A member
-// reports this when its flags point to one cluster and its data belongs to another.
+// reports such an error when its flags point to one cluster and its data belongs to another.
 func TwoClusters(st *pb.StatusResponse) (found []string) {
 	for _, text := range st.GetErrors() {
 		if text, ok := strings.CutPrefix(text, node.TwoClusters); ok {

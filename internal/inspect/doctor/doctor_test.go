@@ -63,7 +63,7 @@ func inside(e *Exam) { e.Inside = true }
 
 func size(n int) fault { return func(e *Exam) { *e = *healthy(n) } }
 
-// mute makes the named members unreachable for the examiner.
+// mute makes the named members unreachable for the program that collects the exam.
 func mute(names string) fault {
 	return on(names, func(m *Member) { m.Status, m.Vitals, m.Error = nil, nil, "refused" })
 }

@@ -16,14 +16,16 @@ import (
 const (
 	// A slow sync delays all writes, because each write waits until a majority has synced.
 	slowSync = 100 * time.Millisecond
-	// maxClockSkew exceeds the measurement error, which is the one-second resolution of the HTTP
-	// Date header plus a round trip.
+	// maxClockSkew is the largest clock difference that is not reported. It is larger than the
+	// measurement error, which is the one-second resolution of the HTTP Date header plus a round
+	// trip.
 	maxClockSkew  = 3 * time.Second
 	expiryWarning = 14 * 24 * time.Hour
 	minDiskFree   = 0.05 // minimum free fraction of the file system
 )
 
-// A report function adds a problem with the phrases trouble.KIND and remedy.KIND.
+// A report function adds a problem of the given kind. The problem's texts are the phrases named
+// trouble.KIND and remedy.KIND.
 type report func(kind string, args ...any)
 
 // measured returns the members whose vitals are known.

@@ -13,8 +13,8 @@ import (
 // Warning thresholds, as fractions of the quota.
 const (
 	nearQuota = 0.8
-	// halfQuota is the lower threshold that applies if history is never compacted and can therefore
-	// only grow.
+	// halfQuota is the lower of the thresholds. It applies if history is never compacted and can
+	// therefore only grow.
 	halfQuota = 0.5
 )
 
@@ -81,7 +81,7 @@ func (e *Exam) checkSpace(add report) {
 	switch {
 	case float64(live)/float64(quota) >= nearQuota:
 		add("quota_live", args...)
-	case auto: // the leader compacts before the store is full
+	case auto: // no warning: the leader compacts before the store is full
 	case share >= nearQuota, share >= halfQuota && history > live && slices.Contains(retentions, "0"):
 		add("quota_history", args...)
 	}

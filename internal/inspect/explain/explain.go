@@ -1,12 +1,12 @@
 // Package explain reconstructs the history of a key, a lock or a service, with its causes.
 //
-// It has three sources. The store's history shows the changes. The registry's records give their
-// reasons. The members' journals give the author and time of each change, and whether a client or a
-// lease caused a deletion. [Key], [Lock] and [Service] combine them into a [Timeline]. If a source
-// is incomplete, the timeline reports the gap and does not guess a cause.
+// It has three sources. The store's history shows the changes. The registry's records give the
+// reasons for them. The members' journals give the author and time of each change, and whether a
+// client or a lease caused a deletion. [Key], [Lock] and [Service] combine them into a [Timeline].
+// If a source is incomplete, the timeline reports the gap and does not guess a cause.
 //
-// The package does no I/O. The caller must check read access to the subject's keys;
-// [Source.Readable] is called for all other keys.
+// The package does no I/O. The key, lock or service being explained is called the subject. The
+// caller must check read access to the subject's keys; [Source.Readable] is called for all others.
 package explain
 
 import (
@@ -79,7 +79,7 @@ type builder struct {
 	Timeline
 	window
 	memory          *Memory
-	lastUnjournaled int64 // newest revision of an event that is missing from all journals
+	lastUnjournaled int64 // the newest revision among the events that no journal has recorded
 }
 
 func newBuilder(src Source) *builder {
@@ -89,7 +89,8 @@ func newBuilder(src Source) *builder {
 	}
 }
 
-// moment returns the state of the store at rev, which must not be below s.floor.
+// moment returns the state of the store at rev. rev must not be below s.floor, the revision at
+// which the timeline begins.
 func (s *builder) moment(rev int64) *mvcc.Moment {
 	m, err := s.Store.At(rev)
 	if err != nil {
@@ -98,8 +99,8 @@ func (s *builder) moment(rev int64) *mvcc.Moment {
 	return m
 }
 
-// readJournals looks up the revisions of the collected changes, and the additional revs, in the
-// members' journals.
+// readJournals looks up revisions in the members' journals: those of the collected changes, and
+// those in revs.
 func (s *builder) readJournals(revs ...int64) {
 	for _, c := range s.changes {
 		revs = append(revs, c.rev(), c.old.ModRevision(), c.old.CreateRevision())
@@ -135,7 +136,7 @@ func (s *builder) how(c change) journal.How {
 // expiry returns the event for a key whose lease expired. It adds a note if the member that served
 // the key's last write was unreachable when the lease expired.
 func (s *builder) expiry(c change, kind string, args ...any) Event {
-	// A member that has just reconnected may not have forwarded any renewals yet.
+	// For this long after a member reconnects, it may not have forwarded any lease renewals yet.
 	const reconnect = 2 * time.Second
 	e := s.event(c.rev(), bad, kind, args...)
 	member := s.memory.Writes[c.old.ModRevision()].Member
@@ -149,7 +150,8 @@ func (s *builder) expiry(c change, kind string, args ...any) Event {
 
 // finish adds the member outages and the notes about gaps, and returns the timeline.
 func (s *builder) finish() Timeline {
-	const maxEvents = 2000 // one revision can change any number of keys
+	// needed besides the limit on revisions, because one revision can change any number of keys
+	const maxEvents = 2000
 	if over := len(s.Events) - maxEvents; over > 0 {
 		s.floor, s.cut, s.Events = s.Events[over].Rev-1, true, s.Events[over:]
 	}
@@ -166,8 +168,8 @@ func (s *builder) finish() Timeline {
 	return s.Timeline
 }
 
-// addAbsences inserts each member outage before the first event that occurred during it. Outages
-// without events are irrelevant and are omitted.
+// addAbsences inserts each member outage before the first event that occurred during the outage. It
+// omits outages during which no event occurred.
 func (s *builder) addAbsences() {
 	for _, a := range s.memory.Absences {
 		i := slices.IndexFunc(s.Events, func(e Event) bool { return e.Rev != 0 && e.Time.After(a.From) && e.Time.Before(a.To.Add(time.Second)) })

@@ -45,7 +45,7 @@ func Lock(src Source, name string) (Timeline, error) {
 }
 
 // holder returns a name for the client that owns a wait queue entry. If the client's address would
-// not distinguish it from other clients on the same host, holder returns the entry's key instead.
+// not distinguish the client from others on the same host, holder returns the entry's key instead.
 func (s *lockBuilder) holder(place mvcc.Record) string {
 	if _, ok := IsWaiterRecord(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
 		return string(place.Key())
@@ -102,8 +102,8 @@ func (s *lockBuilder) releaseEvent(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
 	etcd, recipe := IsWaiterRecord(c.old)
 	same, other := compareClients(took, ended)
-	// Muster's recipes release a lock with a transaction, so a plain delete of one of their keys
-	// came from another client.
+	// Muster's lock recipes release a lock with a transaction. If one of their keys was removed by
+	// a plain delete, another client removed it.
 	foreignDelete := recipe && !etcd && ended.How == journal.Delete && parseAddress(took.Address).Port() != 0
 	switch {
 	case ended.How == journal.Expire:

@@ -14,8 +14,8 @@ type Memory struct {
 	Absences []journal.Absence
 	Missing  []phrase.Phrase // the members that did not answer
 	Members  []membership.Member
-	// Root is set if the user may see all client addresses. If it is not set, an address is shown
-	// only for the user's own writes. Reader is the user's name.
+	// Reader is the name of the user who asked for the timeline. Root is set if that user may see
+	// all client addresses. Otherwise an address is shown only for the user's own writes.
 	Root   bool
 	Reader string
 }

@@ -15,7 +15,7 @@ import (
 type serviceBuilder struct {
 	*builder
 	subject  discovery.Ref
-	complete bool    // the user may read all keys that affect traffic
+	complete bool    // set if the user may read all keys that affect which instances get traffic
 	removals []Event // instance removals
 }
 

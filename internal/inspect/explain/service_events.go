@@ -60,13 +60,13 @@ func (s *serviceBuilder) unreadable(c change, err error) Event {
 	return s.event(c.rev(), bad, "service.unreadable", "key", c.key(), "error", err)
 }
 
-// operator returns the author name that the operator gave. If that name is empty, it returns the
-// client recorded in the journal.
+// operator returns the name of the operator who made c. That is the name in the parameter "given"
+// or, if it is empty, the client recorded in the journal.
 func (s *serviceBuilder) operator(c change, given string) string {
 	return cmp.Or(given, s.memory.Writer(c.rev()).Client(), "?")
 }
 
-// noteWith returns the note that was written together with a deletion.
+// noteWith returns the note that was written to key in the same revision as the deletion c.
 func (s *serviceBuilder) noteWith(c change, key string) (n discovery.Note, ok bool) {
 	r := s.get(s.moment(c.rev()), key)
 	ok = r.ModRevision() == c.rev() && json.Unmarshal(r.Value(), &n) == nil
@@ -77,7 +77,8 @@ func (s *serviceBuilder) registration(c change, ref discovery.Ref) Event {
 	in, err := discovery.DecodeInstance(ref, c.now.Value())
 	if err != nil {
 		e := s.unreadable(c, err)
-		// Treat this as a removal, because the catalog omits an unreadable instance.
+		// Treat this as a removal, because the catalog omits an instance whose record it cannot
+		// decode.
 		e.Args["instance"], s.removals = ref.ID, append(s.removals, e)
 		return e
 	}

@@ -40,8 +40,9 @@ func ParseWaiterKey(key string, lease int64) (name string, etcd, ok bool) {
 	return name, false, len(rest) == 1+random && rest[0] == '-'
 }
 
-// IsWaiterRecord is like [ParseWaiterKey] for a record of a known wait queue. It also recognizes a
-// key that is attached to a different lease than the one in its name.
+// IsWaiterRecord is like [ParseWaiterKey], for a record that is already known to be in a wait
+// queue. It also recognizes a key that is attached to a different lease than the one in the key's
+// name.
 func IsWaiterRecord(r mvcc.Record) (etcd, ok bool) {
 	key := string(r.Key())
 	_, etcd, ok = ParseWaiterKey(key, waitkey.Owner(key))
@@ -49,7 +50,8 @@ func IsWaiterRecord(r mvcc.Record) (etcd, ok bool) {
 }
 
 // A WaitQueue lists the holders and waiters of a lock, an election or a semaphore. As in the
-// recipes, every key under the name counts, so a stray key blocks the lock.
+// recipes, every key under the name counts as a holder or waiter, so an unrelated key there blocks
+// the lock.
 type WaitQueue struct {
 	Name   string
 	Places []mvcc.Record // in the order of arrival
@@ -104,7 +106,7 @@ func (l *WaitQueue) Kind() string {
 	return "lock"
 }
 
-// Holders returns the number of leading entries that hold the lock. The rest are waiters.
+// Holders returns how many entries at the front of the queue hold the lock. The rest are waiters.
 func (l *WaitQueue) Holders() int {
 	semaphore, left := l.Kind() == "semaphore", l.Limit
 	for i, p := range l.Places {

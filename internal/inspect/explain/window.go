@@ -30,8 +30,8 @@ type window struct {
 	trimmed int  // len(changes) after the last trim
 }
 
-// collect adds the changes to the keys in a range that the wanted function accepts. A nil function
-// accepts all keys.
+// collect adds the changes to the keys in a range, but only for keys that the function "wanted"
+// accepts. A nil function accepts all keys.
 func (w *window) collect(at *mvcc.Moment, keys interval.Range, wanted func(key string) bool) {
 	for _, records := range []iter.Seq[mvcc.Record]{at.Live(keys), at.Deleted(keys)} {
 		for r := range records {

@@ -18,8 +18,9 @@ func Service(target string) discovery.Ref {
 	return discovery.Ref{NS: ns, Svc: svc}
 }
 
-// Permit returns nil if target is empty or the caller in ctx may read the service that it names. It
-// is used for registrations without a registrant, whose probes cannot check permissions.
+// Permit returns nil if target is empty or the caller in ctx may read the service that target
+// names. It is used when the user who registers a check is unknown, because the check's probes then
+// cannot verify permissions later.
 func Permit(ctx context.Context, mayRead func(context.Context, string) error, target string) error {
 	if target == "" {
 		return nil

@@ -2,7 +2,8 @@
 // and its HTTP API, and translates them for the registrar.
 //
 // Field names are case-insensitive and may contain underscores. A non-empty unsupported field is an
-// error. The results have registrar.TrustNone; a caller that read them from a file may raise it.
+// error. The results have the trust level registrar.TrustNone; a caller that read them from a file
+// may raise that level.
 package consuljson
 
 import (
@@ -118,7 +119,8 @@ func (m *many[T]) UnmarshalJSON(data []byte) error {
 	return Unmarshal(data, (*[]T)(m))
 }
 
-// decodeFields decodes an object into a struct. It ignores the lower-case field names in skip.
+// decodeFields decodes a JSON object into a struct. It ignores the fields that are named, in lower
+// case, in skip.
 func decodeFields(data []byte, into any, skip ...string) error {
 	var fields map[string]json.RawMessage
 	if err := Unmarshal(data, &fields); err != nil {

@@ -41,8 +41,8 @@ type address struct {
 
 type weights struct{ Passing, Warning uint16 }
 
-// PortSuffix is appended to the name of a tagged address to form the key that holds its port. The
-// key exists only if that port differs from the service's port.
+// PortSuffix is appended to the name of a tagged address to form the key that holds that address's
+// port. The key exists only if that port differs from the service's port.
 const PortSuffix = ":port"
 
 // UnmarshalJSON implements json.Unmarshaler.

@@ -53,7 +53,8 @@ func Name(ns, name string) catalog.ServiceName {
 	return catalog.ServiceName{NS: ns, Name: discovery.Label(name)}
 }
 
-// Instances returns the instances of s, which may be nil. Like Consul, it includes workers.
+// Instances returns the instances of s, which may be nil. Like Consul, it includes workers, which
+// are instances without ports.
 func Instances(s *catalog.ServiceView) []*catalog.InstanceView {
 	if s == nil {
 		return nil
@@ -68,10 +69,11 @@ func (v View) append(entries []Entry, s *catalog.ServiceView) []Entry {
 	return entries
 }
 
-// Route applies a service's failover policy for a reader that lists only the instances that satisfy
-// both match and accept. It normally selects the same site as DNS. If the reader would find no
-// instance at that site, Route applies the policy again, counting only the instances that satisfy
-// accept. v must be the view of the local data centre.
+// Route applies a service's failover policy to select a site. It is for a reader that lists only
+// the instances that satisfy both of the functions "match" and "accept". It normally selects the
+// same site as DNS. If the reader would find no instance at that site, Route applies the policy
+// again, counting only the instances that satisfy accept. v must be the view of the local data
+// centre.
 func (v View) Route(n catalog.ServiceName, match, accept func(*catalog.InstanceView) bool) catalog.Route {
 	listed := func(i *catalog.InstanceView) bool { return match(i) && accept(i) }
 	route := v.Snapshot.Route(n.NS, n.Name, match)

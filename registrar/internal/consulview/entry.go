@@ -28,7 +28,8 @@ type Entry struct {
 	Checks  []Check
 }
 
-// Node is the host of an instance. Muster has no record of nodes, so the address is the instance's.
+// Node is the host of an instance. Muster keeps no records of nodes, so the node's address is taken
+// from the instance.
 type Node struct {
 	ID, Node, Address, Datacenter string
 	TaggedAddresses, Meta         map[string]string
@@ -202,7 +203,8 @@ func (e *Entry) addChecks(i *catalog.InstanceView) {
 			if c.Status != Passing {
 				c.Output = strings.TrimPrefix(h.Reason, id+": ")
 			}
-			if c.Status == Critical && i.Serving { // clients must select the same instances as DNS
+			// Report the check as passing, so that Consul clients select the same instances as DNS.
+			if c.Status == Critical && i.Serving {
 				c.Status, c.Notes = Passing, "critical, but kept in traffic by the service's policy or an operator"
 			}
 			e.Checks = append(e.Checks, c)

@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// SingleLine returns an instance whose names, addresses and tags have no line breaks or other
-// control characters. Templates write these fields into configuration files, and a record that was
-// stored with a plain put has not been validated. The values of Meta are free text and are not
-// changed.
+// SingleLine returns a version of i whose names, addresses and tags have no line breaks or other
+// control characters. This matters because templates write these fields into configuration files,
+// and a record that was stored with a plain put has not been validated. The values of Meta are free
+// text and are not changed.
 //
 // It returns i itself if there is nothing to change.
 func SingleLine(i *catalog.InstanceView) *catalog.InstanceView {
@@ -63,7 +63,8 @@ func isSingleLine(in *discovery.Instance) bool {
 	return true
 }
 
-// isControl includes Unicode's line and paragraph separators, which end a line in YAML 1.1.
+// isControl reports whether r is a control character. It also counts Unicode's line and paragraph
+// separators, which end a line in YAML 1.1.
 func isControl(r rune) bool { return unicode.IsControl(r) || r == '\u2028' || r == '\u2029' }
 
 func hasControl(s string) bool { return strings.ContainsFunc(s, isControl) }

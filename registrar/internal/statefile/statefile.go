@@ -26,8 +26,8 @@ func SetAside(path string, cause error, log *slog.Logger) {
 	log.Error("renamed a damaged state file; continuing without it", "file", path, "kept_as", path+damagedSuffix, "cause", cause)
 }
 
-// Problems returns a one-line message if SetAside has left a damaged version of path. consequence
-// describes what may have been lost.
+// Problems returns a one-line message if a damaged version of path, renamed by SetAside, still
+// exists. The parameter consequence describes what may have been lost.
 func Problems(path, consequence string) []string {
 	if path == "" {
 		return nil
@@ -49,8 +49,8 @@ type Table[V any] struct {
 // usersField is the optional field that maps entries to their users. Earlier releases ignore it.
 const usersField = "users"
 
-// Load returns the entries of the file, or an empty map if there is none. It sets a damaged file
-// aside and replaces it with the entries that were still readable.
+// Load returns the entries of the file, or an empty map if there is no file. If the file is
+// damaged, Load renames it and writes a new file with the entries that were still readable.
 func (t Table[V]) Load(log *slog.Logger) map[string]V {
 	entries, _ := t.LoadWithUsers(log)
 	return entries
@@ -78,7 +78,8 @@ func (t Table[V]) LoadWithUsers(log *slog.Logger) (entries map[string]V, users m
 	return entries, users
 }
 
-// decode reads entry by entry, so that the entries before a truncation survive.
+// decode reads one entry at a time, so that a truncated file still yields the entries before the
+// cut.
 func (t Table[V]) decode(data []byte, entries map[string]V, users *map[string]string) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	version := t.Version
@@ -138,8 +139,8 @@ func decodeObject(dec *json.Decoder, decodeValue func(key string) error) error {
 // Save replaces the file atomically.
 func (t Table[V]) Save(entries map[string]V) error { return t.SaveWithUsers(entries, nil) }
 
-// SaveWithUsers is like Save, but also stores a user for some of the keys. The users come first, so
-// that no entry survives a truncation without its user.
+// SaveWithUsers is like Save, but also stores a user for some of the keys. The users come first in
+// the file, so that a truncated file never has an entry whose user was cut off.
 func (t Table[V]) SaveWithUsers(entries map[string]V, users map[string]string) error {
 	if t.Path == "" {
 		return nil

@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/registrar/source/internal/labels"
 )
 
-// stopGrace is how long a container that ignores its stop signal stays drained after its stop
-// timeout has passed.
+// A container is drained when it receives a stop signal. If it ignores the signal and keeps
+// running, the drain ends after the container's stop timeout plus stopGrace.
 const stopGrace = 2 * time.Minute
 
 // A runningContainer holds the relevant state of a running container.
@@ -42,15 +42,16 @@ func signalName(s string) string {
 	return cmp.Or(names[s], strings.TrimPrefix(strings.ToUpper(s), "SIG"))
 }
 
-// isStopping reports whether the container has received a stop signal since it last started. It
-// ignores the signals that programs use for reloading.
+// isStopping reports whether the container has received a stop signal since it last started.
+// Signals that tell a program to reload do not count.
 func (c *runningContainer) isStopping(signalled map[signal]time.Time) bool {
 	return slices.ContainsFunc([]string{c.stopSignal, "TERM", "INT", "KILL"}, func(name string) bool {
 		return signalled[signal{c.id, name}].After(c.started)
 	})
 }
 
-// describe converts an inspection response, and reports whether the container is running.
+// describe converts the engine's response to a container inspection into a runningContainer, and
+// reports whether the container is running.
 func (cfg *Config) describe(in *container.InspectResponse, node string) (runningContainer, bool) {
 	if in.State == nil || in.Config == nil {
 		return runningContainer{}, false

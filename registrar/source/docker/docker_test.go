@@ -25,7 +25,8 @@ import (
 )
 
 // memoryEngine is a fake engine with one container and no events. It is unreachable while its
-// container is nil. It is used to test timeouts that are too long for the tests against Podman.
+// container is nil. It is used to test timeouts that are too long to wait for in the tests that use
+// a real Podman.
 type memoryEngine struct {
 	atomic.Pointer[container.InspectResponse]
 }

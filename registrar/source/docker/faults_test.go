@@ -95,7 +95,8 @@ type host struct {
 	stop   func()
 }
 
-// withHost runs test with resyncs an hour apart, so that they cannot hide a lost event.
+// withHost runs the function "test" on a host whose resyncs are an hour apart, so that a resync
+// cannot hide a lost event.
 func withHost(t *testing.T, test func(h *host)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &host{T: t, faultyEngine: &faultyEngine{boxes: map[string]*box{}}, client: membertest.Open(t).Client(t)}
@@ -161,7 +162,8 @@ func (h *host) emit(name, action, signal string) {
 	}
 }
 
-// after waits for d, then checks the services' statuses and a substring of each problem.
+// after waits for d. It then checks the services' statuses, and that each reported problem contains
+// the corresponding string in problems.
 func (h *host) after(d time.Duration, want string, problems ...string) {
 	h.Helper()
 	<-time.After(d)

@@ -64,7 +64,8 @@ func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []
 			serving = append(serving, c)
 		}
 	}
-	// If two containers have the same instance ID, the older one keeps it until it drains.
+	// If two containers have the same instance ID, the older container keeps the ID until that
+	// container is drained.
 	byAge := func(a, b runningContainer) int {
 		return cmp.Or(a.started.Compare(b.started), strings.Compare(a.id, b.id))
 	}
@@ -105,8 +106,9 @@ func (s *Source) healthLocked() *health {
 		h.absent.Output, h.absent.Undecided = "the container engine has not answered", !unknown
 	}
 	for id, c := range s.mu.running {
-		// The checks of labelled services look up the full ID, so keep that entry. While the engine
-		// is unreachable, the health of such a service depends on its other check.
+		// Keep the entry for the full ID even if the container's state is unknown. Services defined
+		// by labels look up that entry, so while the engine is unreachable, only a check that does
+		// not need the engine can change their health.
 		if h.known[id] = c.health; !s.isUnknownLocked(id) {
 			h.known[id[:min(12, len(id))]], h.known[c.name] = c.health, c.health
 		}

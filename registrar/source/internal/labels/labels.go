@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// maxServices bounds the services of one workload, so that it can't use up the host's limit.
+// maxServices bounds the services of one workload, so that the workload cannot use up the host's
+// limit on services.
 const maxServices = 64
 
 // Workload is a container or a pod.
@@ -81,8 +82,8 @@ func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
 	return w.build(groups)
 }
 
-// looksLikeCheck reports whether a group of labels has a check kind in place of a service field, as
-// the misspelled muster.checks.http does.
+// looksLikeCheck reports whether a group of labels has a kind of check, such as http, where a
+// service field is expected. The misspelled label muster.checks.http is an example.
 func looksLikeCheck(keys map[string]string) bool {
 	kinds := []string{"http", "https", "tcp", "udp", "grpc", "ttl", "exec", "alias", "container"}
 	found := false
@@ -153,7 +154,8 @@ func (w *Workload) service(group string, keys map[string]string) (registrar.Serv
 	return s, err
 }
 
-// put sets NAME or NAME.KEY in a section. KEY may contain dots.
+// put sets a field of section to text. path has the form NAME or NAME.KEY, and KEY may contain
+// dots.
 func put(section *yamlfile.Value, path, text string) {
 	section.Kind = yamlfile.Section
 	name, key, nested := strings.Cut(path, ".")

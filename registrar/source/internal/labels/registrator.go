@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// attributes maps registrator's attributes to Muster's labels.
+// attributes maps the attributes of the Registrator tool to Muster's labels.
 var attributes = map[string]string{
 	"name": "name", "id": "id", "tags": "tags",
 	"check_http": "check.http", "check_https": "check.http", "check_http_method": "check.method", "check_https_method": "check.method",
@@ -24,8 +24,8 @@ var attributes = map[string]string{
 // unknownCheck is the attribute that holds the name of an unknown SERVICE_CHECK_* variable.
 const unknownCheck = "check_?"
 
-// registrator translates SERVICE_* variables and labels to Muster's labels. It yields one service
-// per port, with registrator's names and IDs.
+// registrator translates the Registrator tool's SERVICE_* variables and labels to Muster's labels.
+// It yields one service per port, with the names and IDs that Registrator would use.
 func (w *Workload) registrator() map[string]map[string]string {
 	byPort := w.attributesByPort()
 	groups := map[string]map[string]string{}
@@ -52,8 +52,9 @@ func (w *Workload) registrator() map[string]map[string]string {
 	return groups
 }
 
-// attributesByPort returns the attributes by port, with 0 for all ports. Labels override variables.
-// Unlike registrator, it ignores unknown variables, so that SERVICE_PASSWORD stays out of DNS.
+// attributesByPort returns the attributes by port. The key 0 holds those that apply to all ports.
+// Labels override environment variables. Unlike Registrator, it ignores unknown variables, so that
+// SERVICE_PASSWORD stays out of DNS.
 func (w *Workload) attributesByPort() map[uint32]map[string]string {
 	byPort := map[uint32]map[string]string{}
 	add := func(name, value string, isLabel bool) {

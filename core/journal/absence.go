@@ -15,7 +15,8 @@ type Absence struct {
 	To     time.Time `json:"to"`
 }
 
-// RecordAbsence records an absence, or extends the one that began at the same time.
+// RecordAbsence records a new absence. If a recorded absence of the member began at the same time,
+// that one is extended instead.
 func (j *Journal) RecordAbsence(a Absence) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

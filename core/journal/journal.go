@@ -24,7 +24,7 @@ const (
 	maxName = 128 // longer user names are truncated
 )
 
-// How is the kind of command that made a revision.
+// A How is the kind of command that created a revision.
 type How uint8
 
 // The kinds of command. Members exchange these numbers, so add new values only at the end.
@@ -63,8 +63,8 @@ type Journal struct {
 	absences []Absence
 }
 
-// A page holds pageSize consecutive revisions. Entries refer to names by number, so they contain no
-// pointers for the garbage collector to follow.
+// A page holds the entries of pageSize consecutive revisions. An entry refers to a name by its
+// index in names, so entries contain no pointers for the garbage collector to follow.
 type page struct {
 	names   []string // names[0] is empty
 	numbers map[string]uint16
@@ -86,8 +86,8 @@ func (p *page) add(name string) uint16 {
 	return n
 }
 
-// Note records that a member's command made a revision. Revisions must rise from call to call; gaps
-// are allowed.
+// Note records that revision rev was created by a command that the given member received. Revisions
+// must rise from call to call; gaps are allowed.
 func (j *Journal) Note(rev, unixNano int64, how How, member, command uint64, user []byte) {
 	if len(user) > maxName {
 		user = append(user[:maxName:maxName], "…"...)
@@ -128,8 +128,9 @@ func (j *Journal) recyclePageLocked(rev int64) *page {
 	return p
 }
 
-// Attribute adds the client's address to a revision if the given command created that revision. If
-// the command changed nothing, rev belongs to an earlier command, and Attribute does nothing.
+// Attribute records the client's address for revision rev, if the given command created that
+// revision. If the command changed nothing, rev was created by an earlier command, and Attribute
+// does nothing.
 func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

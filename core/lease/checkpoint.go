@@ -9,8 +9,9 @@ import (
 // leader periodically records the lease's remaining time in a checkpoint. The checkpoint must be
 // cleared before the lease is renewed; see ErrCheckpointed.
 
-// Checkpoints returns up to max leases that are due for a checkpoint, with Remaining set. Each
-// checkpoint is pending until Checkpointed or CheckpointDone is called.
+// Checkpoints returns up to max leases whose remaining time is due to be recorded in a checkpoint,
+// with their Remaining field set. Each checkpoint is pending until Checkpointed or CheckpointDone
+// is called.
 func (l *Lessor) Checkpoints(now time.Duration, max int) []Lease {
 	var out []Lease
 	for len(out) < max && len(l.checks) > 0 && l.checks[0].at <= now {

@@ -12,31 +12,33 @@ import (
 
 // Errors from Renew after which the caller should retry.
 var (
-	// ErrExpiring means that the lease's expiry is being committed. Wait for the outcome, then
-	// retry with the same receive time.
+	// ErrExpiring means that the lease's expiry is being committed. Wait for the outcome, then call
+	// Renew again with the time at which the renewal was first received.
 	ErrExpiring = errors.New("lease is expiring")
-	// ErrCheckpointed means that the lease has a committed or pending checkpoint, which would
-	// shorten the renewed lease after a leader change. Commit a checkpoint of 0, then retry with
-	// the same receive time.
+	// ErrCheckpointed means that a checkpoint of the lease's remaining time is committed or
+	// pending. After a leader change, that checkpoint would shorten the renewed lease. Clear it by
+	// committing a checkpoint of 0, then retry with the time at which the renewal was received.
 	ErrCheckpointed = errors.New("lease cannot be renewed until its checkpointed remaining TTL is cleared")
 	// ErrSuspect means that the lease is suspect: it has expired, but is kept because many leases
 	// expired at once (see Breaker). Commit a command that clears the suspect state, then retry
-	// with the same receive time.
+	// with the time at which the renewal was received.
 	ErrSuspect = errors.New("lease has expired, but its revocation is delayed")
-	// ErrNotLeading means that this lessor is not promoted.
+	// ErrNotLeading means that this lessor's member is not the leader (see Lessor.Promote).
 	ErrNotLeading = errors.New("only the leader tracks lease expiry")
 )
 
 // Config configures a Lessor. The zero value is valid.
 type Config struct {
-	// ExpiryRate is the maximum number of deadlines per second after a promotion. Further deadlines
-	// are postponed, so that expiries do not overload a cluster after a long outage. 0 means 750.
+	// ExpiryRate is the maximum number of leases that a new leader schedules to expire in any one
+	// second. The deadlines of further leases are postponed, so that expiries do not overload a
+	// cluster after a long outage. 0 means 750.
 	ExpiryRate int
-	// CheckpointInterval is how often the remaining time of a lease is recorded, if its TTL is
-	// longer than the interval. 0 means 5 minutes; negative means never.
+	// CheckpointInterval is how often the remaining time of a lease is recorded. Only leases with a
+	// TTL longer than the interval are recorded. 0 means 5 minutes; negative means never.
 	CheckpointInterval time.Duration
-	// Kept returns how much longer a suspect lease may be kept. until is the Unix time in
-	// Lease.Suspect. If Kept is nil, suspect leases expire immediately.
+	// Kept returns how much longer an expired lease that is suspect (see Breaker) may be kept. Its
+	// argument is the Unix time in Lease.Suspect. If Kept is nil, suspect leases expire
+	// immediately.
 	Kept func(until int64) time.Duration
 }
 
@@ -62,10 +64,10 @@ type Lessor struct {
 	checks dueHeap // next checkpoint times
 
 	table      func() *TableView // returns the most recently applied leases
-	extend     time.Duration     // added to each TTL after a promotion
+	extend     time.Duration     // added to each TTL that a new leader restarts
 	loading    bool              // some leases have not been loaded yet
 	nextToLoad int64             // ID of the next lease to load
-	spread     spread            // spreads the deadlines of loaded leases
+	spread     spread            // staggers the deadlines of loaded leases
 }
 
 // leaseState is the Lessor's state for one lease.
@@ -97,12 +99,12 @@ func (l *Lessor) Term() uint64 { return l.term }
 // Len returns the number of leases being tracked.
 func (l *Lessor) Len() int { return len(l.leases) }
 
-// Promote activates the lessor for a new leader's term. The table function must reflect at least
-// all entries up to the first entry of that term.
+// Promote activates the lessor when its member becomes the leader in the given term. The view that
+// the table function returns must reflect all log entries up to the first entry of that term.
 //
 // The new leader does not know which renewals its predecessor acknowledged. Every lease therefore
-// restarts with its full TTL, or its checkpointed remaining time if it has one. The duration
-// extend, which should be the election timeout, is added to both.
+// restarts with its full TTL, or its checkpointed remaining time if it has one. In both cases the
+// parameter extend is added, which should be the election timeout.
 func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView, extend time.Duration) {
 	l.Demote()
 	l.term, l.table, l.extend = term, table, extend
@@ -110,11 +112,12 @@ func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView
 	l.LoadBatch(now)
 }
 
-// loadBatchSize is the number of leases that LoadBatch visits, a few milliseconds of work.
+// loadBatchSize is the number of leases that one call of LoadBatch visits. That takes a few
+// milliseconds.
 const loadBatchSize = 10_000
 
-// LoadBatch loads the next batch of the leases that existed at promotion. The caller must call it
-// periodically, because a lease cannot expire until it is loaded.
+// LoadBatch loads the next batch of the leases that existed when Promote was called. The caller
+// must call it periodically, because a lease cannot expire until it is loaded.
 func (l *Lessor) LoadBatch(now time.Duration) {
 	if !l.loading {
 		return
@@ -148,7 +151,7 @@ func (l *Lessor) lookup(id int64, now time.Duration) (leaseState, bool) {
 	return l.load(le, now), true
 }
 
-// load starts tracking a lease that existed at promotion.
+// load starts tracking a lease that already existed when this member became the leader.
 func (l *Lessor) load(le Lease, now time.Duration) leaseState {
 	deadline := now + le.initialTTL() + l.extend
 	if simbug.On(simbug.NoExtension) {
@@ -218,8 +221,9 @@ func (l *Lessor) Checkpointed(id, remaining int64) {
 	}
 }
 
-// Renew restarts the lease's TTL at now and returns the TTL in seconds. After receiving the
-// request, the caller must have confirmed that the lessor's term is still current.
+// Renew restarts the lease's TTL from the time now and returns the TTL in seconds. Between
+// receiving the request and calling Renew, the caller must confirm that the lessor's term is still
+// current.
 func (l *Lessor) Renew(id int64, now time.Duration) (ttl int64, err error) {
 	if l.term == 0 {
 		return 0, ErrNotLeading
@@ -244,7 +248,8 @@ func (l *Lessor) Renew(id int64, now time.Duration) (ttl int64, err error) {
 	return l.prolong(id, c, now), nil
 }
 
-// prolong restarts a lease's TTL at now. It keeps a later deadline, which a promotion may have set.
+// prolong restarts a lease's TTL from the time now. If the lease already has a later deadline, as
+// it may after a leader change, that deadline is kept.
 func (l *Lessor) prolong(id int64, c leaseState, now time.Duration) (ttl int64) {
 	if d := now + seconds(c.ttl); d > c.deadline {
 		c.deadline = d
@@ -310,11 +315,11 @@ func (l *Lessor) NextDeadline() (time.Duration, bool) {
 	return l.due[0].at, true
 }
 
-// spread postpones deadlines so that no second has more than rate of them.
+// A spread postpones lease deadlines so that no more than s.rate of them fall in any one second.
 type spread struct {
 	rate      int
 	perSecond map[int64]int   // number of deadlines in each second
-	full      map[int64]int64 // maps a full second to the next second to try
+	full      map[int64]int64 // maps a second that has no room left to the next second to try
 }
 
 func newSpread(rate int) spread {
@@ -330,8 +335,8 @@ func (s *spread) place(deadline time.Duration) time.Duration {
 	return deadline + time.Duration(free-second)*time.Second
 }
 
-// firstFree returns the earliest second that is not full and not before the given one. It updates
-// s.full so that later calls skip the full seconds in one step.
+// firstFree returns the earliest second, from the given one onwards, that has room for another
+// deadline. It updates s.full so that later calls skip the seconds without room in one step.
 func (s *spread) firstFree(at int64) int64 {
 	free := at
 	for next, ok := s.full[free]; ok; next, ok = s.full[free] {
@@ -352,8 +357,8 @@ func seconds(n int64) time.Duration {
 	return time.Duration(n) * time.Second
 }
 
-// A heapItem schedules a lease at a time. A lease can have several items, for example if its ID was
-// revoked and granted again; the earliest one counts.
+// A heapItem is a time at which a lease is due. A lease can have several items, for example if its
+// ID was revoked and granted again; the earliest one counts.
 type heapItem struct {
 	at time.Duration
 	id int64
@@ -378,12 +383,13 @@ func (h *dueHeap) Pop() any {
 	return x
 }
 
-// sweep keeps only the earliest item of each existing lease, once stale items are in the majority.
+// sweep removes stale items from the heap once they are in the majority. It keeps only the earliest
+// item of each lease that still exists.
 func (h *dueHeap) sweep(leases map[int64]leaseState) {
 	if len(*h) < 2*len(leases)+64 {
 		return
 	}
-	first := make(map[int64]int, len(leases)) // index in kept, by ID
+	first := make(map[int64]int, len(leases)) // maps a lease ID to its item's index in kept
 	kept := (*h)[:0]
 	for _, d := range *h {
 		if _, ok := leases[d.id]; !ok {

@@ -221,8 +221,8 @@ func BenchmarkLessorWithAMillionLeases(b *testing.B) {
 	})
 }
 
-// Promote runs in the raft loop, so it must return quickly regardless of the number of leases. No
-// lease may be unknown or lost while they are loaded.
+// Promote runs in the raft loop, so it must return quickly regardless of the number of leases.
+// While the leases are still being loaded, none may be reported as unknown, and none may be lost.
 func TestPromoteLoadsLeasesInBatchesAndOnDemand(t *testing.T) {
 	const n = 35_000
 	table := lease.NewTable()

@@ -17,7 +17,8 @@ import (
 // modelLease is the state of one lease in the model.
 type modelLease struct {
 	ttl int64
-	// The earliest and latest allowed expiry times. They differ only for a suspect lease.
+	// The earliest and latest allowed expiry times. They differ only for a suspect lease, which is
+	// one that is kept for a while after it has expired.
 	deadline, latest time.Duration
 	// time of the next checkpoint, or 0 for never
 	checkpointAt                           time.Duration
@@ -42,8 +43,8 @@ func (m *modelLessor) add(id, ttl int64, now, left time.Duration) *modelLease {
 	return l
 }
 
-// suspected marks the lease as suspect for the given duration. The lease may expire at any time in
-// the last quarter of that duration.
+// suspected marks the expired lease as suspect, so that it is kept for the given duration. The
+// lessor may expire it at any time in the last quarter of that duration.
 func (l *modelLease) suspected(now, left time.Duration) {
 	l.suspect, l.deadline, l.latest = true, now+left*3/4, now+left
 }
@@ -60,7 +61,8 @@ func (m *modelLessor) expired(got []int64, now time.Duration, limit int) error {
 			return fmt.Errorf("lease %d has expired: %+v", id, l)
 		}
 	}
-	var due []int64 // leases that must expire, in order; a suspect's exact time is unknown
+	// leases that must expire, in order; the exact time is unknown for suspect leases
+	var due []int64
 	for id, l := range m.leases {
 		if !l.expiring && l.latest <= now && (!l.suspect || len(got) < limit) {
 			due = append(due, id)

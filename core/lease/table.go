@@ -27,14 +27,14 @@ type Lease struct {
 	Suspect   int64 // Unix time until which the expired lease is kept, or 0 if not suspect
 }
 
-// An attachment ties a key to the lease that deletes it.
+// An attachment ties a key to a lease. The key is deleted when the lease ends.
 type attachment struct {
 	id  int64
 	key string
 }
 
 // compareLeases orders leases by unsigned ID, which matches the order of their big-endian keys in a
-// checkpoint. IDs chosen by servers are positive, so they sort normally.
+// checkpoint. IDs chosen by servers are positive, so for them this is ordinary numeric order.
 func compareLeases(a, b Lease) int { return cmp.Compare(uint64(a.ID), uint64(b.ID)) }
 
 func compareAttachments(a, b attachment) int {
@@ -55,13 +55,13 @@ func NewTable() *Table {
 	return &Table{leases: newTree(compareLeases), keys: newTree(compareAttachments)}
 }
 
-// newTree returns a B-tree with half the library's default node size, because the first write to a
-// node after each Publish copies it.
+// newTree returns a B-tree with half the library's default node size. Small nodes are cheaper here,
+// because each node is copied the first time it is written after a call of Publish.
 func newTree[T any](compare func(a, b T) int) *btree.BTreeG[T] {
 	return btree.NewBTreeGOptions(func(a, b T) bool { return compare(a, b) < 0 }, btree.Options{Degree: 16, NoLocks: true})
 }
 
-// Grant adds a lease. The caller must already have applied the minimum TTL.
+// Grant adds a lease. The caller must already have raised ttl to the minimum TTL if it was lower.
 func (t *Table) Grant(id, ttl int64) error {
 	if id == 0 {
 		return fmt.Errorf("%w: ID 0 is reserved", ErrNotFound)
@@ -99,8 +99,8 @@ func (t *Table) Checkpoint(id, remaining int64) error {
 	return nil
 }
 
-// Suspect marks an expired lease as suspect until the given Unix time, or clears the mark if until
-// is 0.
+// Suspect marks an expired lease as suspect, so that it is kept until the given Unix time. If that
+// time is 0, Suspect clears the mark.
 func (t *Table) Suspect(id, until int64) {
 	if l, ok := t.Lookup(id); ok {
 		l.Suspect = until

@@ -10,8 +10,8 @@ import (
 )
 
 // InitialMembers derives the initial members, their IDs and the cluster ID from --initial-cluster
-// as etcd does, so that all members agree without communicating. self is the ID of the named
-// member.
+// as etcd does, so that all members agree without communicating. The result self is the ID of the
+// member with the given name.
 func InitialMembers(cluster map[string][]string, token, name string) (_ []Member, self, clusterID uint64, _ error) {
 	var members []Member
 	var ids []uint64
@@ -21,7 +21,7 @@ func InitialMembers(cluster map[string][]string, token, name string) (_ []Member
 		if n == name {
 			self = m.ID
 		}
-		m.Name = "" // each member publishes its name once it serves
+		m.Name = "" // each member publishes its own name once it is running
 		members = append(members, m)
 		ids = append(ids, m.ID)
 	}
@@ -40,7 +40,8 @@ func InitialMembers(cluster map[string][]string, token, name string) (_ []Member
 // without editing.
 func ReplacementHint(members []Member, id uint64, name string) string {
 	var self Member
-	var others []string // client URLs of the other voters, since this member cannot serve
+	// client URLs of the other voters; the member being replaced cannot serve requests
+	var others []string
 	for _, m := range members {
 		switch {
 		case m.ID == id:

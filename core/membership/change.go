@@ -64,8 +64,8 @@ func (c Change) raftType() (raftpb.ConfChangeType, error) {
 	return 0, fmt.Errorf("%w: operation %q", ErrBadChange, c.Op)
 }
 
-// ConfChange returns the raft configuration change for c. Raft passes context through to the state
-// machine.
+// ConfChange returns the raft configuration change for c. Raft passes the bytes in the parameter
+// context to the state machine unchanged.
 func (c Change) ConfChange(context []byte) (*raftpb.ConfChangeV2, error) {
 	typ, err := c.raftType()
 	if err != nil {

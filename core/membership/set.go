@@ -193,8 +193,9 @@ func (s *Set) Apply(c Change) error {
 	return nil
 }
 
-// SetAttributes records the name and client URLs that a member publishes. It returns false and
-// changes nothing for an unknown member, whose command may have been in flight when it was removed.
+// SetAttributes records the name and client URLs that a member publishes. If the member is unknown,
+// it returns false and changes nothing. That happens when a member is removed while its command is
+// in flight.
 func (s *Set) SetAttributes(id uint64, name string, clientURLs []string) bool {
 	m, ok := s.Lookup(id)
 	if !ok {
@@ -205,7 +206,7 @@ func (s *Set) SetAttributes(id uint64, name string, clientURLs []string) bool {
 	return true
 }
 
-// replace stores m in place of the member with its id, or inserts it.
+// replace stores m in place of the member that has the same ID, or inserts m if there is none.
 func (s *Set) replace(m Member) {
 	next := slices.Clone(s.members)
 	i, ok := slices.BinarySearchFunc(next, m.ID, compareID)
@@ -234,8 +235,8 @@ func (s *Set) ReadyToRemove(id uint64) bool {
 	return started >= quorum(voters)
 }
 
-// ReadyToPromote reports whether the started voters still form a quorum after one learner, which
-// counts as started, is promoted.
+// ReadyToPromote reports whether the voters that have started would still form a quorum after one
+// learner is promoted. The promoted learner counts as having started.
 func (s *Set) ReadyToPromote() bool {
 	started, voters := s.startedVoters(0)
 	return started+1 >= quorum(voters+1)

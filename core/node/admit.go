@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// Admit adds a self-joining member to the cluster. If an operator has already added the member,
-// Admit records which host claims its ID. It is idempotent, and a joiner may call it on several
-// members at once.
+// Admit handles a new member's request to be added to the cluster. If an operator has already added
+// the member, Admit records which host claims the member's ID. It is idempotent, and the joining
+// member may send its request to several members at once.
 func (p *peerHandler) Admit(ctx context.Context, urls []string, request []byte) []byte {
 	n := (*Node)(p)
 	var a join.Request
@@ -30,12 +30,12 @@ func (p *peerHandler) Admit(ctx context.Context, urls []string, request []byte) 
 	return join.EncodeResponse(err, join.ErrNameTaken, join.ErrOtherName, join.ErrNotAdmitted, join.ErrRemovedEarly)
 }
 
-// HandleClaim handles the request of a host that claims the ID of an added member.
+// HandleClaim handles a host's request to run as a member that an operator has already added.
 func (m *Member) HandleClaim(request []byte) []byte {
 	return m.claims.Handle(request, m.View().Members, func(id uint64) bool { return m.MemberStatus(id) == transport.Removed })
 }
 
-// maxAdmissionSteps bounds the membership changes that one admission attempts.
+// maxAdmissionSteps is the most membership changes that are attempted for one join request.
 const maxAdmissionSteps = 8
 
 func (n *Node) admit(ctx context.Context, urls []string, a join.Request) error {

@@ -106,7 +106,8 @@ func TestConcurrentJoinRequestsAddOneMember(t *testing.T) {
 	})
 }
 
-// openAs opens the initial member a or the joiner b on disk. The other member responds with info.
+// openAs opens a member on the given disk: the initial member if name is "a", or the joining member
+// if it is "b". The other member responds to queries with info.
 func openAs(t *testing.T, name string, disk vfs.FS, info *join.Info) (*Member, error) {
 	return OpenMember(t.Context(), Config{
 		Name: name, Dir: "data", FS: disk, SegmentBytes: 64 << 10, Join: name == "b", Dial: dial,

@@ -22,7 +22,8 @@ type Hub interface {
 	Reset(rev int64)
 }
 
-// An Applier applies committed entries to the machine that it owns. One goroutine calls Run.
+// An Applier owns a state machine and applies committed entries to it. Only one goroutine may call
+// Run.
 type Applier struct {
 	Machine *machine.Machine
 	Hub     Hub
@@ -33,7 +34,7 @@ type Applier struct {
 	Publish func(*machine.View)
 	// Restore loads the checkpoint at an index.
 	Restore func(index uint64) (*machine.Machine, error)
-	// Journal, if not nil, records the origin of each revision.
+	// Journal, if not nil, records who created each revision, and when.
 	Journal *journal.Journal
 
 	rev     int64             // last revision recorded in the journal
@@ -41,9 +42,9 @@ type Applier struct {
 	results []machine.Result
 }
 
-// Run applies one task. It returns the results of this process's commands, which are valid until
-// the next call. After an error the member must stop: it cannot apply an entry that its peers can,
-// or it has diverged from them.
+// Run applies one task. It returns the results of the commands that this process proposed; they are
+// valid until the next call. After an error the member must stop: either it cannot apply an entry
+// that its peers can, or its state has diverged from theirs.
 func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error) {
 	done := ApplyDone{Task: t}
 	a.results = a.results[:0]
@@ -129,8 +130,8 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 }
 
 // divergenceError extends err with the member's name and instructions for replacing the member. A
-// diverged member cannot repair itself: it must not rejoin under the same ID after losing
-// acknowledged entries.
+// member whose state has diverged cannot repair itself by discarding its data, because a member
+// that loses acknowledged entries must not rejoin under the same ID.
 func (a *Applier) divergenceError(err error) error {
 	members := a.Machine.Members()
 	name := ""

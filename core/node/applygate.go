@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// applyGate delays a membership change, and later apply tasks, until its commit is durable.
+// applyGate delays applying a membership change until the commit index that includes the change is
+// on disk. Later apply tasks wait behind the change.
 type applyGate struct {
 	*base
 	waiting []*replica.ApplyTask // the first task contains a membership change
@@ -34,7 +35,8 @@ func (g *applyGate) apply(t *replica.ApplyTask) {
 	g.eff.Apply = append(g.eff.Apply, t)
 }
 
-// applyDurable schedules the waiting tasks up to, but excluding, the second membership change.
+// applyDurable schedules the first waiting task, whose membership change is now durably committed,
+// and the tasks after it. It stops before the next task that contains a membership change.
 func (g *applyGate) applyDurable() {
 	waited := g.waiting
 	n := 1
@@ -45,11 +47,11 @@ func (g *applyGate) applyDurable() {
 	g.waiting = slices.Delete(waited, 0, n)
 }
 
-// hideRemoval lowers the commit index in m to hide a removal whose commit is not yet durable on
-// this member. Otherwise the removed member could learn of its removal and stop too early. Removals
-// are also hidden from learners. A learner that knew of the removal would reject the removed
-// member. If a voter then lost the commit in a crash, the learner could not supply the vote that
-// this voter needs.
+// hideRemoval lowers the commit index in the outgoing message m, so that m does not reveal a
+// member's removal before this member has the removal's commit on disk. The removal is hidden from
+// the removed member, which could otherwise stop too early. It is also hidden from learners, which
+// would otherwise reject the removed member's messages. If a voter then lost the commit in a crash,
+// a learner could not supply the vote that this voter needs.
 func (g *applyGate) hideRemoval(m *raftpb.Message) {
 	if len(g.waiting) == 0 || m.Commit == nil {
 		return

@@ -27,8 +27,8 @@ type base struct {
 	role   raft.StateType
 	// established is true if this member is the leader and has applied the first entry of its term.
 	established bool
-	// heldBack is true if this leader has stopped waiting for other members to support history IDs;
-	// see awaitsHistory.
+	// heldBack is true if the cluster's feature level is stuck too low for history IDs, so this
+	// leader has stopped waiting for the cluster to get one; see awaitsHistory.
 	heldBack bool
 }
 
@@ -48,7 +48,7 @@ func (b *base) proposeInternal(kind machine.Kind, body []byte) uint64 {
 }
 
 // proposeCommands proposes commands as one entry, without checking their feature level. It returns
-// the ID of the first, or 0 if raft dropped the proposal.
+// the ID of the first command, or 0 if raft dropped the proposal.
 func (b *base) proposeCommands(commands ...machine.Command) uint64 {
 	batch := NewBatch(len(commands[0].Body)+64, 0)
 	for i := range commands {
@@ -67,7 +67,8 @@ func (b *base) proposeCommands(commands ...machine.Command) uint64 {
 	return id
 }
 
-// Effects is the work that the caller of a Stepper must perform, in order within each slice.
+// Effects is the work that the caller of a Stepper must perform. The items of each slice must be
+// handled in order.
 type Effects struct {
 	Append    []*replica.AppendTask
 	Apply     []*replica.ApplyTask
@@ -95,7 +96,8 @@ type Envelope struct {
 	Msg Message
 }
 
-// A Completion finishes a read, a lease request, or (with Err set) a command that has no result.
+// A Completion is the outcome of a read or a lease request. With Err set, it can also report that a
+// command failed without producing a result.
 type Completion struct {
 	ID    uint64
 	Err   error

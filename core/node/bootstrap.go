@@ -17,9 +17,9 @@ func (m *Member) IsNewLoneCluster() bool { return m.guard != nil && m.guard.New 
 // and for a member with restored or imported data.
 func (m *Member) Bootstrapping() bool { return m.bootstrapping }
 
-// HandleForeignPeer handles a connection attempt by a member of another cluster that dialed this
-// member's ID. urls are the dialer's peer URLs. If HandleForeignPeer returns an error, this member
-// must stop.
+// HandleForeignPeer is called when a member of another cluster tries to connect and addresses this
+// member by its ID. urls are that member's peer URLs. If HandleForeignPeer returns an error, this
+// member must stop.
 func (m *Member) HandleForeignPeer(ctx context.Context, urls []string) error {
 	return m.guard.CheckForeignPeer(ctx, m.ID, m.ClusterID, urls)
 }
@@ -33,13 +33,13 @@ func (n *Node) awaitPeers() bool {
 	if !retry.Sleep(n.ctx, bootstrap.GracePeriod) {
 		return false
 	}
-	n.foreignCheck <- struct{}{} // wait for a running HandleForeignPeer
+	n.foreignCheck <- struct{}{} // wait for any HandleForeignPeer call to finish
 	<-n.foreignCheck
 	return n.ctx.Err() == nil
 }
 
-// HandleForeignPeer stops this member if it belongs to another cluster. Concurrent calls are
-// dropped, because the peer retries.
+// HandleForeignPeer stops this member if it turns out to belong to the cluster of the peer at urls.
+// While one call runs, other calls return at once, because those peers will retry.
 func (p *peerHandler) HandleForeignPeer(ctx context.Context, urls []string) {
 	select {
 	case p.foreignCheck <- struct{}{}:

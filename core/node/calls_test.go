@@ -73,7 +73,8 @@ func TestALeaseCanBeRenewedOnceItsGrantWasAcknowledged(t *testing.T) {
 	})
 }
 
-// Each pause sets the lease clock further behind the member's clock.
+// Each time the leader is paused, the clock that times leases falls further behind the member's
+// clock.
 func TestLeasesAreListedByExpiryAfterTheLeaderWasPaused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -28,7 +28,7 @@ const (
 )
 
 // maybeCheckpoint starts a checkpoint if the log has grown enough since the last one. It is called
-// between apply tasks, so the view is at an entry boundary.
+// between apply tasks, so the view never holds a partly applied entry.
 func (n *Node) maybeCheckpoint() {
 	v := n.View()
 	due := n.cfg.CheckpointBytes
@@ -57,7 +57,8 @@ func (n *Node) maybeCheckpoint() {
 	})
 }
 
-// takeCheckpoint saves v and then releases the log that no retained checkpoint needs.
+// takeCheckpoint saves v as a checkpoint, and then releases the part of the log that no retained
+// checkpoint needs.
 func (n *Node) takeCheckpoint(ctx context.Context, v *machine.View, pace checkpoint.Pace) error {
 	began := n.now()
 	if err := n.Save(ctx, v, pace); err != nil {
@@ -78,7 +79,8 @@ func (n *Node) pace(ctx context.Context, written int) error {
 	return ctx.Err()
 }
 
-// sendSnapshot streams the view announced in m from a new goroutine. Only the loop may call it.
+// sendSnapshot starts a goroutine that streams a snapshot to a follower. The snapshot is the view
+// that the MsgSnap message m announces. Only the loop may call sendSnapshot.
 func (n *Node) sendSnapshot(m *raftpb.Message) {
 	to, v := m.GetTo(), n.Offered(m)
 	if v == nil {

@@ -10,15 +10,17 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// A member's flags may refer to a different cluster than its data; see identity.go. The other
-// cluster may start later, so the member keeps probing the URLs in its flags. The member reports a
-// mismatch until it exits, because each of the two clusters looks healthy in isolation.
+// A member's flags may refer to one cluster while its data belongs to another; see identity.go. The
+// cluster in the flags may start later, so the member keeps probing the URLs in its flags. Once it
+// finds a mismatch, it reports the mismatch for as long as it runs, because each of the two
+// clusters looks healthy in isolation.
 
 // TwoClusters is the prefix of the status error that a member reports when its flags refer to
 // another cluster.
 const TwoClusters = "two clusters: "
 
-// clusterMismatch tracks the URLs in a member's flags that belong to no member of its cluster.
+// clusterMismatch tracks the peer URLs that appear in this member's flags but do not belong to any
+// member of its cluster.
 type clusterMismatch struct {
 	unanswered []string // URLs at which no member has responded yet
 	message    atomic.Pointer[string]

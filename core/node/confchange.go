@@ -22,8 +22,8 @@ var (
 	ErrUnhealthy        = errors.New("too few members have a stable connection to keep a quorum after the change; wait, or restart the members that are down")
 	ErrLearnerNotReady  = errors.New("the learner lags too far behind the leader to be promoted, or is unreachable; wait until it has caught up, or restart it")
 
-	// errTransferringLeader means that the leader is transferring leadership before its own
-	// removal, which spares the cluster an election timeout. The next leader will accept the
+	// errTransferringLeader means that the change removes the leader, which is first transferring
+	// its leadership to spare the cluster an election timeout. The next leader will accept the
 	// change.
 	errTransferringLeader = errors.New("the leader is transferring leadership before its removal")
 )
@@ -31,9 +31,9 @@ var (
 // learnerReadyPercent is how much of the leader's log a learner must have to be promoted.
 const learnerReadyPercent = 90
 
-// changes handles membership changes on the leader. raft allows one change at a time and silently
-// turns a second one into an empty entry, so concurrent changes are rejected before they reach
-// raft.
+// The changes type handles membership changes on the leader. raft allows one change at a time and
+// silently turns a second one into an empty entry, so concurrent changes are rejected before they
+// reach raft.
 type changes struct {
 	*base
 	contacts  *contacts
@@ -43,9 +43,9 @@ type changes struct {
 	pending    bool   // a change was proposed here and is not yet applied
 	member, id uint64 // proposer and command ID of the pending change
 	index      uint64 // log index of the pending change, or 0 until appended
-	// waiting is a request deferred until the leader has applied the entries that were committed
-	// when it arrived, including those of earlier terms. The safety checks must not use a stale
-	// membership.
+	// The request in waiting has been deferred, so that its safety checks do not use a stale
+	// membership. It proceeds once the leader has applied all entries that were committed when the
+	// request arrived, including those of earlier terms.
 	waiting *changeRequest
 	recent  map[uint64][]uint64 // recent request IDs by member, to detect duplicates
 	// sharedUntil is the commit index at the last membership change. A removed member may have
@@ -54,8 +54,8 @@ type changes struct {
 	restored    uint64 // index of the last snapshot that raft accepted
 }
 
-// A changeRequest is a request to change the membership. from is the requesting member, or 0 for a
-// local caller.
+// A changeRequest is a request to change the membership. Its field from holds the ID of the
+// requesting member, or 0 for a local caller.
 type changeRequest struct {
 	from    uint64
 	seq     uint64 // identifies the request in a rejection
@@ -66,10 +66,10 @@ type changeRequest struct {
 	after    uint64 // index that must be applied before the request is checked
 }
 
-// ChangeMembers requests a membership change. context is encoded by machine.ConfChangeContext, and
-// id is its command ID. The outcome is delivered as the machine's result for id, or as a Completion
-// if the change is rejected before the deadline. Like any proposal, the change is sent to the
-// leader at most once.
+// ChangeMembers requests a membership change. The parameter context is the change as encoded by
+// machine.ConfChangeContext, and id is the change's command ID. The outcome is delivered as the
+// machine's result for id, or as a Completion if the change is rejected before the deadline. Like
+// any proposal, the change is sent to the leader at most once.
 func (s *Stepper) ChangeMembers(id uint64, deadline time.Duration, context []byte) {
 	s.changes.request(id, deadline, context)
 }
@@ -107,7 +107,8 @@ func (ch *changes) receive(from uint64, m *Message) {
 	}
 	recent := append(ch.recent[from], m.seq)
 	ch.recent[from] = recent[max(0, len(recent)-maxRecentChanges):]
-	// Below laxChangeSince the sender cannot send msgLaxChange, so the leader's setting applies.
+	// Below feature level laxChangeSince the sender cannot send msgLaxChange, so the leader's own
+	// NoStrictReconfig setting applies.
 	lax := m.kind == msgLaxChange || ch.cfg.NoStrictReconfig && ch.cfg.View().Level < laxChangeSince
 	ch.handle(changeRequest{from: from, seq: m.seq, context: m.batch, lax: lax})
 }
@@ -115,8 +116,8 @@ func (ch *changes) receive(from uint64, m *Message) {
 // maxRecentChanges is how many request IDs are remembered for each member.
 const maxRecentChanges = 16
 
-// handle proposes or rejects r. An accepted request gets no reply: the requesting member completes
-// it when it applies the entry.
+// handle proposes or rejects r. An accepted request gets no reply: the requesting member learns the
+// outcome when it applies the change's log entry.
 func (ch *changes) handle(r changeRequest) {
 	if err := ch.tryPropose(r); err != nil {
 		ch.reject(r, err)
@@ -260,9 +261,9 @@ func (ch *changes) noteAppended(ents []*raftpb.Entry) {
 	}
 }
 
-// precedesSnapshot reports whether t is covered by the last snapshot that raft accepted. raft
-// already uses the snapshot's membership, so applying older changes again could demote a voter or
-// bring back a removed member.
+// precedesSnapshot reports whether the last snapshot that raft accepted already includes the
+// entries in t. raft uses the snapshot's membership, so applying older changes again could demote a
+// voter or bring back a removed member.
 func (ch *changes) precedesSnapshot(t *replica.ApplyTask) bool {
 	n := len(t.Entries)
 	if simbug.On(simbug.ChangeFromPast) {
@@ -348,13 +349,13 @@ func entryID(e *raftpb.Entry) (member, id uint64, ok bool) {
 	return c.Member, c.ID, err == nil
 }
 
-// NeedsConfirmation reports whether a Noop must be committed after c is applied and before it is
-// acknowledged. The Noop ensures that a majority has the change's commit index on disk. raft uses
-// only applied changes, so if a power failure erased that index and the leader was lost too, the
-// members could wait forever for a removed voter or ignore a promoted one.
+// NeedsConfirmation reports whether c may be acknowledged only after a Noop command has been
+// committed following c. The Noop ensures that a majority has the change's commit index on disk.
+// raft uses a change only once it is applied. If a power failure erased the commit index and the
+// leader was lost too, the members could wait forever for a removed voter or ignore a promoted one.
 //
-// Additions are not confirmed: the Noop might need the vote of a member that has not started, and
-// nothing depends on the change until it starts.
+// Additions need no Noop: committing it might need the vote of the new member, which has not
+// started, and nothing depends on the change until that member starts.
 func NeedsConfirmation(c membership.Change) bool {
 	if simbug.On(simbug.ChangeUnconfirmed) {
 		return false

@@ -52,7 +52,7 @@ func (c *trio) change(at uint64, op membership.Op, member uint64) uint64 {
 	return m.seq
 }
 
-// move requests a peer URL update, which no safety check rejects.
+// move asks the given member to update its own peer URLs. No safety check rejects this change.
 func (c *trio) move(at uint64) uint64 { return c.change(at, membership.UpdatePeer, at) }
 
 // strictRules models the strict reconfiguration checks. Each letter of voters describes one voter:
@@ -144,7 +144,8 @@ func TestRequestingMemberDecidesStrictness(t *testing.T) {
 					c.isolate(3, 9)
 					c.ticks(11)
 					want := ErrUnhealthy
-					// Release 0.1.0 uses the leader's setting.
+					// Below level laxChangeSince (release 0.1.0), the leader's NoStrictReconfig
+					// setting applies.
 					if level == laxChangeSince && lax == at || level < laxChangeSince && lax == 1 {
 						want = nil
 					}

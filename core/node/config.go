@@ -30,7 +30,7 @@ type Config struct {
 	FS   vfs.FS // default vfs.OS()
 
 	// InitialCluster maps member names to their advertised peer URLs. It determines the membership
-	// on the first start only. Token distinguishes clusters with the same URLs.
+	// on the first start only. Token distinguishes clusters that have the same URLs.
 	InitialCluster map[string][]string
 	Token          string
 	// Join makes a member without data join the running cluster in InitialCluster instead of
@@ -42,37 +42,37 @@ type Config struct {
 	// member. See core/node/join.
 	JoinPeers []string
 	// Admits makes this member accept join requests from members that use JoinPeers. The peer port
-	// must then require authentication, by certificate or by one of Tokens.
+	// must then require authentication, either by certificate or by a token listed in Tokens.
 	Admits bool
 	Tokens transport.Tokens
 	// Introduce sends a join request. The default is transport.RequestJoin with this member's URLs.
 	Introduce func(ctx context.Context, peerURL string, request []byte) ([]byte, error)
 	// Visitor is a temporary name that identifies this member until it has joined; the default is
-	// random. SeekOnce limits the search for the cluster to one attempt.
+	// random. SeekOnce makes the member search for its cluster only once, without retrying.
 	Visitor  string
 	SeekOnce bool
-	// WaitsFor is called with the reason that startup is blocked, whenever the reason changes.
+	// WaitsFor is called with a description of what startup is waiting for, whenever that changes.
 	WaitsFor func(what string)
 	// Ask returns the encoded join.Info of the member at a peer URL (default transport.FetchInfo).
 	Ask        func(ctx context.Context, peerURL string) ([]byte, error)
 	ClientURLs []string // advertised; published to the cluster
 
 	PeerListeners []net.Listener
-	// Dial connects to a peer URL. Vouch rejects a peer whose certificate is not valid for its
-	// URLs. See transport.Config for both. By default TLS is not used.
+	// Dial connects to a peer URL. Vouch rejects a peer whose certificate is not valid for that
+	// peer's URLs. See transport.Config for both. By default TLS is not used.
 	Dial  func(ctx context.Context, peerURL string) (net.Conn, error)
 	Vouch func(conn net.Conn, urls []string) error
 
 	Tick          time.Duration // heartbeat interval, default 100 ms
 	ElectionTicks int           // default 10
-	// Ticker generates raft ticks. Client activity wakes it when it is idle. A nil Ticker never
-	// idles.
+	// Ticker generates raft ticks. It may go idle, and client activity then wakes it. If Ticker is
+	// nil, a ticker that never goes idle is used.
 	Ticker *idleticker.Ticker
 
 	Machine machine.Config
 	Watch   watch.Config
 	Leases  lease.Config
-	// Suspects selects the leases that are retained when too many expire at once.
+	// Suspects selects the leases that are kept past their expiry when too many expire at once.
 	Suspects SuspectConfig
 
 	// NoStrictReconfig skips the quorum checks for changes requested through this member.
@@ -110,8 +110,8 @@ type Config struct {
 	// ConnectedSince is passed to StepperConfig.ConnectedSince. Open sets it.
 	ConnectedSince func(id uint64) (time.Duration, bool)
 
-	// Journal, if not nil, records the origin of each revision and the periods in which members
-	// were unresponsive.
+	// Journal, if not nil, records who created each revision and when, and the periods in which
+	// members were unresponsive.
 	Journal *journal.Journal
 	// Answer handles requests that other members send with Node.Query. If it is nil, such requests
 	// are rejected.

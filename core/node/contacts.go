@@ -6,7 +6,8 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// contacts is the failure detector. It tracks each peer's last message and local process pauses.
+// The contacts type is the failure detector. It tracks when each peer last sent a message, and when
+// this process was paused.
 type contacts struct {
 	*base
 	lastHeard   map[uint64]time.Duration // time of the last message from each member
@@ -41,11 +42,11 @@ func (c *contacts) recordMessage(from uint64) {
 	c.lastHeard[from] = c.now
 }
 
-// inContact reports whether a message from the member arrived within an election timeout. An open
-// connection is not enough, because a stalled process keeps its connections. A new leader does rely
-// on connections at first, since followers do not exchange messages with each other. Right after
-// this process was paused, inContact is false for all peers, because queued messages may come from
-// members that have since died.
+// inContact reports whether a message from the member arrived within the last election timeout. An
+// open connection is not enough, because a stalled process keeps its connections. The exception is
+// a new leader: it relies on connections at first, because as a follower it exchanged no messages
+// with other followers. Right after this process was paused, inContact is false for all peers,
+// because queued messages may come from members that have since died.
 func (c *contacts) inContact(id uint64) bool {
 	if id == c.cfg.ID {
 		return true
@@ -74,8 +75,8 @@ func (c *contacts) connectedFor(id uint64) bool {
 	return ok && c.now-since >= c.cfg.HealthInterval
 }
 
-// connectedVoters returns the number of voters, and how many of them have been connected for the
-// health interval. This member counts as connected.
+// connectedVoters returns the number of voters, and how many of them have been connected for at
+// least HealthInterval. This member counts as connected.
 func (c *contacts) connectedVoters(set *membership.Set) (voters, connected int) {
 	for _, m := range set.Members() {
 		if m.IsLearner {

@@ -6,8 +6,8 @@ import (
 )
 
 // In a script, '.' is a tick after half an election timeout, ':' a tick after a whole one, '+' a
-// short delay, 'P' a pause, 'L' this member's election, 'h' a message from the peer, and 'x' the
-// loss of its connection.
+// short delay, 'P' a pause, 'L' this member becoming the leader, 'h' a message from the peer, and
+// 'x' the loss of the peer's connection.
 func TestInContactAndNeverHeard(t *testing.T) {
 	const contact, never, neither = "in contact", "never heard", ""
 	for script, want := range map[string]string{

@@ -180,7 +180,8 @@ func FuzzPeersNonsense(f *testing.F) {
 		for range 3 {
 			c.tick()
 		}
-		// Skip the sender: the fuzzed messages may have used up its sequence numbers.
+		// Write through the two members other than the sender: the fuzzed messages may have used up
+		// the sender's sequence numbers.
 		for _, at := range []uint64{to, 6 - to - from} {
 			id := c.put(at, putBody(t, fmt.Sprint("after ", at)))
 			c.settle()
@@ -263,8 +264,9 @@ func FuzzClusterInfo(f *testing.F) {
 	})
 }
 
-// FuzzSnapshotFile runs status and restore on a mutated snapshot, optionally with a corrected
-// digest. If restore accepts it, the member must start at the returned revision and serve.
+// FuzzSnapshotFile runs the snapshot status and restore operations on a mutated snapshot,
+// optionally with a corrected digest. If restore accepts the snapshot, the member must start at the
+// returned revision and serve requests.
 func FuzzSnapshotFile(f *testing.F) {
 	file := nodetest.Snapshot(f)
 	content := len(file) - sha256.Size

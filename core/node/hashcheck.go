@@ -19,28 +19,29 @@ import (
 // stop, even the leader. A verdict therefore never causes a loss of quorum.
 //
 // If no hash has a majority, the correct state is unknown. The leader then proposes an undecided
-// verdict, which raises the CORRUPT alarm. The alarm lasts until a check finds a majority, because
-// another voter came up or the operator removed one. Until then a check runs every ten seconds,
-// even without writes. Alarms raised manually are not affected.
+// verdict, which raises the CORRUPT alarm. The alarm lasts until a check finds a majority, as it
+// may once another voter comes up or the operator removes one. Until then a check runs every ten
+// seconds, even without writes. These checks never clear an alarm that was raised manually.
 type hashChecker struct {
 	*base
 	contacts *contacts
 
 	checked []machine.Checked // this member's hashes at recent checks
-	differs bool              // the last check differed from the leader's hash
+	differs bool              // this member's hash differed from the leader's at the last check
 	// nextReport is when to report a mismatch again, in case the report was lost and no write
 	// triggers another check.
 	nextReport time.Duration
 
 	// The remaining fields are used on the leader.
-	checkedAt  uint64 // applied index of the last hash check
-	index      uint64 // index whose hashes are being collected, or 0
-	began      time.Duration
-	hashes     map[uint64]uint64 // reported hashes, by member ID
-	hasVerdict bool              // a verdict has been proposed for index
-	diverged   []uint64          // members named by the verdicts for index
+	checkedAt uint64 // applied index of the last hash check
+	index     uint64 // index whose hashes are being collected, or 0
+	began     time.Duration
+	hashes    map[uint64]uint64 // reported hashes, by member ID
+	// a verdict (an entry naming the diverged members) was proposed for index
+	hasVerdict bool
+	diverged   []uint64 // members reported as diverged at index
 
-	verdictIndex   uint64   // index of the last verdict
+	verdictIndex   uint64   // checked index of the last verdict proposed
 	verdictMembers []uint64 // members named in the last verdict; their late reports are ignored
 }
 
@@ -82,17 +83,17 @@ func (d *hashChecker) noteChecked(found []machine.Checked) {
 			d.nextReport = d.now + d.cfg.CheckEvery
 		}
 		d.differs = c.Differs
-		// While the CORRUPT alarm is raised, the leader also reports a matching hash, because that
-		// may lead to a verdict that clears the alarm.
+		// While the CORRUPT alarm is raised, the leader reports its hash even if it matches. That
+		// starts collecting the members' hashes, which may find a majority and clear the alarm.
 		if c.Differs || d.established && d.cfg.View().Disputed {
 			d.reportHash(c.Index)
 		}
 	}
 }
 
-// repeatReports resends this member's mismatched hashes until a verdict is applied or a check
-// matches. It reports every mismatched index, because the leader may not have applied the latest
-// ones.
+// repeatReports resends this member's mismatched hashes until a later check matches or the leader's
+// verdict on which members diverged is applied. It reports every index that had a mismatch, because
+// the leader may not have applied the latest ones.
 func (d *hashChecker) repeatReports() {
 	if !d.differs || d.now < d.nextReport || d.cfg.View().Disputed {
 		return
@@ -155,8 +156,9 @@ func (d *hashChecker) requestHashes(v *machine.View) {
 	}
 }
 
-// proposeVerdict proposes a verdict as soon as one hash has a majority, and again whenever another
-// diverged member is found. It returns true if a majority agrees and no verdict was needed.
+// proposeVerdict proposes a verdict, the log entry that names the diverged members. It does so as
+// soon as one hash has a majority, and again whenever another diverged member is found. It returns
+// true if a majority agrees and no verdict was needed.
 func (d *hashChecker) proposeVerdict(v *machine.View) (agreed bool) {
 	right, ok := majority(v.ConfState.GetVoters(), d.hashes)
 	if !ok {
@@ -193,7 +195,7 @@ func majority(voters []uint64, hashes map[uint64]uint64) (uint64, bool) {
 }
 
 // advanceDispute continues collecting hashes after a mismatch, and reports whether a new check must
-// wait for that to finish. It is called at each check interval.
+// wait until they are collected. It is called at each check interval.
 func (d *hashChecker) advanceDispute(v *machine.View) bool {
 	if d.index == 0 {
 		return false
@@ -219,7 +221,8 @@ func (d *hashChecker) advanceDispute(v *machine.View) bool {
 	return true
 }
 
-// recheckDue reports whether the last verdict was undecided and it is time for another check.
+// recheckDue reports whether no hash had a majority at the last comparison and it is time for
+// another check.
 func (d *hashChecker) recheckDue(v *machine.View) bool {
 	return v.Disputed && d.now >= d.began+disputeTimeout
 }
@@ -235,7 +238,8 @@ func (d *hashChecker) allHeardFrom(v *machine.View) bool {
 	return true
 }
 
-// alarmCorrupt proposes an undecided verdict, which blocks reads and writes.
+// alarmCorrupt proposes an entry saying that no hash has a majority. That entry raises the CORRUPT
+// alarm, which blocks reads and writes.
 func (d *hashChecker) alarmCorrupt(v *machine.View) {
 	if v.HasAlarm(pb.AlarmType_CORRUPT) {
 		return

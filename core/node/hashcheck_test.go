@@ -120,7 +120,8 @@ func TestDivergenceIsDetectedWithoutWrites(t *testing.T) {
 					c.cut[[2]uint64{3, 1}] = test.lost
 				}
 				if slices.Contains(c.steps[1].hashCheck.diverged, 3) {
-					c.slow = 3 // member 3 would stop if it applied the verdict
+					// member 3 would stop on applying the entry that names it as diverged
+					c.slow = 3
 				}
 			}
 			c.slow = test.slow
@@ -176,7 +177,7 @@ func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	isolate(false)
 	c.sent = func(uint64, Envelope) {
 		if slices.Contains(c.steps[1].hashCheck.diverged, 3) {
-			c.slow = 3 // member 3 would stop if it applied the verdict
+			c.slow = 3 // member 3 would stop on applying the entry that names it as diverged
 		}
 	}
 	c.ticks(150)
@@ -185,8 +186,8 @@ func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	}
 }
 
-// A leader that applies entries late never has its own hash for the latest check, so earlier
-// mismatches must be reported again too.
+// A leader that is slow to apply entries has never computed its own hash for the latest check yet.
+// A follower must therefore report its earlier mismatches again too.
 func TestEveryMismatchIsReportedAgain(t *testing.T) {
 	c := newTrio(t)
 	c.ticks(15)

@@ -53,7 +53,7 @@ func randomHistory() historyid.ID {
 // historyGate is the leader's state while awaitsHistory is true.
 type historyGate struct {
 	closed   bool          // requests may be waiting for the ID
-	proposed time.Duration // time of the last separate BeginHistory proposal in this term
+	proposed time.Duration // when this leader last proposed BeginHistory as a separate entry
 }
 
 // advanceHistory proposes the commands that give a new or restored cluster its history ID. It

@@ -35,8 +35,8 @@ var (
 
 // checkIdentity returns an error if the flags show that the directory belongs to another member.
 // Flags may be stale, so the directory is rejected only if its cluster ID, member name and URLs all
-// differ from the flags. A member whose URLs changed before it published its name is accepted if
-// its flags list another member of its cluster.
+// differ from the flags. There is one exception, for a member whose URLs changed before it
+// published its name: it is accepted if its flags list another member of its cluster.
 func (r *recovered) checkIdentity(cfg *Config) error {
 	_, self, clusterID, err := initialMembers(cfg)
 	if err != nil || clusterID == r.clusterID || self == r.id {
@@ -137,8 +137,8 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 			m.movedTo = nil
 		case len(info.Members) == 0:
 		case info.ClusterID == m.ClusterID && info.Self == m.ID && !m.alone:
-			// A duplicate is rejected only if the cluster has other members. Duplicates of a
-			// single-member cluster do not vote in the same quorum.
+			// A second running copy of this member is an error only if the cluster has other
+			// members. Two copies of a single-member cluster do not vote in the same quorum.
 			return fmt.Errorf("%w (member %s is running at %s; the copied directory is %s)", ErrDuplicateMember, formatID(m.ID), info.At, cfg.Dir)
 		case !slices.Contains(unknown, info.At):
 		case info.ClusterID != m.ClusterID && m.guard != nil && m.alone:
@@ -152,8 +152,9 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 	return nil
 }
 
-// fetchWhileStarting queries peers that may be down. Meanwhile it answers incoming queries with
-// start, a random ID, so that this process can detect a URL that leads back to itself.
+// fetchWhileStarting queries peers that may be down. Meanwhile it answers incoming queries with the
+// random ID in the parameter start, so that this process can detect a URL that leads back to
+// itself.
 func fetchWhileStarting(ctx context.Context, cfg *Config, start string, peers []join.Peer) ([]join.Info, error) {
 	own, err := json.Marshal(join.Info{Version: join.FirstInfoVersion, Start: start})
 	if err != nil {
@@ -199,8 +200,8 @@ func (n *Node) Peers() map[uint64][]string {
 	return peers
 }
 
-// adoptURLs updates the registered peer URLs of a single-member cluster to match the flags. A
-// container may get a new address at each start, and no other member could make the change.
+// adoptURLs updates the registered peer URLs of a cluster's only member to match the flags. A
+// container may get a new address at each start, and there is no other member to make the change.
 func (n *Node) adoptURLs() {
 	if len(n.movedTo) == 0 || len(n.Members()) != 1 {
 		return

@@ -58,7 +58,7 @@ func TestACopyOfAMemberThatRunsIsRefused(t *testing.T) {
 			t.Fatalf("got %v, want ErrDuplicateMember", err)
 		}
 		ms[0].stop(t)
-		twin.open(t) // with the original stopped, this looks like a change of address
+		twin.open(t) // with the original member stopped, the copy looks like a change of address
 	})
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // inbox holds the loop's input and the table of waiting callers. Each request takes the lock once,
-// briefly; the loop and the apply goroutine work in bulk.
+// briefly; the loop and the apply goroutine handle many requests each time they take it.
 type inbox struct {
 	mu      sync.Mutex
 	wake    chan struct{} // capacity 1; signals new input
@@ -96,14 +96,15 @@ func (b *inbox) seal() {
 	if b.open == nil {
 		return
 	}
-	// A batch that one large command has filled keeps the buffer instead of being copied again.
+	// If one large command has filled the batch, the batch takes over the scratch buffer, so that
+	// the command is not copied again.
 	if b.scratch = nil; len(b.open.Data) < maxBatchBytes || len(b.open.IDs) > 1 {
 		b.scratch, b.open.Data = b.open.Data, bytes.Clone(b.open.Data)
 	}
 	b.open = nil
 }
 
-// id allocates an ID for a waiter or a read ticket.
+// id allocates an ID for a waiter or a read.
 func (b *inbox) id() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -112,8 +113,9 @@ func (b *inbox) id() uint64 {
 	return id
 }
 
-// register adds a waiter for a request other than a command, such as a lease renewal. Commands use
-// at most 2*maxPending waiters, so the higher limit here leaves capacity for these requests.
+// register adds a waiter for a request other than a command, such as a lease renewal. It allows
+// 3*maxPending waiters in all. Commands use at most 2*maxPending, so there is always capacity left
+// for other requests.
 func (b *inbox) register(w *waiter) (uint64, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -130,7 +132,7 @@ func (b *inbox) register(w *waiter) (uint64, error) {
 }
 
 // forget removes the waiter of a canceled call. It returns false if the result is already being
-// delivered, in which case the caller must receive it.
+// delivered, in which case the caller must receive the result.
 func (b *inbox) forget(id uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -165,8 +167,9 @@ func (b *inbox) take(busy bool, events []event) ([]*Batch, []event) {
 	return batches, ev
 }
 
-// applied queues a finished apply task for the loop and wakes its waiters in one critical section.
-// The loop must learn of a granted lease before the client can renew it.
+// applied queues a finished apply task for the loop and wakes the task's waiters. Both happen in
+// one critical section, because the loop must learn of a granted lease before the client can renew
+// it.
 func (b *inbox) applied(done *ApplyDone, results []machine.Result) {
 	defer b.signal()
 	b.mu.Lock()
@@ -185,7 +188,7 @@ func (b *inbox) applied(done *ApplyDone, results []machine.Result) {
 	}
 }
 
-// finish wakes the waiters that the stepper has completed.
+// finish wakes the waiters whose requests the stepper has completed.
 func (b *inbox) finish(done []Completion) {
 	if len(done) == 0 {
 		return

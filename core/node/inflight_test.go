@@ -206,7 +206,8 @@ func TestReadsWithoutLeaderAreDroppedAtDeadline(t *testing.T) {
 	}
 }
 
-// A leader that has stopped applying can confirm reads and renewals, but not answer them.
+// A leader that has stopped applying entries can still confirm its leadership for reads and
+// renewals, but cannot answer them.
 func TestRequestsWaitingForApplyAreDroppedAtDeadline(t *testing.T) {
 	c := newTrio(t)
 	c.tick()

@@ -15,7 +15,7 @@ import (
 
 // join looks up this member's ID and creates its empty log. The leader sends the state later.
 func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) error {
-	// Seek has not run if the last start crashed while creating the log
+	// Seek has not run during this start if the previous start crashed while creating the log.
 	if len(cfg.JoinPeers) > 0 && r.joiner.Visitor == "" {
 		if bootstraps, err := join.Seek(ctx, r.joiner); err != nil || bootstraps {
 			return cmp.Or(err, fmt.Errorf("%s: %w", cfg.Dir, ErrPartialBootstrap))
@@ -62,9 +62,9 @@ func (r *recovered) rejoin(ctx context.Context, cfg *Config) error {
 	return nil
 }
 
-// promoteSelf retries promotion until this self-joined learner becomes a voter. The member does not
-// report readiness until then. If it did, a rolling replacement could stop the next member before
-// this one counts toward the quorum.
+// promoteSelf runs on a learner that added itself to the cluster, and requests promotion until it
+// becomes a voter. The member does not report readiness until then. If it did, a rolling
+// replacement could stop the next member before this one counts toward the quorum.
 func (n *Node) promoteSelf() {
 	retry := time.NewTicker(n.cfg.Tick * 5)
 	defer retry.Stop()

@@ -31,8 +31,8 @@ func (a *Applier) recordRevision(c *machine.Encoded, rev int64) {
 	a.Journal.Note(rev, c.Time, how, c.Member, c.ID, c.User())
 }
 
-// silence tracks how long a member has not answered heartbeats. It counts ticks, so that a pause of
-// the leader is not attributed to its peers.
+// A silence tracks how long a member has not answered heartbeats. It counts ticks rather than time,
+// so that a pause of the leader's own process does not make its peers look absent.
 type silence struct {
 	since time.Time
 	ticks int

@@ -22,9 +22,11 @@ const (
 // countdown is one lease in the model.
 type countdown struct {
 	lease.Lease
-	left, most time.Duration // bounds of the remaining time; they differ only for a suspect lease
+	// bounds of the remaining time; they differ only if the lease is kept past its expiry
+	left, most time.Duration
 	look       time.Duration // time until the next TTL checkpoint
-	registered bool          // the lease has a registration, so it becomes suspect on expiry
+	// the lease has a registration, so it is kept for a while after it expires
+	registered bool
 }
 
 func (l *countdown) ttl() time.Duration { return time.Duration(l.TTL) * time.Second }
@@ -54,7 +56,8 @@ func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
 				l.Remaining = left
 			}
 		}
-		if l.Suspect != 0 && !l.registered { // expireEmpty runs once a second
+		// expireEmpty ends such a lease, but runs only once a second
+		if l.Suspect != 0 && !l.registered {
 			l.left, l.most = min(l.left, 0), min(l.most, 2*time.Second)
 		}
 		_, there := m.views[1].Leases.Lookup(id)
@@ -145,8 +148,8 @@ func (m *countdowns) agree() error {
 	return nil
 }
 
-// keepingAll configures a stepper so that every lease with a registration becomes suspect when it
-// expires.
+// keepingAll configures a stepper so that every lease with a registration becomes suspect (is kept
+// for a while) when it expires.
 func keepingAll(c *StepperConfig) {
 	c.Leases.CheckpointInterval = noteEvery
 	c.Suspects = SuspectConfig{Below: []string{"instance/", "health/", "suspect/"}, Mark: "suspect/", Keep: shortKeep}
@@ -171,7 +174,7 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 				m.do(machine.Put, &pb.PutRequest{Key: key, Lease: id})
 			}
 		case op < 6:
-			// The lease may expire at any moment.
+			// Only query, and do not renew, a lease that may expire at any moment.
 			peek := op < 3 || s[3] < 32 || l != nil && l.Suspect != 0 && (l.left <= oneTick || !l.registered)
 			h.Logf("%v: member %d asks for %d, renewing it: %t", m.now, at, id, !peek)
 			err = m.ask(at, id, peek)

@@ -13,10 +13,10 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// levels raises the cluster's feature level during a rolling upgrade. Each member reports the level
-// it supports in its heartbeat responses; release 0.1.0 reports none. Once all members, including
-// learners, support a higher level, the leader proposes it. Until then no command is proposed that
-// some member could not apply.
+// The levels type raises the cluster's feature level during a rolling upgrade. Each member reports
+// the level it supports in its heartbeat responses; release 0.1.0 reports none. Once all members,
+// including learners, support a higher level, the leader proposes it. Until then no command is
+// proposed that some member could not apply.
 //
 // An unreachable member prevents raising the level, because it may return with its old release. A
 // member that has never served is ignored; otherwise a new cluster could not enable authentication
@@ -94,8 +94,9 @@ func (l *levels) raise() {
 	}
 }
 
-// stuck reports whether the last call of raise found a member that is likely to block the upgrade
-// for a long time. Such a member runs a release without history IDs, or is overdue in responding.
+// stuck reports whether the last call of levels.raise found a member that is likely to keep the
+// feature level from rising for a long time. Such a member runs a release without history IDs, or
+// is overdue in responding.
 func (l *levels) stuck() bool {
 	c := l.contacts
 	overdue := !c.justResumed && !c.isStalled() && l.now-max(c.leaderSince, c.resumedAt) > 2*l.cfg.ElectionTimeout

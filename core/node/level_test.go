@@ -91,8 +91,8 @@ func TestAllowWithoutLeaderReturnsErrNoLeader(t *testing.T) {
 	})
 }
 
-// If a member that never started blocked the feature level, a new cluster with authentication could
-// not serve until its last host started.
+// A member that has never started must not keep the feature level from rising. If it did, a new
+// cluster with authentication could not serve until its last host started.
 func TestNeverStartedMemberDoesNotHoldLevelBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// outages is a cluster of five members that may disconnect or have their disks hang. It checks
-// that, while a majority is healthy, a request to any healthy member is answered within 30 seconds,
-// regardless of earlier failures.
+// An outages value is a cluster of five members that may disconnect or have their disks hang. It
+// checks that, while a majority is healthy, a request to any healthy member is answered within 30
+// seconds, regardless of earlier failures.
 type outages struct {
 	*trio
 	away map[uint64]bool
@@ -39,7 +39,8 @@ func (o *outages) mayFail(id uint64) bool {
 	return !slices.Contains(well, id) || len(well) > int(o.size)/2+1
 }
 
-// toggle reconnects a member, or disconnects it if a majority stays healthy.
+// toggle reconnects a disconnected member. It disconnects a connected one, provided that a majority
+// stays healthy.
 func (o *outages) toggle(h *modeltest.History, id uint64) {
 	if !o.away[id] && !o.mayFail(id) {
 		return
@@ -53,7 +54,8 @@ func (o *outages) toggle(h *modeltest.History, id uint64) {
 	}
 }
 
-// hang resumes a member's disk, or hangs it if a majority stays healthy.
+// hang makes a member's disk hang, provided that a majority stays healthy. If the disk already
+// hangs, it is resumed instead.
 func (o *outages) hang(h *modeltest.History, id uint64) {
 	switch {
 	case o.hung[id]:

@@ -36,7 +36,8 @@ func (n *Node) AddMember(ctx context.Context, peerURLs []string, learner bool) (
 	return c.Member, all, err
 }
 
-// RemoveMember removes a member; its ID is never reused. A leader first transfers leadership.
+// RemoveMember removes a member; its ID is never reused. If that member is the leader, it first
+// transfers its leadership.
 func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]membership.Member, error) {
 	return n.changeMembers(ctx, membership.Change{Op: membership.Remove, Member: membership.Member{ID: id}})
 }
@@ -53,7 +54,8 @@ func (n *Node) PromoteMember(ctx context.Context, id uint64) ([]membership.Membe
 	return n.changeMembers(ctx, membership.Change{Op: membership.Promote, Member: membership.Member{ID: id}})
 }
 
-// maxTransferRetries bounds the retries of a removal that causes leadership transfers.
+// maxTransferRetries bounds how often a removal is retried because the member to remove is the
+// leader and must first transfer its leadership.
 const maxTransferRetries = 3
 
 func (n *Node) changeMembers(ctx context.Context, c membership.Change) ([]membership.Member, error) {
@@ -66,8 +68,8 @@ func (n *Node) changeMembers(ctx context.Context, c membership.Change) ([]member
 			return n.Members(), nil
 		}
 		if c.Op == membership.Remove && c.Member.ID == n.Member.ID && errors.Is(n.Err(), ErrRemoved) {
-			// The other members applied the removal and rejected this member before it learned of
-			// the commit, so the request succeeded.
+			// This member was removing itself. The other members applied the removal and rejected
+			// this member before it learned of the commit, so the request succeeded.
 			return slices.DeleteFunc(slices.Clone(n.Members()), func(m membership.Member) bool { return m.ID == n.Member.ID }), nil
 		}
 		if !errors.Is(err, errTransferringLeader) {
@@ -134,7 +136,8 @@ func (n *Node) awaitLeaderOtherThan(ctx context.Context, id uint64) error {
 	return n.poll(ctx, 2*n.cfg.electionTimeout(), func() bool { l := n.Leader(); return l != 0 && l != id })
 }
 
-// poll waits until done returns true or timeout has passed, and returns nil in both cases.
+// poll waits until the function done returns true or timeout has passed, and returns nil in both
+// cases.
 func (n *Node) poll(ctx context.Context, timeout time.Duration, done func() bool) error {
 	end := time.After(timeout)
 	ticker := time.NewTicker(max(n.cfg.Tick/10, time.Millisecond))
@@ -183,8 +186,8 @@ func (n *Node) findMember(id uint64) (membership.Member, bool) {
 	return membership.Member{}, false
 }
 
-// maxLeaveTimeouts is how many election timeouts a removed member keeps running while the remaining
-// member may need its vote.
+// maxLeaveTimeouts limits, in election timeouts, how long a removed member keeps running. It stays
+// up because the cluster's only remaining member may still need its vote.
 const maxLeaveTimeouts = 30
 
 // leave stops a removed member after a delay, so that its peers can learn the commit index and its

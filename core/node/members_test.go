@@ -23,7 +23,7 @@ func soon(t *testing.T) context.Context {
 
 var errNotYet = errors.New("not yet")
 
-// eventually calls f until it succeeds or returns an error that is not in transient.
+// eventually calls f until it succeeds or returns an error other than those passed as transient.
 func eventually(t *testing.T, f func() error, transient ...error) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
@@ -331,7 +331,7 @@ func TestMissingMemberMakesChangesUnhealthyButMayBeRemoved(t *testing.T) {
 		down := others(ms, leader)[0]
 		id := down.ID()
 		down.stop(t)
-		eventually(t, func() error { // a member is down after an election timeout of silence
+		eventually(t, func() error { // a member counts as down after an election timeout of silence
 			inContact := make(chan bool)
 			leader.inbox.post(event{call: func(s *Stepper) { inContact <- s.contacts.inContact(id) }})
 			if <-inContact {
@@ -350,8 +350,8 @@ func TestMissingMemberMakesChangesUnhealthyButMayBeRemoved(t *testing.T) {
 	})
 }
 
-// removeLeading removes a member that may be the leader. A lagging requester may see the leadership
-// change before it learns the outcome.
+// removeLeading removes a member that may be the leader. If the requesting member lags, it may see
+// the leader change before it learns the outcome of the removal.
 func removeLeading(t *testing.T, via *member, id uint64) {
 	t.Helper()
 	asked := false
@@ -396,14 +396,14 @@ func TestMemberThatWasAwayWhileOthersWereReplacedIsReachedByALeaderItDoesNotKnow
 func TestResultsGoOnlyToTheMemberThatAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		// Members with the same start count use the same command IDs.
+		// Members that have started equally often generate the same command IDs.
 		ms := newCluster(t, 3)
 		leader := leaderOf(t, ms...)
 		follower := others(ms, leader)[0]
 		w := &waiter{ch: make(chan struct{}, 1), deadline: follower.now() + time.Minute}
 		follower.inbox.mu.Lock()
 		next := follower.inbox.nextID
-		for id := next - 50; id < next+50; id++ { // cover the leader's current ID
+		for id := next - 50; id < next+50; id++ { // include the leader's next command ID
 			follower.inbox.waiters[id] = w
 		}
 		follower.inbox.mu.Unlock()

@@ -21,7 +21,7 @@ const (
 	msgForwardReply messageKind = 3 // the leader's rejection of a batch
 	msgRenew        messageKind = 4 // lease renewals for the leader
 	msgRenewReply   messageKind = 5
-	msgChange       messageKind = 6 // a membership change; rejected by msgForwardReply
+	msgChange       messageKind = 6 // a membership change; a rejection is sent as msgForwardReply
 	msgHash         messageKind = 7 // the sender's hash at a checked index, for the leader
 	msgHashRequest  messageKind = 8 // the leader's request for a msgHash
 	msgLaxChange    messageKind = 9 // a msgChange without the strict reconfiguration checks
@@ -35,8 +35,8 @@ type Message struct {
 	*content // nil in raft messages, the most common kind
 }
 
-// content is the payload of a non-raft message. seq matches a reply to its request and is never
-// reused by a process. In hash messages, seq is the log index instead.
+// content is the payload of a non-raft message. Its field seq is a number that pairs a reply with
+// its request; a process never reuses one. In hash messages, seq is the log index instead.
 type content struct {
 	seq   uint64
 	batch []byte // the encoded entry of msgForward, or the command of msgChange
@@ -226,7 +226,7 @@ func isPeerMessageType(t raftpb.MessageType) bool {
 	return false
 }
 
-// fields decodes values from a buffer and records whether it was too short.
+// A fields value decodes values from a buffer and records whether the buffer was too short.
 type fields struct {
 	b   []byte
 	bad bool

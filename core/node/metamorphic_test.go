@@ -76,8 +76,8 @@ func requests(t *testing.T, rng *rand.Rand, n int) []request {
 	return all
 }
 
-// lone is a single member on an in-memory disk, stepped by the test. It also implements Hub, to
-// record the events of each revision.
+// A lone is a single member on an in-memory disk; the test drives it step by step. It also
+// implements Hub, to record the events of each revision.
 type lone struct {
 	t       *testing.T
 	cfg     Config
@@ -165,7 +165,7 @@ func (l *lone) settle() {
 	}
 }
 
-// checkpoint saves the state and releases the log that it covers.
+// checkpoint saves the state and releases the log entries that the saved state includes.
 func (l *lone) checkpoint() {
 	l.t.Helper()
 	if err := l.n.Save(l.t.Context(), l.n.View(), nil); err != nil {

@@ -27,7 +27,7 @@ func newAddress() string { return fmt.Sprintf("host%d.test:2380", addresses.Add(
 type port struct {
 	addr    string
 	backlog chan net.Conn
-	overdue chan struct{} // holds a token while the deadline has passed
+	overdue chan struct{} // holds a value once the deadline has passed
 	closed  chan struct{}
 	once    sync.Once
 }

@@ -37,7 +37,7 @@ func newCluster(t *testing.T, n int) []*member {
 	return newClusterOn(t, n, nil)
 }
 
-// newClusterOn is like newCluster, but calls change on each member's Config first.
+// newClusterOn is like newCluster, but first calls the function change on each member's Config.
 func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 	t.Helper()
 	initial := map[string][]string{}
@@ -61,7 +61,7 @@ func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 		m.ready(t)
 	}
 	for _, m := range ms {
-		m.get(t, "") // wait until the member has applied all names
+		m.get(t, "") // wait until the member has applied every member's name
 		if err := m.poll(soon(t), noTimeout, func() bool { return len(m.Status().ConnectedPeers) == n-1 }); err != nil {
 			t.Fatalf("%s does not connect to all others: %v", m.cfg.Name, err)
 		}
@@ -115,7 +115,7 @@ func (m *member) ready(t *testing.T) {
 	}
 }
 
-// put retries if the leader is lost.
+// put writes a key through m, and retries if the leader is lost.
 func (m *member) put(t *testing.T, key, value string) error {
 	t.Helper()
 	body, err := proto.Marshal(&pb.PutRequest{Key: []byte(key), Value: []byte(value)})

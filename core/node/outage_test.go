@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// Renewals and reads sent to a dead leader, or during an election, must wait for the next leader.
-// etcd's client pauses for half a second after a failed keep-alive, so repeated failures can lose a
-// lease.
+// Renewals and reads that are sent to a dead leader, or during an election, must wait for the next
+// leader instead of failing. etcd's client pauses for half a second after a failed keep-alive, so
+// repeated failures can let a lease expire.
 func TestPendingRenewalsAndReadsSurviveLeaderDeath(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -42,8 +42,8 @@ func (m *Member) Peers() map[uint64][]string {
 	return peers
 }
 
-// Moved reports whether log writes have changed the result of Peers since the last call. It does
-// not cover changes caused by applying entries.
+// Moved reports whether URL updates written to the log have changed the result of Peers since Moved
+// was last called. It ignores changes caused by applying entries.
 func (m *Member) Moved() bool { return m.tail.moved.Load() && m.tail.moved.Swap(false) }
 
 // MemberStatus returns the status of a member ID in the current view. Members that were added while
@@ -65,8 +65,9 @@ func (m *Member) MemberStatus(id uint64) transport.MemberStatus {
 // Removed reports whether this member has applied its own removal.
 func (m *Member) Removed() bool { return m.MemberStatus(m.ID) == transport.Removed }
 
-// MayBeNeeded reports whether a single voter remains after this member's removal. Until that voter
-// learns that the removal is committed, it needs this member's vote to be elected.
+// MayBeNeeded reports whether the cluster may still need this member after its removal, because
+// only one voter remains. Until that voter learns that the removal is committed, it needs this
+// member's vote to be elected.
 func (m *Member) MayBeNeeded() bool { return len(m.View().ConfState.GetVoters()) == 1 }
 
 // Info returns the JSON-encoded join.Info for a prospective member.
@@ -74,7 +75,7 @@ func (m *Member) Info() ([]byte, error) {
 	if m.Step.restoring.Load() > 0 {
 		return nil, errors.New("this member is still loading a checkpoint from the leader")
 	}
-	// Load changed before the view, so that Settled is false if the membership changes
+	// Read tail.changed before reading the view, so that Settled is false if the membership changes
 	// concurrently.
 	changed := m.tail.changed.Load()
 	v := m.View()
@@ -102,7 +103,7 @@ type logTail struct {
 
 	moved atomic.Bool // the moves field changed since Member.Moved was last called
 
-	last uint64 // highest index in named and moves; disk goroutine only
+	last uint64 // highest index in the fields named and moves; used only by the disk goroutine
 
 	mu    sync.Mutex
 	named map[uint64]uint64 // index of each member's last MemberAttributes command
@@ -115,7 +116,8 @@ type move struct {
 	urls      []string
 }
 
-// record scans entries that are appended to the log or overwrite its end.
+// record notes the member names and membership changes in entries, which are being appended to the
+// log or overwrite its end.
 func (t *logTail) record(entries []*raftpb.Entry) {
 	if len(entries) == 0 {
 		return
@@ -194,7 +196,7 @@ func (t *logTail) namedAfter(index uint64) (ids []uint64) {
 }
 
 // FreshID derives the ID of a new member from its URLs and the time in seconds, as etcd does. If
-// the ID was already used, it tries the following seconds.
+// that ID was already used, FreshID adds one second at a time until it gets an unused ID.
 func (m *Member) FreshID(peerURLs []string, now time.Time) uint64 {
 	for at := now.Unix(); ; at++ {
 		id := membership.MemberID(peerURLs, "", at)

@@ -25,8 +25,8 @@ func (q *queue[T]) push(v T) {
 	q.ready.Signal()
 }
 
-// take waits for items and returns all of them, or false once the queue is closed and empty. It
-// reuses spare, the result of an earlier call.
+// take waits for items and returns all of them, or false once the queue is closed and empty. The
+// argument spare is a slice returned by an earlier call, whose memory take reuses.
 func (q *queue[T]) take(spare []T) ([]T, bool) {
 	clear(spare)
 	q.mu.Lock()

@@ -118,7 +118,8 @@ func appendOptional(b []byte, num protowire.Number, v *uint64) []byte {
 	return appendField(b, num, *v)
 }
 
-// received holds a raft message and the targets of its scalar pointers in one allocation.
+// A received value holds a raft message together with the values that its scalar pointer fields
+// point to, so that decoding needs one allocation.
 type received struct {
 	Message
 	raft                                   raftpb.Message
@@ -128,7 +129,7 @@ type received struct {
 	reject                                 bool
 }
 
-// receivedEntry holds an entry and the targets of its pointer fields.
+// receivedEntry holds an entry together with the values that its pointer fields point to.
 type receivedEntry struct {
 	entry       raftpb.Entry
 	typ         raftpb.EntryType

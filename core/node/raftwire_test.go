@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// randomRaft sets each field with some probability.
+// randomRaft returns a raft message in which each field is set with some probability.
 func randomRaft(rng *rand.Rand) *raftpb.Message {
 	some := func() bool { return rng.IntN(3) > 0 }
 	number := func() *uint64 {

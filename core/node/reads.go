@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// reads implements the read barrier with batched ReadIndex requests (Ongaro's thesis, section 6.4).
-// One request is in flight at a time, and reads that arrive meanwhile join the next batch. An
-// unanswered request is resent with a new ID. A request is also resent after a leader change,
-// because raft may have dropped it or may answer it with a stale index (etcd #20418).
+// The reads type implements the read barrier with batched ReadIndex requests (Ongaro's thesis,
+// section 6.4). One request is in flight at a time, and reads that arrive meanwhile join the next
+// batch. An unanswered request is resent with a new ID. A request is also resent after a leader
+// change, because raft may have dropped it or may answer it with a stale index (etcd #20418).
 type reads struct {
 	next        []ticket    // reads waiting for the next batch
 	unconfirmed []ticket    // reads of the batch in flight
@@ -38,7 +38,8 @@ type readsConfig struct {
 	nextID func() uint64
 	// canRequest reports whether there is a leader that can confirm reads.
 	canRequest func() bool
-	// readIndex starts a ReadIndex request, and end reports the outcome of a ticket.
+	// The function readIndex starts a ReadIndex request, and the function end reports the outcome
+	// of a pending read.
 	readIndex func(name []byte)
 	end       func(id uint64, err error)
 }
@@ -181,7 +182,8 @@ func (r *reads) release(applied uint64) bool {
 }
 
 // Read starts a read barrier. A Completion with this id follows once the published view reflects
-// every write acknowledged before the call, or with ErrTimeout at the deadline.
+// every write acknowledged before the call. If the deadline passes first, the Completion has
+// ErrTimeout.
 func (s *Stepper) Read(id uint64, deadline time.Duration) {
 	if simbug.On(simbug.NoReadBarrier) {
 		s.endRead(id, nil)
@@ -212,8 +214,8 @@ func (s *Stepper) releaseReads() {
 }
 
 // CaughtUp reports whether a read barrier has succeeded since this member started. Until then the
-// member's state may lack the writes acknowledged while it was down, and must not be served.
-// Afterwards the state may still lag, as on any follower.
+// member's state may lack the writes acknowledged while it was down, and must not be shown to
+// clients. Afterwards the state may still lag, as on any follower.
 func (s *Stepper) CaughtUp() bool {
 	if simbug.On(simbug.ServeEarly) {
 		return true

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// Members with the same start count use the same IDs, and raft before 3.7 dropped one of two
-// ReadIndex requests with the same context.
+// Members that have started equally often generate the same IDs, and raft before 3.7 dropped one of
+// two ReadIndex requests with the same context.
 func TestFollowerReadsWithSameIDBothComplete(t *testing.T) {
 	c := newTrio(t)
 	for _, follower := range []uint64{2, 3} {

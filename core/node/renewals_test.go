@@ -141,9 +141,9 @@ func TestTheLeasesClockStopsOnceARenewalHasWaitedForAnElectionTimeOut(t *testing
 	c.propose(machine.Noop, nil)
 	ticket := c.renew(2, 7)
 	c.settle()
-	c.ticks(30) // ten ticks count against the lease
+	c.ticks(30) // only ten of these ticks count against the lease
 	c.now += 2 * time.Second
-	c.tick() // a pause adds ten ticks, even while a renewal waits
+	c.tick() // a pause gives the lease ten more ticks, even while a renewal waits
 	c.wake()
 	c.want(ticket, nil)
 	c.endsAfter(8, 20)

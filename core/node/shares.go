@@ -11,24 +11,28 @@ import (
 const (
 	// maxPendingBytes bounds the total size of the pending commands.
 	maxPendingBytes = 64 << 20
-	// slotBytes is the size of a slot in the replication window. A command takes at least one slot.
+	// slotBytes is how many bytes of a command take one slot of the window; see the shares type. A
+	// command takes at least one slot.
 	slotBytes = 8 << 10
-	// urgentSlots is how many slots each account may use for urgent commands, beyond its share.
+	// urgentSlots is how many slots each account may use for urgent commands (see isUrgent), in
+	// addition to its share.
 	urgentSlots = 128
 )
 
-// shares divides a member's capacity for pending commands equally among accounts. An account is a
-// user, or a client address if authentication is disabled. There are two limits.
+// The shares type divides a member's capacity for pending commands equally among accounts. An
+// account is a user, or a client address if authentication is disabled. There are two limits.
 //
 // The capacity bounds all pending commands. Once it is used up, only accounts below an equal share
 // are admitted, so the total can briefly reach twice the capacity while the larger accounts drain.
 //
-// The window bounds the commands that are being replicated. All other commands wait in their
-// account's queue, so that no command waits behind another account's backlog. A command's slots are
-// freed by its own goroutine, so the window also bounds the scheduler's run queue.
+// The window, counted in slots, bounds the commands that are being replicated. All other commands
+// wait in their account's queue, so that no command waits behind another account's backlog. A
+// command holds its slots until its goroutine runs again and frees them, so the window also bounds
+// the number of goroutines in the Go scheduler's run queue.
 type shares struct {
-	unit, capacity int64        // minimum weight of a command, and total capacity, in bytes
-	weight         atomic.Int64 // total weight of the pending commands; written under mu
+	// least number of bytes that a command counts as, and the capacity in bytes
+	unit, capacity int64
+	weight         atomic.Int64 // bytes counted for all pending commands; written under mu
 
 	mu       sync.Mutex // guards the fields below and the accounts
 	accounts map[string]*account
@@ -57,7 +61,8 @@ type permit struct {
 	waited  bool
 }
 
-// A queuedPermit is waiting for slots. ready is closed when they are granted.
+// A queuedPermit is a command that is waiting for window slots. Its channel ready is closed when
+// they are granted.
 type queuedPermit struct {
 	slots int
 	ready chan struct{}
@@ -68,8 +73,9 @@ func newShares(maxPending int) *shares {
 	return &shares{unit: unit, capacity: unit * int64(maxPending), accounts: map[string]*account{}, window: newWindow(openWindow)}
 }
 
-// acquire admits a command of size bytes and waits until it may be proposed. It calls isUrgent only
-// if the command might otherwise wait or be rejected. The caller must release the permit.
+// acquire admits a command of the given size in bytes for the named account, and waits until the
+// command may be proposed. It calls isUrgent only if the command might otherwise wait or be
+// rejected. The caller must release the permit.
 func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent func() bool) (permit, error) {
 	t := permit{weight: max(s.unit, int64(size)), slots: 1 + size/slotBytes + workSlots(ctx)}
 	s.mu.Lock()
@@ -115,17 +121,17 @@ func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent fu
 	return t, nil
 }
 
-// hasRoom reports whether the account may have another pending command. Once the capacity is
-// exceeded, an account gets at most half of the remaining headroom, so that some is always left for
-// other accounts.
+// hasRoom reports whether the account may have another pending command. Once the capacity is used
+// up, the account must hold less than an equal share. It must also hold less than the room that
+// remains below twice the capacity, so that some room is always left for other accounts.
 func (s *shares) hasRoom(a *account) bool {
 	total := s.weight.Load()
 	return total < s.capacity || a.weight < min(s.capacity/int64(len(s.accounts)), 2*s.capacity-total)
 }
 
-// fits reports whether the account may take more window slots. An account without slots always may,
-// so every queue has a command in flight and advances when that command finishes. No command is
-// queued until the member is overloaded.
+// fits reports whether the account may take more window slots. An account that holds no slots may
+// always take some, so every account with a queue has a command in flight, and the queue advances
+// when that command finishes. No command is queued until the member is overloaded.
 func (s *shares) fits(a *account, slots int) bool {
 	return s.wanted <= openWindow || a.slots == 0 ||
 		s.slots+slots <= s.window.size || a.slots+slots <= s.window.size/len(s.accounts)
@@ -146,7 +152,7 @@ func (s *shares) withdraw(t permit, q *queuedPermit, place *list.Element) {
 	s.free(t)
 }
 
-// release returns a permit. took is the latency of its command, or 0 if unknown.
+// release gives a permit back. The argument took is the latency of its command, or 0 if unknown.
 func (s *shares) release(t permit, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,8 +222,9 @@ type workKey struct{}
 // about as long as applying a small command.
 const slotWork = 32 << 10
 
-// WithWork returns a context whose commands take extra window slots, because applying them costs as
-// much as copying the given number of bytes.
+// WithWork returns a context that marks its commands as expensive: applying one costs as much as
+// copying the given number of bytes. Such commands take extra slots in the window that limits
+// concurrent commands.
 func WithWork(ctx context.Context, bytes int64) context.Context {
 	if bytes < slotWork {
 		return ctx
@@ -232,8 +239,9 @@ func workSlots(ctx context.Context) int {
 
 type addressKey struct{}
 
-// WithAddress returns a context whose commands count against the share of a client address.
-// Commands of an authenticated user still count against that user's share.
+// WithAddress returns a context whose commands count against the given client address's share of
+// the capacity for pending commands. Commands of an authenticated user still count against that
+// user's share.
 func WithAddress(ctx context.Context, address string) context.Context {
 	return &addressContext{ctx, address}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// demand is a set of commands from one account that concurrently request permits.
+// A demand is a set of one account's commands, which all request permits concurrently.
 type demand struct {
 	started chan permit
 	refused chan error

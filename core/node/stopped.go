@@ -18,7 +18,7 @@ import (
 var ErrNoMember = errors.New("not a member's data directory: specify the server's --data-dir, which defaults to <name>.muster")
 
 // StoppedState returns the committed state in the directory of a stopped member. Like a normal
-// start, it repairs a torn end of the log.
+// start, it repairs a log that ends in a partly written record.
 //
 // Entries committed just before a crash may be missing if only other members knew of the commit. In
 // a cluster with one voter, the whole log counts as committed.
@@ -39,7 +39,8 @@ type Stopped struct {
 	Last wal.Position // last entry in the log
 }
 
-// readStopped applies the committed entries, or every entry if all is set.
+// readStopped returns a stopped member's state after applying the committed entries of its log. If
+// the parameter all is true, it applies the uncommitted entries too.
 func readStopped(ctx context.Context, fs vfs.FS, dir string, all bool) (s Stopped, err error) {
 	if names, err := fs.ReadDir(filepath.Join(dir, datadir.Checkpoints)); err != nil || len(names) == 0 {
 		if _, err := fs.Stat(filepath.Join(dir, datadir.Restoring)); err == nil {

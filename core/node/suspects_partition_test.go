@@ -14,8 +14,8 @@ import (
 
 // Expired leases are retained if more than half of all registrations are at risk and at least two
 // leases are affected. Each test case lists its leases by TTL and keys: 'i' is a registration, 'h'
-// a health key and 'l' a lock. The expected state is 'g' for gone, 's' for suspect, or '-' for
-// alive.
+// a health key and 'l' a lock. The expected state is 'g' for gone, 's' for suspect (expired but
+// retained), or '-' for alive.
 func TestWhichLeasesAreKeptWhenTheyRunOut(t *testing.T) {
 	for name, tc := range map[string]struct {
 		leases, want string
@@ -91,7 +91,7 @@ func TestSuspectRetentionIsCappedUnderClockSkew(t *testing.T) {
 }
 
 func TestSuspectExpiresEarlyOnlyIfJustItsMarkerIsLeft(t *testing.T) {
-	// one prefix sorts before the registration key and one after
+	// One marker prefix sorts before the registration key, and the other after it.
 	for _, mark := range []string{"a/", "suspect/"} {
 		c := withLease(t, 2)
 		c.steps[1].cfg.Suspects.Mark = mark

@@ -37,8 +37,8 @@ type host struct {
 	state            hostState
 }
 
-// fleet models suspect leases across a whole cluster. Each step of a test run is an outage of some
-// hosts.
+// A fleet models, for a whole cluster, the leases that are suspect (expired but retained). Each
+// step of a test run is an outage of some hosts.
 type fleet struct {
 	*trio
 	h     *modeltest.History
@@ -84,7 +84,7 @@ func (f *fleet) renewAll() {
 	f.settle()
 }
 
-// pass advances time by d. Hosts that are not silent renew every second.
+// pass advances time by d. Hosts that are not in an outage renew their leases every second.
 func (f *fleet) pass(d time.Duration) {
 	for end := f.now + d; f.now < end; {
 		if f.tick(); f.now%time.Second == 0 {
@@ -116,10 +116,10 @@ func (f *fleet) agreeAfter(d time.Duration) error {
 	return nil
 }
 
-// runOut updates the model for the silent hosts. Leases with a lock always expire. The other leases
-// are counted together with those that expired in the last minute. They are retained if there are
-// at least two leases with at least three registrations, and those are more than 30% of all
-// registrations.
+// runOut updates the model when the leases of the hosts that stopped renewing expire. Leases with a
+// lock are always revoked. The other leases are counted together with those that expired in the
+// last minute. They are retained if that makes at least two leases, which hold at least three
+// registrations and more than 30% of all registrations.
 func (f *fleet) runOut() {
 	risk, owners, total := 0, 0, 0
 	for _, l := range f.lost {
@@ -146,8 +146,8 @@ func (f *fleet) runOut() {
 	}
 }
 
-// recover picks an outcome for each suspect host: it resumes renewing, moves some or all of its
-// registrations to a new lease, or stays silent.
+// recover picks an outcome for each host whose expired lease was retained: the host resumes
+// renewing, moves some or all of its registrations to a new lease, or stays silent.
 func (f *fleet) recover(rng *rand.Rand) {
 	for _, o := range f.in(hostSuspect) {
 		switch rng.IntN(3) {
@@ -167,8 +167,8 @@ func (f *fleet) recover(rng *rand.Rand) {
 	f.renewAll()
 }
 
-// depose partitions member 1, so that its next proposals are lost, and later makes it the leader
-// again.
+// depose cuts member 1 off from the others, so that its next proposals are lost, and later makes it
+// the leader again.
 func (f *fleet) depose() {
 	f.h.Logf("%v: the leader is cut off", f.now)
 	f.lose = func(from uint64, e Envelope) bool { return from == 1 || e.To == 1 }

@@ -17,8 +17,8 @@ type leaderTransfer struct {
 	removalTerm uint64        // the term in which leadership was transferred for a removal
 }
 
-// votersAhead returns the most up-to-date of the other active voters whose logs extend beyond
-// index, and the number of such voters.
+// votersAhead considers the other active voters whose logs extend beyond index. It returns the most
+// up-to-date of them, and how many there are.
 func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
 	var match uint64
 	for id, p := range h.r.Status().Progress {
@@ -59,8 +59,8 @@ func (h *leaderTransfer) transferIfDiskHangs(paused bool) {
 
 // transferBeforeRemoval starts a leadership transfer if c removes this leader, and reports whether
 // c must wait for the transfer. It tries once per term and then lets the removal proceed. With two
-// voters the transfer is mandatory, because the remaining voter might never learn that the removal
-// was committed.
+// voters the transfer is mandatory: if the leader removed itself, the remaining voter might never
+// learn that the removal was committed.
 func (h *leaderTransfer) transferBeforeRemoval(c membership.Change) bool {
 	two := len(h.cfg.View().ConfState.GetVoters()) == 2
 	if c.Op != membership.Remove || c.Member.ID != h.cfg.ID || h.removalTerm == h.term && !two {

@@ -13,7 +13,7 @@ func TestTransferPicksMostUpToDateActiveVoter(t *testing.T) {
 	c := newGroupFromSpec(t, "vlvvvv", func(c *StepperConfig) { c.CheckEvery = time.Hour })
 	best := func(when string, want uint64) {
 		t.Helper()
-		for range 20 { // cover different map orders
+		for range 20 { // repeat, to try different map iteration orders
 			if got := c.steps[1].BestFollower(); got != want {
 				t.Fatalf("%s: %d, want %d", when, got, want)
 			}
@@ -31,7 +31,7 @@ func TestTransferPicksMostUpToDateActiveVoter(t *testing.T) {
 func TestHungDiskTransferNeedsAdvancingMajority(t *testing.T) {
 	nothing := func(*trio) {}
 	for name, tc := range map[string]struct {
-		cast    string // 'h' is a member whose disk hangs
+		cast    string // one letter per member; 'h' is a member whose disk hangs
 		atTick5 func(*trio)
 		want    int // ticks until the transfer, or 0 for never
 	}{

@@ -283,7 +283,7 @@ func (c *trio) elect(id uint64) {
 	}
 }
 
-// overthrow partitions member 1 until the others have elected a new leader.
+// overthrow cuts member 1 off until the others have elected a new leader.
 func (c *trio) overthrow() {
 	for c.isolate(1); c.steps[2].Leader() <= 1; {
 		c.tick()
@@ -308,8 +308,8 @@ func (c *trio) wake() {
 	c.settle()
 }
 
-// want settles the cluster and checks the outcome of a request. errNotYet means that it is still
-// pending.
+// want runs the cluster until it is idle and checks the outcome of a request. errNotYet means that
+// the request is still pending.
 func (c *trio) want(id uint64, want error) {
 	c.t.Helper()
 	c.settle()

@@ -20,7 +20,8 @@ func isUrgent(kind machine.Kind, body []byte) bool {
 	return kind != machine.LeaseGrant
 }
 
-// hasStatusKey reports whether an encoded put or delete targets a key with reserved capacity.
+// hasStatusKey reports whether an encoded put or delete targets a status key, such as an instance's
+// health or drain status. These are the keys that reserve.OfKey recognizes.
 func hasStatusKey(request []byte) bool {
 	return anyField(request, func(field protowire.Number, value []byte) bool {
 		const key = 1

@@ -2,10 +2,10 @@ package node
 
 import "time"
 
-// Sizes of the window, in slots.
+// Sizes of the window that limits concurrent commands, in slots; see the shares type.
 const (
-	// openWindow is the minimum size while only one account is active. A smaller window would
-	// reduce throughput.
+	// openWindow is the minimum size while only one account (a user or client address) is active. A
+	// smaller window would reduce throughput.
 	openWindow = 1024
 	// minWindow is the minimum size while accounts compete.
 	minWindow = 64
@@ -15,21 +15,21 @@ const (
 const (
 	// windowSlack is how much latency a larger window may add to a command.
 	windowSlack = 4 * time.Millisecond
-	// contentionMemory is how long the window stays in contended mode after two accounts last had
-	// commands pending at the same time.
+	// contentionMemory is how long the window keeps the lower minimum size, minWindow, after two
+	// accounts last had commands pending at the same time.
 	contentionMemory = 30 * time.Second
 )
 
-// window is the number of slots for commands that are being replicated. It grows from its minimum
-// as long as latency does not rise, that is, while commands wait for the disk or the network rather
-// than for each other.
+// A window limits the commands that are being replicated to a number of slots. It grows from its
+// minimum size as long as latency does not rise, that is, while commands wait for the disk or the
+// network rather than for each other.
 type window struct {
 	size, least int
 	base        time.Duration // command latency at the minimum size
 	contended   time.Time     // when accounts last competed
 
-	// slots and total accumulate the observations of the current round. A round ends when it has
-	// covered the whole window.
+	// The fields slots and total sum up the slots and latencies of the commands observed in the
+	// current round. A round ends when those slots add up to the window's size.
 	slots int
 	total time.Duration
 }

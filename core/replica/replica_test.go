@@ -77,7 +77,8 @@ func TestAFollowersAcknowledgementAndVoteComeWithTheWriteAndNotBefore(t *testing
 	typ, from, to, term, index := raftpb.MessageType_MsgVote, uint64(3), uint64(2), uint64(9), uint64(9)
 	follower.out = nil
 	for range 20 {
-		follower.Tick() // let the leader's lease expire, or the vote request would be ignored
+		// let raft's leader lease run out, or the follower would ignore the vote request
+		follower.Tick()
 	}
 	follower.work()
 	follower.out = nil
@@ -130,7 +131,7 @@ func TestRestartKeepsHardStateAndReappliesEntries(t *testing.T) {
 	if again.Term() != n.Term() {
 		t.Errorf("term %d, was %d", again.Term(), n.Term())
 	}
-	// It voted for member 1 in this term and must not vote for another.
+	// This member voted for member 1 in this term and must not vote for another.
 	typ, from, to, term, index := raftpb.MessageType_MsgVote, uint64(3), uint64(2), n.Term(), uint64(99)
 	again.out = nil
 	again.Step(&raftpb.Message{Type: &typ, From: &from, To: &to, Term: &term, LogTerm: &term, Index: &index})

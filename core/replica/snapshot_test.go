@@ -41,7 +41,7 @@ func behind(t *testing.T) (c *cluster, leader *node, announced *raftpb.Message) 
 func TestAFollowerBeyondTheWindowGetsACheckpointAndThenTheLogAfterIt(t *testing.T) {
 	c, leader, m := behind(t)
 	at := m.GetSnapshot().GetMetadata().GetIndex()
-	for range 10 { // during the transfer, append more than the window keeps
+	for range 10 { // during the transfer, append more entries than the leader keeps in memory
 		propose(t, leader, strings.Repeat("y", 40))
 		c.settle()
 	}

@@ -8,7 +8,8 @@ import (
 )
 
 // A Window implements raft.Storage with a contiguous run of durable entries in memory. raft reads
-// entries while it steps, so reading from disk would block the loop. It is owned by the Replica.
+// entries while it handles a message, so reading from disk would block the raft loop. The Replica
+// owns the Window.
 type Window struct {
 	// first is the position just before ents[0]. raft needs the term of that entry.
 	first Position
@@ -24,7 +25,7 @@ type Window struct {
 	// entries are retained, or the follower would need another checkpoint right after this one.
 	pins     map[uint64]uint64
 	keep     int // bytes of applied entries kept for slow followers
-	maxBytes int // size above which entries are dropped despite pins
+	maxBytes int // size above which even entries that a follower still needs are dropped
 }
 
 // A Position identifies a log entry.
@@ -96,7 +97,7 @@ func (w *Window) append(ents []*raftpb.Entry) {
 	}
 	at := ents[0].GetIndex()
 	if at <= w.first.Index {
-		// Skip the entries that a later checkpoint already covers.
+		// Skip the entries that a later checkpoint already includes.
 		skip := w.first.Index + 1 - at
 		if skip >= uint64(len(ents)) {
 			return
@@ -125,8 +126,8 @@ func (w *Window) reset(p Position, conf *raftpb.ConfState) {
 	w.first, w.ents, w.bytes, w.conf = p, nil, 0, conf
 }
 
-// trim drops applied entries beyond the retained tail. It waits for a 25% excess, so that a busy
-// log is not copied on every call.
+// trim drops the oldest applied entries, keeping about w.keep bytes of them. It waits until that
+// limit is exceeded by 25%, so that a busy log is not copied on every call.
 func (w *Window) trim(applied uint64) {
 	keep := w.keep
 	if len(w.conf.GetVoters())+len(w.conf.GetLearners()) == 1 {
@@ -157,5 +158,5 @@ func (w *Window) trim(applied uint64) {
 const (
 	entryOverhead  = 16        // approximate encoding overhead per entry
 	keepAlone      = 256 << 10 // bytes of applied entries kept in a single-member cluster
-	maxPinnedBytes = 256 << 20 // limit on the entries retained because of pins
+	maxPinnedBytes = 256 << 20 // limit on the entries retained for followers that got a checkpoint
 )

@@ -11,7 +11,8 @@ import (
 // errClient means that a client connected to the peer port, which is a common mistake.
 var errClient = fmt.Errorf("%w: a client connected to the peer port instead of --listen-client-urls", errNotHello)
 
-// startsHTTP reports whether the first eight bytes of a connection are HTTP/1 or HTTP/2.
+// startsHTTP reports whether the first eight bytes of a connection are the start of an HTTP/1 or
+// HTTP/2 request.
 func startsHTTP(first string) bool {
 	for _, verb := range []string{"PRI * HT", "GET /", "HEAD /", "POST /", "PUT /", "DELETE /", "OPTIONS "} {
 		if strings.HasPrefix(first, verb) {
@@ -21,8 +22,8 @@ func startsHTTP(first string) bool {
 	return false
 }
 
-// redirect sends a client an HTTP error that explains the mistake. A gRPC client reports it as an
-// unexpected HTTP/1.1 response.
+// redirect answers a client that connected to the peer port with an HTTP error that explains the
+// mistake. A gRPC client reports it as an unexpected HTTP/1.1 response.
 func redirect(conn net.Conn) {
 	const body = "this is a member's peer port, which only other members use: connect to one of its client URLs (--listen-client-urls) instead\n"
 	_, err := fmt.Fprintf(conn, "HTTP/1.1 421 Misdirected Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s", len(body), body)

@@ -88,9 +88,9 @@ func FetchInfo(ctx context.Context, raw string, dial func(context.Context, strin
 	return readFrame(bufio.NewReader(conn), nil)
 }
 
-// RequestJoin sends a join request to the member at the peer URL raw, and returns the result of
-// that member's Handler.Admit. urls are the joiner's peer URLs. Older releases reject the
-// connection.
+// RequestJoin sends a join request to the member whose peer URL is given in raw, and returns the
+// result of that member's Handler.Admit. urls are the joiner's peer URLs. Members that run an older
+// release reject the connection.
 func RequestJoin(ctx context.Context, raw string, urls []string, request []byte, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
 	if dial == nil {
 		dial = DialURL
@@ -110,14 +110,15 @@ func RequestJoin(ctx context.Context, raw string, urls []string, request []byte,
 	return readFrame(bufio.NewReader(conn), nil)
 }
 
-// RejectConns closes every connection to the listeners until stop is called, so that peers do not
-// wait for a member that is still starting.
+// RejectConns closes every connection to the listeners until the returned function is called, so
+// that peers do not wait for a member that is still starting.
 func RejectConns(listeners []net.Listener) (stop func()) {
 	return acceptUntilStopped(listeners, func(conn net.Conn) { _ = conn.Close() })
 }
 
-// ServeInfo answers FetchInfo on the listeners with info, and rejects other connections, until stop
-// is called. It is for a member that has no Transport yet.
+// ServeInfo answers FetchInfo requests on the listeners with the bytes in info, and rejects other
+// connections. It runs until the returned function is called, and is meant for a member that has no
+// Transport yet.
 func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, info []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -146,7 +147,8 @@ func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, inf
 	}
 }
 
-// acceptUntilStopped passes connections to serve until stop is called. The listeners stay open.
+// acceptUntilStopped passes each accepted connection to the function serve, until the returned
+// function is called. The listeners stay open.
 func acceptUntilStopped(listeners []net.Listener, serve func(net.Conn)) (stop func()) {
 	var open []interface{ SetDeadline(time.Time) error }
 	var wg sync.WaitGroup
@@ -180,8 +182,8 @@ func acceptUntilStopped(listeners []net.Listener, serve func(net.Conn)) (stop fu
 // DialURL connects to a peer URL without TLS: http://host:port or unix://path.
 func DialURL(ctx context.Context, raw string) (net.Conn, error) { return dialURL(ctx, raw, nil) }
 
-// DialTLS returns a function like DialURL that also supports https and unixs URLs. It calls config
-// for each such connection.
+// DialTLS returns a function like DialURL that also supports https and unixs URLs. For each such
+// connection, it calls the function config to get the TLS configuration.
 func DialTLS(config func(host string) *tls.Config) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, raw string) (net.Conn, error) { return dialURL(ctx, raw, config) }
 }

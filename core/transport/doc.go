@@ -33,13 +33,13 @@
 //
 // # Membership changes
 //
-// A member accepts up to 16 unknown senders, with the URLs from their hellos. Otherwise a member
-// that was down while others were replaced could never be reached by a leader it does not know. For
-// the same reason a peer is also dialled at the URLs from its last few hellos, and a member whose
-// URLs change sends a new hello outside its streams.
+// A member accepts up to 16 unknown senders, and replies to the URLs in their hellos. Otherwise a
+// member that was down while others were replaced could never catch up from a leader it does not
+// know. For the same reason a peer is also dialled at the URLs from its last few hellos, and a
+// member whose URLs change sends a new hello on a separate connection.
 //
-// A removed sender is told so (ErrRemoved, Handler.ReportRemoved). A removed peer still gets its
-// queued messages, which may tell it of its removal.
+// A removed member that connects is told that it was removed (ErrRemoved, Handler.ReportRemoved).
+// Messages already queued for a removed peer are still sent, because they may tell it the same.
 //
 // # Contract
 //
@@ -54,6 +54,6 @@
 // # Rejected connections
 //
 // The transport rejects peers whose certificate is not valid for their URL (Config.VerifyPeer),
-// frames over 64 MiB, more than 1024 accepted connections, and hellos from another cluster, for
+// frames over 65 MiB, more than 1024 accepted connections, and hellos from another cluster, for
 // another member or from a removed member.
 package transport

@@ -22,8 +22,8 @@ func FuzzReadHello(f *testing.F) {
 	})
 }
 
-// framesOf splits b into frames whose lengths are given by cuts. It returns the encoded stream and
-// the frames.
+// framesOf splits b into frames, using the bytes of cuts as their lengths. It returns the encoded
+// stream and the frames.
 func framesOf(t testing.TB, b, cuts []byte) (stream []byte, frames [][]byte) {
 	t.Helper()
 	var buf bytes.Buffer

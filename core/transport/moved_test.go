@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// movers is a pair of transports. Member 1 changes its URL, and the test controls which of its URLs
-// member 2 knows.
+// A movers value is a pair of transports. Member 1 changes its URL, and the test controls which of
+// member 1's URLs member 2 knows.
 type movers struct {
 	a, b   *Transport
 	ha, hb *inbox
@@ -18,7 +18,7 @@ type movers struct {
 	is, was, other string
 }
 
-// newMovers starts both members. change modifies member 2's configuration.
+// newMovers starts both members. The function change modifies member 2's configuration.
 func newMovers(t *testing.T, strict bool, change func(*Config)) *movers {
 	t.Helper()
 	la, lb, was := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
@@ -35,7 +35,7 @@ func newMovers(t *testing.T, strict bool, change func(*Config)) *movers {
 	return m
 }
 
-// at sets member 1's own URLs.
+// The method at sets member 1's own URLs.
 func (m *movers) at(urls ...string) { m.a.SetPeers(map[uint64][]string{1: urls, 2: {m.other}}) }
 
 // knows sets the URLs that member 2 has for member 1, if any.
@@ -137,7 +137,7 @@ func TestUnknownSenderIsReachedAfterMoving(t *testing.T) {
 	m.answers(t, "there you are")
 }
 
-// A peer may connect before the member could call SetPeers.
+// A peer may connect before the member has had a chance to call SetPeers.
 func TestHelloSentBeforeOpenIsRecorded(t *testing.T) {
 	was := listen(t, "127.0.0.1:0")
 	was.Close()

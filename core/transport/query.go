@@ -49,7 +49,7 @@ func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]by
 }
 
 // checkQuery accepts queries only from known members. Raft messages are accepted from an unknown
-// sender because it may be the leader, but queries need no such exception.
+// sender because that sender may be the leader, but queries need no such exception.
 func (t *Transport) checkQuery(h hello) (status, string) {
 	if t.cfg.Handler.MemberStatus(h.from) != Current {
 		return statusRefused, fmt.Sprintf("member %s does not belong to this cluster", formatID(h.from))

@@ -41,7 +41,8 @@ func proof(token []byte, role string, dialerNonce, listenerNonce []byte) []byte 
 	return m.Sum(nil)
 }
 
-// Dial wraps dial so that each connection is mutually authenticated with the first token.
+// Dial wraps the given dial function so that each connection is mutually authenticated with the
+// first token.
 func (t Tokens) Dial(dial func(context.Context, string) (net.Conn, error)) func(context.Context, string) (net.Conn, error) {
 	if len(t) == 0 {
 		return dial

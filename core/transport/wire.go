@@ -148,8 +148,8 @@ func readStatus(r io.Reader) error {
 	}
 }
 
-// steadyWriter applies writeTimeout to each frameStep of a write, because a large frame may
-// legitimately take longer as a whole.
+// steadyWriter splits a write into pieces of frameStep bytes and applies writeTimeout to each
+// piece, because a large frame may legitimately take longer as a whole.
 type steadyWriter struct{ conn net.Conn }
 
 func (w steadyWriter) Write(p []byte) (int, error) {
@@ -178,8 +178,8 @@ func writeFrame(w *bufio.Writer, p []byte) error {
 }
 
 // readFrame returns the next frame in a new buffer. The buffer grows as data arrives, so a bogus
-// length cannot cause a large allocation. onProgress, if not nil, is called after each step of a
-// large frame.
+// length cannot cause a large allocation. onProgress, if not nil, is called after each frameStep
+// bytes of a large frame.
 func readFrame(r *bufio.Reader, onProgress func()) ([]byte, error) {
 	return readFrameUpTo(r, maxFrame, onProgress)
 }

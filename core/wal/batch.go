@@ -41,7 +41,7 @@ func crcSeed(salt, seq uint64) uint32 {
 	return crc32.Checksum(b[:], castagnoli)
 }
 
-// batchHeader is the frame of a batch.
+// batchHeader is the decoded header that precedes a batch's payload.
 type batchHeader struct {
 	length     uint32
 	payloadCRC uint32
@@ -55,7 +55,7 @@ func headerCRC(seed uint32, h []byte, off int64) uint32 {
 	return crc32.Update(seed^uint32(off), castagnoli, h[:20])
 }
 
-// frameBatch fills in the header at the start of b and pads its end.
+// frameBatch fills in the batch header at the start of b and pads the end of b.
 func frameBatch(b []byte, seed uint32, off, watermark int64, kind uint32) []byte {
 	payload := b[batchHeaderSize:]
 	le := binary.LittleEndian

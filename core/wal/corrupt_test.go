@@ -88,7 +88,8 @@ func TestEveryFlippedByteIsRefusedOrHarmless(t *testing.T) {
 					switch n := len(r.Entries); {
 					case n == 6:
 					case n == 5 && !closed && r.Repaired != "":
-						lost++ // Damage to the last batch is indistinguishable from a torn tail.
+						// Damage to the last batch looks like an interrupted write.
+						lost++
 					default:
 						t.Fatalf("%s, byte %d: %d entries, repaired %q, closed %v", name, off, n, r.Repaired, closed)
 					}

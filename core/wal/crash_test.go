@@ -320,7 +320,8 @@ func TestRandomHistoriesWithRestartsMatchTheModel(t *testing.T) {
 // config returns the configuration for random histories: small segments and a small buffer.
 func (g *rig) config() wal.Config { return flushingAt(config(g.mem, 8192), 3000) }
 
-// adopt checks that the recovered contents are allowed, and makes them the only allowed contents.
+// adopt checks that the recovered contents are among those that the crash may have left. It then
+// makes them the only contents that the rig expects.
 func (g *rig) adopt(r *wal.Recovered, where string) {
 	g.t.Helper()
 	for _, m := range g.allowed {
@@ -332,8 +333,9 @@ func (g *rig) adopt(r *wal.Recovered, where string) {
 	g.t.Fatalf("%s: recovered %s, allowed at least %s", where, content(r), text(g.allowed[0].hs, g.allowed[0].start, g.allowed[0].ents))
 }
 
-// TestRecoveredEntriesAreDurable leaves a tail only in the page cache, as a killed process or a
-// failed sync does. Open may return that tail only if it survives a later power failure.
+// TestRecoveredEntriesAreDurable leaves the end of the log only in the page cache, as a killed
+// process or a failed sync does. Open may return those entries only if they survive a later power
+// failure.
 func TestRecoveredEntriesAreDurable(t *testing.T) {
 	for _, size := range []int{10, 1000} { // Open replaces a small segment and keeps a large one
 		mem := vfs.NewMem()

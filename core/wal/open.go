@@ -21,7 +21,7 @@ type Recovered struct {
 	HardState *raftpb.HardState // nil if none was ever appended
 	Start     Position          // just before the first entry
 	Entries   []*raftpb.Entry   // contiguous
-	Repaired  string            // describes the discarded torn tail, if any
+	Repaired  string            // describes the incomplete write that was discarded, if any
 }
 
 // Open reads the log in cfg.Dir, repairs the effects of a crash and prepares the log for appending.
@@ -160,8 +160,8 @@ func (r *recovery) readHeader(name string) (h header, size int64, err error) {
 	return h, size, err
 }
 
-// replay reads segment i up to the offset in its successor's header. It reads the last segment as
-// far as it is valid.
+// replay reads segment i up to the end offset that the next segment's header records. The last
+// segment is read as far as it is valid.
 func (r *recovery) replay(i int) error {
 	seg := &r.segs[i]
 	if seg.pos != r.state.last || seg.hard != r.state.hard {
@@ -206,8 +206,8 @@ func (r *recovery) replay(i int) error {
 	return nil
 }
 
-// checkTail determines whether the last segment's valid batches are followed by the end of the log,
-// a torn tail or corruption.
+// checkTail determines what follows the last segment's valid batches: nothing, a write that a crash
+// interrupted (a torn tail), or corruption.
 func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) error {
 	tail := len(trimZeros(r.buf[end:])) // ignore the preallocated zeros
 	for off := end; off < end+int64(tail); off += batchAlign {
@@ -252,7 +252,8 @@ func (r *recovery) load(f io.ReaderAt, size int64) error {
 
 func (r *recovery) hardState(h hardState) { r.state.hard = h }
 
-// entrySlab holds an entry and the targets of its pointers in one allocation.
+// entrySlab holds an entry together with the values that its pointer fields point to, so that they
+// take one allocation.
 type entrySlab struct {
 	entry       raftpb.Entry
 	term, index uint64

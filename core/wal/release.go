@@ -53,9 +53,10 @@ func (l *Log) remove(name string) error {
 	return l.cfg.syncDir()
 }
 
-// Reset discards the whole log, including buffered data, after a checkpoint at p was installed. The
-// next entry is p.Index+1. hs replaces the hard state unless it is nil. The change is durable when
-// Reset returns; a crash during Reset leaves either the old log or the new one.
+// Reset discards the whole log, including buffered data. It is called after a checkpoint at
+// position p was installed, and the next entry has index p.Index+1. hs replaces the hard state
+// unless hs is nil. The change is durable when Reset returns; a crash during Reset leaves either
+// the old log or the new one.
 func (l *Log) Reset(p Position, hs *raftpb.HardState) error {
 	if err := l.checkUsable(); err != nil {
 		return err

@@ -112,8 +112,9 @@ func (c Config) saltFor(h header) uint64 {
 }
 
 // create writes a segment with the given header and batch payloads. It preallocates and syncs the
-// file before renaming it into the log. It returns the file, the segment and the offset after the
-// payloads. If the disk is full, it calls makeRoom, which may be nil.
+// file under a temporary name before giving it its name in the log. It returns the file, the
+// segment and the offset after the payloads. If the disk is full, it calls makeRoom, unless that is
+// nil.
 func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func()) (_ vfs.File, _ segment, end int64, err error) {
 	h.salt = c.saltFor(h)
 	seed := crcSeed(h.salt, h.seq)
@@ -160,9 +161,9 @@ func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func())
 	return f, segment{header: h, name: h.name(), size: size}, end, nil
 }
 
-// preallocate reserves space for a segment whose initial batches end at the offset end. If the disk
-// cannot hold a full segment, it reserves a smaller size, so that the member can keep running or
-// restart.
+// preallocate reserves disk space for a new segment. The parameter end is the offset at which the
+// segment's initial batches end. If the disk cannot hold a full segment, preallocate reserves a
+// smaller size, so that the member can keep running or restart.
 func (c Config) preallocate(f vfs.File, end, room int64, makeRoom func()) (size int64, err error) {
 	size = max(c.SegmentSize, end+room)
 	minSize := min(size, end+max(room, c.SegmentSize/minSizeDivisor))
@@ -197,7 +198,7 @@ func (c Config) syncDir() error {
 	return c.FS.SyncDir(c.Dir)
 }
 
-// Create makes a new, empty log whose first entry will be after.Index+1.
+// Create makes a new, empty log that begins after the given position.
 func Create(cfg Config, md Metadata, after Position) (*Log, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {

@@ -242,7 +242,8 @@ func TestTheFirstFailedWriteOrSyncIsFinal(t *testing.T) {
 				armed := false
 				cfg := config(vfs.NewFault(mem, func(op vfs.Op) error {
 					if armed && op.Kind == kind {
-						armed = false // fail only once, so that a forbidden retry would succeed
+						// fail only once, so that the test notices if the log wrongly retries
+						armed = false
 						return fault
 					}
 					return nil

@@ -37,19 +37,20 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// GracePeriod is how long a member that has just bootstrapped alone waits before it campaigns. Any
-// former peers redial more often than this, so they connect within the period.
+// GracePeriod is how long a member waits before its first election, after it has bootstrapped a
+// cluster alone. Any former peers redial it at shorter intervals, so they connect within the
+// period.
 const GracePeriod = 500 * time.Millisecond
 
-// A Guard detects that a member bootstrapped alone although it belongs to an existing cluster. It
-// is nil for members that did not bootstrap alone.
+// A Guard detects that a member has bootstrapped a new single-member cluster although it belongs to
+// an existing cluster. Members that did not bootstrap alone have a nil Guard.
 type Guard struct {
 	New bool // nothing has been proposed yet
 	cfg *join.Config
 }
 
-// Load returns the Guard of a data directory, or nil if it has none. It returns an error if the
-// directory is recorded as bootstrapped by mistake.
+// Load returns the Guard of a data directory, or nil if it has none. It returns an error if an
+// earlier run recorded that the directory's cluster was bootstrapped by mistake.
 func Load(cfg *join.Config) (*Guard, error) {
 	reason, err := datadir.ReadFile(cfg.FS, filepath.Join(cfg.Dir, datadir.Bootstrap))
 	switch {
@@ -63,7 +64,8 @@ func Load(cfg *join.Config) (*Guard, error) {
 	return &Guard{cfg: cfg}, nil
 }
 
-// record writes the marker file. An empty reason means that no mistake was detected.
+// record writes reason to the marker file datadir.Bootstrap. An empty reason means that the
+// bootstrap has not been found to be a mistake.
 func (f *Guard) record(reason string) error {
 	if err := datadir.ReplaceFile(f.cfg.FS, f.cfg.Dir, datadir.Bootstrap, []byte(reason)); err != nil {
 		return fmt.Errorf("data directory: %w", err)
@@ -71,7 +73,8 @@ func (f *Guard) record(reason string) error {
 	return nil
 }
 
-// Alone records that this member bootstraps alone, and returns a random cluster ID.
+// Alone records that this member is bootstrapping a single-member cluster, and returns a random
+// cluster ID.
 func Alone(cfg *join.Config) (f *Guard, clusterID uint64, _ error) {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails
@@ -80,8 +83,9 @@ func Alone(cfg *join.Config) (f *Guard, clusterID uint64, _ error) {
 }
 
 // CheckForeignPeer is called when a member of another cluster tries to connect to this member. It
-// queries that member at urls, and returns an error if the ID self has already run in the other
-// cluster. This member must then stop. clusterID is this member's cluster.
+// queries that member at urls, and returns an error if a member with this member's ID has already
+// run in the other cluster. This member must then stop. The parameters self and clusterID are the
+// IDs of this member and of its cluster.
 func (f *Guard) CheckForeignPeer(ctx context.Context, self, clusterID uint64, urls []string) error {
 	if simbug.On(simbug.FoundAgain) {
 		return nil
@@ -127,15 +131,16 @@ func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Co
 	return m, nil
 }
 
-// checkNeverRan returns an error if another initial member reports that this member has already
-// run. With an empty directory, this member could then vote twice. During a real bootstrap no peer
-// reports that, and most peers do not respond yet. An older cluster with another token does not
-// interfere, because it has different member IDs for the same URLs.
+// checkNeverRan returns an error if another initial member reports that this member has run before.
+// This member's directory is now empty, so it could vote twice in one term. When a cluster really
+// is new, no peer makes such a report, and most peers do not respond yet. An older cluster with
+// another token does not interfere, because it has different member IDs for the same URLs.
 func checkNeverRan(ctx context.Context, cfg *join.Config, self uint64) error {
 	if len(cfg.InitialCluster) == 1 {
 		return nil // a Guard protects a single-member cluster instead
 	}
-	defer transport.RejectConns(cfg.PeerListeners)() // do not make starting peers wait
+	// peers that are also starting must not wait for a reply from this member
+	defer transport.RejectConns(cfg.PeerListeners)()
 	ctx, cancel := context.WithTimeout(ctx, join.ProbeTimeout)
 	defer cancel()
 	infos, _, err := join.FetchPeers(ctx, cfg)

@@ -32,15 +32,16 @@ const (
 	// Importing is the temporary snapshot that an import makes of etcd's data.
 	Importing = "import.tmp"
 
-	// Bootstrap is a marker file of a member that bootstrapped a single-member cluster. If the file
-	// is not empty, it explains which other cluster the member belongs to.
+	// Bootstrap is a marker file that exists if the member bootstrapped a single-member cluster. If
+	// the file is not empty, the bootstrap was a mistake, and the text says which other cluster the
+	// member belongs to.
 	Bootstrap = "founder"
 	Claims    = "claims" // the hosts that have claimed the IDs of added members
-	Joiner    = "joiner" // a joiner's random name; deleted once its log exists
+	Joiner    = "joiner" // a joining member's random name; deleted once the member has a log
 )
 
-// FirstPosition is the position of the initial state, which holds the initial membership and is
-// identical on all initial members.
+// FirstPosition is the log index and term of a cluster's initial state. That state holds the
+// initial membership and is identical on all initial members.
 var FirstPosition = wal.Position{Index: 1, Term: 1}
 
 // HasMember reports whether dir holds a member's log or checkpoints. Other contents, such as
@@ -54,7 +55,8 @@ func HasMember(fs vfs.FS, dir string) bool {
 	return false
 }
 
-// CountStart increments the start counter and returns it shifted into the high bits of an ID.
+// CountStart increments the counter of the member's starts. It returns the new count shifted into
+// the high bits, as the base for the IDs that this run generates.
 func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	name := filepath.Join(dir, Starts)
 	b, err := ReadFile(fs, name)

@@ -58,7 +58,7 @@ func readEtcdLog(fs vfs.FS, dir string, after uint64) (entries []*raftpb.Entry, 
 			return nil
 		})
 		if err == nil && !whole && i < len(names)-1 {
-			err = ErrEtcdLog // only the last file may have a torn end
+			err = ErrEtcdLog // only the last file may end in a partly written record
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
@@ -70,7 +70,8 @@ func readEtcdLog(fs vfs.FS, dir string, after uint64) (entries []*raftpb.Entry, 
 	return entries, nil
 }
 
-// eachEtcdRecord calls do for each record in b. whole is false if b ends in a torn record.
+// eachEtcdRecord calls the function do for each record in b. The result whole is false if b ends in
+// a partly written record.
 func eachEtcdRecord(b []byte, do func(kind uint64, data []byte) error) (whole bool, _ error) {
 	table, sum := crc32.MakeTable(crc32.Castagnoli), uint32(0)
 	for len(b) >= 8 {
@@ -99,7 +100,8 @@ func eachEtcdRecord(b []byte, do func(kind uint64, data []byte) error) (whole bo
 	return true, nil
 }
 
-// errUnlessTorn returns err unless only zeros follow a bad record, which indicates a torn write.
+// errUnlessTorn is called with the bytes that follow a bad record. If they are all zeros, the
+// record is an interrupted final write, and errUnlessTorn returns nil. Otherwise it returns err.
 func errUnlessTorn(rest []byte, err error) error {
 	if slices.ContainsFunc(rest, func(c byte) bool { return c != 0 }) {
 		return err

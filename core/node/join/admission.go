@@ -11,7 +11,8 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// This file implements the admitting member's side of a self-join. seek.go has the joiner's side.
+// This file implements how an existing member admits a new one (a joiner) that asks to be added.
+// seek.go has the joiner's side.
 
 // ErrNameTaken means that a member with the same name exists at other URLs. The joiner's command
 // line may have been copied by mistake, and nothing shows that the existing member is gone.
@@ -24,17 +25,18 @@ var ErrWrongURL = errors.New("this member does not answer at its advertised peer
 // random name and therefore a new ID.
 var ErrRemovedEarly = errors.New("this member was removed before it had joined: start it again to rejoin the cluster")
 
-// NextChange returns the next membership change needed to admit a joiner that has no data and the
-// given peer URLs. First any previous member at those URLs is removed, then the joiner is added as
+// NextChange returns the next membership change needed to admit a joiner, which has the given peer
+// URLs and no data. First any previous member at those URLs is removed, then the joiner is added as
 // a learner. done is true if no change is needed.
 //
-// The joiner's ID is derived from visitor, its random name, so repeated requests to any member
-// yield the same ID. The joiner must not reuse an existing ID, even that of an unnamed member: that
-// member may have acknowledged entries and lost its disk before publishing its name.
+// The parameter visitor is the joiner's random name. The joiner's ID is derived from it, so
+// repeated requests to any member yield the same ID. The joiner must not reuse an existing ID, even
+// that of an unnamed member: that member may have acknowledged entries and lost its disk before
+// publishing its name.
 //
 // The caller must call VerifyURLs after NextChange and before proposing the change. That order
-// proves that a member to be removed is gone: it existed before its URL was found to reach a
-// process without data, so it cannot be the joiner itself.
+// proves that a member to be removed is gone. The member was already in the cluster when its URL
+// turned out to reach a process without data, so it cannot be the joiner itself.
 func NextChange(v *machine.View, name string, urls []string, visitor string) (c membership.Change, done bool, err error) {
 	id := visitorID(urls, visitor)
 	urls = slices.Sorted(slices.Values(urls))
@@ -70,7 +72,8 @@ func visitorID(urls []string, visitor string) uint64 {
 	return membership.MemberID(urls, "visitor "+visitor, 0)
 }
 
-// VerifyURLs checks that one of urls reaches the joiner whose random name is visitor.
+// VerifyURLs checks that one of urls reaches the joiner. The parameter visitor is the joiner's
+// random name.
 func VerifyURLs(ctx context.Context, fetch func(context.Context, string) ([]byte, error), urls []string, visitor string) error {
 	var errs []error
 	for _, u := range urls {
@@ -91,7 +94,7 @@ func VerifyURLs(ctx context.Context, fetch func(context.Context, string) ([]byte
 }
 
 // EncodeResponse returns the response to a Request that resulted in err. If err matches one of the
-// errors in final, the response instructs the joiner not to retry.
+// errors passed as final, the response instructs the joiner not to retry.
 func EncodeResponse(err error, final ...error) []byte {
 	var answer response
 	if err != nil {

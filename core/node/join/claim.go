@@ -48,8 +48,8 @@ func NewClaims(fs vfs.FS, dir string) *Claims { return &Claims{fs: fs, dir: dir}
 // errRemoved is returned when a host claims the ID of a removed member.
 var errRemoved = errors.New("the member with this id was removed from the cluster")
 
-// Handle records that a host claims the ID of an added member, and returns the encoded response. If
-// another host has already claimed the ID, the claim is rejected.
+// Handle records that a host claims the ID of a member that an operator has added, and returns the
+// encoded response. If another host has already claimed the ID, the claim is rejected.
 func (c *Claims) Handle(request []byte, members []membership.Member, removed func(id uint64) bool) []byte {
 	var a Request
 	err := json.Unmarshal(request, &a)
@@ -89,8 +89,9 @@ func (c *Claims) record(id uint64, by string, members []membership.Member, remov
 		}
 		return c.fs.SyncDir(c.dir) // an earlier attempt may have ended before this sync
 	}
-	// Prune old claims only when the file is full, because the applied membership may revert to an
-	// earlier state after a power failure.
+	// Claims of members that have published a name or were removed are no longer needed. Delete
+	// them only when the file is full, because a power failure may revert the applied membership to
+	// an earlier state.
 	if len(held) >= maxClaims {
 		maps.DeleteFunc(held, func(id uint64, _ string) bool { return named[id] || removed(id) })
 	}
@@ -167,8 +168,8 @@ func joinerName(cfg *Config) (string, error) {
 	return string(b), nil
 }
 
-// Joined deletes the joiner's random name, so that the joiner counts as a new host if it later
-// loses its log.
+// Joined deletes the file that holds the joiner's random name, so that the joiner counts as a new
+// host if it later loses its log.
 func Joined(cfg *Config) error {
 	err := cfg.FS.Remove(filepath.Join(cfg.Dir, datadir.Joiner))
 	if errors.Is(err, os.ErrNotExist) {

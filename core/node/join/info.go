@@ -15,11 +15,11 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// Info is a member's description of its cluster for a prospective member.
+// Info is a member's description of its cluster. It is sent to hosts that want to become members.
 type Info struct {
 	Version int `json:"version"`
 	// Level is the cluster's feature level, which a joiner must support. Release 0.1.0 ignores this
-	// field; an unknown Version prevents that release from joining.
+	// field, so it is kept from joining by a Version that it does not know.
 	Level     machine.Level `json:"level"`
 	ClusterID uint64        `json:"cluster"`
 	Self      uint64        `json:"self"`  // the responding member
@@ -46,9 +46,9 @@ type Info struct {
 	At string `json:"-"` // the URL that was queried
 }
 
-// Versions of an Info.
+// Values of Info.Version.
 const (
-	FirstInfoVersion = 2 // used while release 0.1.0 can join
+	FirstInfoVersion = 2 // sent as long as release 0.1.0 is allowed to join
 	InfoVersion      = 3
 )
 
@@ -61,9 +61,9 @@ func (i *Info) HasRun(id uint64) bool {
 // ProbeTimeout is how long a starting member waits for its peers to return their Info.
 const ProbeTimeout = time.Second
 
-// FetchPeers queries each of the other members in the flags, and then any further members that the
-// responses list. It omits responses without members, which come from peers that have no state yet.
-// complete reports whether all members in the flags responded.
+// FetchPeers queries each of the other members in the flags, and then any further members named in
+// their responses. It omits responses without members, which come from peers that have no state
+// yet. The result complete is true if all members in the flags responded.
 func FetchPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ error) {
 	var flags []Peer
 	for _, name := range slices.Sorted(maps.Keys(cfg.InitialCluster)) {

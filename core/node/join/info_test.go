@@ -32,8 +32,8 @@ func joinerAmong(t *testing.T, peers answers) *Config {
 	}
 }
 
-// listOf returns the Info that the given member reports for a cluster of members "a" and "b" plus
-// any additional members.
+// listOf returns the Info that the given member reports. Its cluster consists of members "a" and
+// "b" and those passed as more.
 func listOf(self uint64, more ...membership.Member) Info {
 	return Info{Self: self, Settled: true, Admits: true, Members: append([]membership.Member{at(1, "a", "a"), at(2, "b", "b")}, more...)}
 }

@@ -6,9 +6,10 @@
 // After a crash it therefore either restarts as the same member or has never been a member.
 //
 // The ID must be unused. A host that reused another host's ID would vote a second time with an
-// empty log, and committed entries could be lost. A single member list is not enough, because a
-// lagging peer may list members that were removed long ago. A joiner therefore queries its peers
-// until the responders include at least one voter of every possible quorum; see countConfirmations.
+// empty log, and committed entries could be lost. One peer's member list cannot prove the ID
+// unused, because a lagging peer may list members that were removed long ago. A joiner therefore
+// queries its peers until the responders include at least one voter of every possible quorum; see
+// countConfirmations.
 //
 // A member with Config.JoinPeers adds itself. With an empty directory it looks for the cluster,
 // requests to be added (Seek), joins as a learner (LookUp), and requests promotion once it has

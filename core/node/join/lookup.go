@@ -17,12 +17,12 @@ func isSelf(cfg *Config, m membership.Member) bool {
 }
 
 // countConfirmations returns how many voters confirm the newest member list, and how many are
-// needed. The required number is large enough to overlap every majority that includes self. So if a
-// later membership change was committed, at least one of these voters returns a newer list or is
-// not settled. Likewise, if self has ever published its name, at least one of them has that entry;
-// see hasRun.
+// needed. A voter confirms it by responding with Info.Settled set. The required number is large
+// enough to overlap every majority that includes this member. So if a later membership change was
+// committed, at least one of these voters returns a newer list or has Settled false. Likewise, if
+// this member has ever published its name, at least one of them has that log entry; see hasRun.
 //
-// With two voters, the other voter counts even if it is not settled: nothing was committed without
+// With two voters, the other voter counts even if Settled is false: nothing was committed without
 // it, and the pending change may be waiting for this member to start.
 func countConfirmations(infos []Info, self uint64) (have, need int) {
 	voters := map[uint64]bool{} // true once the voter has confirmed
@@ -49,9 +49,9 @@ func hasRun(infos []Info, id uint64) bool {
 
 const retryInterval = 250 * time.Millisecond
 
-// LookUp returns this member's identity and the Info of the cluster that it joins. A peer may lag
-// behind 'member add', so a cluster that does not list this member is queried once more.
-// Unresponsive peers are retried until the request timeout.
+// LookUp returns this member's identity and the Info of the cluster that it joins. A peer may not
+// have applied a recent 'member add' yet, so a cluster that does not list this member is queried
+// once more. Unresponsive peers are retried until the request timeout.
 func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info, _ error) {
 	if len(cfg.InitialCluster[cfg.Name]) == 0 {
 		return self, info, fmt.Errorf("member name %q is not in --initial-cluster: add it, or correct --name", cfg.Name)
@@ -68,7 +68,7 @@ func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info
 		if err == nil {
 			self, info, err = FindSelf(cfg, infos)
 		}
-		// a self-joining member has a unique ID and needs no claim
+		// A member that adds itself gets a unique ID, so it need not claim the ID (see claim.go).
 		if err == nil && len(cfg.JoinPeers) == 0 {
 			err = claim(ctx, cfg, infos, self.ID)
 		}
@@ -88,7 +88,8 @@ func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info
 	}
 }
 
-// FindSelf returns the added member with this member's peer URLs, if its ID is unused.
+// FindSelf returns the cluster member that has this host's peer URLs, provided that no host has run
+// under that member's ID.
 func FindSelf(cfg *Config, infos []Info) (membership.Member, Info, error) {
 	info := mostAdvanced(infos)
 	for _, other := range infos {

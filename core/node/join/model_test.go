@@ -45,7 +45,8 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 				continue
 			}
 			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Claims: true, Index: 9})
-			// If false, the member goes down after returning its Info and before the claim.
+			// If this is false, the member goes down after it returns its Info and before the claim
+			// reaches it.
 			reached[m.Name] = (s[2]|s[3])>>i&1 != 0
 			if reached[m.Name] && !m.IsLearner && !taken {
 				if taken = remembers[m.Name] != nil && remembers[m.Name] != host; !taken {

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// Errors that prevent a self-join.
+// Errors that prevent a member from adding itself to a cluster.
 var (
 	ErrNotAdmitted = errors.New("none of the responding members accepts --join: configure all members with peer certificates (--peer-client-cert-auth) or the same --join-token-file, " +
 		"or add this member with `muster ctl member add` and start it with --initial-cluster-state=existing")
@@ -21,8 +21,8 @@ var (
 	ErrTwoLists  = errors.New("the members disagree on the first URL in --join, which selects the member that bootstraps the cluster: use the same --join list on all members")
 )
 
-// Seek waits until the cluster has added this member. It returns true instead if this member must
-// bootstrap the cluster.
+// Seek waits until the cluster has added this member, and then returns false. If this member must
+// bootstrap the cluster instead, Seek returns true.
 func Seek(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	if len(cfg.InitialCluster[cfg.Name]) == 0 {
 		return false, fmt.Errorf("member name %q is not in --initial-cluster: add it, or correct --name", cfg.Name)
@@ -111,7 +111,7 @@ func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 	return true, nil
 }
 
-// A Request asks a member to admit a joiner or to record a claim.
+// A Request asks a member to admit a joiner, or to record a joiner's claim to a member ID.
 type Request struct {
 	Name    string `json:"name"`
 	Visitor string `json:"visitor"` // the joiner's random name, as in its Info

@@ -26,9 +26,9 @@ import (
 // ErrAlone means that the member is the only one in its cluster, so there is no quorum to recover.
 var ErrAlone = errors.New("this member is already the only member of its cluster: no recovery is needed, start it normally")
 
-// A Survivor describes the data of a stopped member. Writes that other members acknowledged after
-// Term and Index are lost in a recovery. Among several survivors, the one with the highest term,
-// then the highest index, is the most up to date.
+// A Survivor describes the data of a stopped member. Its log ends at Term and Index, so a recovery
+// loses any later writes that other members acknowledged. Among several survivors, the one with the
+// highest term, then the highest index, is the most up to date.
 type Survivor struct {
 	ID          uint64
 	Name        string
@@ -72,7 +72,8 @@ func survey(ctx context.Context, fs vfs.FS, dir string) (s Survivor, st node.Sto
 // can be rerun, and no member starts in the directory until it finishes.
 func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (s Survivor, revision int64, err error) {
 	kept := filepath.Join(dir, datadir.BeforeRecovery)
-	// During a recovery the marker file contains the Survivor. During a plain restore it is empty.
+	// During a recovery, the marker file datadir.Restoring contains the encoded Survivor. During a
+	// plain restore it is empty.
 	mark, err := datadir.ReadFile(fs, filepath.Join(dir, datadir.Restoring))
 	switch {
 	case err == nil && len(mark) > 0:
@@ -84,7 +85,7 @@ func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (
 		return s, 0, err
 	}
 	// Remove the bootstrap marker, or a connection from the old cluster would stop this member. The
-	// other two files describe joins to the old cluster.
+	// other two files record how members joined the old cluster.
 	for _, name := range []string{datadir.Bootstrap, datadir.Claims, datadir.Joiner} {
 		if err := fs.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return s, 0, fmt.Errorf("data directory: %w", err)
@@ -96,7 +97,8 @@ func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (
 	return s, revision, err
 }
 
-// begin saves the directory's state as a snapshot and writes the recovery marker.
+// begin saves the directory's state as a snapshot, and writes the marker file that shows that a
+// recovery is in progress.
 func begin(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
 	s, st, err := survey(ctx, fs, dir)
 	if err != nil {

@@ -64,21 +64,22 @@ type Options struct {
 	// BumpRevision is added to the revision, so that clients do not confuse new revisions with
 	// those that the old cluster made after the snapshot.
 	BumpRevision int64
-	// MarkCompacted makes existing watches restart. It must be set if and only if BumpRevision is
-	// set.
+	// MarkCompacted marks earlier revisions as compacted, which makes existing watches restart. It
+	// must be set if and only if BumpRevision is set.
 	MarkCompacted bool
-	// AdvanceRevision makes the cluster's first leader raise the revision according to its clock,
-	// so that no restore repeats the revisions of an earlier one. It replaces the two options
-	// above.
+	// AdvanceRevision makes the cluster's first leader raise the revision to a value derived from
+	// its clock, so that no restore repeats the revisions of an earlier restore. Use it instead of
+	// the two options above.
 	AdvanceRevision bool
 	// SkipHashCheck accepts a file whose digest is missing or wrong.
 	SkipHashCheck bool
 }
 
-// Snapshot initializes cfg.Dir for an initial member of a new cluster with the data in a snapshot
+// Snapshot initializes cfg.Dir for an initial member of a new cluster, using the data in a snapshot
 // file. All members must be restored from the same data with the same options: the cluster ID is
-// derived from the result, so members that differ reject each other. Snapshot returns the starting
-// revision. With AdvanceRevision, the cluster starts at a higher revision.
+// derived from the restored state, so members that differ reject each other. Snapshot returns the
+// starting revision. With AdvanceRevision, the cluster starts at a higher revision than the one
+// returned.
 func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revision int64, err error) {
 	if err := cfg.setDefaults(); err != nil {
 		return 0, err
@@ -128,7 +129,8 @@ func clusterIDOf(clusterID uint64, digest [sha256.Size]byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
-// loadDataDir writes the log and the first checkpoint, and then removes the restore marker.
+// loadDataDir writes the log and the first checkpoint, and then removes the marker file
+// datadir.Restoring.
 func loadDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Metadata) (err error) {
 	if err := Begin(cfg); err != nil {
 		return err
@@ -164,9 +166,9 @@ func loadDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Metad
 	return cfg.FS.SyncDir(cfg.Dir)
 }
 
-// Begin writes the restore marker to a directory that is missing, empty, or left by an interrupted
-// restore. A missing directory is created atomically with the marker, so a crash cannot leave it
-// empty.
+// Begin writes the marker file datadir.Restoring. The directory must be missing, empty, or left by
+// an interrupted restore. A missing directory is created atomically with the marker, so a crash
+// cannot leave it empty.
 func Begin(cfg *Config) error {
 	if err := cfg.setDefaults(); err != nil {
 		return err

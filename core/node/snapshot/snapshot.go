@@ -1,5 +1,5 @@
-// Package snapshot writes and reads a member's state in etcd's snapshot format, which serves for
-// both checkpoints and the snapshots that clients save.
+// Package snapshot writes and reads a member's state in etcd's snapshot format. The format is used
+// both for checkpoints and for the snapshots that clients save.
 package snapshot
 
 import (
@@ -152,7 +152,7 @@ func HashKV(fs vfs.FS, file string, rev int64) (hash uint32, compactRev, hashRev
 	return m.Publish().KV.HashKV(rev)
 }
 
-// keyOf returns the key, the first field, of an encoded mvccpb.KeyValue.
+// keyOf returns the key of an encoded mvccpb.KeyValue. The key is the message's first field.
 func keyOf(kv []byte) string {
 	num, typ, n := protowire.ConsumeTag(kv)
 	if n < 0 || num != 1 || typ != protowire.BytesType {
@@ -172,7 +172,8 @@ func Save(ctx context.Context, d *checkpoint.Dir, v *machine.View, pace checkpoi
 	return err
 }
 
-// bucketsOf converts the buckets of v, because machine and checkpoint do not import each other.
+// bucketsOf returns the buckets of v as checkpoint.Buckets. The conversion is needed because
+// packages machine and checkpoint do not import each other.
 func bucketsOf(v *machine.View) ([]checkpoint.Bucket, error) {
 	parts, err := v.Buckets()
 	if err != nil {

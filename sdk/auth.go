@@ -19,8 +19,8 @@ import (
 type TokenSource interface {
 	// Token returns the token to send. An error fails the call.
 	Token(ctx context.Context) (string, error)
-	// Refused reports that a member refused a token; the token is empty for a stream. If it returns
-	// true, the client asks for a token again and repeats the call.
+	// Refused is called when a member has refused a token. For a streaming call, the token argument
+	// is empty. If Refused returns true, the client asks for a token again and repeats the call.
 	Refused(ctx context.Context, token string) (retry bool)
 }
 
@@ -31,8 +31,8 @@ func (f *failover) canRenewToken(ctx context.Context, refused string) bool {
 	return f.cfg.Username != ""
 }
 
-// authenticator caches the token of Config.Username. If authentication is disabled, the empty token
-// is cached until a member requires a user.
+// authenticator caches the token of Config.Username. If authentication is disabled, it caches an
+// empty token until a member rejects a call for lack of a user.
 type authenticator struct {
 	account *signin.Account // lets one goroutine at a time fetch a token
 	last    string          // the last password from Config.PasswordFrom; guarded by account

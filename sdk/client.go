@@ -25,18 +25,18 @@ type Config struct {
 	// TLS is used for https endpoints and for endpoints without a scheme. If it is nil, endpoints
 	// without a scheme use plain text.
 	TLS *tls.Config
-	// TLSFrom is an alternative to TLS that picks up replaced certificates without a restart; see
-	// [TLSFiles]. Open calls it and fails if it fails. It is called again for each new connection.
-	// If it fails then, the error is logged and the previous result is used.
+	// TLSFrom is an alternative to the TLS field that picks up replaced certificates without a
+	// restart; see [TLSFiles]. Open calls TLSFrom once and returns any error. TLSFrom is called
+	// again for each new connection; an error is then logged, and the previous result is used.
 	TLSFrom func() (*tls.Config, error)
 	// Username and Password are the client's credentials. The client fetches a token when it first
 	// needs one, and again when a member rejects the token.
 	Username, Password string
 	// PasswordFrom, if set, is called before each login, so that a changed password is used without
-	// a restart. If it fails, the login uses its last result, or Password.
+	// a restart. If it fails, the login uses the last password that it returned, or else Password.
 	PasswordFrom func() (string, error)
 	// Tokens replaces Username and Password in a program that makes calls for several users.
-	// Recipes then share no requests between calls, so a busy queue is slower.
+	// Recipes then cannot combine several calls into one request, so a busy queue is slower.
 	Tokens TokenSource
 	// DialTimeout, if set, makes Open wait this long for a connection and fail if there is none.
 	DialTimeout time.Duration
@@ -48,9 +48,10 @@ type Config struct {
 	// Dial, if set, opens connections, for example to an in-process server. addr is the endpoint
 	// without its scheme.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// AnyCluster accepts responses from any cluster behind the endpoints, even while the first
-	// cluster may still be running. It suits programs that only mirror the store or rewrite their
-	// desired state. It is not needed to follow a restore at the same addresses.
+	// AnyCluster makes the client accept responses from any cluster at the endpoints, even if the
+	// cluster that it first reached may still be running. It suits programs that only mirror the
+	// store, or that keep rewriting the state they want. It is not needed for a cluster that is
+	// restored at the same addresses.
 	AnyCluster bool
 	// MaxMsgSize limits the size of a received message in bytes. Zero means no limit.
 	MaxMsgSize int
@@ -140,8 +141,9 @@ func (c *Client) SetEndpoints(endpoints ...string) error { return c.conn.setEndp
 // authentication and errors are the same as for the Client's methods.
 func (c *Client) Conn() grpc.ClientConnInterface { return c.conn }
 
-// ConnTo returns a connection to one endpoint, which need not be configured. Its calls do not fail
-// over, are not retried and do not require a leader. It is closed with the client.
+// ConnTo returns a connection to one endpoint, which does not have to be one of the client's
+// endpoints. Calls on this connection do not fail over, are not retried and do not require a
+// leader. Closing the client closes the connection.
 func (c *Client) ConnTo(endpoint string) (grpc.ClientConnInterface, error) {
 	m, err := c.conn.memberFor(endpoint)
 	if err != nil {

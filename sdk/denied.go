@@ -9,12 +9,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// maxNamedRanges limits the keys and ranges that an error names.
+// maxNamedRanges limits how many keys and ranges an error message lists.
 const maxNamedRanges = 6
 
 // explainDenial adds the user and the request's keys to an authentication or permission error,
-// because the member's message includes neither. It modifies and returns err, which must not be
-// shared yet.
+// because the member's message includes neither. It modifies err in place and returns it, so no
+// other goroutine may have err yet.
 func (f *failover) explainDenial(err error, request any) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.subject != "" {

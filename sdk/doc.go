@@ -11,10 +11,10 @@
 // # Failover and retries
 //
 // A client starts with a random endpoint. It moves to the next one when the member is unreachable,
-// reports that it has no leader, or does not respond within half of a read's deadline. Linearizable
-// reads and all writes carry etcd's "hasleader" metadata, so a member without a leader rejects them
-// at once. A call blocks until a member serves it or its deadline passes. If the context has no
-// deadline, Config.Timeout applies.
+// reports that it has no leader, or does not respond to a read within half of the time left until
+// the deadline. Linearizable reads and all writes carry etcd's "hasleader" metadata, so a member
+// without a leader rejects them at once. A call blocks until a member serves it or its deadline
+// passes. If the context has no deadline, Config.Timeout applies.
 //
 // Reads are retried automatically. A write is retried only if it certainly was not executed: it was
 // never sent, or a member rejected it before proposing it. Otherwise the error is
@@ -22,8 +22,9 @@
 // Reading again and retrying can apply a change twice, even with comparisons; [Update] avoids that.
 // [IsTransient] distinguishes outages from permanent errors.
 //
-// Watches and keep-alives leave a frozen member within about 3 s. To detect one, a client with
-// several endpoints sends a health check when the connection of such a stream is silent for 2 s.
+// If a member freezes, watches and keep-alives move to another member within about 3 s. To detect a
+// frozen member, a client with several endpoints sends a health check when the connection of such a
+// stream is silent for 2 s.
 //
 // # Cluster identity
 //
@@ -35,14 +36,14 @@
 //   - The cluster was restored from a backup or bootstrapped again at the same addresses. The
 //     client continues with the new cluster. Sessions, their locks, and watches end with
 //     [ErrOtherCluster]. A watch's error also matches [ErrCompacted], because the remedy is the
-//     same. A [github.com/musterhq/muster/sdk/cache] lists its prefix again automatically.
+//     same. Package [github.com/musterhq/muster/sdk/cache] reloads its keys automatically.
 //   - The endpoints name two clusters by mistake. As long as a member of the first cluster
 //     responds, the other cluster receives no writes. While none responds, calls fail with
 //     ErrOtherCluster, which names both clusters. After 30 s the client treats the other cluster as
 //     the successor of the first.
 //
-// Between the loss of a cluster and the first response of its successor, a holder cannot know that
-// its lock is gone. This period ends at the session's deadline at the latest.
+// When a cluster is replaced, a holder cannot know that its lock is gone until the new cluster
+// first responds or the session's deadline passes, whichever comes first.
 //
 // # Errors
 //

@@ -27,8 +27,8 @@ import (
 // The agent's variables apply where those are unset: MUSTER_CACERT, MUSTER_CERT, MUSTER_KEY, and
 // MUSTER_USER with MUSTER_PASSWORD_FILE.
 //
-// MUSTER_ENDPOINTS ranks between MUSTERCTL_ENDPOINTS and ETCDCTL_ENDPOINTS; it is an error if it
-// contradicts the latter. The files are read again when needed. Unlike the command,
+// MUSTER_ENDPOINTS is used if MUSTERCTL_ENDPOINTS is unset; it is an error if it contradicts
+// ETCDCTL_ENDPOINTS. Certificate and password files are read again when needed. Unlike the command,
 // ConfigFromEnv neither asks for a missing password nor looks up MUSTERCTL_DISCOVERY_SRV: both are
 // errors. All errors are [ErrInvalid] and name the variable.
 func ConfigFromEnv() (Config, error) {

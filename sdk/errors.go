@@ -47,21 +47,23 @@ var (
 	ErrQuotaExceeded = errors.New("sdk: prefix quota exceeded")
 	// ErrTooManyRequests reports that the member is overloaded. The call was not executed.
 	ErrTooManyRequests = errors.New("sdk: too many requests")
-	// ErrKeyNotFound reports that the key of a put with WithIgnoreValue or WithIgnoreLease does not
-	// exist.
+	// ErrKeyNotFound reports that a put used WithIgnoreValue or WithIgnoreLease on a key that does
+	// not exist.
 	ErrKeyNotFound = errors.New("sdk: key not found")
 	// ErrWatchCanceled reports that the member ended a watch permanently. The message gives the
 	// reason.
 	ErrWatchCanceled = errors.New("sdk: watch canceled by the member")
-	// ErrSessionLost is the cause of a session's context once its lease can no longer be relied on.
+	// ErrSessionLost is the cause that [Session.Context] reports once the session's lease can no
+	// longer be relied on.
 	ErrSessionLost = binding.ErrSessionLost
-	// ErrSessionClosed is the cause of a session's context after Close or Orphan.
+	// ErrSessionClosed is the cause that [Session.Context] reports after Close or Orphan.
 	ErrSessionClosed = errors.New("sdk: session is closed")
 	// ErrInvalid reports an invalid argument or option. No request was sent.
 	ErrInvalid = errors.New("sdk: invalid argument")
 )
 
-// sentinels maps the messages of members, which are part of the protocol, to sentinel errors.
+// sentinels maps the error messages that members send to sentinel errors. These messages are part
+// of the protocol.
 var sentinels = map[string]error{
 	rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted):              ErrCompacted,
 	rpctypes.ErrorDesc(rpctypes.ErrGRPCFutureRev):              ErrFutureRevision,
@@ -105,8 +107,8 @@ type Error struct {
 	subject  string // the user and keys of a denied call
 }
 
-// Error returns the member's message, prefixed with the outcome if that is unknown or no member was
-// available.
+// Error returns the member's message. If the call's outcome is unknown or no member was available,
+// a prefix says so.
 func (e *Error) Error() string {
 	var b strings.Builder
 	for _, k := range e.kinds {
@@ -151,7 +153,8 @@ func (e *Error) rank() int {
 	return 0
 }
 
-// newError wraps the error of a call of method on endpoint. The result also matches kinds.
+// newError wraps the error that the given gRPC method returned at the given endpoint. The result
+// also matches each error in kinds.
 func newError(ctx context.Context, method, endpoint string, err error, kinds ...error) *Error {
 	s, ok := status.FromError(err)
 	if !ok {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// NewBubbleSession is NewSession with the clock of package time, which testing/synctest replaces.
+// NewBubbleSession is like NewSession, but the session reads its clock from package time, so that
+// testing/synctest controls it.
 func NewBubbleSession(ctx context.Context, c *Client, opts ...SessionOption) (*Session, error) {
 	return newSession(ctx, c, c, c.log, since(time.Now()), opts)
 }

@@ -27,7 +27,7 @@ const (
 
 // failover chooses a member for each call. It is the grpc.ClientConnInterface behind Client.
 //
-// The mutex mu guards the fields of its struct and is never held during a call.
+// The mutex in mu guards the other fields of mu, and is never held during a call.
 type failover struct {
 	cfg      Config
 	tlsCreds credentials.TransportCredentials // for TLS endpoints
@@ -126,7 +126,7 @@ func (f *failover) swap(parsed []endpoint) (removed []*member, err error) {
 		return nil, ErrClosed
 	}
 	removed = f.mu.members
-	var fresh []*member // closed if a later member cannot be created
+	var fresh []*member // newly created; the caller must close them after an error
 	next := make([]*member, 0, len(parsed))
 	for _, e := range parsed {
 		if i := slices.IndexFunc(removed, func(m *member) bool { return m.endpoint == e }); i >= 0 {
@@ -212,8 +212,8 @@ func (f *failover) pick(ctx context.Context) (*member, error) {
 	}
 }
 
-// choose makes one attempt for pick. If no member can be chosen yet, it returns a channel to wait
-// on.
+// choose is one attempt of pick to find a usable member. If there is none yet, it returns a channel
+// to wait on.
 func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -274,7 +274,7 @@ func (f *failover) backoff(ctx context.Context, attempt int) bool {
 	changed, n, closed := f.mu.changed, len(f.mu.members), f.mu.closed
 	f.mu.Unlock()
 	d := backoffDelay(attempt, n, rand.Float64())
-	if d == 0 || closed { // the next attempt reports a closed client
+	if d == 0 || closed { // if the client is closed, the next attempt reports that
 		return ctx.Err() == nil
 	}
 	// Always sleep briefly, so that a flapping connection cannot cause a busy loop.
@@ -282,7 +282,8 @@ func (f *failover) backoff(ctx context.Context, attempt int) bool {
 	return retry.Sleep(ctx, floor) && wait(ctx, d-floor, changed) == nil
 }
 
-// wait returns nil after d or when changed is closed, and the context's error if it ends first.
+// wait blocks until d has passed or the given channel is closed, and returns nil. If ctx ends
+// first, it returns the context's error.
 func wait(ctx context.Context, d time.Duration, changed <-chan struct{}) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -40,7 +40,8 @@ func TestWritesSkipUnreachableMember(t *testing.T) {
 		dead, alive := answering(1), answering(2)
 		c := openFake(t, Config{}, dead, alive)
 		dead.stop()
-		synctest.Wait() // let the client notice; an earlier write would have an unknown outcome
+		// Let the client notice the stop. A write sent before that would have an unknown outcome.
+		synctest.Wait()
 		for range 3 {
 			r, err := c.Put(t.Context(), "k", nil)
 			if err != nil || r.Header.Revision != 2 {

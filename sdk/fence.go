@@ -57,8 +57,8 @@ func (f *Fence) Do(ctx context.Context, t Token, fn func(context.Context) error)
 	}
 }
 
-// enter admits c. If calls with an older token are running, it instead cancels them and returns a
-// channel that is closed when they have returned.
+// enter registers c as a running call. If calls with an older token are running, it instead cancels
+// them and returns a channel that is closed when they have returned.
 func (f *Fence) enter(c *fencedCall, t Token) (before <-chan struct{}, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

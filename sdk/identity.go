@@ -19,9 +19,9 @@ import (
 )
 
 // ErrOtherCluster reports a response from a different cluster, or from the same cluster after a
-// restore. A call fails with it while the endpoints seem to belong to two clusters. Sessions and
-// watches end with it when their cluster was restored or bootstrapped again and the client
-// continues with the new one.
+// restore. A call fails with this error while the endpoints seem to belong to two clusters.
+// Sessions and watches end with it when the client switches to a cluster that was restored or
+// bootstrapped again.
 var ErrOtherCluster = binding.ErrOtherCluster
 
 // History returns the history ID of the client's cluster, or "" while it is unknown. The ID changes
@@ -54,7 +54,8 @@ func (e *otherCluster) GRPCStatus() *status.Status {
 // memberIdentity is the identity that a member last reported on its current connection.
 type memberIdentity struct {
 	binding.Identity
-	epoch *binding.Epoch // epoch in which the member was accepted; nil if it was rejected
+	// the binding's epoch when it accepted the member; nil if it rejected the member
+	epoch *binding.Epoch
 }
 
 // withHistory adds metadata that makes the member reject the call unless its history ID matches
@@ -77,8 +78,9 @@ func clusterIn(response any) uint64 {
 	return 0
 }
 
-// identify checks the identity that a member reported for a call made in epoch e. It returns nil
-// if the member belongs to the client's cluster, which may have been adopted just now.
+// identify checks the identity that a member reported in its response to a call. e is the epoch in
+// which the call was made. identify returns nil if the member belongs to the client's cluster. The
+// check itself may make the client switch to the member's cluster.
 func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, seen binding.Identity) error {
 	if !seen.Known() {
 		return nil
@@ -94,11 +96,13 @@ func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, se
 		}
 	}
 	if s := m.identity.Load(); s != nil && s.epoch != nil && s.epoch.Replaced() == nil && !s.Conflicts(seen) && !seen.History.Known() {
-		seen.History = s.History // only the first message of a stream has a header
+		seen.History = s.History // a stream reports the history ID only with its first message
 	}
 	accepted, err := f.binding.Check(ctx, f, m.name, seen)
 	if err == nil && f.binding.MissesHistory(m.name, seen) {
-		return nil // the member has not caught up, so the next call checks it again
+		// The member may not have caught up far enough to report the history ID. Record nothing, so
+		// that the next call checks it again.
+		return nil
 	}
 	m.identity.Store(&memberIdentity{seen, accepted})
 	if mismatch, ok := errors.AsType[*binding.Mismatch](err); ok {
@@ -178,9 +182,8 @@ const (
 	agentRejection = "muster: the agent does not serve "
 )
 
-// awaitHistory fills in the history ID of a probe answer that lacks one. It calls AuthStatus
-// because that call, unlike Status, makes a member catch up with its leader before reporting the
-// ID.
+// awaitHistory fills in the history ID of a probe answer that lacks one. It calls AuthStatus, which
+// makes the member catch up with its leader before it reports the ID. Status does not do that.
 func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answer) binding.Answer {
 	ctx = withRequireLeader(metadata.NewOutgoingContext(ctx, metadata.Pairs(historyid.Key, historyid.Query)))
 	auth := pb.NewAuthClient(m.cc)
@@ -193,8 +196,9 @@ func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answe
 	if err != nil || a.History.Known() {
 		return a
 	}
-	// Agents of earlier releases relay responses unchanged but drop the history ID. They differ
-	// from members only in how they reject an unknown method.
+	// Find out whether the endpoint is an agent of an earlier release, which relays responses
+	// unchanged but drops the history ID. Such an agent differs from a member only in how it
+	// rejects an unknown method.
 	err = m.cc.Invoke(ctx, unknownMethod, &pb.StatusRequest{}, &pb.StatusResponse{})
 	if s := status.Convert(err); s.Code() == codes.Unimplemented {
 		a.Proxy = strings.HasPrefix(s.Message(), agentRejection)
@@ -206,8 +210,9 @@ func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answe
 // Binding implements [binding.Conn].
 func (f *failover) Binding() *binding.Binding { return f.binding }
 
-// Probe implements [binding.Conn]. Unless the member is connected, it uses a temporary connection,
-// which is not delayed by reconnection backoff and does not stay open at the member.
+// Probe implements [binding.Conn]. If the client is not connected to the member, Probe uses a
+// temporary connection. That avoids the reconnection backoff, and leaves no connection open at the
+// member.
 func (f *failover) Probe(ctx context.Context, endpoint string) binding.Answer {
 	f.mu.Lock()
 	members := f.mu.members

@@ -95,7 +95,8 @@ type relayedCall struct {
 }
 
 // prepare sets up one attempt on m. If the client has a strict binding, as the agent's clients do,
-// it first checks that m belongs to the client's cluster. The context connecting bounds that check.
+// it first checks that m belongs to the client's cluster. That check runs under the second context
+// parameter.
 func (r relay) prepare(ctx, connecting context.Context, m *member) (*relayedCall, error) {
 	call := &relayedCall{relay: r, m: m, ctx: ctx}
 	if !r.f.strict() {
@@ -162,7 +163,8 @@ func (r relay) eachMember(ctx context.Context, try func(*member) (verdict, error
 
 // demoteOnFailure demotes m if it is unavailable or did not respond before the caller's deadline.
 func (r relay) demoteOnFailure(ctx context.Context, m *member, err error) {
-	// A remote caller's cancellation often arrives just before its deadline passes here.
+	// When a remote caller times out, its cancellation often arrives just before the deadline
+	// passes here. Count that as a timeout too.
 	const slack = 20 * time.Millisecond
 	deadline, bounded := ctx.Deadline()
 	late := bounded && time.Until(deadline) < slack || errors.Is(context.Cause(ctx), context.DeadlineExceeded)

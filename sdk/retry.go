@@ -24,8 +24,8 @@ const (
 	unknown                       // a write that may have been executed
 )
 
-// classify returns the verdict for a failed attempt. If sent is true, the request may have reached
-// a member. If read is true, the request is safe to execute twice.
+// classify decides what to do after a failed attempt. The parameter sent is true if the request may
+// have reached a member, and read is true if the request is safe to execute twice.
 func classify(err error, sent, read bool) verdict {
 	if o := (*otherCluster)(nil); errors.As(err, &o) {
 		if read || !sent {
@@ -165,8 +165,8 @@ func withRequireLeader(ctx context.Context) context.Context {
 }
 
 // backoffDelay returns the delay after an attempt. It is zero until every member has been tried,
-// then doubles from 25 ms to 1 s. jitter, from 0 to 1, selects a point in the upper half of the
-// delay.
+// then doubles from 25 ms to 1 s. The parameter jitter, from 0 to 1, scales the result to between
+// half of that delay and all of it.
 func backoffDelay(attempt, members int, jitter float64) time.Duration {
 	round := attempt + 1 - members
 	if round < 0 {

@@ -12,8 +12,9 @@ import (
 const (
 	// revokeInterval is the delay between failed background revocations.
 	revokeInterval = 250 * time.Millisecond
-	// lateGrant is the delay before revoking a lease again when its grant got no reply and the
-	// first revocation found no lease. The grant may still commit during that time.
+	// lateGrant is the delay before a second attempt to revoke a lease whose grant got no reply. It
+	// applies if the first attempt found no lease, because the grant may still commit during this
+	// time.
 	lateGrant = 7 * time.Second
 )
 
@@ -21,8 +22,8 @@ const (
 type revocation struct {
 	id  int64
 	due time.Time // earliest time to revoke the lease
-	// history, if set, ends when the cluster is restored or replaced. The ID may then belong to a
-	// different lease.
+	// history, if set, is a context that ends when the cluster is restored or replaced. The lease
+	// ID may then belong to a different lease.
 	history context.Context
 	// unconfirmed is set if the lease's grant may still be in flight.
 	unconfirmed bool
@@ -31,8 +32,8 @@ type revocation struct {
 }
 
 // revoker revokes abandoned leases in the background until the client is closed. A cluster renews
-// all leases when it recovers, so such a lease would otherwise block others for another TTL. One
-// goroutine runs while revocations are pending.
+// all leases when it recovers from an outage, so an abandoned lease would otherwise block others
+// for another TTL. One goroutine runs while revocations are pending.
 type revoker struct {
 	revoke func(context.Context, int64) error
 	log    *slog.Logger
@@ -85,9 +86,9 @@ func (r *revoker) signal() {
 	}
 }
 
-// close waits for the goroutine and drops the pending revocations. It first tries once more, for at
-// most a second, to revoke the leases whose grants got no reply, because their callers never
-// learned the lease IDs.
+// close waits for the goroutine and drops the pending revocations. Before that, it makes one last
+// attempt, of at most a second, to revoke each lease whose grant got no reply. The callers of those
+// grants never learned the lease IDs, so they cannot revoke the leases themselves.
 func (r *revoker) close() {
 	r.mu.Lock()
 	r.cancel()

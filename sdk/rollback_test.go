@@ -56,8 +56,8 @@ func TestMissingHistoryCountsOnlyAfterCatchUp(t *testing.T) {
 	t.Run("plain client", func(t *testing.T) { testLostHistory(t, binding.Default, &reportingMember{}, id, id) })
 }
 
-// testLostHistory replaces a member that reports the history ID id with the member last, and checks
-// which history ID the client then reports.
+// testLostHistory starts with a member that reports the history ID given in id, and replaces it
+// with the given reportingMember. It checks which history ID the client then reports.
 func testLostHistory(t *testing.T, policy binding.Policy, last *reportingMember, id, want string) {
 	synctest.Test(t, func(t *testing.T) {
 		var listener atomic.Pointer[bufconn.Listener]

@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// open returns the lease and the time from which its TTL may be counted.
+// open grants or adopts the session's lease. It also returns when the request was sent, which is
+// the time from which the TTL can safely be counted.
 func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Duration, l Lease, err error) {
 	sent = s.now()
 	if cfg.lease != 0 {
@@ -30,8 +31,8 @@ func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Durati
 	return sent, l, err
 }
 
-// grant grants a lease, repeating a request of unknown outcome under the same ID. If it fails, it
-// leaves no lease behind.
+// grant creates the session's lease. If a request has an unknown outcome, grant repeats it with the
+// same lease ID. If grant fails, it leaves no lease behind.
 func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 	id, uncertain := newLeaseID(), false
 	for {

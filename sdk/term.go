@@ -42,17 +42,17 @@ func (t *term) failed(now time.Duration) {
 
 func (t *term) expired(now time.Duration) bool { return now >= t.deadline }
 
-// attempt returns the timeout of a renewal sent now. The timeout is half of the TTL, which leaves
-// time to try another member, but does not extend beyond the deadline. attempt also schedules a
-// concurrent renewal after a sixth of the TTL.
+// attempt returns the timeout for a renewal that is sent now. The timeout is half of the TTL, which
+// leaves time to try another member, but it never extends beyond the deadline. attempt also
+// schedules a second renewal for a sixth of the TTL later, in case this one is slow.
 func (t *term) attempt(now time.Duration) time.Duration {
 	t.next = now + t.ttl/6
 	return max(0, min(t.ttl/2, t.deadline-now))
 }
 
 // checkInterval returns how long to sleep before checking the deadline again. Timers stop while the
-// machine is suspended, so sleeps are short enough to detect expiry within the margin after a
-// resume.
+// machine is suspended. The sleeps are therefore short, so that after the machine resumes, a missed
+// deadline is noticed within the safety margin.
 func (t *term) checkInterval(now time.Duration) time.Duration {
 	return max(0, min(t.deadline-now, margin(t.ttl)/2))
 }

@@ -8,9 +8,9 @@ import (
 )
 
 // IsTransient reports whether err was caused by an outage, an election or overload, so that the
-// same call may succeed later. A wrong password, a missing grant, an invalid argument, a full quota
-// and a closed client are permanent. [ErrUnknownOutcome] is transient, but the write may have been
-// executed: see [Client.Txn] before repeating it.
+// same call may succeed later. A wrong password, a missing permission, an invalid argument, an
+// exceeded quota and a closed client are permanent. [ErrUnknownOutcome] is transient, but the write
+// may have been executed: see [Client.Txn] before repeating it.
 func IsTransient(err error) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
 	switch {

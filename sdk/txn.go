@@ -168,8 +168,8 @@ func requests(ops []Op) ([]*pb.RequestOp, error) {
 
 // Txn runs a transaction. After [ErrUnknownOutcome] it may have been executed, or may still be.
 //
-// Compares alone do not make a retry safe. If a repetition's compares fail, the cause may be the
-// first attempt, so a loop that reads again and retries applies its change twice. Use [Update] for
+// Comparisons alone do not make a retry safe. They may fail on the retry because the first attempt
+// succeeded, so a loop that then reads again and retries applies its change twice. Use [Update] for
 // read-modify-write, or write a unique ID in the transaction and look for it.
 func (c *Client) Txn(ctx context.Context, t Txn) (TxnResult, error) {
 	r, err := t.request()

@@ -36,8 +36,9 @@ func isUnsent(s *status.Status) bool {
 	})
 }
 
-// replyTime is the time that a refusal needs to reach a caller before its deadline. A write that
-// is refused later looks to the caller like one with an unknown outcome.
+// replyTime is the time allowed for a refusal to travel back to the caller. If a write is refused
+// with less time than this left before its deadline, the caller may time out first and see an
+// unknown outcome.
 const replyTime = 200 * time.Millisecond
 
 // beforeDeadline returns a context that ends early enough to report a failure to a remote caller.

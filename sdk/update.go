@@ -14,13 +14,14 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// Update reads keys at one revision, lets change edit their values, and writes the result in one
-// transaction if none of the keys has changed meanwhile. Otherwise it starts over, so change may
-// run several times and must have no side effects. Update waits through an outage until ctx ends.
-// It returns the revision of the write, or of the read if nothing was changed.
+// Update reads keys at one revision, calls the function change to edit their values, and writes the
+// result in one transaction if no key has been modified meanwhile. Otherwise it starts over, so the
+// function may run several times and must have no side effects. Update waits through an outage
+// until ctx ends. It returns the revision of the write, or of the read if nothing was changed.
 //
-// values holds the keys that exist. change may set or delete any of keys, and no others. Keys keep
-// their leases. If change returns an error, Update returns it and has applied nothing.
+// The map values holds the keys that exist. The function may set or delete only the keys that were
+// passed to Update. Keys keep their leases. If the function returns an error, Update returns that
+// error and has applied nothing.
 //
 // A change is never applied twice. If the reply to the write is lost, Update looks up the outcome
 // in the keys' history. It returns [ErrUnknownOutcome] if ctx ends first, if the history was
@@ -28,9 +29,9 @@ import (
 // another client may have done as well. After any other error the change was not applied.
 //
 // To tell its write from an identical one of a concurrent Update, Update first claims the keys by
-// rewriting them with their old values. Watchers see that as a put, and versions advance by two. A
-// client that does not use Update is mistaken for the caller only if the caller's request is lost
-// and, directly after the claim, that client makes exactly the same changes in one transaction.
+// rewriting them with their old values. Watchers see that as a put, and versions advance by two.
+// Update can mistake another client's write for its own only if its own request is lost and that
+// client, without using Update, makes the same changes in one transaction directly after the claim.
 //
 // Update stores nothing else. It needs read access to keys and write access to those it changes.
 func Update(ctx context.Context, c *Client, keys []string, change func(values map[string][]byte) error) (revision int64, err error) {
@@ -52,7 +53,7 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		// if the cluster is healthy. Avoid reporting that as an outage.
 		switch {
 		case ctx.Err() != nil && u.rev != 0 && !errors.Is(again.reason, errConflict):
-			last = &notApplied{ctx.Err()} // the cluster has just answered the read
+			last = &notApplied{ctx.Err()} // not an outage: the cluster has just answered the read
 		case ctx.Err() != nil && last == nil && canceledInFlight(again.reason):
 			last = &notApplied{ctx.Err()}
 		case ctx.Err() == nil || u.rev != 0 || last == nil:
@@ -206,7 +207,8 @@ func (u *update) plan(change func(map[string][]byte) error) error {
 	return nil
 }
 
-// guarded runs ops if no key has changed, and returns errConflict otherwise.
+// guarded runs ops in a transaction if none of the keys has changed since u.rev, and returns
+// errConflict otherwise.
 func (u *update) guarded(ctx context.Context, ops []Op) (int64, error) {
 	if u.caller.Err() != nil { // ctx is canceled asynchronously, so check the caller's context
 		return 0, errConflict

@@ -46,8 +46,9 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 	if !errors.Is(err, errConflict) {
 		return rev, err
 	}
-	// If only another key has changed, its guard may hold again later, because a key can be created
-	// and deleted. Rewriting u.probeKey permanently blocks delayed attempts.
+	// The conflict may be on a key other than u.probeKey. That key's comparison could succeed again
+	// later, if the key was created and is deleted again. So rewrite u.probeKey, which blocks
+	// delayed attempts permanently.
 	fence, err := u.client.Txn(ctx, Txn{
 		If:   []Cmp{CmpMod(u.probeKey, "=", u.before[u.probeKey].ModRevision)},
 		Then: []Op{opTouch(u.probeKey)},
@@ -67,7 +68,8 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 // findCommit checks whether the next change of u.probeKey was the commit. It returns the revision
 // of that change if so, and errConflict if not.
 func (u *update) findCommit(ctx context.Context) (int64, error) {
-	// If there has been no later write, the current state decides, even after a compaction.
+	// If nothing was written after the commit, the current values show that it was applied. This
+	// works even after a compaction.
 	kvs, _, err := u.read(ctx, 0)
 	if err != nil {
 		return 0, err

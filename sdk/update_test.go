@@ -130,7 +130,7 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		change  func(map[string][]byte) error
-		during  func(scene) // runs instead of the first commit
+		during  func(scene) // runs in place of the first commit
 		want    string      // values of the keys "n" and "new", as N/NEW; "n" starts as 1
 		unknown bool
 	}{

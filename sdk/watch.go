@@ -112,12 +112,12 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 
 // watcher is the state of one iteration of a watch, which may use several streams.
 //
-// Invariant: every event below next has been yielded, and none at or above it. next is 0 until the
-// start revision is known.
+// Invariant: the field next is the revision from which the watch resumes. Every earlier event has
+// been yielded, and no event at or after it. The field is 0 until the start revision is known.
 type watcher struct {
 	req      *request
 	next     int64
-	epoch    *binding.Epoch // the epoch that the revision in next belongs to
+	epoch    *binding.Epoch // identifies the cluster that the revision w.next belongs to
 	yield    func(WatchBatch, error) bool
 	stopped  bool    // the consumer has left the loop
 	notified bool    // the Created batch has been yielded
@@ -190,8 +190,8 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		if err != nil {
 			return err
 		}
-		// Allow the invalid request only while the member has not reached the start revision. It
-		// must not hide a member that lags behind a resumed watch.
+		// Send the invalid request only while the member has not reached the start revision. Its
+		// rejection must not make a member look healthy if that member lags behind a resumed watch.
 		rev := resp.GetHeader().GetRevision()
 		beforeStart.Store(rev == start-1 || rev < start && start == w.req.rev)
 		if created && resp.GetCreated() && resp.GetCanceled() {
@@ -249,7 +249,8 @@ func (w *watcher) accept(resp *pb.WatchResponse) (WatchBatch, bool) {
 		return b, b.Created
 	case len(resp.GetEvents()) == 0 && !resp.GetFragment():
 		if len(w.parts) > 0 {
-			// a progress notification between fragments does not cover the unfinished batch
+			// Ignore a progress notification between fragments: the events of the unfinished batch
+			// have not been yielded yet.
 			return b, false
 		}
 		w.next = max(w.next, b.Header.Revision+1)
@@ -307,7 +308,8 @@ func cancelError(ctx context.Context, resp *pb.WatchResponse) error {
 		return &CompactedError{CompactRevision: rev}
 	}
 	reason := resp.GetCancelReason()
-	// The reason contains the message of the equivalent unary error, sometimes with a gRPC prefix.
+	// The member's reason for canceling the watch contains the message that a unary call would fail
+	// with, sometimes with a gRPC prefix.
 	for _, known := range []error{
 		rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision,
 		rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCNoLeader,
@@ -324,9 +326,9 @@ func cancelError(ctx context.Context, resp *pb.WatchResponse) error {
 }
 
 const (
-	// watchIdleTime is how long a watch may be silent before the client requests its progress. The
-	// response also advances the resume revision, so that compaction does not overtake an idle
-	// watch.
+	// watchIdleTime is how long a watch may be silent before the client requests a progress
+	// notification. The response also advances the revision from which the watch would resume, so
+	// that this revision is not compacted while the watch is idle.
 	watchIdleTime = 30 * time.Second
 	// progressTimeout is how long to wait for a progress response before another member is tried.
 	// It is long because members do not respond while they catch up. Health checks detect frozen

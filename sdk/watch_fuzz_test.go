@@ -40,7 +40,8 @@ func FuzzWatchStreams(f *testing.F) {
 		d := fuzzrand.ScriptOf(script, 400)
 		w := &watcher{req: &request{progress: true, fragment: true}, next: start}
 		begun := -1 // index of the first event that the watch must yield
-		// indexes of the next event to send and of the unfinished batch's first event
+		// at is the index of the next event to send, and open is the index of the first event of
+		// the unfinished batch.
 		at, open := -1, 0
 		send := func(r *pb.WatchResponse, rev int64) {
 			r.Header = &pb.ResponseHeader{Revision: rev}
@@ -108,7 +109,8 @@ func FuzzWatchStreams(f *testing.F) {
 				if at < len(history) {
 					rev = history[at].Kv.ModRevision - 1
 				}
-				// A progress notification between fragments does not cover the unfinished batch.
+				// A progress notification between fragments does not mean that the unfinished batch
+				// was delivered.
 				if !fragmented || len(w.parts) > 0 {
 					send(&pb.WatchResponse{}, rev)
 				}

@@ -69,8 +69,7 @@ func TestWatchResumesAfterTheLastYieldedRevision(t *testing.T) {
 			},
 			func(r *pb.WatchCreateRequest, s pb.Watch_WatchServer) error {
 				starts = append(starts, r.GetStartRevision())
-				// A progress notification advances the start revision. Earlier events are sent
-				// again.
+				// A progress notification advances the revision from which the next stream starts.
 				progress := &pb.WatchResponse{Header: &pb.ResponseHeader{Revision: 9}}
 				return errors.Join(s.Send(events(6, 7)), s.Send(progress), errBroken)
 			},

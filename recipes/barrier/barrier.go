@@ -14,7 +14,8 @@ import (
 var (
 	// ErrNotHeld reports that a hold on the barrier, or a participant's key, has been lost.
 	ErrNotHeld = errors.New("barrier: no longer held")
-	// ErrReleased is the cause of a context after Release or Leave.
+	// ErrReleased is the cause that the context of a Hold or an Inside reports after Release or
+	// Leave.
 	ErrReleased = errors.New("barrier: released")
 )
 
@@ -120,9 +121,9 @@ func (b *Barrier) Wait(ctx context.Context) error {
 type Hold struct{ held *waitqueue.Held }
 
 // Context returns a context that ends when the hold can no longer be relied on. Its cause is
-// sdk.ErrSessionLost at the session's deadline, which precedes the expiry of the lease, ErrReleased
-// after Release, or ErrNotHeld if the key is deleted. Losing permission to read the key also ends
-// it, but possibly only when the key next changes.
+// ErrReleased after Release, ErrNotHeld if the key is deleted, or sdk.ErrSessionLost if the
+// session's deadline passes. That deadline comes before the lease expires. The context also ends if
+// the client loses permission to read the key, but possibly not until the key next changes.
 func (h *Hold) Context() context.Context { return h.held.Context() }
 
 // Token returns a fencing token that is greater than those of all earlier holds.

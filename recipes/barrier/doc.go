@@ -24,9 +24,10 @@
 // is not raised and has no such key.
 //
 // In a Double, each participant puts a key NAME/LEASE-NONCE. Any participant that sees n such keys
-// at one revision writes the last admitted create revision into the key NAME, and later records
-// that all are ready to leave. No step depends on one participant staying alive. A late participant
-// waits for the next round, which begins when the current one is empty.
+// at one revision opens the barrier: it writes the create revision of the nth key into the key
+// NAME. Later, any participant can record there that all are ready to leave. No step depends on one
+// participant staying alive. A late participant waits for the next round, which begins when the
+// current one is empty.
 //
 // A user needs permission for the prefix NAME/ and for the key NAME, which holds the state.
 //
@@ -38,10 +39,10 @@
 //
 // # Failures
 //
-// A participant that dies before a double barrier opens stops counting after 5 s, and the others
-// wait for a replacement. A participant that dies inside, or gives up just as the barrier opens,
-// breaks the round: the others get [ErrBroken] when they leave. A raised barrier stays raised if
-// its owner dies. A held barrier opens when the holder's lease ends.
+// If a participant dies before a double barrier opens, it is dropped after 5 s, and the others wait
+// for a replacement. A participant that dies inside, or gives up just as the barrier opens, breaks
+// the round: the others get [ErrBroken] when they leave. A raised barrier stays raised if its owner
+// dies. A held barrier opens when the holder's lease ends.
 //
 // # Concurrency
 //

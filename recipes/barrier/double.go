@@ -17,15 +17,15 @@ import (
 var (
 	// ErrBroken reports that a participant was lost before all participants had called Leave.
 	ErrBroken = errors.New("barrier: a participant was lost")
-	// ErrSize reports that the number of participants is below 1 or differs from that of other
-	// waiters.
+	// ErrSize reports that the number of participants given to NewDouble is below 1, or differs
+	// from the number that other waiters expect.
 	ErrSize = errors.New("barrier: wrong number of participants")
 )
 
 // A Double is a named barrier that its participants enter together and leave together.
 type Double struct {
 	session *sdk.Session
-	name    string // the key of the round's state
+	name    string // the key that stores the round's state
 	prefix  string // prefix of the participants' keys
 	n       int
 }
@@ -76,7 +76,8 @@ func (d *Double) readRound(ctx context.Context) (round, error) {
 	return p, nil
 }
 
-// setState writes the next state of the round, unless the state has changed since p was read.
+// setState writes the next state of the round, unless the state has changed since the snapshot p
+// was read.
 func (d *Double) setState(ctx context.Context, p round, state string, last int64) error {
 	_, _, err := outcome.WaitTxn(ctx, d.session.Client(), sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(d.name, "=", p.mod)},
@@ -146,8 +147,9 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, e
 	}
 }
 
-// admit opens the barrier for the participants. If a participant's session has ended but its key is
-// still parked on a short lease, admit deletes that key instead.
+// admit opens the barrier for the participants. A waiting participant's key is on a separate short
+// lease, so it can outlive its session. If admit finds such a key, it deletes the key and leaves
+// the barrier closed.
 func (d *Double) admit(ctx context.Context, p round, participants []sdk.KV) error {
 	c := d.session.Client()
 	for _, kv := range participants {
@@ -208,10 +210,10 @@ type Inside struct {
 	leaving outcome.Finalizer
 }
 
-// Context returns a context that ends when the participant may count as lost. Its cause is
-// sdk.ErrSessionLost at the session's deadline, which precedes the expiry of the lease, ErrReleased
-// after Leave, or ErrNotHeld if the key is deleted. Losing permission to read the key also ends it,
-// but possibly only when the key next changes.
+// Context returns a context that ends as soon as the others might consider this participant lost.
+// Its cause is ErrReleased after Leave, ErrNotHeld if the key is deleted, or sdk.ErrSessionLost if
+// the session's deadline passes. That deadline comes before the lease expires. The context also
+// ends if the client loses permission to read the key, but possibly not until the key next changes.
 func (i *Inside) Context() context.Context { return i.held.Context() }
 
 // Token returns a fencing token that is greater than all tokens of earlier rounds.

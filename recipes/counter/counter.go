@@ -25,7 +25,7 @@ type Counter struct {
 
 	additions uint64
 	value     int64 // the sum as last seen
-	mod       int64 // the mod revision of value
+	mod       int64 // the mod revision of the counter's key, as last seen
 }
 
 // New returns the counter with the given name, whose initial value is 0. It sends no request. A
@@ -77,7 +77,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()
 	maybe := false                       // an earlier attempt may have been applied
-	for fresh := false; ; fresh = true { // fresh is true once this call has read c.value
+	for fresh := false; ; fresh = true { // fresh: this call has read the value from the store
 		sum := c.value + delta
 		if delta != 0 && (delta > 0) != (sum > c.value) {
 			if fresh {

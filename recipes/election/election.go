@@ -13,7 +13,7 @@ import (
 var (
 	// ErrNotLeader reports that the leadership has been lost or given up.
 	ErrNotLeader = errors.New("election: no longer the leader")
-	// ErrResigned is the cause of a leadership's context after Resign.
+	// ErrResigned is the cause that [Leadership.Context] reports after Resign.
 	ErrResigned = errors.New("election: resigned")
 )
 
@@ -31,13 +31,14 @@ type config struct {
 	ttl    time.Duration
 }
 
-// WithEpoch sets the epoch of fencing tokens. After each restore that does not raise the revision,
-// increment it in all clients.
+// WithEpoch sets the epoch of fencing tokens. Increment the epoch in all clients each time the
+// cluster is restored from a backup without raising its revision.
 func WithEpoch(epoch int64) Option { return Option{func(c *config) { c.epoch = epoch }} }
 
 // WithSessionKey makes all campaigns of one session share the key NAME/LEASE, as etcd's clients do.
 // A second Campaign on the session is then the same candidate and keeps the first one's value. The
-// candidacy ends when any of them resigns, or when the Campaign that created the key is canceled.
+// candidacy ends when any of these campaigns resigns, or when the Campaign that created the key is
+// canceled.
 func WithSessionKey() Option { return Option{func(c *config) { c.shared = true }} }
 
 // An Election is a named election in which a session can campaign.
@@ -80,9 +81,10 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 type Leadership struct{ held *waitqueue.Held }
 
 // Context returns a context for the leader's work, which ends when the leadership can no longer be
-// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, which precedes the expiry
-// of the lease, ErrResigned after Resign, or ErrNotLeader if the key is deleted. Losing permission
-// to read the key also ends it, but possibly only when the key next changes.
+// relied on. Its cause is ErrResigned after Resign, ErrNotLeader if the key is deleted, or
+// sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
+// expires. The context also ends if the client loses permission to read the key, but possibly not
+// until the key next changes.
 func (l *Leadership) Context() context.Context { return l.held.Context() }
 
 // Token returns a fencing token that is greater than those of all earlier leaders.
@@ -98,8 +100,8 @@ func (l *Leadership) Guard() []sdk.Cmp { return l.held.Guard() }
 // ErrNotLeader or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (l *Leadership) Verify(ctx context.Context) error { return l.held.Verify(ctx) }
 
-// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. A
-// delayed write from a call that has returned, even with an unknown outcome, never overwrites the
+// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. Once
+// a call has returned, even with an unknown outcome, its write cannot arrive late and overwrite the
 // value set by a later call.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	return l.held.Update(ctx, value)

@@ -121,7 +121,8 @@ func phantom(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	if first.err != nil {
 		t.Fatal(first.err)
 	}
-	// With this TTL no renewal is due, so only the check of the key can detect the loss.
+	// With this TTL the session does not renew its lease during the test, so only the check of the
+	// key can detect the loss.
 	s := recipetest.Session(t, c, sdk.WithTTL(time.Hour))
 	second := campaign(t.Context(), election.New(s, "phantom"), "b")
 	recipetest.AwaitKeys(t, c, "phantom", 2)

@@ -120,8 +120,8 @@ func (s summary) looksLike(other summary) bool {
 	return s.created == other.created && s.value == other.value
 }
 
-// follow yields each change of the leader's value after rev until the leader's key is deleted. It
-// keeps last up to date.
+// follow yields each change of the leader's value after revision rev, until the leader's key is
+// deleted. It records each change in *last.
 func (o *Observer) follow(ctx context.Context, last *summary, rev int64, yield func(Event, error) bool) (left bool, err error) {
 	for b, err := range o.client.Watch(ctx, last.key, sdk.WithRev(rev+1)) {
 		if err != nil {
@@ -134,8 +134,9 @@ func (o *Observer) follow(ctx context.Context, last *summary, rev int64, yield f
 			b.Events[i] = sdk.Event{} // do not retain the value while the consumer blocks
 			before := *last
 			*last = summarize(e.KV)
-			// When an HTTP candidate is elected, the server moves its key back to the candidate's
-			// lease. That write is not reported as a change.
+			// While a candidate waits over HTTP, the server keeps its key on a short lease, and
+			// moves the key back to the candidate's own lease when it is elected. That write is not
+			// reported as a change.
 			moved := last.lease != before.lease && last.looksLike(before)
 			if l := o.leader(e.KV, e.KV.ModRevision); !moved && !yield(Event{Leader: l, Revision: l.Revision}, nil) {
 				return true, nil

@@ -16,7 +16,8 @@ func observeKeepsNoValue(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	values := make(chan weak.Pointer[byte], 2)
-	for i := range 2 { // the first value is read, and the second is watched
+	// the observer gets the first value from a read, and the second from its watch
+	for i := range 2 {
 		if _, err := c.Put(ctx, "idle/1", make([]byte, 1000+i)); err != nil {
 			t.Fatal(err)
 		}

@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// WithTTL sets how long a leadership won by [Run] outlives a process that dies. The default is
-// 10 s. [New] ignores it and uses the TTL of its session.
+// WithTTL sets the TTL of the session that [Run] creates. If the leader's process dies, its
+// leadership ends after this time. The default is 10 s. [New] ignores this option and uses the TTL
+// of its session.
 func WithTTL(ttl time.Duration) Option { return Option{func(c *config) { c.ttl = ttl }} }
 
 // Run campaigns in the named election with value, and calls lead each time it is elected. The

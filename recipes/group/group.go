@@ -16,7 +16,7 @@ import (
 var (
 	// ErrNotMember reports that the membership has ended.
 	ErrNotMember = errors.New("group: no longer a member")
-	// ErrLeft is the cause of a membership's context after Leave.
+	// ErrLeft is the cause that [Membership.Context] reports after Leave.
 	ErrLeft = errors.New("group: left")
 )
 
@@ -49,8 +49,8 @@ type View struct {
 	Members  []Member
 }
 
-// Since returns the members that joined and left between earlier and v. earlier may be the zero
-// View.
+// Since returns the members that joined and left between the view earlier and the view v. The
+// argument may be the zero View.
 func (v View) Since(earlier View) (joined, left []Member) {
 	return without(v.Members, earlier.Members), without(earlier.Members, v.Members)
 }
@@ -164,10 +164,10 @@ func (g *Group) Join(ctx context.Context, s *sdk.Session, value []byte) (*Member
 // A Membership is the caller's handle on its entry in a group.
 type Membership struct{ held *waitqueue.Held }
 
-// Context returns a context that ends before others can see the member leave. Its cause is
-// sdk.ErrSessionLost at the session's deadline, which precedes the expiry of the lease, ErrLeft
-// after Leave, or ErrNotMember if the key is deleted. Losing permission to read the key also ends
-// it, but possibly only when the key next changes.
+// Context returns a context that ends before others can see the member leave. Its cause is ErrLeft
+// after Leave, ErrNotMember if the key is deleted, or sdk.ErrSessionLost if the session's deadline
+// passes. That deadline comes before the lease expires. The context also ends if the client loses
+// permission to read the key, but possibly not until the key next changes.
 func (m *Membership) Context() context.Context { return m.held.Context() }
 
 // Token returns a fencing token that is greater than those of all earlier members. Its revision is
@@ -184,8 +184,8 @@ func (m *Membership) Guard() []sdk.Cmp { return m.held.Guard() }
 // ErrNotMember or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (m *Membership) Verify(ctx context.Context) error { return m.held.Verify(ctx) }
 
-// Update changes the member's value. It returns [ErrNotMember] if the membership has ended. A
-// delayed write from a call that has returned never overwrites the value set by a later call.
+// Update changes the member's value. It returns [ErrNotMember] if the membership has ended. Once a
+// call has returned, its write cannot arrive late and overwrite the value set by a later call.
 func (m *Membership) Update(ctx context.Context, value []byte) error {
 	return m.held.Update(ctx, value)
 }

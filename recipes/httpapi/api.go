@@ -34,8 +34,8 @@ const (
 type Config struct {
 	// Client makes the calls to the store, each with its request's context. It is required.
 	Client *sdk.Client
-	// Lasting, if set, replaces a request's context by one whose credentials stay usable for as
-	// long as the request lasts.
+	// Lasting, if set, is applied to each request's context. It returns a context whose credentials
+	// stay usable for as long as the request lasts.
 	Lasting func(context.Context) context.Context
 }
 
@@ -50,7 +50,7 @@ type API struct {
 	server   context.Context
 	life     context.Context
 	stop     context.CancelFunc
-	entering sync.Mutex // orders requests.Add before requests.Wait
+	entering sync.Mutex // ensures that no requests.Add runs after requests.Wait has begun
 	requests sync.WaitGroup
 }
 
@@ -108,7 +108,7 @@ func (a *API) Mount(handle func(pattern string, h http.Handler) error) (err erro
 
 type mounted struct{ http.Handler }
 
-// Refuse reports an error on behalf of the server's router.
+// Refuse writes the error response when the server's router rejects a request for this API.
 func (mounted) Refuse(w http.ResponseWriter, q *http.Request, code int, err error) {
 	fail(w, q, &httpx.Error{Status: code, Err: err})
 }
@@ -207,8 +207,8 @@ func fail(w http.ResponseWriter, q *http.Request, err error) {
 	err = explain(err)
 	code := httpstatus.Of(err)
 	if httpx.IsTransient(code) && q.Method == http.MethodGet && httpx.WantsEvents(q) {
-		// A browser's EventSource reconnects after a stream ends, but gives up after any other
-		// response.
+		// Report a transient error as an event. A browser's EventSource reconnects after a stream
+		// ends, but gives up after any other response.
 		_ = (&httpx.EventStream{W: w}).Event("ended", "", failure{err.Error()})
 		return
 	}

@@ -64,7 +64,7 @@ func (p *param) parse(s string) (n int64, err error) {
 	return n, nil
 }
 
-// call is one request, checked against its route.
+// call is one request whose parameters have been validated against its route.
 type call struct {
 	*API
 	w       http.ResponseWriter

@@ -13,7 +13,7 @@ import (
 const heartbeat = 10 * time.Second
 
 // awaitEncoding waits for a concurrency slot before a large value is encoded, because JSON escaping
-// can make the value six times as long. The next write releases the slot.
+// can make the value six times as long. The next write to the response releases the slot.
 func awaitEncoding(ctx context.Context, value []byte) {
 	if len(value) > budget.Small {
 		budget.Convert(ctx)

@@ -39,9 +39,9 @@ type acquired struct {
 	verify   func(context.Context) error
 }
 
-// grant runs acquire under a new lease, which then lasts while the client renews it or stays
-// connected. During an outage it retries until the time given by the request's wait parameter has
-// passed.
+// grant calls acquire with a session on a new lease. The lease then lasts while the client renews
+// it or stays connected. During an outage, grant retries until the time given by the request's wait
+// parameter has passed.
 func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
 	for {
 		err := c.grantOnce(ctx, acquire)
@@ -87,12 +87,14 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 	}
 	err = c.holdWhileConnected(ctx, s, got)
 	if (c.q.Context().Err() == nil || c.stopping()) && !errors.Is(explain(err), errNotHeld) {
-		s.Orphan() // the client has not released the hold and may need the remaining TTL to stop
+		// Keep the lease: the client has not released the hold, and may need the remaining TTL to
+		// stop its work.
+		s.Orphan()
 	}
 	return err
 }
 
-// holdWhileConnected blocks until the connection, the session or the key ends.
+// holdWhileConnected blocks until the connection closes, the session ends or the key is deleted.
 func (c *call) holdWhileConnected(ctx context.Context, s *sdk.Session, got acquired) error {
 	ctx, cancel := waitqueue.Join(ctx, s)
 	defer cancel()
@@ -101,7 +103,7 @@ func (c *call) holdWhileConnected(ctx context.Context, s *sdk.Session, got acqui
 		go func() { deleted <- waitqueue.AwaitDeletion(ctx, c.cfg.Client, h.Key, h.Revision) }()
 	}
 	err := c.events.Event("acquired", "", got.response)
-	got.response = nil // free a claimed value, which may be large
+	got.response = nil // free the value of a claimed queue item, which may be large
 	budget.Yield(ctx)
 	for err == nil {
 		select {

@@ -39,8 +39,9 @@ func (c *call) lock(ctx context.Context) error {
 // waiterName matches what follows the prefix in the key of a holder or waiter.
 var waiterName = regexp.MustCompile(`^[0-9a-f]{1,16}(-[0-9a-f]{16})?$`)
 
-// busyIf returns errBusy if err matches the sentinel error busy, and err otherwise. If the blocking
-// key does not belong to a holder or waiter, the returned error names that key.
+// busyIf returns errBusy if err matches the sentinel error in the parameter busy, and err
+// otherwise. If the blocking key does not belong to a holder or waiter, the returned error names
+// that key.
 func (c *call) busyIf(err, busy error) error {
 	if !errors.Is(err, busy) || errors.Is(err, waitqueue.ErrUnrelated) {
 		return err
@@ -106,7 +107,8 @@ func (c *call) remove(ctx context.Context, kv sdk.KV) error {
 		return err
 	}
 	if info, err := client.TimeToLive(ctx, kv.Lease, true); err == nil && len(info.Keys) == 0 {
-		_ = client.Revoke(ctx, kv.Lease) // an empty lease blocks nothing and expires
+		// if this fails, the lease has no keys, so it blocks nothing until it expires
+		_ = client.Revoke(ctx, kv.Lease)
 	}
 	return nil
 }

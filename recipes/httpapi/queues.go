@@ -29,7 +29,8 @@ type queueStats struct {
 
 func (c *call) queue() *queue.Queue {
 	opts := []queue.Option{queue.WithMaxDepth(int(c.numbers[maxDepth]))}
-	// without the parameter, a nack uses the limit set by the claim
+	// If the request has no max_attempts parameter, a nack uses the limit that was set when the
+	// item was claimed.
 	if c.query.Has(maxAttempts.name) {
 		opts = append(opts, queue.WithMaxAttempts(int(c.numbers[maxAttempts])))
 	}
@@ -54,8 +55,9 @@ func (c *call) put(ctx context.Context) error {
 // joinsAtOnce limits how many consumers may be joining one queue at the same time.
 const joinsAtOnce = 16
 
-// join waits for a concurrency slot and joins q. Without the limit, every consumer in a burst would
-// see few other consumers, and would scan all their keys for orphaned items.
+// join waits for a concurrency slot and joins q. A joining consumer that sees only a few other
+// consumers scans the queue for orphaned items. Without the limit, every consumer in a burst would
+// run that scan.
 func (c *call) join(ctx context.Context, q *queue.Queue, s *sdk.Session) (*queue.Consumer, error) {
 	if err := c.joins.Enter(ctx, c.name); err != nil {
 		return nil, err

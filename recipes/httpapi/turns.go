@@ -7,9 +7,10 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// waitersAtOnce bounds the requests of one account that wait in the store for one lock, semaphore
-// or queue. Each has leases, a watch and about ten goroutines, and takes several calls to join and
-// to leave. Further requests wait here, in order, at almost no cost.
+// waitersAtOnce limits how many requests of one account may wait in the store for the same lock,
+// semaphore or queue. Each such request has leases, a watch and about ten goroutines, and makes
+// several calls to the store when it starts and stops waiting. Further requests wait in this
+// server's memory, in order, at almost no cost.
 const waitersAtOnce = 256
 
 // awaitTurn waits for a concurrency slot that lets the request wait in the store. If the request's

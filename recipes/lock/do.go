@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// WithTTL sets how long a lock taken by [Do] outlives a process that dies. The default is 10 s.
-// [NewMutex] ignores it and uses the TTL of its session.
+// WithTTL sets the TTL of the session that [Do] creates. If the holder's process dies, the lock is
+// released after this time. The default is 10 s. [NewMutex] ignores this option and uses the TTL of
+// its session.
 func WithTTL(ttl time.Duration) Option { return Option{func(m *Mutex) { m.ttl = ttl }} }
 
 // Do waits for the named lock, calls fn once and releases the lock, even if fn panics. It returns

@@ -21,17 +21,17 @@
 // Each call of Lock puts a key NAME/LEASE-NONCE on the session's lease. The key with the lowest
 // create revision holds the lock. Each waiter watches its predecessor, so a release wakes one
 // waiter. Lock returns only after a quorum has confirmed that the caller's key exists. etcd's
-// clients (etcdctl lock, the concurrency package, the v3lock service) use the same order under
-// NAME/, so they and this package exclude each other.
+// clients (etcdctl lock, the concurrency package, the v3lock service) order their keys under NAME/
+// in the same way, so they can share a lock with this package.
 //
 // A key that has to wait moves to a 5 s lease until its turn comes, so a waiter that dies, is cut
 // off or loses its permission delays others by about 5 s. A waiter that comes back later rejoins
 // the queue at its end. An outage of the whole cluster keeps the order only if it is shorter than
 // the sessions' TTL; after a longer one, [Do] joins the queue again with a new session.
 //
-// A waiter also gets its turn while the store is full. A key stays on the session's lease if it is
-// made with [WithSessionKey], if the store is full when it starts to wait, and on etcd or a cluster
-// that has members of an earlier release.
+// A waiter also gets its turn while the store is full. In three cases a waiting key stays on the
+// session's lease instead of moving: with [WithSessionKey], if the store is full when the wait
+// begins, and if the cluster is etcd or has members of an earlier release.
 //
 // A user needs permission to read and write the prefix NAME/, and nothing else. Keep other keys out
 // of that prefix: they block the lock. If such a key has no lease, Lock fails at once and names it.

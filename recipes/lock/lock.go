@@ -15,7 +15,7 @@ var (
 	ErrLocked = errors.New("lock: held by another client")
 	// ErrNotHeld reports that the lock has been lost or released.
 	ErrNotHeld = errors.New("lock: no longer held")
-	// ErrUnlocked is the cause of a lock's context after Unlock.
+	// ErrUnlocked is the cause that [Lock.Context] reports after Unlock.
 	ErrUnlocked = errors.New("lock: unlocked")
 )
 
@@ -27,13 +27,14 @@ type Token = sdk.Token
 // An Option configures a Mutex.
 type Option struct{ apply func(*Mutex) }
 
-// WithEpoch sets the epoch of fencing tokens. After each restore that does not raise the revision,
-// increment it in all clients.
+// WithEpoch sets the epoch of fencing tokens. Increment the epoch in all clients each time the
+// cluster is restored from a backup without raising its revision.
 func WithEpoch(epoch int64) Option { return Option{func(m *Mutex) { m.epoch = epoch }} }
 
 // WithSessionKey makes all locks of one session share the key NAME/LEASE, as etcd's clients and its
-// v3lock service do. A second Lock on the holder's session then succeeds at once. All of them lose
-// the lock when any of them unlocks, or when the Lock call that created the key is canceled.
+// v3lock service do. A second Lock on the holder's session then succeeds at once. All callers that
+// share the key lose the lock when any of them unlocks, or when the Lock call that created the key
+// is canceled.
 func WithSessionKey() Option { return Option{func(m *Mutex) { m.shared = true }} }
 
 // A Mutex is a named lock that is acquired with a session.
@@ -89,9 +90,10 @@ func (m *Mutex) newLock(p *waitqueue.Waiter, err error) (*Lock, error) {
 type Lock struct{ held *waitqueue.Held }
 
 // Context returns a context for the protected work, which ends when the lock can no longer be
-// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, which precedes the expiry
-// of the lease, ErrUnlocked after Unlock, or ErrNotHeld if the key is deleted. Losing permission to
-// read the key also ends it, but possibly only when the key next changes.
+// relied on. Its cause is ErrUnlocked after Unlock, ErrNotHeld if the key is deleted, or
+// sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
+// expires. The context also ends if the client loses permission to read the key, but possibly not
+// until the key next changes.
 func (l *Lock) Context() context.Context { return l.held.Context() }
 
 // Token returns a fencing token that is greater than those of all earlier holders.

@@ -237,7 +237,8 @@ func lostSession(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		t.Errorf("afterwards: %v; want ErrSessionLost", err)
 	}
 
-	// No renewal is due, so the failed Lock call must detect the loss.
+	// The session does not renew its lease during the test, so the failed Lock call must detect the
+	// loss.
 	s = recipetest.Session(t, c, sdk.WithTTL(time.Hour))
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {
 		t.Fatal(err)

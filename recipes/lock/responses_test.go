@@ -114,8 +114,9 @@ func noSpace(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "cut", 0)
 }
 
-// delayingConn holds back a request. Once armed, it buffers all writes from the first mention of
-// the lock, and appears broken to the client while the member's side stays open.
+// delayingConn holds back a request. Once armed, it buffers everything that the client writes,
+// starting with the first write that contains the lock's name. It then appears broken to the client
+// while the member's side stays open.
 type delayingConn struct {
 	net.Conn
 	armed *atomic.Bool
@@ -159,7 +160,7 @@ func (p *delayingConn) deliver(t *testing.T) {
 	if _, err := p.Conn.Write(p.bytes); err != nil {
 		t.Fatal(err)
 	}
-	const data = 0 // HTTP/2's frame type
+	const data = 0 // the type of an HTTP/2 DATA frame
 	for header := make([]byte, 9); ; {
 		if _, err := io.ReadFull(p.Conn, header); err != nil {
 			t.Fatal(err)

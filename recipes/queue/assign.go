@@ -14,7 +14,7 @@ const (
 	// dispatchLen is how many items are assigned in one transaction. Each needs three operations,
 	// and members allow 128 by default.
 	dispatchLen = 40
-	// maxKnown bounds the wait slots and the items that a dispatcher remembers.
+	// maxKnown limits how many wait slots, and how many items, a dispatcher remembers.
 	maxKnown = 128
 )
 
@@ -24,7 +24,8 @@ const (
 type dispatcher struct {
 	*Queue
 	// isSubstitute is set when a waiting consumer stands in for the elected dispatcher. A
-	// substitute stops as soon as another dispatcher assigns an item first.
+	// substitute stops as soon as one of its assignments fails because another dispatcher was
+	// faster.
 	isSubstitute bool
 
 	rev       int64    // revision of the last read
@@ -61,7 +62,8 @@ func (d *dispatcher) recordEvent(e sdk.Event) {
 	}
 }
 
-// dispatchKnown assigns the recorded items until it runs out of items or wait slots.
+// dispatchKnown assigns the items that d has learned of from its watch, until it runs out of items
+// or wait slots.
 func (d *dispatcher) dispatchKnown(ctx context.Context) error {
 	for (len(d.items) > 0 || d.lastItem != "") && (len(d.slots) > 0 || d.moreSlots) {
 		if d.strict || len(d.items) == 0 || len(d.slots) == 0 {
@@ -131,8 +133,8 @@ func (d *dispatcher) send(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error)
 }
 
 // plan pairs known items with known wait slots, removes them from d, and returns the transaction
-// that assigns them. If together is set, all assignments succeed or fail as one, which is cheaper
-// for the member.
+// that assigns them. If the parameter together is true, all assignments succeed or fail as one,
+// which is cheaper for the member.
 func (d *dispatcher) plan(together bool) (t sdk.Txn, err error) {
 	slices.SortFunc(d.items, byKey)
 	for n, size := 0, 0; n < d.batchLimit() && len(d.items) > 0 && len(d.slots) > 0; n, d.items = n+1, d.items[1:] {
@@ -178,13 +180,15 @@ func (d *dispatcher) assign(kv sdk.KV, slot string, together bool) (t sdk.Txn, e
 	return t, nil
 }
 
-// firstSince returns the condition that no item up to kv has been added or changed after rev.
+// firstSince returns the condition that no ready item that sorts at or before kv has been added or
+// changed after revision rev.
 func (q *Queue) firstSince(rev int64, kv sdk.KV) sdk.Cmp {
 	return sdk.CmpMod(q.key(ready), "<", rev+1).WithRange(kv.Key + "\x00")
 }
 
-// substitute dispatches in place of a stalled dispatcher if the given item is still at the front of
-// the queue. It reports whether the caller should check again later. Only one goroutine per Queue
+// substitute dispatches in place of a stalled dispatcher. The dispatcher counts as stalled if
+// *first, the item that was at the front of the queue at the previous check, is still there. The
+// result reports whether the caller should check again later. Only one goroutine per Queue
 // substitutes at a time.
 func (q *Queue) substitute(ctx context.Context, first *sdk.KV) (again bool) {
 	if !q.substituting.CompareAndSwap(false, true) {

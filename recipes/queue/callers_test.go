@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// contextTokens is a token source that reads the token from the context. It is also the context
-// key.
+// contextTokens is a token source that reads the token from the context. The same type is the key
+// under which the context stores the token.
 type contextTokens struct{}
 
 func (k contextTokens) Token(ctx context.Context) (string, error) {

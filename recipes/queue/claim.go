@@ -21,8 +21,8 @@ const (
 	windowTime     = 10 * time.Millisecond
 	windowTimeBusy = 100 * time.Millisecond
 	crowdedTime    = 250 * time.Millisecond
-	// choices is the number of candidates per wanted item, since other consumers may take some
-	// first.
+	// choices is how many candidates a claim tries for each item that it wants, since other
+	// consumers may take some of them first.
 	choices = 3
 )
 
@@ -31,13 +31,14 @@ type window struct {
 	mu        sync.Mutex
 	kvs       []sdk.KV
 	read      time.Time
-	spread    int       // extra positions to choose from; grows with contention
+	spread    int       // how many extra items candidates are drawn from; grows with contention
 	scarce    bool      // items are scarce, so waiting is cheaper than competing
 	contended time.Time // when other waiters were last seen
 }
 
-// expect records whether a new waiter saw ready items and whether it saw other waiters. Until the
-// first call, the window assumes that there are more items than consumers.
+// expect sets whether the window treats items as scarce, from what a new waiter saw: whether any
+// items were ready, and whether other consumers were waiting. Until the first call, the window
+// assumes that there are more items than consumers.
 func (w *window) expect(items, others bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -46,7 +47,8 @@ func (w *window) expect(items, others bool) {
 	}
 }
 
-// crowded reports whether other waiters were seen so recently that another read is unnecessary.
+// crowded reports whether other waiters were seen so recently that items can be assumed to be
+// scarce without reading the queue again.
 func (w *window) crowded() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,8 +67,8 @@ type pick struct {
 	readAt time.Time // when the window was read
 }
 
-// take picks candidates for n items. If fresh is not nil, it replaces the cached window. Otherwise
-// the cached window is used if it is recent.
+// take picks candidates for n items. If the slice fresh is not nil, it replaces the cached items.
+// Otherwise the cached items are used if they are recent.
 func (w *window) take(n int, fresh []sdk.KV) pick {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -78,7 +80,8 @@ func (w *window) take(n int, fresh []sdk.KV) pick {
 		w.kvs = nil
 	}
 	want := min(n*choices, len(w.kvs))
-	// Sample uniformly from this many leading keys, keeping their order.
+	// Choose the candidates at random among this many keys at the start of the window, and keep
+	// their order.
 	from := min(want+w.spread, len(w.kvs))
 	var rest []sdk.KV
 	p := pick{readAt: w.read}
@@ -98,8 +101,8 @@ func (w *window) take(n int, fresh []sdk.KV) pick {
 	return p
 }
 
-// recordResult returns untried candidates to the window. It widens the spread after conflicts, and
-// otherwise narrows it occasionally.
+// recordResult puts the untried candidates back into the window. It increases w.spread if other
+// consumers took any candidates, and otherwise decreases it occasionally.
 func (w *window) recordResult(p pick, untried []sdk.KV, missed, got int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -127,7 +130,8 @@ func (c *Consumer) claimReady(ctx context.Context, n int) ([]*Item, error) {
 	}
 }
 
-// claimOnce makes one attempt to claim up to n items. found reports whether there were candidates.
+// claimOnce makes one attempt to claim up to n items. The result found is true if there were any
+// candidates.
 func (c *Consumer) claimOnce(ctx context.Context, n int) (some []*Item, found bool, err error) {
 	var rev int64
 	p := c.window.take(n, nil)
@@ -173,7 +177,8 @@ func (c *Consumer) claimPick(ctx context.Context, p pick, rev int64) ([]*Item, e
 	marker := c.q.key(marks, c.marker)
 	seen, _ := c.q.lastRevision()
 	t := sdk.Txn{
-		// The marker conditions let Consumer.fence block this request if it is delayed.
+		// The conditions on the lease marker let Consumer.fence block this request if it is
+		// delayed.
 		If:   []sdk.Cmp{sdk.CmpCreate(marker, "=", c.rev), sdk.CmpMod(marker, "<", seen+1)},
 		Else: []sdk.Op{sdk.OpGet(marker)},
 	}
@@ -260,8 +265,8 @@ func (c *Consumer) chain(lane []sdk.KV) (t sdk.Txn, err error) {
 	return t, nil
 }
 
-// resolveClaim determines the result of a claim whose response was lost. If ctx ends first, it
-// continues in the background and releases the items.
+// resolveClaim finds out which items were claimed by a request whose response was lost. If ctx ends
+// first, it continues in the background and releases those items.
 func (c *Consumer) resolveClaim(ctx context.Context, lanes [][]sdk.KV) ([]*Item, error) {
 	found := make(chan []*Item)
 	if !c.spawn(func() {

@@ -27,7 +27,7 @@ type Consumer struct {
 	presence   atomic.Pointer[presence]
 	claimers   atomic.Int32 // goroutines that are claiming directly
 	unanswered atomic.Int32 // direct claims that are in flight or whose reply was lost
-	dispatched atomic.Bool  // a wait may have been sent to the member
+	dispatched atomic.Bool  // a Wait request may have been sent to the member; see waitAtMember
 
 	ctx    context.Context // ends with the session or Close
 	cancel context.CancelCauseFunc
@@ -42,8 +42,9 @@ type Consumer struct {
 	}
 }
 
-// fewConsumers is the number of consumers below which Join requeues due and abandoned items itself.
-// Consumers that take one item and leave may never become the dispatcher.
+// If a queue has fewer than fewConsumers consumers, Join itself requeues abandoned items and items
+// whose delay is over. There may be no dispatcher to do so, because consumers that take one item
+// and leave may never be elected.
 const fewConsumers = 16
 
 // Join registers a consumer on the session. It returns an error if the cluster is unreachable or
@@ -146,8 +147,8 @@ func (c *Consumer) Close() {
 	}
 }
 
-// leave releases all claims except the one with the key given in the kept parameter, and deletes
-// the consumer's keys. It waits through an outage.
+// leave releases the consumer's claims and deletes its keys. If kept is not empty, the claim with
+// that key stays in place. leave waits through an outage.
 func (c *Consumer) leave(ctx context.Context, kept string) {
 	// Read the claims from the store, since some may not have reached the consumer yet.
 	slots := sdk.OpDelete(c.q.key(waiting, c.marker, "/"), sdk.WithPrefix())
@@ -163,8 +164,9 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 	if kept != "" {
 		return
 	}
-	// A canceled request may have claimed more items since the read. The dispatcher would count
-	// that as an attempt, so delete the marker only if no item is held.
+	// A canceled request may have claimed more items since the read. If the marker were deleted,
+	// the dispatcher would requeue those items and count an attempt. So delete the marker only if
+	// no item is held.
 	remove := []sdk.Op{sdk.OpDelete(c.q.key(marks, c.marker)), slots}
 	t = sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(claims, "=", 0).WithPrefix()}, Then: remove, Else: t.Then[:2]}
 	for released {
@@ -177,8 +179,8 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 	_, _, _ = outcome.WaitTxn(ctx, c.q.client, sdk.Txn{Then: remove})
 }
 
-// releaseAll releases all claims except the one with the key given in the kept parameter, and
-// reports whether it succeeded.
+// releaseAll releases the given claims, except the one whose key equals kept. It reports whether it
+// succeeded.
 func (c *Consumer) releaseAll(ctx context.Context, claims []sdk.KV, kept string) bool {
 	var releasing sync.WaitGroup
 	var failed atomic.Bool
@@ -235,7 +237,7 @@ func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 const maxClaimers = 4
 
 // claim claims ready items directly if that is likely to succeed. When items are scarce, competing
-// wastes requests, so it waits for an assignment instead.
+// for them wastes requests, so claim waits for the dispatcher to assign one instead.
 func (c *Consumer) claim(ctx context.Context, n int, first bool) (some []*Item, err error) {
 	if c.window.hasPlenty() {
 		if c.claimers.Add(1) <= maxClaimers {

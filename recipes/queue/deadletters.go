@@ -68,8 +68,8 @@ func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] 
 
 func byKey(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) }
 
-// pendingFor returns, in order, the keys that the dispatcher would add under the given prefix at
-// revision rev.
+// pendingFor returns, in order, the keys that the dispatcher has yet to move to the given prefix,
+// as of revision rev.
 func (q *Queue) pendingFor(ctx context.Context, place string, rev int64) (kvs []sdk.KV, err error) {
 	err = q.eachOrphan(ctx, rev, func(kv sdk.KV, next string, s state) {
 		if next == place {

@@ -16,8 +16,8 @@ func (i *Item) Detach() {
 	i.c.Close()
 }
 
-// Resume returns an item that was detached under the session's lease, or ErrNotHeld. The item
-// keeps the limit of attempts that it was claimed with, unless q has [WithMaxAttempts].
+// Resume returns an item that was detached under the session's lease, or ErrNotHeld. The item keeps
+// the attempt limit that applied when it was claimed, unless q was created with [WithMaxAttempts].
 func (q *Queue) Resume(ctx context.Context, s *sdk.Session, id string) (*Item, error) {
 	claims := q.key(held, working, fmt.Sprintf("%x-", s.Lease()))
 	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet(claims, sdk.WithPrefix()), sdk.OpGet(q.key(items, id))}})

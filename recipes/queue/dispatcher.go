@@ -48,8 +48,8 @@ func (q *Queue) runDispatcher(ctx context.Context) error {
 }
 
 // requeueOrphans scans held/ and requeues the items whose lease marker no longer exists. It
-// considers only markers for which the function selected returns true. On success, all such markers
-// deleted before the returned revision have been handled.
+// considers only the markers that the callback accepts. On success, it has handled every accepted
+// marker that was deleted before the returned revision.
 func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string) bool) (rev int64, err error) {
 	all := q.key(held)
 	for from := all; ; {
@@ -79,8 +79,8 @@ func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string)
 }
 
 // returnOrphans requeues the items that had no owner at revision rev, and reports whether there
-// were any. It considers only markers for which the function selected returns true. If it fails, it
-// leaves the remaining items to the dispatcher.
+// were any. It considers only the markers that the callback accepts. If it fails, it leaves the
+// remaining items to the dispatcher.
 func (q *Queue) returnOrphans(ctx context.Context, rev int64, selected func(marker string) bool) bool {
 	owners := map[string]bool{}
 	if q.eachOrphan(ctx, rev, func(kv sdk.KV, _ string, _ state) { owners[q.markerOf(kv.Key)] = true }) != nil {
@@ -101,7 +101,8 @@ func (q *Queue) requeueMarker(ctx context.Context, marker string) error {
 	return q.reclaim(ctx, q.key(held, marker, "/"), q.key(marks, marker))
 }
 
-// withdrawOffers requeues the items that were offered to a consumer, if it is no longer present.
+// withdrawOffers requeues the items that were offered to a consumer, if the consumer's key under
+// present/ is gone.
 func (q *Queue) withdrawOffers(ctx context.Context, marker string) error {
 	return q.reclaim(ctx, q.offers(marker), q.key(present, marker))
 }
@@ -142,7 +143,7 @@ func (q *Queue) orphaned(kv sdk.KV) (place string, s state, err error) {
 	switch {
 	case err != nil || !strings.HasPrefix(marker, working):
 		return ready, s, err
-	case strings.HasPrefix(kv.Key, q.offers(marker)): // no worker has seen an offered item
+	case strings.HasPrefix(kv.Key, q.offers(marker)): // never delivered, so undo the attempt
 		s.attempts--
 		return ready, s, nil
 	}

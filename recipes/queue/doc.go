@@ -24,19 +24,20 @@
 //
 // Items are delivered by priority, and then first in, first out. By default, items of different
 // producers may be reordered by up to a second, and competing consumers take any of the first few.
-// With [WithStrictOrder], an item is claimed before any item of the same priority whose Put began
-// after its own returned. That costs one read per Put, and consumers are served one at a time.
+// With [WithStrictOrder], if one Put returns before another of the same priority begins, its item
+// is claimed first. That costs one read per Put, and consumers are served one at a time.
 //
 // # Failures
 //
 //   - If a consumer dies or is suspended, its items can be claimed again when its lease expires.
-//   - If a consumer dies, is suspended or loses its permission while it waits or is the dispatcher
-//     (see below), it delays items for at most 5 s, whatever its TTL, and uses up no attempt. The
-//     exception is a consumer that dies within about two seconds of its last item: items that reach
-//     it in the next 5 s count as claimed. Beyond 200 Consumers the 5 s grow to at most 15 s.
-//   - A dispatcher from a release without [Work] requeues an item that was offered to a dead waiter
-//     only after that waiter's TTL, and applies its own [WithMaxAttempts] to expired claims.
-//     Upgrade all consumers to avoid both.
+//   - A waiting consumer or the dispatcher (see below) may die, be suspended or lose its
+//     permission. It then delays items for at most 5 s, whatever its TTL, and uses up no attempt.
+//     The exception is a consumer that dies within about two seconds of its last item: items that
+//     reach it in the next 5 s count as claimed. With more than 200 Consumers, these 5 s grow to at
+//     most 15 s.
+//   - If the dispatcher runs a release that predates [Work], an item offered to a dead waiter is
+//     requeued only after that waiter's TTL, and the dispatcher's own [WithMaxAttempts] applies to
+//     expired claims. Upgrade all consumers to avoid both.
 //   - If the response to a Put is lost, Put finds the outcome in the store's history, so the item
 //     is neither lost nor duplicated. If that history is compacted, the error is
 //     sdk.ErrUnknownOutcome; a [Message] with a DedupID can safely be put again. To stop a delayed
@@ -70,13 +71,13 @@
 // withdrawn when present/MARKER is deleted.
 //
 // A Queue that makes 16 or more writes per second sends them to its member on a stream. The member
-// commits the plain puts, acks and waits of one user in shared transactions, on the same keys. If
-// there is a consumer for every ready item, it writes a new item directly as the claim of the most
-// recent waiter, and leaves every 33rd to the dispatcher for the other consumers. For that purpose
-// it keeps a wait in memory for up to 50 ms before writing its key. Strict order, agents, etcd and
-// earlier members use no stream. Calls that may be for different users share neither a stream nor a
-// transaction: those of a client with a token source (sdk.Config.Tokens), and those whose context
-// has outgoing gRPC metadata.
+// combines one user's simple puts, acks and waits into shared transactions, using the keys above.
+// If there is a consumer for every ready item, the member stores a new item as already claimed by
+// the most recent waiter. It leaves every 33rd item to the dispatcher, so that other consumers get
+// work too. To pair items with waiters, the member keeps a wait in memory for up to 50 ms before
+// writing its key. No stream is used with strict order, agents, etcd or older members. Calls that
+// may be for different users share neither a stream nor a transaction: those of a client with a
+// token source (sdk.Config.Tokens), and those whose context has outgoing gRPC metadata.
 //
 // # Concurrency
 //

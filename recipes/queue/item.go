@@ -45,8 +45,8 @@ type claimID struct {
 func (i *Item) claim() claimID { return claimID{i.key, i.rev} }
 
 // appendClaimed appends the item that was claimed from the given ready/ key. If the item's value is
-// stored under items/, far is the result of reading it. After a lost response, two calls of one
-// consumer may find the same claim; only the first gets the item.
+// stored under items/, the parameter far holds the result of reading that value. After a lost
+// response, two calls of one consumer may find the same claim; only the first gets the item.
 func (c *Consumer) appendClaimed(some []*Item, place sdk.KV, far *sdk.GetResult, rev int64) []*Item {
 	s, _ := decode(place) // cannot fail: the key was decoded before it was claimed
 	s.attempts++
@@ -84,8 +84,9 @@ func (c *Consumer) newItem(s state, claim sdk.KV) *Item {
 }
 
 // Context returns a context for the work on the item, which ends when the claim can no longer be
-// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, [ErrOverdue] after the work
-// time, [ErrSettled] after Ack or Nack, or [ErrClosed] after the consumer is closed.
+// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, [ErrOverdue] after the time
+// set by [WithWorkTime], [ErrSettled] after Ack or Nack, or [ErrClosed] after the consumer is
+// closed.
 func (i *Item) Context() context.Context { return i.ctx }
 
 // Token returns a fencing token that is greater than those of all earlier claims of this item.
@@ -232,9 +233,9 @@ func (i *Item) ack(ctx context.Context) error {
 	return fmt.Errorf("%w: %s: acked too late", ErrNotHeld, i.ID)
 }
 
-// Nack requeues the item after delay, which is as precise as [Message.Delay]. If this was the last
-// attempt, the item becomes a dead letter with the given reason. It is not an error if the item was
-// already requeued. Like Ack, Nack continues if ctx has ended.
+// Nack requeues the item after the given delay, which has the same precision as [Message.Delay]. If
+// this was the last attempt, the item becomes a dead letter with the given reason. It is not an
+// error if the item was already requeued. Like Ack, Nack continues if ctx has ended.
 func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) error {
 	i.end(ErrSettled)
 	return i.settle(ctx, &i.nacking, func(ctx context.Context) error { return i.requeue(ctx, delay, reason, true) })

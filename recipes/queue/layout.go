@@ -17,7 +17,7 @@ const (
 	ready       = "ready/"
 	held        = "held/"
 	marks       = "marks/"
-	present     = "present/" // the consumers that have renewed their short lease
+	present     = "present/" // one key for each consumer whose short lease is alive
 	dead        = "dead/"
 	dedup       = "dedup/"
 	waiting     = "waiting/" // wait slots
@@ -33,9 +33,9 @@ const (
 
 func (q *Queue) key(parts ...string) string { return q.prefix + strings.Join(parts, "") }
 
-// handed is the separator around the wait slot in the key of an assigned item,
-// held/MARKER/+SLOT+ID. The key of a direct claim is held/MARKER/ID. The consumer watches only the
-// keys of assigned items.
+// handed is the separator before and after SLOT in held/MARKER/+SLOT+ID, the key of an item that
+// was assigned to a wait slot. The key of a direct claim is held/MARKER/ID. The consumer watches
+// only the keys of assigned items.
 const handed = "+"
 
 // standby is the prefix of a wait slot whose consumer may have died. An item assigned to such a
@@ -56,9 +56,9 @@ func (q *Queue) markerOf(key string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(dir(key), q.key(held)), "/")
 }
 
-// limitTag precedes the consumer's attempt limit at the end of its marker's name, so that the limit
-// applies no matter which client requeues the consumer's claims. Markers from earlier releases have
-// no tag.
+// limitTag is part of the name of a consumer's marker, which ends in limitTag and the consumer's
+// attempt limit. Any client that requeues the consumer's claims can therefore apply that limit.
+// Markers from earlier releases have no tag.
 const limitTag = "-max"
 
 func (q *Queue) limitOf(marker string) int {
@@ -76,8 +76,8 @@ func (q *Queue) knowsLimit(marker string) bool {
 	return q.hasMaxAttempts || !strings.HasPrefix(marker, working) || strings.Contains(marker, limitTag)
 }
 
-// anyMarker selects all markers. Consumers use it because they apply their own attempt limit to
-// markers that have none.
+// anyMarker selects all markers. Consumers can use it, because they apply their own attempt limit
+// if a marker's name contains no limit.
 func anyMarker(string) bool { return true }
 
 // base returns the item ID at the end of key.

@@ -40,8 +40,8 @@ func (i *Item) ackAtMember(ctx context.Context) bool {
 	return i.acked
 }
 
-// waitAtMember sends a Wait request to the member, which either claims an item or writes the wait
-// slot's key. It reports whether the member accepted the request. In both cases the item is
+// waitAtMember sends a Wait request to the member, and reports whether the member accepted it. The
+// member either claims an item at once or writes the wait slot's key. Either way, the item is
 // delivered through the slot.
 //
 //nolint:contextcheck // a lost reply is resolved for as long as the consumer lasts
@@ -70,13 +70,14 @@ func (c *Consumer) waitAtMember(ctx context.Context, slot string, lease int64) b
 	return true
 }
 
-// claimedAt returns the prefix of the claim that the member makes for a wait.
+// claimedAt returns the prefix of the key that the member writes when it claims an item for the
+// given wait slot.
 func (c *Consumer) claimedAt(slot string) string {
 	return c.q.key(held, c.marker, "/", accepted, slot, handed)
 }
 
-// fence returns an operation after which no member can execute the consumer's earlier waits and
-// claims.
+// fence returns an operation that rewrites the consumer's lease marker. After that, no member can
+// execute a wait or claim request that the consumer sent earlier.
 func (c *Consumer) fence() sdk.Op {
 	marker := c.q.key(marks, c.marker)
 	return sdk.OpTxn(sdk.Txn{

@@ -21,16 +21,16 @@ const (
 	mergeGrace = 100 * time.Millisecond
 )
 
-// merger sends the small transactions that a Queue's goroutines make at the same moment as one
-// request. It never waits for more, so a single caller loses no time. The transactions must be
-// independent of each other: all their conditions are evaluated before any of them is executed,
-// and if one fails, each is sent again on its own. Calls that may be for different users are not
-// merged.
+// merger combines small transactions into one request if a Queue's goroutines make them at the same
+// moment. It never waits for more transactions, so a single caller loses no time. The transactions
+// must be independent of each other: all their conditions are evaluated before any of them is
+// executed, and if one fails, each is sent again on its own. Calls that may be for different users
+// are not merged.
 type merger struct {
 	client *sdk.Client
 
 	mu   sync.Mutex
-	open *merged // accepts more transactions
+	open *merged // the request that still accepts more transactions
 }
 
 type merged struct {
@@ -75,7 +75,7 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	case errors.Is(b.err, sdk.ErrUnknownOutcome):
 		return sdk.TxnResult{}, b.err
 	}
-	// Nothing was executed, and the cause may be another caller's transaction.
+	// Nothing was executed, possibly because of another caller's transaction, so send t alone.
 	return m.client.Txn(ctx, t)
 }
 
@@ -84,7 +84,7 @@ func (q *Queue) settleMerged(ctx context.Context, t sdk.Txn) (r sdk.TxnResult, d
 	return outcome.Do(ctx, func() (sdk.TxnResult, error) { return q.merger.txn(ctx, t) })
 }
 
-// add appends t to the open request, and returns that request and the position in it.
+// add appends t to the open request, and returns that request and t's position in it.
 func (m *merger) add(ctx context.Context, t sdk.Txn) (*merged, int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Delays and work times end early in a step, so the model is exact at the end of each step even
-// though leases expire up to 2 s late.
+// These times are chosen so that delays and work times end near the start of a step. The model is
+// therefore exact at the end of each step, even though leases expire up to 2 s late.
 const (
 	stepTime    = 10 * time.Second
 	delayTime   = 12 * time.Second
@@ -85,7 +85,7 @@ func (m *model) in(places ...string) []*job {
 	return jobs
 }
 
-// schedule makes a job claimable after a delay, or a dead letter.
+// schedule makes a job claimable after a delay, or turns it into a dead letter.
 func (j *job) schedule(delay time.Duration) {
 	switch {
 	case j.attempts >= maxAttempts:

@@ -25,7 +25,7 @@ type Message struct {
 }
 
 const (
-	// dedupTime is how long a DedupID is remembered, plus at most dedupGrain.
+	// A DedupID is remembered for between dedupTime and dedupTime + dedupGrain.
 	dedupTime  = 5 * time.Minute
 	dedupGrain = 30 * time.Second
 	// Limits of one transaction. Members allow 128 operations and 1.5 MiB by default.

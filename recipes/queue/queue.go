@@ -19,9 +19,9 @@ var (
 	// ErrNotHeld reports that the claim on an item has ended, for example because its session or
 	// its work time expired.
 	ErrNotHeld = errors.New("queue: item is no longer held")
-	// ErrSettled is the cause of an item's context after Ack or Nack.
+	// ErrSettled is the cause that [Item.Context] reports after Ack or Nack.
 	ErrSettled = errors.New("queue: item was already acked or nacked")
-	// ErrOverdue is the cause of an item's context after the time set by [WithWorkTime].
+	// ErrOverdue is the cause that [Item.Context] reports after the time set by [WithWorkTime].
 	ErrOverdue = errors.New("queue: work time exceeded")
 	// ErrClosed reports that the consumer is closed.
 	ErrClosed = errors.New("queue: consumer is closed")
@@ -94,8 +94,8 @@ func (q *Queue) describe(err error) error {
 	return fmt.Errorf("queue %s: %w", strings.TrimSuffix(q.prefix, "/"), err)
 }
 
-// unresolved reports whether a write should be repeated: the error is transient, or it followed an
-// attempt with an unknown outcome, which only a repetition can clarify.
+// unresolved reports whether a write should be repeated. That is the case if err is transient, or
+// if an attempt had an unknown outcome, which only another attempt can reveal.
 func unresolved(err error) bool {
 	return sdk.IsTransient(err) || errors.Is(err, sdk.ErrUnknownOutcome)
 }

@@ -96,7 +96,8 @@ func empty(t *testing.T, q *queue.Queue) {
 	}
 }
 
-// inTurn checks the order for one consumer that claims faster than its window expires.
+// inTurn checks the delivery order for a single consumer that claims items faster than its cache of
+// ready items expires.
 func inTurn(t *testing.T, c *sdk.Client) {
 	const n = 50
 	q := queue.New(c, "turn")

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// receiveItem returns the item for an assigned claim. It releases the item if its value cannot be
-// read.
+// receiveItem returns the Item for a claim that was assigned to this consumer. It releases the item
+// if its value cannot be read.
 func (c *Consumer) receiveItem(ctx context.Context, claim sdk.KV) (*Item, error) {
 	s, err := decode(claim)
 	if err != nil {

@@ -96,7 +96,7 @@ func (r *rig) compact() {
 	r.is(r.store.Compact(r.Context(), r.set("x", "")), nil)
 }
 
-// stallDispatcher makes an inactive candidate the dispatcher.
+// stallDispatcher makes a candidate that never does any work win the dispatcher's election.
 func (r *rig) stallDispatcher() {
 	s := recipetest.Session(r.T, r.store, sdk.WithTTL(time.Hour))
 	_, err := r.store.Put(r.Context(), "q/keepers/stopped", nil, sdk.WithLease(s.Lease()))

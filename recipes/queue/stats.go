@@ -80,8 +80,8 @@ func (q *Queue) stats(ctx context.Context) (Stats, error) {
 // span is the range of keys from start up to, but not including, end.
 type span struct{ start, end string }
 
-// eachOrphan visits the items that the dispatcher would move out of held/ at revision rev, with
-// their next prefix and state.
+// eachOrphan calls visit for each item that the dispatcher would move out of held/ at revision rev.
+// It passes the prefix to which the item would move, and the item's new state.
 func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV, place string, s state)) error {
 	spans, err := q.orphanSpans(ctx, rev)
 	if err != nil {
@@ -120,8 +120,8 @@ func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV,
 	return nil
 }
 
-// orphanSpans returns the parts of held/ that belong to no lease marker, or are offers to absent
-// consumers.
+// orphanSpans returns the key ranges under held/ that belong to no existing lease marker, and the
+// ranges that hold offers to consumers whose key under present/ is gone.
 func (q *Queue) orphanSpans(ctx context.Context, rev int64) ([]span, error) {
 	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
 		sdk.OpGet(q.key(marks), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithRev(rev)),

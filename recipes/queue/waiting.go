@@ -18,7 +18,7 @@ import (
 type waitSlots struct {
 	taken     map[string]chan assignment // slots that have received nothing yet
 	last      int
-	listening bool // listen is running
+	listening bool // Consumer.listen is running
 	heard     int64
 	served    time.Time // when a waiter last received an item
 }
@@ -35,8 +35,8 @@ const (
 	takeoverDelay        = time.Second
 	takeoverDelayPerSlot = 20 * time.Millisecond
 	// busyTime is how long a consumer is assumed to be alive after it has received an item. During
-	// that time it waits at a regular slot instead of a standby slot, so a busy consumer need not
-	// accept each item with an extra write.
+	// that time it waits at a regular slot. Later it waits at a standby slot, where it must accept
+	// each item with an extra write.
 	busyTime = time.Second
 )
 
@@ -72,7 +72,7 @@ func (c *Consumer) await(ctx context.Context, n int, first bool) ([]*Item, error
 	return some, nil
 }
 
-// beginWait allocates a slot and puts its key.
+// beginWait allocates a wait slot and writes the slot's key to the store.
 func (c *Consumer) beginWait(ctx context.Context, first bool) (w wait, err error) {
 	if w.presence, err = c.awaitPresence(ctx); err != nil {
 		return w, err
@@ -162,7 +162,7 @@ func (c *Consumer) collect(w wait, h assignment) (sdk.KV, error) {
 	return h.claim, h.err
 }
 
-// addSlot allocates a slot without putting its key.
+// addSlot allocates a wait slot in memory, without writing the slot's key to the store.
 func (c *Consumer) addSlot(first bool) (slot string, over <-chan assignment, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,14 +7,14 @@
 // # Permissions
 //
 // The services make all requests with the call's context, which a member executes with the caller's
-// permissions. A caller can therefore do only what it could do with the keys directly. The marks
-// described below are written, and abandoned keys deleted, in the name of the waiter's user.
-// Writing or deleting a mark requires permission to write its key.
+// permissions. A caller can therefore do only what it could do with the keys directly. A member
+// also acts as the waiter's user when it writes the marks described below and when it deletes
+// abandoned keys. Writing or deleting a mark requires permission to write the waiter's key.
 //
 // A call that waits at a member has its user's current permissions, so other changes of users and
 // roles do not affect it. It fails within about a second if its user loses the permission, is
-// deleted or gets another password. The member then withdraws the key that the call wrote, as root.
-// This is the only thing that the services do with permissions other than the caller's.
+// deleted or gets another password. The member then acts as root to withdraw the call's key. This
+// is the only thing that the services do with permissions other than the caller's.
 //
 // # Guarantees
 //
@@ -26,14 +26,14 @@
 // # Abandoned calls
 //
 // The key of a waiting call is attached to the caller's lease. A member that stops withdraws its
-// waiters. A member also keeps a mark under _muster/waiting/ for each waiting call, on a 5 s lease.
-// If it is killed, frozen or cut off, [Sweep] on the other members deletes the keys whose marks
-// have expired. The key of a call without a lease needs no mark: it waits on a 5 s lease, as in
-// package lock.
+// waiters. For each waiting call, a member also keeps a mark: a key under _muster/waiting/ on a 5 s
+// lease. If the member is killed, frozen or cut off, [Sweep] on the other members deletes the keys
+// whose marks have expired. The key of a call without a lease needs no mark: it waits on a 5 s
+// lease, as in package lock.
 //
-// Calls with the same lease share one key. Of two such calls, either keeps its place when the other
-// gives up. With more, or if both arrive within moments of each other, the remaining calls may have
-// to rejoin the queue at its end.
+// Calls with the same lease share one key. If there are two such calls and one gives up, the other
+// keeps its place. If there are more, or if the two arrive within moments of each other, the
+// remaining calls may have to rejoin the queue at its end.
 //
 // etcd's client-side mutex and members of earlier releases adopt an existing key without writing
 // it, so a key at the front of the queue may be held even though its call was abandoned. An
@@ -41,18 +41,19 @@
 // these cases:
 //
 //   - It reaches the front before its mark has expired.
-//   - Its user lost the permission, and the key reached the front, or its member was killed, before
-//     it was withdrawn.
+//   - Its user lost the permission, and before the key could be withdrawn, it reached the front or
+//     its member was killed.
 //   - The key has no mark, and its member was killed or its user lost the permission; the call then
 //     fails only at its turn. There is no mark if the store was full, the key is longer than 4 KiB,
 //     or authentication is enabled and a member still runs an earlier release.
-//   - It is at the front when its member withdraws it, and another call has shared it, or the
-//     member was suspended or needed more than a second (5 s if the key never waited).
+//   - It is at the front when its member tries to withdraw it, and one of these is true: another
+//     call has shared the key, the member was suspended, or the withdrawal took more than a second
+//     (5 s if the key never waited).
 //
-// Two races remain, both as in etcd. A running member deletes the key of a call that gives up just
-// as it is granted; a retry through etcd's mutex or an earlier release that overtakes this deletion
-// loses its key. And etcd's client-side Campaign does not check its key after waiting, so it does
-// not notice that a key that it adopted was withdrawn. Use a new lease for such retries.
+// Two races remain, as in etcd. First, if a call gives up just as it is granted, its member deletes
+// the key. A retry through etcd's mutex or an earlier release may adopt the key just before, and so
+// lose it. Second, etcd's client-side Campaign does not check its key after waiting, so it misses
+// the withdrawal of an adopted key. Use a new lease for such retries.
 //
 // Errors have etcd's texts. A missing lease has the code NotFound, as in the KV service; etcd's
 // services return Unknown.

@@ -109,7 +109,7 @@ func (s *electionServer) Observe(r *v3electionpb.LeaderRequest, to grpc.ServerSt
 			return toGRPCError(err)
 		}
 		if e.Leader == nil {
-			continue // etcd does not report vacancies
+			continue // etcd does not report that an election has no leader
 		}
 		e.Leader.Value = nil // free the value; describe reads it again within the memory budget
 		l, err := describe(ctx, c, *e.Leader)

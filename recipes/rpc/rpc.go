@@ -35,8 +35,9 @@ func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client
 	v3electionpb.RegisterElectionServer(r, &electionServer{client: client})
 }
 
-// enter waits until a remote caller's key is first in its queue. It keeps the caller's lease alive
-// meanwhile, or grants one if lease is zero. A failed call leaves neither a key nor a new lease.
+// enter waits until a remote caller's key is first in its queue, and keeps the caller's lease alive
+// meanwhile. If lease is zero, it grants a new lease. A failed call leaves neither a key nor a new
+// lease.
 func enter(
 	ctx context.Context, c *sdk.Client, grants *waitqueue.Grants, name []byte, lease int64, value []byte, campaign bool,
 ) (*waitqueue.Waiter, int64, error) {

@@ -29,8 +29,8 @@
 // # Failures
 //
 // A waiter whose ctx ends leaves the queue. A holder that dies loses the lock when its lease ends.
-// If a holder's session is lost, [Lock.Context] ends first. A request with an unknown outcome is
-// retried and never creates a second key.
+// If a holder's session is lost, [Lock.Context] ends before its lease does. A request with an
+// unknown outcome is retried and never creates a second key.
 //
 // # Concurrency
 //

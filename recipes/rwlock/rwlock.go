@@ -14,7 +14,7 @@ var (
 	ErrLocked = errors.New("rwlock: held by another client")
 	// ErrNotHeld reports that the lock has been lost or released.
 	ErrNotHeld = errors.New("rwlock: no longer held")
-	// ErrUnlocked is the cause of a lock's context after Unlock.
+	// ErrUnlocked is the cause that [Lock.Context] reports after Unlock.
 	ErrUnlocked = errors.New("rwlock: unlocked")
 )
 
@@ -23,8 +23,8 @@ var errorSet = waitqueue.ErrorSet{Recipe: "rwlock", Lost: ErrNotHeld, Left: ErrU
 // An Option configures a Mutex.
 type Option struct{ apply func(*Mutex) }
 
-// WithEpoch sets the epoch of fencing tokens. After each restore that does not raise the revision,
-// increment it in all clients.
+// WithEpoch sets the epoch of fencing tokens. Increment the epoch in all clients each time the
+// cluster is restored from a backup without raising its revision.
 func WithEpoch(epoch int64) Option { return Option{func(m *Mutex) { m.epoch = epoch }} }
 
 // A Mutex is a named reader/writer lock.
@@ -92,9 +92,10 @@ func (m *Mutex) enter(
 type Lock struct{ held *waitqueue.Held }
 
 // Context returns a context for the protected work, which ends when the lock can no longer be
-// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, which precedes the expiry
-// of the lease, ErrUnlocked after Unlock, or ErrNotHeld if the key is deleted. Losing permission to
-// read the key also ends it, but possibly only when the key next changes.
+// relied on. Its cause is ErrUnlocked after Unlock, ErrNotHeld if the key is deleted, or
+// sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
+// expires. The context also ends if the client loses permission to read the key, but possibly not
+// until the key next changes.
 func (l *Lock) Context() context.Context { return l.held.Context() }
 
 // Token returns a fencing token. A writer's token is greater than those of all earlier holders, and

@@ -19,7 +19,7 @@ var (
 	ErrLimit = errors.New("semaphore: wrong limit")
 	// ErrNotHeld reports that the permits have been lost or released.
 	ErrNotHeld = errors.New("semaphore: permits are no longer held")
-	// ErrReleased is the cause of a permit's context after Release.
+	// ErrReleased is the cause that [Permit.Context] reports after Release.
 	ErrReleased = errors.New("semaphore: permits released")
 )
 
@@ -28,7 +28,7 @@ var errorSet = waitqueue.ErrorSet{Recipe: "semaphore", Lost: ErrNotHeld, Left: E
 // A Semaphore is a named pool of permits.
 type Semaphore struct {
 	session *sdk.Session
-	name    string // the key of the limit
+	name    string // the key that stores the limit
 	prefix  string // prefix of the wait queue
 	limit   int
 }
@@ -111,9 +111,11 @@ func (s *Semaphore) mayFreePermits(e sdk.Event) bool {
 
 // view is the state of a waiter at one revision.
 type view struct {
-	limit   int
-	served  bool   // the waiter holds its permits
-	next    bool   // all earlier keys hold permits, or may have under an earlier limit
+	limit  int
+	served bool // the waiter holds its permits
+	// next is set if the waiter is next in line: all earlier keys hold their permits, or may have
+	// got them under an earlier limit.
+	next    bool
 	last    bool   // the waiter has no successor
 	resized bool   // the limit was changed after the waiter joined
 	ahead   string // key of the waiter's predecessor
@@ -145,15 +147,16 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 			return view{}, err
 		}
 		if v.limit > window {
-			window = v.limit // each holder has at least one permit, so this covers all holders
+			// each holder has at least one permit, so this many keys include all holders
+			window = v.limit
 			continue
 		}
 		if len(r.Results[1].Get.KVs) == 0 {
 			return view{}, waitqueue.ErrGone
 		}
 		if ahead, ok := r.Results[3].Get.First(); ok {
-			// A predecessor without a lease has no owner that would rewrite it when it gets its
-			// permits, so do not wait for that write.
+			// A waiter normally sleeps until its predecessor gets its permits and rewrites its key.
+			// A key without a lease has no owner that would rewrite it, so do not wait for that.
 			v.ahead, v.next = ahead.Key, ahead.CreateRevision < stored.ModRevision || ahead.Lease == 0
 		}
 		front := r.Results[2].Get
@@ -162,9 +165,10 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 	}
 }
 
-// serve assigns permits in order of arrival to determine whether the caller's key gets its permits.
-// A key without a lease, such as the limit of a nested semaphore, counts as a permanent holder.
-// Such keys cause an error only if they leave too few permits for this request.
+// serve determines whether the caller's key gets its permits, by assigning permits to the keys in
+// order of arrival. A key without a lease, such as the key that stores the limit of a nested
+// semaphore, counts as a permanent holder. Such keys cause an error only if they leave too few
+// permits for this request.
 func (v *view) serve(front []sdk.KV, own string, want int) error {
 	left, attainable := v.limit, v.limit
 	for _, kv := range front {
@@ -213,9 +217,10 @@ func (s *Semaphore) storeLimit(ctx context.Context) error {
 type Permit struct{ held *waitqueue.Held }
 
 // Context returns a context for the protected work, which ends when the permits can no longer be
-// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, which precedes the expiry
-// of the lease, ErrReleased after Release, or ErrNotHeld if the key is deleted. Losing permission
-// to read the key also ends it, but possibly only when the key next changes.
+// relied on. Its cause is ErrReleased after Release, ErrNotHeld if the key is deleted, or
+// sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
+// expires. The context also ends if the client loses permission to read the key, but possibly not
+// until the key next changes.
 func (p *Permit) Context() context.Context { return p.held.Context() }
 
 // Token returns a token that increases in the order in which permits were requested. Its epoch is 0.

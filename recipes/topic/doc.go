@@ -34,9 +34,10 @@
 //
 // A subscriber needs one watch. It reads keys only if it starts with the oldest message or falls
 // behind a compaction. A publication has up to 100 messages and takes one transaction. When
-// publishers compete, one of them appends the publications of all, which takes little more than one
-// transaction each. Publications of more than 30 messages or 16 KiB retry until they succeed.
-// Publish calls on one Topic are serialized.
+// publishers compete, one of them appends the publications of all, so each publication still takes
+// little more than one transaction. A publication of more than 30 messages or 16 KiB is not
+// combined with others, and is retried until it succeeds. Publish calls on one Topic are
+// serialized.
 //
 // # Failures
 //
@@ -44,8 +45,8 @@
 //     lost nor duplicated.
 //   - If a member or the connection is lost, a subscription continues on another member without
 //     gaps or duplicates.
-//   - If the store is restored or replaced, a running subscription, or one that starts with
-//     [FromMessage], yields a gap of unknown size and continues in the new store. Numbers, and
+//   - If the store is restored or replaced, a running subscription yields a gap of unknown size and
+//     continues in the new store. So does one that starts with [FromMessage]. Sequence numbers, and
 //     possibly messages, repeat after that gap. Cursors are restored together with the messages;
 //     one that is ahead of the store fails with [ErrAhead].
 //

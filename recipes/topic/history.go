@@ -36,12 +36,12 @@ func (s *subscription) checkHistory() error {
 const minRestoredRevision = 1_000_000_000
 
 // checkNumbering detects a restore when the subscription's position has no history ID. It returns
-// errNewHistory if the last delivered sequence number now belongs to a newer message. If that
-// message was trimmed, it returns errNewHistory if the revisions suggest a restore and no other gap
-// will be reported.
+// errNewHistory if the last delivered sequence number now belongs to a newer message. If the
+// message with that number was trimmed, only the revisions can suggest a restore. It then returns
+// errNewHistory if they do, unless the subscriber will be told of a gap anyway.
 //
-// last is the tail's sequence number, tailRev is the tail's mod revision, and rev is the revision
-// at which the tail was read.
+// The parameters describe the tail: last is its sequence number, tailRev is its mod revision, and
+// rev is the revision at which it was read.
 func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev int64) error {
 	if s.seq <= 0 {
 		return nil
@@ -57,7 +57,8 @@ func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev in
 		}
 		return nil
 	}
-	// The next message normally has a later revision, so that alone is no sign of a restore.
+	// The next message normally has a later revision, so that alone is no sign of a restore. Its
+	// revision must also be as high as those after a restore.
 	maybeRestored := ok && s.wasRecreated(kv.CreateRevision) && kv.CreateRevision >= minRestoredRevision
 	if s.unproven && (maybeRestored || last == s.seq && s.wasRecreated(tailRev)) {
 		return errNewHistory

@@ -18,11 +18,12 @@ import (
 
 // Publishers that compete do not retry against each other. Each puts an entry under inbox/, and the
 // one that finds the inbox empty appends all entries to the log in one transaction (sequence.go).
-// The others watch for their receipt. Any publisher may do that work, since the transaction is
-// conditional, so one that dies delays the others only by takeoverDelay.
+// The others each watch for a receipt, a key that reports the entry's outcome. Any publisher may
+// append the entries, since the transaction is conditional. A publisher that dies therefore delays
+// the others only by takeoverDelay.
 
 const (
-	// Larger publications do not go through the inbox.
+	// Publications that exceed these limits do not go through the inbox.
 	maxEntryValues = 30
 	maxEntryBytes  = 16 << 10
 
@@ -31,9 +32,9 @@ const (
 	crowdedTime = time.Second
 	// entryTTL bounds how long the entry of a publisher that has died stays in the store.
 	entryTTL = 10 * time.Second
-	// takeoverDelay is how long a publisher waits for another publisher to append its entry before
-	// it does so itself. It waits takeoverDelayPerEntry longer for each entry in the inbox, so that
-	// the publishers do not all take over at once.
+	// takeoverDelay is how long a publisher waits for another publisher to move its entry to the
+	// log. After that, it moves the entry itself. It waits takeoverDelayPerEntry longer for each
+	// entry in the inbox, so that the publishers do not all take over at once.
 	takeoverDelay         = 250 * time.Millisecond
 	takeoverDelayPerEntry = 20 * time.Millisecond
 	// withdrawTime bounds the time spent on determining an entry's outcome.
@@ -134,8 +135,9 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	return 0, err
 }
 
-// awaitReceipt waits for the receipt of the entry with the given ID and returns its sequence
-// number, or 0 if the outcome is unknown. entries is the size of the inbox after the entry was put.
+// awaitReceipt waits for the receipt of the entry with the given ID. It returns the sequence number
+// in the receipt, or 0 if the outcome is unknown. The parameter entries is the number of entries
+// that the inbox had after this one was put.
 func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, entryTTL/2)
 	var watching sync.WaitGroup

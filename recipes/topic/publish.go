@@ -26,7 +26,8 @@ type tail struct {
 	// Cut is the sequence number of the first message that remains after trimming by count and
 	// size.
 	Cut int64 `json:"cut"`
-	// Marks records the byte offsets of some messages, so that trimming by size needs no reads.
+	// Marks records the cumulative byte offsets of some messages, so that trimming by size needs no
+	// reads.
 	Marks []mark `json:"marks,omitempty"`
 }
 
@@ -94,7 +95,8 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 				e.direct, err = true, nil
 			}
 		} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {
-			// The first conflict only shows that another client has published since the last call.
+			// The first conflict is no sign of contention: it only shows that another client has
+			// published since the last call.
 			if conflicts++; conflicts > 1 {
 				t.crowded = time.Now()
 			}
@@ -127,7 +129,8 @@ func (t *Topic) advance(next tail, record []byte) []sdk.Op {
 	return ops
 }
 
-// recordTail records the tail as it was read at a revision. kv is empty if there is none.
+// recordTail remembers the tail that was read at revision rev. kv is empty if the topic has no tail
+// yet.
 func (t *Topic) recordTail(kv sdk.KV, rev int64) (err error) {
 	var now tail
 	if kv.Key != "" {
@@ -157,7 +160,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 			sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithCountOnly()),
 		},
 	}
-	if e.fitsInbox() { // yield to the inbox, or its entries could starve
+	if e.fitsInbox() { // let entries in the inbox go first, or they could starve
 		txn.If = append(txn.If, sdk.CmpCreate(t.inbox(), "=", 0).WithPrefix())
 	}
 	for i, v := range e.Values {

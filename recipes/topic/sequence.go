@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxOps is the maximum number of operations for entries in a transaction, not counting those
-	// for the tail.
+	// maxOps limits the operations that one transaction uses to move entries from the inbox to the
+	// log. The operations that update the tail are not counted.
 	maxOps = 120
 	// maxEntries is the maximum number of entries in a transaction. Each needs at least three
 	// operations: a message, a receipt and a deletion.
@@ -34,8 +34,8 @@ type round struct {
 }
 
 // sequence moves entries from the front of the inbox to the log until it has moved the entry with
-// the given ID. It returns the sequence number of that entry's last message. gone reports that the
-// entry had already left the inbox.
+// the given ID. It returns the sequence number of that entry's last message. The result gone is
+// true if the entry had already left the inbox.
 func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, err error) {
 	look := []sdk.Op{
 		sdk.OpGet(t.prefix + "tail"),
@@ -62,7 +62,9 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 		next.txn.Else = look
 		last := r
 		if r, err = t.client.Txn(ctx, next.txn); errors.Is(err, sdk.ErrLeaseNotFound) && !alone {
-			r, err, alone = last, nil, true // the lease of another publisher's messages has ended
+			// The lease of another publisher's messages may have ended, so retry with only the
+			// caller's entry.
+			r, err, alone = last, nil, true
 			continue
 		}
 		if outcome.TooLarge(err) && len(next.receipts) > 1 {
@@ -86,7 +88,7 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 }
 
 // plan builds the transaction for as many of the waiting entries as fit. It skips entries that it
-// cannot decode; their publishers append those themselves.
+// cannot decode; each of those is appended by its own publisher.
 func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 	r.tail, r.txn.If = t.tail, t.tailUnchanged()
 	nonce := rand.Uint32()

@@ -49,7 +49,8 @@ type subscription struct {
 	rev     int64  // revision of message seq
 	next    int64  // revision to watch from; 0 means the current revision
 	history string // history ID that the fields above belong to; "" if unknown
-	// unproven is set while the subscription is still at a start position that had no history ID.
+	// unproven is set if the start position had no history ID, so that a restore cannot be ruled
+	// out. It is cleared when the first message or gap is yielded.
 	unproven bool
 }
 
@@ -166,10 +167,11 @@ func (s *subscription) deliver(kv sdk.KV) error {
 	return nil
 }
 
-// wasRecreated reports whether the topic was deleted and created again. rev is the revision of a
-// message whose sequence number is at most s.seq. A message at s.rev+1 is no evidence of a new
-// topic, because the deletion would have needed a revision in between. Such a message is normal
-// when a gap ends within a batch, since s.rev is then the revision before the batch.
+// wasRecreated reports whether the topic was deleted and created again. The parameter rev is the
+// revision of a message whose sequence number is at most s.seq, so normally rev <= s.rev. But rev
+// == s.rev+1 is no evidence of a new topic, because the deletion would have needed a revision in
+// between. That value is normal when a gap ends within a batch, since s.rev is then the revision
+// before the batch.
 func (s *subscription) wasRecreated(rev int64) bool { return rev > s.rev+1 }
 
 func (s *subscription) gap(seq, missed, rev int64) error {

@@ -112,7 +112,7 @@ func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
 
 func (t *Topic) cursor(name string) string { return t.prefix + "cursors/" + name }
 
-// log returns the key of message seq without its nonce.
+// log returns the key of the message with sequence number seq, without the nonce at its end.
 func (t *Topic) log(seq int64) string { return fmt.Sprintf("%slog/%016x", t.prefix, seq) }
 
 // key returns the key of a message. The nonce lets a publisher recognize its own message.

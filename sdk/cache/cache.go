@@ -53,11 +53,11 @@ type Cache struct {
 	// snapshot of it.
 	keys     *btree.Map[string, sdk.KV]
 	changed  bool             // keys has changed since the last view was published
-	identity binding.Identity // cluster identity at the last listing
+	identity binding.Identity // the cluster's identity when all keys were last loaded
 
 	mu struct {
 		sync.Mutex
-		view *View         // nil until the first listing
+		view *View         // nil until the keys are first loaded
 		next chan struct{} // closed when view is replaced
 	}
 }
@@ -90,7 +90,7 @@ func (c *Cache) Staleness() time.Duration { return c.feed.Staleness() }
 // Err returns the error that keeps the view from being current, or nil if none is known.
 func (c *Cache) Err() error { return c.feed.Err() }
 
-// View returns the latest view, or nil before the first listing. It does not block.
+// View returns the latest view, or nil if the keys have not been loaded yet. It does not block.
 func (c *Cache) View() *View {
 	v, _ := c.state()
 	return v
@@ -102,8 +102,8 @@ func (c *Cache) state() (*View, <-chan struct{}) {
 	return c.mu.view, c.mu.next
 }
 
-// progressDelay is how long await waits for an event before it starts to request progress, with
-// backoff.
+// progressDelay is how long await waits for an event before it asks the watch for a progress
+// notification. It then repeats the request with backoff.
 const progressDelay = 20 * time.Millisecond
 
 // Wait blocks until there is a view at revision rev or later and returns it, or returns ctx's
@@ -125,8 +125,8 @@ func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
 	return v, nil
 }
 
-// await waits until check reports done, the feed fails permanently, or ctx ends. check also returns
-// a channel that is closed when its result may have changed.
+// await waits until the function check returns true, the feed fails permanently, or ctx ends. check
+// also returns a channel that is closed when its result may have changed.
 func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan struct{})) error {
 	backoff := retry.Backoff{First: progressDelay, Max: time.Second}
 	timer := time.NewTimer(backoff.Next())

@@ -83,7 +83,8 @@ func TestCache(t *testing.T) {
 		c := open(t, cache.Config{Client: client, Prefix: "still/"})
 		wait(t, c, 0)
 		rev := put(t, client, "elsewhere", "x")
-		// Use a deadline below 30 s, after which an idle watch would request progress anyway.
+		// Keep the deadline below 30 s, because after 30 s an idle watch would request a progress
+		// notification anyway.
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		if v, err := c.Wait(ctx, rev); err != nil || v.Len() != 0 {

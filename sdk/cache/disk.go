@@ -33,7 +33,7 @@ type diskCache struct {
 	lastConfirmed func() time.Time
 	keys          *Cache // the keys to save; this Cache runs no feed
 
-	readErr  error                 // why the file was moved aside at the start
+	readErr  error                 // why the file was unusable, and renamed, at startup
 	writeErr atomic.Pointer[error] // why the last write failed
 
 	mu struct { // held while the file is written
@@ -44,7 +44,8 @@ type diskCache struct {
 	}
 }
 
-// openFile loads Config.File into m and returns the mirror that the feed must update.
+// openFile loads Config.File into m. It returns the mirror that the feed must update, which keeps
+// both m and the keys to be saved up to date.
 func (f *Feed) openFile(m Mirror) Mirror {
 	own, isCache := m.(mirror)
 	if !isCache {
@@ -129,15 +130,16 @@ func (k *diskCache) read() (cachefile.Head, []sdk.KV, bool) {
 	return head, keys, true
 }
 
-// save writes the file if it is outdated. If end is true, the feed is closing, and the rate limit
-// does not apply.
+// save writes the file if it is outdated. If the parameter end is true, the feed is closing, and
+// the rate limit does not apply.
 func (k *diskCache) save(end bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	at := k.lastConfirmed() // read first, so that the view is at least this recent
+	// get the time before the view, so that the view is at least this recent
+	at := k.lastConfirmed()
 	view := k.keys.View()
 	if view == nil || view.fromFile {
-		return // the store has not been listed yet
+		return // the keys have not been loaded from the store yet
 	}
 	changed := k.mu.view == nil || k.mu.view.keys != view.keys
 	due := changed || at.Sub(k.mu.at) >= confirmEvery || end && at.After(k.mu.at)

@@ -31,12 +31,12 @@ type Config struct {
 	Logger *slog.Logger
 	// PingInterval is how often the feed checks that the store is reachable.
 	PingInterval time.Duration
-	// MinBackoff and MaxBackoff bound the jittered wait after a failed listing.
+	// MinBackoff and MaxBackoff bound the jittered wait after a failed attempt to load the keys.
 	MinBackoff, MaxBackoff time.Duration
 	// File, if set, is the path at which the cache is saved, readable only by its owner. A new
-	// cache serves the file's content until it has listed the store. A file that is damaged or
-	// belongs to another prefix is moved aside. The directory must exist, and caches must not share
-	// a file.
+	// cache serves the file's content until it has loaded the keys from the store. A file that is
+	// damaged or belongs to another prefix is moved aside. The directory must exist, and caches
+	// must not share a file.
 	File string
 	// MaxAge is the age beyond which File is ignored at startup.
 	MaxAge time.Duration
@@ -111,10 +111,11 @@ type Feed struct {
 	mirror Mirror
 	file   *diskCache // nil without a file
 
-	// the client's cluster binding; with Config.Source, a binding that never changes
+	// binding tracks which cluster the client is talking to. With Config.Source it never changes.
 	binding  *binding.Binding
 	observer HistoryObserver // nil if the mirror does not implement it
-	// the mirror if it is a Cache, or else the keys saved to the file; may be nil
+	// keys is the mirror itself if that is a Cache. Otherwise it is a separate Cache of the keys
+	// that are saved to the file, or nil.
 	keys *Cache
 	// cluster identity of the mirror's state; used only by the run goroutine
 	identity binding.Identity
@@ -122,7 +123,7 @@ type Feed struct {
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 	resync   chan struct{} // requests a full listing
-	progress chan struct{} // requests the watch's progress
+	progress chan struct{} // requests a progress notification from the watch
 
 	mu struct { // written by run and ping, read by Staleness
 		sync.Mutex
@@ -273,7 +274,8 @@ var (
 	errReplaced = errors.New("the cluster was restored or replaced")
 )
 
-// list replaces the mirror's state and returns the epoch that the state belongs to.
+// list loads all keys into the mirror, replacing its state. It returns the epoch that the new state
+// belongs to, that is, the period during which the client stays with the same cluster.
 func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	select {
 	case <-f.resync: // this listing satisfies any pending resync request
@@ -340,13 +342,14 @@ func (f *Feed) follow(ctx context.Context, epoch *binding.Epoch) error {
 	}
 }
 
-// maxCoalesced bounds the batches committed together, so that a flood can't hold back the first
-// change.
+// maxCoalesced limits how many watch batches are committed together, so that a flood of changes
+// cannot delay the commit of the first one indefinitely.
 const maxCoalesced = 256
 
 var errWatchEnded = errors.New("watch ended without an error")
 
-// applyBurst applies an item and those queued behind it as one change of the mirror.
+// applyBurst applies one result of the watch, and the results queued behind it, as a single change
+// of the mirror.
 func (f *Feed) applyBurst(it item, ok bool, items <-chan item) error {
 	old := f.rev()
 	rev := old
@@ -356,7 +359,8 @@ func (f *Feed) applyBurst(it item, ok bool, items <-chan item) error {
 			rev = max(rev, it.batch.Header.Revision)
 		}
 		for _, ev := range it.batch.Events {
-			// The batch's header may be ahead of its last event while the member catches up.
+			// Use the event's revision: while the watch catches up, the batch's header may be ahead
+			// of its last event.
 			rev = max(rev, ev.KV.ModRevision)
 			f.mirror.Apply(ev)
 		}

@@ -9,12 +9,14 @@ import (
 )
 
 const (
-	// minSilence is the shortest time without any ping result after which a feed is stale. Pings
-	// stop when the process is suspended.
+	// minSilence is the minimum time that must pass without any ping result before the feed counts
+	// as stale. Pings stop when the process is suspended.
 	minSilence = 15 * time.Second
-	// stuckAfter is how long a watch may stall behind the store before the prefix is listed again.
+	// stuckAfter is how long a watch may lag behind the store without advancing before all keys are
+	// loaded again.
 	stuckAfter = 30 * time.Second
-	// minLag is the shortest time that a watch is given to reach a revision that a ping reported.
+	// minLag is the minimum time that a watch gets to reach the revision that a ping reported.
+	// After that, the watch counts as lagging.
 	minLag = 2 * time.Second
 )
 
@@ -30,8 +32,8 @@ type freshness struct {
 	feedErr, pingErr error
 	confirmed        time.Time // when the mirror was last known to be current
 
-	// target is the revision that a ping reported at targetAt, or 0 once the watch has reached it.
-	// behind is set if the watch takes too long to reach target.
+	// target is the revision that a ping reported at time targetAt, or 0 once the watch has reached
+	// that revision. The field behind is set if the watch takes too long to reach it.
 	target   int64
 	targetAt time.Time
 	behind   bool
@@ -49,7 +51,7 @@ func (s *freshness) confirm(at time.Time) {
 	}
 }
 
-// listed records a listing that began at start.
+// listed records that all keys were loaded, by a read that began at the given time.
 func (s *freshness) listed(epoch *binding.Epoch, rev int64, start time.Time) {
 	s.epoch, s.rev, s.advanced = epoch, rev, time.Now()
 	s.feedOK, s.feedErr, s.target, s.behind = true, nil, 0, false
@@ -147,7 +149,7 @@ func (f *Feed) ping(ctx context.Context) {
 	}
 }
 
-// recordPing records the result of a ping that began at start. The parameter before holds the
+// recordPing records the result of a ping that began at the given time. The first argument is the
 // feed's state at that time.
 func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err error) {
 	log := f.cfg.Logger
@@ -185,6 +187,7 @@ func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err err
 		f.Ask()
 	}
 	if f.binding.Current().ID != s.epoch.ID {
-		signal(f.resync) // an upgrade has supplied the history ID, which the mirror needs
+		// the cluster was upgraded and now reports a history ID, which the mirror needs
+		signal(f.resync)
 	}
 }

@@ -14,9 +14,10 @@ import (
 )
 
 var (
-	// ErrNoValue reports that the key of a [Value] without a default does not exist.
+	// ErrNoValue reports that the key of a [Value] does not exist and that the Value has no
+	// default.
 	ErrNoValue = errors.New("cache: key does not exist")
-	// ErrInvalidValue reports that the key of a [Value] failed to decode or to validate.
+	// ErrInvalidValue reports that the content of a [Value]'s key failed to decode or to validate.
 	ErrInvalidValue = errors.New("cache: invalid value")
 )
 

@@ -24,8 +24,8 @@ type Leases struct {
 	}
 }
 
-// slot is an expiry time on the local clock. It only selects a candidate lease, whose remaining
-// time the server confirms.
+// slot is an expiry time on the local clock. It is used only to find a lease that might be reused;
+// the server is then asked how much time that lease really has left.
 type slot struct {
 	grain time.Duration
 	end   time.Duration // offset from Leases.begun
@@ -38,8 +38,8 @@ func New(c *sdk.Client) *Leases {
 	return l
 }
 
-// Lease returns a lease that expires after at least d and at most about d + grain. It reuses a
-// lease only if the server reports that at least d remains.
+// Lease returns a lease whose remaining time is between d and about d + grain. It reuses a lease
+// only if the server reports a remaining time of at least d.
 func (l *Leases) Lease(ctx context.Context, d, grain time.Duration) (int64, error) {
 	now := time.Since(l.begun)
 	s := slot{grain, (now+d)/grain*grain + grain}

@@ -31,10 +31,11 @@ type work struct {
 	err  error
 }
 
-// Do calls try at least once, and retries until it succeeds, fails permanently, or the channel over
-// is closed. If ctx ends first, Do returns the context's error, but waits at least one second. The
-// operation then continues in the background, and a later call waits for the same operation. The
-// context passed to try is never canceled, so try must set its own timeout.
+// Do calls try at least once, and retries until try succeeds or fails permanently, or until the
+// channel named over is closed. If ctx ends first, Do returns the context's error, but not before
+// it has waited one second. The operation then continues in the background, and a later call waits
+// for the same operation. The context passed to try is never canceled, so try must set its own
+// timeout.
 func (d *Finalizer) Do(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
 	waiting, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
@@ -47,7 +48,8 @@ func (d *Finalizer) Do(ctx context.Context, over <-chan struct{}, try func(conte
 	}
 }
 
-// Detach is like Do for a caller that has already waited until ctx ended. It returns at once.
+// Detach starts the operation as Do does, but returns at once. It is for a caller that has already
+// waited until ctx ended.
 func (d *Finalizer) Detach(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
 	d.begin(ctx, over, try)
 	return stillTrying(ctx)

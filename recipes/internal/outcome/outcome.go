@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Do retries call while its outcome is unknown or the member is overloaded, until ctx ends. If
-// doubt is true, an earlier attempt may have been executed. The result may then come from a
-// duplicate request, and any error also matches sdk.ErrUnknownOutcome.
+// Do calls the given function again while its outcome is unknown or the member is overloaded, until
+// ctx ends. If doubt is true, an earlier attempt may have been executed. The result may then come
+// from a duplicate request, and any error also matches sdk.ErrUnknownOutcome.
 func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, err error) {
 	backoff := newBackoff(10 * time.Millisecond)
 	for {
@@ -37,8 +37,9 @@ func uncertain(doubt bool, err error) error {
 	return fmt.Errorf("%w: then %w", sdk.ErrUnknownOutcome, err)
 }
 
-// Txn is Do for a transaction. If doubt is true, failed compares may be the effect of an earlier
-// attempt: the caller must not conclude that nothing was written.
+// Txn runs a transaction with the retries of [Do]. If doubt is true, the comparisons may have
+// failed because an earlier attempt succeeded, so the caller must not conclude that nothing was
+// written.
 func Txn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
 	return Do(ctx, func() (sdk.TxnResult, error) { return c.Txn(ctx, t) })
 }

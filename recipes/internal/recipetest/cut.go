@@ -36,10 +36,11 @@ func Cuttable(cluster *mustertest.Cluster) (*sdk.Client, *Cut) {
 	}}), c
 }
 
-// AtRequest drops the next request that contains text.
+// AtRequest cuts the client off at its next request that contains the given text, and drops that
+// request.
 func (c *Cut) AtRequest(text string) { c.request.Store(&text) }
 
-// AtResponse drops the next message from the server.
+// AtResponse cuts the client off at the next message from the server, and drops that message.
 func (c *Cut) AtResponse() { c.answer.Store(true) }
 
 // Await returns once the client is cut off.

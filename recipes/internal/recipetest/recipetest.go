@@ -69,8 +69,8 @@ func AwaitKeys(t *testing.T, c *sdk.Client, name string, n int64) {
 	}
 }
 
-// Lossy returns a client that loses responses. While lose is positive, each read decrements it and
-// breaks the connection.
+// Lossy returns a client that loses responses. While the counter lose is positive, each read from
+// the connection decrements the counter and breaks the connection.
 func Lossy(cluster *mustertest.Cluster) (c *sdk.Client, lose *atomic.Int32) {
 	lose = new(atomic.Int32)
 	return cluster.Open(sdk.Config{Dial: func(ctx context.Context, addr string) (net.Conn, error) {

@@ -63,8 +63,8 @@ func LoseResponse(send func() error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-// Hold reports a timeout without executing the call. It sends a function on the channel late, with
-// which the test can execute the call afterwards.
+// Hold returns a Fault that reports a timeout without executing the call. The Fault sends a
+// function on the given channel, with which the test can execute the call afterwards.
 func Hold(late chan<- func() error) Fault {
 	return func(send func() error) error {
 		late <- send
@@ -127,7 +127,8 @@ func Wired(t *testing.T, dial func(context.Context, string) (net.Conn, error)) (
 	return c, w
 }
 
-// At appends faults to the script. Each applies to the next call that matches.
+// At schedules faults, in order. Each fault applies to one call: the next that matches the given
+// regular expression.
 func (w *Wire) At(call string, faults ...Fault) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

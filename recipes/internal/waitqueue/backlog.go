@@ -16,9 +16,10 @@ const (
 	markOverhead = 128
 )
 
-// backlog queues deleted marks (see [waitkey.MarksPrefix]) for cleanup. Each user has a separate,
-// bounded queue, so that one user cannot delay another or use unbounded memory. If a mark does not
-// fit, it is dropped, and the waiter's key stays until its lease ends.
+// backlog queues deleted marks (see [waitkey.MarksPrefix]), so that the waiter keys they refer to
+// can be removed. Each user has a separate, bounded queue, so that one user cannot delay another or
+// use unbounded memory. If a mark does not fit, it is dropped, and the waiter's key stays until its
+// lease ends.
 type backlog struct {
 	handle  func(waitkey.Mark)
 	workers sync.WaitGroup

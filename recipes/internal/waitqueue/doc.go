@@ -7,14 +7,14 @@
 // A [Waiter] is one key in the queue. [Enter] waits until the key is first; [EnterIfEmpty] does not
 // wait. [Config] gives the session, prefix and value, and optionally which keys to wait for.
 // Waiter.Rev, the key's create revision, is the basis of fencing tokens. [Held] is a waiter that
-// has been served, which recipes wrap for their users. An [ErrorSet] holds a recipe's errors.
+// has finished waiting; recipes wrap it for their users. An [ErrorSet] holds a recipe's errors.
 //
 // # Invariants
 //
 // Each acquisition uses a new key (unless Config.Shared is set), so two goroutines on one session
-// are two waiters, and the creation can be retried after an unknown outcome. A waiter is served
-// only after a quorum has confirmed that its key still exists: in the response to its creation, or
-// by a linearizable read after waiting.
+// are two waiters, and the creation can be retried after an unknown outcome. A wait succeeds only
+// after a quorum has confirmed that the waiter's key still exists: in the response to the key's
+// creation, or by a linearizable read after waiting.
 //
 // # Concurrency
 //
@@ -24,13 +24,14 @@
 //
 // # Failures
 //
-// A lost session always results in an error. Permission for the prefix is sufficient.
+// A lost session always results in an error. A user needs permission only for the prefix.
 //
 // A key that has to wait is parked on a 5 s lease that the waiters of a client share, and moves
 // back to the session's lease before it is held. Every such move is conditional on the key's last
-// change, so a delayed request cannot park a held key. The move back succeeds in a full store; keys
-// are not parked on members without that rule. A Shared key is parked only if its session is
-// private. Otherwise a server marks it, and [SweepFor] deletes it when the mark expires.
+// change, so a delayed request cannot park a held key. Keys are parked only on members that allow
+// the move back even when the store is full. A Shared key is parked only if no other call uses its
+// session. Otherwise a server writes a mark, which is a second key on a short lease, and [SweepFor]
+// deletes the Shared key when the mark expires.
 //
 // After a creation with an unknown outcome, a delayed request may still arrive. Leaving therefore
 // sets a fence, the key NAME\x00NONCE, which makes that request fail. The fence is deleted after 4

@@ -13,13 +13,14 @@ var (
 	ErrGone = errors.New("the key was deleted")
 	// errGoneWithLease means that the key is gone and that the waiter's session is lost.
 	errGoneWithLease = errors.New("the key was deleted with its lease")
-	// ErrTaken means that another key is ahead.
+	// ErrTaken means that another key is ahead in the wait queue.
 	ErrTaken = errors.New("the wait queue is not empty")
 	// ErrUnrelated means that a key under the prefix was not written by the recipe.
 	ErrUnrelated = errors.New("blocked by an unrelated key")
 )
 
-// Blocked is the error of a call that ended while Key was ahead of it.
+// Blocked is the error of a call that stopped waiting while another key, Key, was ahead of it in
+// the queue.
 type Blocked struct {
 	Key string
 	Err error
@@ -38,7 +39,8 @@ func CheckLeased(kv sdk.KV) error {
 	return fmt.Errorf("%w: %q has no lease and will never be released; delete it, or use another name", ErrUnrelated, kv.Key)
 }
 
-// Busy returns a recipe's error for err, which is ErrTaken. It names the key that is ahead.
+// Busy converts err, which must match ErrTaken, into an error that wraps the recipe's own sentinel
+// error. The result identifies the key that is ahead in the queue.
 func Busy(sentinel error, name string, err error) error {
 	if b, ok := errors.AsType[*Blocked](err); ok {
 		return &Blocked{Key: b.Key, Err: fmt.Errorf("%w: %s", sentinel, name)}
@@ -46,8 +48,8 @@ func Busy(sentinel error, name string, err error) error {
 	return fmt.Errorf("%w: %s: %w", sentinel, name, err)
 }
 
-// GrantsFor returns a message that lists the permissions needed by a recipe that keeps its state in
-// the key name, and the commands that grant them.
+// GrantsFor returns a message that lists the permissions that a recipe needs, and the commands that
+// grant them. It is for recipes that keep their state in the key NAME.
 func GrantsFor(name string) string {
 	const grant = "muster ctl role grant-permission ROLE readwrite"
 	return fmt.Sprintf("the user needs read and write permission for the key %[2]q and the prefix %[3]q; to grant it, run: %[1]s %[2]q; %[1]s %[3]q --prefix", grant, name, name+"/")

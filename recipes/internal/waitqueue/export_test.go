@@ -31,7 +31,7 @@ func TestStallDetectorRemembersSuspension(t *testing.T) {
 			t.Error("stalled while running")
 		}
 		p.last.Add(-int64(2 * time.Second))
-		for range 2 { // before and after the next beat
+		for range 2 { // before and after the detector's timer next fires
 			if !p.stalled() {
 				t.Error("the suspension was not noticed")
 			}

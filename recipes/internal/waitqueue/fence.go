@@ -24,8 +24,8 @@ const fenceTime = 4 * time.Second
 // evicted entry costs only one more denied request.
 var narrowGrants [1024]atomic.Pointer[queueUser]
 
-// queueUser identifies a client of one wait queue. The weak pointer differs from that of a later
-// client at the same address.
+// queueUser identifies a client of one wait queue. It uses a weak pointer, so that a later client
+// that is allocated at the same address does not compare equal.
 type queueUser struct {
 	client weak.Pointer[sdk.Client]
 	prefix string
@@ -49,9 +49,9 @@ func siblingKey(prefix, suffix string) string {
 	return strings.TrimSuffix(prefix, "/") + "\x00" + suffix
 }
 
-// fenceKey returns the key that blocks delayed creations of the named waiter key. It returns "" if
-// the user may not read the fence key, or if revoking the session's lease will block delayed
-// requests anyway.
+// fenceKey returns the fence key for the named waiter key. While the fence key exists, a delayed
+// request cannot create the waiter key. fenceKey returns "" if the user may not read the fence key,
+// or if revoking the session's lease will block delayed requests anyway.
 func fenceKey(ctx context.Context, c Config, name string) string {
 	if hasNarrowGrant(c) || isRemote(ctx) || waitkey.HasPrivateSession(ctx) {
 		return ""
@@ -110,8 +110,9 @@ func (p *Waiter) removeInDoubt(ctx context.Context, first bool) error {
 	return nil
 }
 
-// removeLateCopies deletes the fence key after fenceTime. From then on, it deletes the waiter's key
-// whenever a delayed request creates it after the given revision.
+// removeLateCopies deletes the fence key after fenceTime. From then on, it watches the waiter's
+// key, starting after the given revision, and deletes the key whenever a delayed request creates it
+// again.
 func (p *Waiter) removeLateCopies(ctx context.Context, after int64, fenced bool) {
 	ctx, cancel := context.WithTimeout(ctx, lateTime)
 	defer cancel()

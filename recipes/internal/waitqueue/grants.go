@@ -5,9 +5,10 @@ import (
 	"sync/atomic"
 )
 
-// Grants remembers shared keys that were recently acquired. No cleanup can delete such a key, so
-// acquiring it again needs no write, as in etcd. Forgetting a key only costs that write.
-// The zero value is ready for concurrent use, and a nil *Grants remembers nothing.
+// Grants remembers shared keys that were recently acquired. The cleanup after a failed call never
+// deletes such a key, so a call can acquire the key again without a write, as in etcd. If a key is
+// forgotten, the only cost is one extra write. The zero value is ready for concurrent use, and a
+// nil *Grants remembers nothing.
 type Grants struct {
 	hashes [4096]atomic.Uint64 // indexed by create revision
 }

@@ -14,9 +14,10 @@ import (
 // An ErrorSet holds the errors that a recipe reports for its waiters.
 type ErrorSet struct {
 	Recipe string // the prefix of error messages
-	Lost   error  // the key is no longer held
-	Left   error  // the cause of a context that ended by Leave
-	// UsesName is set if the recipe keeps state in the key NAME, beside the prefix NAME/.
+	Lost   error  // reported when the key is no longer held
+	Left   error  // the cause that Held.Context reports after Leave
+	// UsesName is set if the recipe keeps state in the key NAME, in addition to the keys under
+	// NAME/.
 	UsesName bool
 }
 
@@ -82,7 +83,7 @@ func (h *Held) Token() sdk.Token { return h.token }
 // Key returns the holder's key.
 func (h *Held) Key() string { return h.waiter.Key }
 
-// Guard returns comparisons that hold while the key exists.
+// Guard returns comparisons that succeed as long as the key exists.
 func (h *Held) Guard() []sdk.Cmp { return h.waiter.Guard() }
 
 // Err returns nil until the key is known to be lost or released. It sends no request.
@@ -141,7 +142,8 @@ func (h *Held) Leave(ctx context.Context) error {
 	endless := ctx.Done() == nil
 	ctx, cancel := outcome.WithDefaultTimeout(ctx)
 	defer cancel()
-	// The first attempt runs on this goroutine, which saves most of the cost of a short hold.
+	// The first attempt runs on this goroutine, because handing it to another would be most of the
+	// cost of holding a key briefly.
 	if h.waiter.removals.Load() == 0 {
 		attempt := ctx
 		if !endless {
@@ -170,7 +172,8 @@ func (h *Held) End() {
 	h.cancel(leftError{h})
 }
 
-// leftError is the cause of a context that ended by Leave. It is formatted only if it is printed.
+// leftError is the cause that Held.Context reports after Leave. Its message is built only when it
+// is needed.
 type leftError struct{ held *Held }
 
 func (l leftError) Error() string { return l.held.errs.Left.Error() + ": " + l.held.name }

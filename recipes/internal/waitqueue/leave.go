@@ -14,10 +14,11 @@ import (
 const (
 	// cleanupTime is how long a failed call waits for its cleanup before it returns.
 	cleanupTime = 5 * time.Second
-	// writeGrace is how long a call that has ended still waits for the response to a write.
+	// writeGrace is how long a call still waits for the response to a write after its context has
+	// ended.
 	writeGrace = 250 * time.Millisecond
-	// lateTime limits how long to watch for a delayed request that recreates a key, and how long to
-	// retry deleting a key on a borrowed lease.
+	// lateTime limits how long to watch for a delayed request that recreates a key. It also limits
+	// how long to retry deleting a key if Config.Borrowed is set.
 	lateTime = 10 * time.Minute
 )
 
@@ -104,7 +105,9 @@ func (p *Waiter) cleanUp(ctx context.Context) {
 			}
 			if !sdk.IsTransient(err) {
 				letExpire()
-				finish() // report a lost permission at once, but delete the key if it is restored
+				// If permission was lost, let the call return at once. Keep trying to delete the
+				// key, in case the permission is granted again.
+				finish()
 			}
 			if !retry.Sleep(ctx, time.Second/2) {
 				letExpire()

@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// sweepRetry is the delay before a server that may not read or write marks tries again.
+// sweepRetry is how long a server waits before it tries again after it was denied access to the
+// marks.
 const sweepRetry = time.Minute
 
 // sweepers maps the client of each running [SweepFor] to its *sweeper.
@@ -39,8 +40,9 @@ type sweeper struct {
 }
 
 // SweepFor deletes the shared keys of waiters whose servers have died, until ctx ends. While it
-// runs, calls on c with Config.Borrowed mark their keys; see [waitkey.MarksPrefix]. It does nothing
-// while c, with ctx, may not read the marks.
+// runs, each waiting call that uses c and sets Config.Borrowed writes a mark for its key; see
+// [waitkey.MarksPrefix]. SweepFor does nothing while the credentials of c and ctx do not allow
+// reading the marks.
 func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
 	s := &sweeper{ctx: ctx, users: users}
 	s.backlog.handle = func(m waitkey.Mark) {
@@ -51,7 +53,8 @@ func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
 	defer s.backlog.workers.Wait()
 	defer sweepers.Delete(c)
 	for {
-		// store it first, so that calls write marks while the watch is being established
+		// Register the sweeper first, so that calls write marks while the watch is being
+		// established.
 		sweepers.Store(c, s)
 		delay := renewInterval
 		if err := s.sweep(ctx, c); !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrCompacted) {
@@ -136,11 +139,11 @@ type marking struct {
 	key    string
 	lease  *shortLease
 	leases []int64 // all leases that the mark may have been attached to
-	set    bool    // the mark is attached to lease
+	set    bool    // the mark has been written with the current lease
 }
 
-// mark makes one attempt to write the mark that shows that this call is still waiting, attached to
-// a short lease. It returns that lease, or nil if the key gets no mark.
+// mark makes one attempt to write this call's mark, a key on a short lease that shows that the call
+// is still waiting. It returns that lease, or nil if the waiter's key gets no mark.
 func (p *Waiter) mark(ctx context.Context) (*shortLease, error) {
 	c, m := p.cfg.Session.Client(), &p.marking
 	running, ok := sweepers.Load(c)
@@ -195,8 +198,9 @@ func (p *Waiter) writeMark(ctx context.Context, user string) error {
 		}
 	}
 	if p.found && len(m.leases) == 0 {
-		// If the key has no mark yet, its creator may still be waiting without one. Adding a mark
-		// could get the key swept, so require an existing mark.
+		// If the key has no mark yet, its creator may still be waiting without one. If this call
+		// added a mark, the sweeper could delete the key when that mark ends. So require an
+		// existing mark.
 		t.If = append(t.If, sdk.CmpCreate(p.marks(), ">", 0).WithPrefix())
 	}
 	t.Then = []sdk.Op{sdk.OpPut(m.key, nil, sdk.WithLease(m.lease.id))}

@@ -37,16 +37,16 @@ func isRemote(ctx context.Context) bool { return ctx.Value(remoteKey{}) != nil }
 // parking is the state of a key that waits on a short lease.
 type parking struct {
 	due     time.Time       // when to park or mark the key
-	lease   *shortLease     // in use until unpark
+	lease   *shortLease     // the short lease in use; nil after unpark
 	revoked <-chan struct{} // closed when the revocation that unpark started is done
 	// suspects lists the short leases that the key may be attached to. Unless the list is empty,
 	// the key must be rewritten before it is held, so that a delayed request cannot park it again.
 	suspects []int64
 }
 
-// Block calls watch, which returns when the queue should be read again. While watch runs, Block
-// moves the key to a short lease or writes a mark for it. If that write must be retried, Block
-// returns nil early.
+// Block calls the function watch, which must return when the queue should be read again. While
+// watch runs, Block moves the key to a short lease or writes a mark for it. If that write must be
+// retried, Block returns nil early.
 func (p *Waiter) Block(ctx context.Context, watch func(context.Context) error) error {
 	if p.cfg.Session.TTL() <= ParkTTL || !p.cfg.Park && !p.cfg.Borrowed && !isRemote(ctx) {
 		return watch(ctx)
@@ -91,8 +91,9 @@ func (p *Waiter) Block(ctx context.Context, watch func(context.Context) error) e
 	return nil
 }
 
-// attachShortLease ties the waiter to a short lease, and returns that lease if there is one. A
-// shared key is never parked, because a call that adopts it would lose it with the short lease.
+// attachShortLease parks the waiter's key on a short lease, or writes a mark on one, and returns
+// that lease if there is one. A shared key only gets a mark: if it were parked, another call that
+// reuses the key would lose it when the short lease ends.
 func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	if p.cfg.Shared {
 		return p.mark(ctx)
@@ -189,7 +190,7 @@ func (p *Waiter) claimFront(ctx context.Context) (bool, error) {
 	}
 	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
 	if errors.Is(err, sdk.ErrNoSpace) {
-		return false, nil // the condition failed; attach determines the cause
+		return false, nil // the condition failed; Waiter.attach finds out why
 	}
 	if err != nil || !r.Succeeded {
 		return false, err
@@ -207,10 +208,11 @@ func (p *Waiter) expired(ctx context.Context) bool {
 	})
 }
 
-// nonceKey matches a key that ends in a [Nonce], and captures its lease.
+// nonceKey matches a key that ends in a [Nonce], and captures the lease ID in the nonce.
 var nonceKey = regexp.MustCompile(`/([0-9a-f]{1,16})-[0-9a-f]{16}$`)
 
-// sessionKey matches a key that is named after a random lease, and captures that lease.
+// sessionKey matches a key of the form NAME/LEASE, where LEASE is long enough to be a randomly
+// chosen lease ID. It captures that ID.
 var sessionKey = regexp.MustCompile(`/([0-9a-f]{10,16})$`)
 
 // SessionLease returns the lease of the session that owns kv, even while the key is parked.

@@ -28,8 +28,9 @@ type Task struct {
 }
 
 // Run acquires the key, calls Work once and releases the key, even if Work panics. It starts over
-// with a new session if the session or the key is lost while waiting. err is the result of Work or
-// the reason why Work was not called. lost is non-nil if the key was lost during Work.
+// with a new session if the session or the key is lost while waiting. The result err is Work's
+// error, or the reason why Work was not called. The result lost is non-nil if the key was lost
+// during Work.
 func (t Task) Run(ctx context.Context) (lost, err error) {
 	for {
 		var started bool
@@ -91,10 +92,10 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 	return true, h.release(ctx), err
 }
 
-// release deletes the key, and returns an error if the key was already gone. The watch of a held
-// key may miss that, because it starts late and may lag. release makes one attempt, because a retry
-// could not tell which request deleted the key. If the attempt fails, the key is deleted when the
-// session ends.
+// release deletes the key, and returns an error if the key was already gone. The watch on a held
+// key may not have reported that deletion, because the watch starts late and may lag. release makes
+// one attempt, because a retry could not tell which request deleted the key. If the attempt fails,
+// the key is deleted when the session ends.
 func (h *Held) release(ctx context.Context) error {
 	h.End()
 	defer h.waiter.awaitRevocation()

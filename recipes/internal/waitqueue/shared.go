@@ -9,19 +9,21 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Other calls may adopt a shared key, and etcd's mutex and earlier releases do so without a write.
-// The key is therefore certainly not held only while an older key exists.
+// Other calls on the same lease may adopt a shared key, that is, use it as their own. etcd's mutex
+// and earlier releases do so without a write. The only proof that nobody holds the key is therefore
+// an older key in the queue.
 //
-// The version of a waiting key counts its calls: a call that finds the key rewrites it when it
-// arrives, and a call that gives up rewrites it if the version is even. An odd version thus means
-// that one call is left. The count is exact for two calls at a time. A wrong count can cost a call
-// its place, but never deletes a key that is held.
+// The version of a waiting key tracks how many calls wait on it. A call that finds the key rewrites
+// it on arrival, and a call that gives up rewrites it if the version is even. An odd version thus
+// means that one call is left. The count is exact for up to two calls at a time. A wrong count can
+// cost a call its place in the queue, but never causes a held key to be deleted.
 
 const (
-	// turnWindow is how long after giving up a call may still delete its key if the key has reached
-	// the front of the queue.
+	// turnWindow is how long a call that has given up may still delete its key once the key is
+	// first in the queue.
 	turnWindow = time.Second
-	// pulseInterval and stallTime detect that the process was suspended.
+	// The stall detector's timer fires every pulseInterval. A gap longer than stallTime means that
+	// the process was suspended.
 	pulseInterval = 500 * time.Millisecond
 	stallTime     = pulseInterval + 750*time.Millisecond
 )
@@ -30,8 +32,8 @@ const (
 // retried on another server and adopted the key.
 type stallDetector struct {
 	begun   time.Time
-	last    atomic.Int64 // time of the last beat, as an offset from begun
-	resumed atomic.Int64 // time of the last beat that was late, or zero
+	last    atomic.Int64 // when the timer last fired, as an offset from begun
+	resumed atomic.Int64 // when the timer last fired late, or zero
 	stopped atomic.Bool
 }
 
@@ -64,7 +66,8 @@ func (p *stallDetector) stalled() bool {
 	return now-last > stallTime || resumed != 0 && now-resumed < cleanupTime
 }
 
-// join counts this call as a waiter on a shared key that another call created.
+// join registers this call as a waiter on a shared key that another call created. It does so by
+// rewriting the key, which raises the key's version.
 func (p *Waiter) join(ctx context.Context) error {
 	if !p.cfg.Borrowed || !p.found || p.front {
 		return nil
@@ -79,17 +82,21 @@ func (p *Waiter) join(ctx context.Context) error {
 	return err
 }
 
-// withdrawal removes a failed call from a shared key, and deletes the key if no other call uses it.
+// withdrawal ends a failed call's use of a shared key, and deletes the key if no other call uses
+// it.
 type withdrawal struct {
-	place   *Waiter
-	begun   time.Time
-	counted int64 // the key's mod revision before the write that uncounts this call, or zero
+	place *Waiter
+	begun time.Time
+	// counted is the key's mod revision just before the write that removes this call from the count
+	// of waiting calls, or zero.
+	counted int64
 }
 
 // try makes one attempt. It returns nil if the withdrawal is complete.
 //
-// If the caller has lost its permission, the server undoes the call's own write as root. It then
-// never deletes a key at the front, which may be held.
+// If the caller has lost its permission, the server undoes the call's write with root's
+// permissions. In that case the server never deletes a key that is first in the queue, because that
+// key may be held.
 func (w *withdrawal) try(ctx context.Context) error {
 	err := w.withdraw(ctx, true)
 	if !isRefusal(err) || !w.place.cfg.Borrowed {

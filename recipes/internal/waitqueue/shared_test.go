@@ -18,7 +18,7 @@ func TestCancelDuringCreationDeletesSharedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
 		cfg := waitqueue.Config{Session: recipetest.Session(t, c), Prefix: "l/", Shared: true}
-		// in the second round the key belongs to another call and must remain
+		// in the second iteration the key belongs to another call and must remain
 		for stood := range int64(2) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			wire.At("put l/", recipetest.After(recipetest.Pass, func() {

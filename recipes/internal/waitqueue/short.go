@@ -16,15 +16,16 @@ const (
 	renewInterval = ParkTTL / 5
 )
 
-// shortLease is a lease that is renewed while it has users. A waiter holds nothing, so unlike a
-// session it needs no local deadline, and it survives an outage of any length.
+// shortLease is a lease that is renewed while any waiter uses it. A waiter holds no lock yet, so
+// this lease, unlike a session, needs no local deadline, and it survives an outage of any length.
 type shortLease struct {
 	leaseUser
-	base  context.Context // carries the first user's credentials, and never ends
+	base  context.Context // carries the first waiter's credentials, and never ends
 	ready chan struct{}   // closed when id or err is set
 	id    int64
 	err   error
-	// life ends when the lease is no longer renewed. Its users must then move to another lease.
+	// life ends when the lease is no longer renewed. The waiters that use the lease must then move
+	// to another one.
 	life context.Context
 	end  context.CancelFunc
 
@@ -43,8 +44,8 @@ var shortLeases = struct {
 	of map[leaseUser]*shortLease
 }{of: make(map[leaseUser]*shortLease)}
 
-// useShortLease returns the short lease of u, or a new one if private is set. The caller must
-// release it.
+// useShortLease returns the short lease that the waiters of u share, or a new, unshared one if
+// private is set. The caller must release it.
 func useShortLease(ctx context.Context, u leaseUser, private bool) (*shortLease, error) {
 	shortLeases.Lock()
 	l := shortLeases.of[u]
@@ -70,10 +71,10 @@ func useShortLease(ctx context.Context, u leaseUser, private bool) (*shortLease,
 	}
 }
 
-// replaceIfDenied calls attach, which attaches a key to *lease. A member refuses to attach keys to
-// a lease that has a key that the user may no longer write. After a denial, attach is therefore
+// replaceIfDenied calls attach, which attaches a key to *lease. A member denies that request if the
+// lease already has a key that the user may no longer write. After a denial, attach is therefore
 // retried with a new, private lease. If the retry is not denied, the old lease is retired, so that
-// its other users also move to a new lease.
+// the other waiters on it also move to a new lease.
 func replaceIfDenied(ctx context.Context, lease **shortLease, attach func() error) error {
 	err := attach()
 	if !errors.Is(err, sdk.ErrPermissionDenied) {

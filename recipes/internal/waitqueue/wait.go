@@ -54,8 +54,9 @@ func (p *Waiter) wait(ctx context.Context) error {
 	}
 }
 
-// AwaitRelease waits until the blocking key kv may have been deleted after the given revision, and
-// then returns nil. Its errors name the key.
+// AwaitRelease watches the blocking key kv for a deletion after the given revision. It returns nil
+// when the key is deleted, or when a compaction may have hidden the deletion. Its errors name the
+// key.
 func AwaitRelease(ctx context.Context, c *sdk.Client, kv sdk.KV, after int64) error {
 	if err := AwaitEvent(ctx, c, kv.Key, after, nil, sdk.WithFilterPut()); err != nil {
 		return &Blocked{Key: kv.Key, Err: err}
@@ -86,9 +87,9 @@ func AwaitDeletion(ctx context.Context, c *sdk.Client, key string, created int64
 	}
 }
 
-// AwaitEvent blocks until an event after the given revision satisfies matches, or until such events
-// may have been compacted. A nil matches accepts any event. It returns an error if ctx ends or the
-// watch fails.
+// AwaitEvent watches key for events after the given revision. It blocks until the function matches
+// accepts one, or until events may have been lost to a compaction. If matches is nil, any event is
+// accepted. AwaitEvent returns an error if ctx ends or the watch fails.
 func AwaitEvent(ctx context.Context, c *sdk.Client, key string, after int64, matches func(sdk.Event) bool, opts ...sdk.Option) error {
 	for b, err := range c.Watch(ctx, key, append(opts, sdk.WithRev(after+1))...) {
 		if errors.Is(err, sdk.ErrCompacted) {

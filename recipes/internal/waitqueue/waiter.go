@@ -24,8 +24,9 @@ type Config struct {
 	Session *sdk.Session
 	Prefix  string // ends in a slash
 	Value   []byte
-	// Lane is the sub-prefix in which the key is created. WaitsFor is the sub-prefix whose older
-	// keys block the key. Each ends in a slash, or is empty to mean the whole queue.
+	// Lane is the sub-prefix in which the waiter's key is created. The waiter is blocked by older
+	// keys under the sub-prefix WaitsFor. Each ends in a slash, or is empty to mean the whole
+	// queue.
 	Lane, WaitsFor string
 	// Wait, if set, is called instead of waiting until the key is first in the queue.
 	Wait func(context.Context, *Waiter) error
@@ -36,13 +37,14 @@ type Config struct {
 	Borrowed bool
 	// Grants, if set, avoids rewriting a shared key that is acquired again.
 	Grants *Grants
-	// Strict makes Enter fail behind a key without a lease instead of waiting for its deletion.
+	// Strict makes Enter fail if a key ahead of the waiter has no lease, instead of waiting for
+	// that key to be deleted.
 	Strict bool
-	// NoWait makes Enter fail during an outage instead of waiting for its end.
+	// NoWait makes Enter fail during an outage instead of waiting for the outage to end.
 	NoWait bool
-	// Park moves a key that has to wait to a short lease until it reaches the front. A waiter that
-	// is disconnected or loses its permission then blocks others for ParkTTL instead of its
-	// session's TTL.
+	// Park attaches a waiting key to a short lease until the key is first in the queue. If the
+	// waiter is disconnected or loses its permission, it then blocks others only for ParkTTL
+	// instead of its session's TTL.
 	Park bool
 }
 
@@ -59,13 +61,14 @@ type Waiter struct {
 	// Header is from the response that showed the key at the front.
 	Header sdk.Header
 
-	lease   int64          // the lease that the key was last seen on
-	head    sdk.KV         // the first key in the queue, if the creation's condition failed
-	front   bool           // no key was ahead when this one was created
-	found   bool           // the shared key was created by an earlier call
-	doubts  int            // create requests with an unknown outcome that may still be executed
-	fence   string         // a key whose existence blocks those requests; empty if there is none
-	joined  bool           // this call joined an existing shared key and is counted in its version
+	lease  int64  // the lease that the key was last seen on
+	head   sdk.KV // the first key in the queue, if the creation's condition failed
+	front  bool   // no key was ahead when this one was created
+	found  bool   // the shared key was created by an earlier call
+	doubts int    // create requests with an unknown outcome that may still be executed
+	fence  string // a key whose existence blocks those requests; empty if there is none
+	// this call rewrote an existing shared key to register as a waiter; see join
+	joined  bool
 	parking parking        // used if the key is not shared and has to wait
 	marking marking        // used if the key is shared and has to wait
 	stalls  *stallDetector // runs while a shared key may have to be withdrawn
@@ -107,8 +110,9 @@ func Nonce(s *sdk.Session) string {
 func SkipWait(context.Context, *Waiter) error { return nil }
 
 // Enter joins the queue and blocks until the key is first, even through an outage. If it fails, it
-// deletes the key. A waiter whose parked key has expired rejoins the queue at its end. If the key
-// is named after a private session, the error is sdk.ErrSessionLost instead.
+// deletes the key. If the key expires while it is parked, Enter rejoins the queue at its end under
+// a new name. A Shared key on a private session cannot change its name, so in that case Enter
+// returns sdk.ErrSessionLost.
 func Enter(ctx context.Context, c Config) (*Waiter, error) {
 	for {
 		p := newWaiter(ctx, c)
@@ -127,7 +131,8 @@ func Enter(ctx context.Context, c Config) (*Waiter, error) {
 		if !errors.Is(err, errExpired) {
 			return served, err
 		}
-		// do not reuse the name: a delayed deletion of the expired key could delete the new key
+		// This key is named after its lease, so rejoining would reuse the name. A delayed deletion
+		// of the expired key could then delete the new key.
 		if c.Shared && !p.cfg.Shared {
 			return nil, fmt.Errorf("%w: %w", sdk.ErrSessionLost, err)
 		}
@@ -186,7 +191,8 @@ func EnterIfEmpty(ctx context.Context, c Config) (*Waiter, error) {
 	})
 }
 
-// acquire runs get under both the caller's context and the session's, and cleans up if it fails.
+// acquire calls the function get with a context that ends when ctx or the session does. It cleans
+// up if get fails.
 func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (*Waiter, error) {
 	s := p.cfg.Session
 	ctx, cancel := Join(ctx, s)
@@ -247,8 +253,9 @@ func JoinContext(ctx, other context.Context) (context.Context, context.CancelFun
 // first. It is idempotent.
 func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 	s := p.cfg.Session
-	// A new key has the highest create revision, so it is first only if no other key exists.
-	// Sorting would visit every key that the queue has had since the last compaction.
+	// A new key has the highest create revision, so it is first only if no other key exists, and
+	// counting the keys is enough. A sorted read would visit every key that the queue has had since
+	// the last compaction.
 	count := sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
 	t := sdk.Txn{
 		If:   []sdk.Cmp{when},
@@ -306,8 +313,9 @@ func (p *Waiter) Read(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	return p.repeat(ctx, func() (sdk.TxnResult, error) { return p.cfg.Session.Client().Txn(ctx, t) })
 }
 
-// write sends t once. It waits briefly for the response even if ctx ends. Cleanup is cheaper when
-// the outcome is known, and for a shared key it is safe only then.
+// write sends t once. It waits briefly for the response even if ctx ends, because the cleanup is
+// cheaper when the outcome is known. The cleanup of a shared key is safe only when the outcome is
+// known.
 func (p *Waiter) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	grace := writeGrace
 	deadline, bounded := ctx.Deadline()
@@ -326,7 +334,7 @@ func (p *Waiter) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	return p.cfg.Session.Client().Txn(ctx, t)
 }
 
-// Guard returns comparisons that hold while the key exists.
+// Guard returns comparisons that succeed as long as the key exists.
 func (p *Waiter) Guard() []sdk.Cmp { return []sdk.Cmp{sdk.CmpCreate(p.Key, "=", p.Rev)} }
 
 // Verify checks with a linearizable read that the key exists, and returns ErrGone if not.
@@ -365,7 +373,8 @@ func (p *Waiter) attach(ctx context.Context) error {
 	return p.change(ctx, p.moveTo(lease), func(kv sdk.KV) bool { return kv.Lease == lease })
 }
 
-// moveTo returns a put that keeps the key's value and its position in the queue.
+// moveTo returns a put that attaches the key to the given lease, and keeps the key's value and its
+// position in the queue.
 func (p *Waiter) moveTo(lease int64) sdk.Op {
 	return sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease))
 }

@@ -10,7 +10,7 @@ import (
 // watchDelay is the longest time that a key is held before it is watched.
 const watchDelay = 100 * time.Millisecond
 
-// unwatched holds each session's held keys that are not watched yet. The keys of a session share
+// unwatched lists, per session, the held keys that are not watched yet. The keys of a session share
 // one timer, because starting a timer wakes a thread, which is a large part of the cost of holding
 // a lock briefly.
 var unwatched = struct {

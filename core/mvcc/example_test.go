@@ -44,7 +44,7 @@ func ExampleStore_Compact() {
 	// Output:
 	// <nil>
 	// b <nil>
-	// mvcc: required revision has been compacted: 2, compacted at 3
+	// mvcc: required revision has been compacted: requested 2, but the store is compacted at 3
 }
 
 func ExampleView_Events() {

@@ -208,7 +208,7 @@ func TestNewRejectsLogInconsistentWithState(t *testing.T) {
 	for want, c := range map[string]Config{
 		"commit index 3":                 {ID: 1, ConfState: d.conf, Start: Position{4, 1}, Applied: 4, HardState: &raftpb.HardState{Commit: &early}},
 		"entries in between are missing": {ID: 1, ConfState: d.conf, Start: Position{5, 1}, Applied: 4},
-		"log ends at 1 before":           {ID: 1, ConfState: d.conf, Start: Position{1, 1}, Applied: 4, HardState: &raftpb.HardState{Commit: &late}},
+		"log ends at index 1, before":    {ID: 1, ConfState: d.conf, Start: Position{1, 1}, Applied: 4, HardState: &raftpb.HardState{Commit: &late}},
 	} {
 		if _, err := New(c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v", want, err)

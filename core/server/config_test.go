@@ -141,7 +141,7 @@ func TestValidateNamesTheFlagAndTheRemedy(t *testing.T) {
 		change func(*Config)
 		want   []string
 	}{
-		{func(c *Config) { c.Name = "" }, []string{"--name", "give"}},
+		{func(c *Config) { c.Name = "" }, []string{"--name", "specify"}},
 		{func(c *Config) { c.Name = "a=b" }, []string{"--name", "choose another"}},
 		{func(c *Config) { c.ListenClientURLs = nil }, []string{"--listen-client-urls", "at least one"}},
 		{func(c *Config) { c.ListenClientURLs = []string{"127.0.0.1:2379"} }, []string{"--listen-client-urls", "http://host:port"}},

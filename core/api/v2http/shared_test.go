@@ -140,7 +140,7 @@ func TestAPathOfManyPartsCostsNoMoreThanItsLength(t *testing.T) {
 	m.put(t, "/b"+strings.Repeat("/c", 127), "as deep as may be")
 	before := allocated()
 	for _, r := range [][2]string{{"GET", deep}, {"GET", deep + "?wait=true"}, {"PUT", deep}, {"POST", deep}, {"DELETE", deep}} {
-		if _, refused := m.ask(t, r[0], r[1], ""); !strings.Contains(refused.Cause, "at most 128 parts") {
+		if _, refused := m.ask(t, r[0], r[1], ""); !strings.Contains(refused.Cause, "at most 128 segments") {
 			t.Errorf("%s: %+v", r[0], refused)
 		}
 	}

@@ -54,7 +54,8 @@ func (s *fullStore) setQuota(bytes int64) {
 	s.must(err)
 }
 
-// fill uses up the quota, and also the reserve if reserveToo is set.
+// fill uses up the store's quota. If reserveToo is set, it also uses up the space that is reserved
+// above the quota for essential writes.
 func (s *fullStore) fill(reserveToo bool) {
 	s.setQuota(1)
 	for size := 32 << 10; reserveToo && size > 0; {

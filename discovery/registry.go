@@ -102,8 +102,9 @@ type RegistryConfig struct {
 	Naming Naming
 	// MaxOps and MaxBytes bound one transaction.
 	MaxOps, MaxBytes int
-	// Held makes Register attach a marker key to the lease for each instance, which Lost needs, and
-	// makes Deregister remove it. Markers are skipped if the user lacks permission to write them.
+	// Held makes Register attach a marker key to the lease for each instance, and makes Deregister
+	// remove that key. The method Lost needs these markers. They are skipped if the user lacks
+	// permission to write them.
 	Held bool
 	// Workers makes List and ListAt include instances without endpoints.
 	Workers bool
@@ -151,7 +152,8 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 	seen := make(map[Ref]bool, len(regs))
 	for _, reg := range regs {
 		w := write{in: reg.Instance, health: reg.Health}
-		w.in.Normalize() // copies the endpoints, which KeepUnknown may modify
+		// Also copies the endpoints, so that KeepUnknown cannot modify the caller's slice.
+		w.in.Normalize()
 		w.ref = w.in.Ref()
 		if err := w.in.Validate(r.cfg.Naming); err != nil {
 			invalid = append(invalid, fmt.Errorf("instance %s: %w", w.ref, err))
@@ -191,7 +193,8 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 		}
 		problems = append(problems, conflicts...)
 		if errors.Is(err, sdk.ErrNoSpace) {
-			// Continue, because a later batch may contain an instance that is failing or draining.
+			// The store is full, but continue: a later batch may contain a failing or draining
+			// instance, whose change must still be written.
 			full = preferRemoved(full, err)
 		} else if err != nil {
 			return errors.Join(append(problems, err, full)...)
@@ -203,16 +206,17 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 
 // A write is one pending registration.
 type write struct {
-	ref         Ref
-	in          Instance
-	health      *Health
-	expected    int64 // mod revision the instance key must have; 0: absent
+	ref    Ref
+	in     Instance
+	health *Health
+	// The mod revision that the instance key must have; 0 if the key must not exist.
+	expected    int64
 	value       []byte
 	healthValue []byte
 }
 
-// takeOver returns a *ConflictError unless w may replace the stored record p. It copies p's unknown
-// fields into w.
+// takeOver returns a *ConflictError if w may not replace the stored record p. Otherwise it copies
+// p's unknown fields into w.
 func (w *write) takeOver(p *Record, lease int64) error {
 	decoded := p.Instance.ID != ""
 	held := lease != 0 && p.Lease == lease || !decoded || p.Rev == 0
@@ -328,9 +332,9 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 	return conflicts, fmt.Errorf("register %d instances: %w", len(items), ErrContention)
 }
 
-// SetHealth updates only the health of instances attached to lease. If an instance is not attached
-// to the lease, the transaction that contains the instance writes nothing and SetHealth returns
-// ErrNotHeld. For a full store, see ErrRemoved.
+// SetHealth updates the health of instances without rewriting their records. Each instance must be
+// attached to the given lease. If one is not, the transaction that contains it writes nothing, and
+// SetHealth returns ErrNotHeld. For the behaviour when the store is full, see ErrRemoved.
 func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]Health) error {
 	refs := slices.Collect(maps.Keys(health))
 	var full error

@@ -13,7 +13,8 @@ import (
 	"github.com/dchest/siphash"
 )
 
-// A guard holds the client checks that all loops share: trusted networks, cookies and rate limit.
+// A guard holds the checks that the server applies to clients: trusted networks, cookies and the
+// rate limit. All serving loops share one guard.
 type guard struct {
 	networks []netip.Prefix
 	cookies  cookies

@@ -27,7 +27,8 @@ type step struct {
 	host    string // the host that the prompt names; empty for the reader's own machine
 	command string
 	want    []string
-	hooks   map[string]string // shell code by kind: before, after, retry or background
+	// Shell code, by kind of hook: "before", "after", "retry" or "background".
+	hooks map[string]string
 }
 
 func (s step) String() string { return s.host + "$ " + s.command }

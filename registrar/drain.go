@@ -41,7 +41,7 @@ func (r *Registrar) Drain(ctx context.Context) error {
 		return err
 	}
 	if !hadInstances && len(r.Status().Registered) == 0 && !r.agent.removedEarlier.Swap(false) {
-		return nil // no instance received traffic
+		return nil // no delay is needed, because no instance was receiving traffic
 	}
 	if !retry.Sleep(ctx, delay) {
 		return ctx.Err()

@@ -165,7 +165,8 @@ func TestStartingReasonIsStoredAndHealthIsWrittenOnlyOnTransitions(t *testing.T)
 			t.Fatalf("%d writes", f.writes)
 		}
 		c.set("10.0.0.1:8080", discovery.StatusCritical)
-		// The check fails after "fall" consecutive failed probes, one per interval.
+		// The check fails after the number of consecutive failed probes given by its "fall"
+		// setting. There is one probe per interval.
 		eventually(t, f, "[default/web/h1-web CRITICAL]", 3*time.Second+100*time.Millisecond)
 		pass(time.Minute)
 		c.set("10.0.0.1:8080", discovery.StatusWarning)
@@ -266,7 +267,8 @@ func TestOlderRegistrarReclaimsInstancesWhenNewerExits(t *testing.T) {
 		eventually(t, f, "[default/web/h1-web PASSING]", 2*time.Second)
 		lease := first.Status().Lease
 
-		// A newer registrar whose check fails does not take the instance out of traffic.
+		// The instance must keep receiving traffic when a newer registrar starts and its check
+		// fails.
 		sick := start(t, f, &checks{}, config(t, checkedConfig))
 		pass(time.Minute)
 		web := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}

@@ -71,8 +71,8 @@ func (c savedCheck) state() probe.State {
 }
 
 // A reportFile preserves check states across restarts. It saves the status and deadline of each ttl
-// check. It also saves the status of a failed probed check, if that check would otherwise start
-// again with a healthy initial status.
+// check. For a probed check, it saves the status only if the check has failed and its initial
+// status is healthy. Such a check would otherwise count as healthy after a restart.
 type reportFile struct {
 	table  statefile.Table[savedCheck]
 	logger *slog.Logger
@@ -84,13 +84,13 @@ type reportFile struct {
 	problem atomic.Pointer[string]
 
 	// unclaimed holds the checks that were loaded from the file but that no source has defined yet.
-	// The probe runner takes this lock while it holds its own lock.
+	// Lock order: the probe runner's lock is taken before this one.
 	unclaimed struct {
 		sync.Mutex
 		checks map[string]savedCheck
 	}
 
-	mu struct { // held during a write
+	mu struct { // mu is held while the file is written.
 		sync.Mutex
 		saved   map[string]savedCheck
 		savedAt time.Time
@@ -136,8 +136,8 @@ func (f *reportFile) snapshot() map[string]savedCheck {
 	return checks
 }
 
-// save writes the file if it is out of date. Unless urgent is set, it postpones a write that would
-// follow the last one within reportGap.
+// save writes the file if it is out of date. If less than reportGap has passed since the last
+// write, it postpones the write, unless urgent is set.
 func (f *reportFile) save(urgent bool) {
 	if f.table.Path == "" {
 		return

@@ -30,7 +30,7 @@ func TestFenceRejectsAndCancelsStaleHolders(t *testing.T) {
 	none := func(context.Context) error { return nil }
 	var ended atomic.Int32
 	var wg sync.WaitGroup
-	for range 2 { // calls with one token run concurrently
+	for range 2 { // calls with the same token may run concurrently
 		inside := make(chan struct{})
 		wg.Go(func() {
 			err := f.Do(t.Context(), sdk.Token{Revision: 5}, func(ctx context.Context) error {

@@ -49,7 +49,8 @@ func TestHistoryAppearsAndChangesOnOneConnection(t *testing.T) {
 	})
 }
 
-// Members ignore progress requests until they reach the start revision of a watch.
+// This test covers a watch that starts at a revision that the member has not reached. Until the
+// member reaches that revision, it ignores progress requests.
 func TestQuietMemberKeepsAWatchFromTheNextRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var frozen atomic.Bool

@@ -292,8 +292,8 @@ func TestWatchAndSessionOutliveMembers(t *testing.T) {
 	for i := range 3 {
 		faults = append(faults, func() { cluster.Kill(i) }, func() { cluster.Restart(i) })
 	}
-	// Every put is one revision, which exposes gaps and duplicates. Each event triggers the next
-	// put.
+	// Every put creates exactly one revision, so a missed or repeated event shows in the revision
+	// numbers. Each event triggers the next put.
 	next, write0 := first.Header.Revision+1, true
 	for b, err := range c.Watch(ctx, "n", sdk.WithRev(next), sdk.WithCreatedNotify()) {
 		if err != nil {

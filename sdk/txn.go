@@ -166,11 +166,12 @@ func requests(ops []Op) ([]*pb.RequestOp, error) {
 	return out, nil
 }
 
-// Txn runs a transaction. After [ErrUnknownOutcome] it may have been executed, or may still be.
+// Txn runs a transaction. If it returns [ErrUnknownOutcome], the transaction may have been
+// executed, or may still be executed later.
 //
 // Comparisons alone do not make a retry safe. They may fail on the retry because the first attempt
-// succeeded, so a loop that then reads again and retries applies its change twice. Use [Update] for
-// read-modify-write, or write a unique ID in the transaction and look for it.
+// succeeded. A loop that then reads again and retries would apply its change twice. Use [Update]
+// for read-modify-write, or write a unique ID in the transaction and look for it.
 func (c *Client) Txn(ctx context.Context, t Txn) (TxnResult, error) {
 	r, err := t.request()
 	if err != nil {

@@ -110,10 +110,11 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 	}
 }
 
-// watcher is the state of one iteration of a watch, which may use several streams.
+// watcher is the state of one iteration over a watch, which may use several streams.
 //
-// Invariant: the field next is the revision from which the watch resumes. Every earlier event has
-// been yielded, and no event at or after it. The field is 0 until the start revision is known.
+// Invariant: the field next is the revision from which the watch resumes. All events before that
+// revision have been yielded, and no later ones have. The field is 0 until the start revision is
+// known.
 type watcher struct {
 	req      *request
 	next     int64
@@ -190,12 +191,13 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		if err != nil {
 			return err
 		}
-		// Send the invalid request only while the member has not reached the start revision. Its
-		// rejection must not make a member look healthy if that member lags behind a resumed watch.
+		// The watchdog sends the invalid request only while the member has not reached the start
+		// revision. The exception is a member that lags behind the position of a resumed watch.
+		// That member gets no invalid request, because rejecting one would make it look healthy.
 		rev := resp.GetHeader().GetRevision()
 		beforeStart.Store(rev == start-1 || rev < start && start == w.req.rev)
 		if created && resp.GetCreated() && resp.GetCanceled() {
-			continue // the refusal of the invalid request
+			continue // this response rejects the watchdog's deliberately invalid request
 		}
 		created = created || resp.GetCreated()
 		if resp.GetCanceled() {
@@ -221,8 +223,8 @@ func (w *watcher) lost() error {
 	return nil
 }
 
-// lostHistory ends a watch whose cluster was replaced. It is a CompactedError too, because the
-// remedy is the same: read the state again.
+// lostHistory is the error that ends a watch whose cluster was replaced. It also matches
+// CompactedError, because the remedy is the same: read the state again.
 type lostHistory struct {
 	compacted CompactedError
 	other     otherCluster
@@ -308,8 +310,8 @@ func cancelError(ctx context.Context, resp *pb.WatchResponse) error {
 		return &CompactedError{CompactRevision: rev}
 	}
 	reason := resp.GetCancelReason()
-	// The member's reason for canceling the watch contains the message that a unary call would fail
-	// with, sometimes with a gRPC prefix.
+	// The member's reason for canceling the watch contains the same error message as a failed unary
+	// call would. The message sometimes has a gRPC prefix.
 	for _, known := range []error{
 		rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision,
 		rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCNoLeader,

@@ -23,7 +23,7 @@ var (
 type Lease struct {
 	ID        int64 // never 0
 	TTL       int64 // seconds granted
-	Remaining int64 // seconds left at the last checkpoint, or 0 if there is none
+	Remaining int64 // seconds left at the last TTL checkpoint, or 0 if there has been none
 	Suspect   int64 // Unix time until which the expired lease is kept, or 0 if not suspect
 }
 

@@ -17,7 +17,8 @@ const HistorySince Level = 3
 const (
 	// clockEpoch is 2026-01-01T00:00:00Z in Unix nanoseconds.
 	clockEpoch = 1_767_225_600 * int64(time.Second)
-	// revisionPeriod allots 100,000 revisions to each second since clockEpoch.
+	// revisionPeriod is the time, in nanoseconds, that corresponds to one revision when a revision
+	// is derived from the clock. It gives 100,000 revisions for each second since clockEpoch.
 	revisionPeriod = int64(10 * time.Microsecond)
 	// maxClockRevision is the highest revision that is derived from the clock; it corresponds to a
 	// time in 2054. It stays well below 10^14, the first integer that Lua clients print inexactly.
@@ -93,16 +94,16 @@ func (m *Machine) advanceRevision(now int64) {
 // earlier restores. A result of rev or less means that the clock is unusable.
 func firstRevision(rev, backupTime, now int64) int64 {
 	start := clockRevision(now)
-	// The backup's revision can be higher than the one allotted to its time, for example after a
-	// large --bump-revision. Add that excess to the new revision.
+	// The backup's revision can be higher than the revision derived from the backup's time, for
+	// example after a large --bump-revision. Add the difference to the new revision.
 	if then := clockRevision(backupTime); then > 0 && start > then {
 		start += max(rev-then, 0)
 	}
 	return min(start, maxClockRevision)
 }
 
-// clockRevision returns the revision allotted to a time in Unix nanoseconds, or 0 if the time is
-// implausible. A time in the far future is not clamped to maxClockRevision, because that would
+// clockRevision converts a time in Unix nanoseconds to a revision. It returns 0 if the time is
+// implausible. For a time in the far future it does not return maxClockRevision, because that would
 // leave no higher revision for later restores.
 func clockRevision(t int64) int64 {
 	if t < clockEpoch || (t-clockEpoch)/revisionPeriod > maxClockRevision {

@@ -74,7 +74,8 @@ func TestMachineScripts(t *testing.T) {
 				})
 				return b.String()
 			case "as":
-				// Set or clear the user. With "old", the login predates the last auth change.
+				// Set or clear the user. The argument "old" simulates a login from before the last
+				// auth change.
 				r.user, r.rev = "", r.m.Publish().Auth.Revision
 				if len(d.CmdArgs) > 0 {
 					r.user = d.CmdArgs[0].Key

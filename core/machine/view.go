@@ -27,22 +27,28 @@ type View struct {
 	ConfState      *raftpb.ConfState
 	Members        []membership.Member // sorted by ID
 	RemovedMembers []uint64            // sorted
-	Alarms         []RaisedAlarm       // active alarms by type, then member; see ReportedAlarms
+	// Alarms lists the active alarms, sorted by type and then by member; see ReportedAlarms.
+	Alarms         []RaisedAlarm
 	Settings       Settings
-	ClusterVersion string   // "" until a leader has set it
-	Level          Level    // the cluster's feature level
-	MaxTime        int64    // latest wall clock of any leader, in Unix nanoseconds
-	Used           int64    // bytes that count against Settings.Quota
-	Disputed       bool     // the CORRUPT alarm is raised because no hash had a majority
-	Suspects       int      // number of leases kept past their expiry (see Suspicion)
-	Diverged       []uint64 // members found to have diverged since startup; not replicated
-	Hash           uint64   // combined running and content hash; see stateVersion
+	ClusterVersion string // "" until a leader has set it
+	Level          Level  // the cluster's feature level
+	MaxTime        int64  // latest wall clock of any leader, in Unix nanoseconds
+	Used           int64  // bytes that count against Settings.Quota
+	// Disputed is set if the CORRUPT alarm is raised because no majority of the members agreed on a
+	// hash.
+	Disputed bool
+	Suspects int // number of leases kept past their expiry (see Suspicion)
+	// Diverged lists the members whose state was found to differ from the cluster's since this
+	// member started. The list is not replicated.
+	Diverged []uint64
+	// Hash combines the running hash and the content hash. Members compare it; see stateVersion.
+	Hash uint64
 
 	running  runningHash
 	advance  pendingAdvance
 	full     bool
 	shortage shortage
-	reserved int64 // bytes of the reserve in use
+	reserved int64 // bytes in use of the space reserved above the quota for essential writes
 }
 
 // HasAlarm reports whether any member has raised an alarm of this type.

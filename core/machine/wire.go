@@ -76,7 +76,8 @@ func (d *deleteRequest) parse(b []byte) error {
 	return nil
 }
 
-// parseInts decodes the varint fields 1 to len(to) of a small message.
+// parseInts decodes a small message whose fields are varints. It stores field 1 in to[0], field 2
+// in to[1], and so on.
 func parseInts(b []byte, to ...*int64) error {
 	for len(b) > 0 {
 		f, rest, err := pbwire.Next(b)
@@ -115,8 +116,9 @@ func appendRevision(b []byte, rev int64) []byte {
 	return endMessage(pbwire.AppendInt(b, 3, rev), at)
 }
 
-// AppendRangeBody appends an etcdserverpb.RangeResponse without its header. keysOnly omits the
-// values but keeps the leases, which clients use to tell whether a lock is held.
+// AppendRangeBody appends an etcdserverpb.RangeResponse without its header. If keysOnly is set, it
+// omits the values. It still includes the leases, because clients use them to tell whether a lock
+// is held.
 func AppendRangeBody(b []byte, res mvcc.RangeResult, keysOnly bool) []byte {
 	for _, r := range res.KVs {
 		if keysOnly {

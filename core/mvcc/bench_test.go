@@ -13,7 +13,8 @@ import (
 const million = 1_000_000
 
 func key8(b []byte, i uint64) []byte {
-	return binary.BigEndian.AppendUint64(b[:0], i*0x9E3779B97F4A7C15) // scattered and unique
+	// The multiplication scatters the keys and keeps them unique.
+	return binary.BigEndian.AppendUint64(b[:0], i*0x9E3779B97F4A7C15)
 }
 
 // reportCPU reports the CPU time per operation, including garbage collection. On a shared machine

@@ -14,7 +14,7 @@ import (
 type Moment struct {
 	v   *View
 	rev int64
-	cut uint64 // sequence number of the first entry after rev
+	cut uint64 // sequence number of the first entry whose revision is greater than rev
 
 	lookups uint64
 	// states holds one keyState for each entry whose sequence number is at least m.cut, packed four
@@ -215,9 +215,9 @@ func (m *Moment) Versions(key []byte) iter.Seq[Record] {
 	}
 }
 
-// WrittenSince yields, in write order, the key of every version in memory whose revision is at
-// least rev. The result includes all existing keys written since rev. This is much faster than
-// finding them with a scan in key order.
+// WrittenSince yields the keys that were put at revision rev or later, in write order. It yields a
+// key once for each such version in memory. The result includes every existing key that was written
+// since rev. This is much faster than finding those keys with a scan in key order.
 func (v *View) WrittenSince(rev int64) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		v.h.each(v.h.seekRev(rev), func(_ position, _ uint64, e entry) bool { return e.tombstone() || yield(e.key()) })

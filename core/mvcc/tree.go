@@ -192,7 +192,8 @@ func (it *iterator) seek(h *history, root *node, key []byte) {
 	it.path[it.depth] = step{nd, pos}
 }
 
-// seekRank positions the iterator at the live item of rank k, or at the end.
+// seekRank positions the iterator at the live item that has k live items before it. If there is no
+// such item, it positions the iterator at the end.
 func (it *iterator) seekRank(root *node, k uint64) {
 	it.depth = 0
 	nd := root

@@ -55,8 +55,8 @@ func (n *Node) admit(ctx context.Context, urls []string, a join.Request) error {
 		if done || err != nil {
 			return err
 		}
-		// The URLs must be verified after the change is chosen, or a live member could be removed;
-		// see join.NextChange.
+		// Verify the URLs only after choosing the change. In the opposite order, a live member
+		// could be removed; see join.NextChange.
 		if err := join.VerifyURLs(ctx, n.cfg.Ask, urls, a.Visitor); err != nil {
 			return err
 		}

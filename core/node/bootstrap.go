@@ -13,8 +13,8 @@ import (
 func (m *Member) IsNewLoneCluster() bool { return m.guard != nil && m.guard.New }
 
 // Bootstrapping reports whether this member is an initial member of its cluster and had received no
-// log entry when it was opened. Restarts do not affect the result. It is false for a joining member
-// and for a member with restored or imported data.
+// log entry when it was opened. That remains true across restarts, as long as no entry has arrived.
+// It is false for a joining member and for a member with restored or imported data.
 func (m *Member) Bootstrapping() bool { return m.bootstrapping }
 
 // HandleForeignPeer is called when a member of another cluster tries to connect and addresses this

@@ -45,7 +45,8 @@ type countdowns struct {
 	renewed, expired uint64
 }
 
-// pass advances the leases by one tick of length d. No lease expires while a renewal waits.
+// pass advances the leases by one tick of length d. If renewalWaits is set, a renewal is pending,
+// and no lease expires.
 func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
 	m.tick()
 	for id, l := range m.leases {
@@ -56,7 +57,8 @@ func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
 				l.Remaining = left
 			}
 		}
-		// expireEmpty ends such a lease, but runs only once a second
+		// expireEmpty ends a suspect lease that has no registration. It runs only once a second, so
+		// allow for that delay.
 		if l.Suspect != 0 && !l.registered {
 			l.left, l.most = min(l.left, 0), min(l.most, 2*time.Second)
 		}
@@ -174,7 +176,7 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 				m.do(machine.Put, &pb.PutRequest{Key: key, Lease: id})
 			}
 		case op < 6:
-			// Only query, and do not renew, a lease that may expire at any moment.
+			// If the lease may expire at any moment, query it without renewing it.
 			peek := op < 3 || s[3] < 32 || l != nil && l.Suspect != 0 && (l.left <= oneTick || !l.registered)
 			h.Logf("%v: member %d asks for %d, renewing it: %t", m.now, at, id, !peek)
 			err = m.ask(at, id, peek)
@@ -193,7 +195,8 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 			gap := time.Duration(10+s[3]%4) * oneTick
 			h.Logf("%v: all pause for %v", m.now, gap)
 			if m.now += gap - oneTick; gap > time.Second {
-				// The pause does not count against leases, and they get an extra election timeout.
+				// The pause is not deducted from the leases' remaining time, and each lease is
+				// extended by one election timeout.
 				gap = -time.Second
 			}
 			m.pass(gap, false)

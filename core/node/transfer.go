@@ -13,12 +13,13 @@ import (
 // hangs. Proposals are held during a transfer.
 type leaderTransfer struct {
 	*base
-	lastWrite   time.Duration // when the disk last finished a write or was idle
-	removalTerm uint64        // the term in which leadership was transferred for a removal
+	lastWrite time.Duration // when the disk last finished a write or was idle
+	// The term in which this leader began a transfer because of its own removal.
+	removalTerm uint64
 }
 
-// votersAhead considers the other active voters whose logs extend beyond index. It returns the most
-// up-to-date of them, and how many there are.
+// votersAhead finds the other active voters whose logs extend beyond index. It returns the ID of
+// the most up-to-date one, and the number of such voters.
 func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
 	var match uint64
 	for id, p := range h.r.Status().Progress {
@@ -36,8 +37,9 @@ func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
 }
 
 // transferIfDiskHangs transfers leadership if no log write has finished for an election timeout
-// while a majority has advanced without this member. The leader cannot apply the entries that the
-// majority commits, so it would serve no writes, reads or renewals until its disk recovered.
+// while a majority has advanced without this member. Such a leader cannot apply the entries that
+// the majority commits. Without the transfer, it would serve no writes, reads or renewals until its
+// disk recovered.
 func (h *leaderTransfer) transferIfDiskHangs(paused bool) {
 	if h.role != raft.StateLeader || h.r.InFlight() == 0 || paused {
 		h.lastWrite = h.now

@@ -33,7 +33,7 @@ func (f *Flags) readFile(given map[string]bool) error {
 	for _, s := range flattenSections(all.Fields) {
 		fl := f.set.Lookup(s.Name)
 		if fl == nil && isEmptyValue(s.Value) {
-			continue // etcd's sample file lists every field
+			continue // ignore unknown fields that are empty, because etcd's sample file has them
 		}
 		if fl == nil || s.Name == "config-file" || s.Name == "help" || s.Name == "version" {
 			errs = append(errs, fmt.Errorf("--config-file %s: line %d: unknown field %q: remove it, or see `muster server --help` for the valid field names", f.file, s.Line, s.Name))

@@ -73,7 +73,7 @@ type Server struct {
 	wg     sync.WaitGroup // all goroutines of this package
 
 	clientsServed chan struct{} // closed once clients are served
-	ready         chan struct{} // closed once readiness is logged
+	ready         chan struct{} // closed once the member has logged that it is ready
 	failed        chan struct{} // closed after err is set
 	failOnce      sync.Once
 	err           error
@@ -154,8 +154,8 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 
 	s.serveDuringStartup(registry, instruments)
 
-	// Create s.users before the node, because the state machine reports logins to it. It is not
-	// queried until the node is open.
+	// Create s.users before the node, because the state machine reports logins to s.users. Nothing
+	// queries s.users until the node is open.
 	if s.users, err = s.newUsers(); err != nil {
 		return nil, err
 	}
@@ -265,7 +265,8 @@ func (s *Server) newUsers() (*authn.Users, error) {
 }
 
 // maxRequestBytes returns the maximum request size, from which the message size limits are derived.
-// Those limits are fixed at startup, although the cluster can change its maximum at any time.
+// The message size limits are fixed at startup. They do not follow later changes to the cluster's
+// maximum request size.
 func (s *Server) maxRequestBytes() int {
 	return max(int(s.cfg.MaxRequestBytes), int(s.node.View().Settings.MaxRequestBytes))
 }
@@ -358,7 +359,7 @@ func (s *Server) announceReady() {
 	defer timeout.Stop()
 	for _, serving := range s.mounted {
 		if s.node.IsLearner() {
-			break // mounted components cannot read until this learner is promoted
+			break // mounted components cannot read the store while this member is a learner
 		}
 		select {
 		case <-serving:
@@ -379,8 +380,9 @@ func (s *Server) announceReady() {
 	close(s.ready)
 }
 
-// mountTimeout bounds the wait for mounted components before the member reports readiness. The wait
-// is limited because clients of the etcd API do not need components such as DNS.
+// mountTimeout bounds how long the member waits for mounted components, such as DNS, before it
+// reports that it is ready. Clients of the etcd API do not need those components, so they should
+// not be kept waiting.
 const mountTimeout = 10 * time.Second
 
 // InProcess returns a handle that reaches the member's services without a network.

@@ -70,9 +70,11 @@ func TestEveryCrashPoint(t *testing.T) {
 }
 
 // crashEverywhere runs a script without a power cut and passes the result to the check callback. It
-// then reruns the script for each disk change and crash mode, with a power cut before that change
-// and a second cut during recovery. It tests only one in every stride disk changes, except under
-// `make sim-crash`, which tests all of them.
+// then reruns the script for each disk change and crash mode. Each rerun has a power cut before
+// that change, and a second cut during recovery.
+//
+// To save time, it tests only every n-th disk change, where n is the parameter "stride". Under
+// `make sim-crash` it tests all of them.
 func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*World)) {
 	t.Helper()
 	plain, err := crashAt(t, opts, slot, powerCut{})
@@ -117,8 +119,9 @@ func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*W
 // recoveryChanges exceeds the number of disk changes that a recovery makes (18 to 31).
 const recoveryChanges = 32
 
-// A powerCut schedules two power failures. The first comes just before the disk change with the
-// number in the at field. The again field is the number of further changes until the second.
+// A powerCut schedules two power failures. Changes to the disk are numbered, and the first failure
+// comes just before the change whose number is in the field "at". The field "again" is the number
+// of further changes before the second failure.
 type powerCut struct {
 	at, again int
 	mode      crashMode
@@ -168,7 +171,7 @@ func TestACrashBetweenInstallingACheckpointAndResettingTheLogIsSurvived(t *testi
 // entries that follow the checkpoint being sent, so that one checkpoint is enough.
 func TestOneCheckpointIsEnoughForAFollowerBeyondTheWindow(t *testing.T) {
 	shape := small()
-	shape.keepBytes = 1 << 10 // holds only the entries of a few round trips
+	shape.keepBytes = 1 << 10 // large enough only for the log entries of a few round trips
 	w := prepare(t, Options{
 		Seed: 5, Members: 3, Clients: 4, Duration: 5 * time.Second, think: 10 * time.Millisecond, shape: shape,
 		script: func(w *World) {

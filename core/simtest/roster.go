@@ -209,7 +209,8 @@ func (t *oracle) checkMembers(w *World, m *member) {
 	}
 }
 
-// checkVoters compares raft's voters with the member's list, if no write or apply is pending.
+// checkVoters compares raft's voters with the voters in the member's published view. It does
+// nothing while a write or an apply is pending.
 func (m *member) checkVoters() {
 	if !m.up() || m.writing || m.applying || len(m.writes)+len(m.applies) > 0 {
 		return
@@ -238,8 +239,8 @@ func (m *member) checkRole() {
 	}
 }
 
-// A listing identifies a member list cheaply, so that an unchanged list is not checked again. It
-// relies on views sharing unchanged data.
+// A listing identifies a member list cheaply, so that an unchanged list is not checked again.
+// Comparing pointers is enough, because successive views share the data that has not changed.
 type listing struct {
 	conf    *raftpb.ConfState
 	removed int

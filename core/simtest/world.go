@@ -21,7 +21,7 @@ import (
 type Options struct {
 	Seed     uint64
 	Members  int           // 1, 3 or 5
-	Duration time.Duration // virtual, default 60 s
+	Duration time.Duration // in virtual time; the default is 60 s
 	Clients  int           // default 5
 	Watchers int           // default 3
 	NoFaults bool
@@ -38,8 +38,8 @@ type Options struct {
 	shape  *shape
 	// leasesOnly makes clients mostly grant and renew leases.
 	leasesOnly bool
-	// If older is set, a member of a previous cluster responds at the peer URL of each initial
-	// member that has not started yet.
+	// older simulates a previous cluster at the same peer URLs. Until an initial member has
+	// started, a member of that previous cluster responds at its peer URL.
 	older bool
 	// upgrading forces a rolling upgrade from the last release, regardless of the seed.
 	upgrading bool
@@ -49,8 +49,8 @@ type Options struct {
 	quotas bool
 	// kinds, if not nil, restricts the kinds of fault.
 	kinds []string
-	mild  bool // see mild.go
-	trace bool // see Stats.Trace
+	mild  bool // limits how many faults occur at once; see mild.go
+	trace bool // enables the computation of Stats.Trace
 }
 
 // shape is the part of the configuration that varies by seed, so that runs differ in load, clock
@@ -279,8 +279,9 @@ func (w *World) play() {
 }
 
 const (
-	calmTime = 48 * time.Second // recovery may take this long, plus shape.keep
-	maxSteps = 250_000          // ten times the steps of the busiest run
+	// After the faults end, the cluster must recover within calmTime plus shape.keep.
+	calmTime = 48 * time.Second
+	maxSteps = 250_000 // ten times the number of steps in the busiest run
 )
 
 // until handles events up to a point in virtual time.

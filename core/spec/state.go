@@ -22,10 +22,11 @@ type State struct {
 	rev        int64 // revision of the last change; 1 in an empty store
 	compactRev int64 // -1: never compacted
 	keys       map[string]*mvccpb.KeyValue
-	past       []*mvccpb.Event  // all changes, oldest first
-	leases     map[int64]int64  // id → TTL in seconds
-	suspects   map[int64]int64  // id → Unix time until which the expired lease is kept
-	quotas     map[string]Quota // by prefix
+	past       []*mvccpb.Event // all changes, oldest first
+	leases     map[int64]int64 // id → TTL in seconds
+	// Maps an expired lease's ID to the Unix time until which the lease is kept.
+	suspects map[int64]int64
+	quotas   map[string]Quota // by prefix
 }
 
 // New returns the empty store.
@@ -80,7 +81,8 @@ func (s *State) Apply(req proto.Message) (proto.Message, error) {
 	panic(fmt.Sprintf("spec: no such request: %T", req))
 }
 
-// reply avoids wrapping a nil response in a non-nil interface.
+// reply converts a typed response to a proto.Message. On error it returns a nil interface, not an
+// interface that holds a nil pointer.
 func reply[M proto.Message](m M, err error) (proto.Message, error) {
 	if err != nil {
 		return nil, err

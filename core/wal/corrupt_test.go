@@ -105,7 +105,7 @@ func TestEveryFlippedByteIsRefusedOrHarmless(t *testing.T) {
 func TestDamageBelowTheWatermarkIsRefusedNamingTheRemedy(t *testing.T) {
 	mem, names := filled(t, false)
 	b := readFile(t, mem, names[1])
-	clear(b[512:1024]) // lose the sector with the last segment's first batch
+	clear(b[512:1024]) // erase the sector that holds the first batch of the last segment
 	writeFile(t, mem, names[1], b)
 	_, _, err := wal.Open(config(mem, 4096))
 	if !errors.Is(err, wal.ErrCorrupt) {
@@ -149,7 +149,7 @@ func TestAMissingOrForeignSegmentIsRefused(t *testing.T) {
 func TestATornTailIsCutAndReported(t *testing.T) {
 	mem, names := filled(t, false)
 	b := readFile(t, mem, names[1])
-	for off := len(b) - 1; off > 0; off-- { // garbage where the next batch would go
+	for off := len(b) - 1; off > 0; off-- { // write garbage after the last batch
 		if b[off] != 0 {
 			copy(b[(off/8+1)*8:], "garbage that is no batch")
 			break
@@ -178,7 +178,7 @@ func TestBatchAfterHoleIsDiscarded(t *testing.T) {
 	before := readFile(t, mem, name)
 	must(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, strings.Repeat("b", 1000))}), l.Sync())
 	must(t, l.Append(nil, []*raftpb.Entry{entry(3, 1, "c")}), l.Sync())
-	// A disk that ignored both syncs may keep entry 3 without entry 2.
+	// Simulate a disk that ignored both syncs, and kept entry 3 but lost entry 2.
 	after := readFile(t, mem, name)
 	copy(after[:1500], before[:1500])
 	writeFile(t, mem, name, after)
@@ -208,7 +208,7 @@ func FuzzOpenSegment(f *testing.F) {
 	f.Add([]byte{}, uint16(9), false)
 	clean := readFile(f, mem, names[1])
 	f.Fuzz(func(t *testing.T, body []byte, at uint16, splice bool) {
-		// Either the input replaces the batches, or it overwrites some valid ones.
+		// The fuzz input either replaces all batches of the segment or overwrites part of them.
 		seg := append(append([]byte(nil), clean[:512]...), body...)
 		if splice {
 			seg = append([]byte(nil), clean...)

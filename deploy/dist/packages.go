@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/goreleaser/nfpm/v2"
-	_ "github.com/goreleaser/nfpm/v2/apk" // each registers its kind of package
+	_ "github.com/goreleaser/nfpm/v2/apk" // each of these imports registers one package format
 	_ "github.com/goreleaser/nfpm/v2/deb"
 	"github.com/goreleaser/nfpm/v2/files"
 	_ "github.com/goreleaser/nfpm/v2/rpm"
@@ -38,7 +38,8 @@ func (r *release) writePackages(out, stage string) error {
 			}
 			c.FileInfo.MTime = r.time
 		}
-		// Alpine packages record the modification times of the script files.
+		// Use copies of the scripts that have the release time, because Alpine packages record the
+		// scripts' modification times.
 		for _, script := range []*string{&info.Scripts.PreInstall, &info.Scripts.PostInstall, &info.Scripts.PreRemove, &info.Scripts.PostRemove} {
 			if *script, err = r.copyWithTime(scripts, *script); err != nil {
 				return err

@@ -48,7 +48,8 @@ type Change struct {
 	Old, New *Snapshot
 	// Services lists each changed, added or removed service once, in no particular order.
 	Services []ServiceName
-	// Resync is set if New comes from a full listing. Services is still exact.
+	// Resync is set if the new snapshot comes from a full listing of the store. Even then, the
+	// field Services lists only the services that have changed.
 	Resync bool
 	// Far lists the services that changed in a linked data centre. It also lists all services of a
 	// data centre whose link changed state. See [Catalog.FollowLinks].
@@ -59,7 +60,8 @@ type Change struct {
 type Stats struct {
 	// Undecodable counts values that were skipped because they could not be decoded.
 	Undecodable uint64
-	// Resyncs counts full listings published, the first one included.
+	// Resyncs counts the snapshots that were built from a full listing of the store, including the
+	// first snapshot.
 	Resyncs uint64
 	// Events counts the watch events for keys that are relevant to the catalog. Publishes counts
 	// published snapshots.
@@ -79,7 +81,7 @@ type Catalog struct {
 	publishing sync.Mutex    // serializes publication by the registry and links feeds
 	named      chan struct{} // signalled when the cluster has a data centre name
 	linksOnce  sync.Once
-	stopLinks  func()                     // set under linksOnce
+	stopLinks  func()                     // set inside linksOnce.Do
 	linksFeed  atomic.Pointer[cache.Feed] // nil until the links are followed
 
 	retaining     chan struct{} // signalled when the retained instances may have changed

@@ -19,7 +19,7 @@ func (s *Snapshot) At(ip netip.Addr) Listeners {
 // A PortKind is an endpoint name and protocol, written _http._tcp in DNS.
 type PortKind struct{ Name, Proto string }
 
-// PortKinds returns the sorted kinds of all named endpoints.
+// PortKinds returns the distinct name and protocol pairs of all named endpoints, sorted.
 func (s *Snapshot) PortKinds() []PortKind {
 	var out []PortKind
 	for _, key := range s.kinds.sortedKeys() {
@@ -50,7 +50,8 @@ func (s *Snapshot) HasAliasBelow(name string) bool {
 	return ok
 }
 
-// countAncestors adds the delta by to the alias count of each parent domain of alias.
+// countAncestors adjusts the number of aliases recorded for each parent domain of alias. The
+// parameter "by" is the amount to add.
 func (b *builder) countAncestors(alias string, by int) {
 	for {
 		_, above, ok := strings.Cut(alias, ".")
@@ -143,10 +144,13 @@ func (b *builder) removeFromAddr(key string, ref discovery.Ref) {
 	}
 }
 
-// indexPortKinds updates the index entries of the service v for each port kind of subject, which is
-// the old or the new view of a changed instance. now is the new view, or nil if the instance was
-// removed. A kind that another instance of the service also has needs no update. Searching for such
-// an instance is cheap, because the first one usually matches.
+// indexPortKinds updates the port kind index for the service v after one of its instances has
+// changed. It updates the entry for each port kind of the parameter "subject", which is either the
+// old or the new view of that instance. The parameter "now" is the new view, or nil if the instance
+// was removed.
+//
+// A port kind needs no update if another instance of the service also has it. Searching for such an
+// instance is cheap, because the first one usually matches.
 func (b *builder) indexPortKinds(v *ServiceView, now, subject *InstanceView) {
 	for k := range subject.Instance.Endpoints {
 		kind := portKind(&subject.Instance.Endpoints[k])

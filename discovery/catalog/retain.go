@@ -31,10 +31,10 @@ func (m *mirror) ObserveHistory(id string, replaced bool) {
 	m.b.snap.history, m.replaced = id, replaced
 }
 
-// retainFrom copies instances from the snapshot old into the snapshot being built from a new
-// listing, for services that would otherwise have no instances. If the cluster was restored or
-// replaced, it considers all services. Otherwise it considers only the services that old already
-// retains.
+// retainFrom copies instances from the previous snapshot, "old", into the snapshot being built from
+// a new listing. It does so only for services that would otherwise have no instances. If the
+// cluster was restored or replaced, it considers all services. Otherwise it considers only the
+// services that already had retained instances.
 func (m *mirror) retainFrom(old *Snapshot, rev int64) {
 	if old == nil || !m.replaced && old.firstRetained.IsZero() {
 		return
@@ -49,9 +49,9 @@ func (m *mirror) retainFrom(old *Snapshot, rev int64) {
 	}
 }
 
-// retain adds the instances of old to the snapshot being built, unless that snapshot already has
-// instances of the service. Drained instances are left out. Policies, overrides and leases from
-// before the restore are dropped.
+// retain copies the instances of the service view "old" into the snapshot being built. It does
+// nothing if that snapshot already has instances of the service. Drained instances are left out.
+// Policies, overrides and leases from before the restore are dropped.
 func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
 	b := m.b
 	if v := b.snap.Service(old.NS, old.Name); v != nil && len(v.Instances) > 0 {

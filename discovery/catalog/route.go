@@ -29,12 +29,12 @@ type Route struct {
 	// Split lists the sites in order of preference. It is nil unless the service is failing over.
 	// The shares add up to 1.
 	Split []Site
-	// Err matches [ErrNoCopy] if no instance can take traffic and the replica of a data centre in
-	// the failover list has not been loaded yet. Callers must report the error instead of an empty
-	// result.
+	// Err matches [ErrNoCopy] if no instance can take traffic while a failover data centre's
+	// replica is not loaded yet. Callers must report the error instead of an empty result.
 	Err error
-	// StaleSince is the time at which Whole was last known to be current. It is zero unless Whole
-	// comes from a stale replica or has instances retained after a restore.
+	// StaleSince is the time at which the site in the field Whole was last known to be current. It
+	// is zero unless that site comes from a stale replica or has instances retained after a
+	// restore.
 	StaleSince time.Time
 	// UnheardSince is set if no instance can take traffic and the replica of a data centre in the
 	// failover list is stale or expired. That data centre may have healthy instances by now, so
@@ -79,9 +79,9 @@ func (s *Snapshot) Route(ns, name string, match func(*InstanceView) bool) Route 
 	return r
 }
 
-// WithLinksOf returns a copy of s that is named dc and has the links of the snapshot other. It
-// allows [Snapshot.Route] to be used on a snapshot made by [FromRecords]. If other is nil, the
-// links count as not loaded yet.
+// WithLinksOf returns a copy of s that has the data centre name dc and the links of another
+// snapshot. It allows [Snapshot.Route] to be used on a snapshot made by [FromRecords]. If the other
+// snapshot is nil, the links count as not loaded yet.
 func (s *Snapshot) WithLinksOf(dc string, other *Snapshot) *Snapshot {
 	n := *s
 	n.dc, n.links = dc, nil
@@ -135,8 +135,8 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 	return Route{Whole: local}
 }
 
-// capacity returns the fraction of the traffic that a service may take. It ignores starting
-// instances, so that scaling up does not cause a failover.
+// capacity returns the fraction of the traffic that a service may take. It ignores instances that
+// are still starting, so that scaling up does not cause a failover.
 func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool) float64 {
 	healthy, all := 0, 0
 	for _, i := range v.Instances {

@@ -31,7 +31,7 @@ func decodeBody(q *http.Request, v any, durations ...string) ([]byte, error) {
 	var mistyped *json.UnmarshalTypeError
 	switch {
 	case errors.As(err, &mistyped) && mistyped.Field != "":
-		// embedded structs have no name in JSON
+		// Remove the name of the embedded struct About, which does not appear in the JSON.
 		field := strings.TrimPrefix(mistyped.Field, "About.")
 		return nil, httpx.Errorf(http.StatusBadRequest, "%s: want %s, got a %s: GET /v1/openapi.json describes the body", field, describeType(mistyped.Type), mistyped.Value)
 	case errors.As(err, &mistyped):
@@ -59,8 +59,8 @@ func describeType(t reflect.Type) string {
 	return "a whole number"
 }
 
-// durationsToSeconds replaces duration strings in the named fields with numbers. It returns a body
-// that is not an object unchanged.
+// durationsToSeconds replaces duration strings in the named fields with numbers. If the body is not
+// a JSON object, it is returned unchanged.
 func durationsToSeconds(raw []byte, durations []string) ([]byte, error) {
 	var fields map[string]json.RawMessage
 	if len(durations) == 0 || json.Unmarshal(raw, &fields) != nil {

@@ -20,7 +20,8 @@ type freshness struct {
 	unheard time.Duration
 }
 
-// since returns the time elapsed since t, at least 1 ns, or 0 if t is zero.
+// since returns the time elapsed since t, which is always at least 1 ns. If t is zero, it returns
+// 0.
 func since(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0
@@ -42,7 +43,8 @@ func (f freshness) seconds() int64 {
 	return max(1, int64(age/time.Second))
 }
 
-// retained returns the age of the oldest instances that the services retain from before a restore.
+// retained returns a freshness whose age is that of the oldest instances that the services have
+// retained from before a restore.
 func retained(services ...*catalog.ServiceView) (f freshness) {
 	for _, v := range services {
 		if v != nil {

@@ -238,7 +238,7 @@ func TestRetainedInstancesAreStaleAndNeverResumedFrom(t *testing.T) {
 		lookup, s := r.open("services/web"), r.open("watch?service=web")
 		id := lastID(r.expect(s, "10.0.0.1", "age:"))
 
-		r.pass(maxStale) // retention ends without a write
+		r.pass(maxStale) // the retained instances expire although nothing is written to the store
 		r.expect(s, "removed:[a]}", "!ended")
 		r.expect(r.open("services/web", "If-None-Match", lookup.Header().Get("ETag")), "200 ", "instances:[]", "!Age=")
 		r.expect(r.open("watch?service=web&rev="+id), "reset:true", "instances:[]")

@@ -11,34 +11,37 @@ import (
 type kind uint8
 
 const (
-	unknown      kind = iota
-	apex              // Z
-	cut               // svc.Z, service.Z, node.Z, dc.Z: an empty non-terminal with its own SOA
-	branch            // an empty non-terminal such as dns.Z
-	nsHost            // ns.dns.Z
-	version           // dns-version.Z
-	node              // id.node.Z
-	service           // a service, or its instances that match the filters
-	protocol          // _proto before a service: an empty non-terminal
-	port              // _port._proto before a service
-	filterBranch      // tag or zone before a service: an empty non-terminal
-	instance          // id.svc.ns
-	browse            // b._dns-sd._udp before a service or the zone: the DNS-SD browsing domain
-	portKinds         // _services._dns-sd._udp before a service or the zone
-	portInstance      // id._port._proto before a service: a DNS-SD service instance name
-	zonePort          // _port._proto.Z: the instances of all services that have this port
-	unavailable       // any name in a data centre that has no usable replica
+	unknown kind = iota
+	apex         // the zone's own name, written Z in these comments
+	// svc.Z, service.Z, node.Z or dc.Z (Z is the zone): an empty non-terminal with its own SOA.
+	cut
+	branch       // an empty non-terminal such as dns.Z
+	nsHost       // ns.dns.Z, where Z is the zone: the name server's own name
+	version      // dns-version.Z, where Z is the zone
+	node         // id.node.Z, where Z is the zone
+	service      // a service, or its instances that match the filters
+	protocol     // _proto before a service: an empty non-terminal
+	port         // _port._proto before a service's name: one named port of the service
+	filterBranch // "tag" or "zone" before a service's name: an empty non-terminal
+	instance     // one instance, named as ID.SERVICE.NAMESPACE
+	browse       // b._dns-sd._udp before a service or the zone: the DNS-SD browsing domain
+	portKinds    // _services._dns-sd._udp before a service or the zone
+	portInstance // id._port._proto before a service: a DNS-SD service instance name
+	zonePort     // _port._proto.Z: the instances of all services that have this port
+	unavailable  // any name in a data centre that has no usable replica
 )
 
 // A parsedName is a name split into its components.
 type parsedName struct {
 	kind kind
-	// Either ns and svc identify the service, or alias does. alias is relative to the zone.
+	// The service is identified either by the fields ns and svc, or by the field alias. An alias is
+	// a name relative to the zone.
 	ns, svc, alias string
 	id             string
 	port, proto    string // without their underscores
 	filters        []filter
-	// the name has no namespace label, so svc may be a namespace instead of a service
+	// single is set if the name has only one label for the service and no namespace label. The
+	// label stored in svc may then be the name of a namespace instead of a service.
 	single bool
 }
 
@@ -48,9 +51,10 @@ type filter struct {
 	value string
 }
 
-// cutOf returns the last label of rel, a name relative to the zone, if that subdomain has its own
-// SOA. Otherwise it returns "". Subdomains such as svc.Z need their own SOA, because a resolver
-// that delegates only svc.Z rejects negative answers that carry the SOA of Z.
+// cutOf takes a name relative to the zone and returns its last label, if that label names a
+// subdomain with its own SOA. Otherwise it returns "". Subdomains such as svc.Z, where Z is the
+// zone, need their own SOA. A resolver that delegates only svc.Z rejects negative answers that
+// carry the SOA of Z.
 func cutOf(rel string) string {
 	label := rel[strings.LastIndexByte(rel, '.')+1:]
 	switch label {
@@ -144,7 +148,7 @@ func parsePrefix(labels []string) (parsedName, []string) {
 
 func isFilter(label string) bool { return label == "tag" || label == "zone" }
 
-// parseSvcName parses the labels before svc.Z.
+// parseSvcName parses the labels that precede "svc.Z" in a name, where Z is the zone.
 func parseSvcName(labels []string) parsedName {
 	p, rest := parsePrefix(labels)
 	switch {
@@ -162,7 +166,8 @@ func parseSvcName(labels []string) parsedName {
 	return p
 }
 
-// parseConsulName parses the labels before service.Z in Consul's forms: web, v2.web, _web._v2.
+// parseConsulName parses the labels that precede "service.Z" in a name, where Z is the zone. It
+// accepts Consul's forms: web, v2.web and _web._v2.
 func parseConsulName(labels []string) parsedName {
 	p := parsedName{kind: service, ns: discovery.DefaultNamespace, svc: labels[len(labels)-1]}
 	switch {

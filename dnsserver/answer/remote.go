@@ -17,9 +17,9 @@ const consulDC = "dc1"
 // scope is the data centre in which a builder looks names up.
 type scope struct {
 	snap  *catalog.Snapshot
-	basis *Basis // records the dependencies on snap
+	basis *Basis // records which data in snap the answer depends on
 	dc    string // empty for the local data centre
-	named bool   // the question named the data centre, so no service fails over
+	named bool   // the question named a data centre explicitly, so failover is disabled
 }
 
 // newBuilder returns a builder whose scope is the local data centre.
@@ -51,8 +51,8 @@ func (b *builder) parseName(name string) parsedName {
 	case !b.isDC(dc) && b.linksKnown(), rest == "" && b.isAlias(name):
 		return b.z.parseName(name)
 	case rest == "" && !b.isDC(dc):
-		// The linked data centres are not known yet, so the label may be one of them. NXDOMAIN
-		// would tell resolvers that no name below the label exists.
+		// The linked data centres are not known yet, so the label may name one of them. Do not
+		// return NXDOMAIN, which would tell resolvers that no name exists below the label.
 		return parsedName{kind: branch}
 	}
 	if err := b.enter(dc); errors.Is(err, catalog.ErrUnknownDC) {
@@ -80,7 +80,8 @@ func cutLast(name string) (rest, label string) {
 	return name[:max(i, 0)], name[i+1:]
 }
 
-// snapshotIn is like Snapshot.In, but also accepts consulDC for an unnamed cluster.
+// snapshotIn is like Snapshot.In. In addition, if the local cluster has no data centre name, the
+// name consulDC selects the local cluster.
 func snapshotIn(s *catalog.Snapshot, dc string) (*catalog.Snapshot, error) {
 	switch {
 	case dc == "":
@@ -139,9 +140,11 @@ func (b *builder) enter(dc string) error {
 }
 
 // failover applies v's failover policy. It returns the service in the chosen data centre and
-// changes the builder's scope to that data centre. The local policy still applies to the answer. If
-// the choice depends on replicas that are not loaded yet, failover returns nil. The query must then
-// fail, because resolvers would cache an empty answer.
+// changes the builder's scope to that data centre. The returned service keeps the policy of the
+// local service.
+//
+// If the choice depends on replicas that are not loaded yet, failover returns nil. The query must
+// then fail instead of returning an empty answer, which resolvers would cache.
 func (b *builder) failover(v *catalog.ServiceView, p parsedName) *catalog.ServiceView {
 	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance {
 		return v

@@ -58,8 +58,8 @@ func main() {
 }
 
 // inTurn calls restart while holding one of the semaphore's permits. If restart fails, inTurn keeps
-// the permit until ctx ends. A long outage or a restore of the cluster takes the permit away;
-// inTurn then waits for another one and, if the restart was interrupted, repeats it.
+// the permit until ctx ends. The permit is lost after a long outage or a restore of the cluster.
+// inTurn then waits for another permit, and repeats the restart if it was interrupted.
 func inTurn(ctx context.Context, c *sdk.Client, name string, most int, restart func(context.Context) error) error {
 	var failure error
 	for {

@@ -127,7 +127,7 @@ func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if !q.Wait {
-		cancel() // start the drain without waiting
+		cancel() // with a cancelled context, Drain starts the drain and returns at once
 	}
 	switch err := r.Drain(ctx); {
 	case ctx.Err() != nil:

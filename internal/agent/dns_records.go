@@ -39,7 +39,7 @@ func (s storedRecords) status() partStatus {
 	case s.follower.Denied():
 		problem = fmt.Sprintf("the agent's user may no longer read the stored DNS records, and the cached records are %v old: run %s", age, grant)
 	case s.registryAge() > 0:
-		// the cluster is unreachable, which the registry cache already reports
+		// The cluster is unreachable. The registry cache already reports that problem.
 	case table == nil:
 		problem = "the stored DNS records have not been read yet, so queries for them return SERVFAIL: see the log for the cause"
 	case age > s.maxStale:

@@ -41,7 +41,8 @@ func (f *fixture) newToken(user string) string {
 	return login.Token
 }
 
-// call sends "METHOD PATH [BODY]" to --consul-listen or --http-listen, and requires a status.
+// call sends a request, given as "METHOD PATH [BODY]", to the address of --consul-listen or
+// --http-listen. It fails the test unless the response has the wanted status.
 func (f *fixture) call(port, credentials, line string, want int) string {
 	f.Helper()
 	parts := strings.SplitN(line, " ", 3)

@@ -65,8 +65,9 @@ func (p *registrarPart) validate(c *settings) error {
 	return err
 }
 
-// TrustFile allows the services in cfg to run commands if untrusted is nil. Otherwise untrusted is
-// the reason why their configuration file is not trusted, and TrustFile does nothing.
+// TrustFile allows the services in cfg to run commands, provided that their configuration file is
+// trusted. The parameter "untrusted" is nil for a trusted file, and otherwise gives the reason for
+// distrust.
 func TrustFile(cfg *registrar.Config, untrusted error) {
 	if untrusted != nil {
 		return
@@ -129,8 +130,8 @@ func (p *registrarPart) listen() (listeners []net.Listener, url string, err erro
 	return listeners, url, nil
 }
 
-// stop leaves the services registered under the lease, for the next process. It deregisters them
-// only after a drain.
+// stop normally leaves the services registered, so that the next process can take over their lease.
+// If the agent is draining, stop deregisters them instead.
 func (p *registrarPart) stop(ctx context.Context) {
 	r := p.agent.registrar
 	if !r.Status().Draining {
@@ -181,11 +182,12 @@ func (p *registrarPart) status() partStatus {
 
 func (p *registrarPart) reload(next part) (func(), error) {
 	cfg, running := next.(*registrarPart).cfg, p.agent.registrar
-	if cfg.Services == nil && len(running.Config().Services) > 0 { // the file may be half written
+	// Reject a file that suddenly has no services, because it may be only half written.
+	if cfg.Services == nil && len(running.Config().Services) > 0 {
 		return nil, errors.New("the configuration file names no services: to deregister all services, specify 'services: []'")
 	}
-	// Keep the running store settings. The agent applies changes to them itself, and the registrar
-	// would reject such changes.
+	// Keep the store settings that the registrar is already using. The registrar would reject a
+	// change to them, and the agent applies such changes itself.
 	cfg.Store = running.Config().Store
 	return func() {
 		if err := running.Reload(cfg); err != nil {
@@ -194,9 +196,9 @@ func (p *registrarPart) reload(next part) (func(), error) {
 	}, nil
 }
 
-// OpenRegistrar starts the agent with only the registrar enabled, for `muster registrar`, which
-// does its own signal handling. cfg must be valid. before runs once the API is listening and before
-// anything is registered.
+// OpenRegistrar starts the agent with only the registrar enabled. It is for `muster registrar`,
+// which does its own signal handling. cfg must be valid. The callback runs after the API has
+// started to listen and before anything is registered.
 func OpenRegistrar(ctx context.Context, cfg registrar.Config, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
 	p := &registrarPart{beforeOpen: before}
 	c := newConfig(p)

@@ -57,7 +57,8 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 			return errors.Join(err, a.close())
 		case <-ctx.Done():
 			log.Info("stopping", "cause", context.Cause(ctx))
-			stop() // a second signal ends the process at once
+			// Restore default signal handling, so that a second signal ends the process at once.
+			stop()
 			systemd.Notify(log, systemd.Stopping)
 			return a.close()
 		}

@@ -89,8 +89,8 @@ type dirPart struct {
 	path  string
 	dir   *source.Dir
 	agent *agent
-	// knownBad lists the files that had never loaded successfully as of startup or the last applied
-	// reload.
+	// knownBad lists the files that have never loaded successfully. It is computed at startup and
+	// after each applied reload.
 	knownBad []*fs.PathError
 }
 
@@ -126,8 +126,9 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	p.dir = source.ResumeDir(p.path, a.cfg.path("services-dir.json"), a.registrar, a.log)
 	p.knownBad = neverLoaded(p.dir.Check())
-	// Reload once more after all parts have started. A source that starts later may give up an
-	// instance that is now defined in this directory, and only then can the directory register it.
+	// Reload once more after all parts have started. An instance defined in this directory may
+	// still belong to a source that starts later. The directory can register the instance only
+	// after that source has given it up.
 	a.serving = append(a.serving, p.dir.Reload, a.registrar.Batch())
 	a.spawn(ctx, p.dir.Run)
 	a.reportSource(source.DirName, p.path, p.dir.Problems)

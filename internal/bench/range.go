@@ -85,7 +85,8 @@ func (r *ranges) requests(seed uint64) (func(conn int) func(client int, dst []by
 			dst = append(dst, message...)
 			n := choose()
 			if pages {
-				// The pages are consecutive if the limit divides the size of the key space.
+				// Start at a multiple of the limit. The pages do not overlap if the number of keys
+				// is a multiple of the limit.
 				n = n * int(r.limit) % r.keys
 			}
 			r.set(dst[at:at+r.size], n)

@@ -39,22 +39,22 @@ func Account(user, remoteAddr string) string {
 type Budget struct {
 	limit      int64
 	inbound    *Budget
-	converting *Gate        // see Convert
+	converting *Gate        // limits how many handlers encode a reply at once; see Convert
 	oversize   *Gate        // nil unless LimitOversize was called
 	serving    atomic.Int64 // number of requests in Serve
 	ledger     atomic.Pointer[Ledger]
 
 	mu   sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used int64
-	// excess is the sum of the bytes by which individual accounts exceed the limit of the whole
-	// budget. These bytes are ignored when deciding whether another account may overdraw the
-	// budget.
+	// excess counts the bytes of accounts that each hold more than the limit of the whole budget.
+	// It is the sum of their bytes above that limit. These bytes are ignored when deciding whether
+	// another account may overdraw the budget.
 	excess    int64
 	accounts  map[string]*account // accounts that hold bytes or a slot, or are waiting
 	waiting   map[*queue]struct{} // the queues that are not empty
 	grants    uint64
 	admitted  time.Time // when a waiter was last admitted
-	sweeping  bool      // a sweep is scheduled
+	sweeping  bool      // a call of the method sweep is scheduled
 	refused   uint64
 	reclaimed uint64
 }
@@ -63,8 +63,9 @@ type account struct {
 	name      string
 	used      int64
 	completed time.Time          // when a Hold of this account last ended without being aborted
-	holds     map[*Hold]struct{} // the account's Holds that have bytes
-	queues    map[*Gate]*queue   // by gate; the key nil is for Hold.Acquire
+	holds     map[*Hold]struct{} // the account's Holds to which bytes are currently charged
+	// The account's waiters, by gate; the nil key holds those in Hold.Acquire.
+	queues map[*Gate]*queue
 }
 
 // New returns a budget of size bytes: two thirds for responses and one third for requests.
@@ -108,9 +109,9 @@ func (b *Budget) Stats() Stats {
 	return s
 }
 
-// manyRequests is the number of open HTTP requests that counts as memory pressure. The goroutine
-// stacks and buffers of requests are not charged, but those of this many requests take about as
-// much memory as a whole budget.
+// manyRequests is the number of open HTTP requests that counts as memory pressure. A request's
+// goroutine stack and buffers are not charged to the budget. With this many requests, they take
+// about as much memory as the whole budget.
 const manyRequests = 500
 
 // Pressed reports whether there is memory pressure from clients: half of b is in use, a caller is

@@ -20,7 +20,8 @@ type Gate struct {
 	running int // guarded by budget.mu
 }
 
-// extraSlots bounds the additional slots that a full gate grants to accounts that hold none.
+// extraSlots is the most slots that a gate grants beyond its limit. Only an account that holds no
+// slot gets one of them.
 const extraSlots = 3
 
 // NewGate returns a gate that admits callers only while b has free memory for them. A caller that
@@ -33,8 +34,10 @@ func (b *Budget) NewGate() *Gate {
 }
 
 // Enter waits for a slot and for free memory in the budget. It fails with ErrExhausted or the error
-// of ctx. Before the caller waits for a client or an event, it must charge the memory that it has
-// allocated and then call leave. Calling leave more than once is safe.
+// of ctx. The returned function, leave, releases the slot and may be called more than once.
+//
+// The caller must not hold the slot while it waits for a client or an event. It must first charge
+// the memory that it has allocated, and then call leave.
 func (g *Gate) Enter(ctx context.Context, account string) (leave func(), err error) {
 	if g == nil {
 		return func() {}, nil
@@ -80,7 +83,8 @@ func (b *Budget) admits(q *queue) bool {
 	return g == nil || g.running < g.slots || q.running == 0 && g.running < g.slots+extraSlots
 }
 
-// grant gives q a slot at its gate, if it has a gate, and calls take.
+// grant admits one waiter of q. It takes a slot of q's gate, if q has a gate, and then calls the
+// function take.
 func (b *Budget) grant(q *queue, take func()) {
 	b.grants++
 	q.served = b.grants

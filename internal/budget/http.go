@@ -14,8 +14,8 @@ const (
 	chunk = 64 << 10
 	// copies is the assumed number of in-memory copies of the bytes that a handler reads or writes.
 	copies = 2
-	// streamBuffers is the memory that is charged for the queues that fill up behind a blocked
-	// write.
+	// streamBuffers is the number of bytes charged to the budget while a write is blocked. It
+	// accounts for the queues that fill up in the meantime.
 	streamBuffers = 128 << 10
 )
 
@@ -37,10 +37,12 @@ type Policy struct {
 	}
 }
 
-// Serve calls h within the budget. It reserves memory for a large request body, charges writes
-// while they block, and disconnects a client that stalls. The request's first write releases its
-// slot of the gate. If the budget has refused the request memory or a slot at any point, a generic
-// error status from the handler is replaced with 429.
+// Serve calls h within the budget. It reserves memory for a large request body, charges writes to
+// the budget while they block, and disconnects a client that stalls. If the request holds a slot of
+// the gate, its first write releases the slot.
+//
+// If the budget has at any point denied memory or a slot to the request, Serve replaces a generic
+// error status from the handler with 429.
 func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.Handler) {
 	if b == nil {
 		h.ServeHTTP(w, q)
@@ -72,7 +74,7 @@ func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.
 		return
 	}
 	if q.ContentLength != 0 {
-		// net/http would otherwise read the body before responding
+		// Close the connection. Otherwise net/http would read the request body before responding.
 		w.Header().Set("Connection", "close")
 	}
 	w.Header().Set("Retry-After", "1")
@@ -121,12 +123,12 @@ func Keep(ctx context.Context, n int) {
 	}
 }
 
-// Convert waits for a concurrency slot, which the handler needs to encode the bytes charged by
-// Keep. Unlike Build, it cannot fail, and it does not wait for free memory, because those same
-// bytes may be filling the budget.
+// Convert waits for a concurrency slot. The handler needs the slot to encode the data that it has
+// charged with Keep. Unlike Build, Convert cannot fail. It also does not wait for free memory,
+// because the handler's own data may be what fills the budget.
 func Convert(ctx context.Context) {
 	if x := exchangeOf(ctx); x != nil {
-		// Ignore the error: the reply already exists, so rejecting it would save nothing.
+		// Ignore the error. The reply is already in memory, so rejecting it would save no memory.
 		_ = x.enter(ctx, x.budget.converting)
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// A List is the value of a flag that takes a comma-separated list. Unlike pflag's string slice,
-// setting it again replaces the items.
+// A List is the value of a flag that takes a comma-separated list. Repeating the flag replaces the
+// items, whereas pflag's string slice would append to them.
 type List struct {
 	To    *[]string
-	Of    string              // what the help text calls the items
+	Of    string              // the name that the help text uses for the items
 	Clean func(string) string // if not nil, normalizes each item
 }
 

@@ -6,10 +6,12 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// trailerKey names the trailer that reports which requests were not executed. It is needed because
-// a member sends no more messages to a caller whose login is no longer valid. The value is a
-// sequence of varints. The first is the last sequence number that the member accepted. The rest are
-// the sequence numbers of declined requests whose replies were not sent.
+// trailerKey names the gRPC trailer that reports which requests were not executed. A trailer is
+// needed because a member sends no more messages to a caller whose login is no longer valid.
+//
+// The value is a sequence of varints. The first is the sequence number of the last request that the
+// member accepted. The rest are the sequence numbers of declined requests whose replies were not
+// sent.
 const trailerKey = "muster-declined-bin"
 
 // drainTime bounds how long a failed stream waits for the outcomes of its requests.

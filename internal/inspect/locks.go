@@ -79,7 +79,7 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 		if elections == "too" || ctx.Err() != nil {
 			return false
 		}
-		// a lock with too many waiters to read is treated as a plain lock
+		// A lock whose waiters are too many to read counts as a plain lock, not as an election.
 		line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
 		return (line.Kind() == "election") != (elections == "only")
 	})

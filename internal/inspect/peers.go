@@ -19,9 +19,10 @@ import (
 // A peerQuery and its reply are sent between members as JSON. Members ignore unknown fields, so
 // fields may be added but never changed.
 type peerQuery struct {
-	Revs   []int64   `json:"revs,omitempty"`  // requests reply.Writes and reply.Absences
-	Before time.Time `json:"before,omitzero"` // requests reply.Rev
-	Depth  int       `json:"depth,omitempty"` // requests reply.Load
+	// Revs asks the member to fill in reply.Writes and reply.Absences for these revisions.
+	Revs   []int64   `json:"revs,omitempty"`
+	Before time.Time `json:"before,omitzero"` // if set, asks the member to fill in reply.Rev
+	Depth  int       `json:"depth,omitempty"` // if not 0, asks the member to fill in reply.Load
 	Health bool      `json:"health,omitempty"`
 }
 
@@ -146,7 +147,9 @@ func (a *API) revisionAt(ctx context.Context, r *reader, t time.Time) (int64, er
 	for _, reply := range replies {
 		rev = max(rev, reply.Rev)
 	}
-	if t.After(a.started) { // the state loaded from disk predates t
+	// At any time after this member started, the revision was at least the one that it loaded from
+	// disk.
+	if t.After(a.started) {
 		rev = max(rev, a.startRev)
 	}
 	if rev >= r.NewestRev {

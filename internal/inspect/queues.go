@@ -61,8 +61,8 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	}
 	memory := a.readJournals(ctx, r, revs)
 	for p, rev := range joined {
-		// Another consumer may have written the claim on the holder's behalf. So use the claim's
-		// revision only for the time of the claim, not to identify the client that holds it.
+		// Another consumer may have written the claim on the holder's behalf. The claim's revision
+		// therefore does not identify the holder. Use it only to find the time of the claim.
 		if p.By = memory.Writer(rev); p.By != nil {
 			p.By.Time = cmp.Or(memory.Writes[p.Token].Time, p.By.Time)
 		}
@@ -72,7 +72,7 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 }
 
 // consumers returns the claims or the waiting consumers of a queue. For each returned entry, it
-// also stores in the map "joined" the revision at which the entry's consumer joined the queue.
+// also records when the consumer joined the queue: it stores that revision in the map "joined".
 func (r *reader) consumers(queue, folder string, joined map[*participant]int64) []*participant {
 	places := []*participant{}
 	for rec := range r.at.Live(prefix(queue + folder)) {

@@ -32,17 +32,18 @@ const (
 
 type limiter struct {
 	budget    *budget.Budget
-	unlimited atomic.Bool  // a read without a reservation is in flight
+	unlimited atomic.Bool  // set while a read without a reservation is in flight
 	watches   atomic.Int32 // number of watches open without a size limit
 }
 
-// DialOptions returns the options for the connections to members. While b is less than half full,
-// one read at a time may receive a reply of up to a quarter of b's limit without a reservation.
+// DialOptions returns the options for the connections to members. A large reply normally needs a
+// reservation in b. As an exception, while b is less than half full, one read at a time may receive
+// a reply without a reservation. That reply may be as large as a quarter of b's limit.
 func DialOptions(b *budget.Budget) []grpc.DialOption {
 	l := &limiter{budget: b}
-	// gRPC widens a stream's window only for a message that is being read, but replenishes the
-	// connection's window as soon as data arrives. An unread stream therefore does not delay other
-	// streams.
+	// An unread stream does not delay other streams. gRPC replenishes the connection's flow-control
+	// window as soon as data arrives, whereas it widens a stream's window only for a message that
+	// is being read.
 	return []grpc.DialOption{
 		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(4 << 20),
 		grpc.WithChainUnaryInterceptor(l.interceptCall), grpc.WithChainStreamInterceptor(l.interceptStream),
@@ -70,8 +71,8 @@ func clientOf(ctx context.Context) *client {
 	return c
 }
 
-// callKey is the context key for a call's size limit. The value has one of the types read, write,
-// grant and smallOnly.
+// callKey is the context key for a call's size limit. The value has one of these Go types: read,
+// write, grant or smallOnly.
 type callKey struct{}
 
 func withLimit(opts []grpc.CallOption, limit int) []grpc.CallOption {

@@ -7,15 +7,16 @@ import (
 )
 
 const (
-	// squeezedMemory is the lowest memory limit that Squeeze sets for the runtime. This limit plus
-	// the program's code fits in the 256 MiB that a member needs in addition to its data.
+	// squeezedMemory is the lowest memory limit that Squeeze sets for the runtime. A member needs
+	// 256 MiB in addition to its data, and that amount must cover this limit plus the program's
+	// code.
 	squeezedMemory = 192 << 20
 	squeezeTime    = 5 * time.Second
 )
 
-// Squeeze trades processor time for memory for the next few seconds: garbage is collected and
-// returned to the system early. Call it while clients hold a lot of memory. It has no effect if
-// GOGC or GOMEMLIMIT is set.
+// Squeeze trades processor time for memory for the next few seconds: garbage is collected early,
+// and the freed memory is returned to the operating system. Call it while clients hold a lot of
+// memory. It has no effect if GOGC or GOMEMLIMIT is set.
 func (g *Governor) Squeeze() {
 	if h := g.heap; h != nil && h.ownsLimit {
 		h.mu.Lock()

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// Sector is the unit of atomic disk writes, which a crash keeps or loses.
+	// Sector is the unit of atomic disk writes. After a crash, a written sector is either kept
+	// whole or lost whole.
 	Sector   = 512
 	pageSize = 4096
 )
@@ -24,7 +25,7 @@ type memFile struct {
 	size, durableSize int64
 	dirty             []int // pages written since the last sync; may contain duplicates
 	shrunk            bool  // truncated since the last sync
-	shared            bool  // shares pages with another file because of Crash
+	shared            bool  // Crash has made a copy of this file, and the two share pages
 	spare             *page // an unreferenced page for reuse
 }
 

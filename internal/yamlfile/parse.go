@@ -18,7 +18,7 @@ import (
 // Kind is the type of a Value.
 type Kind uint8
 
-// The kinds of Value. The kind Nothing represents a key without a value, "~" and "null".
+// The kinds of Value. A key without a value has the kind Nothing, as do the values "~" and "null".
 const (
 	Nothing Kind = iota
 	Text
@@ -58,7 +58,7 @@ func (v *Value) Field(name string) (Field, bool) {
 type Error struct {
 	Line    int
 	Field   string // such as services[0].weight; may be empty
-	Problem string // includes the offending value
+	Problem string // describes the problem, including the offending value
 	Remedy  string
 }
 
@@ -83,7 +83,8 @@ func Parse(data []byte) (Value, error) {
 }
 
 func parseStrict(data []byte) (Value, error) {
-	// YAML allows UTF-16 with a byte order mark
+	// Validate the text as UTF-8, unless it starts with a UTF-16 byte order mark, which YAML also
+	// allows.
 	if !bytes.HasPrefix(data, []byte("\xff\xfe")) && !bytes.HasPrefix(data, []byte("\xfe\xff")) {
 		text, err := textfile.Text(data)
 		if err != nil {

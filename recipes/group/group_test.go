@@ -86,7 +86,7 @@ func views(t *testing.T, c *sdk.Client) {
 	}
 }
 
-// compacted compacts changes that a watcher has not seen yet.
+// compacted tests a watcher whose unseen changes are removed by a compaction.
 func compacted(t *testing.T, c *sdk.Client) {
 	g, s := group.New(c, "compacted"), recipetest.Session(t, c)
 	join(t, g, s, "a")
@@ -104,7 +104,8 @@ func compacted(t *testing.T, c *sdk.Client) {
 			return
 		}
 		first = false
-		// The watch starts when this loop body returns, after the compaction.
+		// The watch starts only when this loop body returns, so it starts after the compaction
+		// below.
 		join(t, g, s, "b")
 		join(t, g, s, "c")
 		r, err := c.Get(ctx, "compacted/", sdk.WithPrefix())

@@ -42,10 +42,12 @@ type Config struct {
 // API serves the recipes. See the package comment.
 type API struct {
 	cfg Config
-	// topics caches Topic values, so that requests that publish to the same topic do not compete.
-	topics  *lru.Cache[topicKey, *topic.Topic]
-	joins   *fairshare.Gate // limits concurrent joins per queue; see call.join
-	waiters *budget.Turns   // limits the requests that wait in the store; see call.awaitTurn
+	// topics caches Topic values. Requests that publish to the same topic then share one value and
+	// take turns, instead of competing in the store.
+	topics *lru.Cache[topicKey, *topic.Topic]
+	joins  *fairshare.Gate // limits how many consumers join a queue at once; see call.join
+	// Limits how many requests wait in the store at once; see call.awaitTurn.
+	waiters *budget.Turns
 
 	server   context.Context
 	life     context.Context
@@ -63,8 +65,8 @@ func New(ctx context.Context, cfg Config) *API {
 }
 
 // Close ends all requests and waits up to 2 s for them. Call it before the HTTP server closes its
-// connections. Locks and other resources held by those connections then stay held until their
-// leases expire, instead of passing to other clients while the holders may still be working.
+// connections, so that the locks and other resources of those connections stay held until their
+// leases expire. Otherwise they would pass to other clients while the holders may still be working.
 func (a *API) Close() {
 	a.entering.Lock()
 	a.stop()
@@ -95,8 +97,8 @@ func (a *API) Mount(handle func(pattern string, h http.Handler) error) (err erro
 	})
 	slices.Sort(trees)
 	for _, tree := range slices.Compact(trees) {
-		// Route.Writes is not set, because releasing a lock must succeed even while writes are
-		// rejected.
+		// Leave Route.Writes unset, so that these routes stay available while the member rejects
+		// writes. Releasing a lock must succeed even then.
 		route := httpx.Route{Handler: mounted{mux}, Access: httpx.Delegated, Body: httpx.SmallBody}
 		if tree == "/v1/queues/" || tree == "/v1/topics/" {
 			route.Body = httpx.MessageBody
@@ -187,7 +189,7 @@ var statuses = []httpstatus.Rule{
 func explain(err error) error {
 	if e, ok := errors.AsType[*httpx.Error](err); ok {
 		if errors.Is(err, errBusy) {
-			return err // the wrapping error may name the blocking key
+			return err // keep the outer error, which may name the key that blocks the caller
 		}
 		return e
 	}

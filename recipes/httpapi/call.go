@@ -28,7 +28,8 @@ type param struct {
 	name, doc string
 	kind      kind
 	required  bool
-	// The bounds and the default of a number, or of a duration in nanoseconds.
+	// These are the bounds and the default of a numeric parameter. For a duration they are in
+	// nanoseconds.
 	minimum, maximum, fallback int64
 }
 

@@ -52,8 +52,8 @@ func all(t *testing.T, cluster *mustertest.Cluster) {
 	}
 }
 
-// exclusion adds to a counter without a transaction, from goroutines on shared and on separate
-// sessions.
+// exclusion increments a counter without a transaction, so that only the lock protects the counter.
+// Some of its goroutines share a session and others have separate sessions.
 func exclusion(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	const sessions, goroutines, rounds = 3, 3, 4
 	var inside atomic.Int32

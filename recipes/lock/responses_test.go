@@ -81,8 +81,8 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "cut", 1)
 }
 
-// noSpace releases a lock in a full store after the response to its first acquisition attempt was
-// lost.
+// noSpace acquires a lock although the response to the first attempt is lost. It then checks that
+// the lock can be released while the store is full.
 func noSpace(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	m, armed := cuttable(t, cluster)
 	armed.Store(1)
@@ -178,8 +178,9 @@ func (p *delayingConn) deliver(t *testing.T) {
 	}
 }
 
-// lateCopy executes the acquiring transaction again after the unlock, as a suspended member might.
-// The session is still alive, so a remaining key would block all other clients.
+// lateCopy executes the transaction that acquired a lock a second time, after the unlock. A member
+// that was suspended might do this. The session is still alive, so a key left behind would block
+// all other clients.
 func lateCopy(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	for name, use := range map[string]func(*testing.T, *lock.Mutex){
 		"lock and unlock": func(t *testing.T, m *lock.Mutex) {

@@ -53,7 +53,7 @@ func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] 
 			for _, kv := range slices.CompactFunc(page, func(a, b sdk.KV) bool { return a.Key == b.Key }) {
 				e, ok, err := q.entry(ctx, kv)
 				if !ok && err == nil {
-					continue // acked meanwhile
+					continue // the item was acknowledged in the meantime
 				}
 				if !yield(e, err) || err != nil {
 					return
@@ -68,8 +68,8 @@ func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] 
 
 func byKey(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) }
 
-// pendingFor returns, in order, the keys that the dispatcher has yet to move to the given prefix,
-// as of revision rev.
+// pendingFor returns the keys that are due to be moved to the given prefix, but that the dispatcher
+// had not moved as of revision rev. The keys are sorted.
 func (q *Queue) pendingFor(ctx context.Context, place string, rev int64) (kvs []sdk.KV, err error) {
 	err = q.eachOrphan(ctx, rev, func(kv sdk.KV, next string, s state) {
 		if next == place {

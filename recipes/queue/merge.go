@@ -22,10 +22,12 @@ const (
 )
 
 // merger combines small transactions into one request if a Queue's goroutines make them at the same
-// moment. It never waits for more transactions, so a single caller loses no time. The transactions
-// must be independent of each other: all their conditions are evaluated before any of them is
-// executed, and if one fails, each is sent again on its own. Calls that may be for different users
-// are not merged.
+// moment. It never waits for more transactions, so a single caller loses no time. Calls that may be
+// for different users are not merged.
+//
+// The transactions must be independent of each other, because all their conditions are evaluated
+// before any transaction is executed. If a condition fails, each transaction is sent again on its
+// own.
 type merger struct {
 	client *sdk.Client
 
@@ -56,8 +58,8 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 		}
 	}
 	if ctx.Done() != nil {
-		// Cancel the shared request instead of returning early, because its error tells every
-		// caller whether the request was sent.
+		// If ctx ends, cancel the shared request instead of returning early. The request's error
+		// then tells every caller whether the request was sent.
 		defer context.AfterFunc(ctx, b.cancelSoon)()
 	}
 	if i == 0 {
@@ -75,7 +77,8 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	case errors.Is(b.err, sdk.ErrUnknownOutcome):
 		return sdk.TxnResult{}, b.err
 	}
-	// Nothing was executed, possibly because of another caller's transaction, so send t alone.
+	// The merged request was not executed. Another caller's transaction may be the cause, so send t
+	// on its own.
 	return m.client.Txn(ctx, t)
 }
 
@@ -100,7 +103,7 @@ func (m *merger) add(ctx context.Context, t sdk.Txn) (*merged, int) {
 	return b, len(b.txns) - 1
 }
 
-// seal closes b to further transactions and returns their number.
+// seal stops b from accepting more transactions, and returns the number of transactions in b.
 func (m *merger) seal(b *merged) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -53,8 +53,8 @@ func (r *rig) is(got, want error) {
 	}
 }
 
-// publish publishes each word as a batch with one message per letter, bypassing the proxy. It
-// returns the last message.
+// publish publishes one batch for each word, with one message for each letter of the word. It
+// bypasses the proxy and returns the last message.
 func (r *rig) publish(words string) (m topic.Message) {
 	for word := range strings.FieldsSeq(words) {
 		m.Seq = publish(r.T, r.other, strings.Split(word, "")...)

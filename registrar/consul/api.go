@@ -56,8 +56,9 @@ type API struct {
 	indexes   indexes
 	bodies    bodyCache
 	retention retention
-	// keyNumbers maps the revisions of keys to indexes. It is separate from indexes.numbers,
-	// because Client and Catalog notice a restored cluster at different times.
+	// keyNumbers converts the revisions of keys to Consul indexes. It is separate from
+	// indexes.numbers, because Config.Client and Config.Catalog notice a restored cluster at
+	// different times.
 	keyNumbers numbering
 	freeSlots  atomic.Int64 // maxRequests minus the requests in flight
 	users      userRequests

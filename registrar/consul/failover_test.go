@@ -155,7 +155,8 @@ func TestAnEmptyResultBecomesStaleWithAnEmptyReplica(t *testing.T) {
 	})
 }
 
-// A service's protect threshold applies only if no other data centre can take the traffic.
+// A service's protect threshold applies only if no other data centre can take the traffic. A caller
+// who may not read other data centres therefore gets a different result.
 func TestCallersWithAndWithoutFailoverShareNoResult(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.link()

@@ -123,7 +123,7 @@ func (g *registrations) leftOut() map[string]unrestored {
 	return maps.Clone(g.unrestored)
 }
 
-// forget removes a registration that was not restored.
+// forget removes a saved registration that could not be restored after a restart.
 func (g *registrations) forget(key string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -189,8 +189,8 @@ func (g *registrations) change(edit func(table) error) error {
 
 var errRaced = errors.New("the registration was changed concurrently")
 
-// swap replaces the registration "old" with "next". It returns errRaced if old is no longer the
-// current registration. Nil means no registration.
+// swap replaces the registration "old" with "next". Either may be nil, which means no registration.
+// It returns errRaced if "old" is no longer the current registration.
 func (g *registrations) swap(key string, old, next *registration) error {
 	return g.change(func(t table) error {
 		if t[key] != old {
@@ -204,8 +204,8 @@ func (g *registrations) swap(key string, old, next *registration) error {
 				// A service may always use the check IDs derived from its own ID, even if another
 				// user's service has taken them.
 				entitled := other.Registrant != next.Registrant && isDefaultID(next.Service.ID, c.CheckID) && !isDefaultID(other.Service.ID, c.CheckID)
-				// A service also keeps the check IDs that it already has, even if another service
-				// took them later.
+				// A service may also keep the check IDs that it already has, even if another
+				// service has since started to use them.
 				kept := old != nil && old.Service.Has(c.CheckID)
 				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) && !entitled && !kept {
 					return badRequest("CheckID %q belongs to another service of this agent: give each check its own ID", c.CheckID)
@@ -241,7 +241,7 @@ func (g *registrations) reap(ctx context.Context) {
 			g.logger.Warn("cannot remove services that stayed critical", "error", err)
 		}
 		if len(g.leftOut()) > 0 {
-			_ = g.restore() // Problems reports the causes
+			_ = g.restore() // the method Problems reports any errors
 		}
 	}
 }

@@ -54,7 +54,7 @@ type API struct {
 // entry is one registration.
 type entry struct {
 	body    string
-	user    string // the registrant
+	user    string // the user who registered the service
 	service registrar.ServiceConfig
 	ref     discovery.Ref
 }
@@ -112,7 +112,7 @@ func (a *API) Problems() []string {
 	return problems
 }
 
-// forget removes a registration that was not restored.
+// forget removes a saved registration that could not be restored after a restart.
 func (a *API) forget(id string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -143,7 +143,7 @@ func (a *API) Run(ctx context.Context) error {
 			a.cfg.Logger.Warn("cannot remove services that stayed critical", "error", err)
 		}
 		if a.incomplete() {
-			_ = a.restore() // Problems reports the causes
+			_ = a.restore() // the method Problems reports any errors
 		}
 	}
 }

@@ -60,7 +60,7 @@ func TestUsersAccessOnlyPermittedPaths(t *testing.T) {
 		{"alice:alicepw", "PUT", "/pub/w/t?dir=true&ttl=100", 201},
 		{"alice:alicepw", "DELETE", "/pub/w/t?dir=true", 200},
 		{"alice:alicepw", "GET", "/pub/w?recursive=true", 200},
-		// in etcd, /pub/* does not cover /pub either
+		// As in etcd, the permission /pub/* does not cover /pub itself.
 		{"alice:alicepw", "GET", "/pub?recursive=true", 401},
 		{"alice:alicepw", "GET", "/?recursive=true", 401},
 		{"alice:alicepw", "DELETE", "/pub/x", 401},

@@ -18,7 +18,7 @@ type plan struct {
 	kind       machine.Origin
 	guards     []*pb.Compare
 	ops        []*pb.RequestOp
-	key        string        // the node's path
+	key        string        // the path of the v2 node (a key or a directory)
 	dir        bool          // a directory is written or deleted
 	deletes    bool          // the node is deleted
 	prev       *Node         // the directory's previous state
@@ -115,8 +115,8 @@ func (p *plan) update(r *request, s *pathState, lease int64, now time.Time) erro
 	if r.value != "" {
 		return newError(codeNotFile, p.key, s.header.Revision)
 	}
-	// The TTL is the only thing that an update can change in a directory. To have a TTL, the
-	// directory needs a marker key.
+	// An update of a directory can change only its TTL. The TTL needs a key to attach to, so write
+	// the directory's marker key.
 	p.dir, p.prev = true, s.target.node(now)
 	p.guard(unchanged(s.target.oldest))
 	kind := p.kind
@@ -206,7 +206,8 @@ func (p *plan) delete(r *request, s *pathState, now time.Time) error {
 	return nil
 }
 
-// guardAncestors makes the plan conditional on no ancestor of the path having become a value.
+// guardAncestors adds a condition to the plan: no parent directory of the path may have been
+// replaced by a value in the meantime.
 func (p *plan) guardAncestors(s *pathState) {
 	for i := range s.ancestors {
 		if s.ancestors[i].file == nil {
@@ -243,7 +244,7 @@ func (p *plan) writeValue(r *request, lease int64) {
 	}
 }
 
-// put adds two operations to the plan: the put r, and a read of the key that it stores.
+// put adds two operations to the plan: the put request r, and then a read of the same key.
 func (p *plan) put(r *pb.PutRequest, o machine.Origin) {
 	p.ops = append(p.ops,
 		&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: o.MarkPut(r)}},

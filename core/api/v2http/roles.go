@@ -257,7 +257,8 @@ func (h *Handler) changeRole(q *http.Request, c role) (int, any, error) {
 		return 0, nil, err
 	}
 	maps.DeleteFunc(after, func(_ span, k kind) bool { return k == 0 })
-	// Revoking the guest role's permissions is a standard etcd setup step, so let it succeed.
+	// A change without effect is an error, except for the guest role. Revoking that role's
+	// permissions is a standard etcd setup step, so it must succeed.
 	if maps.Equal(before, after) && c.Role != guest {
 		return 0, nil, authError(http.StatusBadRequest, "Role not updated. Use grant/revoke to update the role.")
 	}

@@ -144,7 +144,8 @@ func putsSize(puts []*pb.PutRequest, o mvcc.RangeOptions) (size int) {
 	return size
 }
 
-// rangeSize returns the size of the records in a range, and how many keys it examined one by one.
+// rangeSize returns the size of the records in a range, and the number of keys that it had to
+// examine individually.
 func rangeSize(view *mvcc.View, o mvcc.RangeOptions) (size, seen int) {
 	if o.CountOnly {
 		return 0, 0

@@ -37,7 +37,8 @@ type fakeNode struct {
 	learner  atomic.Bool
 	lagging  atomic.Bool // the member has not caught up since it started
 	barriers atomic.Int64
-	refuse   atomic.Pointer[error] // the error for operations that need other members
+	// If set, operations that need other members fail with this error.
+	refuse   atomic.Pointer[error]
 	hub      *watch.Hub
 	users    *authn.Users
 	renewing func(id int64) // called before a renewal returns

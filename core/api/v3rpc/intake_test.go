@@ -59,7 +59,8 @@ func TestConcurrentReadsPerConnectionAreBounded(t *testing.T) {
 	})
 }
 
-// Unknown fields are preserved, so any request can be arbitrarily large.
+// The size limit must apply to every method. Unknown fields are preserved, so a client can use them
+// to make any request arbitrarily large.
 func TestOversizedRequestsAreNotProposed(t *testing.T) {
 	const limit = 4096
 	settings := machine.DefaultSettings()

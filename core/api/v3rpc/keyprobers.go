@@ -21,7 +21,7 @@ type keyProbers struct {
 	key string
 
 	mu   sync.Mutex
-	last map[string]time.Time // by address
+	last map[string]time.Time // time of the latest read, by client address
 }
 
 func (s *keyProbers) note(ctx context.Context, key []byte) {
@@ -48,7 +48,8 @@ func (s *keyProbers) note(ctx context.Context, key []byte) {
 	}
 }
 
-// KeyProbers returns the sorted addresses of the clients that read Config.ProbeKey after since.
+// KeyProbers returns the sorted addresses of the clients that have read Config.ProbeKey after the
+// given time.
 func (s *Server) KeyProbers(since time.Time) []string {
 	s.probers.mu.Lock()
 	defer s.probers.mu.Unlock()

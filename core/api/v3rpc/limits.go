@@ -32,11 +32,12 @@ const (
 // limits applies the member's budget to calls. Internal calls are exempt; in-process calls made on
 // behalf of a client are charged to that client.
 type limits struct {
-	guard      *guard
-	budget     *budget.Budget
-	scans      *budget.Gate
-	elections  *budget.Gate   // see electionTurn
-	ledger     *budget.Ledger // see openTab
+	guard  *guard
+	budget *budget.Budget
+	scans  *budget.Gate
+	// Limits concurrent reads of elections with large values; see electionTurn.
+	elections  *budget.Gate
+	ledger     *budget.Ledger // counts the memory of open calls; see openTab
 	slowWrites *slowWrites
 	receiver   grpcbudget.Receiver
 	requests   sync.Pool // *unaryRequest
@@ -96,7 +97,8 @@ func (l *limits) turn(ctx context.Context, keys int64) (leave func(), err error)
 	return leave, budgetStatus(err)
 }
 
-// limitedRegistrar makes unary calls read their requests within the budget.
+// limitedRegistrar registers gRPC services so that the requests of their unary calls are charged to
+// the memory budget.
 type limitedRegistrar struct {
 	grpc.ServiceRegistrar
 	limits *limits
@@ -112,9 +114,10 @@ func (r limitedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.ServiceRegistrar.RegisterService(&own, impl)
 }
 
-// chargeRequest keeps a large request charged to the memory budget until its handler returns. A
-// call to a mounted service, such as a lock or an election, is charged only while its request is
-// read. Such a call may wait indefinitely, and the calls that it makes are charged separately.
+// chargeRequest keeps a large request charged to the memory budget until its handler returns. The
+// exception is a call to a mounted service, such as a lock or an election, which is charged only
+// while its request is read. That is because such a call may wait indefinitely, and the calls that
+// it makes are charged separately.
 func (l *limits) chargeRequest(serve grpc.MethodHandler, mounted bool) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, in grpc.UnaryServerInterceptor) (any, error) {
 		if l.exempt(ctx) {
@@ -196,8 +199,8 @@ func (l *largeRequests) release(ctx context.Context) {
 	}
 }
 
-// unary is an interceptor that charges the replies of generated services to the budget. Their size
-// is known only after the handler has returned.
+// unary is an interceptor that charges the replies of generated gRPC services to the memory budget.
+// The size of such a reply is known only after the handler has returned.
 func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	a := new(l.newReservation(ctx))
 	defer a.close()
@@ -218,7 +221,8 @@ func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		return reply, err
 	}
 	if list && a.leave == nil && size > budget.Small {
-		// Drop the reply while waiting for a concurrency slot, then build it again.
+		// Discard this large reply so that it uses no memory during the wait for a concurrency
+		// slot. Build it again after the wait.
 		if err := a.takeTurn(math.MaxInt64); err != nil {
 			return nil, err
 		}

@@ -7,16 +7,18 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// LongLivedContext returns a context for a request that makes calls over a long time. Each call
-// uses the caller's current permissions instead of failing after the first change to users or
-// roles. The calls become anonymous once the user is deleted or changes password.
+// LongLivedContext returns a context for a request that makes calls over a long time. With an
+// ordinary context, calls fail after the first change to users or roles. With this context, each
+// call uses the caller's current permissions. The calls become anonymous once the user is deleted
+// or changes password.
 func (s *Server) LongLivedContext(ctx context.Context) context.Context {
 	caller := access.From(ctx)
 	if caller.User == "" {
 		return ctx
 	}
 	user := snapshotUser(s.guard.node.View().Auth, caller)
-	// Disable the check of the auth revision. The user is compared with the snapshot above instead.
+	// Disable the check of the auth revision. Instead, each call checks that the user still matches
+	// the snapshot taken above.
 	caller.Revision = math.MaxUint64
 	return longLivedContext{
 		Context: s.ForCaller(access.With(ctx, caller)), anonymous: s.ForCaller(access.With(ctx, access.Caller{})),

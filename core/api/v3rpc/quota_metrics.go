@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// quotaCollector reports the use and limits of prefix quotas. An unset limit has no series.
+// quotaCollector reports the usage and the limits of prefix quotas. It exports no metric for a
+// limit that is not set.
 type quotaCollector struct {
 	node                                       Node
 	usedBytes, usedKeys, limitBytes, limitKeys *prometheus.Desc
@@ -40,8 +41,8 @@ func (c *quotaCollector) Describe(ch chan<- *prometheus.Desc) {
 func (c *quotaCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, q := range c.node.View().Quotas {
 		label := q.Prefix
-		// Quote invalid UTF-8, which a label cannot hold. Also quote a prefix that starts with a
-		// quote, to keep labels distinct.
+		// Quote a prefix that is not valid UTF-8, because a label must be. Also quote a prefix that
+		// starts with a quotation mark, so that two prefixes never get the same label.
 		if !utf8.ValidString(label) || strings.HasPrefix(label, `"`) {
 			label = strconv.Quote(label)
 		}

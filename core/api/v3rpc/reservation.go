@@ -24,8 +24,12 @@ type reservation struct {
 	second *grpcbudget.Sender
 	unsent int // the expected size of a huge reply, until the reply has been built
 
-	leaveQueue func() // nil unless the call is at the head of its account's queue of slow writes
-	leaveSlow  func() // nil unless the call holds the member's slot for slow writes
+	// leaveQueue removes the call from its account's queue of slow writes. It is nil unless the
+	// call is at the head of that queue.
+	leaveQueue func()
+	// leaveSlow releases the member's slot for slow writes. It is nil unless the call holds that
+	// slot.
+	leaveSlow func()
 }
 
 // newReservation returns an empty reservation, which the caller must close.
@@ -59,7 +63,8 @@ func (a *reservation) reserve(size int) error {
 		return nil
 	}
 	a.sender = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
-	if a.leave != nil { // The call already waited for memory when it acquired its slot.
+	// Do not wait: the call already waited for memory when it acquired its slot.
+	if a.leave != nil {
 		a.sender.ReserveNow(size)
 		return nil
 	}
@@ -92,7 +97,7 @@ func mayRun(ctx context.Context, view *machine.View, r *pb.TxnRequest) bool {
 // concurrency slot.
 func (a *reservation) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, work int64, err error) {
 	if !mayRun(a.ctx, view, r) {
-		return 0, 0, nil // executing the txn reports the permission error
+		return 0, 0, nil // the permission error is reported later, when the txn is executed
 	}
 	keys := txnKeysExamined(view.KV, r)
 	if keys > fewKeys {
@@ -105,11 +110,12 @@ func (a *reservation) measureTxn(view *machine.View, r *pb.TxnRequest) (size int
 	return size, int64(size) + keyWork*keys + opWork*txnOps(r), nil
 }
 
-// reserveCopy is like reserve, for a reply that copies all its records into one buffer. A buffer is
-// huge if it exceeds half of the budget's limit. The budget charges no buffer more than that half,
-// so it would admit two huge buffers at once. With their garbage, they would exceed the member's
-// memory. reserveCopy therefore charges a huge buffer to the budget twice, which limits an account
-// to one at a time.
+// reserveCopy is like reserve, but for a reply that copies all its records into one buffer.
+//
+// A buffer is huge if it exceeds half of the budget's limit. The budget caps the charge for one
+// buffer at that half, so it would admit two huge buffers at once. Those two buffers and the
+// garbage from building them would exceed the member's memory. reserveCopy therefore charges a huge
+// buffer twice, so that an account can have only one at a time.
 func (a *reservation) reserveCopy(size int) error {
 	huge := size > budget.Small && int64(size) > a.limits.budget.Stats().Limit/2
 	if huge {
@@ -202,7 +208,8 @@ func (a *reservation) finishWrite(reply any, err error) (any, error) {
 }
 
 func (a *reservation) close() {
-	if a.unsent > 0 { // Count the buffer as garbage: the txn filled it even if it was then aborted.
+	// Count the reply's buffer as garbage, because even an aborted txn has filled it.
+	if a.unsent > 0 {
 		a.limits.copied.Add(int64(a.unsent))
 	}
 	if a.sender != nil {

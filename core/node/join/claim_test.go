@@ -58,8 +58,8 @@ func TestAcknowledgedClaimIsDurable(t *testing.T) {
 func TestOnlyObsoleteClaimsArePrunedAndOnlyWhenFull(t *testing.T) {
 	const noted, refused, later = "noted", "refused", "later"
 	disk := emptyDisk(t)
-	// Member 1 has run and member 2 was removed. A voter that has just lost power may have
-	// forgotten both facts.
+	// Member 1 has run before, and member 2 was removed. If the parameter "knows" is false, the
+	// voter has forgotten both facts, as it may after a power failure.
 	ask := func(id uint64, by string, knows bool, want string) {
 		t.Helper()
 		members := []membership.Member{at(3, "")}

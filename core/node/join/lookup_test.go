@@ -104,7 +104,8 @@ func TestOnlyOtherSettledVotersConfirm(t *testing.T) {
 		}
 		for _, settled := range []bool{true, false} {
 			var infos []Info
-			for id := range uint64(18) { // each member twice, including unknown ones
+			// Two responses from each of the IDs 1 to 9, some of which are not members.
+			for id := range uint64(18) {
 				infos = append(infos, Info{Self: 1 + id/2, Settled: settled, Members: members})
 			}
 			have := max(int(voters)-1, 1)

@@ -20,7 +20,8 @@ type snapshot struct {
 	Salt    []byte                     `json:"salt"`
 	Epoch   *Epoch                     `json:"epoch"`
 	Callers map[string][]storedVerdict `json:"callers"`
-	// Users maps each caller's ID to its user. Files of earlier releases lack it.
+	// Users maps each caller's ID to the caller's user name. Files written by earlier releases lack
+	// this field.
 	Users map[string]string `json:"users,omitempty"`
 }
 

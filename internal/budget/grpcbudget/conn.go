@@ -42,13 +42,14 @@ type conn struct {
 	writes atomic.Uint64 // incremented before and after each write, so it is odd during a write
 	reads  atomic.Uint64 // incremented for each read in which a frame begins
 	unread atomic.Int64  // bytes of queued replies that are not charged; see TrackReply
-	// estimated memory of calls whose tiny replies are queued; see CountUnread
+	// sampled estimates the memory used by calls whose tiny replies are still queued; see
+	// CountUnread.
 	sampled    atomic.Int64
-	resetting  atomic.Bool  // whether resets is non-empty
-	wasReset   atomic.Bool  // reset has been called, so a read may have been interrupted
-	inProgress atomic.Int32 // len(requests)
+	resetting  atomic.Bool  // whether the slice c.resets is non-empty
+	wasReset   atomic.Bool  // the method reset has been called, so a read may have been interrupted
+	inProgress atomic.Int32 // the number of entries in the map c.requests
 
-	credited time.Time // used only by the writing goroutine
+	credited time.Time // when creditSenders last ran; used only by the writing goroutine
 
 	// The next two fields are used only by the reading goroutine.
 	frames   frames
@@ -57,8 +58,8 @@ type conn struct {
 	mu       sync.Mutex // guards the fields below
 	closed   bool
 	resets   []byte
-	senders  map[*Sender]struct{}    // senders that have charged bytes
-	requests map[uint32]*budget.Hold // large requests that are being read, by stream
+	senders  map[*Sender]struct{}    // the senders that have bytes charged to the budget
+	requests map[uint32]*budget.Hold // large requests that are being read, by stream ID
 }
 
 // localAddr carries the connection, so that connOf can find it from a call's context.
@@ -174,9 +175,10 @@ func (c *conn) reset(stream uint32) {
 // resetTimeout is how long a connection has to carry out a reset.
 const resetTimeout = 2 * time.Second
 
-// abort resets a stream, and calls done after resetTimeout, by which time the stream's data has
-// been dropped. If the connection was stuck for all that time in one write or in the middle of one
-// client frame, all its streams are stalled, so abort closes the connection.
+// abort resets a stream. It calls the function done after resetTimeout, by which time the stream's
+// data has been dropped. The connection may have been stuck for all that time, either in one write
+// or in the middle of one client frame. In that case all its streams are stalled, so abort closes
+// the connection.
 func (c *conn) abort(stream uint32, done func()) {
 	if stream == 0 {
 		_ = c.Close()
@@ -192,8 +194,8 @@ func (c *conn) abort(stream uint32, done func()) {
 	})
 }
 
-// Close also releases the charges for queued messages, because grpc-go abandons their buffers
-// without freeing them.
+// Close closes the connection and releases the budget charges for its queued messages. They must be
+// released here, because grpc-go abandons the messages' buffers without freeing them.
 func (c *conn) Close() error {
 	c.mu.Lock()
 	senders := c.senders
@@ -205,7 +207,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// add registers s and reports true, unless the connection is closed.
+// add registers s and returns true. If the connection is closed, it returns false instead.
 func (c *conn) add(s *Sender) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

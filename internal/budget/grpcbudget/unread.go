@@ -22,7 +22,8 @@ const (
 // too frequent to track individually.
 func Sampled() bool { return rand.N(sampleRate) == 0 }
 
-// CountUnread counts a sampled reply against its connection until the transport has written it.
+// CountUnread adds a sampled reply to its connection's estimate of unread data. The reply stays in
+// the estimate until the transport has written it.
 func CountUnread(ctx context.Context, reply mem.BufferSlice) mem.BufferSlice {
 	c, size := connOf(ctx), reply.Len()
 	if c == nil || size > Tiny {

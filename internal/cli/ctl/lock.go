@@ -68,7 +68,7 @@ func (v *invocation) withSession(ctx context.Context, ttl int, fn func(*sdk.Sess
 	}
 	defer func() {
 		if s.Err() != nil {
-			return // a lost session revokes its lease in the background
+			return // no need to close: a lost session revokes its lease in the background
 		}
 		// Do not wait beyond the session's deadline, when the lease expires anyway.
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(releaseTimeout, time.Until(s.Deadline())))
@@ -80,9 +80,9 @@ func (v *invocation) withSession(ctx context.Context, ttl int, fn func(*sdk.Sess
 	return fn(s)
 }
 
-// withAcquired creates a session and acquires a lock or similar resource by calling wait(session).
-// It then calls use(session, resource). During an outage it prints a warning and keeps waiting,
-// with a new session if necessary.
+// withAcquired creates a session and calls the function "wait" to acquire a lock or similar
+// resource. It then passes the session and the resource to the function "use". During an outage it
+// prints a warning and keeps waiting, with a new session if necessary.
 func (v *invocation) withAcquired(ctx context.Context, ttl int, wait func(*sdk.Session) (held, error), use func(*sdk.Session, held) error) error {
 	for warned := false; ; {
 		acquired := false

@@ -158,7 +158,7 @@ func (t *queueWorker) process(ctx context.Context, v *invocation, p Printer, s *
 		return item.Ack(settling)
 	}
 	if s.Err() != nil {
-		return err // the item was released with the session
+		return err // the item was already released when the session ended
 	}
 	if back := item.Nack(settling, t.retryAfter, message(err)); back != nil {
 		return back

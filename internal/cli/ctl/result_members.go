@@ -50,8 +50,8 @@ func (r memberAdded) initialCluster() string {
 }
 
 // advice returns a warning if the cluster had only one member before the addition, and otherwise
-// "". The warning is that the original member's flags would bootstrap a new cluster if it lost its
-// data.
+// "". The warning says that the original member needs new flags: if it lost its data, its current
+// flags would make it bootstrap a new cluster.
 func (r memberAdded) advice() string {
 	if len(r.GetMembers()) != 2 {
 		return ""

@@ -97,9 +97,9 @@ func (h *host) readConfig() string {
 	return string(r.Kvs[0].Value)
 }
 
-// awaitStale waits until DNS, HTTP and the agent's metric all report that the data is as old as the
-// outage. The down argument is the time at which the outage began. During the wait, every answer
-// must contain the addresses in want.
+// awaitStale waits until DNS, HTTP and the agent's metric all report an age of the data that
+// matches the length of the outage. The parameter "down" is the time at which the outage began.
+// During the wait, every answer must contain the addresses in the parameter "want".
 func (h *host) awaitStale(name, want string, down time.Time) {
 	h.t.Helper()
 	eventually(h.t, "ages that are missing or wrong", "", func() (wrong string) {

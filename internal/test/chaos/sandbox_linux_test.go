@@ -56,7 +56,7 @@ func sandbox(t *testing.T, args ...string) bool {
 	go func() { ended <- cmd.Wait() }()
 	for {
 		select {
-		case s := <-signals: // the child cleans up and exits
+		case s := <-signals: // forward the signal, so that the child cleans up and exits
 			_ = cmd.Process.Signal(s)
 		case err := <-ended:
 			if err != nil {

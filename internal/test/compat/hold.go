@@ -19,7 +19,7 @@ func Recording() string { return *record }
 // A Kind is a category of compatibility guarantee.
 type Kind struct {
 	Name   string // name of the record file, without .txt
-	Breaks string // effect of an incompatible change on users
+	Breaks string // describes how an incompatible change would affect users
 }
 
 // The kinds of guarantee that each release records.
@@ -35,8 +35,9 @@ var (
 type Offer map[string]string
 
 // Hold checks that every name recorded for earlier releases still exists with the same definition.
-// The now argument holds the current names and definitions. The implied argument holds further
-// names that count as existing, but that are never recorded because they follow from the others.
+// The parameter "now" holds the current names and definitions. The parameter "implied" holds
+// further names that count as existing. Those are never recorded, because they follow from the
+// other names.
 func Hold(t *testing.T, kind Kind, now, implied Offer) {
 	t.Helper()
 	if *record != "" {
@@ -136,9 +137,9 @@ func read(t *testing.T, path string) Offer {
 	return offer
 }
 
-// readBreaks returns the deliberate changes and their reasons. It checks that the upgrade guide
-// mentions each change. A change whose reason begins with "same: " is exempt, because its new
-// definition is equivalent to the old one.
+// readBreaks returns the deliberate incompatible changes and their reasons. It checks that the
+// upgrade guide mentions each change. A change is exempt from that check if its reason begins with
+// "same: ", which means that the new definition is equivalent to the old one.
 func readBreaks(t *testing.T) Offer {
 	t.Helper()
 	known := read(t, filepath.Join(Folder(t), "breaks.txt"))

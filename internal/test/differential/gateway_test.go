@@ -104,8 +104,8 @@ func fetch(t *testing.T, q *http.Request, lines int) string {
 }
 
 // converse sends each line of input over a WebSocket. Like a browser script, it waits for a
-// response before it sends the next line. It returns as many responses as the lines argument
-// specifies or, if lines is negative, all responses until the server closes the connection.
+// response before it sends the next line. The parameter "lines" is the number of responses to
+// return. If it is negative, converse returns all responses until the server closes the connection.
 func converse(t *testing.T, url, input, token string, lines int) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)

@@ -15,7 +15,7 @@ type Program struct {
 	Name  string
 	Steps []Step
 	Ruins bool // the servers cannot be reused afterwards
-	Users bool // creates users and roles while authentication is disabled
+	Users bool // the program creates users and roles while authentication is disabled
 }
 
 // A Step is one request. Watch requests with the same Stream value share a stream. All keep-alives

@@ -56,7 +56,8 @@ func (i incident) register(service string) {
 	i.http(i.through, http.MethodPut, "/v1/services/"+service+"/instances/one", `{"node":"`+service+`-host","ttl":600,"endpoints":[{"addr":"192.0.2.1","port":80}]}`)
 }
 
-// await polls look until its result matches want, in which … is a wildcard.
+// await calls the function look until its result matches the pattern want. In the pattern, "…" is a
+// wildcard.
 func (i incident) await(want string, look func() string) string {
 	i.Helper()
 	pattern := regexp.MustCompile("(?s)" + strings.ReplaceAll(regexp.QuoteMeta(want), "…", ".*"))

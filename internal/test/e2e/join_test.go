@@ -117,8 +117,8 @@ func (l *steadyLoad) count() int {
 	return len(l.acked)
 }
 
-// check stops the load. It verifies that all acknowledged writes exist and that no write took
-// longer than longest.
+// check stops the load. It verifies that all acknowledged writes exist and that no write exceeded
+// the given duration.
 func (l *steadyLoad) check(t *testing.T, longest time.Duration) {
 	t.Helper()
 	l.end()

@@ -13,14 +13,15 @@ import (
 // A lineRule describes the guarantees of a recipe's wait queue.
 type lineRule struct {
 	recipe string
-	// served reports whether the waiter with this key holds the recipe. The standing argument maps
-	// every key in the queue to its create revision.
+	// served reports whether the waiter with this key currently holds the lock or other resource.
+	// The parameter "standing" maps every key in the queue to its create revision.
 	served func(standing map[string]int64, key string) bool
 	// maxHolders limits concurrent holders. Zero allows any number of non-exclusive holders.
 	maxHolders int
 }
 
-// countAhead counts the keys that were created before key and contain the string part.
+// countAhead counts the keys that were created before the given key and that contain the given
+// substring.
 func countAhead(standing map[string]int64, key, part string) (n int) {
 	for other, rev := range standing {
 		if rev < standing[key] && strings.Contains(other, part) {
@@ -85,8 +86,9 @@ func (r *recipeReports) checkOverlaps(t *testing.T, n *nemesis) {
 			t.Errorf("%s: %s held with token %d (alone: %v) concurrently with these holders: %s",
 				turn.line, turn.who, turn.token, turn.alone, strings.Join(others, ", "))
 		}
-		// A holder whose lease was revoked finds out only at its next renewal. Until then, the
-		// guard rejects its writes.
+		// Leave out a holder whose lease was revoked. It learns of the revocation only at its next
+		// renewal, so it may overlap with the next holder. Until then, the guard rejects its
+		// writes.
 		if !n.revoked[turn.lease] {
 			beside = append(beside, turn)
 		}
@@ -184,9 +186,9 @@ func checkWrite(t *testing.T, standing map[string]int64, line string, e *clientv
 	last[line] = token
 }
 
-// barrierHistory records, for each arrival at the double barrier, the create revisions of the
-// participants already waiting. The field last is the revision of the latest arrival that belongs
-// to an earlier group.
+// barrierHistory records which participants were already waiting at each arrival at the double
+// barrier. It identifies them by their create revisions. The field "last" is the revision of the
+// latest arrival that belongs to an earlier group.
 type barrierHistory struct {
 	stood map[int64][]int64
 	last  int64
@@ -201,8 +203,8 @@ func (g *barrierHistory) arrive(standing map[string]int64, rev int64) {
 }
 
 // open checks that enough participants were waiting when the barrier opened. The state argument is
-// a stored value such as "open 17", which admits everyone who arrived after the previous group and
-// no later than revision 17.
+// the barrier's stored value. For example, "open 17" admits everyone who arrived after the previous
+// group, up to and including revision 17.
 func (g *barrierHistory) open(t *testing.T, state string) {
 	t.Helper()
 	last, err := strconv.ParseInt(strings.TrimPrefix(state, "open "), 10, 64)

@@ -237,7 +237,7 @@ func (u grpcUser) stallStream(call largeCall) func(*testing.T) io.Closer {
 	}
 }
 
-// crowds returns test cases in which each client adds many calls or watchers to a single
+// crowds returns test cases in which each stalled client opens many calls or watchers on a single
 // connection.
 func (u grpcUser) crowds(t *testing.T, addr string) []stalledRoute {
 	const calls, watchers = 30, 500

@@ -140,9 +140,9 @@ func restores(w *world, times int) {
 // the same cluster ID. One agent is suspended until the new cluster's revision has passed the old
 // cluster's revision.
 func newBootstrap(w *world) {
-	// The test makes writes to raise the new cluster's revision above the old cluster's revision,
-	// but only if the old revision is below this limit. An earlier restore may have raised the old
-	// revision too far for writes to catch up.
+	// The test writes to the new cluster until its revision exceeds that of the old cluster. It
+	// does so only if the old revision is below this limit, because an earlier restore may have
+	// raised that revision too far for writes to catch up.
 	const reachable = 5000
 	w.anchored.Store(false)
 	old := w.local.revision()

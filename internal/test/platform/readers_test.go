@@ -81,8 +81,8 @@ func (w *world) addProbes() {
 			add(templateReader, h.process, q, func() answer { return h.readTemplate(q) }).ignoresFailover = h.previous
 			if q.key != "" {
 				add("Consul's API", h.process, q, func() answer { return h.readConsulKey(q) })
-				// The agent hashes the password at the first login, which is slow on a busy
-				// machine.
+				// The timeout is long because the agent hashes the password at the first login,
+				// which is slow on a busy machine.
 				etcd := w.openSDK(sdk.Config{Endpoints: []string{h.etcd}, Username: "reader", Password: password, Timeout: 4 * requestTime})
 				add("the etcd endpoint", h.process, q, func() answer { return w.readSerializable(etcd, q) }).cannotMark = true
 				continue

@@ -55,8 +55,9 @@ type world struct {
 
 	truth
 	probes  []*probe
-	excuses []excuse // one for each fault that is in effect
-	// anchored is true while the anchor service is known to be registered.
+	excuses []excuse // one for each active fault; each allows certain stale results or errors
+	// anchored is true while the anchor is known to be registered. The anchor is a service that
+	// never changes, so no reader may report it as absent.
 	anchored atomic.Bool
 
 	background sync.WaitGroup
@@ -105,8 +106,9 @@ func (w *world) close() {
 
 func (w *world) onClose(cleanup func()) { w.cleanups = append(w.cleanups, cleanup) }
 
-// serveHealth serves the instances' health checks. Its listener also reserves a loopback subnet
-// for this world, so that no other test takes a port while a process is down.
+// serveHealth serves the instances' health checks. Its listener also reserves a loopback subnet for
+// this world. No other test can then take the port of one of the world's processes while that
+// process is down.
 func (w *world) serveHealth() {
 	var l net.Listener
 	w.retry("reserve a loopback address", func() (err error) {

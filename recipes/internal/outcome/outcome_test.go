@@ -15,7 +15,7 @@ func TestErrorAfterUnknownOutcomeStaysUnknown(t *testing.T) {
 	disableJitter(t)
 	lost, busy := sdk.ErrUnknownOutcome, sdk.ErrTooManyRequests
 	for _, tc := range []struct {
-		answers []error // errors of successive attempts; the last one is final
+		answers []error // the errors that successive attempts return, up to the final attempt
 		ms      int64
 	}{
 		{[]error{nil}, 0},

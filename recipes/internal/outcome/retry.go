@@ -50,8 +50,9 @@ func Get(ctx context.Context, c *sdk.Client, key string, opts ...sdk.Option) (sd
 	return Retry(ctx, func() (sdk.GetResult, error) { return c.Get(ctx, key, opts...) })
 }
 
-// WaitTxn is like [Txn], but waits through an outage until ctx ends. If doubt is true, an earlier
-// attempt may have been executed, and the result may come from a duplicate request.
+// WaitTxn is like [Txn], but waits through an outage until ctx ends. The result "doubt" is true if
+// an earlier attempt may have been executed. In that case r may be the result of executing the
+// transaction a second time.
 func WaitTxn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
 	r, err = Retry(ctx, func() (sdk.TxnResult, error) {
 		r, err := c.Txn(ctx, t)

@@ -39,7 +39,7 @@ type Wire struct {
 		script  []scriptedFault
 		calls   []string
 		watches []context.CancelFunc
-		deaf    chan struct{} // closed when watches may proceed; nil if never blocked
+		deaf    chan struct{} // closed when watches may proceed; nil if watches were never blocked
 	}
 }
 
@@ -63,8 +63,8 @@ func LoseResponse(send func() error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-// Hold returns a Fault that reports a timeout without executing the call. The Fault sends a
-// function on the given channel, with which the test can execute the call afterwards.
+// Hold returns a Fault that reports a timeout without executing the call. The Fault also sends a
+// function on the given channel. The test can call that function to execute the call later.
 func Hold(late chan<- func() error) Fault {
 	return func(send func() error) error {
 		late <- send
@@ -181,8 +181,8 @@ func (w *Wire) fault(call string) Fault {
 	return s[0].fault
 }
 
-// serve forwards a call to the member. Messages of other types are decoded as emptypb.Empty, which
-// preserves their content as unknown fields.
+// serve forwards a call to the member. It decodes Txn, Range and Watch requests. It decodes all
+// other messages as emptypb.Empty, which preserves their content as unknown fields.
 func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(client)
 	var request any = new(emptypb.Empty)

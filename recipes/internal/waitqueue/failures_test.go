@@ -32,8 +32,8 @@ type holder interface {
 type recipe struct {
 	acquire  func(context.Context, *sdk.Session) (holder, error)
 	lost     error
-	waits    bool // the call waits for older keys
-	usesName bool // stores state in the key "job"
+	waits    bool // the call waits until older keys in the queue are gone
+	usesName bool // the recipe stores state in the key "job"
 }
 
 func forEachRecipe(t *testing.T, test func(*testing.T, *membertest.Member, recipe)) {

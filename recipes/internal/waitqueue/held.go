@@ -21,7 +21,7 @@ type ErrorSet struct {
 	UsesName bool
 }
 
-// Describe wraps err with the recipe and the name.
+// Describe wraps err with the kind of recipe and the name of the lock or other resource.
 func (w ErrorSet) Describe(name string, err error) error {
 	if errors.Is(err, errGoneWithLease) {
 		return fmt.Errorf("%w: %s: %w", w.Lost, name, err)
@@ -48,7 +48,7 @@ type Held struct {
 	leave  outcome.Finalizer
 }
 
-// Hold converts the results of [Enter] into a Held or the recipe's error.
+// Hold converts the results of [Enter] into either a Held value or an error of this recipe.
 func (w ErrorSet) Hold(p *Waiter, err error, name string, epoch int64) (*Held, error) {
 	if err != nil {
 		return nil, w.Describe(name, err)
@@ -59,8 +59,8 @@ func (w ErrorSet) Hold(p *Waiter, err error, name string, epoch int64) (*Held, e
 	return h, nil
 }
 
-// lose ends the context because of err. If the key was deleted with its lease, the cause is the
-// loss of the session.
+// lose cancels h's context because of err. If the key was deleted because its lease ended, the
+// context reports the loss of the session as its cause.
 func (h *Held) lose(ctx context.Context, err error) {
 	if !errors.Is(err, ErrGone) {
 		h.cancel(fmt.Errorf("%w: %s: cannot watch the key: %w", h.errs.Lost, h.name, err))
@@ -106,8 +106,8 @@ func (h *Held) Verify(ctx context.Context) error {
 	return h.handleError(ctx, h.waiter.Verify(ctx))
 }
 
-// handleError wraps the error of a call with the recipe and the name. If the call found that the
-// key was deleted, handleError also ends the context.
+// handleError wraps the error of a call with the kind of recipe and the resource's name. If the
+// call found that the key was deleted, handleError also cancels h's context.
 func (h *Held) handleError(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -133,17 +133,17 @@ func (h *Held) Update(ctx context.Context, value []byte) error {
 	return h.handleError(ctx, h.waiter.Update(ctx, value))
 }
 
-// Leave ends Context and deletes the key, even if ctx has ended, because the key would otherwise
-// block its successors until the session ends. An unfinished deletion continues in the background.
-// Leave may be called again.
+// Leave cancels h's context and deletes the key. It deletes the key even if ctx has ended, because
+// the key would otherwise block later waiters until the session ends. An unfinished deletion
+// continues in the background. Leave may be called again.
 func (h *Held) Leave(ctx context.Context) error {
 	h.End()
 	defer h.waiter.awaitRevocation()
 	endless := ctx.Done() == nil
 	ctx, cancel := outcome.WithDefaultTimeout(ctx)
 	defer cancel()
-	// The first attempt runs on this goroutine, because handing it to another would be most of the
-	// cost of holding a key briefly.
+	// The first attempt runs on this goroutine. When a key is held only briefly, handing the
+	// attempt to another goroutine would account for most of the total cost.
 	if h.waiter.removals.Load() == 0 {
 		attempt := ctx
 		if !endless {
@@ -166,7 +166,7 @@ func (h *Held) Leave(ctx context.Context) error {
 	return nil
 }
 
-// End ends Context without deleting the key.
+// End cancels h's context without deleting the key.
 func (h *Held) End() {
 	h.cancelWatch()
 	h.cancel(leftError{h})

@@ -16,8 +16,9 @@ const (
 	renewInterval = ParkTTL / 5
 )
 
-// shortLease is a lease that is renewed while any waiter uses it. A waiter holds no lock yet, so
-// this lease, unlike a session, needs no local deadline, and it survives an outage of any length.
+// shortLease is a lease that is renewed while any waiter uses it. Unlike a session, it needs no
+// local deadline, because a waiter holds no lock yet. It therefore survives an outage of any
+// length.
 type shortLease struct {
 	leaseUser
 	base  context.Context // carries the first waiter's credentials, and never ends
@@ -35,7 +36,7 @@ type shortLease struct {
 // leaseUser identifies the waiters that share a short lease.
 type leaseUser struct {
 	client *sdk.Client
-	user   string // the user for which a server's client acts
+	user   string // If the client belongs to a server, user is the user on whose behalf it acts.
 }
 
 // shortLeases holds the leases that waiters share.
@@ -71,10 +72,10 @@ func useShortLease(ctx context.Context, u leaseUser, private bool) (*shortLease,
 	}
 }
 
-// replaceIfDenied calls attach, which attaches a key to *lease. A member denies that request if the
-// lease already has a key that the user may no longer write. After a denial, attach is therefore
-// retried with a new, private lease. If the retry is not denied, the old lease is retired, so that
-// the other waiters on it also move to a new lease.
+// replaceIfDenied calls the function attach, which attaches a key to *lease. A member denies that
+// request if the lease already has a key that the user may no longer write. After a denial,
+// replaceIfDenied therefore calls attach again with a new, private lease. If that call is not
+// denied, the old lease is retired, so that the other waiters on it also move to a new lease.
 func replaceIfDenied(ctx context.Context, lease **shortLease, attach func() error) error {
 	err := attach()
 	if !errors.Is(err, sdk.ErrPermissionDenied) {
@@ -135,8 +136,8 @@ func (l *shortLease) retireLocked() {
 }
 
 // release ends one use of the lease. After the last use, it revokes the lease in the background and
-// returns a channel that is closed when the revocation is done. A retired lease is left to expire
-// instead, because its keys may still be moving to other leases.
+// returns a channel that is closed when the revocation is done. A retired lease, which is no longer
+// renewed, is left to expire instead, because its keys may still be moving to other leases.
 func (l *shortLease) release() <-chan struct{} {
 	shortLeases.Lock()
 	defer shortLeases.Unlock()

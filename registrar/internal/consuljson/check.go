@@ -43,7 +43,7 @@ func StoredID(serviceID, checkID string) string {
 		return DefaultCheck
 	}
 	id := strings.TrimPrefix(checkID, "service:"+serviceID+":")
-	if shown := redact.Text(id); shown != id { // the ID is a URL that contains credentials
+	if shown := redact.Text(id); shown != id { // true if the ID is a URL that contains credentials
 		sum := sha256.Sum256([]byte(id))
 		id = fmt.Sprintf("%s %x", shown, sum[:4])
 	}

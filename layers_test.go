@@ -14,8 +14,9 @@ import (
 
 const modulePath = "github.com/musterhq/muster/"
 
-// A rule lists the packages of this module that some packages may import, in addition to the
-// utilities. Lists are separated by spaces, and a pattern that ends in /... covers a directory.
+// A rule says which packages of this module a group of packages may import. The utility packages
+// are always allowed. Each list is separated by spaces, and a pattern that ends in /... covers a
+// directory.
 type rule struct{ packages, imports, reason string }
 
 // utilities may be imported by any package. They may import only each other.
@@ -172,7 +173,8 @@ func checkImports(t *testing.T, path string) {
 		if !ok {
 			continue
 		}
-		// The specification may not even use utilities, because the implementation does.
+		// The specification may not even import the utility packages, because it must share no code
+		// with the implementation.
 		if utility := matches(utilities, ours) && pkg != "core/spec"; !utility && !matches(layers[i].imports, ours) {
 			t.Errorf("%s may not import %s: %s", path, ours, layers[i].reason)
 		}

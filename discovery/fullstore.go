@@ -18,8 +18,8 @@ import (
 //
 // Members reserve space above the quota for health, drains and overrides. This error occurs only
 // when that reserve is used up too, or while a member runs a release that has no reserve.
-// Registrars register the instances again once the store has free space. An override must then be
-// set again.
+// Registrars register the instances again once the store has free space. If the refused write was
+// an override, it must then be set again.
 var ErrRemoved = errors.New("removed from the registry instead, until the store has free space")
 
 // preferRemoved returns the more informative of two errors from a full store; a may be nil.
@@ -93,9 +93,9 @@ func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write
 	return conflicts, err
 }
 
-// statusOnly returns a write that keeps the stored record but takes its state and health from w. It
-// is the fallback when the complete new record exceeds a quota. It reports false if the stored
-// record and w have different endpoints.
+// statusOnly returns a write that updates only the state and health of the stored record, taking
+// them from w. It is the fallback when the complete new record exceeds a quota. It returns false if
+// the stored record and w have different endpoints.
 func statusOnly(w write, stored Record) (write, bool) {
 	same := func(a, b Endpoint) bool { return a.String() == b.String() }
 	if stored.Err != nil || !slices.EqualFunc(stored.Instance.Endpoints, w.in.Endpoints, same) {
@@ -120,7 +120,7 @@ func (r *Registry) removeFailed(ctx context.Context, lease int64, refs []Ref, he
 	return err
 }
 
-// removeDrained deletes an instance whose override the store has refused.
+// removeDrained deletes an instance after the store has refused to save the instance's override.
 func removeDrained(ctx context.Context, store Store, ref Ref, refused error) (int64, error) {
 	r := NewRegistry(RegistryConfig{Store: store})
 	rec, ok, err := r.Get(ctx, ref)
@@ -133,7 +133,8 @@ func removeDrained(ctx context.Context, store Store, ref Ref, refused error) (in
 	return r.removeInstead(ctx, []Record{rec}, refused)
 }
 
-// removeDrainedNode deletes the instances of a node whose override the store has refused.
+// removeDrainedNode deletes a node's instances after the store has refused to save the node's
+// override.
 func removeDrainedNode(ctx context.Context, store Store, node string, refused error) (int64, error) {
 	r := NewRegistry(RegistryConfig{Store: store, Workers: true})
 	records, _, err := r.List(ctx, "", "")
@@ -143,10 +144,13 @@ func removeDrainedNode(ctx context.Context, store Store, node string, refused er
 	return r.removeInstead(ctx, slices.DeleteFunc(records, func(rec Record) bool { return rec.Instance.Node != node }), refused)
 }
 
-// removeInstead deletes each instance that is still attached to the lease in its record. It uses
-// transactions without puts, which a full store accepts. The marker keys (see Ref.heldKey) stay, so
-// that lease renewals report the loss. It returns the revision of the last transaction and an error
-// that wraps the argument refused. If all deletes succeeded, the error also wraps ErrRemoved.
+// removeInstead deletes instances after the store has refused to update them. It deletes an
+// instance only if it is still attached to the lease in its record. The transactions contain no
+// puts, so a full store accepts them. The marker keys (see Ref.heldKey) stay, so that lease
+// renewals report the loss.
+//
+// It returns the revision of the last transaction, and an error that wraps the argument "refused".
+// If all deletes succeeded, the error also wraps ErrRemoved.
 func (r *Registry) removeInstead(ctx context.Context, records []Record, refused error) (int64, error) {
 	if simbug.On(simbug.FullStoreFreezes) {
 		return 0, refused

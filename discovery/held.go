@@ -95,7 +95,8 @@ func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) (
 		for _, l := range batch {
 			marks.Then = append(marks.Then, sdk.OpGet(l.Ref.heldKey(lease)))
 		}
-		// Read the markers first, so that a loss that is reported repeatedly causes no write.
+		// Read the marker keys before deleting any, so that reporting the same loss again causes no
+		// write.
 		res, err := r.cfg.Store.Txn(ctx, marks)
 		for k := 0; err == nil && k < len(batch); k++ {
 			if kv, _ := res.Results[k].Get.First(); string(kv.Value) == evictedMark && batch[k].Now == nil {
@@ -106,7 +107,9 @@ func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) (
 			}
 		}
 		if err != nil {
-			break // the result is still valid; the remaining evictions will be reported again
+			// The result is still valid. The evictions whose markers were not deleted will be
+			// reported again.
+			break
 		}
 	}
 	return lost, nil

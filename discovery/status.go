@@ -50,8 +50,8 @@ func (s Status) severity() int {
 	}
 }
 
-// Worst returns the worst of the given check statuses: passing if there is none, critical if one is
-// unknown.
+// Worst returns the worst of the given check statuses. An unknown status counts as critical. If no
+// statuses are given, the result is passing.
 func Worst(statuses ...Status) Status {
 	worst := StatusPassing
 	for _, s := range statuses {

@@ -25,7 +25,8 @@ type entry struct {
 	gen   uint64 // generation of the snapshot that the entry was last validated against
 	basis answer.Basis
 	rcode uint8
-	// outside is a copy of answer.Answer.Outside.
+	// The field outside is an external name that would complete the answer; see
+	// answer.Answer.Outside.
 	outside string
 	// remoteDCs lists the data centres whose replicas the answer was built from.
 	remoteDCs []string

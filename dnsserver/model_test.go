@@ -49,7 +49,7 @@ func (m *dnsModel) names() names {
 	}
 	for ref, at := range m.instances {
 		service := discovery.Ref{NS: ref.NS, Svc: ref.Svc}
-		n.add(at.host+".node", at.addr) // healthy or not
+		n.add(at.host+".node", at.addr) // a node's name resolves even if the instance is unhealthy
 		well := []string{at.addr}
 		if m.sick[ref] {
 			well = nil
@@ -75,8 +75,8 @@ func (m *dnsModel) names() names {
 	return n
 }
 
-// at returns the PTR targets of an address: the name of its only instance, of the host that all its
-// instances share, or of each instance.
+// at returns the PTR targets of an address. If several instances have the address and all run on
+// one host, the target is that host's name. Otherwise the targets are the names of the instances.
 func (m *dnsModel) at(addr string) (targets []string) {
 	hosts := map[string]bool{}
 	for ref, l := range m.instances {

@@ -129,8 +129,8 @@ func (s *Server) isOwnAddr(a netip.AddrPort) bool {
 	case ip.IsLoopback():
 		return true
 	}
-	// If the addresses cannot be listed, a forwarding loop goes undetected and its queries time
-	// out.
+	// If the host's addresses cannot be listed, a forwarding loop is not detected. Queries in such
+	// a loop then time out.
 	addrs, _ := net.InterfaceAddrs()
 	return slices.ContainsFunc(addrs, func(a net.Addr) bool {
 		n, ok := a.(*net.IPNet)
@@ -151,7 +151,7 @@ func (s *Server) Close() error {
 		// Each loop answers the queries that it has already received. Unread queries stay in the
 		// socket's buffer, where the next process finds them if the socket outlives this process.
 		for _, c := range s.udp {
-			// fails only if c is closed
+			// This call fails only if c is closed.
 			_ = c.SetReadDeadline(time.Unix(1, 0))
 			// A loop that is blocked on sending must not delay Close.
 			defer time.AfterFunc(time.Second, func() { _ = c.Close() }).Stop()
@@ -283,7 +283,8 @@ func (s *Server) bind(ctx context.Context, addr netip.AddrPort) error {
 // batchSize is the maximum number of datagrams per system call.
 const batchSize = 32
 
-// maxQuery is the maximum size of a query. Supported queries are much smaller.
+// maxQuery is the maximum size of a query in bytes. The queries that the server supports are much
+// smaller.
 const maxQuery = 4096
 
 // serveUDP serves one UDP socket. Its goroutine is not locked to an OS thread, because locking

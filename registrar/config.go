@@ -73,7 +73,7 @@ type NodeConfig struct {
 	// cidr:PREFIX. If it is empty, the local address of the route to the store is used.
 	Addr     string         `yaml:"addr"`
 	Locality LocalityConfig `yaml:"locality"`
-	// TaggedAddrs holds the default tagged addresses of services.
+	// TaggedAddrs is the default for each service's TaggedAddrs.
 	TaggedAddrs map[string]string `yaml:"tagged_addrs"`
 }
 
@@ -108,9 +108,9 @@ type APIConfig struct {
 	HTTP string `yaml:"http"`
 }
 
-// ServiceConfig describes one service instance on this node. An instance without ports is a worker.
-// A name or ID that is not a DNS label is converted to a DNS label, and the original is also
-// stored.
+// ServiceConfig describes one service instance on this node. An instance without ports is called a
+// worker. If a name or ID is not a valid DNS label, it is converted to one, and the original is
+// stored too.
 type ServiceConfig struct {
 	Name string `yaml:"name"`
 	NS   string `yaml:"ns"`
@@ -134,8 +134,8 @@ type ServiceConfig struct {
 	// long. The instance is registered again when it recovers.
 	DeregisterAfter time.Duration `yaml:"deregister_after"`
 
-	// Foreign gives Name and ID the meaning that they have in Consul. Both are free text. ID
-	// defaults to Name and needs to be unique only on this host.
+	// Foreign, if set, gives Name and ID the meaning that they have in Consul. Both are then free
+	// text. ID defaults to Name and needs to be unique only on this host.
 	Foreign bool `yaml:"-"`
 	// Draining keeps the instance registered but out of traffic.
 	Draining bool `yaml:"-"`

@@ -41,7 +41,7 @@ func (a *agent) adoptLease(m leaseState) {
 				a.stranded = append(a.stranded, id)
 			}
 		}
-		a.save() // records the new epoch
+		a.save() // write this process's epoch to the lease file
 	}
 }
 
@@ -54,7 +54,7 @@ func (a *agent) storeHistory() historyid.ID {
 	if !ok {
 		return historyid.ID{}
 	}
-	id, _ := historyid.Parse(s.History()) // an invalid ID is unknown
+	id, _ := historyid.Parse(s.History()) // an invalid ID counts as unknown
 	return id
 }
 
@@ -79,7 +79,7 @@ func (a *agent) ensureLease(ctx context.Context, now func() time.Time) error {
 		a.save()
 	}
 	if !a.synced {
-		return nil // all records are about to be read anyway
+		return nil // there is no need to verify the keys: all records are about to be read
 	}
 	return a.verify(ctx)
 }
@@ -192,9 +192,9 @@ func (a *agent) dropLease() { a.lease, a.stored = 0, map[discovery.Ref]storedRec
 // hasOldTTL reports whether the lease was adopted from a process with another TTL setting.
 func (a *agent) hasOldTTL() bool { return a.inherited && (a.grantedTTL-a.ttl).Abs() >= time.Second }
 
-// replaceLease obtains a new lease. It moves an instance to the new lease only if the instance's
-// desired state is not known yet; reconcile moves the others later. If the grant fails, the agent
-// keeps the old lease.
+// replaceLease obtains a new lease. It moves only those instances to the new lease whose desired
+// state is not known yet. The method reconcile moves the others later. If the grant fails, the
+// agent keeps the old lease.
 func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	old, stored := a.lease, a.stored
 	if err := a.grant(ctx, now); err != nil {

@@ -16,10 +16,11 @@ type storedRecord struct {
 	state   discovery.State
 	source  string
 	health  *discovery.Health
-	wrote   time.Time // time of this process's last health-only write
+	wrote   time.Time // when this process last wrote only the instance's health
 }
 
-// misleads reports whether leaving the stored record in place of w could misdirect traffic.
+// misleads reports whether traffic could be misdirected if the stored record were not replaced with
+// the desired record w.
 func (h storedRecord) misleads(w desiredRecord) bool {
 	if h.state == discovery.StateStarting || h.state == discovery.StateDraining {
 		return false
@@ -32,9 +33,10 @@ func (h storedRecord) misleads(w desiredRecord) bool {
 	return !status.Serving() && status != discovery.Effective(&in, h.health, nil, false)
 }
 
-// outdated reports whether a record adopted from an earlier process must be replaced without
-// waiting for the checks of d to decide. That is the case if the addresses have changed and the
-// wait could be long: an undecided check is a ttl check, or has already been probed once.
+// outdated reports whether a record adopted from an earlier process must be replaced before the
+// checks of d have decided on a status. That is the case if the addresses have changed and the
+// decision could take long. It could take long if an undecided check is a ttl check or has already
+// been probed once.
 func (h storedRecord) outdated(d definition, states map[probe.Key]probe.State) bool {
 	ref, slow := d.instance.Ref(), false
 	for id, c := range d.checks {
@@ -62,8 +64,8 @@ type plan struct {
 const healthGap = time.Second
 
 // diff returns the plan that turns the stored records into the desired ones. The map "conflicts"
-// has an entry for each instance that another registrar holds, with the state that this agent tried
-// to write. That write is not tried again until all records are reread.
+// has an entry for each instance that another registrar holds. The entry is the state that this
+// agent tried to write. That write is not tried again until all records are reread.
 func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]storedRecord, conflicts map[discovery.Ref]discovery.State, now time.Time) plan {
 	var p plan
 	for _, ref := range sortedRefs(desired) {

@@ -33,10 +33,11 @@ type Config struct {
 	// needs one, and again when a member rejects the token.
 	Username, Password string
 	// PasswordFrom, if set, is called before each login, so that a changed password is used without
-	// a restart. If it fails, the login uses the last password that it returned, or else Password.
+	// a restart. If the function fails, the login uses the last password that the function
+	// returned. If there is none, it uses Password.
 	PasswordFrom func() (string, error)
-	// Tokens replaces Username and Password in a program that makes calls for several users.
-	// Recipes then cannot combine several calls into one request, so a busy queue is slower.
+	// Tokens replaces Username and Password in a program that makes calls for several users. If it
+	// is set, recipes cannot combine several calls into one request, so a busy queue is slower.
 	Tokens TokenSource
 	// DialTimeout, if set, makes Open wait this long for a connection and fail if there is none.
 	DialTimeout time.Duration
@@ -50,8 +51,8 @@ type Config struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// AnyCluster makes the client accept responses from any cluster at the endpoints, even if the
 	// cluster that it first reached may still be running. It suits programs that only mirror the
-	// store, or that keep rewriting the state they want. It is not needed for a cluster that is
-	// restored at the same addresses.
+	// store, and programs that keep rewriting their desired state. It is not needed for a cluster
+	// that is restored at the same addresses.
 	AnyCluster bool
 	// MaxMsgSize limits the size of a received message in bytes. Zero means no limit.
 	MaxMsgSize int

@@ -20,12 +20,14 @@ import (
 // Relay returns a connection for proxies, which forward the calls of other programs. Like
 // [Client.Conn], it fails over and never retries a write that may have been executed. Unlike Conn,
 // it tries each member at most once, adds no deadline or token, accepts any cluster, and returns
-// gRPC codes and messages unchanged. If a write reached no member, its status has a detail that
-// says so. A proxy should forward the status, so that this package's clients retry the write
-// instead of returning [ErrUnknownOutcome].
+// gRPC codes and messages unchanged.
 //
-// The connection uses the client's TLS settings, so a member attributes a call without a token to
-// the user in the client's certificate.
+// If a write reached no member, the returned status has a detail that says so. A proxy should
+// forward that status. This package's clients then retry the write instead of returning
+// [ErrUnknownOutcome].
+//
+// The connection uses the client's TLS settings. If a call has no token, a member therefore
+// attributes it to the user in the client's certificate.
 func (c *Client) Relay() grpc.ClientConnInterface { return relay{c.conn} }
 
 type relay struct{ f *failover }
@@ -40,7 +42,7 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		connecting, cancel = beforeDeadline(ctx)
 		defer cancel()
 	}
-	last := tryNext // the verdict on the last attempt that was sent
+	last := tryNext // the outcome of the last attempt that was sent
 	err := r.eachMember(connecting, func(m *member) (verdict, error) {
 		call, err := r.prepare(ctx, connecting, m)
 		if err != nil {
@@ -94,9 +96,9 @@ type relayedCall struct {
 	callersHistory bool
 }
 
-// prepare sets up one attempt on m. If the client has a strict binding, as the agent's clients do,
-// it first checks that m belongs to the client's cluster. That check runs under the second context
-// parameter.
+// prepare sets up one attempt on the member m. If the client has a strict binding, as the agent's
+// clients do, prepare first checks that m belongs to the client's cluster. That check uses the
+// context "connecting".
 func (r relay) prepare(ctx, connecting context.Context, m *member) (*relayedCall, error) {
 	call := &relayedCall{relay: r, m: m, ctx: ctx}
 	if !r.f.strict() {

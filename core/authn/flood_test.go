@@ -62,8 +62,8 @@ func TestALoginDoesNotWaitBehindAnotherUsersFlood(t *testing.T) {
 		synctest.Wait()
 		go func() { done <- g.Check(t.Context(), s, Attempt{"anna", "right", "192.0.2.1"}) }()
 		synctest.Wait()
-		// Queue for the hashing slot behind anna's login. Taking the slot blocks the flood of other
-		// logins as soon as hers has run.
+		// Wait for the hashing slot right behind anna's login. Once her login has run, this
+		// goroutine holds the slot, so that the remaining logins of the flood cannot run.
 		stopped := make(chan struct{})
 		go func() { g.slots <- struct{}{}; close(stopped) }()
 		synctest.Wait()

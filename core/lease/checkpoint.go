@@ -18,7 +18,7 @@ func (l *Lessor) Checkpoints(now time.Duration, max int) []Lease {
 		d := heap.Pop(&l.checks).(heapItem)
 		c, ok := l.leases[d.id]
 		if !ok || c.checkpointAt != d.at {
-			continue // stale item of a lease that was revoked, and perhaps granted again
+			continue // the heap item is stale: its lease was revoked, and perhaps granted again
 		}
 		c.checkpointAt = l.nextCheckpoint(c, now)
 		l.leases[d.id] = c

@@ -64,7 +64,7 @@ type Lessor struct {
 	checks dueHeap // next checkpoint times
 
 	table      func() *TableView // returns the most recently applied leases
-	extend     time.Duration     // added to each TTL that a new leader restarts
+	extend     time.Duration     // extra time that a new leader adds to each lease's TTL
 	loading    bool              // some leases have not been loaded yet
 	nextToLoad int64             // ID of the next lease to load
 	spread     spread            // staggers the deadlines of loaded leases
@@ -78,7 +78,7 @@ type leaseState struct {
 	expiring      bool          // an expiry is pending
 	checkpointed  bool          // the replicated table holds a remaining time
 	checkpointing bool          // a checkpoint is pending
-	suspect       bool          // expired, but kept until deadline
+	suspect       bool          // the lease has expired, but is kept until its deadline
 }
 
 // NewLessor returns a lessor that isn't leading.
@@ -99,12 +99,12 @@ func (l *Lessor) Term() uint64 { return l.term }
 // Len returns the number of leases being tracked.
 func (l *Lessor) Len() int { return len(l.leases) }
 
-// Promote activates the lessor when its member becomes the leader in the given term. The view that
-// the table function returns must reflect all log entries up to the first entry of that term.
+// Promote activates the lessor when its member becomes the leader in the given term. The function
+// table must return a view that reflects all log entries up to the first entry of that term.
 //
 // The new leader does not know which renewals its predecessor acknowledged. Every lease therefore
-// restarts with its full TTL, or its checkpointed remaining time if it has one. In both cases the
-// parameter extend is added, which should be the election timeout.
+// restarts with its full TTL, or with its checkpointed remaining time if it has one. In both cases
+// the duration "extend" is added. That duration should be the election timeout.
 func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView, extend time.Duration) {
 	l.Demote()
 	l.term, l.table, l.extend = term, table, extend
@@ -389,7 +389,8 @@ func (h *dueHeap) sweep(leases map[int64]leaseState) {
 	if len(*h) < 2*len(leases)+64 {
 		return
 	}
-	first := make(map[int64]int, len(leases)) // maps a lease ID to its item's index in kept
+	// Maps a lease ID to the index of its item in the slice kept.
+	first := make(map[int64]int, len(leases))
 	kept := (*h)[:0]
 	for _, d := range *h {
 		if _, ok := leases[d.id]; !ok {

@@ -45,7 +45,8 @@ var quotaTestKeys = [][]string{
 	},
 }
 
-// renameKeys replaces the keys that a request writes.
+// renameKeys replaces each single-letter key that a request writes with the corresponding element
+// of keys.
 func renameKeys(req any, keys []string) {
 	rename := func(key *[]byte) {
 		if len(*key) == 1 && (*key)[0] >= 'a' {

@@ -114,7 +114,7 @@ func execute(t *testing.T, commands [][]byte, rng *rand.Rand) run {
 	}
 	v := m.Publish()
 	out.final, out.hash, out.used = dump(t, v), v.Hash, v.Used
-	// Only the entry boundaries may differ between runs.
+	// Ignore the log index, because runs may group the commands into entries differently.
 	out.final["meta"] = slices.DeleteFunc(out.final["meta"], func(p [2][]byte) bool { return string(p[0]) == "consistent_index" })
 	return out
 }

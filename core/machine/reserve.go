@@ -6,17 +6,19 @@ import (
 )
 
 // The reserve is extra space above the quota for the essential writes listed in package reserve.
-// Its use is tracked separately, because the store can also exceed the quota for two other reasons:
-// deletes are always admitted and leave tombstones, and the quota can be lowered. Neither of those
-// may use up the reserve.
+// The bytes drawn from it are tracked separately, because not every byte above the quota comes from
+// the reserve. Deletes are always admitted and leave tombstones, and the quota can be lowered.
+// Neither of those may use up the reserve.
 
 // reserveLevel is the feature level that introduced the reserve.
 const reserveLevel Level = 3
 
 // reserveAccount tracks the use of the reserve.
 type reserveAccount struct {
-	spent   int64 // replicated; never more than the bytes above the quota
-	drawing bool  // the current command was admitted from the reserve
+	// spent is the number of reserve bytes in use. It is replicated, and never exceeds the amount
+	// by which the store is over its quota.
+	spent   int64
+	drawing bool // the current command was allowed to use the reserve
 }
 
 // reserveClass returns the put's class, which determines how much of the reserve the put may use.
@@ -28,7 +30,7 @@ func (p *putRequest) reserveClass(m *Machine) reserve.Class {
 	if overwriteOnly {
 		w := m.begin()
 		_, exists := w.Get(p.key)
-		w.commit() // nothing was written
+		w.commit() // end the transaction, which wrote nothing
 		if !exists {
 			return reserve.None
 		}
@@ -52,7 +54,8 @@ func (t *txnRequest) reserveClass(m *Machine) reserve.Class {
 	return class
 }
 
-// admitPut, admitTxn and admitGrant admit a request within the quota, or else from the reserve.
+// admitPut, admitTxn and admitGrant accept a request if it fits in the quota, or else if it may use
+// the reserve.
 
 func (m *Machine) admitPut(p *putRequest, member uint64) error {
 	cost := costPut(len(p.key), len(p.value))
@@ -80,7 +83,7 @@ func (m *Machine) admitGrant(id int64, member uint64) error {
 	return nil
 }
 
-// drawReserve reports whether the reserve admits a write that the quota has rejected.
+// drawReserve reports whether a write that exceeds the quota may use the reserve.
 func (m *Machine) drawReserve(cost int64, class reserve.Class) bool {
 	if simbug.On(simbug.FullStoreFreezes) {
 		return false
@@ -94,9 +97,9 @@ func (m *Machine) drawReserve(cost int64, class reserve.Class) bool {
 	return m.reserve.drawing
 }
 
-// settleReserve updates the use of the reserve after each command. The argument is the number of
-// bytes that were in use before the command. A write admitted from the reserve is charged for the
-// bytes that it added. Bytes freed by any command are refunded.
+// settleReserve updates the accounting of the reserve after each command. The argument is the
+// number of bytes that were in use before the command. If the command was allowed to use the
+// reserve, the bytes that it added are charged. Bytes freed by any command are refunded.
 func (m *Machine) settleReserve(before int64) {
 	r := &m.reserve
 	if !r.drawing && r.spent == 0 {

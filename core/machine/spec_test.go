@@ -235,7 +235,7 @@ func TestMachineMatchesSpec(t *testing.T) {
 	}
 }
 
-// FuzzTxnTrees lets the fuzzer make the request generator's choices.
+// FuzzTxnTrees uses the fuzzer's input as the source of the request generator's random choices.
 func FuzzTxnTrees(f *testing.F) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	for range 3 {

@@ -27,9 +27,9 @@ func AlarmName(t pb.AlarmType) string {
 // them. Such a lease is called suspect. Its keys stay until the leader revokes it with a
 // LeaseExpire command. If the owner renews the lease first, the leader lifts the suspicion.
 //
-// A lease is kept only if it has keys and all of them have one of the prefixes in the Below field.
-// Leases used for other purposes, such as locks and elections, therefore expire on time. For the
-// same reason, a put treats a suspect lease as not found.
+// A lease is kept only if it has keys, and each key has one of the prefixes in the field Below.
+// Leases used for other purposes, such as locks and elections, therefore expire on time. To keep
+// other keys off a suspect lease, a put treats that lease as not found.
 type Suspicion struct {
 	Term  uint64 // the command takes effect only in this term
 	Until int64  // keep the leases at most until this Unix second; 0 lifts the suspicion

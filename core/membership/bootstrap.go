@@ -40,7 +40,7 @@ func InitialMembers(cluster map[string][]string, token, name string) (_ []Member
 // without editing.
 func ReplacementHint(members []Member, id uint64, name string) string {
 	var self Member
-	// client URLs of the other voters; the member being replaced cannot serve requests
+	// Collect the client URLs of the other voters. The member being replaced cannot serve requests.
 	var others []string
 	for _, m := range members {
 		switch {

@@ -8,8 +8,10 @@ import (
 
 // compaction tracks the background work that frees compacted versions.
 type compaction struct {
-	done   int64 // revision up to which obsolete versions have been marked dead
-	target int64 // goal of the current marking pass; equal to the done field between passes
+	done int64 // revision up to which obsolete versions have been marked dead
+	// target is the revision up to which the current pass marks versions. Between passes, it equals
+	// the field done.
+	target int64
 	seq    uint64
 	sweep  int // next chunk to examine
 	state  phase
@@ -158,8 +160,8 @@ func (s *Store) sweepChunk() {
 	c.state = merging
 }
 
-// copyLive continues the current merge for up to n entries. No source entry can die during a merge,
-// because only the marking phase marks entries dead.
+// copyLive continues the current merge for up to n entries. The entries being copied stay live for
+// the whole merge, because entries are marked dead only in the marking phase.
 func (s *Store) copyLive(n int) (read int) {
 	c, h := &s.physical, &s.h
 	m := &c.merge
@@ -187,7 +189,7 @@ func (s *Store) copyLive(n int) (read int) {
 		h.replace(m.i, m.j, nil)
 	default:
 		if out.seqs[last] == uint32(last) {
-			out.seqs = nil // the sequence numbers are consecutive
+			out.seqs = nil // the sequence numbers are consecutive, so they need not be stored
 		}
 		done := *out
 		h.replace(m.i, m.j, &done)

@@ -222,7 +222,7 @@ func (m *model) charge() int64 {
 	for _, i := range m.alive() {
 		c := m.log[i]
 		if c.tomb && c.main <= m.compactRev {
-			continue // compacting at a tombstone's revision releases its bytes
+			continue // a tombstone at or before the compaction revision is not counted
 		}
 		sum += int64(len(c.record())) + recordOverhead
 	}

@@ -75,7 +75,8 @@ func TestAdmitReportsWhetherErrorIsFinal(t *testing.T) {
 		apply(m, j, url, join.ErrRemovedEarly.Error(), true, 1)
 		apply(m, join.Request{Claim: id}, url, "was removed", true, 1)
 		apply(m, join.Request{Claim: m.ID()}, url, join.ErrLostData.Error(), true, 1)
-		// The member may not have applied its own addition yet.
+		// A claim of an unknown ID is accepted, because the queried member may not have applied the
+		// joiner's addition yet.
 		apply(m, join.Request{Claim: 42}, url, "", false, 1)
 	})
 }

@@ -96,7 +96,7 @@ func TestRaftMessagesThatNoPeerSendsAreRefused(t *testing.T) {
 		// A MsgSnap would make raft restore a checkpoint that is not on disk.
 		raftpb.MessageType_MsgSnap:          false,
 		raftpb.MessageType_MsgStorageAppend: false,
-		-1:                                  false, // raft indexes an array with the type
+		-1:                                  false, // raft uses the type as an array index
 		99:                                  false,
 	} {
 		_, err := DecodeMessage(encodedMessage(t, RaftMessage(&raftpb.Message{Type: &typ})))
@@ -126,7 +126,7 @@ func TestJoinerRejectsInvalidMembership(t *testing.T) {
 		}
 		disk := vfs.NewMem()
 		cfg := joinerConfig(disk, b)
-		cfg.RequestTimeout = time.Nanosecond // one attempt
+		cfg.RequestTimeout = time.Nanosecond // allow only one attempt
 		if m, err := OpenMember(t.Context(), cfg, newNopHub, counting); err == nil {
 			t.Errorf("%s: joined as %x", name, m.ID)
 			continue
@@ -180,8 +180,8 @@ func FuzzPeersNonsense(f *testing.F) {
 		for range 3 {
 			c.tick()
 		}
-		// Write through the two members other than the sender: the fuzzed messages may have used up
-		// the sender's sequence numbers.
+		// Write through the two members that did not send the fuzzed messages. Those messages may
+		// have used up their sender's sequence numbers.
 		for _, at := range []uint64{to, 6 - to - from} {
 			id := c.put(at, putBody(t, fmt.Sprint("after ", at)))
 			c.settle()

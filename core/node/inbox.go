@@ -9,13 +9,14 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// inbox holds the loop's input and the table of waiting callers. Each request takes the lock once,
-// briefly; the loop and the apply goroutine handle many requests each time they take it.
+// inbox holds the loop's input and the table of waiting callers. Each request takes the lock only
+// once, briefly. The loop and the apply goroutine handle many requests each time they take the
+// lock.
 type inbox struct {
 	mu      sync.Mutex
 	wake    chan struct{} // capacity 1; signals new input
 	batches []*Batch
-	open    *Batch // last element of batches, if it still accepts commands
+	open    *Batch // the last batch, or nil if that batch accepts no more commands
 	events  []event
 
 	waiters    map[uint64]*waiter
@@ -96,8 +97,8 @@ func (b *inbox) seal() {
 	if b.open == nil {
 		return
 	}
-	// If one large command has filled the batch, the batch takes over the scratch buffer, so that
-	// the command is not copied again.
+	// If one large command has filled the batch, the batch keeps the scratch buffer as its own
+	// data. This avoids copying the command again.
 	if b.scratch = nil; len(b.open.Data) < maxBatchBytes || len(b.open.IDs) > 1 {
 		b.scratch, b.open.Data = b.open.Data, bytes.Clone(b.open.Data)
 	}

@@ -37,8 +37,8 @@ func (c *trio) read(at uint64) uint64 {
 func (c *trio) remove(at, member uint64) uint64 { return c.change(at, membership.Remove, member) }
 
 // A follower may receive messages from its leader but be unable to send any. It then stays in the
-// same term, so no leader change fails its lost requests. The requests must time out with an
-// unknown outcome.
+// same term, so there is no leader change that would make its lost requests fail. The requests must
+// time out with an unknown outcome.
 func TestRequestsLostWithinATermAreDroppedAtDeadline(t *testing.T) {
 	c := newTrio(t)
 	var lost []frame
@@ -75,14 +75,15 @@ func TestRequestsLostWithinATermAreDroppedAtDeadline(t *testing.T) {
 		}
 	}
 
-	// A long-delayed frame is still applied, and its result is delivered.
+	// A frame that is delivered after a long delay is still applied, and its caller gets the
+	// result.
 	c.cut = nil
 	c.wire = append(c.wire, lost[0])
 	c.settle()
 	if res, ok := c.results[puts[0]]; !ok || res.Err != nil {
 		t.Fatalf("the put that came late: %+v, %t", res, ok)
 	}
-	// A long-delayed rejection must be ignored.
+	// A rejection that arrives after a long delay must be ignored.
 	c.wire = append(c.wire, frame{1, 2, encodedMessage(t, &Message{kind: msgForwardReply, content: &content{seq: seqs[1], code: refusedBusy}})})
 	c.settle()
 	if d, completed := c.done[puts[1]]; completed {
@@ -207,7 +208,7 @@ func TestReadsWithoutLeaderAreDroppedAtDeadline(t *testing.T) {
 }
 
 // A leader that has stopped applying entries can still confirm its leadership for reads and
-// renewals, but cannot answer them.
+// renewals. However, it cannot answer those requests.
 func TestRequestsWaitingForApplyAreDroppedAtDeadline(t *testing.T) {
 	c := newTrio(t)
 	c.tick()

@@ -15,7 +15,8 @@ import (
 
 // join looks up this member's ID and creates its empty log. The leader sends the state later.
 func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) error {
-	// Seek has not run during this start if the previous start crashed while creating the log.
+	// Call join.Seek if it has not been called yet. That is the case if the previous start crashed
+	// while creating the log.
 	if len(cfg.JoinPeers) > 0 && r.joiner.Visitor == "" {
 		if bootstraps, err := join.Seek(ctx, r.joiner); err != nil || bootstraps {
 			return cmp.Or(err, fmt.Errorf("%s: %w", cfg.Dir, ErrPartialBootstrap))

@@ -62,7 +62,7 @@ func TestNewFeaturesWaitForLastUpgrade(t *testing.T) {
 				t.Errorf("%s has stopped: %v", m.cfg.Name, err)
 			}
 		}
-		// Downgrading on this data must fail with a clear error.
+		// Starting an older release on this member's data must fail with a clear error.
 		last := ms[2]
 		last.awaitLevel(t, machine.Latest)
 		last.stop(t)

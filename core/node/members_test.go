@@ -176,8 +176,8 @@ func TestRemovedLeaderTransfersAndStops(t *testing.T) {
 		l := listen(leader.addr)
 		defer l.Close()
 		leader.cfg.PeerListeners = []net.Listener{l}
-		// If the member applied its removal, Open fails. Otherwise Open succeeds and the peers
-		// reject the member again.
+		// If the member had applied its own removal, Open fails. Otherwise Open succeeds, and the
+		// peers reject the member again.
 		n, err := Open(t.Context(), leader.cfg)
 		if err == nil {
 			leader.Node = n
@@ -331,7 +331,8 @@ func TestMissingMemberMakesChangesUnhealthyButMayBeRemoved(t *testing.T) {
 		down := others(ms, leader)[0]
 		id := down.ID()
 		down.stop(t)
-		eventually(t, func() error { // a member counts as down after an election timeout of silence
+		// A member counts as down once it has been silent for an election timeout.
+		eventually(t, func() error {
 			inContact := make(chan bool)
 			leader.inbox.post(event{call: func(s *Stepper) { inContact <- s.contacts.inContact(id) }})
 			if <-inContact {
@@ -350,8 +351,8 @@ func TestMissingMemberMakesChangesUnhealthyButMayBeRemoved(t *testing.T) {
 	})
 }
 
-// removeLeading removes a member that may be the leader. If the requesting member lags, it may see
-// the leader change before it learns the outcome of the removal.
+// removeLeading removes a member that may be the leader. It retries after a leader change, because
+// the requesting member may see that change before it learns the outcome of the removal.
 func removeLeading(t *testing.T, via *member, id uint64) {
 	t.Helper()
 	asked := false
@@ -396,7 +397,8 @@ func TestMemberThatWasAwayWhileOthersWereReplacedIsReachedByALeaderItDoesNotKnow
 func TestResultsGoOnlyToTheMemberThatAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		// Members that have started equally often generate the same command IDs.
+		// The members have been started the same number of times, so they generate the same command
+		// IDs.
 		ms := newCluster(t, 3)
 		leader := leaderOf(t, ms...)
 		follower := others(ms, leader)[0]

@@ -22,7 +22,7 @@ const (
 	msgRenew        messageKind = 4 // lease renewals for the leader
 	msgRenewReply   messageKind = 5
 	msgChange       messageKind = 6 // a membership change; a rejection is sent as msgForwardReply
-	msgHash         messageKind = 7 // the sender's hash at a checked index, for the leader
+	msgHash         messageKind = 7 // a member's state hash at a given index, sent to the leader
 	msgHashRequest  messageKind = 8 // the leader's request for a msgHash
 	msgLaxChange    messageKind = 9 // a msgChange without the strict reconfiguration checks
 )
@@ -78,7 +78,8 @@ func replyErrors() map[replyCode]error {
 	}
 }
 
-// errorForCode returns the error for c. An unknown code also means that nothing was proposed.
+// errorForCode returns the error for the rejection code c. Even if the code is unknown, the request
+// was not proposed.
 func errorForCode(c replyCode) error {
 	if err, ok := replyErrors()[c]; ok {
 		return err

@@ -15,28 +15,29 @@ const (
 const (
 	// windowSlack is how much latency a larger window may add to a command.
 	windowSlack = 4 * time.Millisecond
-	// contentionMemory is how long the window keeps the lower minimum size, minWindow, after two
-	// accounts last had commands pending at the same time.
+	// contentionMemory is how long the window keeps minWindow as its minimum size. The time is
+	// measured from when two accounts last had commands pending at once.
 	contentionMemory = 30 * time.Second
 )
 
-// A window limits the commands that are being replicated to a number of slots. It grows from its
-// minimum size as long as latency does not rise, that is, while commands wait for the disk or the
-// network rather than for each other.
+// A window limits how many slots the commands that are being replicated may occupy. The window
+// grows from its minimum size as long as latency does not rise. Latency stays flat while commands
+// wait only for the disk or the network, and not for each other.
 type window struct {
 	size, least int
 	base        time.Duration // command latency at the minimum size
-	contended   time.Time     // when accounts last competed
+	contended   time.Time     // when two accounts last had commands pending at the same time
 
-	// The fields slots and total sum up the slots and latencies of the commands observed in the
-	// current round. A round ends when those slots add up to the window's size.
+	// The field slots is the number of slots used by the commands observed in the current round.
+	// The field total is the sum of their latencies, weighted by slots. A round ends when the
+	// number of slots reaches the window's size.
 	slots int
 	total time.Duration
 }
 
 func newWindow(least int) window { return window{size: least, least: least} }
 
-// contend records that two accounts have commands pending.
+// contend records that two accounts have commands pending at the same time.
 func (w *window) contend() {
 	if w.least != minWindow {
 		*w = newWindow(minWindow)

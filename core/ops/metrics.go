@@ -45,9 +45,9 @@ type Stats struct {
 type Instruments struct {
 	WALFsync, WALWrite prometheus.Observer // seconds
 	WALBytes           prometheus.Gauge    // total bytes written; a gauge, as in etcd
-	// CheckpointSync measures the duration of one disk sync during a checkpoint, and Checkpoint
-	// that of the whole checkpoint. They are exported as etcd's backend commit and backend snapshot
-	// durations.
+	// CheckpointSync measures the duration of one disk sync during a checkpoint. Checkpoint
+	// measures the duration of the whole checkpoint. They are exported as etcd's backend commit and
+	// backend snapshot durations.
 	CheckpointSync, Checkpoint prometheus.Observer // seconds
 	// PeerRoundTrip is labelled with the peer's ID in hexadecimal.
 	PeerRoundTrip                    *prometheus.HistogramVec
@@ -116,7 +116,7 @@ type collector struct {
 	rows          []row
 	known, active *prometheus.Desc
 	diverged      *prometheus.Desc
-	// These metrics carry their information in a label.
+	// The information in these metrics is in a label, not in the value.
 	server, goVersion, id *prometheus.Desc
 	cluster               *prometheus.Desc
 }

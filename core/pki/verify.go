@@ -108,8 +108,8 @@ func Drain(conn net.Conn) {
 	_, _ = io.CopyN(io.Discard, conn, 64<<10) // ends when the remote side closes
 }
 
-// Explain adds advice on how to fix a failed handshake to its error. It works both on the side that
-// rejected the handshake and on the side that only received a TLS alert.
+// Explain takes the error of a failed handshake and adds advice on how to fix it. It works both on
+// the side that rejected the handshake and on the side that only received a TLS alert.
 func Explain(err error) error {
 	if err == nil {
 		return nil

@@ -95,7 +95,8 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		given[fl.Name] = fl.Changed || value != ""
 		err := config.BindFlag(f.set, fl, lookup)
 		if _, ok := fl.Value.(*ignoredFlag); ok && err != nil {
-			// An invalid value of an ignored flag is fatal only when bootstrapping a cluster.
+			// Some flags are accepted but ignored. An invalid value for such a flag is fatal only
+			// when bootstrapping a cluster.
 			f.cfg.ignoredFlagErrs = append(f.cfg.ignoredFlagErrs, err)
 		} else {
 			errs = append(errs, err)

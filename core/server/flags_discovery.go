@@ -14,8 +14,8 @@ type Founders struct {
 	// SRV is a domain whose _etcd-server._tcp and _etcd-server-ssl._tcp records list the members.
 	// SRVName is a suffix for those two service names.
 	SRV, SRVName string
-	// Token identifies the new cluster within the other cluster, which is used for discovery and is
-	// reached at Endpoints. The new members register there under /_etcd/registry.
+	// Token identifies the new cluster in the discovery cluster, which is reached at Endpoints. The
+	// new members register in the discovery cluster under /_etcd/registry.
 	Token                       string
 	Endpoints                   []string
 	DialTimeout, RequestTimeout time.Duration

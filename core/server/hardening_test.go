@@ -43,7 +43,7 @@ func callHeaders(t *testing.T, path string) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	e := hpack.NewEncoder(&b)
-	e.SetMaxDynamicTableSize(0) // keep header blocks independent
+	e.SetMaxDynamicTableSize(0) // keep each header block independent of earlier ones
 	for _, h := range [][2]string{
 		{":method", "POST"}, {":scheme", "http"}, {":path", path}, {":authority", "localhost"}, {"content-type", "application/grpc"}, {"te", "trailers"},
 	} {
@@ -65,7 +65,7 @@ func TestNonCanonicalMethodNamesAreRejected(t *testing.T) {
 		{"/" + method, "0"}, {method, "12"}, {"//" + method, "12"}, {"/" + method + "/", "12"}, {"/x/" + method, "12"},
 	} {
 		err := f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: callHeaders(t, w.path), EndHeaders: true})
-		// an empty message
+		// Send an empty gRPC message.
 		if err := errors.Join(err, f.WriteData(stream, true, make([]byte, 5))); err != nil {
 			t.Fatal(err)
 		}
@@ -182,9 +182,10 @@ func TestRapidResetDoesNotBlockOtherClients(t *testing.T) {
 	}
 }
 
-// The member limits the number of watchers but not their memory, so each one must use little.
+// The member limits the number of watchers but not their memory, so each watcher must use little
+// memory.
 func TestMemoryPerWatcherIsSmall(t *testing.T) {
-	const watchers, each = 100_000, 1 << 10 // 1 GB at the limit of a million
+	const watchers, each = 100_000, 1 << 10 // a million watchers, the maximum, then use 1 GB
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	w, err := pb.NewWatchClient(client(t, s)).Watch(t.Context())

@@ -12,9 +12,10 @@ import (
 )
 
 // lostExpiry is a script that isolates the leader after it has proposed a lease expiry. Renewals of
-// the lease then wait for a quorum that is unreachable. In a variant, the followers' disks stall
-// first, so the next leader inherits the proposed expiry. The renewals then wait for the outcome of
-// that expiry instead.
+// the lease then wait for a quorum that is unreachable.
+//
+// If the field stall is set, the followers' disks stall first, so the next leader inherits the
+// proposed expiry. The renewals then wait for the outcome of that expiry instead.
 type lostExpiry struct {
 	stall    bool
 	granted  bool

@@ -146,9 +146,9 @@ func (w *World) leaseCheckpointInterval() time.Duration {
 	return time.Duration(w.opts.Seed%2) * 2 * time.Second
 }
 
-// settings returns a member's settings. Each member gets a slightly different quota, which is too
-// large for any run to reach. All members must use the leader's quota, and the differences expose a
-// member that uses its own configured quota instead.
+// settings returns a member's settings. Each member is configured with a slightly different quota,
+// which is too large for any run to reach. All members must use the leader's quota. The differences
+// expose a member that uses its own quota instead.
 func (w *World) settings(slot int) machine.Settings {
 	return machine.Settings{Quota: 1<<30 + int64(slot), MinLeaseTTL: 2, MaxLearners: w.shape.learners}
 }

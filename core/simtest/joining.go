@@ -85,7 +85,8 @@ func (m *member) handleJoinError(err error) bool {
 	case errors.Is(err, join.ErrNoPeer), errors.Is(err, join.ErrNotAdded), errors.Is(err, join.ErrTooFewPeers), errors.Is(err, join.ErrLostData):
 		// The host is partitioned or started too early, so the supervisor retries.
 		w.stats.Seen["join refused"]++
-		// The member that responded may be unaware of its own removal.
+		// Refresh the list of peers. The member that responded may have been removed without
+		// knowing it.
 		if errors.Is(err, join.ErrNoPeer) || w.calm {
 			w.operator.refreshPeers(m)
 		}

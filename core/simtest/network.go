@@ -78,7 +78,7 @@ func (n *network) send(sender, receiver *member, frame []byte) {
 	}
 	if l.loseNext && !node.IsRaft(frame) {
 		l.loseNext = false
-		// the recovery interval starts when the message is lost
+		// Start the fault-free interval now, when the message is actually lost.
 		w.quiet = max(w.quiet, w.now+recovery)
 		return
 	}

@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 // bug, add it to the regressions list below.
 const (
 	fixedSeeds = 50
-	mildSeeds  = 10 // see mild.go
+	mildSeeds  = 10 // the number of runs with mild faults; see mild.go
 )
 
 // regressions lists seeds that once exposed a bug.
@@ -188,7 +188,8 @@ func TestFailingRunShrinksToNecessaryFaults(t *testing.T) {
 		t.Errorf("the smallest run has %d faults: %v\n%s\n%v", len(script), script, arguments(best), failure)
 	}
 	again := newWorld(t, best)
-	what := func(err error) string { // omits a panic's stack trace, which contains addresses
+	// The text omits a panic's stack trace, because the trace contains memory addresses.
+	what := func(err error) string {
 		text, _, _ := strings.Cut(err.Error(), "\n")
 		return text
 	}

@@ -86,9 +86,9 @@ func (m *member) runAs(speaks machine.Level) {
 
 func (m *member) speaks() machine.Level { return cmp.Or(m.cfg.Machine.Speaks, machine.Latest) }
 
-// noteLevelRaises scans new entries for proposals to raise the feature level. The leader proposes
-// this without waiting for members that have neither published a name nor responded to it. Those
-// members may be too old for the new level, so their late field is set.
+// noteLevelRaises scans new entries for proposals to raise the feature level. Before proposing
+// that, the leader does not wait for a member that has neither published a name nor responded. Such
+// a member may be too old for the new level, so noteLevelRaises sets the member's field "late".
 func (w *World) noteLevelRaises(tasks []*replica.AppendTask) {
 	if w.upgrade.rng == nil {
 		return

@@ -35,7 +35,7 @@ func newMovers(t *testing.T, strict bool, change func(*Config)) *movers {
 	return m
 }
 
-// The method at sets member 1's own URLs.
+// at sets the URLs that member 1 has for itself.
 func (m *movers) at(urls ...string) { m.a.SetPeers(map[uint64][]string{1: urls, 2: {m.other}}) }
 
 // knows sets the URLs that member 2 has for member 1, if any.
@@ -156,7 +156,7 @@ func TestHelloSentBeforeOpenIsRecorded(t *testing.T) {
 	}
 }
 
-// Of several concurrent hellos, the oldest may be read last.
+// If a peer opens several connections at once, its oldest hello message may be the last to be read.
 func TestAnOldHelloDoesNotHideANewerOne(t *testing.T) {
 	p := &peer{}
 	p.mu.urls = []string{"http://list:1"}

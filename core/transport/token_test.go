@@ -26,7 +26,7 @@ func TestConnectionsRequireASharedToken(t *testing.T) {
 		if !errors.Is(err, c.want) || err == nil && string(got) != "a visitor" {
 			t.Errorf("%s: a joiner responded %q, %v", c.name, got, err)
 		}
-		stop() // the listener stays usable
+		stop() // stopping does not close the listener
 
 		tr := Open(Config{Listeners: []net.Listener{l}, Self: 1, ClusterID: 7, Handler: newInbox(), Tokens: c.server})
 		got, err = RequestJoin(t.Context(), urlOf(l), []string{"http://me:1"}, []byte("x"), c.peer.Dial(nil))

@@ -219,7 +219,7 @@ func (w *world) poll(c *connection) bool {
 	}
 	cl := c.clients[r.WatchID]
 	if cl == nil && r.Canceled && c.compacted[r.WatchID] {
-		delete(c.compacted, r.WatchID) // compaction had already canceled it
+		delete(c.compacted, r.WatchID) // compaction had already canceled this watcher
 		return true
 	}
 	if cl == nil {
@@ -261,8 +261,8 @@ func (w *world) progress(cl *client, rev int64) {
 	}
 }
 
-// events checks that a response continues where the last one ended, with whole revisions and
-// correct events.
+// events checks that a response continues where the last one ended. It also checks that the events
+// are correct and that no revision is split.
 func (w *world) events(cl *client, r Response) {
 	owed := w.model.wanted(cl.req, cl.next())
 	for i, e := range r.Events {
@@ -304,7 +304,7 @@ func (w *world) step() {
 		}
 		w.store.notify()
 	case 4:
-		w.commit() // published, not notified yet
+		w.commit() // publish a revision without notifying the hub yet
 	case 5:
 		hook := func() {
 			w.commit()

@@ -8,7 +8,7 @@ import (
 // A Request describes a watcher to create.
 type Request struct {
 	ID       int64  // if 0, the stream assigns an ID
-	Key      []byte // if empty, the smallest key, "\x00"
+	Key      []byte // an empty Key means the smallest key, "\x00"
 	End      []byte // exclusive; empty means only Key, and "\x00" means no upper bound
 	StartRev int64  // if 0, the watch starts after the hub's current revision
 
@@ -16,7 +16,7 @@ type Request struct {
 	Owner string
 
 	PrevKV   bool // include the previous key-value pair, unless it is compacted
-	Progress bool // periodic progress notifications (Stream.Tick)
+	Progress bool // send periodic progress notifications; see Stream.Tick
 	Fragment bool // the client can reassemble split responses
 	NoPut    bool // leave out puts
 	NoDelete bool // leave out deletes
@@ -25,12 +25,12 @@ type Request struct {
 // A Response is one message to a stream's client.
 type Response struct {
 	WatchID int64 // -1 for refused requests and for progress of the whole stream
-	// Rev is the store revision of this response. In a response with events, Rev is at least the
-	// last event's revision, and the watcher has no further events up to Rev.
+	// Rev is the store revision of this response. If the response has events, Rev is at least the
+	// last event's revision, and the watcher has now received all of its events up to Rev.
 	Rev        int64
 	Created    bool
 	Canceled   bool
-	CompactRev int64      // if positive, the watcher was canceled by this compaction
+	CompactRev int64      // if positive, a compaction at this revision canceled the watcher
 	Err        error      // why the request was rejected or the watcher was revoked
 	Fragment   bool       // the watcher accepts fragments
 	Events     []*Encoded // in order; shared, must not be modified
@@ -39,9 +39,9 @@ type Response struct {
 // InvalidID is the WatchID of a response that concerns no single watcher.
 const InvalidID = -1
 
-// A watcher is one watch registration. Its last group of fields belongs to the hub (under Hub.mu)
-// while the watcher is synced, and to the stream's reader goroutine while it is behind. Ownership
-// is transferred under Stream.mu.
+// A watcher is one watch registration. While the watcher is synced, the hub owns the last group of
+// fields below, under Hub.mu. While the watcher is behind, the stream's reader goroutine owns them.
+// Ownership is transferred under Stream.mu.
 type watcher struct {
 	stream   *Stream
 	owner    *owner // may be nil
@@ -56,12 +56,13 @@ type watcher struct {
 	noDelete bool
 
 	// Guarded by Stream.mu.
-	canceled bool   // nothing more may be queued
-	revoked  bool   // canceled by Revoke: queued events are dropped too
-	sent     bool   // events were sent since the last Tick
-	ticked   bool   // a progress response from Tick is still queued
-	open     uint64 // number of the queue entry that may take more live events
-	// Written with both mutexes held, read with either.
+	canceled bool // nothing more may be queued
+	revoked  bool // canceled by Revoke: queued events are dropped too
+	sent     bool // events were sent since the last Tick
+	ticked   bool // a progress response from Tick is still queued
+	// This is the number of the queue entry to which more live events may be appended.
+	open uint64
+	// Writing synced requires both Hub.mu and Stream.mu. Reading it requires either one.
 	synced bool
 
 	// These fields are owned by the hub while synced, and otherwise by the reader goroutine.
@@ -82,9 +83,9 @@ func (w *watcher) wants(ev *mvcc.Event) bool {
 	return !w.noPut && ev.Rev >= w.next
 }
 
-// collect adds an event to w.collected and reports whether it is the watcher's first in this batch.
-// If the total cost of the collected events exceeds limit, the event's revision and all later ones
-// are left to be read from history.
+// collect adds an event to w.collected, and reports whether it is the watcher's first event in this
+// batch. If the total cost of the collected events exceeds limit, collecting stops. The watcher
+// then reads this event's revision, and all later ones, from history.
 func (w *watcher) collect(c *encoder, limit int) (first bool) {
 	if w.overflow != 0 {
 		return false
@@ -105,7 +106,8 @@ func (w *watcher) collect(c *encoder, limit int) (first bool) {
 	return first
 }
 
-// take returns and clears the collected events. It omits revision w.overflow and later ones.
+// take returns the collected events and clears them. If w.overflow is set, it omits the events of
+// that revision and later ones.
 func (w *watcher) take() (evs []*Encoded, overflow int64) {
 	evs, overflow = w.collected, w.overflow
 	w.collected, w.cost, w.overflow = nil, 0, 0

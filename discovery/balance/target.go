@@ -18,8 +18,8 @@ type Target struct {
 	Tag string
 	// Policy is one of discovery.LBPolicies. If set, it overrides the service's policy.
 	Policy string
-	// DC names the only data centre to use. If empty, the local one is used, then those in the
-	// service's failover policy.
+	// DC, if set, names the only data centre to use. Otherwise the local data centre is used first,
+	// and then those in the service's failover policy.
 	DC string
 }
 

@@ -63,11 +63,14 @@ type follower struct {
 
 	minRev int64 // the minimum revision of the first snapshot
 	rev    int64 // the revision sent to the client; 0 before the first snapshot
-	// known holds, for each service, the instances that the client has received. visible holds the
-	// fields that the client may see. Both are indexed like names.
+	// The field known holds, for each service, the instances that the client has received. The
+	// field visible holds the instance fields that the client may see. Both slices have one element
+	// for each element of the field names.
 	known   [][]*catalog.InstanceView
 	visible []visibility
-	reset   bool // the next snapshot replaces what the client has from an earlier stream
+	// If reset is set, the next snapshot replaces the data that the client received on an earlier
+	// stream.
+	reset bool
 
 	history historyTag // the hash of the history ID that rev belongs to, or 0 if unknown
 	// tagged is set if the client requested event IDs that include the history tag.
@@ -79,7 +82,8 @@ type follower struct {
 	stale []bool
 }
 
-// stream sends a snapshot and then changes until the client leaves.
+// stream sends a snapshot of the services, and then sends their changes until the client
+// disconnects.
 func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.ServiceName, f filter) error {
 	least, err := minRev(q)
 	if err != nil {
@@ -188,16 +192,18 @@ func (s *follower) resume(ctx context.Context) error {
 	return nil
 }
 
-// sendUpdates sends the changes that the client lacks, or a bookmark if there are none and idle is
-// set. All events of a revision are sent together and only the last has an ID, so a client that
-// disconnects before the last event receives all of them again.
+// sendUpdates sends the changes that the client has not received. If there are none and idle is
+// true, it sends a bookmark. All events of a revision are sent together, and only the last one has
+// an ID. A client that disconnects before that last event therefore receives all of them again.
 func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 	snap := s.api.cfg.Source.Snapshot()
 	if idle && snap != nil && snap.Rev() < s.minRev {
 		s.catchUp(ctx)
 		snap = s.api.cfg.Source.Snapshot()
 	}
-	if err := s.authorize(ctx); err != nil { // after taking the snapshot; see API.visibility
+	// Check permissions only after taking the snapshot, so that the client never sees a change made
+	// after its permission was revoked.
+	if err := s.authorize(ctx); err != nil {
 		return err
 	}
 	if snap == nil || s.rev == 0 && snap.Rev() < s.minRev {
@@ -207,7 +213,7 @@ func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 	}
 	sites, err := s.sites(ctx, snap)
 	if err != nil {
-		_ = s.events.Comment(clientMessage(err)) // the stream ends either way
+		_ = s.events.Comment(clientMessage(err)) // ignore the error: the stream is about to end
 		return err
 	}
 	history := hashHistory(snap.History())
@@ -224,7 +230,7 @@ func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 	var out bytes.Buffer
 	if restart || snap.Rev() >= s.rev {
 		if err := s.awaitBudgetIfLarge(ctx, sites); err != nil {
-			_ = s.events.Comment(clientMessage(err)) // the stream ends either way
+			_ = s.events.Comment(clientMessage(err)) // ignore the error: the stream is about to end
 			return err
 		}
 		s.update(&out, snap, sites)
@@ -237,12 +243,13 @@ func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 	if out.Len() == 0 {
 		return nil
 	}
-	out.Truncate(out.Len() - 1) // remove the blank line that ends the last event, to add its ID
+	// Remove the blank line after the last event, so that its ID can be added.
+	out.Truncate(out.Len() - 1)
 	fmt.Fprintf(&out, "id: %s\n\n", s.position(snap))
 	return s.events.Send(out.Bytes())
 }
 
-// position returns the ID of the last event.
+// position returns the stream's current position, which is sent as the ID of the last event.
 func (s *follower) position(snap *catalog.Snapshot) position {
 	for i, n := range s.names {
 		if s.withheld[i] || retained(snap.Service(n.NS, n.Name)).age > 0 {
@@ -256,8 +263,8 @@ func (s *follower) position(snap *catalog.Snapshot) position {
 	return position{rev: s.rev}
 }
 
-// bookmark appends a bookmark if the stream is idle, or if a service has become stale or current
-// and no other event has reported that.
+// bookmark appends a bookmark event in two cases: if the stream is idle, or if a service's
+// staleness has changed and no other event has reported that.
 func (s *follower) bookmark(out *bytes.Buffer, sites []site, idle bool) {
 	var all freshness
 	due := idle && out.Len() == 0
@@ -272,8 +279,8 @@ func (s *follower) bookmark(out *bytes.Buffer, sites []site, idle bool) {
 	}
 }
 
-// sites chooses the data centre for each service. It returns an error if the stream must end
-// because its data is too old. A data centre that is no longer linked has no instances.
+// sites chooses the data centre for each service. If the data is too old, it returns an error, and
+// the stream must end. A data centre that is no longer linked is treated as having no instances.
 func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, error) {
 	snap, err := snap.In(dcOf(ctx))
 	if errors.Is(err, catalog.ErrUnknownDC) {
@@ -286,8 +293,8 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, e
 	for i, n := range s.names {
 		at := s.api.route(ctx, snap, n, s.filter, s.visible[i])
 		if at.fresh = at.fresh.with(source); at.err != nil {
-			// Mark the result as stale instead of failing, because the client must still learn of
-			// local changes, such as the removal of the last local instance.
+			// Mark the result as stale instead of failing. The client must still learn of local
+			// changes, such as the removal of the last local instance.
 			at.fresh.unheard = max(at.fresh.unheard, 1)
 		}
 		if err := s.api.checkAge(at.fresh); err != nil {
@@ -298,9 +305,9 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, e
 	return sites, nil
 }
 
-// wasRestored reports whether the client is ahead of the catalog because the store was restored to
-// an earlier revision. The more common reason for being ahead is that the client was previously
-// connected to a member that had seen later revisions.
+// wasRestored reports whether the store was restored to an earlier revision. It is called when the
+// client's revision is ahead of the catalog's. Usually there was no restore, and the client was
+// only connected to a more up-to-date member before.
 func (s *follower) wasRestored(ctx context.Context) bool {
 	_, err := s.api.cfg.Client.Get(asMember(ctx), instancesOf(s.names[0]), sdk.WithRev(s.rev))
 	s.reset = errors.Is(err, sdk.ErrFutureRevision)

@@ -21,7 +21,8 @@ var oversized = strings.Repeat("x", 1536<<10-200)
 
 func (c *centre) state() string { return c.cursor().State(time.Now()) }
 
-// seen returns the link to eu and the serving instances of web in eu, as a catalog sees them.
+// seen returns a catalog's view of the link to the data centre "eu", and of the serving instances
+// of the service "web" there.
 func (c *centre) seen() (l catalog.Link, serving []string) {
 	c.t.Helper()
 	s, err := new(catalog.Snapshot).ReadLinks(c.t.Context(), c.Client, catalog.ServiceName{}, "eu")
@@ -80,7 +81,7 @@ func TestAnOversizedValueIsSkippedAndNamed(t *testing.T) {
 		}
 		eu.del("/config/a")
 		pass(time.Second)
-		// the skipped key was not mistaken for a restore
+		// The skipped key must not make the link conclude that the source cluster was restored.
 		equal(t, us.under("/eu/config/"), "map[z:1]")
 		eu.del("/config/big")
 		pass(time.Second)
@@ -207,7 +208,8 @@ func TestFailuresAndDrainsReachAFullStore(t *testing.T) {
 		pass(linkstate.StaleAfter)
 		equal(t, []any{us.serving(), us.state(), us.cursor().Skipped}, "[[5 6] stale 0]")
 
-		// the next replicator must restore the instances that were deleted only from the replica
+		// Some instances were deleted from the replica but still exist in the source. The next
+		// replicator must restore them.
 		stop()
 		eu.del(web(0).HealthKey())
 		us.alarm(pb.AlarmRequest_DEACTIVATE)

@@ -24,9 +24,9 @@ const (
 	namedSkips = 3
 )
 
-// notCopied is stored in place of a health record or override that the local cluster rejected.
-// Readers cannot decode it, and therefore take the instance out of traffic. Without any record, the
-// instance would count as healthy.
+// notCopied is the value that is stored in place of a health record or override that the local
+// cluster rejected. Readers cannot decode it, and therefore take the instance out of traffic. If
+// nothing were stored, the instance would count as healthy.
 var notCopied = []byte("rejected by this cluster: see muster ctl dc list")
 
 // skippedKey is a change that the local cluster rejected. It is tried again at each heartbeat.
@@ -40,15 +40,15 @@ func isTooLarge(err error) bool {
 	return containsError(err, rpctypes.ErrGRPCRequestTooLarge) || err != nil && strings.Contains(err.Error(), "larger than max")
 }
 
-// rejectsKeys reports whether the write error err was caused by particular keys. It returns false
-// if the cluster also rejects a write of only the cursor.
+// rejectsKeys reports whether a write failed with err because of particular keys in it. It returns
+// false if the cluster also rejects a write that changes only the cursor.
 func (c *replicator) rejectsKeys(ctx context.Context, err error) bool {
 	if simbug.On(simbug.ValueBlocksLink) {
 		return false
 	}
 	if errors.Is(err, sdk.ErrNoSpace) {
-		// A write of only the cursor may use the space reserved above the quota. Add a put that
-		// never runs, so that the write is subject to the normal quota.
+		// A write that changes only the cursor may use the space reserved above the quota. This
+		// write must be subject to the normal quota, so add a put in a branch that never runs.
 		ordinary := sdk.OpTxn(sdk.Txn{Else: []sdk.Op{sdk.OpPut(c.acceptKey(), nil)}})
 		return c.commit(ctx, []sdk.Op{ordinary}, c.cursor) == nil
 	}
@@ -58,9 +58,9 @@ func (c *replicator) rejectsKeys(ctx context.Context, err error) bool {
 	return isTooLarge(err)
 }
 
-// skip records that the local cluster rejected the change of key. It replaces the change in b with
-// one that deletes or invalidates the key's outdated value in the replica. If that substitute is
-// unnecessary or was rejected too, it removes the key from b.
+// skip records that the local cluster rejected the change to a key. In the batch b, it replaces
+// that change with a substitute, which deletes or invalidates the key's outdated value in the
+// replica. If the substitute is unnecessary or was rejected too, skip removes the key from b.
 func (c *replicator) skip(b batch, key string, cause error) error {
 	s, again := c.skipped[key]
 	if !again {

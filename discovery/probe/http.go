@@ -42,7 +42,7 @@ func (a *attempt) http(ctx context.Context) Result {
 	resp, err := (&http.Client{Transport: tr, CheckRedirect: a.checkRedirect}).Do(req)
 	if err != nil {
 		if u := (*url.Error)(nil); errors.As(err, &u) {
-			err = u.Err // drop the URL, so that the cause fits in the output
+			err = u.Err // omit the URL, so that the cause fits in the check's output
 		}
 		return failed(errors.New(redact.Text(a.conceal(explainTimeout(ctx, err).Error(), req.URL))))
 	}
@@ -105,7 +105,7 @@ func (a *attempt) conceal(text string, last *url.URL) string {
 	}
 	for name, value := range a.Options.Headers {
 		if !strings.EqualFold(name, "Host") {
-			// Also conceal the value without a leading scheme such as "Bearer".
+			// Also conceal the part of the value that follows a scheme such as "Bearer".
 			secrets = append(secrets, value, value[strings.IndexByte(value, ' ')+1:])
 		}
 	}

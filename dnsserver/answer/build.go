@@ -58,8 +58,9 @@ type Answer struct {
 	// RetainedSince is zero unless the answer depends on instances retained from before a restore.
 	// See catalog.ServiceView.RetainedSince.
 	RetainedSince time.Time
-	// UnheardSince is set only if the answer is empty but might not be if the stale replica of
-	// another data centre were up to date. See catalog.Route.UnheardSince.
+	// UnheardSince is set only if the answer is empty and depends on a stale replica of another
+	// data centre. With an up-to-date replica, the answer might have records. See
+	// catalog.Route.UnheardSince.
 	UnheardSince time.Time
 	// Basis records the data that the answer depends on.
 	Basis Basis
@@ -270,7 +271,8 @@ func selectInstances(all []*catalog.InstanceView, p parsedName) (chosen []*catal
 		}
 	case protocol:
 		if p.proto == "udp" && len(p.filters) == 0 {
-			return chosen, true // _udp exists because _services._dns-sd._udp does
+			// The name _udp always exists, because _services._dns-sd._udp exists below it.
+			return chosen, true
 		}
 		has = func(i *catalog.InstanceView) bool {
 			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name != "" && proto(e) == p.proto })

@@ -75,7 +75,7 @@ func loadSettings(commandLine assignments, getenv func(string) string) (*setting
 	var inFile assignments
 	var err error
 	if name != "" {
-		// The sections are decoded first, because flags override their fields.
+		// Read the file first, because flags override the settings in its sections.
 		if inFile, err = c.readFile(name); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}

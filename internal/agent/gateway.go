@@ -65,7 +65,7 @@ func (p *gatewayPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// members returns the members as host:port.
+// members returns the members' addresses in the form host:port.
 func (p *gatewayPart) members(ctx context.Context, endpoints []string) (members []string, err error) {
 	if p.domain != "" {
 		if endpoints, err = connect.Discover(ctx, p.domain, p.suffix, p.insecure, io.Discard); err != nil {

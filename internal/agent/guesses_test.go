@@ -48,7 +48,7 @@ func TestGuessesDoNotLockOutVerifiedPasswords(t *testing.T) {
 			})
 		}
 		f.await("the member delays the guesses", func() bool { return answered.Load() >= 5 })
-		if name == "host" { // the agent's own user bypasses the login gate
+		if name == "host" { // the agent logs in as "host" directly, not through its login gate
 			f.done(pb.NewAuthClient(member).Authenticate(f.ctx, &pb.AuthenticateRequest{Name: name, Password: name + "-1"}))
 		} else {
 			f.ok(logIn(f.ctx, name, name+"-1"))

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// requestGrace is how long a request may have been running before a stopping agent aborts it.
-	// Streams and long polls have usually run longer already, so they are aborted at once.
+	// requestGrace is how long a stopping agent lets a request run, measured from the request's
+	// start. Streams and long polls have usually run longer already, so they are aborted at once.
 	requestGrace = 2 * time.Second
 	// cleanupGrace is how long the handlers of aborted requests may take to release their
 	// resources.
@@ -39,8 +39,8 @@ func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
 	s.Server = http.Server{
 		Handler: a.withinBudget(h), ConnState: s.track, BaseContext: func(net.Listener) context.Context { return ctx },
 		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes,
-		// This applies to responses that are not charged to the memory budget. The budget sets its
-		// own deadlines.
+		// This timeout applies to responses that are not charged to the memory budget. For the
+		// other responses, the budget sets its own deadlines.
 		WriteTimeout: budget.StallTime,
 		ErrorLog:     slog.NewLogLogger(a.log.Handler(), slog.LevelWarn),
 	}
@@ -79,8 +79,8 @@ func (s *httpServer) track(c net.Conn, state http.ConnState) {
 	}
 }
 
-// awaitIdle waits until no request is in progress, or until a deadline. The function deadline
-// computes that time from the start of the newest request.
+// awaitIdle waits until no request is in progress or a deadline has passed. It gets the deadline by
+// calling the given function with the start time of the newest request.
 func (s *httpServer) awaitIdle(deadline func(newest time.Time) time.Time) {
 	for {
 		var newest time.Time

@@ -77,7 +77,8 @@ func TestDNSRateLimitZeroMeansNoLimit(t *testing.T) {
 		f.ok(err)
 		f.ok(conn.SetDeadline(time.Now().Add(time.Minute)))
 		query, limited := new(dns.Msg).SetQuestion("web.svc.muster.internal.", dns.TypeA), false
-		for i := 0; i < 2000 && !limited; i++ { // the first limited reply is truncated, not dropped
+		// The loop cannot block: the first rate-limited reply is truncated, not dropped.
+		for i := 0; i < 2000 && !limited; i++ {
 			f.ok(conn.WriteMsg(query))
 			m, err := conn.ReadMsg()
 			f.ok(err)
@@ -149,8 +150,8 @@ func TestAllReadersServeTheCacheAsStaleUntilMaxStale(t *testing.T) {
 	}
 	f.ok(stream.Body.Close())
 
-	// The cache is younger than --max-stale when it is loaded, and exceeds that age while the agent
-	// runs.
+	// When the agent loads its cache, the cache is younger than --max-stale. It exceeds that age
+	// while the agent runs.
 	services, err := f.agent.catalog(f.ctx)
 	f.ok(err)
 	f.start(withReaders + fmt.Sprintf("max-stale: %v\n", services.Staleness()+2*time.Second))

@@ -60,7 +60,8 @@ func (p *templatePart) start(ctx context.Context, a *agent) error {
 			a.notApplied(err)
 		}
 	}
-	_, err = r.Update(ctx, p.files) // the status and the log name the skipped files
+	// Ignore the skipped files here, because the status and the log report them.
+	_, err = r.Update(ctx, p.files)
 	return err
 }
 

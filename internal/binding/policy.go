@@ -17,9 +17,10 @@ const (
 	Default Policy = iota
 	// Any adopts whichever cluster answers.
 	Any
-	// Strict first binds to the cluster that most endpoints lead to. If those are a minority of all
-	// endpoints, the choice is provisional, and a cluster that answers at a majority replaces it.
-	// Otherwise Strict adopts only:
+	// Strict first binds to the cluster that most endpoints lead to. If those endpoints are a
+	// minority of all endpoints, the choice is provisional, and a cluster that answers at a
+	// majority of the endpoints replaces it. Otherwise Strict adopts only:
+	//
 	//   - a restored copy of the bound cluster that answers at a known endpoint;
 	//   - a cluster that answers at a majority of the known endpoints;
 	//   - a cluster that answers at a majority of all endpoints, after the endpoint list has
@@ -31,8 +32,8 @@ const (
 const SuccessorDelay = 30 * time.Second
 
 // restoredRevision is the revision above which a cluster counts as restored rather than newly
-// bootstrapped. A restore derives its revision from the clock, and since April 2026 the result
-// exceeds this value. A new cluster starts at revision 1.
+// bootstrapped. A restore derives its revision from the clock, and any restore since April 2026
+// gets a higher revision than this. A new cluster starts at revision 1.
 const restoredRevision = 1e12
 
 // Provisional explains [Status.Provisional] to an operator.
@@ -41,8 +42,8 @@ const Provisional = "the choice of cluster is provisional: only a minority of th
 const replaced = "the earlier cluster was restored or bootstrapped again, and its sessions and watches have ended"
 
 // Succeeds reports whether a Strict binding would replace the bound cluster with the cluster at the
-// given endpoint. The argument last says where the bound cluster was last seen. The answers map has
-// an entry for each endpoint, and the entry is zero if the endpoint did not respond.
+// given endpoint. The argument "last" says where the bound cluster was last seen. The map "answers"
+// has an entry for each endpoint. The entry is zero if the endpoint did not respond.
 func Succeeds(bound Identity, last Endpoints, answers map[string]Answer, endpoint string) bool {
 	b := New(Config{Policy: Strict, Origin: func() Origin { return Origin{Identity: bound, Endpoints: last} }})
 	s := survey{slices.Collect(maps.Keys(answers)), answers}
@@ -58,7 +59,7 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 	if b.mu.provisional && s.hasMajority(seen) {
 		return true, "the earlier choice was provisional, and this cluster answers at a majority of the endpoints"
 	}
-	// count the known endpoints, and how many of them now lead to the new cluster
+	// Count the known endpoints, and how many of them now lead to the new cluster.
 	known, taken := 0, 0
 	for _, e := range s.endpoints {
 		a := s.answers[e]
@@ -81,8 +82,8 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 		}
 		return true, replaced
 	}
-	// Backups made by earlier releases have no lineage, so only the revision shows that a cluster
-	// was restored from one.
+	// Backups made by earlier releases have no lineage. A cluster restored from such a backup can
+	// be recognized only by its high revision.
 	restored := bound.History.Known() && bound.History.Lineage == seen.History.Lineage ||
 		seen.History.Known() && s.answers[endpoint].Revision > restoredRevision
 	switch {

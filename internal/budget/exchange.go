@@ -42,8 +42,8 @@ func (x *exchange) WriteHeader(code int) {
 	x.mu.Lock()
 	refused := x.refused
 	x.mu.Unlock()
-	// Turn a generic error into 429, but keep more specific codes, such as 504 for an unknown
-	// outcome.
+	// If the budget refused the request, turn a generic error into 429. Keep more specific codes,
+	// such as 504 for an unknown outcome.
 	if refused && slices.Contains(genericErrors, code) {
 		code = http.StatusTooManyRequests
 		x.Header().Set("Retry-After", "1")
@@ -53,7 +53,8 @@ func (x *exchange) WriteHeader(code int) {
 
 func (x *exchange) Write(p []byte) (int, error) { return x.send(x.ResponseWriter, p) }
 
-func (x *exchange) Flush() { _ = x.FlushError() } // after an error, the next write fails too
+// Flush ignores the error, because the next write will fail too.
+func (x *exchange) Flush() { _ = x.FlushError() }
 
 // FlushError implements flushing for http.ResponseController.
 func (x *exchange) FlushError() error {
@@ -94,7 +95,8 @@ func (x *exchange) send(w io.Writer, p []byte) (done int, err error) {
 	}
 }
 
-// beginWrite releases the gate's slot, charges a write of n bytes and returns the amount charged.
+// beginWrite charges the budget for a write of n bytes, and returns the amount charged. It also
+// releases the request's slot in the Gate.
 func (x *exchange) beginWrite(n int) (charged int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -116,7 +118,8 @@ func (x *exchange) endWrite(charged int) {
 	}
 	x.settle()
 	if !x.aborted {
-		x.setWriteDeadline(time.Time{}) // in HTTP/2 a deadline would also end an idle stream
+		// Clear the deadline, because in HTTP/2 it would also end a stream that is not writing.
+		x.setWriteDeadline(time.Time{})
 	}
 }
 
@@ -132,8 +135,8 @@ func (x *exchange) extendDeadline() error {
 	return nil
 }
 
-// settle protects the request from being aborted as stalled, unless a write is waiting for the
-// client.
+// settle marks the request as busy, so that it is not aborted as stalled. It does nothing while a
+// write is waiting for the client.
 func (x *exchange) settle() {
 	if !x.writing {
 		x.out.Busy()
@@ -194,7 +197,8 @@ func (x *exchange) abort() {
 		x.aborted = true
 		past := time.Unix(1, 0)
 		x.setWriteDeadline(past)
-		// The error is ignored for the same reason as in setWriteDeadline.
+		// Ignore the error: a writer that does not support deadlines has no connection that could
+		// stall.
 		_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(past)
 	}
 }
@@ -213,7 +217,8 @@ func (x *exchange) finish() {
 	x.endTurn()
 	x.out.Close()
 	if !x.aborted {
-		x.setWriteDeadline(time.Now().Add(StallTime)) // for the bytes that net/http has buffered
+		// This deadline limits the time to send the bytes that net/http still has buffered.
+		x.setWriteDeadline(time.Now().Add(StallTime))
 	}
 	x.finished = true
 }

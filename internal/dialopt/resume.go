@@ -4,9 +4,9 @@ import "context"
 
 type resumeKey struct{}
 
-// WithResume returns a context that makes a watch call the resume function when the watch's stream
-// fails. If that function returns a context, the watch continues at once on a new stream with that
-// context. This lets an interceptor end a stream without ending the watch.
+// WithResume returns a context for a watch. When the watch's stream fails, the watch calls the
+// function resume. If that function returns a context, the watch continues at once on a new stream
+// with that context. This lets an interceptor end a stream without ending the watch.
 func WithResume(ctx context.Context, resume func(context.Context, error) context.Context) context.Context {
 	return context.WithValue(ctx, resumeKey{}, resume)
 }

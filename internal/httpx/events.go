@@ -22,9 +22,9 @@ func IsTransient(status int) bool {
 	return status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
 }
 
-// DeferStream answers a request for events with an empty stream if status is transient, and
-// reports whether it did. A browser's EventSource reconnects after a stream has ended, but gives up
-// after any status other than 200.
+// DeferStream answers a request for events with an empty stream if the HTTP status is a transient
+// error. It reports whether it did. The reason is that a browser's EventSource reconnects after a
+// stream has ended, but gives up after any status other than 200.
 func DeferStream(w http.ResponseWriter, r *http.Request, status int, text string) bool {
 	if !IsTransient(status) || !WantsEvents(r) {
 		return false

@@ -34,7 +34,8 @@ const (
 	IDKey          = IdentityPrefix + "id"
 )
 
-// Root returns the prefix of a data centre's registry replica and its cursor.
+// Root returns the key prefix under which a data centre's registry replica and that replica's
+// cursor are stored.
 func Root(dc string) string { return Prefix + dc + "/" }
 
 // StateRoot returns the prefix of the replicators' state for a data centre.
@@ -72,7 +73,7 @@ type Identity struct {
 	History historyid.ID `json:"history,omitzero"`
 }
 
-// Continues reports whether i and the earlier identity may describe the same cluster, with no
+// Continues reports whether the identities i and earlier may describe the same cluster, with no
 // restore or replacement in between.
 func (i Identity) Continues(earlier Identity) bool {
 	return i.Cluster == earlier.Cluster && (earlier.ID == "" || i.ID == earlier.ID) &&

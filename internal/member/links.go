@@ -21,7 +21,8 @@ type linkMetrics struct {
 }
 
 // newLinkMetrics returns a collector that reads the link cursors from this member's local state on
-// each scrape. A cluster without a data centre name has no links.
+// each scrape. It reports nothing if the cluster has no data centre name, because such a cluster
+// has no links.
 func newLinkMetrics(ctx context.Context, client *sdk.Client, index *lazyCatalog) linkMetrics {
 	labels := []string{"dc", "copy"}
 	return linkMetrics{
@@ -31,7 +32,7 @@ func newLinkMetrics(ctx context.Context, client *sdk.Client, index *lazyCatalog)
 			}
 			ctx, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			// other alerts cover read failures
+			// Ignore the error, because other alerts cover read failures.
 			copies, _ := linkstate.Copies(ctx, client, sdk.WithSerializable())
 			return copies
 		},

@@ -25,8 +25,8 @@ import (
 
 const large = 100_000
 
-// rig is a test fixture with a server and a client that uses this package's limits. The key of each
-// request specifies the size of its reply.
+// rig is a test fixture with a server and a client. The client uses this package's limits. The key
+// in each request specifies the size of the reply.
 type rig struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer

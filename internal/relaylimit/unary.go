@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// replyCopies accounts for a reply being held both encoded and decoded.
+// replyCopies is the number of copies of a reply that are in memory at once: one encoded and one
+// decoded.
 const replyCopies = 2
 
 type read struct {
@@ -39,9 +40,9 @@ func Read(ctx context.Context, reserve func(n int) error, call func(context.Cont
 	}
 }
 
-// ReadForClient calls Read with the account set by [ForClient]. Reads in such a context are limited
-// even without ReadForClient, but the time that they wait for memory then counts against the call's
-// timeout.
+// ReadForClient calls [Read] and reserves memory for the account that [ForClient] stored in ctx. A
+// read in such a context also waits for memory without ReadForClient, but the wait then counts
+// against the call's timeout.
 func ReadForClient(ctx context.Context, call func(context.Context) error) error {
 	c := clientOf(ctx)
 	if c == nil {
@@ -54,7 +55,8 @@ func ReadForClient(ctx context.Context, call func(context.Context) error) error 
 			hold = c.budget.Open(c.account, nil)
 		}
 		waitCtx := ctx
-		// Stop waiting before the deadline, because a timeout would mark the member as unhealthy.
+		// Stop waiting before the call's deadline. If the call timed out, the member would be
+		// marked as unhealthy.
 		if deadline, ok := ctx.Deadline(); ok {
 			var cancel context.CancelFunc
 			waitCtx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
@@ -73,10 +75,12 @@ type write struct {
 	await  func(size int) error
 }
 
-// Write returns a context for a unary call that must not be repeated. When the member begins to
-// reply to the given method, the call runs the await function, and only then receives the reply.
-// The size passed to that function is 0 unless the member has announced the reply's size. If the
-// function fails, the call drops the reply and returns that error.
+// Write returns a context for a unary call that must not be repeated. The call receives its reply
+// in two steps. When the member begins to reply to the given method, the call runs the function
+// await. It receives the reply only after that function has returned.
+//
+// The function's argument is the size that the member announced for the reply, or 0 if it announced
+// none. If the function fails, the call drops the reply and returns the function's error.
 //
 // A member that expects a large reply rejects the call; see grpcbudget.RoomNeeded.
 func Write(ctx context.Context, method string, await func(size int) error) context.Context {
@@ -94,7 +98,8 @@ func (l *limiter) interceptCall(ctx context.Context, method string, request, rep
 			opts = withLimit(opts, max(call.limit, int(l.budget.Stats().Limit/4)))
 		}
 	case write:
-		if call.method == method { // the client may make other calls to prepare its connection
+		// Skip other methods, which the client may call to prepare its connection.
+		if call.method == method {
 			return call.invoke(ctx, request, reply, cc, opts)
 		}
 	case nil:
@@ -131,9 +136,9 @@ func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientCo
 	}
 	if header, _ := s.Header(); header != nil { // if Header fails, RecvMsg reports the error
 		if err := w.await(grpcbudget.AnnouncedSize(header)); err != nil {
-			// End the stream by sending a second request, which gRPC rejects synchronously. After a
-			// cancellation, gRPC would fill in the results of the call's options only later, so the
-			// caller could conclude that the write was never sent.
+			// End the stream by sending a second request, which gRPC rejects synchronously. Do not
+			// cancel it: gRPC would then fill in the results of the call options only later, and
+			// the caller could wrongly conclude that the write was never sent.
 			_ = s.SendMsg(request)
 			return err
 		}

@@ -2,9 +2,9 @@ package reserve
 
 import "bytes"
 
-// A prefix quota has a margin above its limit, like the reserve above the store's quota. The margin
-// admits writes that record failures or drain instances, and the writes that consumers need to
-// empty a queue.
+// A prefix quota has a margin above its limit, like the reserve above the store's quota. Two kinds
+// of write may use the margin: writes that record a failure or drain an instance, and writes that
+// consumers need in order to empty a queue.
 
 // The smallest margins of a prefix quota.
 const (
@@ -12,12 +12,13 @@ const (
 	MinMarginKeys  = 4096
 )
 
-// maxRecordGrowth is how much one exempt write may enlarge an instance's record or a link's cursor.
-// It is enough for a change of state. A write that adds more, such as new metadata, counts as an
-// ordinary write.
+// maxRecordGrowth limits the growth of an instance's record or a link's cursor in a write that may
+// exceed the quota. It is enough for a change of state. A write that adds more, such as new
+// metadata, counts as an ordinary write.
 const maxRecordGrowth = 1 << 10
 
-// Margin returns how far a write of class c may raise a prefix's usage above base.
+// Margin returns how far a write of class c may raise a prefix's usage above the amount given as
+// base.
 func (c Class) Margin(base, minMargin int64) int64 {
 	quarter := max(2*base, minMargin) / 4
 	switch c {
@@ -32,14 +33,14 @@ func (c Class) Margin(base, minMargin int64) int64 {
 // Growth describes a put that adds a key or enlarges it.
 type Growth struct {
 	Key   []byte
-	Bytes int64 // the growth of key and value
+	Bytes int64 // how many bytes the put adds to the key and value
 	New   bool  // the key does not exist
 	Token bool  // the key will have a lease and an empty value
 }
 
-// Class returns the class of the put for prefix quotas. The exists function reports whether a key
-// exists before the write. If the result moved is true, the class applies only if the transaction
-// deletes another key under the same quota in exchange.
+// Class returns the put's class, which determines how far it may exceed a prefix quota. The
+// function exists must report whether a key exists before the write. If the result "moved" is true,
+// the class applies only if the same transaction deletes another key under the same quota.
 func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
 	if g.Bytes > MaxPut {
 		return None, false
@@ -60,8 +61,7 @@ func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
 	case g.Token && containsAny(g.Key, "/marks/", "/present/", "/waiting/", "/keepers/"):
 		return Operator, false
 	case containsAny(g.Key, "/held/work/"):
-		// A claim of a queue item gets a higher class than the record of a failed attempt to
-		// process the item.
+		// Claiming a queue item gets a higher class than recording a failed attempt to process it.
 		return Operator, g.New
 	case containsAny(g.Key, "/ready/", "/held/", "/dead/"):
 		return Status, g.New

@@ -22,10 +22,11 @@ type heap struct {
 	mu      sync.Mutex
 	light   bool
 	percent int
-	// total bytes allocated at the time when memory was last returned to the system
+	// allocated is the runtime's count of allocated bytes at the last time that memory was returned
+	// to the system.
 	allocated uint64
 
-	ownsLimit     bool // GOMEMLIMIT is not set
+	ownsLimit     bool // GOMEMLIMIT is not set, so this package may set the memory limit
 	limited       bool
 	squeezedUntil time.Time
 }
@@ -81,7 +82,8 @@ func gcPercent(live uint64, light bool) int {
 	if light {
 		headroom = min(max(lightHeadroom, live/8), busyHeadroom)
 	}
-	const smallest = 4 << 20 // the runtime's minimum heap is this times GOGC/100
+	// The runtime's minimum heap size is this value multiplied by GOGC/100.
+	const smallest = 4 << 20
 	return int(max(1, headroom*100/max(live, smallest)))
 }
 

@@ -15,7 +15,7 @@ func TestTextNormalizesMarksAndLineEndings(t *testing.T) {
 		"pässword\r\nmore\r\n":       "pässword\nmore\n",
 		"\xef\xbb\xbfpässword\rmore": "pässword\nmore",
 		"\xef\xbb\xbf":               "",
-		// a byte order mark counts only at the start
+		// A byte order mark is removed only at the start of the file.
 		"a\n\xef\xbb\xbfb\n":                "a\n\ufeffb\n",
 		"key: value # \u2014\r\n\tindented": "key: value # \u2014\n\tindented",
 	} {

@@ -59,8 +59,8 @@ type memDir struct {
 	pending []dirOp // unsynced operations, in order
 }
 
-// A dirOp binds name to node, or removes name if node is nil. For a rename, the from field holds
-// the old name, which is removed.
+// A dirOp is a directory operation. It binds a name to a node, or removes the name if the node is
+// nil. For a rename, the field "from" holds the old name, which is removed.
 type dirOp struct {
 	name, from string
 	node       memNode

@@ -16,7 +16,7 @@ import (
 // waitSlots tracks a consumer's waiting goroutines. Each has a slot of its own, which is used once.
 // In the store a slot is a key, which is deleted when an item is assigned to it.
 type waitSlots struct {
-	taken     map[string]chan assignment // slots that have received nothing yet
+	taken     map[string]chan assignment // the allocated slots that are still waiting for an item
 	last      int
 	listening bool // Consumer.listen is running
 	heard     int64
@@ -29,14 +29,15 @@ type assignment struct {
 }
 
 const (
-	// takeoverDelay is how long a waiter that sees ready items waits for the dispatcher before it
-	// assigns them itself. It adds a random delay of up to takeoverDelayPerSlot per wait slot, so
-	// that the waiters do not all take over at once.
+	// takeoverDelay is how long a waiter that sees ready items waits for the dispatcher to assign
+	// them. After that, the waiter assigns them itself. A random delay of up to
+	// takeoverDelayPerSlot per wait slot is added, so that the waiters do not all take over at
+	// once.
 	takeoverDelay        = time.Second
 	takeoverDelayPerSlot = 20 * time.Millisecond
 	// busyTime is how long a consumer is assumed to be alive after it has received an item. During
-	// that time it waits at a regular slot. Later it waits at a standby slot, where it must accept
-	// each item with an extra write.
+	// that time, the consumer waits at a regular slot. Afterwards it waits at a standby slot, where
+	// it must confirm each assigned item with an extra write.
 	busyTime = time.Second
 )
 
@@ -48,9 +49,9 @@ type wait struct {
 	slots    int64  // number of wait slots across all consumers
 }
 
-// await blocks until an item is assigned. It returns no item and no error if the caller should wait
-// again at a new slot. Only the first wait of a Claim call can use a regular slot; later ones use
-// standby slots.
+// await blocks until an item is assigned to the caller. If it returns no item and no error, the
+// caller should wait again at a new slot. Only the first wait of a Claim call can use a regular
+// slot. Later waits use standby slots (see the constant standby).
 func (c *Consumer) await(ctx context.Context, n int, first bool) ([]*Item, error) {
 	w, err := c.beginWait(ctx, first)
 	if err != nil {
@@ -115,11 +116,11 @@ func (c *Consumer) beginWait(ctx context.Context, first bool) (w wait, err error
 	return w, nil
 }
 
-// awaitAssignment waits for an item. If ready items stay unassigned, the dispatcher may have
-// stalled, so awaitAssignment assigns them itself. It returns an empty claim when a regular slot
-// times out.
+// awaitAssignment waits until an item is assigned to the slot. If ready items stay unassigned, the
+// dispatcher may have stalled, so awaitAssignment assigns them itself. If the wait at a regular
+// slot times out, it returns an empty KV.
 func (c *Consumer) awaitAssignment(ctx context.Context, w wait) (sdk.KV, error) {
-	if len(w.result) > 0 { // the member's reply had the item, so no timer is needed
+	if len(w.result) > 0 { // the item was assigned in the member's reply, so no timer is needed
 		return c.collect(w, <-w.result)
 	}
 	var late, idle <-chan time.Time
@@ -173,7 +174,8 @@ func (c *Consumer) addSlot(first bool) (slot string, over <-chan assignment, err
 	if !s.listening {
 		s.listening = true
 		if s.heard == 0 {
-			s.heard = c.rev // no item can have been assigned earlier
+			// Start here, because no item can have been assigned before this revision.
+			s.heard = c.rev
 		}
 		heard := s.heard
 		c.wg.Go(func() { c.listen(heard) })
@@ -212,7 +214,8 @@ func (c *Consumer) cancelWait(w wait) {
 //
 //nolint:contextcheck // it lasts as long as the consumer
 func (c *Consumer) deleteSlotKey(w wait) {
-	c.spawn(func() { // if the consumer is already closed, Close deletes the key
+	// If the consumer is already closed, this function does not run, and Close deletes the key.
+	c.spawn(func() {
 		ctx, cancel := waitqueue.Join(c.ctx, w.presence)
 		defer cancel()
 		t := sdk.Txn{Then: []sdk.Op{sdk.OpDelete(c.q.key(waiting, c.marker, "/", w.slot))}}

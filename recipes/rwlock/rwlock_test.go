@@ -150,7 +150,8 @@ func lost(t *testing.T, c *sdk.Client) {
 	}
 }
 
-// lostAnswers makes each of the four locking methods retry its request.
+// lostAnswers drops a response to each of the four locking methods, so that each must retry its
+// request.
 func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	faulty, lose := recipetest.Lossy(cluster)
 	m := rwlock.New(recipetest.Session(t, faulty), "answers")

@@ -90,7 +90,7 @@ func TestAPositionFromBeforeARestoreIsNotSaved(t *testing.T) {
 		m.Replace(t, backup, restore.Options{})
 		fresh := topic.New(m.Client(t), "t")
 		publish(t, fresh, "x")
-		// only the second Topic has seen the restore
+		// Save the old position through both Topic values. Only the second has seen the restore.
 		for _, saver := range []*topic.Topic{prices, fresh} {
 			if err := saver.Save(t.Context(), "c", old); err != nil {
 				t.Fatal(err)
@@ -143,7 +143,8 @@ func TestAStoredCursorMissesNothingAfterARestore(t *testing.T) {
 }
 
 func TestAPositionWithoutAHistoryGetsAGapAfterARestore(t *testing.T) {
-	// After the restore, the topic is either shorter or trimmed up to the saved position.
+	// In the first case, the restored topic ends before the saved position. In the second, it has
+	// been trimmed up to that position.
 	for _, since := range []string{"", "xyz"} {
 		synctest.Test(t, func(t *testing.T) {
 			m := membertest.Open(t)

@@ -32,8 +32,8 @@ type feed struct {
 // subscriber is the model's state of one subscription.
 type subscriber struct {
 	from  string
-	last  int64 // the last number received; -1 if none
-	first int64 // the first number expected, unless it was trimmed
+	last  int64 // sequence number of the last message received; -1 if none
+	first int64 // sequence number of the first message expected, unless it was trimmed
 	slow  bool  // still handling its first message
 	turn  chan struct{}
 	end   context.CancelFunc
@@ -45,7 +45,8 @@ type subscriber struct {
 
 func (f *feed) last() int64 { return int64(len(f.revs)) }
 
-// oldest returns the first retained number. The last batch is retained whole, however large.
+// oldest returns the sequence number of the oldest retained message. The last batch is retained in
+// full, however large it is.
 func (f *feed) oldest() int64 {
 	if f.last() <= kept {
 		return 1
@@ -146,7 +147,7 @@ func (f *feed) join(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 	case 2:
 		if f.last() > 0 {
 			after := int64(s[3]) % f.last()
-			// The subscription starts at a revision boundary.
+			// The subscription starts with the first message of the next revision.
 			first = int64(slices.IndexFunc(f.revs, func(r int64) bool { return r > f.revs[after] })) + 1
 			if first == 0 {
 				first = f.last() + 1
@@ -180,7 +181,8 @@ func (f *feed) step(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 	case op < 6 || sub == nil:
 		return f.join(t, h, s)
 	case op == 6 && sub.last > 0 && sub.last >= f.oldest():
-		// Save the last message handled, or its predecessor in the same batch.
+		// Save the position of the last message handled. If the message before it is in the same
+		// batch, save that one's position instead.
 		f.saved = topic.Message{Seq: sub.last, Revision: f.revs[sub.last-1]}
 		if before := sub.last - 1; before > 0 && f.revs[before-1] == f.saved.Revision {
 			f.saved.Seq = before

@@ -30,11 +30,13 @@ type round struct {
 	tail     tail
 	record   []byte   // the stored form of tail
 	receipts []string // keys of the receipts
-	own      int64    // the number of the caller's last message; 0 if its entry is not included
+	// The field own is the sequence number of the caller's last message, or 0 if this round does
+	// not include the caller's entry.
+	own int64
 }
 
 // sequence moves entries from the front of the inbox to the log until it has moved the entry with
-// the given ID. It returns the sequence number of that entry's last message. The result gone is
+// the given ID. It returns the sequence number of that entry's last message. The result "gone" is
 // true if the entry had already left the inbox.
 func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, err error) {
 	look := []sdk.Op{
@@ -62,7 +64,7 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 		next.txn.Else = look
 		last := r
 		if r, err = t.client.Txn(ctx, next.txn); errors.Is(err, sdk.ErrLeaseNotFound) && !alone {
-			// The lease of another publisher's messages may have ended, so retry with only the
+			// The missing lease may belong to another publisher's messages, so retry with only the
 			// caller's entry.
 			r, err, alone = last, nil, true
 			continue
@@ -87,8 +89,8 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 	return 0, false, err
 }
 
-// plan builds the transaction for as many of the waiting entries as fit. It skips entries that it
-// cannot decode; each of those is appended by its own publisher.
+// plan builds a transaction that moves as many of the waiting entries as fit. It skips any entry
+// that it cannot decode; the publisher of that entry appends it to the log itself.
 func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 	r.tail, r.txn.If = t.tail, t.tailUnchanged()
 	nonce := rand.Uint32()
@@ -98,14 +100,15 @@ func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 			continue
 		}
 		next := r.tail.add(int64(len(e.Values)), e.size(), e.MaxCount, e.MaxBytes)
-		// A transaction cannot both put a message and trim it.
+		// Stop if the transaction is full, or if it would have to trim a message that it also puts.
 		if len(r.receipts) > 0 && len(r.txn.Then)+len(e.Values)+2 > maxOps>>t.halvings || next.Cut > t.tail.Seq+1 {
 			break
 		}
 		for i, v := range e.Values {
 			r.txn.Then = append(r.txn.Then, sdk.OpPut(t.key(r.tail.Seq+1+int64(i), nonce), v, sdk.WithLease(e.Lease)))
 		}
-		// The caller's receipt is written too, in case the response is lost.
+		// Write a receipt even for the caller's own entry, in case the response to this transaction
+		// is lost.
 		receipt := t.receipt(kv.Key[len(t.inbox()):])
 		r.txn.If = append(r.txn.If, sdk.CmpMod(kv.Key, "=", kv.ModRevision))
 		r.txn.Then = append(r.txn.Then, sdk.OpDelete(kv.Key), sdk.OpPut(receipt, strconv.AppendInt(nil, next.Seq, 10), sdk.WithLease(kv.Lease)))
@@ -122,8 +125,8 @@ func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 	return r, nil
 }
 
-// finish deletes the receipts of a round; their publishers still see them through their watches. It
-// also signals the publisher of the first remaining entry to take over.
+// finish deletes the receipts of a round. The publishers still see their receipts through their
+// watches. It also signals the publisher of the first remaining entry to take over.
 func (t *Topic) finish(ctx context.Context, receipts []string, successor []sdk.KV) {
 	if len(receipts)+len(successor) > 1 {
 		t.crowded = time.Now()
@@ -140,6 +143,7 @@ func (t *Topic) finish(ctx context.Context, receipts []string, successor []sdk.K
 	}
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
-	// On failure, the receipts expire and the successor takes over after its delay.
+	// Ignore the error. If the write fails, the receipts expire, and the next publisher takes over
+	// after a delay.
 	_, _ = t.client.Txn(ctx, txn)
 }

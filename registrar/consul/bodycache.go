@@ -17,7 +17,7 @@ import (
 type bodyCache struct {
 	mu    sync.Mutex // guards the fields below
 	known map[string]*body
-	bytes int // total size encoded since the map was last emptied
+	bytes int // total size of the bodies encoded since the map was last emptied
 }
 
 const maxBodyBytes = 8 << 20

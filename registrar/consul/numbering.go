@@ -8,15 +8,15 @@ import (
 
 // numbering maps revisions to Consul's indexes.
 //
-// Consul's clients send nothing but an index, and many ignore a result whose index they have
-// already seen. A restored or replaced cluster can repeat revision numbers, so an offset moves its
-// indexes past all earlier ones. The offset is 0 until that happens, and it lasts until the process
-// ends.
+// Consul's clients send only an index, and many ignore a result whose index they have already seen.
+// A restored or replaced cluster can repeat revision numbers. In that case an offset is added to
+// its revisions, so that the new indexes exceed all earlier ones. The offset starts at 0 and is not
+// saved across restarts.
 type numbering struct {
 	mu      sync.Mutex // guards the fields below
 	history historyid.ID
 	offset  int64
-	highest int64 // no client holds a higher index
+	highest int64 // the highest index that any client may have seen
 }
 
 // observe records that the store has reached rev under the given history ID. It returns the offset
@@ -25,8 +25,8 @@ func (n *numbering) observe(history string, rev int64) (offset int64) {
 	id, _ := historyid.Parse(history) // an invalid ID counts as unknown
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	// A restored cluster normally continues above the old revisions. It then needs no new offset,
-	// and its older keys keep their indexes.
+	// A restored cluster's revisions normally continue above those of the old cluster. It then
+	// needs no new offset, and its older keys keep their indexes.
 	if n.history.Conflicts(id) && (id.Lineage != n.history.Lineage || rev+n.offset <= n.highest) {
 		n.offset = n.highest
 	}

@@ -15,8 +15,8 @@ type route struct {
 	method, path string
 	serve        handler
 	filters      bool // the route accepts ?filter
-	// alsoGET accepts GET for this write route. Clients written for Consul before 1.0, such as
-	// python-consul, send these writes as GET.
+	// alsoGET is set if this write route also accepts GET. Clients written for Consul before 1.0,
+	// such as python-consul, send these writes as GET.
 	alsoGET bool
 }
 
@@ -77,7 +77,8 @@ func withBudget(serve handler) handler {
 	}
 }
 
-// route finds a request's handler and sets the request's name.
+// route finds the handler for a request. It also sets r.name to the part of the path that follows
+// the route.
 func (a *API) route(r *request) (handler, error) {
 	path := strings.TrimPrefix(r.URL.Path, "/v1/")
 	if path == "kv" {

@@ -133,10 +133,11 @@ func (r *Renderer) Close() {
 	}
 }
 
-// reloadGrace is how long a reload command may run even if its worker is stopped.
+// reloadGrace is how long a reload command may keep running after its worker is stopped.
 const reloadGrace = 5 * time.Second
 
-// Changed wakes the affected files without blocking. Call it from catalog.Config.OnChange.
+// Changed wakes the workers of the files that a catalog change affects. It does not block. Call it
+// from catalog.Config.OnChange.
 func (r *Renderer) Changed(ch catalog.Change) {
 	relinked := ch.Old != nil && (ch.Old.DC() != ch.New.DC() || ch.Old.LinksKnown() != ch.New.LinksKnown())
 	for _, w := range *r.workers.Load() {

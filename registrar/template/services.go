@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
-// An instance is an item of the template function "service". It has consul-template's fields,
-// followed by fields that are specific to Muster.
+// An instance is one element of the list that the template function "service" returns. It has
+// consul-template's fields, followed by fields that are specific to Muster.
 type instance struct {
 	Node, NodeID, NodeAddress                  string
 	NodeTaggedAddresses, NodeMeta, ServiceMeta map[string]string
@@ -28,13 +28,14 @@ type instance struct {
 	Port                                       int
 	Weights                                    consulview.Weights
 
-	Instance, Version string // Instance is the stored id, which is unique in the cluster
+	// Instance is the ID under which the instance is stored. It is unique in the cluster.
+	Instance, Version string
 	Ports             map[string]int
 	// DC is the data centre that the service has failed over to, if any.
 	DC string `json:",omitempty" yaml:",omitempty"`
 }
 
-// A summary is an item of the template function "services".
+// A summary is one element of the list that the template function "services" returns.
 type summary struct {
 	Name string
 	Tags []string
@@ -65,7 +66,7 @@ type query struct {
 	statuses      []string
 	dc            string // empty unless the query names a data centre
 	view          consulview.View
-	remote        bool  // view is a replica of another data centre
+	remote        bool  // the field view is a replica of another data centre
 	unavailable   error // why there is no view
 }
 
@@ -94,8 +95,8 @@ func (q *query) wants(status string) bool {
 	return slices.Contains(q.statuses, status) || slices.Contains(q.statuses, "any")
 }
 
-// failsOver reports whether the query may follow a failover policy. That requires that it select
-// only serving instances and name no data centre.
+// failsOver reports whether the query may follow a failover policy. It may do so if it selects only
+// serving instances and names no data centre.
 func (q *query) failsOver() bool {
 	return q.dc == "" && !slices.ContainsFunc(q.statuses, func(s string) bool { return s != consulview.Passing && s != consulview.Warning })
 }
@@ -121,7 +122,7 @@ func (p *pass) service(args ...string) ([]instance, error) {
 	return list, err
 }
 
-// resolve lists the instances that match a query whose data centre is available.
+// resolve lists the instances that match a query. The query's data centre must be available.
 func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance {
 	p.followed = true
 	route := catalog.Route{Whole: catalog.Site{Service: q.view.Snapshot.Service(name.NS, name.Name)}}
@@ -161,8 +162,9 @@ func (p *pass) noteRetained(s *catalog.ServiceView) {
 	}
 }
 
-// services implements the template function "services". A service whose instances have expired
-// stays listed for as long as the function "service" would retain those instances.
+// services implements the template function "services". If all instances of a service expire, the
+// service stays listed for as long as the template function "service" would keep listing those
+// instances.
 func (p *pass) services(args ...string) ([]summary, error) {
 	q, err := p.query(args)
 	if err != nil {
@@ -173,8 +175,8 @@ func (p *pass) services(args ...string) ([]summary, error) {
 	return computeOrLast(p, prefix, q, func() []summary { return p.summarize(prefix, q) })
 }
 
-// summarize lists the services of a namespace. It retains the instances of each service under a key
-// that starts with prefix.
+// summarize lists the services of a namespace. It saves each service's instances in the worker's
+// state, under a key that starts with prefix.
 func (p *pass) summarize(prefix string, q query) []summary {
 	p.followed = true
 	lists := map[string][]instance{}

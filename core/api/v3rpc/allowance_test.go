@@ -35,8 +35,8 @@ func (a *authFixture) addUsers() {
 	a.enable()
 }
 
-// serveUsers is like serve, but also calls addUsers. The server runs on the given node, which must
-// wrap n.
+// serveUsers is like serve, but also calls addUsers. The server uses the argument "node", which
+// must wrap the fakeNode n.
 func serveUsers(t *testing.T, n *fakeNode, node Node) *authFixture {
 	conn, s := serve(t, n, func(c *Config) { c.Node = node }, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
 	a := &authFixture{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}
@@ -215,8 +215,8 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 				}
 			}()
 		}
-		// count returns how many slow writes begin in the time that 40 uninterrupted slow writes
-		// would take.
+		// count runs the function beside repeatedly, for as long as 40 uninterrupted slow writes
+		// would take. It returns how many slow writes began in that time.
 		count := func(beside func()) int64 {
 			before := n.txns.Load()
 			for range 80 {
@@ -235,7 +235,8 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 	})
 }
 
-// dialAsClient opens a connection that is wrapped like those from the network.
+// dialAsClient opens an in-memory connection that the server treats like a connection from the
+// network.
 func (a *authFixture) dialAsClient() *grpc.ClientConn {
 	a.Helper()
 	lis := bufconn.Listen(1 << 20)

@@ -139,7 +139,8 @@ func accessRows() map[string]struct {
 		"Maintenance/Downgrade":  {"-xxo", &pb.DowngradeRequest{}},
 
 		"Auth/AuthEnable": {"-xxo", &pb.AuthEnableRequest{}},
-		// Root's call is made last, because it disables authentication.
+		// The test makes this call as root separately at the end, because it disables
+		// authentication.
 		"Auth/AuthDisable":          {"-xx ", &pb.AuthDisableRequest{}},
 		"Auth/AuthStatus":           {"oooo", &pb.AuthStatusRequest{}},
 		"Auth/Authenticate":         {"oooo", &pb.AuthenticateRequest{Name: "alice", Password: "alice's"}},

@@ -24,9 +24,9 @@ type translation struct{ ours, wire error }
 
 // errorTable maps internal errors to gRPC statuses.
 //
-// Two rows differ from etcd: "too many requests" and "not enough started members". By mistake, etcd
-// maps them to error values meant for clients, so they are sent with the code Unknown. Here they
-// have the codes that etcd declares for them.
+// Two rows differ from etcd: "too many requests" and "not enough started members". By mistake,
+// etcd's server returns the client-side values of these errors, which gRPC sends with the code
+// Unknown. Here they have the codes that etcd declares for them.
 func errorTable() []translation {
 	return []translation{
 		{mvcc.ErrCompacted, rpctypes.ErrGRPCCompacted},
@@ -54,7 +54,7 @@ func errorTable() []translation {
 		{membership.ErrPeerURLExists, rpctypes.ErrGRPCPeerURLExist},
 		{membership.ErrNotLearner, rpctypes.ErrGRPCMemberNotLearner},
 		{membership.ErrTooManyLearners, rpctypes.ErrGRPCTooManyLearners},
-		// etcd panics in this case
+		// etcd has no error for removing the last voter: it panics instead.
 		{membership.ErrLastVoter, rpctypes.ErrGRPCMemberNotEnoughStarted},
 		{node.ErrNotEnoughStarted, rpctypes.ErrGRPCMemberNotEnoughStarted},
 		{node.ErrUnhealthy, rpctypes.ErrGRPCUnhealthy},

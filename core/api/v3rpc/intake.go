@@ -16,16 +16,16 @@ import (
 )
 
 const (
-	// intakeBytes bounds the total size of the requests being read from one connection, in addition
-	// to the initial flow-control window of each call.
+	// intakeBytes limits the total size of the requests that are being read from one connection.
+	// Each call's initial flow-control window is not counted.
 	intakeBytes = 64 << 20
 	// intakeTimeout is how long a call waits behind unfinished requests on the same connection.
 	intakeTimeout = 5 * time.Second
 )
 
-// receive reads the request of a call. It limits the concurrent reads on one connection, because
-// grpc lets a client send the whole message once reading starts, and buffers it for as long as the
-// client takes.
+// receive reads the request of a call. It limits the concurrent reads on one connection. The limit
+// is needed because, once reading starts, gRPC lets the client send the whole message, and buffers
+// the data for as long as the client takes to finish.
 func receive(ctx context.Context, decode func(any) error, r any) error {
 	o, _ := originOf(ctx)
 	if o.refusals != nil && o.refusals.active.Load() {
@@ -67,14 +67,15 @@ type origin struct {
 	access.Addr
 	intake    *semaphore.Weighted
 	refusals  *refusals
-	limits    *limits // set together with allowance, by allowanceListener
+	limits    *limits // allowanceListener sets this field together with the field allowance
 	allowance *budget.Allowance
 	text      string // the address as a string, cached because every write is journaled with it
 }
 
 func (o origin) String() string { return o.text }
 
-// clientListener gives each client connection an origin, which limits concurrent request reads.
+// clientListener attaches a value of type origin to each client connection. That value limits how
+// many requests are read from the connection at once.
 type clientListener struct {
 	net.Listener
 	turns int64
@@ -100,7 +101,8 @@ type clientConn struct {
 
 func (c clientConn) RemoteAddr() net.Addr { return c.from }
 
-// intakeRegistrar makes the unary calls of generated services read their requests with receive.
+// intakeRegistrar registers generated gRPC services so that their unary calls read requests through
+// the function receive.
 type intakeRegistrar struct{ grpc.ServiceRegistrar }
 
 func (r intakeRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {

@@ -60,8 +60,8 @@ func (g *guard) count(ctx context.Context, key []byte, c reqstats.Counts) {
 	g.meter.Add(time.Now(), user, address, key, c)
 }
 
-// serveMetered adds a fast-path call to the request statistics. If refusal is nil it serves the
-// call, and otherwise it returns refusal as the error.
+// serveMetered counts a fast-path call in the request statistics. If the argument refusal is nil,
+// it serves the call. Otherwise it returns that argument as the error.
 func (g *guard) serveMetered(ctx context.Context, refusal error, serve hotHandler, decode func(any) error) (reply any, err error) {
 	key, c, err := []byte(nil), reqstats.Counts{Requests: 1}, refusal
 	if err == nil {

@@ -21,7 +21,8 @@ import (
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// meanwhile applies auth changes just before the nth read barrier or proposal from now.
+// meanwhile arranges for auth changes to be applied later, just before the nth of the coming read
+// barriers and proposals.
 func (a *authFixture) meanwhile(nth int, changes ...*pb.InternalRaftRequest) {
 	f := func() { a.apply(changes...) }
 	if nth > 1 {
@@ -65,7 +66,7 @@ func TestAPasswordThatChangesWhileItIsComparedGivesNoToken(t *testing.T) {
 	a := newAuthFixture(t)
 	a.enable()
 	s := &authServer{member: &member{node: a.node}, users: a.node.users, passwords: authn.NewGuard(authn.MinCost, a.server.guard.log)}
-	// The server calls remote just before it compares the password.
+	// The server calls s.remote just before it compares the password, so change the password there.
 	s.remote = func(context.Context) string { a.apply(newPassword); return "" }
 	a.expect("login", errorOf(s.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})), rpctypes.ErrGRPCAuthFailed)
 }

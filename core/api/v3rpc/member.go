@@ -56,8 +56,8 @@ func (m *member) execute(ctx context.Context, kind machine.Kind, body []byte) (a
 	return m.id.splice(res.Rev, m.node.Term(), res.Body), nil
 }
 
-// executeInto proposes r and returns resp with the result and a header. It is for services that use
-// generated code.
+// executeInto proposes the request r, decodes the result into resp, adds a header and returns resp.
+// It is for gRPC services that use generated code.
 func executeInto[Resp proto.Message](ctx context.Context, m *member, kind machine.Kind, r proto.Message, resp Resp) (none Resp, _ error) {
 	res, err := m.submitMessage(ctx, kind, r)
 	if err != nil {

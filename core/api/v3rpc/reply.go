@@ -40,7 +40,7 @@ func (id *identity) appendHeader(b []byte, rev int64, term uint64) []byte {
 	return pbwire.AppendInt(b, 4, term)
 }
 
-// header returns the same header as a message, for replies that use generated code.
+// header returns the response header as a protobuf message, for replies that use generated code.
 func (id *identity) header(rev int64, term uint64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: id.clusterID, MemberId: id.memberID, Revision: rev, RaftTerm: term}
 }
@@ -66,9 +66,9 @@ func (e *encoded) setBytes(b []byte) *encoded {
 }
 
 // byReference is the minimum size at which stored bytes are passed to the transport without being
-// copied. It applies to a single record and to a whole reply of large records. Below this size, the
-// bookkeeping costs more than copying, and a slow client could keep a 1 MiB storage chunk in memory
-// for the sake of a few bytes.
+// copied. It applies both to a single record and to a whole reply of large records. Smaller data is
+// copied for two reasons. The bookkeeping would cost more than the copy, and a reference to a few
+// bytes would let a slow client keep a whole 1 MiB storage chunk in memory.
 const byReference = 64 << 10
 
 // splice builds a reply from a header and a body that the state machine has encoded.
@@ -104,7 +104,9 @@ func (id *identity) rangeReply(rev int64, term uint64, kvs []mvcc.Record, more b
 		}
 		w.record(2, r)
 	}
-	w.ensure(2 + 11) // There is no current buffer if the last record was passed without copying.
+	// Make room for the last two fields. There is no current buffer if the last record was added by
+	// reference.
+	w.ensure(2 + 11)
 	w.b = pbwire.AppendBool(w.b, 3, more)
 	w.b = pbwire.AppendInt(w.b, 4, count)
 	return w.finish(e)
@@ -123,12 +125,12 @@ func recordsSize(kvs []mvcc.Record, keysOnly bool) (size int) {
 	return size
 }
 
-// areLarge reports whether a reply with the given size in bytes and n records should be sent
-// without copying. This matters for a page of Kubernetes objects, which is tens of megabytes and
-// which the client may read slowly.
+// areLarge reports whether a reply of the given size in bytes, with n records, should be sent
+// without copying. This matters for a page of Kubernetes objects. Such a page has tens of
+// megabytes, and the client may read it slowly.
 func areLarge(size, n int) bool { return size >= byReference && size/n >= 1<<10 }
 
-// references builds a message that aliases the stored records.
+// references builds a message that refers to the stored records instead of copying them.
 func references(before []byte, kvs []mvcc.Record, after []byte) mem.BufferSlice {
 	heads := make([]byte, 0, len(kvs)*(1+5)) // tag and length of each record
 	bufs := append(make(mem.BufferSlice, 0, 2*len(kvs)+2), mem.SliceBuffer(before))
@@ -148,8 +150,8 @@ func (id *identity) smallRange(b []byte, size int, rev int64, term uint64, kvs [
 	return machine.AppendRangeBody(id.appendHeader(b, rev, term), mvcc.RangeResult{KVs: kvs, More: more, Count: count}, keysOnly)
 }
 
-// chunkSize is the largest buffer that grpc's pool keeps. A larger reply uses several, which the
-// transport frees as it writes them.
+// chunkSize is the size of the largest buffer that gRPC's pool keeps. A larger reply uses several
+// buffers, which the transport frees as it writes them.
 const chunkSize = 1 << 20
 
 // smallChunk is the buffer size that is used if a buffer of chunkSize would be mostly empty.

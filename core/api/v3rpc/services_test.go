@@ -239,7 +239,7 @@ func TestStreamsEndWhenThereIsNoLeaderForTooLong(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The server has registered both streams once they have responded.
+	// Wait for a response on both streams, to be sure that the server has registered them.
 	for _, s := range []pb.Lease_LeaseKeepAliveClient{strict, patient} {
 		if err := s.Send(&pb.LeaseKeepAliveRequest{ID: 1}); err != nil {
 			t.Fatal(err)
@@ -350,8 +350,8 @@ etcd_server_client_requests_total{client_api_version="unknown",type="unary"} 2
 	}
 }
 
-// A rate needs two samples, so a counter created by the first failure would hide that failure.
-// Internal calls must not appear in the clients' counters.
+// Counters must exist from the start. A rate needs two samples, so a counter that the first failure
+// creates would hide that failure. Also, internal calls must not appear in the clients' counters.
 func TestCountersStartAtZeroAndExcludeInternalCalls(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	n := newFakeNode(t, machine.Config{})

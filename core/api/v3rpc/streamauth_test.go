@@ -146,7 +146,9 @@ func TestOpenStreamsOutliveTheirTokenAndFollowEachChange(t *testing.T) {
 			a.enable()
 			alice := a.as("alice")
 			event, renew, stands := a.watch(alice), a.keepAlive(alice), a.server.StreamContext(a.request("alice"))
-			for range 2 { // the streams see another change before the one under test
+			// Make an unrelated auth change first, so that the change under test is not the first
+			// that the streams see.
+			for range 2 {
 				a.expect("before", errors.Join(event(), renew(2), a.server.MayRead(stands, "a/")), nil)
 				a.apply(appMay(authpb.READ, "b", ""))
 			}
@@ -237,7 +239,7 @@ func TestLongLivedContextTracksPermissions(t *testing.T) {
 		after(rpctypes.ErrGRPCPermissionDenied, revokeApp)
 		after(nil, grantApp)
 		after(rpctypes.ErrGRPCUserEmpty, end...)
-		// A context without a caller makes an internal call.
+		// A call is internal if its context has no caller.
 		must(t, kv.Range, a.server.LongLivedContext(t.Context()), &pb.RangeRequest{Key: []byte("a/1")})
 	}
 }
@@ -326,7 +328,7 @@ func TestARevocationDropsOnlyTheEventsOfRevokedWatchers(t *testing.T) {
 			a.write("a/1")
 			w.expect(a, c.want)
 			w.requests <- watchOf("a/1")
-			w.expect(a, "--1") // a rejected watcher has ID -1
+			w.expect(a, "--1") // "-" followed by -1, the ID of a rejected watcher
 		})
 	}
 }

@@ -19,7 +19,8 @@ import (
 type Info struct {
 	Version int `json:"version"`
 	// Level is the cluster's feature level, which a joiner must support. Release 0.1.0 ignores this
-	// field, so it is kept from joining by a Version that it does not know.
+	// field. To keep that release from joining, the responder sends a Version that the release does
+	// not know.
 	Level     machine.Level `json:"level"`
 	ClusterID uint64        `json:"cluster"`
 	Self      uint64        `json:"self"`  // the responding member
@@ -28,8 +29,9 @@ type Info struct {
 	Settled bool                `json:"settled"`
 	Members []membership.Member `json:"members"`
 	Removed []uint64            `json:"removed"`
-	// Ran lists members that have run, although Members may not show that yet. Either their name is
-	// in the responder's unapplied log, or they have sent the responder a message.
+	// Ran lists the members that are known to have run, even if the field Members does not show
+	// that yet. The responder knows this if a member's name is in its unapplied log, or if the
+	// member has sent it a message.
 	Ran []uint64 `json:"ran,omitempty"`
 	// Admits is true if the responder accepts self-joining members; see node.Config.Admits.
 	Admits bool `json:"admits,omitempty"`
@@ -48,11 +50,11 @@ type Info struct {
 
 // Values of Info.Version.
 const (
-	FirstInfoVersion = 2 // sent as long as release 0.1.0 is allowed to join
+	FirstInfoVersion = 2 // this version is sent while release 0.1.0 is still allowed to join
 	InfoVersion      = 3
 )
 
-// HasRun reports whether i shows that the member with the given ID has run.
+// HasRun reports whether this Info shows that the member with the given ID has ever run.
 func (i *Info) HasRun(id uint64) bool {
 	named := slices.ContainsFunc(i.Members, func(m membership.Member) bool { return m.ID == id && m.Name != "" })
 	return named || slices.Contains(i.Removed, id) || slices.Contains(i.Ran, id)
@@ -61,9 +63,10 @@ func (i *Info) HasRun(id uint64) bool {
 // ProbeTimeout is how long a starting member waits for its peers to return their Info.
 const ProbeTimeout = time.Second
 
-// FetchPeers queries each of the other members in the flags, and then any further members named in
-// their responses. It omits responses without members, which come from peers that have no state
-// yet. The result complete is true if all members in the flags responded.
+// FetchPeers queries the other members that the command-line flags name. It then queries any
+// further members that their responses name. It omits responses that list no members, which come
+// from peers that have no state yet. The result "complete" is true if all members named in the
+// flags responded.
 func FetchPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ error) {
 	var flags []Peer
 	for _, name := range slices.Sorted(maps.Keys(cfg.InitialCluster)) {

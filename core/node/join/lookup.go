@@ -49,9 +49,9 @@ func hasRun(infos []Info, id uint64) bool {
 
 const retryInterval = 250 * time.Millisecond
 
-// LookUp returns this member's identity and the Info of the cluster that it joins. A peer may not
-// have applied a recent 'member add' yet, so a cluster that does not list this member is queried
-// once more. Unresponsive peers are retried until the request timeout.
+// LookUp returns this member's identity and the Info of the cluster that it joins. If the cluster
+// does not list this member, LookUp queries it once more, because a peer may not have applied a
+// recent 'member add' yet. Unresponsive peers are retried until the request timeout.
 func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info, _ error) {
 	if len(cfg.InitialCluster[cfg.Name]) == 0 {
 		return self, info, fmt.Errorf("member name %q is not in --initial-cluster: add it, or correct --name", cfg.Name)

@@ -137,7 +137,7 @@ func TestUnsupportedValuesAreRejected(t *testing.T) {
 	}
 }
 
-// A real API server must accept each installation and upgrade as Helm sends it.
+// A real API server must accept the objects that Helm sends for each installation and upgrade.
 func TestAnAPIServerAcceptsInstallationsAndUpgrades(t *testing.T) {
 	if *api == "" {
 		t.Skip("requires a Kubernetes API server: run make ecosystem")

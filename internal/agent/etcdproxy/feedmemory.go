@@ -22,8 +22,8 @@ const (
 	// maxPause is the longest that a feed leaves its stream unread. An unread stream makes the
 	// member buffer data on a connection that all callers share.
 	maxPause = time.Second
-	// maxConcurrentProbes bounds the concurrent calls of hasLargeBacklog. Each makes a member build
-	// a batch of events only so that the proxy can learn its size.
+	// maxConcurrentProbes limits the concurrent calls of hasLargeBacklog. Each call makes a member
+	// build a batch of events, only so that the proxy can learn the batch's size.
 	maxConcurrentProbes = 4
 	// catchUpCost is the number of bytes reserved for the first events of a watch that starts at a
 	// past revision.
@@ -109,8 +109,9 @@ func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) 
 	}
 }
 
-// reserveAnnounced waits briefly to reserve memory for the events whose size a member has
-// announced. If it fails, the feed must end; its watchers then catch up on new feeds.
+// reserveAnnounced reserves memory for a batch of events whose size a member has announced. It
+// waits only briefly. If it fails, the feed must end, and the feed's watchers catch up on new
+// feeds.
 func (f *feed) reserveAnnounced(notice *pb.WatchResponse) error {
 	if f.reserved != nil {
 		return nil

@@ -39,7 +39,7 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	err := p.dispatchInHistory(s, c)
 	if c.call.unary && method != pb.KV_Range_FullMethodName &&
 		c.needsLeader && errors.Is(err, errNoResponse) {
-		// the call failed while checking the history ID, so nothing was executed
+		// The call failed during the check of the history ID, so the request was not executed.
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return c.translateError(err)
@@ -136,8 +136,8 @@ func (c caller) retry(ctx context.Context, isTransient func(error) bool, try fun
 	}
 }
 
-// streamCosts holds, for each bulk streaming method, the bytes needed for one reply and for reading
-// ahead.
+// streamCosts holds the memory cost of each method that streams bulk data. The cost is the number
+// of bytes needed for one reply and for reading ahead.
 var streamCosts = map[string]int{pb.KV_RangeStream_FullMethodName: 2 << 20, pb.Maintenance_Snapshot_FullMethodName: 512 << 10}
 
 // forwardStream forwards a call that has one request and any number of replies.

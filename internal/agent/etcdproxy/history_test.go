@@ -93,7 +93,7 @@ func TestAWriteForALostHistoryIsNotExecutedInTheNewOne(t *testing.T) {
 	r.awaitAdoption()
 	old := r.memberHistory()
 	r.bootstrap()
-	r.dropLink() // the agent learns the new history ID from the call below
+	r.dropLink() // drop the connection, so that the call below tells the agent the new history ID
 	var trailer metadata.MD
 	r.await("the write is refused", func() bool {
 		_, err := r.through.Put(r.expecting(old), &pb.PutRequest{Key: []byte("k")}, grpc.Trailer(&trailer))
@@ -222,7 +222,7 @@ func TestCachesAndAccountsFromBeforeARestoreAreNotUsed(t *testing.T) {
 	r.start()
 
 	r.bootstrap()
-	r.enableUsers() // the same steps produce the same auth revision
+	r.enableUsers() // repeating the setup gives the new cluster the same auth revision
 	rev := r.put("app/k", "new")
 	r.dropLink()
 	r.awaitAdoption()

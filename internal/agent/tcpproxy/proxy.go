@@ -19,7 +19,7 @@ const dialTimeout = 3 * time.Second
 // Proxy forwards each connection to one of the endpoints, in round-robin order.
 type Proxy struct {
 	Endpoints  []string      // host:port
-	RetryDelay time.Duration // how long a failed endpoint is tried only after all others
+	RetryDelay time.Duration // how long an endpoint is tried last after it has failed
 	Logger     *slog.Logger
 
 	loops loopDetector
@@ -28,7 +28,7 @@ type Proxy struct {
 		sync.Mutex
 		addr    net.Addr // address of the listener
 		next    int
-		retryAt map[string]time.Time // when each failed endpoint is preferred again
+		retryAt map[string]time.Time // until when each failed endpoint is tried last
 	}
 }
 
@@ -86,7 +86,7 @@ func (p *Proxy) forward(ctx context.Context, client net.Conn) {
 // if the client disconnects without sending anything.
 func (p *Proxy) readFirst(client net.Conn) (first []byte, ok bool) {
 	first = make([]byte, firstReadSize)
-	// if client is closed, the read below fails
+	// Ignore the error: if the connection is closed, the read below fails too.
 	_ = client.SetReadDeadline(time.Now().Add(firstReadTimeout))
 	n, err := client.Read(first)
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {

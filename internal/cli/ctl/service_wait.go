@@ -59,7 +59,7 @@ func (p waitFlag) await(ctx context.Context, v *invocation, client *sdk.Client, 
 		return ctx.Err()
 	}
 	// Check again, because the first check may have missed watchers that run release 0.1.0. A
-	// member recognizes such a client only after it has been connected for a few seconds.
+	// member recognizes such a client only after the client has been connected for a few seconds.
 	_, err = v.awaitDelivery(ctx, httpClient, members, query)
 	return err
 }

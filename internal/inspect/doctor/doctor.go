@@ -38,8 +38,8 @@ type Member struct {
 	// Older is set if the member runs a release that does not support peer queries.
 	Older  bool
 	Vitals *Vitals // nil if unavailable
-	// how far the member's clock is ahead of the clock that collected the Exam; valid only if
-	// Vitals is set
+	// Ahead is how far the member's clock is ahead of the clock of the process that collected the
+	// Exam. It is valid only if Vitals is set.
 	Ahead        time.Duration
 	Certificates []Certificate
 }
@@ -70,7 +70,7 @@ type Certificate struct {
 // A Stray is an endpoint that does not belong to any member of the cluster.
 type Stray struct {
 	Endpoint string
-	Error    string // empty if a member of another cluster responded
+	Error    string // why the endpoint failed; empty if it belongs to another cluster
 	Waits    string // the startup status, if the endpoint's member is starting
 }
 

@@ -13,8 +13,8 @@ import (
 // Warning thresholds, as fractions of the quota.
 const (
 	nearQuota = 0.8
-	// halfQuota is the lower of the thresholds. It applies if history is never compacted and can
-	// therefore only grow.
+	// halfQuota is the warning threshold for a cluster that never compacts its history. It is lower
+	// because such a store can only grow.
 	halfQuota = 0.5
 )
 

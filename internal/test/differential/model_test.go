@@ -29,7 +29,7 @@ func (m *model) check(s *server, step Step, request, response proto.Message, ref
 	case *pb.LeaseGrantRequest:
 		request = proto.Clone(r)
 		if got, ok := response.(*pb.LeaseGrantResponse); ok && r.ID == 0 {
-			// Use the ID that the server chose, or any free ID if it rejected the grant.
+			// Use the ID that the server chose. If the server rejected the grant, use any free ID.
 			request.(*pb.LeaseGrantRequest).ID = cmp.Or(got.ID, -1)
 		}
 	default:

@@ -248,8 +248,8 @@ func save(t *testing.T, c *clientv3.Client, path string) {
 	}
 }
 
-// restored runs the restore command line on a snapshot file. It then starts a member on the
-// restored data with the second command line, and returns that member.
+// restored restores a snapshot file by running the command line "restore". It then starts a member
+// on the restored data by running the command line "command", and returns that member.
 func restored(t *testing.T, file string, restore, command []string) *member {
 	t.Helper()
 	m := &member{Member: cluster.NewMember(t, "m0")}

@@ -23,7 +23,7 @@ type watchStream struct {
 	stream    grpc.ClientStream
 	responses chan *pb.WatchResponse
 	ended     chan struct{} // closed when receiving stops
-	failed    error         // valid once ended is closed
+	failed    error         // why receiving stopped; valid once the channel "ended" is closed
 
 	live     map[int64]int64 // start revision of each active watcher
 	lost     []int64         // watchers canceled by compaction
@@ -131,7 +131,8 @@ func (w *watchStream) control(ctx context.Context) (*pb.WatchResponse, error) {
 	}
 }
 
-// note records an unsolicited response. It returns true if m is instead the response to a request.
+// note records m if the server sent it without being asked. If m is the response to a request, note
+// returns true.
 func (w *watchStream) note(m *pb.WatchResponse) (control bool) {
 	id := m.WatchId
 	switch {
@@ -173,19 +174,20 @@ func (w *watchStream) noteEvents(m *pb.WatchResponse) {
 	w.partial[id] = m.Fragment
 }
 
-// farAhead is the largest number of revisions by which settle advances the store to reach a
-// watcher's start revision. It cancels watchers that start further in the future.
+// farAhead limits how many revisions the method settle writes in order to reach a watcher's start
+// revision. Watchers that start further in the future are canceled.
 const farAhead = 8
 
 // settle waits until every watcher has received all events. If compaction canceled a watcher,
-// settle confirms the cancellation, as a client would. It writes keys until watchers with a future
-// start revision have started, and cancels watchers that start too far ahead.
+// settle confirms the cancellation, as a client would. If a watcher starts at a future revision,
+// settle writes keys until the store reaches that revision. It cancels a watcher whose start is too
+// far ahead.
 func (w *watchStream) settle(ctx context.Context) error {
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
 	if w.fresh {
-		// A progress response that is still in flight says nothing about watchers that were created
-		// after it was sent. Raise the store's revision, so that a new progress response can be
+		// A progress response that is already in flight does not cover the watchers that were just
+		// created. Raise the store's revision, so that the next progress response can be
 		// distinguished from that old one.
 		if err := w.mark(ctx); err != nil {
 			return err

@@ -25,7 +25,8 @@ func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// extract writes the first submatches of pattern in a page to the named files.
+	// extract finds the matches of pattern in a page. It writes the first capture group of each
+	// match to the next of the named files.
 	extract := func(page, pattern string, names ...string) {
 		found := regexp.MustCompile(pattern).FindAllStringSubmatch(page, -1)
 		if len(found) < len(names) {

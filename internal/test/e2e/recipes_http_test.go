@@ -119,8 +119,8 @@ func (w *worker) acquireHTTP(ctx context.Context, path string, byConnection bool
 	path += fmt.Sprintf("ttl=%d", int(w.callTTL().Seconds()))
 	if !byConnection {
 		if w.calm.Err() != nil {
-			// Let the server time out the request instead of canceling it. A client that
-			// disconnects may never learn that it was granted a lease, which then remains until it
+			// Let the server time out the request; do not cancel it. A client that disconnects may
+			// never learn that it was granted a lease. That lease would then remain until it
 			// expires.
 			deadline, _ := ctx.Deadline()
 			path += fmt.Sprintf("&wait=%dms", max(time.Until(deadline).Milliseconds(), 0))
@@ -143,8 +143,8 @@ func (w *worker) acquireHTTP(ctx context.Context, path string, byConnection bool
 	return a, body, nil
 }
 
-// httpHold is a lock, leadership or permit that is held with a lease. It ends one TTL after its
-// last successful renewal was sent.
+// httpHold is a lock, leadership or permit that is held with a lease. The hold ends one TTL after
+// the last successful renewal request was sent.
 type httpHold struct {
 	httpAnswer
 	ctx context.Context
@@ -208,8 +208,8 @@ func (w *worker) jobHTTP() turn {
 	return func(ctx context.Context, who string, _ bool) error {
 		n++
 		called := clock()
-		// After the faults have stopped, never cancel the put. Only the claim below may be
-		// abandoned.
+		// Once the faults have stopped, the put must not be canceled. Only the claim request below
+		// may be abandoned.
 		putting := either(w.calm.Err() == nil, ctx, context.WithoutCancel(ctx))
 		a, err := w.post(putting, path+"/items", fmt.Sprintf("%s-%d", who, n))
 		if err != nil {

@@ -27,16 +27,19 @@ const recipeWorkerEnv = "MUSTER_E2E_RECIPE_WORKER"
 
 // The styles in which a worker uses the recipes.
 const (
-	styleHandles = ""      // sessions and handles
-	styleCalls   = "calls" // lock.Do, election.Run, queue.Work, sdk.Update and a typed value
-	styleHTTP    = "http"  // the HTTP routes
+	styleHandles = "" // the worker uses sessions and recipe handles
+	// The worker uses lock.Do, election.Run, queue.Work, sdk.Update and a typed value.
+	styleCalls = "calls"
+	styleHTTP  = "http" // the worker uses the HTTP routes
 )
 
-// recipeSpec is the value of recipeWorkerEnv. The last release's worker reads it too.
+// recipeSpec holds the settings that are passed in the environment variable recipeWorkerEnv. A
+// worker built from the previous release reads them too.
 type recipeSpec struct {
 	Name, Line string
 	Recipe     string // lock, election, semaphore or rwlock
-	// Only the last release's worker reads Endpoints. The current worker reads MUSTER_ENDPOINTS.
+	// Only a worker built from the previous release reads Endpoints. The current worker reads
+	// MUSTER_ENDPOINTS.
 	Endpoints []string
 	TTL       time.Duration
 	Style     string
@@ -142,7 +145,8 @@ func openFromEnv() (*sdk.Client, error) {
 	return sdk.Open(context.Background(), cfg)
 }
 
-// activities returns the worker's turns and observers. Each runs in its own goroutine.
+// activities returns the functions that the worker runs, each in its own goroutine. A turn uses a
+// recipe once, and an observer only watches.
 func (w *worker) activities() (turns []turn, observers []func(context.Context)) {
 	holders := func(take turn) []turn { return slices.Repeat([]turn{take}, workersPerProcess) }
 	switch w.Style {
@@ -243,7 +247,8 @@ type held interface {
 	Guard() []sdk.Cmp
 }
 
-// acquire acquires the worker's recipe. alone reports whether the hold is exclusive.
+// acquire acquires the worker's lock, election or semaphore. The result "alone" reports whether the
+// hold is exclusive.
 func (w *worker) acquire(ctx context.Context, s *sdk.Session, try bool) (h held, leave func(context.Context) error, alone bool, err error) {
 	switch w.Recipe {
 	case "election":
@@ -291,7 +296,7 @@ func isBusy(err error) bool {
 	return errors.Is(err, lock.ErrLocked) || errors.Is(err, rwlock.ErrLocked) || errors.Is(err, semaphore.ErrBusy)
 }
 
-// turn acquires, uses and releases the recipe once.
+// turn acquires, uses and releases the worker's lock, election or semaphore once.
 func (w *worker) turn(ctx context.Context, who string, try bool) error {
 	s, err := w.currentSession(ctx)
 	if err != nil {

@@ -23,8 +23,8 @@ import (
 
 func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-http", startStalledHTTP}) }
 
-// A largeRequest is a request with a large response. Routes that have no largeRequest are tested
-// with generic clients, which work for any route.
+// A largeRequest is a request that has a large response. A route without a largeRequest is tested
+// with generic clients instead, which need no knowledge of the route.
 type largeRequest struct {
 	route, query, body string
 	events, quick      bool

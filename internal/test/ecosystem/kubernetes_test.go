@@ -144,7 +144,7 @@ type tracker struct {
 	mu struct {
 		sync.Mutex
 		current          map[string]string // last acknowledged version, by name
-		written, watched map[string]bool   // keyed by name and version
+		written, watched map[string]bool   // keyed by "name@version"
 		wrong            []error
 	}
 }
@@ -193,8 +193,8 @@ func (s *tracker) version(name string) string {
 	return s.mu.current[name]
 }
 
-// write creates or updates an object. The outcome of a write may be unknown while a member
-// restarts.
+// write creates or updates an object. It retries, because the outcome of a write may be unknown
+// while a member restarts.
 func (s *tracker) write(t *testing.T, name string, round int) error {
 	var o object
 	o.APIVersion, o.Kind, o.Metadata.Name = versions[s.kind], s.kind, name

@@ -141,7 +141,7 @@ func waitUntil(t *testing.T, limit time.Duration, what string, cond func() bool)
 	cluster.Eventually(t, limit, 20*time.Millisecond, what, cond)
 }
 
-// freePort returns the port of a reserved loopback address.
+// freePort reserves a free port on the loopback address and returns it.
 func freePort(t *testing.T) string {
 	t.Helper()
 	return strings.TrimPrefix(cluster.FreeAddr(t), cluster.Loopback+":")
@@ -255,8 +255,8 @@ func TestCoreDNSServesSkyDNSKeysFromAMember(t *testing.T) {
 	}
 }
 
-// If a resolver forwards only svc.muster.internal to Muster, it rejects negative answers that carry
-// the SOA record of the parent zone, muster.internal.
+// A resolver may forward only svc.muster.internal to Muster. Such a resolver rejects a negative
+// answer that carries the SOA record of the parent zone, muster.internal.
 func TestResolversAcceptSOAOfNegativeAnswers(t *testing.T) {
 	requireAll(t)
 	_, port := startRegistry(t)

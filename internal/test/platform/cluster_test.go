@@ -138,7 +138,7 @@ func (c *cluster) do(what string, request func(context.Context, *clientv3.Client
 	})
 }
 
-// call is like the do method, but sends a request to the HTTP API.
+// call is like cluster.do, but sends a request to the HTTP API.
 func (c *cluster) call(method, path, body string) (r response) {
 	c.w.retry(method+" "+path+" in "+c.name, func() (err error) {
 		r, err = call(c.w.ctx, c.w.root, method, c.anyMember().url+path, body)
@@ -154,7 +154,7 @@ func (c *cluster) tryCtl(args ...string) (string, error) {
 	return c.w.command(slices.Concat([]string{"ctl", "--endpoints=" + c.anyMember().url}, tlsFlags("", "root"), args)...)
 }
 
-// ctl is like the do method, but runs `muster ctl`.
+// ctl is like cluster.do, but runs `muster ctl`.
 func (c *cluster) ctl(args ...string) {
 	c.w.retry("ctl in "+c.name, func() error {
 		_, err := c.tryCtl(args...)
@@ -272,7 +272,8 @@ func (c *cluster) backUp() (restore func()) {
 	file := fmt.Sprintf("%s-%d.db", c.name, time.Now().UnixNano())
 	w.logf("back up %s", c.name)
 	revision := c.revision()
-	for _, m := range c.members { // let all members catch up: a snapshot is one member's state
+	// Let all members catch up, because a snapshot holds the state of only one member.
+	for _, m := range c.members {
 		w.retry(m.name+" catches up", func() error {
 			ctx, cancel := context.WithTimeout(w.ctx, requestTime)
 			defer cancel()

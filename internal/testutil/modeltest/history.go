@@ -63,9 +63,9 @@ type Play func(t *testing.T, h *History) error
 // Size sets the length and number of histories.
 type Size struct {
 	Steps int // steps per history
-	Runs  int // histories in `make test`
-	// BugRuns is the number of histories within which each known bug must be detected. If Runs is
-	// larger than BugRuns, Runs is the limit.
+	Runs  int // the number of histories that `make test` runs
+	// BugRuns limits the number of histories that may be run to detect each known bug. If Runs is
+	// larger, the limit is Runs.
 	BugRuns int
 }
 

@@ -39,8 +39,8 @@ func CheckLeased(kv sdk.KV) error {
 	return fmt.Errorf("%w: %q has no lease and will never be released; delete it, or use another name", ErrUnrelated, kv.Key)
 }
 
-// Busy converts err, which must match ErrTaken, into an error that wraps the recipe's own sentinel
-// error. The result identifies the key that is ahead in the queue.
+// Busy converts err, which must match ErrTaken, into an error that wraps the given sentinel error
+// of a recipe. The result identifies the key that is ahead in the queue.
 func Busy(sentinel error, name string, err error) error {
 	if b, ok := errors.AsType[*Blocked](err); ok {
 		return &Blocked{Key: b.Key, Err: fmt.Errorf("%w: %s", sentinel, name)}
@@ -55,7 +55,8 @@ func GrantsFor(name string) string {
 	return fmt.Sprintf("the user needs read and write permission for the key %[2]q and the prefix %[3]q; to grant it, run: %[1]s %[2]q; %[1]s %[3]q --prefix", grant, name, name+"/")
 }
 
-// withContextError makes err match the error and the cause of ctx, if ctx has ended.
+// withContextError wraps err so that it also matches ctx.Err() and context.Cause(ctx), if ctx has
+// ended.
 func withContextError(ctx context.Context, err error) error {
 	for _, reason := range []error{context.Cause(ctx), ctx.Err()} {
 		if reason != nil && !errors.Is(err, reason) {

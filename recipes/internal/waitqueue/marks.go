@@ -26,10 +26,10 @@ var sweepers sync.Map
 // Users lets a server write and delete marks with the permissions of its callers. With the zero
 // value, the server uses its own permissions.
 type Users struct {
-	// Of returns the user who makes a call, or "" without authentication.
+	// Of returns the user who makes the call, or "" if authentication is disabled.
 	Of func(context.Context) string
-	// As returns a context whose requests are made for a user. It is also called for root, to
-	// withdraw the key of a waiting call that has lost its permission.
+	// As returns a context whose requests are made as the given user. It is also called with the
+	// user root, in order to delete the key of a waiting call that has lost its permission.
 	As func(ctx context.Context, user string) context.Context
 }
 
@@ -92,14 +92,15 @@ func asRoot(ctx context.Context, c *sdk.Client) (context.Context, bool) {
 
 func (p *Waiter) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
 
-// signer returns a context that acts as the user who wrote the mark, or ctx if the mark has no
-// signature.
+// signer returns a context that acts as the user who wrote the mark m. If the mark does not name a
+// user, signer returns ctx.
 func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (context.Context, error) {
 	history, user, signed := m.Signer()
 	if !signed || s.users.As == nil {
 		return ctx, nil
 	}
-	if c.History() == "" { // an idle client learns the history ID only from its next response
+	// An idle client does not know the history ID until its next response, so make a request.
+	if c.History() == "" {
 		if _, err := c.Get(ctx, waitkey.MarksPrefix); err != nil {
 			return nil, err
 		}
@@ -110,8 +111,9 @@ func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (co
 	return s.users.As(ctx, user), nil
 }
 
-// removeUnmarked deletes the waiter key that the deleted mark m refers to. It keeps the key if
-// another mark refers to it, or if the key is first in its queue and so may be held.
+// removeUnmarked is called after the mark m was deleted, and deletes the waiter's key that m
+// referred to. It keeps the key if another mark refers to it. It also keeps a key that is first in
+// its queue, because that key may be held.
 func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.Mark) (bool, error) {
 	key := m.Key
 	p := &Waiter{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: m.Revision}
@@ -123,8 +125,8 @@ func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.M
 		return false, err
 	}
 	abandoned := sdk.Txn{If: append(p.Guard(), sdk.CmpCreate(p.marks(), "=", 0).WithPrefix())}
-	// Most marks are deleted because the key has reached the front of its queue. Check for that
-	// with a read, which is cheaper than a write.
+	// A mark is usually deleted because its key has reached the front of the queue, and the key
+	// must then stay. Check for that case with a read, which is cheaper than a write.
 	abandoned.Then = []sdk.Op{sdk.OpGet(key, sdk.WithKeysOnly())}
 	r, err := c.Txn(ctx, p.unlessFirst(abandoned))
 	if err != nil || r.Succeeded || !r.Results[0].Txn.Succeeded {
@@ -142,8 +144,9 @@ type marking struct {
 	set    bool    // the mark has been written with the current lease
 }
 
-// mark makes one attempt to write this call's mark, a key on a short lease that shows that the call
-// is still waiting. It returns that lease, or nil if the waiter's key gets no mark.
+// mark makes one attempt to write this call's mark. A mark is a key on a short lease, and shows
+// that the call is still waiting. The method returns that lease, or nil if no mark is written for
+// this waiter.
 func (p *Waiter) mark(ctx context.Context) (*shortLease, error) {
 	c, m := p.cfg.Session.Client(), &p.marking
 	running, ok := sweepers.Load(c)
@@ -157,7 +160,8 @@ func (p *Waiter) mark(ctx context.Context) (*shortLease, error) {
 	}
 	if user != "" {
 		if c.History() == "" {
-			return nil, nil // members of earlier releases do not protect marks
+			// Write no mark, because members of earlier releases would let any user forge one.
+			return nil, nil
 		}
 		own = s.users.As(own, user) //nolint:contextcheck // the mark's lease outlives the call
 	}
@@ -166,7 +170,7 @@ func (p *Waiter) mark(ctx context.Context) (*shortLease, error) {
 	defer context.AfterFunc(ctx, cancel)()
 	err := p.putMark(own, user) //nolint:contextcheck // see above
 	if isRefusal(err) {
-		return nil, nil // the call's own requests will report the error
+		return nil, nil // the waiting call will get the same error from its own requests
 	}
 	return m.lease, err
 }
@@ -198,9 +202,9 @@ func (p *Waiter) writeMark(ctx context.Context, user string) error {
 		}
 	}
 	if p.found && len(m.leases) == 0 {
-		// If the key has no mark yet, its creator may still be waiting without one. If this call
-		// added a mark, the sweeper could delete the key when that mark ends. So require an
-		// existing mark.
+		// This call found an existing key. If that key has no mark yet, its creator may still be
+		// waiting without one. A mark added by this call would then let the sweeper delete the key
+		// when the mark ends. So add a mark only if the key already has one.
 		t.If = append(t.If, sdk.CmpCreate(p.marks(), ">", 0).WithPrefix())
 	}
 	t.Then = []sdk.Op{sdk.OpPut(m.key, nil, sdk.WithLease(m.lease.id))}

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// parkDelay is how long a key waits before it is parked, that is, moved to a short lease. Shorter
-// waits cost no additional writes.
+// parkDelay is how long a waiter's key stays on the session's lease before it is parked, that is,
+// moved to a short lease. A wait that ends sooner needs no additional writes.
 const parkDelay = 20 * time.Millisecond
 
 // errExpired means that a waiter lost its place because its short lease was not renewed in time.
@@ -24,10 +24,12 @@ var errExpired = errors.New("the waiter's key expired because its lease was not 
 
 type remoteKey struct{}
 
-// WithParking returns a context for a server that waits on behalf of a remote caller. [Enter] then
-// parks the key as with Config.Park, but on an unshared short lease, because the server's client
-// acts for many users. The server must have granted the session's lease for this one request, and
-// must revoke that lease if the request fails.
+// WithParking returns a context for a server that waits on behalf of a remote caller. With this
+// context, [Enter] parks the key as if Config.Park were set. The key gets a short lease of its own,
+// because the server's client acts for many users.
+//
+// The server must have granted the session's lease for this one request, and must revoke that lease
+// if the request fails.
 func WithParking(ctx context.Context) context.Context {
 	return context.WithValue(ctx, remoteKey{}, true)
 }
@@ -36,11 +38,12 @@ func isRemote(ctx context.Context) bool { return ctx.Value(remoteKey{}) != nil }
 
 // parking is the state of a key that waits on a short lease.
 type parking struct {
-	due     time.Time       // when to park or mark the key
-	lease   *shortLease     // the short lease in use; nil after unpark
-	revoked <-chan struct{} // closed when the revocation that unpark started is done
-	// suspects lists the short leases that the key may be attached to. Unless the list is empty,
-	// the key must be rewritten before it is held, so that a delayed request cannot park it again.
+	due     time.Time       // when to park the key or write a mark for it
+	lease   *shortLease     // the short lease in use; nil after Waiter.unpark
+	revoked <-chan struct{} // closed once Waiter.unpark has revoked the short lease
+	// suspects lists the short leases that the key may be attached to. If the list is not empty,
+	// the key must be rewritten before the waiter becomes the holder. The rewrite prevents a
+	// delayed request from parking the key again.
 	suspects []int64
 }
 
@@ -91,15 +94,15 @@ func (p *Waiter) Block(ctx context.Context, watch func(context.Context) error) e
 	return nil
 }
 
-// attachShortLease parks the waiter's key on a short lease, or writes a mark on one, and returns
-// that lease if there is one. A shared key only gets a mark: if it were parked, another call that
-// reuses the key would lose it when the short lease ends.
+// attachShortLease either moves the waiter's key to a short lease or writes a mark that has a short
+// lease. It returns that lease, or nil if it did neither. A shared key is never moved and only gets
+// a mark. Otherwise, another call that reuses the key would lose it when the short lease ends.
 func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	if p.cfg.Shared {
 		return p.mark(ctx)
 	}
-	// Park a key only if it can move back to the session's lease while the store is full. Members
-	// that report a history ID allow that move, and other members do not.
+	// Park a key only if it could move back to the session's lease even when the store is full.
+	// Only members that report a history ID allow that move.
 	if p.cfg.Session.Client().History() == "" || len(p.Key)+len(p.Value) > waitkey.MaxParked {
 		return nil, nil
 	}
@@ -107,8 +110,8 @@ func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	return p.parking.lease, err
 }
 
-// checkSession renews the session's lease frequently in order to notice its revocation. Revoking
-// that lease does not delete a parked key, so the watch would not notice.
+// checkSession renews the session's lease frequently, in order to notice if the lease is revoked. A
+// revocation does not delete a parked key, so the watch on the queue would not reveal it.
 func checkSession(ctx context.Context, s *sdk.Session) {
 	for retry.Sleep(ctx, ParkTTL) {
 		_, err := s.Client().KeepAliveOnce(ctx, s.Lease())
@@ -171,8 +174,8 @@ func (p *Waiter) unpark() {
 	}
 }
 
-// awaitRevocation waits briefly for the short lease to be revoked, so that a program that exits
-// next leaves no lease behind.
+// awaitRevocation waits briefly for the short lease to be revoked. A program that exits right
+// afterwards then leaves no lease behind.
 func (p *Waiter) awaitRevocation() {
 	if p.parking.revoked != nil {
 		select {
@@ -182,7 +185,8 @@ func (p *Waiter) awaitRevocation() {
 	}
 }
 
-// claimFront moves a parked key to the session's lease if it is first in the whole queue.
+// claimFront moves a parked key back to the session's lease, provided that the key is first in the
+// whole queue.
 func (p *Waiter) claimFront(ctx context.Context) (bool, error) {
 	t := sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(p.Key, "=", p.Mod), p.isFirst()},
@@ -190,7 +194,9 @@ func (p *Waiter) claimFront(ctx context.Context) (bool, error) {
 	}
 	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
 	if errors.Is(err, sdk.ErrNoSpace) {
-		return false, nil // the condition failed; Waiter.attach finds out why
+		// A full store rejects this write only if its condition failed. Waiter.attach finds out why
+		// it failed.
+		return false, nil
 	}
 	if err != nil || !r.Succeeded {
 		return false, err
@@ -199,8 +205,8 @@ func (p *Waiter) claimFront(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// expired reports whether any short lease used by the waiter has ended, which explains why its key
-// is missing.
+// expired reports whether any short lease used by the waiter has ended. That would explain why the
+// waiter's key is missing.
 func (p *Waiter) expired(ctx context.Context) bool {
 	return slices.ContainsFunc(slices.Concat(p.parking.suspects, p.marking.leases), func(id int64) bool {
 		_, err := outcome.Retry(ctx, func() (sdk.LeaseInfo, error) { return p.cfg.Session.Client().TimeToLive(ctx, id, false) })
@@ -211,8 +217,8 @@ func (p *Waiter) expired(ctx context.Context) bool {
 // nonceKey matches a key that ends in a [Nonce], and captures the lease ID in the nonce.
 var nonceKey = regexp.MustCompile(`/([0-9a-f]{1,16})-[0-9a-f]{16}$`)
 
-// sessionKey matches a key of the form NAME/LEASE, where LEASE is long enough to be a randomly
-// chosen lease ID. It captures that ID.
+// sessionKey matches a key of the form NAME/LEASE and captures the lease ID. LEASE must have enough
+// digits to be a randomly chosen ID.
 var sessionKey = regexp.MustCompile(`/([0-9a-f]{10,16})$`)
 
 // SessionLease returns the lease of the session that owns kv, even while the key is parked.

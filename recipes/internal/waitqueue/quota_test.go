@@ -30,8 +30,8 @@ func TestAWaiterGetsItsTurnWhenItsQuotaHasNoRoomForAMark(t *testing.T) {
 		call := enterLater(ctx, borrowed(t, c, longSession(t, c).Lease()))
 		wantKeys(t, c, waitkey.MarksPrefix, 1) // the mark fits in the quota's extra margin
 
-		// The next waiter's key fits in the quota, but by then other marks have used up the extra
-		// margin.
+		// The next waiter's key will fit in the quota. Its mark will not, because other marks will
+		// have used up the extra margin.
 		if err := errors.Join(holder.Leave(ctx), <-call); err != nil {
 			t.Fatal(err)
 		}

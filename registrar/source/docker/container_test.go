@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// inspected returns a container with two published ports. Each item in words is a label, or an
-// environment variable if it begins with $.
+// inspected returns a container with two published ports. The argument words is a list of labels
+// and environment variables. The environment variables begin with $.
 func inspected(t testing.TB, words string) *container.InspectResponse {
 	var in container.InspectResponse
 	if err := json.Unmarshal([]byte(`{"Id": "abc", "Name": "/box", "State": {"Running": true, "StartedAt": "2000-01-01T00:00:00Z"}, "HostConfig": {},

@@ -107,8 +107,8 @@ func (s *Source) healthLocked() *health {
 	}
 	for id, c := range s.mu.running {
 		// Keep the entry for the full ID even if the container's state is unknown. Services defined
-		// by labels look up that entry, so while the engine is unreachable, only a check that does
-		// not need the engine can change their health.
+		// by labels look up that entry, so they keep their last health while the engine is
+		// unreachable. Only a check that does not need the engine can then change their health.
 		if h.known[id] = c.health; !s.isUnknownLocked(id) {
 			h.known[id[:min(12, len(id))]], h.known[c.name] = c.health, c.health
 		}

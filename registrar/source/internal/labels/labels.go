@@ -33,8 +33,8 @@ type Workload struct {
 	// empty address means the host's address.
 	Locate func(registrar.Port) (string, registrar.Port, error)
 
-	// Host, Image and Env are the inputs of Registrator's naming rules. If All is set, Ports are
-	// registered even if the workload has no labels.
+	// Host, Image and Env are used to name services in the same way as the Registrator tool. If All
+	// is set, the workload's ports are registered even if it has no labels.
 	Host, Image string
 	Env         []string
 	All         bool
@@ -82,8 +82,9 @@ func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
 	return w.build(groups)
 }
 
-// looksLikeCheck reports whether a group of labels has a kind of check, such as http, where a
-// service field is expected. The misspelled label muster.checks.http is an example.
+// looksLikeCheck reports whether a group of labels names a kind of check, such as http, in the
+// position of a service field. An example is muster.checks.http, a misspelling of
+// muster.check.http.
 func looksLikeCheck(keys map[string]string) bool {
 	kinds := []string{"http", "https", "tcp", "udp", "grpc", "ttl", "exec", "alias", "container"}
 	found := false
@@ -190,13 +191,16 @@ func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
 	}
 	for kind, port := range map[string]*string{"tcp": &c.TCP, "udp": &c.UDP, "grpc": &c.GRPC} {
 		if yes, _ := parse.Bool(*port); yes {
-			*port = kind // selects the port named after the protocol, or the only port
+			// This value selects the port that is named after the protocol, or else the service's
+			// only port.
+			*port = kind
 		}
 	}
 	return c, nil
 }
 
-// locate replaces the workload's ports with those that clients use. port is the "port" label.
+// locate sets the service's address and ports to those at which clients reach the workload. The
+// argument port is the value of the "port" label.
 func (w *Workload) locate(s *registrar.ServiceConfig, port string) error {
 	switch {
 	case port != "" && s.Ports != nil:

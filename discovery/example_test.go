@@ -38,7 +38,7 @@ func ExampleInstance_Validate() {
 	i.Normalize()
 	fmt.Println(i.Validate(discovery.Naming{}))
 	// Output:
-	// endpoints[0].addr: "0.0.0.0" is the unspecified address: use the address that clients connect to, not the one listened on
+	// endpoints[0].addr: "0.0.0.0" is the unspecified address: use the address that clients connect to, not the listen address
 }
 
 func ExampleInstance_Encode() {

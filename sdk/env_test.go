@@ -30,7 +30,7 @@ func TestConfigFromEnv(t *testing.T) {
 		"ETCDCTL_INSECURE_TRANSPORT=maybe":                                   "use true or false",
 		"MUSTER_USER=ann MUSTER_PASSWORD_FILE=pw":                            "ann:secret plain",
 		"MUSTER_USER=ann MUSTER_PASSWORD_FILE=pw ETCDCTL_USER=bob:pw":        "bob:pw plain",
-		"MUSTER_CACERT=pw":                                                   "MUSTER_CACERT: pw: no certificate",
+		"MUSTER_CACERT=pw":                                                   "MUSTER_CACERT: pw contains no certificate",
 		"ETCDCTL_USER=ann":                                                   "ETCDCTL_USER lacks",
 		"ETCDCTL_PASSWORD=pw":                                                "without a user",
 		"ETCDCTL_USER=a:b MUSTERCTL_AUTH_JWT_TOKEN=t":                        "both set",

@@ -36,7 +36,7 @@ func (f *serviceFile) parse(path string) (err error) {
 	case ".json":
 		f.services, f.checks, err = consuljson.ParseFile(f.Data)
 		if err == nil && len(f.services)+len(f.checks) == 0 && !bytes.Contains(bytes.ToLower(f.Data), []byte(`"services"`)) {
-			err = errors.New(`the file names no service: write Consul's {"service": …}, or end its name in .yaml for Muster's fields`)
+			err = errors.New(`the file defines no service: use Consul's format {"service": …}, or rename the file to end in .yaml to use Muster's format`)
 		}
 	case ".hcl":
 		err = errors.New("HCL is not supported: define the service in Consul's JSON or in YAML")

@@ -50,7 +50,7 @@ func testSemaphore(t *testing.T, client *sdk.Client, endpoint string) {
 		t.Errorf("exit code %d, output %q; want the command's exit code and a token", code, waiter.out)
 	}
 	wrong := start(t, endpoint, none, "semaphore", "s1", "--permits", "3")
-	if code := wrong.wait(); code != exitError || !strings.Contains(wrong.err.String(), "it is 2 and not 3") {
+	if code := wrong.wait(); code != exitError || !strings.Contains(wrong.err.String(), "the stored limit is 2, but this client specified 3") {
 		t.Errorf("another limit: exit code %d with %q", code, wrong.err)
 	}
 }

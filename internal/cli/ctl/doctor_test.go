@@ -144,7 +144,7 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 	}{
 		"healthy":          {want: "All is well: 3 members are serving, m1 is the leader, and the store is at revision 5.\n"},
 		"all history kept": {ail: func(p []*fakeMember) { p[1].metrics += "muster_server_auto_compaction{retention=\"0\"} 1\n" }, want: "Automatic compaction is disabled"},
-		"auto":             {ail: func(p []*fakeMember) { p[1].metrics += "muster_server_auto_compaction{retention=\"auto\"} 1\n" }, want: "--auto-compaction-retention auto.\n"},
+		"auto":             {ail: func(p []*fakeMember) { p[1].metrics += "muster_server_auto_compaction{retention=\"auto\"} 1\n" }, want: "(--auto-compaction-retention auto).\n"},
 		"down":             {ail: unreached, also: 2, findings: 1, want: "it is broken).\n  Start it"},
 		"starting":         {ail: func(p []*fakeMember) { unreached(p); p[2].starting = "its log" }, findings: 1, want: "m3 is starting: its log."},
 		"no client URL":    {ail: func(p []*fakeMember) { unreached(p); p[2].ClientURLs = nil }, findings: 1, want: "the member has not published a client URL"},

@@ -146,7 +146,7 @@ func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 	}{
 		{0, 0, ", 2, 1, 1", "", "whole"},
 		{sha256.Size, 0, ", 2, 1, 1", "has no checksum, so its integrity was not verified", "without its hash"},
-		{sha256.Size / 2, 1, "", "cut short", "with half of its hash"},
+		{sha256.Size / 2, 1, "", "is truncated", "with half of its hash"},
 	} {
 		if err := os.WriteFile(short, b[:len(b)-c.cut], 0o600); err != nil {
 			t.Fatal(err)

@@ -18,7 +18,7 @@ func TestServiceShowReportsFailover(t *testing.T) {
 		for _, c := range []struct{ step, dc, want string }{
 			{"heard eu never", "", ""},
 			{"health web/a CRITICAL", "", "the initial replication is not complete"},
-			{"heard eu 0s", "", "lookups fail over to eu; --dc eu"},
+			{"heard eu 0s", "", "lookups fail over to eu; use --dc eu"},
 			{"heard eu 0s", "us", ""},
 			{"heard eu 1m", "", "lookups fail over to eu, whose local replica is stale"},
 			{"heard eu 1m", "eu", "showing the last known state"},

@@ -162,7 +162,7 @@ func (h *host) status() (s agentStatus, err error) {
 }
 
 // instanceState matches the status lines about failing, starting and drained instances.
-var instanceState = regexp.MustCompile(`/http fails|its first passing check|: drain until `)
+var instanceState = regexp.MustCompile(`/http is failing|its first passing check|: drain until `)
 
 // problems returns the problems in the status. It omits those about the state of an instance, which
 // are not faults of the platform.

@@ -41,7 +41,7 @@ func TestParseErrors(t *testing.T) {
 	for file, want := range map[string]string{
 		``:                                       "line 1",
 		"{\n\"service\": }":                      "line 2",
-		`[]`:                                     "write an object",
+		`[]`:                                     "expected an object",
 		`{"services": [null]}`:                   "name: a service name is required",
 		`{"service": {"port": "80"}}`:            "port: found a JSON string, expected a number",
 		`{"service": {"port": 70000}}`:           "0 to 65535",

@@ -294,7 +294,7 @@ func TestTheOlderOfTwoContainersHasTheInstanceUntilItDrains(t *testing.T) {
 		h.after(time.Second, "web=PASSING")
 		h.change("new", version("2"))
 		h.emit("new", "start", "")
-		h.after(time.Second, "web=PASSING", "container new: default/web/")
+		h.after(time.Second, "web=PASSING", "container new: instance default/web/")
 		h.emit("old", "kill", "15")
 		h.after(time.Second, "web=PASSING", "belongs to container new")
 		if got := h.reg.Services()[0].Instance.Version; got != "2" {

@@ -17,8 +17,8 @@ const (
 )
 
 // An Override is an operator's change to the state or weight of an instance. It has its own key, so
-// it survives restarts of the registrar and the service. It always expires, because its lease is
-// never renewed.
+// it survives restarts of the registrar and the service. Every override eventually expires, because
+// its lease is never renewed.
 type Override struct {
 	// Admin is AdminDrain or AdminMaintenance to take the instance out of traffic, or empty to
 	// leave it in.
@@ -158,8 +158,8 @@ type Decision struct {
 	Rev int64
 }
 
-// SetOverride sets an override on an instance for the duration d, replacing any earlier one. For a
-// full store, see ErrRemoved.
+// SetOverride sets an override on an instance for the duration d, replacing any earlier override.
+// See ErrRemoved for what happens if the store is full.
 func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.Duration) (Decision, error) {
 	s, err := putOverride(ctx, op, ref.OverrideKey(), o, d, sdk.CmpVersion(ref.InstanceKey(), ">", 0))
 	if errors.Is(err, errConditionFailed) {
@@ -173,7 +173,7 @@ func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.D
 }
 
 // SetNodeOverride sets an override on all current and future instances of a node for the duration
-// d. It cannot set a weight. For a full store, see ErrRemoved.
+// d. It cannot set a weight. See ErrRemoved for what happens if the store is full.
 func SetNodeOverride(ctx context.Context, op Operator, node string, o Override, d time.Duration) (Decision, error) {
 	var p problems
 	p.name("node", node)

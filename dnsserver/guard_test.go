@@ -127,7 +127,7 @@ func TestRateLimitExemptsTCPAndValidCookies(t *testing.T) {
 	}
 
 	var given string
-	for given == "" { // every second query over the limit is dropped
+	for given == "" { // Repeat the query, because every second query over the limit is dropped.
 		if m := r.askFrom(t, untrusted, packed(t, web, dns.TypeA, cookie("0102030405060708"))); m != nil {
 			if given = cookieOf(m); len(m.Answer) > 0 {
 				t.Error("any cookie lifts the limit")

@@ -22,7 +22,8 @@ var programOutput = []string{
 	"sending to: ann", "the rate is 10", "registered as",
 }
 
-// This test copies the guide's programs and its test into a separate module, as a reader would.
+// This test copies the programs and the example test from the Go guide into a separate module, as a
+// reader would.
 func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 	text, err := os.ReadFile("guides/go.md")
 	if err != nil {

@@ -14,9 +14,10 @@ import (
 )
 
 // probeAlias runs an alias check, which mirrors the health of a target service. Services are
-// treated as absent if the user who registered the check may not read them. The target may be a
-// name or an ID. Any user can choose any ID, so an ID that belongs to another user's service counts
-// only if nothing else matches the target.
+// treated as absent if the user who registered the check may not read them.
+//
+// The target may be a service's name or its ID. Users choose their IDs freely, so a match with the
+// ID of another user's service is used only if nothing else matches the target.
 func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Result {
 	user := fairshare.User(ctx)
 	var matches, others []definition

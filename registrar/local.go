@@ -12,14 +12,15 @@ import (
 type Service struct {
 	// Source is the name given to Set, or "config".
 	Source string
-	// Instance has empty addresses until this host's address is known. It must not be modified.
+	// Instance is the service's registry record. Its addresses are empty until this host's address
+	// is known. It must not be modified.
 	Instance discovery.Instance
 	// Checks are in the order of ServiceConfig.Checks.
 	Checks []ServiceCheck
 	// Lapsed reports that the instance was deregistered because a check stayed critical for
 	// ServiceConfig.DeregisterAfter.
 	Lapsed bool
-	// Registrant is ServiceConfig.Registrant.
+	// Registrant is the user who registered the service. See ServiceConfig.Registrant.
 	Registrant string
 
 	heldBack bool
@@ -31,8 +32,8 @@ type ServiceCheck struct {
 	State probe.State
 }
 
-// Status returns StatusDraining or the worst status of the checks. A service that
-// [Registrar.HoldBack] keeps unregistered is critical.
+// Status returns StatusDraining if the service is draining, and otherwise the worst status of its
+// checks. It returns StatusCritical while [Registrar.HoldBack] keeps the service unregistered.
 func (s *Service) Status() discovery.Status {
 	if s.Instance.State == discovery.StateDraining {
 		return discovery.StatusDraining

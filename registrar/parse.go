@@ -65,7 +65,8 @@ func (s *ServiceConfig) UnmarshalYAML(read func(any) error) error {
 	if err := read((*plain)(s)); err != nil {
 		return err
 	}
-	// Decode again, starting from 1. Omitted fields stay 1, so any 0 was explicit.
+	// To tell explicit zeros from omitted fields, decode again into fields that are preset to 1. An
+	// omitted field stays 1, so any 0 was explicit.
 	again := plain{Weight: 1, WarnWeight: 1, Priority: 1}
 	err := read(&again)
 	s.Zero = discovery.Zeros{Weight: again.Weight == 0, WarnWeight: again.WarnWeight == 0, Priority: again.Priority == 0}

@@ -61,7 +61,9 @@ func TestWatchResumesAfterTheLastYieldedRevision(t *testing.T) {
 		m := scripted(4,
 			func(r *pb.WatchCreateRequest, _ pb.Watch_WatchServer) error {
 				starts = append(starts, r.GetStartRevision())
-				return errBroken // only the start revision, 4, is known
+				// The stream breaks before any event. The client knows only the revision at which
+				// the watch was created, 4.
+				return errBroken
 			},
 			func(r *pb.WatchCreateRequest, s pb.Watch_WatchServer) error {
 				starts = append(starts, r.GetStartRevision())
@@ -106,7 +108,8 @@ func TestFragmentsAreYieldedAsOneBatch(t *testing.T) {
 			return r
 		}
 		m := scripted(4,
-			// The first stream breaks between fragments: none of them may be yielded or skipped.
+			// The first stream breaks between the fragments of a response. The client must not
+			// yield the partial response, and must not skip its events when it resumes.
 			func(_ *pb.WatchCreateRequest, s pb.Watch_WatchServer) error {
 				return errors.Join(s.Send(fragment(false, 5, 5)), errBroken)
 			},

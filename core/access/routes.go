@@ -30,9 +30,11 @@ type Route struct {
 }
 
 const (
-	// Message, as a Route's Body, applies the size limit of gRPC messages.
+	// Message is a special value for Route.Body. It limits the body to the maximum size of a gRPC
+	// message.
 	Message = httpx.MessageBody
-	// Stream, as a Route's Body, allows an unbounded body. The handler must limit each message.
+	// Stream is a special value for Route.Body. It allows a body of any size, so the handler must
+	// limit the size of each message.
 	Stream = -2
 )
 
@@ -67,8 +69,9 @@ func Routes() []Route {
 	}
 }
 
-// routeFor returns the rules that h declares, or else the rules for path in etcd's API. If there
-// are none, the route's Access is Closed.
+// routeFor returns the access rules that the handler h declares. If h declares none, it returns the
+// rules of etcd's API for the given path. If neither exists, it returns a route whose Access is
+// Closed.
 func routeFor(path string, h http.Handler) (route Route) {
 	switch declared := h.(type) {
 	case Route:

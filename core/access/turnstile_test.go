@@ -57,7 +57,8 @@ func TestRefusedConnectionsReadOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 		if got := reads(bystander)(); got != 2*turnBytes {
 			t.Fatalf("one that was not refused read %d bytes", got)
 		}
-		// not throttled, because no request was rejected since the last read
+		// This read is not throttled, because none of the connection's requests was rejected since
+		// its last read.
 		if got := reads(first)(); got != 2*turnBytes {
 			t.Fatalf("the first connection read %d bytes after releasing the slot", got)
 		}
@@ -98,7 +99,9 @@ func TestSlotIsReleasedOnCloseOrTimeout(t *testing.T) {
 		if got := reads(last)(); got != turnBytes {
 			t.Fatalf("read %d bytes when the one before was closed", got)
 		}
-		stuck.Close() // its slot has expired, so this must not release another connection's slot
+		// The slot of this connection has expired, so closing the connection must not release
+		// another connection's slot.
+		stuck.Close()
 		if len(s.turns) != 1 {
 			t.Fatalf("%d slots are held, want only that of the last connection", len(s.turns))
 		}

@@ -49,7 +49,8 @@ type State struct {
 	Revision uint64
 
 	users []*authpb.User // sorted by name
-	// added[i] is the result of Added for users[i]. It is neither stored nor included in sum.
+	// added[i] is the revision that State.Added returns for users[i]. It is neither stored in
+	// checkpoints nor included in the field sum.
 	added []uint64
 	roles []*authpb.Role // sorted by name
 	sum   uint64         // sum of the digests of all records

@@ -180,7 +180,8 @@ func TestBboltReadsWrittenFiles(t *testing.T) {
 			requireSame(t, "our reader", got, content)
 
 			path := filepath.Join(t.TempDir(), "db")
-			must(t, os.WriteFile(path, file, 0o600)) // including the digest, as etcdutl receives it
+			// The file includes its digest, as etcdutl expects.
+			must(t, os.WriteFile(path, file, 0o600))
 			requireSame(t, "bbolt, as a snapshot", boltContent(t, path, true), content)
 			must(t, os.WriteFile(path, file[:len(file)-32], 0o600))
 			requireSame(t, "bbolt, as a database", boltContent(t, path, false), content)
@@ -188,8 +189,8 @@ func TestBboltReadsWrittenFiles(t *testing.T) {
 	}
 }
 
-// boundaryPairs returns single-page buckets with sizes just below, at and above two boundaries: the
-// largest size that is stored inline, and the page size.
+// boundaryPairs returns buckets that each consist of one leaf. Their sizes are just below, at and
+// just above each of two limits: the maximum size of an inline bucket, and the page size.
 func boundaryPairs() map[string][]pair {
 	content := make(map[string][]pair)
 	for _, size := range []int{1024, 4096} {

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// probeKeys returns enough keys to distinguish any two generated ranges: each letter that the
-// generator uses as a key, one key just after that letter and one far after it, and both ends of
-// the key space.
+// probeKeys returns enough keys to distinguish any two generated ranges. For each letter that the
+// generator uses as a key, it returns the letter, a key just after it and a key far after it. It
+// also returns both ends of the key space.
 func probeKeys() []string {
 	keys := []string{"\x00", "i", "\xff\xff"}
 	for c := 'a'; c <= 'h'; c++ {
@@ -103,7 +103,8 @@ func (m *accessModel) walk(req proto.Message) {
 	}
 }
 
-// permitted reports whether the roles allow every access, by brute force.
+// permitted reports whether the roles allow every access that the model has recorded. It checks the
+// keys one by one.
 func (m *accessModel) permitted(roles []*authpb.Role) bool {
 	for t := range m.touched {
 		found := false

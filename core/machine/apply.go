@@ -120,7 +120,7 @@ func emptyReply(want bool) []byte {
 	if !want {
 		return nil
 	}
-	return make([]byte, 0) // does not allocate
+	return make([]byte, 0) // an empty slice needs no allocation
 }
 
 func (m *Machine) applyPut(body []byte, member uint64, want bool) ([]byte, error) {
@@ -142,7 +142,7 @@ func (m *Machine) applyPut(body []byte, member uint64, want bool) ([]byte, error
 	w := m.begin()
 	if p.lease != 0 || p.ignoreValue || p.ignoreLease {
 		if err := checkPutState(w.Tx, m.leases, &p); err != nil {
-			w.commit() // nothing was written
+			w.commit() // the transaction is empty, so this only closes it
 			return nil, err
 		}
 	}
@@ -197,7 +197,7 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 	}
 	t.choosePath(r)
 	if err := t.check(r); err != nil {
-		w.commit() // nothing was written
+		w.commit() // the transaction is empty, so this only closes it
 		return nil, err
 	}
 	t.next = 0

@@ -52,8 +52,9 @@ func EncodeHashCheck(index, hash uint64) []byte {
 	return pbwire.AppendInt(b, 3, int64(hash))
 }
 
-// parseHashCheck decodes the body of a HashCheck, or the same fields of a HashVerdict. The result
-// named comparable is false if an earlier release computed the hash with a different hash version.
+// parseHashCheck decodes the body of a HashCheck, or the same fields of a HashVerdict. The boolean
+// result reports whether the hash can be compared with this member's hash. It is false if an
+// earlier release computed the hash with a different hash version.
 func parseHashCheck(b []byte) (index, hash uint64, comparable bool, err error) {
 	var version, i, h int64
 	if err := parseInts(b, &version, &i, &h); err != nil {

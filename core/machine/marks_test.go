@@ -71,7 +71,7 @@ func TestMarkDeletePermissions(t *testing.T) {
 	const a, b = waitkey.MarksPrefix + "2/a/1/m", waitkey.MarksPrefix + "2/b/1/m"
 	for _, tt := range []struct {
 		user, key, end string
-		deleted        int64 // 0 if denied
+		deleted        int64 // number of deleted keys; 0 if the request is denied
 	}{
 		{"app", a, "", 1},
 		{"app", b, "", 0},
@@ -114,7 +114,9 @@ func TestMarksAreLimitedByQuotaMargin(t *testing.T) {
 
 func TestAPermitAllocatesNothing(t *testing.T) {
 	v, key := newMarksRig(t).m.Publish(), []byte("b/1")
-	var p machine.Permit // outlives the call, as in a server
+	// Declare p outside the measured function, so that the permit outlives the call as it does in a
+	// server.
+	var p machine.Permit
 	allocs := testing.AllocsPerRun(100, func() {
 		var err error
 		if p, err = v.Permit("system", 1<<40); err != nil {

@@ -63,7 +63,8 @@ func withOrigin[M proto.Message](r M, o Origin) M {
 // OriginOf returns the origin stored in an event's key-value pair.
 func OriginOf(kv *mvccpb.KeyValue) Origin { return readOrigin(kv, mvcc.OriginField) }
 
-// readOrigin decodes an origin from the unknown field num of m.
+// readOrigin decodes an origin from the unknown protobuf fields of m. The argument num is the field
+// number.
 func readOrigin(m proto.Message, num protowire.Number) (o Origin) {
 	for b := []byte(m.ProtoReflect().GetUnknown()); len(b) > 0; {
 		f, rest, err := pbwire.Next(b)

@@ -16,7 +16,8 @@ import (
 //	}
 //	message Quotas { repeated Quota quotas = 2; }
 
-// Encode returns the message Quota, which is the body of SetQuota and RemoveQuota.
+// Encode returns q as an encoded Quota message, which is the request body of SetQuota and
+// RemoveQuota.
 func (q PrefixQuota) Encode() []byte {
 	b := pbwire.AppendBytes(nil, 1, []byte(q.Prefix))
 	for i, n := range q.numbers() {
@@ -25,7 +26,8 @@ func (q PrefixQuota) Encode() []byte {
 	return b
 }
 
-// numbers returns pointers to the integer fields, in the order of their protobuf field numbers 2 to 7.
+// numbers returns pointers to the integer fields. They are ordered by protobuf field number, from 2
+// to 7.
 func (q *PrefixQuota) numbers() []*int64 {
 	return []*int64{&q.Limit.Bytes, &q.Limit.Keys, &q.Used.Bytes, &q.Used.Keys, &q.base.Bytes, &q.base.Keys}
 }

@@ -32,7 +32,8 @@ type Change struct {
 	Member Member `json:"member"`
 }
 
-// Marshal encodes the change for the context of a raft configuration change.
+// Marshal encodes the change, so that it can be stored in the Context field of a raft configuration
+// change.
 func (c Change) Marshal() ([]byte, error) { return json.Marshal(c) }
 
 // UnmarshalChange decodes the output of Marshal.
@@ -64,8 +65,8 @@ func (c Change) raftType() (raftpb.ConfChangeType, error) {
 	return 0, fmt.Errorf("%w: operation %q", ErrBadChange, c.Op)
 }
 
-// ConfChange returns the raft configuration change for c. Raft passes the bytes in the parameter
-// context to the state machine unchanged.
+// ConfChange returns the raft configuration change for c. The argument is opaque data, which raft
+// passes to the state machine unchanged.
 func (c Change) ConfChange(context []byte) (*raftpb.ConfChangeV2, error) {
 	typ, err := c.raftType()
 	if err != nil {

@@ -17,9 +17,9 @@ type applyGate struct {
 	waiting []*replica.ApplyTask // the first task contains a membership change
 }
 
-// apply schedules t. If t contains a membership change, it is delayed until its commit index is
-// durable. Without the delay, the remaining member of a two-member cluster could forget a removal
-// in a crash, and then wait forever for the removed member's vote.
+// apply schedules the task t. A task that contains a membership change is delayed until a commit
+// index that covers the change is durable. Without the delay, the remaining member of a two-member
+// cluster could forget a removal in a crash, and then wait forever for the removed member's vote.
 func (g *applyGate) apply(t *replica.ApplyTask) {
 	change := hasChange(t)
 	if simbug.On(simbug.ForgetCommit) {
@@ -35,8 +35,9 @@ func (g *applyGate) apply(t *replica.ApplyTask) {
 	g.eff.Apply = append(g.eff.Apply, t)
 }
 
-// applyDurable schedules the first waiting task, whose membership change is now durably committed,
-// and the tasks after it. It stops before the next task that contains a membership change.
+// applyDurable is called once the commit of the membership change in the first waiting task is
+// durable. It schedules that task and the following ones, but stops before the next task that
+// contains a membership change.
 func (g *applyGate) applyDurable() {
 	waited := g.waiting
 	n := 1
@@ -47,11 +48,13 @@ func (g *applyGate) applyDurable() {
 	g.waiting = slices.Delete(waited, 0, n)
 }
 
-// hideRemoval lowers the commit index in the outgoing message m, so that m does not reveal a
-// member's removal before this member has the removal's commit on disk. The removal is hidden from
-// the removed member, which could otherwise stop too early. It is also hidden from learners, which
-// would otherwise reject the removed member's messages. If a voter then lost the commit in a crash,
-// a learner could not supply the vote that this voter needs.
+// hideRemoval lowers the commit index in the outgoing message m if that index would reveal the
+// removal of a member. It does so until this member has the removal's commit on disk.
+//
+// The removal is hidden from the removed member, which could otherwise stop too early. It is also
+// hidden from learners, which would otherwise reject the removed member's messages. A voter that
+// forgets the commit in a crash needs the removed member's vote again, and a learner cannot vote in
+// its place.
 func (g *applyGate) hideRemoval(m *raftpb.Message) {
 	if len(g.waiting) == 0 || m.Commit == nil {
 		return

@@ -16,7 +16,8 @@ type contacts struct {
 
 	lastTick    time.Duration
 	justResumed bool // the last tick was the first after a pause
-	// messages received before this time may have been sent during a pause
+	// resumedAt is when this process last resumed after a pause. Messages received before that time
+	// may have been sent during the pause.
 	resumedAt time.Duration
 }
 

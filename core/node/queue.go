@@ -2,9 +2,9 @@ package node
 
 import "sync"
 
-// A queue passes work from the loop to a goroutine that consumes it in bulk. push never blocks. The
-// queue stays bounded because the loop allows at most two pending log writes, and raft limits the
-// unapplied bytes.
+// A queue passes work from the node's event loop to a goroutine that consumes the work in bulk.
+// Pushing to the queue never blocks. The queue still stays bounded, because the loop allows at most
+// two pending log writes and raft limits the size of the unapplied entries.
 type queue[T any] struct {
 	mu     sync.Mutex
 	ready  sync.Cond

@@ -84,7 +84,9 @@ func FuzzRaftMessagesDecodeAsProtobufDecodesThem(f *testing.F) {
 		want := new(raftpb.Message)
 		wantErr := proto.Unmarshal(b, want)
 		got, err := decodeRaft(b)
-		if err == nil { // protobuf does not know the level field
+		// Ignore unknown fields, because the protobuf library does not know Muster's extra field
+		// for the feature level.
+		if err == nil {
 			got.Raft.ProtoReflect().SetUnknown(nil)
 			want.ProtoReflect().SetUnknown(nil)
 		}

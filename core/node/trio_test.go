@@ -28,14 +28,14 @@ type trio struct {
 	views map[uint64]*machine.View
 	wire  []frame
 	cut   map[[2]uint64]bool         // {from, to} pairs whose messages are lost
-	down  func(from, to uint64) bool // reports links that the sender knows are down
+	down  func(from, to uint64) bool // reports whether the sender knows that a link is down
 	lose  func(from uint64, e Envelope) bool
-	slow  uint64 // member that has stopped applying
+	slow  uint64 // ID of a member that has stopped applying entries
 	late  []*replica.ApplyTask
 	hung  map[uint64]bool // members whose disks hang
 	queue map[uint64][]*replica.AppendTask
 	now   time.Duration
-	epoch time.Duration // the wall clock when now was 0
+	epoch time.Duration // the wall-clock time at which the field now was 0
 	ids   uint64
 
 	results map[uint64]machine.Result // by command id
@@ -308,8 +308,8 @@ func (c *trio) wake() {
 	c.settle()
 }
 
-// want runs the cluster until it is idle and checks the outcome of a request. errNotYet means that
-// the request is still pending.
+// want runs the cluster until it is idle and checks the outcome of a request. Pass errNotYet to
+// check that the request is still pending.
 func (c *trio) want(id uint64, want error) {
 	c.t.Helper()
 	c.settle()

@@ -133,7 +133,7 @@ func TestFirstScrapeHasEveryEtcdMetric(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := fixture(t, &fakeMember{leader: 1, stats: Stats{ClusterVersion: "3.7.0", Peers: []uint64{0xab}}})
-	// promhttp's own counters appear from the second scrape.
+	// Scrape twice, because promhttp's own counters appear only from the second scrape on.
 	var body string
 	for range 2 {
 		w := httptest.NewRecorder()

@@ -21,10 +21,10 @@ import (
 // A cluster bootstrapped with --initial-root-password-file creates the root user and enables
 // authentication before any member serves a client. Connections wait until then.
 
-// bootstrapAuthRevision is the auth revision after root has been added and granted its role.
-// Enabling authentication does not change the revision, but disabling it does. A higher revision
-// thus shows that the bootstrap is over, so a member that restarts with
-// --initial-root-password-file does not undo "auth disable".
+// bootstrapAuthRevision is the auth revision after root has been added and granted its role. A
+// higher revision shows that the bootstrap is over. Enabling authentication does not increase the
+// revision, but disabling it does. A member that restarts with --initial-root-password-file
+// therefore does not undo "auth disable".
 const bootstrapAuthRevision = 3
 
 // maxPasswordBytes is bcrypt's limit.
@@ -47,7 +47,8 @@ func (c *Config) rootPassword() (string, error) {
 
 // bootstrapPassword returns the root password if this member is bootstrapping a cluster with
 // authentication. Otherwise it returns "" without reading the password file, so the file may be
-// deleted after the bootstrap. A cluster that has keys has served clients and is not new.
+// deleted after the bootstrap. A cluster that already has keys does not count as bootstrapping,
+// because it has served clients.
 func (s *Server) bootstrapPassword() (string, error) {
 	v := s.node.View()
 	if s.cfg.InitialRootPasswordFile == "" || s.cfg.InitialClusterState != "new" || v.KV.Rev() > 1 || authBootstrapped(v.Auth) {
@@ -88,7 +89,8 @@ func (s *Server) bootstrapAuth(password string) error {
 	for logged := false; ; {
 		err := s.node.ReadBarrier(s.ctx)
 		if err == nil {
-			// A cluster with keys was bootstrapped earlier, and this member has joined it.
+			// If the cluster already has keys, it was bootstrapped earlier and this member has only
+			// joined it.
 			if v := s.node.View(); authBootstrapped(v.Auth) || v.KV.Rev() > 1 {
 				return nil
 			}
@@ -102,8 +104,9 @@ func (s *Server) bootstrapAuth(password string) error {
 			if err == nil {
 				continue
 			}
-			// InvalidArgument usually means a bad password, but an anonymous call also fails with
-			// it once another member has enabled authentication.
+			// InvalidArgument usually means that the password was rejected. The exception is when
+			// another member has already enabled authentication: this anonymous call then fails
+			// with the same code.
 			if status.Code(err) == codes.InvalidArgument && !authBootstrapped(s.node.View().Auth) {
 				return fmt.Errorf("--initial-root-password-file: %w", err) // retrying cannot help
 			}

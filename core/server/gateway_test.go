@@ -144,7 +144,8 @@ func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
 	}
 }
 
-// internal/test/differential compares the WebSocket messages with those of etcd.
+// The format of the WebSocket messages is not checked here. The tests in internal/test/differential
+// compare it with etcd's.
 func TestCrossOriginWebSocketIsRejected(t *testing.T) {
 	cfg, _ := testConfig(t)
 	cfg.CORS = []string{"https://console.example"}
@@ -221,7 +222,7 @@ func TestDisabledGatewayIsNotMounted(t *testing.T) {
 	cfg, _ := testConfig(t)
 	cfg.EnableGRPCGateway = false
 	s := open(t, cfg)
-	<-s.Ready() // unknown routes return 404 only after readiness
+	<-s.Ready() // Wait for readiness, because an unknown route returns 404 only after that.
 	if code, _ := post(t, s.ClientURLs()[0]+"/v3/kv/range", `{"key":"YQ=="}`); code != 404 {
 		t.Errorf("%d", code)
 	}

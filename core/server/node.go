@@ -46,7 +46,8 @@ type Node interface {
 func openNode(ctx context.Context, cfg node.Config) (Node, error) {
 	n, err := node.Open(ctx, cfg)
 	if err != nil {
-		return nil, err // a nil *node.Node is not a nil Node
+		// Return a literal nil. A nil *node.Node would become a non-nil Node interface value.
+		return nil, err
 	}
 	return n, nil
 }
@@ -116,7 +117,7 @@ func nodeMetrics(in *ops.Instruments) node.Metrics {
 		},
 		PeerRoundTrip: func(peer uint64, d time.Duration) {
 			roundTrip(peer).Observe(d.Seconds())
-			failed(peer) // creates the series with value 0
+			failed(peer) // creates the peer's failure counter with value 0
 		},
 	}
 }
@@ -180,8 +181,8 @@ func (m opsMember) Stats() ops.Stats {
 	return s
 }
 
-// byPeer returns a function that looks up a peer's metric series. The series are cached, because
-// every message between members needs one.
+// byPeer returns a function that looks up a peer's metric series. It caches the series, because a
+// lookup happens for every message between members.
 func byPeer[T any](labelled func(...string) T) func(peer uint64) T {
 	var mu sync.Mutex
 	known := map[uint64]T{}

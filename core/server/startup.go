@@ -12,9 +12,10 @@ import (
 )
 
 // A member may take a long time to read its data, find its cluster or create the root user. During
-// that time HTTP requests fail immediately with the reason. gRPC connections wait instead (see
-// portMux.waitUntilServing), because most clients do not retry a rejected write. A write that is
-// waiting for its connection has not been sent, so it proceeds once the member is ready.
+// that time HTTP requests fail immediately, with an error that explains the delay. gRPC connections
+// wait instead (see portMux.waitUntilServing), because most clients do not retry a rejected write.
+// A write that is waiting for its connection has not been sent yet, so the client sends it once the
+// member is ready.
 
 // startupHandler serves HTTP while the member starts.
 type startupHandler struct {

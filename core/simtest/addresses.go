@@ -13,7 +13,8 @@ import (
 // without modeling connections.
 type addresses struct {
 	peers map[uint64][]string // from the member list
-	// URLs announced by peers that are not in the member list or have changed their URLs
+	// announced holds URLs that peers have announced themselves. It covers peers that are not in
+	// the member list, and peers whose URLs have changed.
 	announced map[uint64][]string
 	self      []string // URLs that this member announces
 	ids       []uint64 // scratch space for greet
@@ -76,14 +77,17 @@ func (m *member) probeForeignPeers() {
 		if err := r.n.HandleForeignPeer(context.Background(), m.known.self); err != nil {
 			m.w.stats.Seen["second founding stopped"]++
 			r.crash(killed)
-			r.id = 0 // the supervisor keeps restarting the stopped process
+			// Restart the process as a supervisor would. Its member ID is unknown until it has
+			// started.
+			r.id = 0
 			r.startIn(m.w.between(10*time.Millisecond, time.Second))
 		}
 	}
 }
 
-// connectedSince returns the later of this member's and the given peer's start times, on this
-// member's clock. It ignores cut links, which a member notices only through missing messages.
+// connectedSince returns the time since which this member has been connected to the peer, on this
+// member's clock. That is the start time of whichever of the two started later. Cut links are
+// ignored, because a member notices them only through missing messages.
 func (m *member) connectedSince(id uint64) (time.Duration, bool) {
 	r := m.dial(id)
 	if r == nil {

@@ -84,8 +84,8 @@ func (t *oracle) changeQuota(kind machine.Kind, body []byte) answer {
 	return answer{err: t.spec.SetQuota(q.Prefix, limit)}
 }
 
-// compareQuotas compares a member's quota limits and usage with the specification. Both must be at
-// the same index.
+// compareQuotas compares a member's quota limits and usage with the specification. The member and
+// the specification must have applied the log up to the same index.
 func (t *oracle) compareQuotas(w *World, m *member) {
 	got := m.n.View().Quotas
 	same := len(got) == len(t.spec.Quotas())

@@ -17,8 +17,9 @@ func (w *World) votersNow() (hosts []*member) {
 	return hosts
 }
 
-// selfJoining wipes the disk of each host in turn, under load and the seed's faults, and restarts
-// it with the same name, URL and --join list.
+// selfJoining returns options for a run that wipes the disk of each host in turn. Each host is
+// restarted with the same name, URL and --join list. Meanwhile the clients keep working, and the
+// faults chosen by the seed may occur.
 func selfJoining(seed uint64, faults bool) func(*Options) {
 	return func(o *Options) {
 		o.Seed, o.Members, o.Clients, o.Duration, o.shape, o.think = seed, 3, 4, 60*time.Second, small(), 50*time.Millisecond

@@ -23,8 +23,9 @@ type Amount [2]int64
 // Quota limits the live keys under a prefix.
 type Quota struct {
 	Limit Amount
-	// Base is the usage above which the margin begins. The margin is extra space for privileged
-	// writes. Base is the lowest usage since the quota was set, but never less than the limit.
+	// Base is the usage at which the quota's margin begins. The margin is extra space that only
+	// privileged writes may use. Base equals the lowest usage since the quota was set, or the limit
+	// if that is higher.
 	Base Amount
 }
 
@@ -82,7 +83,8 @@ func (s *State) Use(prefix string) (use Amount) {
 
 func size(kv *mvccpb.KeyValue) int64 { return int64(len(kv.GetKey()) + len(kv.GetValue())) }
 
-// lowerBases lowers each quota's Base to its usage, but not below the limit.
+// lowerBases lowers each quota's Base to the quota's current usage. It never lowers Base below the
+// quota's Limit.
 func (s *State) lowerBases() {
 	for prefix, q := range s.quotas {
 		for i, use := range s.Use(prefix) {
@@ -92,15 +94,16 @@ func (s *State) lowerBases() {
 	}
 }
 
-// checkQuotas tries a write on a copy of the keys. It rejects the write if the bytes or keys under
-// a prefix grow beyond the quota's limit or, for a privileged write, beyond the share of the margin
-// that the write may use.
+// checkQuotas tries a write on a copy of the keys. It rejects the write if the size or number of
+// the keys under a prefix would grow beyond the quota's limit. A privileged write may exceed the
+// limit by its share of the quota's margin.
 func (s *State) checkQuotas(write func(*change)) error {
 	if len(s.quotas) == 0 {
 		return nil
 	}
 	after := *s
-	after.keys = maps.Clone(s.keys) // s.past needs no copy; appends do not change its length
+	// Only the keys need a copy. Appending to after.past does not change the length of s.past.
+	after.keys = maps.Clone(s.keys)
 	write(&change{s: &after})
 	for prefix, q := range s.quotas {
 		oldUse, newUse, quarters := s.Use(prefix), after.Use(prefix), s.marginQuarters(&after, prefix)
@@ -126,8 +129,9 @@ var (
 	queueItem     = regexp.MustCompile(`/(ready|held|dead)/`)
 )
 
-// marginQuarters returns how many quarters of a quota's margin a write may use. The number depends
-// on the kind of key. If the write adds or enlarges several keys, the smallest number applies.
+// marginQuarters returns how much of a quota's margin a write may use, in quarters. The margin is
+// the extra space for privileged writes. The result depends on the kind of key. If the write adds
+// or enlarges several keys, the smallest result applies.
 func (s *State) marginQuarters(after *State, prefix string) int64 {
 	deleted := 0
 	for key := range s.keys {
@@ -159,7 +163,8 @@ func (s *State) marginQuarters(after *State, prefix string) int64 {
 			quarters = 4
 		case queueItem.MatchString(key):
 			if old == nil {
-				deleted-- // a new queue item must replace a deleted one
+				// A new queue item may use the margin only if the same write deletes another item.
+				deleted--
 			}
 			if quarters = 3; strings.Contains(key, "/held/work/") {
 				quarters = 4

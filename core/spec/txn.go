@@ -56,8 +56,9 @@ func (s *State) plan(r *pb.TxnRequest) *plan {
 	return p
 }
 
-// holds evaluates a comparison for every key of its range. A range without keys is treated as one
-// key that has 0 for its version, revisions and lease. Any comparison of that key's value fails.
+// holds evaluates a comparison for every key of its range. If the range has no keys, holds
+// evaluates the comparison for a dummy key whose version, revisions and lease are 0. A comparison
+// of values always fails in that case.
 func (s *State) holds(c *pb.Compare) bool {
 	kvs := inRange(s.keys, c.Key, c.RangeEnd)
 	if len(kvs) == 0 {
@@ -104,7 +105,8 @@ func (s *State) checkPlan(p *plan) error {
 		var err error
 		switch o := op.Request.(type) {
 		case *pb.RequestOp_RequestRange:
-			// Unlike outside a txn, a negative revision counts as compacted after any compaction.
+			// Inside a txn, a negative revision counts as compacted once any compaction has
+			// happened. This differs from a range request outside a txn.
 			switch rev := o.RequestRange.Revision; {
 			case rev == 0:
 			case rev > s.rev:
@@ -149,8 +151,9 @@ func (c *change) execute(p *plan) *pb.TxnResponse {
 	return resp
 }
 
-// checkTxn validates each operation. A txn's weight is the length of its longest list, and must not
-// exceed maxOps. Each nested txn is limited to maxOps minus that weight.
+// checkTxn validates each operation. A txn has three lists: comparisons, success operations and
+// failure operations. Its weight is the length of the longest list, and must not exceed maxOps.
+// Each nested txn is limited to maxOps minus that weight.
 func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	weight := max(len(r.Compare), len(r.Success), len(r.Failure))
 	if weight > maxOps {
@@ -199,7 +202,8 @@ func (w *writes) mayWrite(key []byte) bool {
 		}
 	}
 	for _, d := range w.dels {
-		// etcd ignores unbounded deletes in this check.
+		// When etcd checks for conflicting writes, it ignores deletes whose range has no upper
+		// bound.
 		if fromKey := bytes.Equal(d.RangeEnd, []byte{0}); !fromKey && contains(d.Key, d.RangeEnd, key) {
 			return true
 		}
@@ -207,11 +211,12 @@ func (w *writes) mayWrite(key []byte) bool {
 	return false
 }
 
-// writesOf returns the writes of ops. It rejects a key that is put twice, or put and deleted. The
-// puts of a nested txn are checked against the deletes in ops and the writes of earlier nested
-// txns. The two branches of a nested txn may put the same key. Puts directly in ops are checked
-// against all other writes. As in etcd, a conflict between a nested put and a delete in a later
-// nested txn is not detected.
+// writesOf returns the writes of ops. It rejects a key that is put twice, or put and deleted:
+//
+//   - A put directly in ops is checked against all other writes.
+//   - A put in a nested txn is checked against the deletes in ops and the writes of earlier nested
+//     txns. As in etcd, it is not checked against the deletes of later nested txns.
+//   - The two branches of a nested txn may put the same key.
 func writesOf(ops []*pb.RequestOp) (*writes, error) {
 	w := &writes{}
 	for _, op := range ops {

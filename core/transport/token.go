@@ -18,15 +18,16 @@ import (
 // member at a time. If there are none, connections are not authenticated.
 //
 // The dialer sends a magic string and a 32-byte nonce, and the listener replies with a status and
-// its own nonce. Each side then sends an HMAC of both nonces under the token. The token is never
-// transmitted, but later traffic is neither encrypted nor bound to the handshake; that requires
-// TLS.
+// its own nonce. Each side then sends an HMAC of both nonces, keyed with the token. The token is
+// never transmitted. The traffic that follows is neither encrypted nor authenticated; use TLS for
+// that.
 type Tokens [][]byte
 
 const (
 	tokenMagic = "MUSTERTK"
-	// The magic string and the nonce together are longer than the fixed part of a hello, so a peer
-	// that expects a hello does not block waiting for more bytes.
+	// nonceSize is chosen so that tokenMagic and the nonce together are longer than the fixed part
+	// of a hello message. A peer that expects a hello instead of a token therefore does not block
+	// waiting for more bytes.
 	nonceSize = 32
 )
 

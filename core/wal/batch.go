@@ -148,7 +148,8 @@ func (r *reader) take(n uint64) []byte {
 	return v
 }
 
-// decodeRecords calls the visitor for each record; entry data aliases payload.
+// decodeRecords calls the visitor for each record. The data of the decoded entries shares memory
+// with payload.
 func decodeRecords(payload []byte, v visitor) error {
 	r := reader{b: payload}
 	for len(r.b) > 0 {

@@ -15,17 +15,17 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// avoidFor is how long a remote data centre is tried last after a failed connection. It is long
-// enough for the replica of a dead data centre to be marked stale.
+// avoidFor is how long a remote data centre has the lowest priority after a connection to it has
+// failed. If the data centre is dead, this is long enough for its replica to be marked stale.
 const avoidFor = time.Minute
 
-// site is the part of a group that is in one data centre.
+// A site holds those endpoints of a group that are in one data centre.
 type site struct {
 	*group
 	dc    string
 	share float64
-	// avoidUntil is the Unix time in nanoseconds until which the site is tried last. It is a
-	// pointer so that the value survives when the group is rebuilt.
+	// avoidUntil is the Unix time in nanoseconds until which the site has the lowest priority. It
+	// is a pointer so that the value survives when the group is rebuilt.
 	avoidUntil *atomic.Int64
 }
 
@@ -80,8 +80,9 @@ func (t Target) remoteDCs(s *catalog.Snapshot) []string {
 	return nil
 }
 
-// updateLocked updates a target from s. The first time that a target needs the replicas of other
-// data centres, it starts loading them. Requests wait up to loadTimeout for that load.
+// updateLocked updates a target from the snapshot s. The first time that a target needs the
+// replicas of other data centres, updateLocked starts loading them. Requests wait up to loadTimeout
+// for the replicas to load.
 func (b *Balancer) updateLocked(t *target, s *catalog.Snapshot) {
 	missing := !s.LinksKnown() && len(t.remoteDCs(s)) > 0
 	if missing && b.mu.linksWait == nil {
@@ -133,8 +134,9 @@ func (g *group) chooseSite(now time.Time, key string, usable func(*endpoint) boo
 	return nil
 }
 
-// watchDial traces a request to a failover endpoint. The caller passes the request's error to the
-// returned function, which deprioritizes the endpoint's data centre if no connection was made.
+// watchDial traces whether a request to a failover endpoint gets a connection. The caller passes
+// the request's error to the returned function. If no connection was made, that function lowers the
+// priority of the endpoint's data centre.
 func (t *target) watchDial(e *endpoint, r *http.Request) (*http.Request, func(error)) {
 	g, _ := t.state()
 	i := slices.IndexFunc(g.sites, func(s site) bool { return s.dc != "" && slices.Contains(s.endpoints, e) })

@@ -32,7 +32,7 @@ type store struct {
 	history  []sdk.WatchBatch // one per revision
 	wake     chan struct{}
 	down     error // the error that List and Revision return
-	cut      int64 // watches from earlier revisions fail with sdk.ErrCompacted
+	cut      int64 // Watches that start before this revision fail with sdk.ErrCompacted.
 	lists    int
 	watchers int
 }

@@ -14,13 +14,13 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// FollowLinks makes the catalog also follow the copies of other data centres that `muster link`
-// keeps in the local store. Snapshots then carry them: see [Snapshot.In] and [Snapshot.Route]. The
-// catalog reads nothing more until the cluster has a data centre name.
+// FollowLinks makes the catalog also follow the replicas of other data centres, which `muster link`
+// keeps in the local store. Snapshots then include those replicas: see [Snapshot.In] and
+// [Snapshot.Route]. The catalog starts reading them only once the cluster has a data centre name.
 //
-// It needs [Config.Client], with read permission for /muster/far/. With [Config.File] the copies
-// are cached at that path with the suffix ".far". FollowLinks does not block. It may be called
-// repeatedly, including from OnChange.
+// FollowLinks needs [Config.Client], with read permission for /muster/far/. If [Config.File] is
+// set, the replicas are cached at that path with the suffix ".far". FollowLinks does not block. It
+// may be called repeatedly, including from OnChange.
 //
 //nolint:contextcheck,nolintlint // the goroutine runs until Close; the directive is for its callers
 func (c *Catalog) FollowLinks() {
@@ -105,8 +105,8 @@ func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing
 }
 
 // ReadLinks returns a copy of s that also has the local data centre's name and the replicas of the
-// given data centres, read once from the store. It reads only the keys of the service svc, or of
-// all services if svc is the zero value. It is for one-off lookups without a Catalog.
+// given data centres. It reads them once from the store, so it suits one-off lookups without a
+// Catalog. It reads only the keys of the service svc, or of all services if svc is the zero value.
 func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName, dcs ...string) (*Snapshot, error) {
 	local, err := linkstate.Identify(ctx, c)
 	if err != nil {
@@ -137,8 +137,8 @@ func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName
 	return s, nil
 }
 
-// copyReads returns the operations that read the service svc from the replica of dc. If svc is
-// zero, they read all services.
+// copyReads returns the operations that read the service svc from the replica of the data centre
+// dc. If svc is the zero value, the operations read all services.
 func copyReads(dc string, svc ServiceName) []sdk.Op {
 	if svc == (ServiceName{}) {
 		return []sdk.Op{sdk.OpGet(linkstate.Root(dc), sdk.WithPrefix())}

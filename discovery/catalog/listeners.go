@@ -28,14 +28,14 @@ func (l Listeners) All() iter.Seq[discovery.Ref] {
 	}
 }
 
-// Same reports whether the list is unchanged between l and o, which must be results of Snapshot.At
-// for the same address. It compares pointers, not contents.
+// Same reports whether l and o are the same version of the list. Both must be results of
+// Snapshot.At for the same address. Same compares pointers, not contents.
 func (l Listeners) Same(o Listeners) bool {
 	return len(l.runs) == len(o.runs) && (len(l.runs) == 0 || &l.runs[0] == &o.runs[0])
 }
 
-// find returns the run that contains or should contain ref, and the index in it. l must not be
-// empty.
+// find locates ref in l. It returns the index of the chunk in l.runs that contains ref or should
+// contain it, and the position within that chunk. l must not be empty.
 func (l Listeners) find(ref discovery.Ref) (run, at int, found bool) {
 	run, _ = slices.BinarySearchFunc(l.runs, ref, func(run []discovery.Ref, ref discovery.Ref) int { return compareRefs(run[len(run)-1], ref) })
 	run = min(run, len(l.runs)-1)
@@ -43,7 +43,7 @@ func (l Listeners) find(ref discovery.Ref) (run, at int, found bool) {
 	return run, at, found
 }
 
-// with returns a copy of l that includes ref.
+// The method with returns a copy of l that includes ref.
 func (l Listeners) with(ref discovery.Ref) Listeners {
 	if len(l.runs) == 0 {
 		return Listeners{[][]discovery.Ref{{ref}}}

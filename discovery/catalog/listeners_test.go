@@ -33,7 +33,7 @@ func TestThousandsOfInstancesAtOneAddressStayInOrderAndCheapToChange(t *testing.
 			t.Fatalf("%d runs for %d, want at most %d: each change copies their list", len(l.runs), len(want), most)
 		}
 	}
-	for _, grows := range []int{9, 1, 5, 0} { // additions per ten changes
+	for _, grows := range []int{9, 1, 5, 0} { // how many of every ten changes are additions
 		for range 3000 {
 			ref := discovery.Ref{NS: "default", Svc: fmt.Sprintf("svc-%d", rng.IntN(3)), ID: fmt.Sprintf("i-%d", rng.IntN(4000))}
 			before, adds := l, rng.IntN(10) < grows

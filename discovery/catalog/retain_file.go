@@ -42,7 +42,8 @@ type retainedInstance struct {
 // retainedFile writes the file of retained instances.
 type retainedFile struct {
 	catalog *Catalog
-	// If saved is set, services and history are the service count and history ID of the last save.
+	// The field saved is set once the file has been written. The fields services and history then
+	// hold the number of services and the history ID at the last write.
 	saved    bool
 	services int
 	history  string

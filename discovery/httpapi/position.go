@@ -33,9 +33,9 @@ const (
 	taggedBase = 95_000_000_000_000
 	tagUnit    = 100_000_000
 
-	// noReplay is a special history tag. An event gets this tag if the client's data after the
-	// event differs from the store's state at the event's revision. A stream that resumes from such
-	// an event gets a snapshot.
+	// noReplay is a special history tag. It marks an event after which the client's data differs
+	// from the store's state at the event's revision. A stream that resumes from such an event gets
+	// a snapshot.
 	noReplay historyTag = 49_999
 )
 
@@ -49,8 +49,8 @@ func hashHistory(id string) historyTag {
 	return 1 + historyTag(h.Sum32())%(noReplay-1)
 }
 
-// conflicts reports whether a stream cannot resume from p in the cluster with the given history
-// tag.
+// conflicts reports whether p is unusable for resuming a stream in the cluster that has the given
+// history tag.
 func (p position) conflicts(history historyTag) bool {
 	return p.history == noReplay || p.history != 0 && history != 0 && p.history != history
 }
@@ -89,8 +89,9 @@ func (a *API) storeHistory() historyTag {
 	return 0
 }
 
-// issuedIDs tracks the highest untagged event IDs sent before and after the cluster was replaced.
-// An agent keeps running when the cluster is replaced, so it can detect IDs that may refer to the
+// issuedIDs tracks the highest event IDs that were sent as plain revisions, without a history tag.
+// It tracks them separately for the current cluster and for the clusters that it replaced. An agent
+// keeps running when the cluster is replaced, so the agent can recognize an ID that may refer to an
 // old cluster.
 type issuedIDs struct {
 	mu      sync.Mutex
@@ -98,7 +99,7 @@ type issuedIDs struct {
 	earlier int64    // the highest ID sent for any earlier cluster
 }
 
-// add records that p was sent as a plain revision.
+// add records that p was sent to a client as a plain revision, without a history tag.
 func (i *issuedIDs) add(p position) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

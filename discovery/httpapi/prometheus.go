@@ -19,10 +19,10 @@ type TargetGroup struct {
 	Labels  map[string]string `json:"labels"`
 }
 
-// targets serves Prometheus http_sd, with one group per scraped endpoint in a stable order.
-// Unhealthy instances are included so that Prometheus can observe them. A failed read must produce
-// an error response, because Prometheus keeps its targets on an error but drops them on an empty
-// list.
+// targets serves Prometheus's HTTP service discovery (http_sd). It returns one group for each
+// endpoint to scrape, in a stable order. Unhealthy instances are included so that Prometheus can
+// observe them. A failed read must produce an error response, because Prometheus keeps its targets
+// on an error but drops them on an empty list.
 func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	v := q.URL.Query()
 	var names []catalog.ServiceName
@@ -94,11 +94,11 @@ func (s visibility) labels(v *catalog.InstanceView, e *discovery.Endpoint, dc st
 		l[meta+"dc"] = dc
 	}
 	if len(in.Tags) > 0 {
-		// the outer commas let a regexp match whole tags
+		// Start and end the list with a comma, so that a regular expression can match whole tags.
 		l[meta+"tags"] = "," + strings.Join(in.Tags, ",") + ","
 	}
-	// If several metadata keys map to one label, the key that equals the label's name wins, and
-	// otherwise the first key in sorted order. The choice must be stable, because Prometheus
+	// Several metadata keys may map to one label. In that case use the key that equals the label's
+	// name, or else the first key in sorted order. The choice must be stable, because Prometheus
 	// identifies targets by their labels.
 	for _, k := range slices.Sorted(maps.Keys(in.Meta)) {
 		label := labelName(k)

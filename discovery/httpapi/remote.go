@@ -116,15 +116,16 @@ func (a *API) permit(ctx context.Context, prefix string) error {
 	return err
 }
 
-// A site is the data centre chosen for a service, with the fields that the caller may see in that
-// data centre.
+// A site is the data centre chosen for a service. It also records which fields of that data
+// centre's records the caller may see.
 type site struct {
 	catalog.Site
 	visibility visibility
 	// etagSuffix is appended to the ETag, because one revision of the local service can produce
 	// different responses.
 	etagSuffix string
-	// fresh describes how old this site's data is, not counting the staleness of Config.Source.
+	// fresh describes how old this site's data is. It does not include any staleness of
+	// Config.Source, which provides the local data.
 	fresh freshness
 	// err is set if the result depends on a remote replica that has not been loaded yet.
 	err error
@@ -147,7 +148,8 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 	own := s.Service(n.NS, n.Name)
 	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: own}, visibility: sees, fresh: retained(own)}
 	if own != nil && !own.RetainedSince.IsZero() {
-		at.etagSuffix = "-retained" // retention ends without a new revision
+		// The ETag needs a suffix, because the revision does not change when retention ends.
+		at.etagSuffix = "-retained"
 	}
 	if own == nil || len(own.Policy.Failover) == 0 || !f.failsOver() {
 		return at
@@ -190,8 +192,9 @@ func (f filter) failsOver() bool {
 	return !f.oneDC && !slices.ContainsFunc(f.statuses, func(s string) bool { return s != "PASSING" && s != "WARNING" && s != "SUSPECT" })
 }
 
-// mayHaveRemote reports whether the client may have received remote instances as of revision rev.
-// Event IDs do not track remote replicas, so such a client needs a new snapshot.
+// mayHaveRemote reports whether the client's data at revision rev may include instances from a
+// remote data centre. Such a client needs a new snapshot, because event IDs do not track changes to
+// remote replicas.
 func (s *follower) mayHaveRemote(ctx context.Context, snap *catalog.Snapshot, n catalog.ServiceName, rev int64) bool {
 	if dcOf(ctx) != "" {
 		return true

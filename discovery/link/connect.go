@@ -25,10 +25,10 @@ var (
 		"correct --from, or run 'muster link --accept-source' once to replicate that cluster")
 )
 
-// connect connects to the source. It leaves out the endpoints that lead to other clusters, so that
-// one wrong endpoint neither stops replication nor replaces the replica's contents. If anySuccessor
-// is true and the known source does not respond, connect chooses a cluster as it would for a new
-// link.
+// connect connects to the source. It ignores endpoints that lead to other clusters, so that one
+// wrong endpoint neither stops replication nor replaces the replica's contents. If the argument
+// anySuccessor is true and the known source does not respond, another cluster may take its place.
+// That cluster is chosen as for a new link.
 func (c *replicator) connect(ctx context.Context, anySuccessor bool) (*source, error) {
 	c.foreign, c.conn = nil, nil
 	endpoints, err := sdk.ParseEndpoints(c.cfg.Source.Endpoints...)
@@ -152,9 +152,9 @@ func (c *replicator) survey(ctx context.Context, endpoints []string) []endpointI
 	return answers
 }
 
-// successors returns a copy of answers in which each cluster that may not replace the source has an
-// error. A cluster may replace the source if the rules of [binding.Strict] allow it or an operator
-// has accepted it.
+// successors returns a copy of answers, with an error set for each cluster that is not allowed to
+// replace the source. A cluster may replace the source if the rules of [binding.Strict] allow it or
+// an operator has accepted that cluster.
 func (c *replicator) successors(ctx context.Context, endpoints []string, answers []endpointIdentity) ([]endpointIdentity, error) {
 	known := c.cursor.Source
 	bound := bindingIdentity(known)
@@ -164,15 +164,16 @@ func (c *replicator) successors(ctx context.Context, endpoints []string, answers
 		if a.err == nil {
 			id = bindingIdentity(a.Identity)
 			if known.ID != "" && a.ID != known.ID && !id.Conflicts(bound) {
-				// The responding cluster differs from the known source only in the value of
-				// linkstate.IDKey. Package binding does not compare that key, so alter the cluster
-				// ID.
+				// The responding cluster differs from the known source only in the value stored at
+				// linkstate.IDKey. Package binding does not compare that value. Alter the cluster
+				// ID, so that the package still sees a different cluster.
 				id.Cluster = ^id.Cluster
 			}
 		}
 		if known.ID != "" && a.ID == known.ID && id.History.Known() && bound.History.Known() {
-			// Backups made by earlier releases preserve linkstate.IDKey but not the lineage part of
-			// the history ID, so assume that the lineage is unchanged.
+			// A cluster that was restored from an earlier release's backup keeps the value of
+			// linkstate.IDKey, but not the lineage part of its history ID. That value matches here,
+			// so assume that the lineage is unchanged.
 			id.History.Lineage = bound.History.Lineage
 		}
 		ids[endpoints[i]] = binding.Answer{Identity: id, Revision: a.Revision}

@@ -118,8 +118,8 @@ func TestACopyThatAnEarlierReleaseHoldsIsNotCurrent(t *testing.T) {
 		us.link(eu)()
 		cursor := us.cursor()
 		cursor.Replaced = time.Now()
-		// A cursor written by this release counts the retained records. There are none, so the
-		// replica is current.
+		// A cursor written by this release includes the number of outdated records that the replica
+		// still keeps. That number is 0 here, so the replica is current.
 		equal(t, cursor.State(time.Now()), linkstate.StateCurrent)
 		cursor.Sum = nil
 		us.put(linkstate.CursorKey("eu"), string(cursor.Encode()))

@@ -33,8 +33,8 @@ type usage struct {
 	sum   uint16
 }
 
-// replace updates u for a key whose entry changes from before to after. Only keys that start with
-// countPrefix affect u.count.
+// replace updates the totals in u when a key's entry changes. The arguments before and after are
+// the old and the new entry. Only keys that start with countPrefix affect u.count.
 func (u *usage) replace(countPrefix, key string, before, after entry) {
 	u.bytes += int64(after.size - before.size)
 	u.sum += after.sum - before.sum

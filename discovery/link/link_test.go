@@ -122,7 +122,7 @@ func TestEmptyPartialOrRestoredSourceKeepsReplica(t *testing.T) {
 		equal(t, us.under(linkstate.Key("eu", web(2).HealthKey())), "map[]")
 		pass(5 * time.Minute)
 		stop()
-		us.link(eu) // a new replicator neither ends nor restarts the delay of deletes
+		us.link(eu) // A new replicator must keep the original deadline of the delayed deletes.
 		pass(4 * time.Minute)
 		equal(t, us.cursor().Count, 3)
 		pass(time.Minute)

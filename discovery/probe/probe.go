@@ -27,7 +27,7 @@ type Result struct {
 	// Undecided means that the probe has no result yet. The check keeps its status and updates only
 	// its output.
 	Undecided bool
-	// NotFound means that the service which an alias check names does not exist.
+	// NotFound means that an alias check refers to a service that does not exist.
 	NotFound bool
 }
 

@@ -8,15 +8,17 @@ import (
 	"sort"
 )
 
-// A Sampler draws records from a set. It returns all of them in random order or, if the set exceeds
-// the maximum, a sample without replacement in which each record is drawn with a probability
-// proportional to its weight among those left.
+// A Sampler draws records from a set. If the set does not exceed the maximum sample size, the
+// Sampler returns all records in random order. Otherwise it draws a sample without replacement.
+// Each draw picks one of the remaining records, with a probability proportional to the record's
+// weight.
 //
 // The cost of a draw depends on the size of the sample, not of the set. A draw does not allocate,
-// except in the rare case of weights so unequal that it keeps hitting the same records.
+// except in the rare case that very unequal weights make it pick the same records repeatedly.
 type Sampler struct {
 	n, max int
-	// end index of each group of records; a group is used up before the next; the last index is n
+	// tiers holds the end index of each group of records. The last index is n. A draw takes all
+	// records of one group before it takes any from the next.
 	tiers []int
 	order []int32
 	// These fields are set only if the weights are unequal.
@@ -120,8 +122,10 @@ func (s *Sampler) drawWeighted(dst []int32, start, end, k int, rnd *rand.Rand) [
 	return dst
 }
 
-// drawRemaining finishes a weighted draw from the records not yet drawn, using the exponential keys
-// of Efraimidis and Spirakis (2006): the k smallest -ln(u)/w. Records of weight 0 come last.
+// drawRemaining finishes a weighted draw from the records not yet drawn. It uses the method of
+// Efraimidis and Spirakis (2006). Each record gets the key -ln(u)/w, where u is a uniform random
+// number and w is the record's weight. The k records with the smallest keys are drawn. Records of
+// weight 0 come last.
 func (s *Sampler) drawRemaining(dst []int32, start, end, k int, rnd *rand.Rand) []int32 {
 	type keyed struct {
 		key float64

@@ -31,9 +31,9 @@ func (w world) ask(z *Zone, q Question) *Answer {
 	return z.BuildReverse(w.snap, q)
 }
 
-// In a transcript, the step "TYPE NAME…" sends a question, and the form TYPE/tcp requests all
-// records instead of a sample. At the end, every question in the file is checked against every
-// state that the file has produced.
+// A transcript is a file of steps. The step "TYPE NAME…" sends a DNS question. If the type is
+// written as TYPE/tcp, the question requests all records instead of a sample. At the end, every
+// question in the file is checked against every state that the file has produced.
 func TestTranscripts(t *testing.T) {
 	z, err := NewZone(Config{Zone: "z", TTL: 6, NegativeTTL: 4, MaxAnswers: 2, MaxSRV: 3})
 	if err != nil {
@@ -83,8 +83,9 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-// checkBasis checks that an answer's Basis is valid in the state that it was built from, and
-// invalid in every later state with a different answer.
+// checkBasis checks an answer's Basis, which records the data that the answer depends on. The Basis
+// must be valid in the state that the answer was built from. It must be invalid in every later
+// state that has a different answer.
 func checkBasis(t *testing.T, z *Zone, q Question, worlds []world) {
 	answers, texts := make([]*Answer, len(worlds)), make([]string, len(worlds))
 	for i, w := range worlds {
@@ -102,8 +103,8 @@ func checkBasis(t *testing.T, z *Zone, q Question, worlds []world) {
 	}
 }
 
-// brief formats an answer as one line, with glue in brackets and without the SOA serial of a
-// negative answer.
+// brief formats an answer as one line. Glue records appear in brackets. For a negative answer, the
+// serial number of the SOA record is omitted.
 func brief(q Question, a *Answer) string {
 	if a == nil {
 		return "not ours"

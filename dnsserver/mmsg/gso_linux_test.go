@@ -31,7 +31,8 @@ func TestEqualLengthRepliesAreCoalesced(t *testing.T) {
 				if n, err := b.Recv(); n != 2*each || err != nil {
 					t.Fatal(n, err)
 				}
-				// these coalesce into three messages, with 4, 1 and 1 replies
+				// Replies with these lengths are coalesced into three messages. The first message
+				// holds four replies, and the other two hold one each.
 				lengths := [each]int{9, 9, 9, 5, 9, 10}
 				for i := range 2 * each {
 					b.Queue(i, copy(b.Out(), strings.Repeat(string(b.Packet(i)), lengths[i%each])))

@@ -22,8 +22,8 @@ const (
 type Record struct {
 	// Key is the record's key in the store.
 	Key string `json:"-"`
-	// Type is set only by [Set]. A record with a Type answers only queries for that type and for
-	// exactly its owner name. A record without a Type follows SkyDNS's rules.
+	// Type is set only by [Set]. A record with a Type is returned only for queries that match both
+	// that type and the record's exact owner name. A record without a Type follows SkyDNS's rules.
 	Type string `json:"type,omitempty"`
 	// Host is an address or a name.
 	Host string `json:"host,omitempty"`
@@ -32,21 +32,22 @@ type Record struct {
 	Priority uint16 `json:"priority,omitempty"`
 	Weight   uint16 `json:"weight,omitempty"`
 	Text     string `json:"text,omitempty"`
-	// Mail makes the host a mail exchanger.
+	// Mail marks Host as a mail exchanger, for MX answers.
 	Mail bool   `json:"mail,omitempty"`
 	TTL  uint32 `json:"ttl,omitempty"`
-	// TargetStrip is the number of trailing key segments to omit from the name of an SRV or MX
-	// target. At most one is omitted from the owner name.
+	// TargetStrip is the number of trailing key segments to omit when the name of an SRV or MX
+	// target is built from the key. It also shortens the record's owner name, but by one segment at
+	// most.
 	TargetStrip uint8 `json:"targetstrip,omitempty"`
-	// Group names the record's group. If the records closest to the queried name all belong to one
-	// group, records further below that name that belong to other groups are left out of the
-	// answer.
+	// Group names the record's group. It filters answers: if the records closest to the queried
+	// name all belong to one group, the answer omits deeper records that belong to other groups.
 	Group string `json:"group,omitempty"`
 	// CreateRevision is the revision at which the key was created. Only a [Follower] sets it.
 	CreateRevision int64 `json:"-"`
 }
 
-// IsRecord reports whether a key below Prefix is a record, not SkyDNS's settings or a v2 directory.
+// IsRecord reports whether a key below Prefix holds a DNS record. The other keys there hold
+// SkyDNS's settings or mark v2 directories.
 func IsRecord(key string) bool { return key != Prefix+"config" && !strings.HasSuffix(key, "/") }
 
 // Decode parses and validates a stored record.
@@ -83,9 +84,9 @@ func (r *Record) Addr() netip.Addr {
 	return addr.Unmap()
 }
 
-// Owner returns the absolute name that the record belongs to. The name is derived from the key or,
-// if TargetStrip is set, from the key without its last segment. No more is stripped, so that a user
-// cannot create a record for a name outside the key prefix that the user may write.
+// Owner returns the absolute name that the record belongs to. The name is derived from the key. If
+// TargetStrip is set, the key's last segment is left out. At most one segment is left out, so that
+// users cannot create records for names outside the key prefixes that they may write.
 func (r *Record) Owner() string {
 	labels := strings.Split(strings.TrimPrefix(r.Key, Prefix), "/")
 	labels = labels[:max(1, len(labels)-min(1, int(r.TargetStrip)))]

@@ -49,8 +49,8 @@ func main() {
 	}
 }
 
-// work handles one item. It must be idempotent: if this process dies before the item is acked,
-// another one handles it again.
+// work handles one item. It must be idempotent: if this process dies before the item is
+// acknowledged, another process handles the item again.
 func work(_ context.Context, item *queue.Item) error {
 	log.Printf("%s (attempt %d)", item.Value, item.Attempt)
 	return nil

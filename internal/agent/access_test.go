@@ -43,7 +43,8 @@ func TestAChangedPasswordIsReportedAndThenReadFromItsFile(t *testing.T) {
 		t.Error("muster_agent_ready is not 1")
 	}
 
-	// A file that is being rewritten must not replace the last password.
+	// A password file is briefly empty while it is rewritten. The agent must then keep the last
+	// password that it read.
 	f.write("host.pw", "")
 	f.setPassword("host", "host-2")
 	f.done(f.agent.client.Get(f.ctx, "/muster/x"))
@@ -207,7 +208,8 @@ func TestAReloadAppliesAReplacedClientCertificate(t *testing.T) {
 		}
 	}
 	f.awaitReady()
-	f.wantCode(webPath, "", http.StatusUnauthorized) // callers do not inherit the certificate
+	// The agent's client certificate must not authenticate the agent's callers.
+	f.wantCode(webPath, "", http.StatusUnauthorized)
 
 	f.write("agent.key", "garbage")
 	f.wantFailure("agent.key", "reload")

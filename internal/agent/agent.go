@@ -31,14 +31,14 @@ type agent struct {
 	// callers.client for that.
 	client  *sdk.Client
 	callers *callers
-	// Parts may change registrarOptions in prepare. registrar is set once registrarPart has
-	// started.
+	// Parts may change registrarOptions in their prepare methods. The field registrar is set once
+	// registrarPart has started.
 	registrarOptions registrar.Options
 	registrar        *registrar.Registrar
 	// router serves --http-listen. It is nil without that flag.
 	router *access.Router
-	// control serves the socket in the data directory, which only the agent's own account and root
-	// can open.
+	// control serves the control socket in the data directory. Only root and the system account
+	// that runs the agent can open that socket.
 	control *http.ServeMux
 
 	cache       registryCache
@@ -56,8 +56,8 @@ type agent struct {
 	reloaded  atomic.Pointer[partStatus] // nil unless the last reload failed
 }
 
-// open starts the parts of a validated configuration. The agent runs until close is called, even if
-// ctx is cancelled.
+// open creates an agent from a validated configuration and starts its parts. The agent runs until
+// close is called, even if ctx is cancelled.
 func open(ctx context.Context, cfg *settings, log *slog.Logger) (*agent, error) {
 	a := &agent{cfg: cfg, log: log, metrics: prometheus.NewRegistry(), control: http.NewServeMux(), failed: make(chan error, 1)}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -110,8 +110,9 @@ func (a *agent) start(ctx context.Context) error {
 // onStop adds a step to the shutdown. The steps run in reverse order.
 func (a *agent) onStop(stop func() error) { a.stops = append(a.stops, stop) }
 
-// spawn calls run in a goroutine and adds a shutdown step that cancels the goroutine and waits for
-// it. If run returns an error before the shutdown, the agent stops.
+// spawn calls the given function in a goroutine. It adds a shutdown step that cancels the
+// function's context and waits for the function to return. If the function returns an error before
+// the shutdown, the agent stops.
 func (a *agent) spawn(ctx context.Context, run func(context.Context) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

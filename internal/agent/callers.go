@@ -29,12 +29,12 @@ import (
 )
 
 const (
-	// noToken is sent for an anonymous caller. Without any token, a member would authenticate the
-	// call as the user of the agent's client certificate.
+	// noToken is a placeholder token that the agent sends for an anonymous caller. If a call had no
+	// token at all, a member would authenticate it as the user of the agent's client certificate.
 	noToken   = "anonymous"
 	maxLogins = 256
-	// maxCredentials limits the size of a caller's credentials in bytes. It is larger than any real
-	// token or password, and smaller than the members' limit.
+	// maxCredentials limits the size of a caller's credentials, in bytes. The limit is larger than
+	// any real token or password, and smaller than the limit that members apply.
 	maxCredentials = 16 << 10
 )
 
@@ -64,12 +64,13 @@ func (c *callerConfig) validate(own connect.Access) error {
 // callers makes calls to the cluster on behalf of the agent's clients. It is safe for concurrent
 // use.
 type callers struct {
-	// client acts as the caller in a call's context, or anonymously if there is none.
+	// client sends each call on behalf of the caller that is stored in the call's context. If the
+	// context has no caller, the call is anonymous.
 	client    *sdk.Client
 	authCache *authcache.Cache
 	fallback  *caller // for requests without credentials
-	// logins holds the credentials that the cluster has accepted. attempts holds all other
-	// credentials.
+	// The table logins holds the credentials that the cluster has accepted. The cache attempts
+	// holds all other credentials.
 	logins   *fairshare.Table[loginKey, *caller]
 	attempts *lru.Cache[loginKey, *caller]
 	// registrants maps each user to the credentials that the user presented when last changing a
@@ -86,9 +87,9 @@ type caller struct {
 	session atomic.Pointer[string] // the token that the password was exchanged for
 	account *signin.Account        // nil if the caller has no user name
 	key     loginKey               // zero for the default user
-	// The default user's password is read from passwordFile for each login. The password field
-	// holds the last value that could be read, and is accessed only during a login, which account
-	// serializes.
+	// The default user's password is read from passwordFile for each login. The field password
+	// holds the last value that could be read. It is accessed only during a login, and the field
+	// account allows only one login at a time.
 	passwordFile, password string
 }
 
@@ -114,9 +115,9 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		}
 		cfg.Default, cfg.Usual = &c.fallback.Caller, authcache.Question{Key: discovery.Prefix}
 	}
-	// The login gate, which limits login attempts, is told only the default user's password. The
-	// agent's own logins bypass the gate instead. If the gate recognized the agent's password too,
-	// callers could use it to guess that password faster.
+	// The login gate limits login attempts, except those with a password that it knows. Tell it
+	// only the default user's password. If it also knew the agent's own password, callers could
+	// guess that password faster. The agent's own logins bypass the gate instead.
 	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
 	c.gate = signin.NewGate(fallback.matches)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
@@ -201,7 +202,8 @@ func (c *callers) withToken(ctx context.Context, token string) context.Context {
 	return fairshare.WithUser(context.WithValue(ctx, callerKey{}, cl), c.registrant)
 }
 
-// withPassword returns the caller that all requests with this name and password share.
+// withPassword returns the caller for a user name and password. All requests with the same
+// credentials share one caller.
 func (c *callers) withPassword(key loginKey, name, password string) *caller {
 	if cl, ok := c.logins.Get(key); ok {
 		return cl
@@ -329,7 +331,9 @@ func (c *callers) check(ctx context.Context, q authcache.Question) error {
 	}
 	err := c.authCache.Check(ctx, &cl.Caller, q)
 	if err == nil && cl.key != (loginKey{}) && cl.session.Load() == nil && c.authCache.Status().UsersOn {
-		c.markVerified(cl) // the password matched a cached permission decision
+		// The check succeeded without a login, so the password must have matched a cached
+		// permission decision.
+		c.markVerified(cl)
 	}
 	return err
 }

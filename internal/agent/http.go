@@ -56,9 +56,9 @@ func (a *agent) mayLookUp(ctx context.Context, prefix string) error {
 	return a.callers.mayRead(ctx, prefix)
 }
 
-// registryClient acts as the request's caller. The HTTP API also reads on its own behalf, to fetch
-// revisions that the cache lacks. Those reads use the agent's own user, and the API filters their
-// results by each caller's permissions.
+// registryClient sends requests to the cluster on behalf of the HTTP request's caller. The HTTP API
+// also makes reads of its own, to fetch revisions that the cache lacks. Those reads use the agent's
+// own user, and the API filters their results by each caller's permissions.
 type registryClient struct {
 	*sdk.Client
 	own      *sdk.Client
@@ -75,8 +75,8 @@ func (c registryClient) Get(ctx context.Context, key string, opts ...sdk.Option)
 	return c.own.Get(ctx, key, opts...)
 }
 
-// History returns the history ID of the agent's own client, which makes the reads that have no
-// caller.
+// History returns the history ID that the agent's own client knows. That client makes the reads
+// that are not on behalf of a caller.
 func (c registryClient) History() string { return c.own.History() }
 
 // noHistoryError reports that an old revision cannot be read during an outage. It matches the

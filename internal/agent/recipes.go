@@ -17,8 +17,9 @@ func (*recipesPart) start(ctx context.Context, a *agent) error {
 		return nil
 	}
 	api := httpapi.New(ctx, httpapi.Config{Client: a.callers.client})
-	// This shutdown step is added after the HTTP server's step. Steps run in reverse order, so the
-	// API stops before the connections close.
+	// Register the shutdown step only after all parts have started, so that it follows the HTTP
+	// server's step. Shutdown steps run in reverse order, so the API stops before the connections
+	// close.
 	a.serving = append(a.serving, func() { a.onStop(func() error { api.Close(); return nil }) })
 	return api.Mount(a.router.Mount)
 }

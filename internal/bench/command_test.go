@@ -136,8 +136,8 @@ func TestTheGeneratorIsClearlyCheaperThanTheServer(t *testing.T) {
 	}
 }
 
-// dnsReady waits until the DNS server has loaded the registry. Until then it returns SERVFAIL, even
-// if the member is ready.
+// dnsReady waits until the DNS server has loaded the registry. Until then the DNS server returns
+// SERVFAIL, even if the member is ready.
 func dnsReady(t *testing.T, server string) {
 	t.Helper()
 	q := new(dns.Msg).SetQuestion("muster.internal.", dns.TypeSOA)

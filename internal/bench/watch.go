@@ -88,9 +88,9 @@ type fanout struct {
 	base      time.Time
 	created   atomic.Int64
 	delivered atomic.Int64
-	wanted    atomic.Int64  // counter value at which to wake the writer
+	wanted    atomic.Int64  // wake the writer when a counter reaches this value
 	woken     chan struct{} // has capacity 1
-	bytes     []uint64      // by connection
+	bytes     []uint64      // one element per connection
 	latency   []*histogram.Histogram
 }
 
@@ -285,7 +285,7 @@ func (f *fanout) receive(msg []byte, latency *histogram.Histogram, now time.Dura
 	return nil
 }
 
-// stamp returns the time at which an event's put was sent.
+// stamp returns the timestamp in an event's value. It is the time at which the put was sent.
 func stamp(event []byte) (time.Duration, bool) {
 	const fieldKV, fieldValue = 2, 5
 	value := bytesField(bytesField(event, fieldKV), fieldValue)

@@ -22,8 +22,9 @@ type accountTurns struct {
 // NewTurns returns a Turns that allows each account the given number of concurrent operations.
 func NewTurns(each int) *Turns { return &Turns{limit: each, accounts: map[string]*accountTurns{}} }
 
-// Enter waits until account is below its limit, or returns the error of ctx. On success the caller
-// must call leave exactly once.
+// Enter waits until the account has fewer running operations than the limit. If ctx ends first,
+// Enter returns the context's error. On success the caller must call the returned function leave
+// exactly once.
 func (t *Turns) Enter(ctx context.Context, account string) (leave func(), err error) {
 	t.mu.Lock()
 	a := t.accounts[account]

@@ -60,7 +60,8 @@ func (r *rig) check(err error) {
 	}
 }
 
-// open makes enough calls for a client to open its stream.
+// open returns a client whose stream is open. A client opens its stream only after it has made
+// enough calls.
 func open(t *testing.T, store *sdk.Client) *Client {
 	c := NewClient(store, "q/")
 	for range busyCalls {
@@ -78,7 +79,8 @@ func (r *rig) put(c *Client) error {
 	return err
 }
 
-// hold makes the member see the given number of ready items, and then sends a Wait request.
+// hold fills the queue with the given number of ready items and makes the member notice them. It
+// then sends a Wait request in the background.
 func (r *rig) hold(producer, consumer *Client, ready int) <-chan error {
 	for i := range ready - 1 {
 		_, err := r.store.Put(r.Context(), fmt.Sprint("q/ready/old", i), nil)

@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// These limits bound the memory of the service. A client whose request would exceed them sends the
-// transaction itself.
+// These limits bound the memory of the service. If a request would exceed them, the service
+// declines it, and the client runs the equivalent transaction itself.
 const (
 	maxStreams = 2048
 	maxPending = 4096     // unanswered requests across all streams
@@ -142,7 +142,9 @@ func (s *server) receive(p *peer, conn grpc.ServerStream) error {
 	}
 	g := s.join(key, store)
 	defer s.leave(key, g)
-	signal(p.wake) // an empty message confirms the stream
+	// Wake the sender. It sends an empty message, which tells the client that the stream was
+	// accepted.
+	signal(p.wake)
 	for {
 		if err := conn.RecvMsg(&m); err != nil {
 			return err

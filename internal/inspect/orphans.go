@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// countOrphans corrects a queue's counts to allow for orphaned items. An orphan is a claimed or
-// delayed item whose owner's lease has ended. As in queue.Stats, these items count as ready or as
-// dead letters, even if no consumer has updated their keys yet.
+// countOrphans corrects a queue's counts for orphaned items. An orphan is a claimed or delayed item
+// whose owner has lost its lease. As in queue.Stats, an orphan counts as ready or as a dead letter,
+// even if no consumer has updated its key yet.
 func (r *reader) countOrphans(e *queueEntry) {
 	if e.Claimed+e.Delayed == 0 {
 		return
@@ -39,13 +39,13 @@ func (r *reader) countOrphans(e *queueEntry) {
 	}
 }
 
-// offerPrefix is how the last segment of an item's key begins if the item has been offered to a
-// consumer but not yet accepted.
+// offerPrefix marks an item that has been offered to a consumer but not yet accepted. The last
+// segment of such an item's key begins with this prefix.
 const offerPrefix = "+?"
 
-// orphanSpans returns the key ranges under "held/" that contain orphaned items. An item is orphaned
-// if the marker key that is attached to its owner's lease is gone, or if the item was offered to a
-// consumer that is no longer present.
+// orphanSpans returns the key ranges under "held/" that contain orphaned items. Each owner of items
+// has a marker key, which is attached to the owner's lease. An item is orphaned if that marker is
+// gone, or if the item was offered to a consumer that is no longer present.
 func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
 	var folders []string
 	for rec := range r.at.Live(prefix(queue + "/marks/")) {
@@ -66,9 +66,9 @@ func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
 }
 
 // isLastAttempt reports whether a claimed item has used all its attempts. The key argument is the
-// claim's key without the "held/" prefix. The attempt limit is part of the name of the consumer's
-// lease marker, but markers from earlier releases have no limit. An offer does not count as an
-// attempt.
+// claim's key without the "held/" prefix. The limit on attempts is read from the name of the
+// consumer's lease marker. Markers written by earlier releases do not include a limit. An item that
+// was only offered to the consumer has not used an attempt.
 func isLastAttempt(key string, claim mvcc.Record) bool {
 	mark, item, _ := strings.Cut(strings.TrimPrefix(key, "work/"), "/")
 	_, tag, _ := strings.Cut(mark, "-max")

@@ -18,14 +18,14 @@ func TestQueueCountsAgreeWithStats(t *testing.T) {
 	}
 	for i, place := range []string{
 		"time/1/",           // delayed
-		"time/10/",          // due
-		"work/1/",           // expired, with an unknown limit
-		"work/2-max0/",      // expired, without a limit
+		"time/10/",          // delayed, but now due
+		"work/1/",           // expired; the limit on attempts is unknown
+		"work/2-max0/",      // expired, with no limit on attempts
 		"work/2-max2/",      // expired on its last attempt
 		"work/2-max2/+?s+",  // offered to a consumer that is gone
 		"work/3-max2/",      // claimed
-		"work/3-max2/+?s+",  // offered to an absent consumer
-		"work/5-max2/+?s+",  // offered to a present consumer
+		"work/3-max2/+?s+",  // offered to a consumer that has no presence key
+		"work/5-max2/+?s+",  // offered to a consumer that has a presence key
 		"work/6-max100/+s+", // expired, with attempts left
 	} {
 		id := fmt.Sprintf("7f-%013x-%012x", 1, i)

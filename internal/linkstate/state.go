@@ -12,7 +12,8 @@ const (
 	StateStale   = "stale"   // not confirmed as current for StaleAfter
 	StateStuck   = "stuck"   // the replicator reports an error
 	StatePartial = "partial" // some keys could not be copied
-	StateHolding = "holding" // the replica retains records that a replaced source lacks
+	// The replica still keeps records that the source has lacked since it was replaced.
+	StateHolding = "holding"
 	StateCurrent = "current"
 )
 
@@ -34,14 +35,15 @@ func (c Cursor) State(now time.Time) string {
 }
 
 // Diverges reports whether the replica may have records that differ from the source. Earlier
-// releases write neither Sum nor Outdated. For a cursor from such a release, Diverges reports
-// whether deletes are being delayed.
+// releases write neither Sum nor Outdated. For a cursor from such a release, Diverges is true if
+// the link is postponing deletions because the source was replaced.
 func (c Cursor) Diverges() bool { return c.Outdated > 0 || c.Sum == nil && !c.Replaced.IsZero() }
 
 // Stale reports whether the replica has gone unconfirmed for too long, or was never complete.
 func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfter }
 
-// Holding returns a message that says until when deletes are delayed, or "" if none are delayed.
+// Holding returns a message that states when the delayed deletes will be applied. It returns "" if
+// no deletes are delayed.
 func (c Cursor) Holding() string {
 	switch {
 	case c.Replaced.IsZero():

@@ -26,7 +26,7 @@ type waiters struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	mu     sync.Mutex // orders calls.Add before calls.Wait
+	mu     sync.Mutex // ensures that calls.Add happens before calls.Wait
 	calls  sync.WaitGroup
 }
 
@@ -75,7 +75,8 @@ func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
 }
 
 // withLasting returns an interceptor that first runs the given interceptor, which identifies the
-// caller. It then runs the handler with a context from w.lasting.
+// caller. It then runs the handler with a context whose credentials stay valid when other users or
+// roles change.
 func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		return next(ctx, req, info, func(ctx context.Context, req any) (any, error) {
@@ -103,13 +104,15 @@ func explainLostLogin(ctx context.Context, err error) error {
 
 type loginKey struct{}
 
-// begin returns the long-lived context of a call whose caller has been identified.
+// begin returns the context for a long-running call. The credentials in that context stay valid
+// when other users or roles change. The caller must already have been identified.
 func (w *waiters) begin(ctx context.Context) (context.Context, error) {
 	ctx, err := w.lasting(context.WithValue(ctx, loginKey{}, access.From(ctx).User))
 	return ctx, status.FromContextError(err).Err()
 }
 
-// observe wraps the handler of a stream, so that the stream runs with a context from w.lasting.
+// observe wraps the handler of a stream, so that the stream's credentials stay valid when other
+// users or roles change.
 func (w *waiters) observe(handler grpc.StreamHandler) grpc.StreamHandler {
 	return func(srv any, stream grpc.ServerStream) error {
 		ctx, err := w.begin(stream.Context())

@@ -40,8 +40,9 @@ func (c Class) Limit(quota int64) int64 {
 	return 0
 }
 
-// OfKey returns the class of a put to key. If overwriteOnly is true, the class applies only while
-// the key exists: new registrations are ordinary writes.
+// OfKey returns the class of a put to key. If overwriteOnly is true, the class applies only to a
+// put that overwrites an existing key. A put that creates the key, such as a new registration, is
+// then an ordinary write.
 func OfKey(key []byte) (c Class, overwriteOnly bool) {
 	if path, ok := bytes.CutPrefix(key, []byte("/muster/far/")); ok {
 		return ofCursor(path, 1)
@@ -68,8 +69,8 @@ func OfKey(key []byte) (c Class, overwriteOnly bool) {
 	return None, false
 }
 
-// ofCursor implements OfKey for the keys of data centre links. A path names a cursor if it consists
-// of as many segments as the depth argument says, followed by "/cursor".
+// ofCursor implements OfKey for the keys of data centre links. The argument depth is the number of
+// path segments that precede "/cursor" in the key of a cursor.
 func ofCursor(path []byte, depth int) (c Class, overwriteOnly bool) {
 	if bytes.Count(path, []byte("/")) == depth && bytes.HasSuffix(path, []byte("/cursor")) {
 		return Status, true
@@ -85,7 +86,7 @@ const leaseTag = 0x6d757374
 // LeaseID returns the nth lease ID that may be granted from the reserve.
 func LeaseID(n uint32) int64 { return leaseTag<<32 | int64(n) }
 
-// OfLease returns the class of a request that grants the lease id.
+// OfLease returns the class of a request that grants a lease with the given ID.
 func OfLease(id int64) Class {
 	if id>>32 == leaseTag {
 		return Operator

@@ -17,21 +17,24 @@ import (
 )
 
 const (
-	// maxUnverified bounds the concurrent logins of one user with unverified passwords. It is below
-	// the four attempts that a member handles at once for one user and address.
+	// maxUnverified bounds the concurrent logins of one user with unverified passwords. It is lower
+	// than a member's own limit, which is four concurrent attempts per user and address.
 	maxUnverified = 2
-	// maxWaitBehindFailures is how long a login waits in the queue while the logins ahead of it are
-	// failing. It exceeds the longest time for which a member delays a rejection.
+	// maxWaitBehindFailures is the longest time that a login waits in the queue while the logins
+	// ahead of it are failing. This limit is longer than the maximum time for which a member delays
+	// rejecting a login.
 	maxWaitBehindFailures = 6 * time.Second
 	maxVerified           = 4096
 	maxWaiting            = 4096 // per user
 )
 
-// Gate limits the logins that a proxy forwards. A member throttles logins by user and address.
-// Without the gate, one client that guesses passwords would lock the user out for all clients of
-// the proxy. A password counts as verified if it is in the proxy's configuration or the cluster has
-// accepted it. Logins with a verified password run immediately, and all others wait in a queue per
-// user. A Gate is safe for concurrent use.
+// Gate limits the logins that a proxy forwards. A member throttles logins by user and address, and
+// all clients of a proxy share one address. Without the gate, one client that guesses passwords
+// would lock the user out for all of those clients.
+//
+// A password counts as verified if it is in the proxy's configuration or the cluster has accepted
+// it. Logins with a verified password run immediately, and all others wait in a queue per user. A
+// Gate is safe for concurrent use.
 type Gate struct {
 	configured func(name, password string) bool
 	accepted   *fairshare.Table[string, struct{}] // verified passwords, keyed by Digest
@@ -94,8 +97,9 @@ func (g *Gate) Do(ctx context.Context, name, password string, login func() error
 	return err
 }
 
-// acquire waits for a slot. It gives up if the logins ahead of it are failing. It also gives up
-// shortly before the deadline of ctx, because the caller would mistake a timeout for an outage.
+// acquire waits for a slot in the user's queue. It gives up if the earlier logins in the queue are
+// failing. It also gives up shortly before the deadline of ctx, because the caller would mistake a
+// timeout for an outage.
 func (g *Gate) acquire(ctx context.Context, l *queue) error {
 	select {
 	case l.slots <- struct{}{}:
@@ -109,8 +113,9 @@ func (g *Gate) acquire(ctx context.Context, l *queue) error {
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	// Check from a timer whether the logins ahead are failing. Leaving the select below to check
-	// would lose this login's position in the queue.
+	// Use a timer callback to check whether the earlier logins in the queue are failing. If this
+	// goroutine left the select statement below to do the check, it would lose its position in the
+	// queue.
 	var check func()
 	check = func() {
 		if g.isFailing(l) {

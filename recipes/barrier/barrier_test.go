@@ -221,7 +221,8 @@ func overtaken(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(e.err, l.err)
 	}
 	leaving := make(chan error, 1)
-	// Disconnect the client at the watch that it starts after marking itself done.
+	// The client marks itself as done and then starts a watch. Disconnect the client when it sends
+	// that watch request.
 	cut.AtRequest("overtaken/\x12\x0aovertaken0\x18")
 	go func() { leaving <- l.in.Leave(t.Context()) }()
 	cut.Await()

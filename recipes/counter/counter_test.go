@@ -91,7 +91,9 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		if got, err := n.Add(t.Context(), 1); err != nil || got != i+1 {
 			t.Fatalf("got %d, %v; want %d", got, err, i+1)
 		}
-		if i%5 == 0 { // another client adds and subtracts, so that conditions fail
+		// Another client changes the counter and changes it back, so that the first client's
+		// comparisons fail.
+		if i%5 == 0 {
 			other := counter.New(recipetest.Session(t, c), "lost answers")
 			if _, err := other.Add(t.Context(), 7); err != nil {
 				t.Fatal(err)

@@ -39,9 +39,9 @@ type acquired struct {
 	verify   func(context.Context) error
 }
 
-// grant calls acquire with a session on a new lease. The lease then lasts while the client renews
-// it or stays connected. During an outage, grant retries until the time given by the request's wait
-// parameter has passed.
+// grant creates a session on a new lease and calls acquire with that session. Afterwards the lease
+// lasts as long as the client renews it or stays connected. During an outage, grant retries for as
+// long as the request's "wait" parameter allows.
 func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
 	for {
 		err := c.grantOnce(ctx, acquire)
@@ -87,8 +87,8 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 	}
 	err = c.holdWhileConnected(ctx, s, got)
 	if (c.q.Context().Err() == nil || c.stopping()) && !errors.Is(explain(err), errNotHeld) {
-		// Keep the lease: the client has not released the hold, and may need the remaining TTL to
-		// stop its work.
+		// The hold has ended although the client did not release it. Keep the lease, because the
+		// client may need the remaining TTL to stop its work.
 		s.Orphan()
 	}
 	return err
@@ -116,14 +116,16 @@ func (c *call) holdWhileConnected(ctx context.Context, s *sdk.Session, got acqui
 		if err = got.verify(ctx); err == nil {
 			err = c.events.Comment("alive")
 		} else if httpstatus.Of(err, statuses...) >= http.StatusTooManyRequests {
-			err = nil // the session expires if the store stays unreachable
+			// Ignore a transient error. If the store stays unreachable, the session expires and
+			// ends the loop.
+			err = nil
 		}
 	}
 	return err
 }
 
-// await calls try, and blocks for as long as the request's wait parameter allows. When try is
-// called with wait set to false, it must return errBusy instead of blocking.
+// await calls the function try, and lets it block for as long as the request's "wait" parameter
+// allows. If the boolean argument of try is false, try must return errBusy instead of blocking.
 func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wait bool) (T, error)) (T, error) {
 	ctx = waitqueue.WithParking(ctx)
 	deadline, limited := c.waitDeadline()

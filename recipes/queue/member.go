@@ -22,7 +22,8 @@ func (q *Queue) putPlain(ctx context.Context, b *batch) (sdk.TxnResult, error) {
 	return q.merger.txn(ctx, b.txn)
 }
 
-// ackAtMember asks the member to ack the item, and reports whether it is known to have done so.
+// ackAtMember asks the cluster member to acknowledge the item. It returns true only if the
+// acknowledgement is known to have succeeded.
 func (i *Item) ackAtMember(ctx context.Context) bool {
 	q := i.c.q
 	if q.strict || !i.ackMu.TryLock() {
@@ -40,9 +41,9 @@ func (i *Item) ackAtMember(ctx context.Context) bool {
 	return i.acked
 }
 
-// waitAtMember sends a Wait request to the member, and reports whether the member accepted it. The
-// member either claims an item at once or writes the wait slot's key. Either way, the item is
-// delivered through the slot.
+// waitAtMember asks the cluster member to wait for an item on the consumer's behalf, and reports
+// whether the member accepted the request. The member either claims an item at once or writes the
+// key of the wait slot. In both cases the item is delivered through the slot.
 //
 //nolint:contextcheck // a lost reply is resolved for as long as the consumer lasts
 func (c *Consumer) waitAtMember(ctx context.Context, slot string, lease int64) bool {
@@ -56,7 +57,8 @@ func (c *Consumer) waitAtMember(ctx context.Context, slot string, lease int64) b
 	case errors.Is(err, dispatch.ErrDeclined):
 		return false
 	case err != nil:
-		// If the consumer is already closed, Close releases the item.
+		// The reply was lost, so find out in the background whether an item was claimed. If the
+		// consumer is already closed, Close releases any such item.
 		c.spawn(func() { c.deliver(slot, c.resolveWait(slot)) })
 		return true
 	}
@@ -76,8 +78,8 @@ func (c *Consumer) claimedAt(slot string) string {
 	return c.q.key(held, c.marker, "/", accepted, slot, handed)
 }
 
-// fence returns an operation that rewrites the consumer's lease marker. After that, no member can
-// execute a wait or claim request that the consumer sent earlier.
+// fence returns an operation that rewrites the consumer's lease marker. Once the marker is
+// rewritten, members reject any wait or claim request that the consumer sent earlier.
 func (c *Consumer) fence() sdk.Op {
 	marker := c.q.key(marks, c.marker)
 	return sdk.OpTxn(sdk.Txn{
@@ -86,7 +88,8 @@ func (c *Consumer) fence() sdk.Op {
 	})
 }
 
-// resolveWait returns the item that was claimed for a wait whose reply was lost, or errRetry.
+// resolveWait finds the outcome of a Wait request whose reply was lost. It returns the item that
+// the request claimed, or errRetry.
 func (c *Consumer) resolveWait(slot string) assignment {
 	t := sdk.Txn{Then: []sdk.Op{c.fence(), sdk.OpGet(c.claimedAt(slot), sdk.WithPrefix())}}
 	r, _, err := outcome.WaitTxn(c.ctx, c.q.client, t)

@@ -22,14 +22,16 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// defaultTTL is the TTL of the lease for a call without one, as in etcd.
+// defaultTTL is the TTL of the lease that is granted for a call that names no lease, as in etcd.
 const defaultTTL = 60 * time.Second
 
-// releaseTime is how long a release continues after its client has disconnected.
+// releaseTime is how long the server keeps trying to release a key after the client has
+// disconnected.
 const releaseTime = 5 * time.Second
 
-// Register adds the lock and election services to r. The services call the client function for each
-// request, so the client need not exist when the server starts.
+// Register adds the lock and election services to r. The services obtain their SDK client by
+// calling the function client for each request, so the SDK client need not exist when the server
+// starts.
 func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client, error)) {
 	v3lockpb.RegisterLockServer(r, &lockServer{client: client})
 	v3electionpb.RegisterElectionServer(r, &electionServer{client: client})
@@ -41,7 +43,9 @@ func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client
 func enter(
 	ctx context.Context, c *sdk.Client, grants *waitqueue.Grants, name []byte, lease int64, value []byte, campaign bool,
 ) (*waitqueue.Waiter, int64, error) {
-	if lease == 0 { // no other call knows the new lease, so the key can be parked on a short lease
+	// The call gets a new lease that no other call knows. While the call waits, its key can
+	// therefore be attached to a short lease instead (see waitqueue.WithParking).
+	if lease == 0 {
 		ctx = waitqueue.WithParking(waitkey.WithPrivateSession(ctx))
 	}
 	for {

@@ -15,8 +15,8 @@ import (
 func TestChangesBeforeFirstReadAreNoticed(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
-		// pausing starts to acquire one of two permits, and blocks the first matching call until
-		// the returned function is called.
+		// The function pausing starts to acquire one of two permits. It blocks the first RPC that
+		// matches the argument call, until the test calls resume.
 		pausing := func(t *testing.T, name, call string) (_ <-chan *semaphore.Permit, resume func()) {
 			t.Helper()
 			wired, wire := recipetest.Wired(t, func(ctx context.Context, _ string) (net.Conn, error) {

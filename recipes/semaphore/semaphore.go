@@ -14,8 +14,8 @@ import (
 var (
 	// ErrBusy is returned by TryAcquire if it would have to wait.
 	ErrBusy = errors.New("semaphore: no permits left")
-	// ErrLimit reports that the limit is missing, differs from the stored one, or does not allow
-	// the request.
+	// ErrLimit reports that no limit is known, that the given limit differs from the stored one, or
+	// that the limit does not allow the requested number of permits.
 	ErrLimit = errors.New("semaphore: wrong limit")
 	// ErrNotHeld reports that the permits have been lost or released.
 	ErrNotHeld = errors.New("semaphore: permits are no longer held")
@@ -33,8 +33,9 @@ type Semaphore struct {
 	limit   int
 }
 
-// New returns the semaphore with the given name and number of permits. A limit of 0 uses the stored
-// limit. It sends no request. A trailing slash in name is ignored.
+// New returns the semaphore with the given name and number of permits. If limit is 0, the semaphore
+// uses the limit that is stored in the cluster. A trailing slash in name is ignored. New sends no
+// request.
 func New(s *sdk.Session, name string, limit int) *Semaphore {
 	name = strings.TrimSuffix(name, "/")
 	return &Semaphore{session: s, name: name, prefix: name + "/", limit: limit}
@@ -113,8 +114,8 @@ func (s *Semaphore) mayFreePermits(e sdk.Event) bool {
 type view struct {
 	limit  int
 	served bool // the waiter holds its permits
-	// next is set if the waiter is next in line: all earlier keys hold their permits, or may have
-	// got them under an earlier limit.
+	// The field next is set if the waiter is first among those still waiting. That is the case if
+	// every earlier key holds its permits, or may have got them under an earlier limit.
 	next    bool
 	last    bool   // the waiter has no successor
 	resized bool   // the limit was changed after the waiter joined
@@ -147,7 +148,8 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 			return view{}, err
 		}
 		if v.limit > window {
-			// each holder has at least one permit, so this many keys include all holders
+			// Read as many keys as there are permits. Each holder has at least one permit, so those
+			// keys include all holders.
 			window = v.limit
 			continue
 		}
@@ -155,8 +157,9 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 			return view{}, waitqueue.ErrGone
 		}
 		if ahead, ok := r.Results[3].Get.First(); ok {
-			// A waiter normally sleeps until its predecessor gets its permits and rewrites its key.
-			// A key without a lease has no owner that would rewrite it, so do not wait for that.
+			// A waiter normally sleeps until its predecessor gets its permits and signals that by
+			// rewriting its own key. If the predecessor's key has no lease, no client owns it and
+			// it will never be rewritten, so do not wait for that signal.
 			v.ahead, v.next = ahead.Key, ahead.CreateRevision < stored.ModRevision || ahead.Lease == 0
 		}
 		front := r.Results[2].Get
@@ -165,9 +168,9 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 	}
 }
 
-// serve determines whether the caller's key gets its permits, by assigning permits to the keys in
-// order of arrival. A key without a lease, such as the key that stores the limit of a nested
-// semaphore, counts as a permanent holder. Such keys cause an error only if they leave too few
+// serve determines whether the caller's key gets its permits. It assigns permits to the keys in
+// order of arrival. A key without a lease counts as a permanent holder; an example is the key that
+// stores the limit of a nested semaphore. Such keys cause an error only if they leave too few
 // permits for this request.
 func (v *view) serve(front []sdk.KV, own string, want int) error {
 	left, attainable := v.limit, v.limit
@@ -208,7 +211,8 @@ func (s *Semaphore) storeLimit(ctx context.Context) error {
 		Then: []sdk.Op{sdk.OpPut(s.name, []byte(strconv.Itoa(s.limit)))},
 	})
 	if sdk.IsTransient(err) {
-		return nil // the caller reads the limit again
+		// Ignore the error: the caller reads the limit again and finds out whether it was stored.
+		return nil
 	}
 	return err
 }
@@ -216,11 +220,15 @@ func (s *Semaphore) storeLimit(ctx context.Context) error {
 // A Permit is one or more permits that were acquired together.
 type Permit struct{ held *waitqueue.Held }
 
-// Context returns a context for the protected work, which ends when the permits can no longer be
-// relied on. Its cause is ErrReleased after Release, ErrNotHeld if the key is deleted, or
-// sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
-// expires. The context also ends if the client loses permission to read the key, but possibly not
-// until the key next changes.
+// Context returns a context for the protected work. The context ends when the permits can no longer
+// be relied on, with one of these causes:
+//
+//   - ErrReleased after Release;
+//   - ErrNotHeld if the key is deleted;
+//   - sdk.ErrSessionLost if the session's deadline passes, which happens before the lease expires.
+//
+// The context also ends if the client loses permission to read the key, but possibly not until the
+// key next changes.
 func (p *Permit) Context() context.Context { return p.held.Context() }
 
 // Token returns a token that increases in the order in which permits were requested. Its epoch is 0.
@@ -236,8 +244,8 @@ func (p *Permit) Guard() []sdk.Cmp { return p.held.Guard() }
 // ErrNotHeld or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (p *Permit) Verify(ctx context.Context) error { return p.held.Verify(ctx) }
 
-// Release ends Context and releases the permits. It waits for the key to be deleted until ctx ends,
-// or for 5 s if ctx has no deadline. Even if ctx has already ended, it waits for up to a second. An
-// unfinished deletion continues in the background until the session ends. Release may be called
-// again to get the result.
+// Release releases the permits and ends the context that Permit.Context returns. It waits for the
+// holder's key to be deleted until ctx ends, or for 5 s if ctx has no deadline. Even if ctx has
+// already ended, it waits for up to a second. An unfinished deletion continues in the background
+// until the session ends. Release may be called again to get the result.
 func (p *Permit) Release(ctx context.Context) error { return p.held.Leave(ctx) }

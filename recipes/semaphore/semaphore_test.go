@@ -75,7 +75,7 @@ func bound(t *testing.T, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "bound", 0)
 }
 
-// acquire waits in the background and sends the permit.
+// acquire acquires n permits in a goroutine, and sends the result on the returned channel.
 func acquire(ctx context.Context, t *testing.T, s *semaphore.Semaphore, n int) <-chan *semaphore.Permit {
 	out := make(chan *semaphore.Permit, 1)
 	go func() {

@@ -31,17 +31,20 @@ func (s *subscription) checkHistory() error {
 	return nil
 }
 
-// minRestoredRevision is a lower bound for the revisions after a default restore. Those revisions
-// start above 10^12, or 10^9 above the backup's revision if the leader's clock is unusable.
+// minRestoredRevision is a lower bound for the revisions after a restore with default options. Such
+// a restore normally continues at a revision above 10^12. If the leader's clock is unusable, it
+// continues at the backup's revision plus 10^9.
 const minRestoredRevision = 1_000_000_000
 
 // checkNumbering detects a restore when the subscription's position has no history ID. It returns
-// errNewHistory if the last delivered sequence number now belongs to a newer message. If the
-// message with that number was trimmed, only the revisions can suggest a restore. It then returns
-// errNewHistory if they do, unless the subscriber will be told of a gap anyway.
+// errNewHistory if the last delivered sequence number now belongs to a newer message.
 //
-// The parameters describe the tail: last is its sequence number, tailRev is its mod revision, and
-// rev is the revision at which it was read.
+// If the message with that number was trimmed, the revisions are the only evidence. When they
+// suggest a restore, checkNumbering also returns errNewHistory, unless the subscriber will be told
+// of a gap anyway.
+//
+// The parameters describe the topic's tail: last is its sequence number, tailRev is its mod
+// revision, and rev is the revision at which it was read.
 func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev int64) error {
 	if s.seq <= 0 {
 		return nil
@@ -57,8 +60,8 @@ func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev in
 		}
 		return nil
 	}
-	// The next message normally has a later revision, so that alone is no sign of a restore. Its
-	// revision must also be as high as those after a restore.
+	// The next message normally has a later revision, so a later revision alone is no sign of a
+	// restore. The revision must also be at least minRestoredRevision.
 	maybeRestored := ok && s.wasRecreated(kv.CreateRevision) && kv.CreateRevision >= minRestoredRevision
 	if s.unproven && (maybeRestored || last == s.seq && s.wasRecreated(tailRev)) {
 		return errNewHistory
@@ -66,10 +69,10 @@ func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev in
 	return nil
 }
 
-// rejoin resumes the subscription after the store was restored or replaced. Sequence numbers from
-// before and after are not comparable, so it yields a gap of unknown size and continues with the
-// messages of later revisions. If the revisions are not comparable either, it continues with the
-// oldest message.
+// rejoin resumes the subscription after the store was restored or replaced. The old and new
+// sequence numbers are not comparable, so it first reports a gap of unknown size to the subscriber.
+// It then continues with the first message whose revision is after the subscription's position. If
+// the old and new revisions are not comparable either, it continues with the oldest message.
 func (s *subscription) rejoin(ctx context.Context) error {
 	history := s.client.History()
 	r, err := outcome.Get(ctx, s.client, s.prefix+"tail")

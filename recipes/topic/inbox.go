@@ -16,11 +16,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Publishers that compete do not retry against each other. Each puts an entry under inbox/, and the
-// one that finds the inbox empty appends all entries to the log in one transaction (sequence.go).
-// The others each watch for a receipt, a key that reports the entry's outcome. Any publisher may
-// append the entries, since the transaction is conditional. A publisher that dies therefore delays
-// the others only by takeoverDelay.
+// Competing publishers use an inbox instead of retrying after conflicts. Each one puts an entry
+// under inbox/. The publisher that finds the inbox empty appends all entries to the log in one
+// transaction (see sequence.go). Each of the others watches for its receipt, a key that reports the
+// outcome of its entry. The transaction is conditional, so any publisher may safely run it. A
+// publisher that dies therefore delays the others only by takeoverDelay.
 
 const (
 	// Publications that exceed these limits do not go through the inbox.
@@ -30,14 +30,15 @@ const (
 	// crowdedTime is how long a publisher keeps using the inbox after it last saw another
 	// publisher.
 	crowdedTime = time.Second
-	// entryTTL bounds how long the entry of a publisher that has died stays in the store.
+	// entryTTL bounds how long an inbox entry stays in the store after its publisher has died.
 	entryTTL = 10 * time.Second
-	// takeoverDelay is how long a publisher waits for another publisher to move its entry to the
-	// log. After that, it moves the entry itself. It waits takeoverDelayPerEntry longer for each
-	// entry in the inbox, so that the publishers do not all take over at once.
+	// takeoverDelay is how long a publisher waits for another publisher to move its inbox entry to
+	// the log. After that, the waiting publisher moves the entry itself. The delay grows by
+	// takeoverDelayPerEntry for each entry in the inbox, so that the publishers do not all take
+	// over at once.
 	takeoverDelay         = 250 * time.Millisecond
 	takeoverDelayPerEntry = 20 * time.Millisecond
-	// withdrawTime bounds the time spent on determining an entry's outcome.
+	// withdrawTime bounds the time spent on finding out whether an inbox entry was published.
 	withdrawTime = 10 * time.Second
 )
 
@@ -135,9 +136,9 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	return 0, err
 }
 
-// awaitReceipt waits for the receipt of the entry with the given ID. It returns the sequence number
-// in the receipt, or 0 if the outcome is unknown. The parameter entries is the number of entries
-// that the inbox had after this one was put.
+// awaitReceipt waits for the receipt of the inbox entry with the given ID. It returns the sequence
+// number in the receipt, or 0 if the outcome is unknown. The last argument is the size of the
+// inbox, in entries, just after this entry was added.
 func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, entryTTL/2)
 	var watching sync.WaitGroup
@@ -185,8 +186,9 @@ func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq
 	}
 }
 
-// withdraw ensures that the entry with the given ID is not published from now on. If it was already
-// published after the given revision, withdraw returns the sequence number of its last message.
+// withdraw ensures that the entry with the given ID is not published from now on. If the entry was
+// already published after the revision given as since, withdraw returns the sequence number of the
+// entry's last message.
 func (t *Topic) withdraw(ctx context.Context, id string, since int64) (int64, error) {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
@@ -199,7 +201,8 @@ func (t *Topic) withdraw(ctx context.Context, id string, since int64) (int64, er
 	if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
 		return 0, err
 	}
-	// Write a final value to the receipt, so that the watch below knows where to stop reading.
+	// Write a final value to the entry's receipt key. The watch below reads the changes of that
+	// key, and stops when it reaches this value.
 	if lease, err = t.entryLease(ctx); err != nil {
 		return 0, err
 	}

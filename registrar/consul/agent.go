@@ -52,8 +52,8 @@ func (a *API) local(r *request) []registrar.Service {
 	return slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return s.Lapsed || s.Instance.NS != ns })
 }
 
-// readable is like local, but omits a service unless the caller may read all its keys. Each
-// function in keys returns one of those keys.
+// readable returns the services that API.local returns, except those for which the caller may not
+// read all required keys. Each function in the argument keys returns one required key of a service.
 func (a *API) readable(r *request, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
 	services := a.local(r)
 	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); !errors.Is(err, sdk.ErrPermissionDenied) {
@@ -102,8 +102,8 @@ func (r *request) decode(into any) error {
 	return nil
 }
 
-// mayChange checks that the caller has the permissions needed to write the instance to the store
-// without the agent.
+// mayChange checks that the caller may change the instance. The caller needs the same permissions
+// as for writing the instance to the store directly.
 func (a *API) mayChange(r *request, ref discovery.Ref) error {
 	if err := a.cfg.MayWrite(r.Context(), ref.InstanceKey()); err != nil {
 		return err
@@ -120,7 +120,8 @@ func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error)
 	switch {
 	case errors.Is(err, registrar.ErrForbidden):
 		return ref, statusError(http.StatusForbidden, "%v", err)
-	case errors.Is(err, registrar.ErrDuplicate): // the error would reveal that the instance exists
+	// This error reveals that the instance exists, so check the caller's permissions first.
+	case errors.Is(err, registrar.ErrDuplicate):
 		return ref, cmp.Or(a.mayChange(r, ref), badRequest("%v", err))
 	case err != nil:
 		return ref, badRequest("%v", err)
@@ -136,8 +137,9 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 	key := tableKey(ns, id)
 	own := (*a.registrations.table.Load())[key]
 	for _, s := range a.cfg.Registrar.Services() {
-		// If a service from another source took the same ID later, that must not block changes to
-		// this registration.
+		// Reject the change if a service from another source has this ID. There is one exception:
+		// if this API already holds a registration with the ID, a service with another name does
+		// not block changes to that registration.
 		if keyOf(&s) == key && s.Source != Source && (own == nil || discovery.Label(own.Service.Name) == s.Instance.Svc) {
 			return cmp.Or(a.mayChange(r, s.Instance.Ref()), errOtherSource(id, s.Source))
 		}
@@ -153,7 +155,8 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 		var ref discovery.Ref
 		for _, reg := range []*registration{old, next} {
 			if err == nil && reg != nil {
-				ref, err = a.admit(r, *reg) // may call the cluster, so no lock is held
+				// admit may call the cluster, so it must run without any lock held.
+				ref, err = a.admit(r, *reg)
 			}
 		}
 		if err == nil && next != nil {
@@ -181,8 +184,8 @@ type definitions struct {
 	checks  []string // by CheckID
 }
 
-// claim updates the authors in next, the new registration. The caller becomes the author of the
-// parts that the request defines. All other parts keep their previous authors.
+// claim sets the authors in the new registration, which is the argument next. The caller becomes
+// the author of the parts that the request defines. All other parts keep their previous authors.
 func (a *API) claim(r *request, old, next *registration, defined definitions) error {
 	user := fairshare.User(r.Context())
 	if defined.service {
@@ -195,8 +198,8 @@ func (a *API) claim(r *request, old, next *registration, defined definitions) er
 		if old != nil && !slices.Contains(defined.checks, c.CheckID) {
 			definer = cmp.Or(old.Definers[c.CheckID], old.Registrant)
 		} else if user == "" && !unchanged {
-			// The caller has no user name, so the probes could not check later whether the caller
-			// may read the alias target. Check that permission now.
+			// The caller has no user name. The check's probes therefore cannot verify later that
+			// the caller may read the target of the alias, so verify that permission now.
 			if err := aliases.Permit(r.Context(), a.cfg.MayRead, c.AliasService); err != nil {
 				return err
 			}
@@ -235,7 +238,8 @@ func reflects(i *catalog.InstanceView, reg *registration) bool {
 		(state == discovery.StateStarting || (state == discovery.StateDraining) == want.Draining)
 }
 
-// storeTimeout limits awaitStored. The registrar writes an instance's health at most once a second.
+// storeTimeout limits how long awaitStored waits. It allows for the registrar, which writes an
+// instance's health at most once a second.
 const storeTimeout = 2 * time.Second
 
 // awaitStored waits until the catalog shows a write, so that clients read their own writes as in

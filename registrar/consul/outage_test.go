@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// noticed is how long the catalog and the API take to detect the start or end of an outage.
+// noticed is the time that the catalog and the API need to detect the start or end of an outage.
 const noticed = 15 * time.Second
 
 func TestBlockedLookupsReportAnOutageAndFailAtMaxStale(t *testing.T) {
@@ -60,7 +60,7 @@ func TestKeysAreNeverServedFromBeforeAnOutage(t *testing.T) {
 	})
 }
 
-// The test cuts the connection that the catalog uses, as a member without a quorum would.
+// The test cuts the catalog's connection, to simulate a member that has lost its quorum.
 func TestAStaleReadOfKeysHasTheAgeOfTheOutage(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.do("PUT kv/a 1").is(200)
@@ -72,7 +72,8 @@ func TestAStaleReadOfKeysHasTheAgeOfTheOutage(t *testing.T) {
 		r.do("GET kv/a").is(200).current()
 		r.blocked(r.watch("kv/a?"))
 		r.pass(time.Minute)
-		// beyond MaxStale, even a stale read needs a quorum
+		// Once the outage has lasted longer than MaxStale, even a read that allows stale data needs
+		// a quorum.
 		r.do("GET kv/a?stale").is(200).current()
 	})
 }
@@ -86,7 +87,7 @@ func TestStatusNamesTheLeaderAndThePeers(t *testing.T) {
 		r.do("GET status/leader").is(200, `="localhost"`)
 		r.do("GET status/peers").is(403, "ACL not found")
 		r.do("GET kv/a").is(403, "ACL not found")
-		r.pass(noticed) // now the agent's own user is rejected too
+		r.pass(noticed) // now the agent's own credentials are rejected too
 		r.do("GET status/leader").is(500, "No cluster leader")
 	})
 }

@@ -90,8 +90,8 @@ func TestAClientThatLeavesEndsItsWait(t *testing.T) {
 	})
 }
 
-// If a parameter were missing from the cache key, its request would get the previous request's
-// body.
+// Requests that differ in one parameter must not share a cached response body. If that parameter
+// were missing from the cache key, a request would get the previous request's body.
 func TestSharedEncodingsAreNotMixedUp(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.write("inst web/a 10.0.0.1:80 node=h1 zone=z1 tags=x", "inst web/b 10.0.0.2:80 node=h2 zone=z2", "inst web.shop/c 10.0.0.3:80", "health web/b CRITICAL")

@@ -31,8 +31,9 @@ func (f *dirContents) defines(id string) bool {
 	return false
 }
 
-// noteUnloaded is called when a version of a file is rejected. It records the services that lack a
-// check as a result.
+// noteUnloaded is called when a new version of a file is rejected. If the rejected version defines
+// a check for a service, and that check is now missing, noteUnloaded records the service in
+// f.unloaded.
 func (f *dirContents) noteUnloaded(path string, refused serviceFile) {
 	if ext := strings.ToLower(filepath.Ext(path)); ext != ".json" && ext != ".hcl" {
 		return // only Consul's formats have service_id
@@ -64,8 +65,8 @@ func (f *dirContents) supplies(c consuljson.ExternalCheck) bool {
 	return false
 }
 
-// addChecks adds to s the checks that the files in paths define for it. The result has the lowest
-// trust level of all files that contributed to it.
+// addChecks adds checks to the service s. It takes them from the files listed in paths. The
+// resulting service has the lowest trust level of all files that contributed to it.
 func (f *dirContents) addChecks(s registrar.ServiceConfig, paths []string) (registrar.ServiceConfig, error) {
 	if path, ok := f.unloaded[consulID(s)]; ok {
 		return s, fmt.Errorf("service %q is not registered, because its check in %s could not be loaded: correct or remove that file", s.Name, path)
@@ -91,8 +92,8 @@ func (f *serviceFile) addChecks(s registrar.ServiceConfig) registrar.ServiceConf
 	return s
 }
 
-// strayChecks finds the service IDs that a check refers to but that no file defines. For each, it
-// returns a reason to pass to Registrar.HoldBack.
+// strayChecks finds services that a check refers to but that no file defines. It returns a map from
+// the ID of each such service to a reason, which is passed to Registrar.HoldBack.
 func (f *dirContents) strayChecks() map[string]string {
 	paths, reasons := maps.Clone(f.unloaded), map[string]string{}
 	for path, file := range f.good {

@@ -35,7 +35,7 @@ func TestWaitCountsEveryChangeOfAKey(t *testing.T) {
 			r.expect("0", "current")
 		}
 		r.put("app/6", "")
-		r.expect("7", "current") // wait.max has passed
+		r.expect("7", "current") // the delay set by Wait.Max has passed
 		r.put("app/7", "")
 		r.expect("7", "current")
 		r.expect("8", "current")
@@ -165,8 +165,8 @@ func TestTheStateOfAnEarlierReleaseOpens(t *testing.T) {
 	})
 }
 
-// Both restores begin at the same revision, so a watch could resume after the second restore
-// without noticing it.
+// The test restores the same backup twice, so the cluster restarts from the same revision both
+// times. A watch could therefore resume after the second restore without noticing that restore.
 func TestKeysFollowEachRestore(t *testing.T) {
 	inBubble(t, `{{key "db"}}`, func(r *rig) {
 		r.put("db", "saved")

@@ -19,8 +19,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// install atomically replaces the destination with data, unless the file already has that content
-// and the configured mode and owner. It calls beforeRename once the check has passed.
+// install atomically replaces the destination file with data. It does nothing if the file already
+// has that content and the configured mode and owner. It calls beforeRename after the new content
+// has passed the configured check.
 func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, beforeRename func()) (changed bool, err error) {
 	mode, uid, gid := cmp.Or(j.mode, 0o644), j.uid, j.gid
 	switch info, err := os.Lstat(j.Dest); {
@@ -54,7 +55,7 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 			if err := setOwner(f, uid, gid); err != nil {
 				return err
 			}
-			return f.Chmod(mode) // Options.Mode cannot express mode 0
+			return f.Chmod(mode) // set here, because Options.Mode cannot be 0
 		},
 		BeforeRename: func() error {
 			if checkErr = j.Check.run(ctx, j.Timeout, temp, redactor{j.parsed, read, data}); checkErr == nil {
@@ -91,8 +92,8 @@ func mayUseGroup(gid int) bool {
 	return os.Geteuid() == 0 || slices.Contains(groups, gid)
 }
 
-// run runs the command, if there is one, for the file at path. The error includes the start of the
-// command's output, without the values that the template read.
+// run runs the command, if there is one, for the file at path. If the command fails, the error
+// includes the start of its output. Values that the template read are hidden in that output.
 func (c Command) run(ctx context.Context, timeout time.Duration, path string, redact redactor) error {
 	if len(c) == 0 {
 		return nil

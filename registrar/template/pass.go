@@ -11,18 +11,19 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// pass is one rendering. It holds a context because its methods are the template's functions.
+// A pass holds the state of one rendering of a template. Its methods are the template's functions
+// and cannot take a context, so the context is stored in a field.
 type pass struct {
 	ctx      context.Context
 	w        *worker
 	snap     *catalog.Snapshot
-	heldKeys bool // the keys were read by an earlier rendering
+	heldKeys bool // whether the keys are reused from an earlier rendering
 	depth    int  // nesting depth of executeTemplate
 
 	read    map[catalog.ServiceName]bool
 	readAll bool
-	// retainable is set if some query's instances would be kept in the file after they expire; see
-	// pass.retain.
+	// retainable is set if the rendered file would keep listing the instances of some query after
+	// they have expired. See pass.retain.
 	retainable bool
 	lists      map[string][]instance
 	remote     map[string]json.RawMessage
@@ -30,10 +31,13 @@ type pass struct {
 	kept       []string
 	stale      []string
 
-	followed     bool  // some service query was answered from a usable registry
-	missing      error // the cause if a query has neither a current nor an earlier result
-	loading      bool  // a query without a result needs a replica that is not loaded yet
-	causeUnknown bool  // the reason for an instance's removal could not be read
+	// followed is set once a query for services has been answered from a usable registry.
+	followed bool
+	// missing is the error of a query that has neither a current nor an earlier result.
+	missing error
+	// loading is set if some query has no result because a remote replica has not been loaded yet.
+	loading      bool
+	causeUnknown bool // the reason for an instance's removal could not be read
 }
 
 func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {

@@ -46,9 +46,9 @@ type redactor struct {
 	output []byte
 }
 
-// secrets returns the words to hide. These are the words in the values that were read and, if any
-// values were read, the words in the rendered file. Words that appear in the template's own text
-// are not secret.
+// secrets returns the words to hide. These are the words in the values that the template read from
+// keys. If the template read any values, all words in the rendered file are hidden too. Words that
+// appear in the template's own text are never hidden.
 func (r redactor) secrets() map[string]bool {
 	words := map[string]bool{}
 	add := func(text []byte) {
@@ -111,7 +111,8 @@ func (r redactor) hideQuoted(message string) string {
 	})
 }
 
-// commandOutput returns the start of a command's output without the words that come from values.
+// commandOutput returns the start of a command's output. It hides words that come from the values
+// of keys.
 func (r redactor) commandOutput(out string) string {
 	secrets := r.secrets()
 	return word.ReplaceAllStringFunc(out[:min(len(out), 4<<10)], func(w string) string {

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// script is a Source with one key, which can be made unreachable.
+// A script is a fake Source with one key. A test can make the source unreachable.
 type script struct {
 	mu    sync.Mutex
 	away  bool
@@ -86,8 +86,8 @@ func TestFileIsServedUntilStoreIsReachable(t *testing.T) {
 	if value(first) != "old" || first.Rev() != 100 || c.Staleness() <= 0 {
 		t.Fatalf("begins with %q, stale for %v", value(first), c.Staleness())
 	}
-	// A restored store has lower revisions, so the file's data must not satisfy a Wait for a new
-	// write.
+	// Simulate a restored store, whose revision (50) is below that of the file (100). Wait must
+	// return the store's data, although the file's revision is high enough.
 	store.set(false, 50, "restored")
 	if v := wait(t, c, 50); value(v) != "restored" || v.Rev() != 50 {
 		t.Errorf("after the store is back: %q at revision %d", value(v), v.Rev())

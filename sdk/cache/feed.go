@@ -83,9 +83,11 @@ type Mirror interface {
 
 // A Rememberer is a Mirror that distinguishes data loaded from Config.File from live data.
 type Rememberer interface {
-	// Remember is called instead of Commit for the content of Config.File, which was current at the
-	// given time. It is called before Follow returns. The first listing replaces this state. If the
-	// cluster was restored or replaced meanwhile, the listing's revision is unrelated to rev.
+	// Remember is called instead of Commit for the data that is loaded from Config.File. That data
+	// was current at the given time. The call happens before Follow returns.
+	//
+	// The first listing from the store replaces this data. If the cluster was restored or replaced
+	// since the file was written, the listing's revision is unrelated to rev.
 	Remember(rev int64, at time.Time)
 }
 
@@ -114,10 +116,11 @@ type Feed struct {
 	// binding tracks which cluster the client is talking to. With Config.Source it never changes.
 	binding  *binding.Binding
 	observer HistoryObserver // nil if the mirror does not implement it
-	// keys is the mirror itself if that is a Cache. Otherwise it is a separate Cache of the keys
-	// that are saved to the file, or nil.
+	// keys is the Cache whose content is saved to the file. If the mirror is itself a Cache, keys
+	// is the mirror. Otherwise keys is a separate Cache, or nil if nothing is saved.
 	keys *Cache
-	// cluster identity of the mirror's state; used only by the run goroutine
+	// identity identifies the cluster that the mirror's state came from. Only the goroutine that
+	// executes Feed.run uses it.
 	identity binding.Identity
 
 	cancel   context.CancelFunc
@@ -125,7 +128,8 @@ type Feed struct {
 	resync   chan struct{} // requests a full listing
 	progress chan struct{} // requests a progress notification from the watch
 
-	mu struct { // written by run and ping, read by Staleness
+	// The fields in mu are written by Feed.run and Feed.ping, and read by Feed.Staleness.
+	mu struct {
 		sync.Mutex
 		freshness
 	}
@@ -226,7 +230,7 @@ func (f *Feed) setIdentity(id binding.Identity) {
 // replaced reports whether the cluster identified by id has since been restored or replaced.
 func (f *Feed) replaced(id binding.Identity) bool { return f.binding.Current().Conflicts(id) }
 
-// run lists and watches until ctx ends.
+// run loads the keys and then watches them for changes, until ctx ends.
 func (f *Feed) run(ctx context.Context, m Mirror) {
 	optional, _ := m.(Optional)
 	refused := false
@@ -286,7 +290,7 @@ func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	rev, err := f.cfg.Source.List(ctx, func(kv sdk.KV) { f.mirror.Apply(sdk.Event{Type: sdk.Put, KV: kv}) })
 	epoch := f.binding.Current()
 	if before.Replaced() != nil {
-		return nil, errReplaced // the pages may be from before and after a restore
+		return nil, errReplaced // The listing may mix pages from before and after a restore.
 	}
 	if err != nil {
 		return nil, err

@@ -48,8 +48,8 @@ func (h *Handler) authCalls(kind, name string) (calls map[string]authCall, allow
 	return nil, "", false
 }
 
-// serveAuth implements /v2/auth with the users and roles of v3. One v2 request may take several v3
-// changes; if one fails, the earlier ones stay in effect.
+// serveAuth implements /v2/auth on top of the users and roles of v3. One v2 request may need
+// several v3 changes. If one of them fails, the earlier ones stay in effect.
 func (h *Handler) serveAuth(w http.ResponseWriter, q *http.Request) {
 	kind, name, _ := strings.Cut(strings.Trim(strings.TrimPrefix(q.URL.Path, authPath), "/"), "/")
 	calls, allowed, ok := h.authCalls(kind, name)

@@ -29,9 +29,9 @@ type Config struct {
 	ClusterID uint64
 	// Status returns the member's current status.
 	Status func() Status
-	// Allow blocks until the cluster can store the v2 action (such as "set" or "update") with each
-	// change. That becomes possible shortly after the cluster's first election. If Allow is nil,
-	// writes never wait.
+	// Allow blocks until the cluster supports recording the v2 action (such as "set" or "update")
+	// of each change. A cluster gains that support shortly after its first election. If Allow is
+	// nil, writes never wait.
 	Allow func(context.Context) error
 	// Followers holds the followers' response times.
 	Followers *Followers
@@ -163,5 +163,5 @@ func (h *Handler) revokeUnused(ctx context.Context, s unusedLease) {
 // An unusedLease is a lease that is no longer needed after a request.
 type unusedLease struct {
 	lease   int64 // 0 means none
-	withKey bool  // revoke it even if a key is attached
+	withKey bool  // revoke the lease even if a key is attached
 }

@@ -44,8 +44,8 @@ type modelEvent struct {
 	prevRev     int64 // the revision of the previous value
 }
 
-// visible reports whether a v2 watcher of p receives e. If e deletes a directory above p, the
-// watcher receives e only if a key at or below p was deleted too.
+// visible reports whether a v2 watcher of the path p receives the event e. If the event deletes a
+// directory above p, the watcher receives it only if a key at or below p was deleted too.
 func (m *model) visible(e modelEvent, p string, recursive bool) bool {
 	at, below := strings.TrimSuffix(e.key, "/"), strings.TrimSuffix(p, "/")+"/"
 	return at == p || recursive && strings.HasPrefix(at, below) && !strings.Contains(at[len(below)-1:], "/_") ||
@@ -79,7 +79,8 @@ func (m *model) below(p string) []string {
 	return slices.DeleteFunc(all, func(k string) bool { return !strings.HasPrefix(k, strings.TrimSuffix(p, "/")+"/") })
 }
 
-// throughValue reports whether an ancestor of p is a value.
+// throughValue reports whether any ancestor of the path p holds a value instead of being a
+// directory.
 func (m *model) throughValue(p string) bool {
 	for p != "/" {
 		if p = path.Dir(p); m.isValue(p) {
@@ -108,8 +109,8 @@ func ofValue(key string, r record) int64 {
 	return r.modified
 }
 
-// remove deletes keys in one revision. Deleting the marker of a directory that still has keys
-// causes no event.
+// remove deletes keys in one revision. It records no event for a directory's marker key if the
+// directory still contains other keys.
 func (m *model) remove(action string, keys ...string) {
 	keys = slices.DeleteFunc(keys, func(k string) bool { _, ok := m.keys[k]; return !ok })
 	if len(keys) == 0 {
@@ -152,8 +153,8 @@ func (m *model) removeDir(action, p string) {
 	m.events = append(m.events, modelEvent{m.rev, action, p + "/", 0})
 }
 
-// preserveParent adds a marker key to the parent of p if deleting p has left the parent empty. It
-// causes no event.
+// preserveParent adds a marker key to the parent directory of p if deleting p has left that
+// directory empty. Adding the marker causes no event.
 func (m *model) preserveParent(p string) {
 	if dir := path.Dir(p); dir != "/" && !m.isDir(dir) {
 		m.keys[dir+"/"] = record{created: m.rev, modified: m.rev, v2: true}
@@ -171,8 +172,8 @@ func (m *model) advance(now time.Time) {
 	}
 }
 
-// expiresAlone reports whether a lease granted now with ttl would be the only one to expire at its
-// time. Leases that expire together share one revision.
+// expiresAlone reports whether a lease granted now with this TTL would expire at a different time
+// from all other leases. This matters because leases that expire together share one revision.
 func (m *model) expiresAlone(ttl time.Duration) bool {
 	for _, l := range m.leases {
 		if l.end.Equal(m.now.Add(ttl)) {
@@ -310,7 +311,7 @@ func (m *model) list(dir string) []string {
 	seen := map[string]bool{}
 	for _, k := range m.below(dir) {
 		at := strings.TrimSuffix(dir, "/")
-		// the last part of a directory marker is empty
+		// The key of a directory marker ends in a slash, so its last part is empty.
 		parts := strings.Split(strings.TrimPrefix(k, at+"/"), "/")
 		for i, part := range parts {
 			if part == "" || strings.HasPrefix(part, "_") {

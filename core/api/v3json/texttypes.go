@@ -21,7 +21,8 @@ type textTypes struct {
 	files protoregistry.Files // guarded by mu
 }
 
-// newMessage returns an empty message of the text type for d, or nil for Google's own types.
+// newMessage returns an empty message of the type derived from d, which has string fields in place
+// of bytes fields. It returns nil for protobuf's well-known types.
 func (t *textTypes) newMessage(d protoreflect.MessageDescriptor) (proto.Message, error) {
 	if isWellKnown(d.ParentFile()) {
 		return nil, nil //nolint:nilnil // no text type is needed
@@ -42,7 +43,8 @@ func isWellKnown(f protoreflect.FileDescriptor) bool {
 	return strings.HasPrefix(string(f.Package()), "google.") || strings.HasPrefix(string(f.Package()), "grpc.")
 }
 
-// add registers the text variant of a .proto file. It registers the file's imports first.
+// add registers a variant of a .proto file that has string fields in place of bytes fields. It
+// registers the file's imports first.
 func (t *textTypes) add(f protoreflect.FileDescriptor) error {
 	if _, err := t.files.FindFileByPath(f.Path()); !errors.Is(err, protoregistry.NotFound) {
 		return err

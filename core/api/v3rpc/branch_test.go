@@ -34,8 +34,8 @@ func txnOp(r *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}
 }
 
-// slowOps returns operations that count as a slow write if testData bytes are stored under the
-// prefix "a/".
+// slowOps returns operations that read so much data that their txn counts as a slow write. This
+// requires that testData bytes are stored under the prefix "a/".
 func slowOps(key string) []*pb.RequestOp {
 	return append(readsOfAllData(slowWork/testData+1), putOp(key, 0))
 }

@@ -24,7 +24,7 @@ func (putStream) Method() string { return pb.KV_Put_FullMethodName }
 func TestTheTapRefusesOnlyTheCallerThatIsAboveItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const put, txn = pb.KV_Put_FullMethodName, pb.KV_Txn_FullMethodName
-		// The half of the capacity that is common to all users is fully in use.
+		// Half of the capacity is shared by all users. Start with that half fully in use.
 		a := newAdmission(func() (int, int) { return 100, 200 }, nil)
 		conn := origin{Addr: access.Addr{Addr: &net.TCPAddr{}, Conn: &access.Conn{}}, refusals: new(refusals)}
 		as := func(from net.Addr, user string) context.Context {

@@ -28,8 +28,8 @@ func (m *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Ha
 	return &pb.HashResponse{Header: m.id.header(v.KV.Rev(), m.node.Term()), Hash: h}, nil
 }
 
-// HashKV returns a hash of the keys at a revision. It is equal on all members, regardless of how
-// far each has physically compacted.
+// HashKV returns a hash of the keys at a revision. The hash is the same on all members, regardless
+// of how far each member's physical compaction has progressed.
 func (m *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
 	leave, err := m.fullScanTurn(ctx)
 	if err != nil {
@@ -62,8 +62,8 @@ func (m *maintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequ
 // snapshotChunk is how much of a snapshot a message carries, as in etcd.
 const snapshotChunk = 32 << 10
 
-// snapshotBuffers is the memory that is charged for the pages and messages of a snapshot while it
-// is being sent.
+// snapshotBuffers is the amount of memory that is charged to the budget while a snapshot is being
+// sent. It covers the snapshot's pages and messages.
 const snapshotBuffers = 2 << 20
 
 // Snapshot streams the current state as an etcd database, then its SHA-256 in a separate message.

@@ -187,7 +187,9 @@ func TestWatchReplyMatchesProtobufEncoding(t *testing.T) {
 		if r.Err != nil {
 			want.CancelReason = cancelReason(r.Err)
 		}
-		want.Events = got.Events // the events are stored bytes, which the transcript test covers
+		// The events are sent as they are stored, and the transcript test checks their content.
+		// Compare only their number here.
+		want.Events = got.Events
 		if !proto.Equal(got, want) || len(got.Events) != len(r.Events) {
 			t.Errorf("got %v\nwant %v", got, want)
 		}

@@ -38,14 +38,15 @@ import (
 )
 
 // GracePeriod is how long a member waits before its first election, after it has bootstrapped a
-// cluster alone. Any former peers redial it at shorter intervals, so they connect within the
-// period.
+// cluster alone. If the member used to belong to another cluster, its former peers are still trying
+// to connect. They retry more often than once per GracePeriod, so they reach the member before the
+// election.
 const GracePeriod = 500 * time.Millisecond
 
 // A Guard detects that a member has bootstrapped a new single-member cluster although it belongs to
 // an existing cluster. Members that did not bootstrap alone have a nil Guard.
 type Guard struct {
-	New bool // nothing has been proposed yet
+	New bool // whether the log was empty at startup
 	cfg *join.Config
 }
 
@@ -83,9 +84,9 @@ func Alone(cfg *join.Config) (f *Guard, clusterID uint64, _ error) {
 }
 
 // CheckForeignPeer is called when a member of another cluster tries to connect to this member. It
-// queries that member at urls, and returns an error if a member with this member's ID has already
-// run in the other cluster. This member must then stop. The parameters self and clusterID are the
-// IDs of this member and of its cluster.
+// queries that peer at urls. If this member's ID has already been in use in the peer's cluster, it
+// returns an error, and this member must stop. The parameters self and clusterID are the IDs of
+// this member and of its own cluster.
 func (f *Guard) CheckForeignPeer(ctx context.Context, self, clusterID uint64, urls []string) error {
 	if simbug.On(simbug.FoundAgain) {
 		return nil
@@ -117,8 +118,8 @@ func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Co
 	if err := checkNeverRan(ctx, cfg, self); err != nil {
 		return nil, err
 	}
-	// The initial state must be identical on all members, but their flags may differ. The first
-	// leader proposes its settings.
+	// The initial state must be identical on all members, but their flags may differ, so leave the
+	// settings empty. The first leader later proposes its own settings.
 	state.Settings = machine.Settings{}
 	m, err := machine.New(state, members...)
 	if err != nil {
@@ -132,14 +133,18 @@ func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Co
 }
 
 // checkNeverRan returns an error if another initial member reports that this member has run before.
-// This member's directory is now empty, so it could vote twice in one term. When a cluster really
-// is new, no peer makes such a report, and most peers do not respond yet. An older cluster with
-// another token does not interfere, because it has different member IDs for the same URLs.
+// Such a member has lost its data, including its record of votes, so it could vote twice in one
+// term.
+//
+// When a cluster really is new, no peer makes such a report, and most peers do not respond yet. An
+// older cluster with another token does not interfere, because it has different member IDs for the
+// same URLs.
 func checkNeverRan(ctx context.Context, cfg *join.Config, self uint64) error {
 	if len(cfg.InitialCluster) == 1 {
 		return nil // a Guard protects a single-member cluster instead
 	}
-	// peers that are also starting must not wait for a reply from this member
+	// Reject incoming peer connections during the probe. Otherwise peers that are also starting
+	// would wait for a reply from this member.
 	defer transport.RejectConns(cfg.PeerListeners)()
 	ctx, cancel := context.WithTimeout(ctx, join.ProbeTimeout)
 	defer cancel()
@@ -152,7 +157,8 @@ func checkNeverRan(ctx context.Context, cfg *join.Config, self uint64) error {
 			return err
 		}
 	}
-	// Other errors are expected, because the peers may not have started yet.
+	// Fail only if a peer reports an earlier run. Peers that did not respond are ignored, because
+	// they may not have started yet.
 	if slices.ContainsFunc(infos, func(i join.Info) bool { return i.HasRun(self) }) {
 		return fmt.Errorf("member %s (%q): %w", membership.FormatID(self), cfg.Name, join.ErrLostData)
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Restarting the count at 1 would reuse command IDs.
+// An unreadable start counter must not be reset to 1, because the member would then reuse command
+// IDs.
 func TestUnreadableStartCounterIsAnError(t *testing.T) {
 	mem := vfs.NewMem()
 	for want := uint64(1); want <= 2; want++ {

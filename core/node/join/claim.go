@@ -48,8 +48,9 @@ func NewClaims(fs vfs.FS, dir string) *Claims { return &Claims{fs: fs, dir: dir}
 // errRemoved is returned when a host claims the ID of a removed member.
 var errRemoved = errors.New("the member with this id was removed from the cluster")
 
-// Handle records that a host claims the ID of a member that an operator has added, and returns the
-// encoded response. If another host has already claimed the ID, the claim is rejected.
+// Handle processes a host's request to take the ID of a member that an operator has added. It
+// records the claim and returns the encoded response. If another host has already claimed the ID,
+// Handle rejects the claim.
 func (c *Claims) Handle(request []byte, members []membership.Member, removed func(id uint64) bool) []byte {
 	var a Request
 	err := json.Unmarshal(request, &a)
@@ -89,9 +90,9 @@ func (c *Claims) record(id uint64, by string, members []membership.Member, remov
 		}
 		return c.fs.SyncDir(c.dir) // an earlier attempt may have ended before this sync
 	}
-	// Claims of members that have published a name or were removed are no longer needed. Delete
-	// them only when the file is full, because a power failure may revert the applied membership to
-	// an earlier state.
+	// A claim is no longer needed once its member has published a name or has been removed. Even
+	// so, delete such claims only when the file is full, because a power failure may revert the
+	// applied membership to an earlier state.
 	if len(held) >= maxClaims {
 		maps.DeleteFunc(held, func(id uint64, _ string) bool { return named[id] || removed(id) })
 	}
@@ -105,7 +106,8 @@ func (c *Claims) record(id uint64, by string, members []membership.Member, remov
 	return datadir.ReplaceFile(c.fs, c.dir, datadir.Claims, b)
 }
 
-// claim records this host's claim of id on a majority of the other voters.
+// claim asks the other voters to record that this host takes the member ID id. A majority of them
+// must record the claim.
 func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 	by, err := joinerName(cfg)
 	if err != nil {
@@ -115,7 +117,7 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 	if err != nil {
 		return err
 	}
-	voters := map[uint64]bool{} // true once the claim has been sent to the voter
+	voters := map[uint64]bool{} // maps each voter's ID to whether it was sent the claim
 	for _, m := range mostAdvanced(infos).Members {
 		if !m.IsLearner && m.ID != id {
 			voters[m.ID] = false
@@ -127,7 +129,9 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 			continue
 		}
 		voters[info.Self] = true
-		if !info.Claims { // an older release cannot record claims; count it as accepting
+		// A voter of an older release cannot record claims. Count that voter as having accepted the
+		// claim.
+		if !info.Claims {
 			recorded++
 			continue
 		}
@@ -168,8 +172,8 @@ func joinerName(cfg *Config) (string, error) {
 	return string(b), nil
 }
 
-// Joined deletes the file that holds the joiner's random name, so that the joiner counts as a new
-// host if it later loses its log.
+// Joined deletes the file that holds the random name under which this host joined the cluster. If
+// the host later loses its log, it gets a new name and counts as a new host.
 func Joined(cfg *Config) error {
 	err := cfg.FS.Remove(filepath.Join(cfg.Dir, datadir.Joiner))
 	if errors.Is(err, os.ErrNotExist) {

@@ -49,15 +49,15 @@ type prefixCopy struct {
 // An origin identifies the cluster from which the cached keys were loaded.
 type origin struct {
 	id historyid.ID
-	// ctx is the result of Proxy.history. It is canceled if the cluster is replaced, even if
-	// members send no history ID.
+	// ctx is canceled when the cluster is replaced, even if the members send no history ID. It
+	// comes from Proxy.history.
 	ctx context.Context
 }
 
 // view is an immutable snapshot of a prefix at one revision.
 type view struct {
 	rev      int64 // 0 until the prefix has been read
-	written  int64 // no key has changed after this revision
+	written  int64 // an upper bound on the revision of the last change
 	keys     *keyTree
 	origin   origin
 	outdated chan struct{} // closed when there is a newer view

@@ -66,11 +66,11 @@ type Proxy struct {
 	renewals renewalHub
 	local    *local // nil without prefixes
 
-	writing, receiving *fairshare.Gate // see writeWithBudget
+	writing, receiving *fairshare.Gate // concurrency limits of writeWithBudget
 	probing            *fairshare.Gate // see hasLargeBacklog
-	creating           *fairshare.Gate // see openFeed
-	opening            *fairshare.Gate // see renewAlone
-	sizing             *budget.Turns   // see invokeWithBudget
+	creating           *fairshare.Gate // limits concurrent calls of openFeed
+	opening            *fairshare.Gate // limits concurrent calls of renewAlone
+	sizing             *budget.Turns   // per-account limit of invokeWithBudget
 
 	forwarded, answered prometheus.Counter
 
@@ -103,8 +103,8 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p.grpc = grpc.NewServer(
 		grpc.ForceServerCodecV2(codec{}), grpc.UnknownServiceHandler(p.handle),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes), grpc.MaxHeaderListSize(64<<10), grpc.MaxConcurrentStreams(1<<14),
-		// Worker goroutines avoid growing a new stack for each call. Static flow-control windows
-		// avoid the pings that gRPC sends to size a window.
+		// Use worker goroutines, so that calls do not each have to grow a new stack. Use static
+		// flow-control windows, so that gRPC sends no pings to estimate the window size.
 		grpc.NumStreamWorkers(64), grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(1<<20),
 		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(16<<10), grpc.WaitForHandlers(true), grpcbudget.ServerPool(),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
@@ -145,7 +145,7 @@ type Status struct {
 	Watchers       int          `json:"watchers"`
 	ClusterWatches int          `json:"cluster_watches"`
 	Copies         []CopyStatus `json:"copies,omitempty"`
-	// SaveError is the error of the last attempt to save the accounts, if it failed.
+	// SaveError is set if the last attempt to save the cached accounts failed.
 	SaveError string `json:"save_error,omitempty"`
 }
 

@@ -20,12 +20,13 @@ const (
 	// maxConcurrentWrites bounds the writes in flight whose replies may contain values. For each of
 	// them, gRPC may buffer up to one flow-control window of the reply.
 	maxConcurrentWrites = 128
-	// maxConcurrentReceives bounds how many replies to such writes are received at once.
+	// maxConcurrentReceives bounds how many replies are received at once for writes whose replies
+	// may contain values.
 	maxConcurrentReceives = 2
-	// maxConcurrentSizings limits the wide transactions (those with at least manyRanges ranges)
-	// that one account may have in flight without reserved memory. A member may build a large reply
-	// to such a transaction only to report its size. That work delays the calls that have already
-	// reserved memory.
+	// maxConcurrentSizings limits how many wide transactions one account may have in flight without
+	// reserved memory. A transaction is wide if it has at least manyRanges ranges. For such a
+	// transaction, a member may build a large reply only to report the reply's size. That work
+	// delays the calls that have already reserved memory.
 	maxConcurrentSizings = 4
 	manyRanges           = 8
 )
@@ -148,8 +149,9 @@ func readsManyRanges(method string, request any) bool {
 	return n >= manyRanges
 }
 
-// writeWithBudget forwards a write. If the reply will be large, it reserves memory before the write
-// is executed, because afterwards the write can no longer be rejected for lack of memory.
+// writeWithBudget forwards a write. If the reply will be large, it reserves memory for the reply
+// before the write is executed. Once executed, the write could no longer be rejected for lack of
+// memory.
 func (p *Proxy) writeWithBudget(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	err := p.writeUnreserved(ctx, c, method, request, reply)
 	size := grpcbudget.RoomNeeded(err)
@@ -162,11 +164,13 @@ func (p *Proxy) writeWithBudget(ctx context.Context, c caller, method string, re
 	return p.invoke(ctx, c, method, request, reply)
 }
 
-// writeUnreserved sends a write without reserving memory. The member rejects the write if it
-// expects a large reply. The reply can still be large if the data has changed or the member runs an
-// older release. If the member announces the reply's size, memory is reserved before the reply is
-// received. Otherwise the call acquires the semaphore p.receiving, receives the reply, and releases
-// the semaphore only once memory is reserved.
+// writeUnreserved sends a write without reserving memory for the reply. The member rejects the
+// write if it expects a large reply. The reply can still be large if the data has changed or the
+// member runs an older release.
+//
+// If the member announces the reply's size, memory is reserved before the reply is received.
+// Otherwise the call takes a slot in p.receiving, receives the reply, and keeps the slot until
+// memory is reserved.
 func (p *Proxy) writeUnreserved(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.writing.Enter(ctx, account); err != nil {
@@ -180,7 +184,9 @@ func (p *Proxy) writeUnreserved(ctx context.Context, c caller, method string, re
 		case size > 0:
 			return c.call.reserveUntilGranted(ctx, size)
 		default:
-			hasSlot = p.receiving.Enter(ctx, account) == nil // if ctx has ended, the call fails too
+			// Enter fails only if ctx has ended. The call then fails too, so the error can be
+			// ignored here.
+			hasSlot = p.receiving.Enter(ctx, account) == nil
 		}
 		return nil
 	}
@@ -214,11 +220,12 @@ func (p *Proxy) reserveForObserver(ctx context.Context, c caller, request *raw) 
 	if errors.Is(err, errExhausted) {
 		return err
 	}
-	return nil // the stream reports any other problem
+	return nil // any other error is left for the Observe stream to report
 }
 
-// buildWithBudget builds the response to a read from the cache. A large response is discarded and
-// built again once memory is reserved for it, so that a waiting caller holds no memory.
+// buildWithBudget builds the response to a read from the cache. If the response is large,
+// buildWithBudget discards it, waits to reserve memory, and then builds it again. A caller
+// therefore holds no memory while it waits.
 func buildWithBudget(ctx context.Context, c caller, build func() *pb.RangeResponse) (*pb.RangeResponse, error) {
 	answer := build()
 	size := proto.Size(answer)

@@ -27,8 +27,8 @@ func (rawCodec) Marshal(v any) (mem.BufferSlice, error) { return v.(mem.BufferSl
 func (rawCodec) Unmarshal(mem.BufferSlice, any) error   { return nil }
 func (rawCodec) Name() string                           { return "proto" }
 
-// windowless is a client that grants no flow-control window to its streams, so that all replies
-// stay queued.
+// A windowless is a test client that grants no flow-control window to its streams, so that all
+// replies stay queued on the server.
 type windowless struct {
 	*testing.T
 	framer *http2.Framer

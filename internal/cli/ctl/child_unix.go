@@ -29,10 +29,11 @@ func newChild(cmd *exec.Cmd, terminal bool) *child {
 }
 
 // startWatchdog starts a shell that kills the command's process group if this process is killed.
-// Without it, the kernel would kill only the command. The command's descendants would keep running
-// after another client had acquired the lock that "ctl lock" held for them. The shell starts first,
-// and the command joins the shell's process group. The returned function stops the shell. If there
-// is no shell, as in a minimal container, startWatchdog does nothing.
+// Without the shell, the kernel would kill only the command itself. The command's descendants would
+// then keep running after "ctl lock" had lost its lock to another client.
+//
+// The shell starts first, and the command joins the shell's process group. The returned function
+// stops the shell. If there is no shell, as in a minimal container, startWatchdog does nothing.
 func (c *child) startWatchdog() (end func()) {
 	if !c.hasGroup {
 		return func() {}
@@ -59,8 +60,8 @@ func (c *child) signal(s syscall.Signal) {
 	_ = c.cmd.Process.Signal(s)
 }
 
-// interrupt forwards to the child the signal that this process received, which the error cause
-// records. It does nothing if the terminal has already sent SIGINT to the child.
+// interrupt forwards a signal that this process received to the child. The signal is taken from the
+// error cause. interrupt does nothing if the terminal has already sent SIGINT to the child.
 func (c *child) interrupt(cause error) {
 	s := signaled{syscall.SIGTERM}
 	errors.As(cause, &s)

@@ -31,16 +31,16 @@ func (v *invocation) runInSession(ctx context.Context, s *sdk.Session, cmd *exec
 	return v.runWhile(ctx, s, s.Context(), cmd)
 }
 
-// runWhile is like runInSession, but also stops the command when the context passed as held is
-// done, which means that the lock or similar resource was lost.
+// runWhile is like runInSession, but also stops the command when the context in the argument held
+// is done. That context ends when the lock, or a similar resource, is lost.
 func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.Context, cmd *exec.Cmd) error {
 	child := newChild(cmd, isTerminal(v.in))
 	defer child.startWatchdog()()
 	exited := make(chan error, 1)
 	started := make(chan error)
 	go func() {
-		// On Linux, the child gets its parent-death signal when the thread that started it exits,
-		// so this goroutine must keep its thread.
+		// On Linux, the child is sent its parent-death signal as soon as the thread that started it
+		// exits. Lock this goroutine to its thread, so that the thread stays alive.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()

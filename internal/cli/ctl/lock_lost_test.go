@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Exit code 2 means a failure to connect, so it would wrongly suggest that the command never ran.
+// The exit code must be 1, not 2. Code 2 means a failure to connect, so it would wrongly suggest
+// that the command never ran.
 func TestLockLostToLoginFailureExitsWith1(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := sdk.NewSession(t.Context(), membertest.Open(t).Client(t))

@@ -100,12 +100,13 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 	err = v.retryStep(ctx, "promote the new member", func() error {
 		_, err := call(ctx, v, cluster.MemberPromote, &pb.MemberPromoteRequest{ID: id})
 		if err != nil && strings.HasSuffix(message(err), "can only promote a learner member") {
-			return nil // a member started with --join promotes itself
+			return nil // already a voter: a member started with --join promotes itself
 		}
 		return err
 	})
 	if err == nil {
-		// A member can catch up before it has published its name and client URLs.
+		// A member can catch up with the log before it has published its name and client URLs, so
+		// wait for the name to appear.
 		err = v.retryStep(ctx, "confirm that the new member has started", func() error {
 			m, err := v.findMember(ctx, cluster, strconv.FormatUint(id, 16))
 			if err == nil && m.GetName() == "" {

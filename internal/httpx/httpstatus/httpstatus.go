@@ -22,9 +22,11 @@ type Rule struct {
 	Status int
 }
 
-// common holds the rules that apply to all routes. There is no rule for compacted or future
-// revisions. A route that accepts a revision from the client checks that revision itself. Any other
-// revision was chosen by the server, which chooses a new one when the client retries.
+// common holds the rules that apply to all routes.
+//
+// Errors about compacted or future revisions need no rule. If the client supplied the revision, the
+// route checks that revision itself. Otherwise the server chose the revision, and chooses a new one
+// when the client retries.
 var common = []Rule{
 	{sdk.ErrUnauthenticated, http.StatusUnauthorized},
 	{rpctypes.ErrGRPCAuthOldRevision, http.StatusUnauthorized},

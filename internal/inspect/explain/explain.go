@@ -89,8 +89,8 @@ func newBuilder(src Source) *builder {
 	}
 }
 
-// moment returns the state of the store at rev. rev must not be below s.floor, the revision at
-// which the timeline begins.
+// moment returns the state of the store at rev. The revision must not be below s.floor, where the
+// timeline begins.
 func (s *builder) moment(rev int64) *mvcc.Moment {
 	m, err := s.Store.At(rev)
 	if err != nil {
@@ -99,8 +99,8 @@ func (s *builder) moment(rev int64) *mvcc.Moment {
 	return m
 }
 
-// readJournals looks up revisions in the members' journals: those of the collected changes, and
-// those in revs.
+// readJournals looks up revisions in the members' journals. It looks up the revisions of the
+// collected changes as well as the revisions passed as arguments.
 func (s *builder) readJournals(revs ...int64) {
 	for _, c := range s.changes {
 		revs = append(revs, c.rev(), c.old.ModRevision(), c.old.CreateRevision())
@@ -124,7 +124,7 @@ func (s *builder) addBound(kind string, args ...any) {
 	s.Bounds = append(s.Bounds, phrase.New(kind, args...))
 }
 
-// how returns the kind of command that made c.
+// The method how returns the kind of command that made the change c.
 func (s *builder) how(c change) journal.How {
 	how := s.memory.Writes[c.rev()].How
 	if how == journal.Unknown && c.deleted() && c.old != nil && c.old.Lease() == 0 {
@@ -150,7 +150,7 @@ func (s *builder) expiry(c change, kind string, args ...any) Event {
 
 // finish adds the member outages and the notes about gaps, and returns the timeline.
 func (s *builder) finish() Timeline {
-	// needed besides the limit on revisions, because one revision can change any number of keys
+	// The number of events needs its own limit, because one revision can change any number of keys.
 	const maxEvents = 2000
 	if over := len(s.Events) - maxEvents; over > 0 {
 		s.floor, s.cut, s.Events = s.Events[over].Rev-1, true, s.Events[over:]
@@ -168,8 +168,8 @@ func (s *builder) finish() Timeline {
 	return s.Timeline
 }
 
-// addAbsences inserts each member outage before the first event that occurred during the outage. It
-// omits outages during which no event occurred.
+// addAbsences adds the outages of members to the timeline. Each outage is inserted before the first
+// event that occurred during it. Outages without any event are omitted.
 func (s *builder) addAbsences() {
 	for _, a := range s.memory.Absences {
 		i := slices.IndexFunc(s.Events, func(e Event) bool { return e.Rev != 0 && e.Time.After(a.From) && e.Time.Before(a.To.Add(time.Second)) })

@@ -22,8 +22,9 @@ type fault struct {
 	// lasting means that the fault stays in effect until it is ended. Other faults are
 	// instantaneous.
 	lasting bool
-	hold    time.Duration // duration; 0 means up to five seconds
-	begin   func(s *storm) (what string, end func())
+	// How long the fault stays in effect. If hold is 0, the fault lasts up to five seconds.
+	hold  time.Duration
+	begin func(s *storm) (what string, end func())
 }
 
 func nothing() {}
@@ -233,7 +234,9 @@ func (s *storm) replace() (string, func()) {
 		s.took(m.down(syscall.SIGKILL))
 	}
 	m.mu.Lock()
-	m.mu.refusal = "removed" // the removed member may exit before it is signaled
+	// Allow an exit with this reason, because the removed member may exit by itself before it is
+	// signaled.
+	m.mu.refusal = "removed"
 	m.mu.Unlock()
 	s.change("the member is removed", func(ctx context.Context) error {
 		_, err := s.admin.MemberRemove(ctx, st.Header.MemberId)

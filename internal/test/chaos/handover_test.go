@@ -18,7 +18,8 @@ func TestLeaderTransfersLeadershipOnSIGTERM(t *testing.T) {
 	l.startClients(killLoad)
 	beat := &strain{begun: l.began}
 	l.wg.Go(func() { beat.watch(l.ctx) })
-	// An overloaded machine delays everything and causes elections.
+	// busy reports whether the machine was overloaded since the given time. Overload delays
+	// everything and causes elections.
 	busy := func(from time.Duration) bool { return beat.since(from) > strained/4 }
 	for range 3 {
 		leader := c.leader()

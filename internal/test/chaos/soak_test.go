@@ -119,8 +119,8 @@ func (s *soak) flat(v *verdict, from, to time.Duration) string {
 	return fmt.Sprintf("the most of any member in the thirds of %v: %v; %v; %v", (to - from).Round(time.Second), thirds[0], thirds[1], thirds[2])
 }
 
-// atRest checks that the members' goroutine and descriptor counts return to their levels before the
-// load.
+// atRest checks that the members' numbers of goroutines and file descriptors return to the levels
+// that they had before the load started.
 func (s *soak) atRest(v *verdict, before []usage) string {
 	var parts []string
 	for i, m := range s.load.members {

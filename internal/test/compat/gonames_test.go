@@ -197,7 +197,8 @@ func signature(s *types.Signature) string {
 }
 
 // interfaceText lists all methods of an interface, because adding a method breaks existing
-// implementations. An interface with an unexported method cannot be implemented in other packages.
+// implementations. The exception is an interface with an unexported method, which other packages
+// cannot implement.
 func interfaceText(t *types.Interface) string {
 	var parts []string
 	for m := range t.Methods() {

@@ -13,7 +13,7 @@ import (
 )
 
 // compare returns the first unexpected difference between two transcripts, or "" if there is none.
-// It adds the intentional differences that it finds to the counts in excused.
+// It counts intentional differences in the map excused.
 func compare(p Program, etcd, ours transcript, excused map[string]int) string {
 	for i, step := range p.Steps {
 		a, b := etcd.answers[i].text, ours.answers[i].text
@@ -134,7 +134,9 @@ func shrink(prog Program, attempts int, fails func(Program) bool) Program {
 // simplifications returns the variants of s that have one part removed.
 func simplifications(s Step) (all []Step) {
 	if s.Mangle != 0 || s.Request == nil {
-		return nil // corrupting a smaller request would change different bytes
+		// Do not simplify a step that corrupts its request. In a smaller request, the corruption
+		// would hit different bytes.
+		return nil
 	}
 	cut := func(edit func(m protoreflect.Message)) {
 		less := s

@@ -97,7 +97,7 @@ func testWatchProgress(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) 
 	rev := put(t, cl, p+"other", "1").Header.Revision
 	deadline := within(t, waitTimeout)
 	for {
-		// A lagging member replies with its own, older revision.
+		// Request progress repeatedly, because a lagging member replies with an older revision.
 		if err := cl.RequestProgress(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -149,7 +149,9 @@ func testWatchEnds(t *testing.T, c *Cluster, cl *clientv3.Client, p string) {
 	rev := put(t, cl, p+"k", "1").Header.Revision
 	put(t, cl, p+"k", "2")
 	must[*clientv3.CompactResponse](t)(cl.Compact(within(t, waitTimeout), rev+1))
-	c.CatchUp(t) // a lagging member may still serve the revision
+	// Wait until all members have applied the compaction. A lagging member could still serve the
+	// compacted revision.
+	c.CatchUp(t)
 	r := <-cl.Watch(watchContext(t), p+"k", clientv3.WithRev(rev))
 	requireError(t, "watch from a compacted revision", r.Err(), rpctypes.ErrCompacted)
 	if r.CompactRevision != rev+1 || !r.Canceled {

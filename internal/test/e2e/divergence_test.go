@@ -87,8 +87,8 @@ func memberID(t *testing.T, c *Cluster, m *Member) string {
 }
 
 // requireStopped waits for a member to detect that its data differs from the majority's, and to
-// exit. The last argument lists all the errors that the member must have logged before its final
-// one.
+// exit. The variadic argument lists the errors that the member must have logged before its final
+// error. No other errors are allowed.
 func requireStopped(t *testing.T, m *Member, id string, before ...string) {
 	t.Helper()
 	m.wait(t, waitTimeout)

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// agentHost is an agent with all of its listeners. It can be restarted with the binary of another
-// release.
+// An agentHost runs an agent with all of its listeners enabled. The agent can be restarted with the
+// binary of another release.
 type agentHost struct {
 	dir                     string // holds agent.yaml, the data directory and rendered files
 	dns, http, consul, etcd string

@@ -201,7 +201,8 @@ func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 	}
 	for _, l := range leases.Leases {
 		info, err := admin.TimeToLive(t.Context(), l.ID, clientv3.WithAttachedKeys())
-		// This is the one-hour lease that the queue uses to deduplicate delayed puts.
+		// Revoke long-lived leases, such as the one-hour lease that the queue uses to deduplicate
+		// delayed puts.
 		if err == nil && info.GrantedTTL > int64(calmTTL.Seconds()) {
 			_, _ = admin.Revoke(t.Context(), l.ID) // the lease may have expired already
 		}

@@ -31,9 +31,9 @@ func init() {
 	}
 }
 
-// startOversizeAgent returns a target whose clients request transactions with many large ranges and
-// never read the replies. The agent may exceed its memory limit by the size of one reply to 12 such
-// ranges.
+// startOversizeAgent returns a target whose clients send transactions that read many large ranges.
+// The clients never read the replies. The target's memory limit is raised by the size of one reply
+// that contains 12 such ranges.
 func startOversizeAgent(t *testing.T) stalledTarget {
 	a, target := startStalledAgent(t)
 	target.limit, target.routes = target.limit+12*5_000_000, a.oversize
@@ -138,7 +138,7 @@ func (a *stalledAgent) add(name string, quick bool, stall func(*testing.T) io.Cl
 	a.routes = append(a.routes, stalledRoute{name: strings.TrimSpace(name), quick: quick, stall: stall})
 }
 
-// header returns the header of a request by the heavy user.
+// header returns the HTTP header for a request by the user "heavy".
 func (a *stalledAgent) header(addr string, pairs ...string) http.Header {
 	h := http.Header{"Authorization": {"heavy:secret"}}
 	if addr == a.etcd {
@@ -243,8 +243,8 @@ func (a *stalledAgent) addConsulRoutes(t *testing.T) {
 	for _, route := range a.loggedRoutes(t, "mounted Consul routes") {
 		a.addGeneric("consul", a.consul, route, 500_000)
 	}
-	// blocking returns a client that sends a Consul blocking query for the URL target. The query
-	// waits for the next change.
+	// The function blocking returns a client that sends a Consul blocking query for the given URL.
+	// The query waits for the next change.
 	blocking := func(target string) func(*testing.T) io.Closer {
 		return func(t *testing.T) io.Closer {
 			r, err := user.open(t, "GET", "/v1/kv/?keys&separator=/", a.header(a.consul), "")
@@ -290,9 +290,9 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 	for _, row := range access.Methods() {
 		method, token := row.Service+"/"+row.Name, a.heavy.token
 		if row.Name == "AuthDisable" {
-			// Call AuthDisable as an unprivileged user. The heavy user is root, so its call would
-			// succeed. Without authentication, the server could not tell the heavy user from the
-			// light user, because they share one address.
+			// Call AuthDisable as an unprivileged user. The user "heavy" is root, so its call would
+			// really disable authentication. The server could then no longer tell the test's heavy
+			// and light users apart, because they share one address.
 			token = loginGRPC(t, a.etcd, "narrow").token
 		}
 		a.add("etcd "+method+" (generic)", false, stallGRPC(a.etcd, method, token, 0, grpcMessage(t, new(emptypb.Empty)), true))
@@ -300,17 +300,17 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 	}
 }
 
-// repliesReplaced returns a function that reports whether the agent has discarded two replies that
-// stalled clients had not read, to make space for later replies.
+// repliesReplaced returns a function that reports whether the agent has discarded two unread
+// replies of stalled clients. The agent discards such replies to make space for later ones.
 func (a *stalledAgent) repliesReplaced(t *testing.T) func() bool {
 	const reclaimed = `muster_budget_reclaimed_total{part="answers"}`
 	before := a.metric(t, reclaimed)
 	return func() bool { return a.metric(t, reclaimed) >= before+2 }
 }
 
-// refusedAsTooLarge returns a check that makes the call as a normal client, which reads the reply,
-// and requires that the member rejects the call. The memory used for that call counts toward the
-// route's peak memory.
+// refusedAsTooLarge returns a check that requires the member to reject the call. The check makes
+// the call as a normal client does, and reads the reply. The memory used for that call counts
+// toward the route's peak memory.
 func (a *stalledAgent) refusedAsTooLarge(call largeCall) func(*testing.T) func() bool {
 	return func(t *testing.T) func() bool {
 		if err := a.heavy.call(t, call.method, call.request, new(emptypb.Empty)); !strings.Contains(fmt.Sprint(err), "ranges overlap") {

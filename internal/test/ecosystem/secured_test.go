@@ -15,7 +15,7 @@ import (
 // A testEndpoint is a member that serves HTTP and HTTPS on one port, with the credentials for it.
 type testEndpoint struct {
 	addr string // host:port
-	pki  string // directory from muster pki, with ca.crt, m1/server.crt and m1/server.key
+	pki  string // directory written by `muster pki`, with ca.crt, m1/server.crt and m1/server.key
 	// user and password are empty if authentication is disabled.
 	user, password string
 }

@@ -152,7 +152,7 @@ func clone(w *world) {
 	twin := w.newHost("clone"+strconv.Itoa(len(w.processes)), h.services...)
 	for _, file := range h.stateFiles() {
 		data, err := os.ReadFile(file)
-		if w.must(except(err, os.ErrNotExist)); err == nil { // temporary files come and go
+		if w.must(except(err, os.ErrNotExist)); err == nil { // a temporary file may be gone already
 			w.write(twin.name+"/data/"+filepath.Base(file), string(data))
 		}
 	}
@@ -168,9 +168,9 @@ func clone(w *world) {
 	twin.kill()
 }
 
-// foreignEndpoint adds an endpoint of another cluster, which has the same users, to an agent's
-// endpoints. It then stops the agent's own cluster. The agent must not switch to the other cluster,
-// which would grant a lock that is already held.
+// foreignEndpoint adds an endpoint of another cluster to an agent's endpoints. Both clusters have
+// the same users. It then stops the agent's own cluster. The agent must not switch to the other
+// cluster, because that cluster would grant a lock that is already held.
 func foreignEndpoint(w *world) {
 	h := pick(w, w.hosts)
 	h.endpoints = slices.Concat(w.local.endpoints(), w.foreign.endpoints())

@@ -100,8 +100,8 @@ func (h *host) serviceFile(name string) string { return h.name + "/services/" + 
 
 func (h *host) rendered(q query) string { return h.w.path(h.name + "/" + q.name + ".out") }
 
-// start starts the agent. While the agent is starting, start keeps querying it for the anchor
-// service (see doc.go), which must never be reported as absent.
+// start starts the agent. During startup it repeatedly asks the agent for the anchor service, a
+// service that never changes (see doc.go). The agent must never report that service as absent.
 func (h *host) start() {
 	h.configure(h)
 	h.process.start()

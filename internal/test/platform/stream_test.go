@@ -78,7 +78,8 @@ func (s *stream) receive(ctx context.Context, client *http.Client, url string) e
 	}
 	defer resp.Body.Close()
 	var kind string
-	staleHeader := positive(resp.Header.Get("Age")) // applies to the first event
+	// The Age header tells whether the first event of the stream is stale.
+	staleHeader := positive(resp.Header.Get("Age"))
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		switch field, value, _ := strings.Cut(lines.Text(), ": "); field {

@@ -23,7 +23,7 @@ type query struct {
 	service  string
 	dc       string // empty for the local data centre
 	failover bool   // the service fails over to the data centre "eu"
-	key      string // set instead of service
+	key      string // set if the query reads a key rather than a service
 }
 
 var (
@@ -42,14 +42,15 @@ var (
 type instance struct {
 	service, id string
 	in          *cluster
-	// host is nil for an instance that is registered over HTTP, with the address addr.
+	// host is nil for an instance that is registered over HTTP. The field addr holds the address of
+	// such an instance.
 	host    *host
 	addr    string
 	drained bool
 }
 
-// truth is the expected state that readers should return. It is never derived from the product's
-// answers.
+// The truth type holds the expected state, which the readers should return. The test never derives
+// this state from Muster's answers.
 type truth struct {
 	instances []*instance // all instances except that of the anchor service
 	anchor    *instance
@@ -107,8 +108,8 @@ func (w *world) serving(c *cluster, service string, withLockedOut bool) string {
 
 func canonical(addrs []string) string { return strings.Join(slices.Sorted(slices.Values(addrs)), " ") }
 
-// answers returns the correct answers to q. There are two while an agent is denied write access,
-// because its healthy instances may or may not have expired.
+// answers returns the correct answers to q. While an agent is denied write access there are two
+// correct answers, because the agent's healthy instances may or may not have expired.
 func (w *world) answers(q query) []string {
 	if q.key != "" {
 		return []string{w.keys[q.key]}
@@ -124,7 +125,7 @@ func (w *world) answers(q query) []string {
 	return slices.Compact(all)
 }
 
-// remember records the currently correct answers before the expected state changes.
+// remember records the answers that are correct now. Call it before the expected state changes.
 func (w *world) remember() {
 	for _, q := range queries {
 		w.recent[q] = append(w.recent[q], w.answers(q)...)
@@ -223,9 +224,9 @@ func (w *world) change() {
 	w.changeIn(w.remote)
 }
 
-// saveTruth saves the part of the expected state that a restore of the cluster undoes: keys,
-// drains, and the health of instances without an agent. The returned function reverts that part to
-// the saved values.
+// saveTruth saves the part of the expected state that a restore of the cluster rolls back. That
+// part consists of the keys, the drains, and the health of instances without an agent. The returned
+// function resets the expected state to the saved values.
 func (w *world) saveTruth(c *cluster) (revert func()) {
 	type state struct{ drained, healthy bool }
 	value, saved := w.keys[w.keyOf(c)], map[*instance]state{}

@@ -31,11 +31,13 @@ type work struct {
 	err  error
 }
 
-// Do calls try at least once, and retries until try succeeds or fails permanently, or until the
-// channel named over is closed. If ctx ends first, Do returns the context's error, but not before
-// it has waited one second. The operation then continues in the background, and a later call waits
-// for the same operation. The context passed to try is never canceled, so try must set its own
-// timeout.
+// Do calls the function try at least once. It retries until try succeeds or fails permanently, or
+// until the channel passed as over is closed. The context passed to try is never canceled, so try
+// must set its own timeout.
+//
+// If ctx ends first, Do returns the context's error, but it always waits at least one second for
+// the operation. The operation then continues in the background, and a later call of Do waits for
+// the same operation.
 func (d *Finalizer) Do(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
 	waiting, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
@@ -48,8 +50,8 @@ func (d *Finalizer) Do(ctx context.Context, over <-chan struct{}, try func(conte
 	}
 }
 
-// Detach starts the operation as Do does, but returns at once. It is for a caller that has already
-// waited until ctx ended.
+// Detach starts the operation as Do does, but returns at once. Use it if ctx has already ended and
+// the caller cannot wait any longer.
 func (d *Finalizer) Detach(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
 	d.begin(ctx, over, try)
 	return stillTrying(ctx)

@@ -11,9 +11,10 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Do calls the given function again while its outcome is unknown or the member is overloaded, until
-// ctx ends. If doubt is true, an earlier attempt may have been executed. The result may then come
-// from a duplicate request, and any error also matches sdk.ErrUnknownOutcome.
+// Do calls the given function, and retries until ctx ends for as long as the call's outcome is
+// unknown or the member is overloaded. If the result doubt is true, an earlier attempt may have
+// been executed. In that case r may be the response to a duplicate request, and any error also
+// matches sdk.ErrUnknownOutcome.
 func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, err error) {
 	backoff := newBackoff(10 * time.Millisecond)
 	for {
@@ -37,9 +38,9 @@ func uncertain(doubt bool, err error) error {
 	return fmt.Errorf("%w: then %w", sdk.ErrUnknownOutcome, err)
 }
 
-// Txn runs a transaction with the retries of [Do]. If doubt is true, the comparisons may have
-// failed because an earlier attempt succeeded, so the caller must not conclude that nothing was
-// written.
+// Txn runs a transaction and retries it as [Do] does. If the result doubt is true, an earlier
+// attempt may have succeeded and caused the comparisons of a later attempt to fail. The caller must
+// then not conclude that nothing was written.
 func Txn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
 	return Do(ctx, func() (sdk.TxnResult, error) { return c.Txn(ctx, t) })
 }

@@ -10,16 +10,18 @@ import (
 // Per-user limits of a backlog.
 const (
 	maxBacklogBytes = 8 << 20
-	// maxSweeps is the number of marks that are handled at once. Their requests share commits.
+	// maxSweeps limits how many marks are processed concurrently. Concurrent requests can be
+	// committed together.
 	maxSweeps = 64
-	// markOverhead estimates the memory of a queued mark beyond its strings.
+	// markOverhead estimates the memory that a queued mark uses in addition to its strings, in
+	// bytes.
 	markOverhead = 128
 )
 
-// backlog queues deleted marks (see [waitkey.MarksPrefix]), so that the waiter keys they refer to
-// can be removed. Each user has a separate, bounded queue, so that one user cannot delay another or
-// use unbounded memory. If a mark does not fit, it is dropped, and the waiter's key stays until its
-// lease ends.
+// A backlog queues the marks (see [waitkey.MarksPrefix]) that have been deleted, so that the waiter
+// key that each mark refers to can be removed. Each user has a separate, bounded queue, so that one
+// user cannot delay another or use unbounded memory. If a mark does not fit in the queue, it is
+// dropped, and the waiter's key stays until its lease ends.
 type backlog struct {
 	handle  func(waitkey.Mark)
 	workers sync.WaitGroup
@@ -69,7 +71,8 @@ func (b *backlog) add(m waitkey.Mark) {
 	}
 }
 
-// next removes a user's oldest mark. If there is none, the calling worker must end.
+// next removes and returns the user's oldest mark. If there is none, next counts the calling worker
+// as finished, and the worker must exit.
 func (b *backlog) next(user string) (m waitkey.Mark, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -25,7 +25,8 @@ func TestBacklogIsBoundedPerUser(t *testing.T) {
 		mark := waitkey.Mark{Key: strings.Repeat("x", waitkey.MaxMarked), Name: waitkey.Signature("h", "flood")}
 		fit := int64(maxBacklogBytes / markSize(mark))
 		for mark.Revision = range 2 * fit {
-			for _, name := range []string{"a", "b"} { // marks of one key are handled together
+			// Marks of the same key are processed as one group.
+			for _, name := range []string{"a", "b"} {
 				b.add(waitkey.Mark{Key: mark.Key, Revision: mark.Revision, Name: fmt.Sprint(name, mark.Name)})
 			}
 			synctest.Wait()

@@ -12,10 +12,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// retryDelay is the delay between attempts, each of which needs a new session.
+// retryDelay is the delay between two attempts to run a Task. Each attempt needs a new session.
 const retryDelay = 100 * time.Millisecond
 
-// Task is a function that runs while a key is held, on a session of its own.
+// A Task describes a function to run while a key is held. The task opens its own session for the
+// key.
 type Task struct {
 	Client   *sdk.Client
 	ErrorSet ErrorSet
@@ -23,14 +24,16 @@ type Task struct {
 	TTL      time.Duration // TTL of the session; zero means the SDK's default
 	// Acquire waits until the key is held.
 	Acquire func(context.Context, *sdk.Session) (*Held, error)
-	// Work is called with a context that ends when the caller's context does or the key is lost.
+	// Work is called with a context that ends when the caller's context ends or when the key is
+	// lost.
 	Work func(context.Context, *Held) error
 }
 
-// Run acquires the key, calls Work once and releases the key, even if Work panics. It starts over
-// with a new session if the session or the key is lost while waiting. The result err is Work's
-// error, or the reason why Work was not called. The result lost is non-nil if the key was lost
-// during Work.
+// Run acquires the key, calls Work once and releases the key, even if Work panics. If the session
+// or the key is lost during the wait, Run starts over with a new session.
+//
+// It returns two errors. The first, lost, is non-nil if the key was lost during Work. The second,
+// err, is Work's error, or the reason why Work was not called.
 func (t Task) Run(ctx context.Context) (lost, err error) {
 	for {
 		var started bool
@@ -92,10 +95,11 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 	return true, h.release(ctx), err
 }
 
-// release deletes the key, and returns an error if the key was already gone. The watch on a held
-// key may not have reported that deletion, because the watch starts late and may lag. release makes
-// one attempt, because a retry could not tell which request deleted the key. If the attempt fails,
-// the key is deleted when the session ends.
+// release deletes the key, and returns an error if the key was already gone. The holder may not
+// know of such a loss yet, because the watch on a held key starts late and may lag.
+//
+// It makes only one attempt, because a retry could not tell whether the first attempt or someone
+// else had deleted the key. If the attempt fails, the key is deleted when the session ends.
 func (h *Held) release(ctx context.Context) error {
 	h.End()
 	defer h.waiter.awaitRevocation()
@@ -109,8 +113,9 @@ func (h *Held) release(ctx context.Context) error {
 	return nil
 }
 
-// workContext ends when the key is lost. Like a session's context, it checks the clock in Err, so a
-// process that was suspended sees the loss before any timer fires.
+// A workContext is a context that ends when the key is lost. Its Err method checks the clock, as
+// that of a session's context does. A process that was suspended therefore sees the loss before any
+// timer fires.
 type workContext struct {
 	context.Context
 	cancel context.CancelCauseFunc

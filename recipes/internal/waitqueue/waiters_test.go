@@ -22,14 +22,15 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// expiry is the maximum time until a key on a short lease is deleted.
+// expiry is the longest time that it takes for a key to be deleted after renewals of its short
+// lease (see waitqueue.ParkTTL) have stopped.
 const expiry = waitqueue.ParkTTL + 3*time.Second
 
 func longSession(t *testing.T, c *sdk.Client) *sdk.Session {
 	return recipetest.Session(t, c, sdk.WithTTL(time.Hour))
 }
 
-// cuttable opens a client and returns a function that connects or disconnects it.
+// cuttable opens a client. It also returns a function that connects or disconnects that client.
 func cuttable(t *testing.T, m *membertest.Member) (*sdk.Client, func(connected bool)) {
 	network := new(membertest.Network)
 	network.Set("m:1", m)
@@ -198,8 +199,8 @@ func TestADenialNamesTheGrantOnTheName(t *testing.T) {
 	})
 }
 
-// borrowed returns the configuration of a server that uses c to wait on behalf of the lease's
-// owner.
+// borrowed returns a waiter configuration like that of a server that waits on behalf of a remote
+// client. It uses the client c, and a lease that belongs to the remote client.
 func borrowed(t *testing.T, c *sdk.Client, lease int64) waitqueue.Config {
 	s := must(sdk.NewSession(t.Context(), c, sdk.WithSessionLease(lease)))(t)
 	t.Cleanup(s.Orphan)
@@ -247,7 +248,9 @@ func TestTheKeyOfADeadServerIsSweptOnlyWhileItWaits(t *testing.T) {
 					want = 2
 					retry := enterLater(t.Context(), borrowed(t, c, lease))
 					defer func() { <-retry }()
-				case "release": // etcd's mutex may now hold the key without having written it
+				// Once the holder's key is deleted, a client of etcd's mutex may hold the lock
+				// through a key that it did not write itself.
+				case "release":
 					must(c.Delete(t.Context(), holder.Key))(t)
 				}
 				<-time.After(expiry)
@@ -274,7 +277,9 @@ func TestADelayedWithdrawalSparesAKeyThatBecameFirst(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		call := enterLater(ctx, borrowed(t, frozen, longSession(t, c).Lease()))
 		wire.At("Txn", recipetest.Pass, recipetest.Before(func() {
-			_ = holder.Leave(t.Context()) // etcd's mutex adopts the key without a write
+			// When the holder leaves, a client of etcd's mutex can acquire the lock through the
+			// waiter's key, without writing that key.
+			_ = holder.Leave(t.Context())
 			<-time.After(2 * time.Second)
 		}))
 		cancel()

@@ -1,4 +1,5 @@
-// Package aliases determines which permissions are needed to follow the target of an alias check.
+// Package aliases determines which permissions a user needs to read the health of an alias check's
+// target.
 package aliases
 
 import (
@@ -8,7 +9,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// Service returns the service that a target names in the registry. The result has no ID.
+// Service returns the registry service that the target of an alias check refers to. The ID field of
+// the result is empty.
 func Service(target string) discovery.Ref {
 	name, _, _ := strings.Cut(strings.ToLower(target), "/")
 	ns, svc, err := discovery.ParseService(name)
@@ -18,9 +20,9 @@ func Service(target string) discovery.Ref {
 	return discovery.Ref{NS: ns, Svc: svc}
 }
 
-// Permit returns nil if target is empty or the caller in ctx may read the service that target
-// names. It is used when the user who registers a check is unknown, because the check's probes then
-// cannot verify permissions later.
+// Permit checks that the caller in ctx may read the service that an alias check targets. It returns
+// nil if target is empty. Use it when the user who registers the check is unknown, because the
+// check's probes then cannot verify permissions later.
 func Permit(ctx context.Context, mayRead func(context.Context, string) error, target string) error {
 	if target == "" {
 		return nil

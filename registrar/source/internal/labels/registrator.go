@@ -99,15 +99,15 @@ func translate(attrs map[string]string) map[string]string {
 		keys["check.http"] = attrs["check_https"]
 		keys["check.tls.skip_verify"] = cmp.Or(attrs["check_tls_skip_verify"], "false")
 	}
-	// If this port has a ttl check or no check, drop the check settings that do not apply to it.
-	// They may have been given for all ports.
+	// Check settings may have been given for all ports. If this port has only a TTL check, or no
+	// check at all, drop the settings that do not apply to it.
 	if keys["check.http"]+keys["check.tcp"]+keys["check.grpc"]+keys["check.exec"] == "" {
 		ttl := keys["check.ttl"] != ""
 		maps.DeleteFunc(keys, func(key, _ string) bool {
 			return strings.HasPrefix(key, "check.") && !(ttl && (key == "check.ttl" || key == "check.initial"))
 		})
-		// Report an unknown kind of check as an unknown key, so that the service is not registered
-		// without its check.
+		// If the kind of check is unknown, pass the variable on as an unknown key. The service is
+		// then rejected, instead of being registered without its check.
 		for name := range attrs {
 			if _, known := attributes[name]; !ttl && !known && strings.HasPrefix(name, "check_") {
 				keys[cmp.Or(attrs[unknownCheck], "SERVICE_"+strings.ToUpper(name))] = ""

@@ -59,15 +59,21 @@ type Check struct {
 	// ID is a DNS label that names the check within its instance. It defaults to the kind.
 	ID   string
 	Kind CheckKind
-	// Target is a URL (http), host:port (tcp, udp), host:port[/service] (grpc), a container, or a
-	// service (alias).
+	// Target says what the check probes. Its form depends on Kind:
+	//
+	//   - http: a URL
+	//   - tcp and udp: host:port
+	//   - grpc: host:port[/service]
+	//   - container: a container
+	//   - alias: a service
 	Target string
 	// TTL is how long a report to a CheckTTL stays valid.
 	TTL time.Duration
-	// Interval is the time between the starts of two probes. Timeout limits one probe.
+	// Interval is the time from the start of one probe to the start of the next. Timeout is the
+	// time limit for one probe.
 	Interval, Timeout time.Duration
-	// Rise and Fall are the numbers of consecutive results needed to improve and to worsen the
-	// status.
+	// Rise is the number of consecutive better results that are needed to improve the status. Fall
+	// is the number of consecutive worse results that are needed to worsen it.
 	Rise, Fall int
 	// Damp delays the recovery of a flapping check. A check that turned critical three times in ten
 	// minutes must stay healthy for this long before it counts as healthy again.
@@ -75,9 +81,9 @@ type Check struct {
 	// Initial is the status before the first result. Anything but passing and warning means
 	// critical.
 	Initial Status
-	// Confined restricts an untrusted check. It forbids commands, redirects to another address, and
-	// link-local addresses, where cloud providers serve credentials. It also omits response bodies
-	// from the output.
+	// Confined restricts an untrusted check. Such a check may not run commands or follow redirects
+	// to another address. It may not connect to link-local addresses, where cloud providers serve
+	// credentials. Its output does not include response bodies.
 	Confined bool
 	// Options holds the settings specific to Kind. It may be nil.
 	Options *CheckOptions

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// Defaults that Normalize fills in; weight and priority follow SkyDNS (SRV weight 100, priority
-// 10).
+// The defaults that Normalize fills in. The SRV weight (100) and priority (10) are the same as in
+// SkyDNS.
 const (
 	DefaultNamespace = "default"
 	DefaultProto     = "tcp"
@@ -23,7 +23,7 @@ const (
 // means up, so a hand-written record with only an endpoint gets traffic.
 type State uint8
 
-// The states, numbered like the enum of the planned binary format.
+// The lifecycle states of an instance. Their numbers match the enum in the planned binary format.
 const (
 	StateUnset State = iota
 	StateStarting
@@ -43,8 +43,8 @@ func (s State) String() string {
 	return fmt.Sprintf("STATE_%d", uint8(s))
 }
 
-// An Endpoint is one address and port on which an instance listens. An instance may have several,
-// so that each port does not need its own service.
+// An Endpoint is one address and port on which an instance listens. An instance may have several
+// endpoints, so there is no need to define a separate service for each port.
 type Endpoint struct {
 	// Name is a DNS label such as "http", used as _name in SRV queries. It may be empty if the
 	// instance has only one endpoint.
@@ -112,10 +112,10 @@ type Instance struct {
 	Meta map[string]string
 	// Endpoints lists the addresses on which the instance listens.
 	Endpoints []Endpoint
-	// TaggedAddrs are other addresses of the instance by name, such as "wan".
+	// TaggedAddrs holds additional addresses of the instance, keyed by a name such as "wan".
 	TaggedAddrs map[string]string
-	// Weight is the SRV weight while passing, WarnWeight while warning, Priority the SRV priority
-	// (lower is tried first).
+	// Weight is the SRV weight while the instance is passing. WarnWeight is the SRV weight while
+	// its status is warning. Priority is the SRV priority; clients try lower values first.
 	Weight, WarnWeight, Priority uint32
 	// Zero records which of Weight, WarnWeight and Priority are explicitly 0. A value of 0 that is
 	// not recorded here selects the default.
@@ -133,8 +133,8 @@ type Instance struct {
 	Epoch uint64
 	// Hostname is the host name of the machine or container. It is informational.
 	Hostname string
-	// OriginalName and OriginalID are the service name and ID that the user gave, if Svc and ID
-	// were derived from them. See Label and LocalID.
+	// OriginalName and OriginalID are the service name and the ID as the user gave them. They are
+	// set only if Svc and ID had to be derived from them; see Label and LocalID.
 	OriginalName, OriginalID string
 	// Source says where the agent found the instance's definition, such as "docker". It is empty
 	// for the configuration file.
@@ -147,11 +147,12 @@ type Instance struct {
 	// otherwise. It is not stored.
 	DC string
 
-	unknown    string
-	newerState string // the raw JSON of a State unknown to this release
+	unknown string
+	// newerState holds the raw JSON value of State if this release does not recognize that value.
+	newerState string
 }
 
-// Zeros distinguishes numbers that are explicitly 0 from omitted ones.
+// Zeros records which numeric fields of an instance are explicitly set to 0, as opposed to omitted.
 type Zeros struct{ Weight, WarnWeight, Priority bool }
 
 // Ref returns the instance's name.
@@ -199,7 +200,7 @@ func (i *Instance) WeightAt(e *Endpoint, st Status) uint32 {
 	return w
 }
 
-// PriorityOrDefault returns the SRV priority with the default applied.
+// PriorityOrDefault returns the SRV priority, or DefaultPriority if none is set.
 func (i *Instance) PriorityOrDefault() uint32 {
 	if i.Priority == 0 && !i.Zero.Priority {
 		return DefaultPriority

@@ -15,16 +15,17 @@ import (
 // errors wrap it.
 var ErrUndecodable = errors.New("undecodable value")
 
-// The decoder walks JSON that encoding/json has already validated, so it only has to find where
-// values end. Strings are slices of a single copy of the input, which keeps allocations low when a
-// catalog decodes 100,000 records at startup. Unknown fields are kept as text, in order, for
-// re-encoding.
+// The decoder reads JSON that encoding/json has already validated, so it only has to find where
+// values end. Decoded strings are slices of a single copy of the input. This keeps allocations low
+// when a catalog decodes 100,000 records at startup. Unknown fields are kept as text, in order, so
+// that they can be encoded again.
 //
-// In BenchmarkDecodeInstance, unmarshaling into a struct with encoding/json takes six times as long
-// and 29 allocations instead of 5; preserving unknown fields makes that ten times and 88.
+// For comparison, in BenchmarkDecodeInstance this decoder makes 5 allocations. Unmarshaling into a
+// struct with encoding/json makes 29 and takes six times as long. If it must also preserve unknown
+// fields, it makes 88 and takes ten times as long.
 
 // eachMember calls fn for each member of the object s, which must be valid JSON. Like protojson, it
-// treats null members as absent.
+// skips members whose value is null.
 func eachMember(s string, fn func(key, val string) error) error {
 	s = skipSpace(s)
 	if s == "" || s[0] != '{' {
@@ -37,7 +38,7 @@ func eachMember(s string, fn func(key, val string) error) error {
 			return err
 		}
 		s = skipSpace(s[n:])
-		s = skipSpace(s[1:]) // the colon
+		s = skipSpace(s[1:]) // skip the colon
 		n = valueLen(s)
 		if val := s[:n]; val != "null" {
 			if err := fn(key, val); err != nil {
@@ -197,8 +198,9 @@ func parseFloat(v string) (float64, error) {
 	return f, nil
 }
 
-// parseEnum parses an enum name or number. For an unknown value it returns the argument newer
-// instead of an error, because the rest of the record is still usable.
+// parseEnum parses an enum value given as a name or a number. An unknown value is not an error,
+// because the rest of the record is still usable. In that case, parseEnum returns its last
+// argument.
 func parseEnum(v string, names []string, newer uint8) (uint8, error) {
 	if v[0] == '"' {
 		s, err := parseString(v)

@@ -11,15 +11,17 @@ import (
 // the defaults.
 type Service struct {
 	NS, Name string
-	// DNSTTL is the TTL of DNS answers in seconds; 0 takes the server's default (5).
+	// DNSTTL is the TTL of DNS answers, in seconds. If it is 0, the server's default of 5 is used.
 	DNSTTL uint32
-	// ProtectThreshold is a fraction from 0 to 1. While the healthy fraction of the instances is at
-	// or below it, critical instances get traffic too, because widespread failures often indicate a
-	// faulty check. They are still reported as critical. 0 disables this.
+	// ProtectThreshold is a fraction from 0 to 1. While the fraction of healthy instances is at or
+	// below this threshold, critical instances get traffic too, because widespread failures often
+	// indicate a faulty check. Those instances are still reported as critical. A threshold of 0
+	// disables this behavior.
 	ProtectThreshold float64
 	// LBPolicy is the load-balancing policy, one of LBPolicies. If empty, clients choose their own.
 	LBPolicy string
-	// Affinity names the value that the ring and maglev policies hash, such as a request header.
+	// Affinity names the input that the "ring" and "maglev" policies hash to choose an instance,
+	// such as a request header.
 	Affinity string
 	// ExternalName is an external host name, without a trailing dot, that DNS returns as the
 	// service's CNAME.
@@ -58,15 +60,20 @@ const (
 	EmptyAnswerNXDomain = "nxdomain"
 )
 
-// LBPolicies are the values of Service.LBPolicy. They stand for the faster of two random instances
-// ("power of two choices"), round robin, weighted round robin, least requests, two kinds of
-// consistent hashing, and random.
+// LBPolicies lists the valid values of Service.LBPolicy:
+//
+//   - "p2c": the faster of two random instances ("power of two choices")
+//   - "rr" and "wrr": round robin and weighted round robin
+//   - "least": the instance with the fewest requests
+//   - "ring" and "maglev": two kinds of consistent hashing
+//   - "random": a random instance
 var LBPolicies = []string{"p2c", "rr", "wrr", "least", "ring", "maglev", "random"}
 
-// MaxAliases bounds Service.Aliases.
+// MaxAliases is the maximum number of entries in Service.Aliases.
 const MaxAliases = 16
 
-// KeepUnknown copies the unknown fields of old into s, unless s has its own.
+// KeepUnknown copies the unrecognized fields of the service old into s. It does nothing if s
+// already has unrecognized fields.
 func (s *Service) KeepUnknown(old *Service) {
 	s.unknown = cmp.Or(s.unknown, old.unknown)
 }
@@ -105,7 +112,7 @@ func (s *Service) Validate() error {
 	return p.err()
 }
 
-// maxFailover bounds Service.Failover.
+// maxFailover is the maximum number of entries in Service.Failover.
 const maxFailover = 16
 
 func (p *problems) failover(s *Service) {
@@ -133,8 +140,8 @@ func ParseDC(s string) (string, error) {
 	return s, p.err()
 }
 
-// dc validates a data centre name. In Consul-style DNS names the data centre is directly below the
-// zone, so a few more labels are reserved than for other names.
+// dc validates a data centre name. It rejects a few more reserved labels than the other name checks
+// do, because Consul-style DNS names put the data centre directly below the zone.
 func (p *problems) dc(field, v string) {
 	if v == "service" || v == "dns" || v == "dns-version" {
 		p.add(field, fmt.Sprintf("%q is a reserved word in DNS names", v), "choose another name")
@@ -149,7 +156,8 @@ func (p *problems) oneOf(field, v string, known ...string) {
 	}
 }
 
-// alias validates a name relative to the zone. It must not end in a reserved label.
+// alias validates a service alias, which is a DNS name relative to the zone. The alias must not end
+// in a reserved label.
 func (p *problems) alias(field, v string) {
 	labels := strings.Split(v, ".")
 	if len(v) > MaxFQDN/2 {

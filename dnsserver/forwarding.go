@@ -54,8 +54,8 @@ func (r *responder) serveExternal(out []byte) int {
 	return 0
 }
 
-// completeUpstream handles a local answer e that needs the records of an external name, such as a
-// CNAME target. It prepares a query for that name to the upstream resolvers.
+// completeUpstream handles a local answer e that must be completed with the records of an external
+// name, such as a CNAME target. It prepares a query that asks the upstream resolvers for that name.
 func (r *responder) completeUpstream(out []byte, e *entry) int {
 	if e.an == 0 {
 		return r.serveExternal(out)
@@ -73,7 +73,8 @@ func (r *responder) completeUpstream(out []byte, e *entry) int {
 	return 0
 }
 
-// prepareForward sets r.forwarded. It copies the query, because the receive buffer is reused.
+// prepareForward stores the query to forward in r.forwarded. It copies the query's bytes, because
+// the receive buffer is reused.
 func (r *responder) prepareForward(question forward.Question, partial []byte) {
 	e := &forwardedQuery{q: r.q, question: question, tcp: r.tcp, counters: r.counters, partial: slices.Clone(partial)}
 	e.q.msg = slices.Clone(r.q.msg)
@@ -105,8 +106,8 @@ func (e *forwardedQuery) reply(upstream *forward.Reply) []byte {
 func (q *query) relay(out []byte, upstream *forward.Reply, now time.Time, limit int) int {
 	clear(out[:answer.HeaderSize])
 	copy(out, q.msg[:2])
-	out[2] = 0x80 | q.msg[2]&0x01                  // QR; RD copied from the query
-	out[3] = 0x80 | q.msg[3]&0x10 | upstream.Rcode // RA; CD copied from the query
+	out[2] = 0x80 | q.msg[2]&0x01                  // set the QR bit; copy the query's RD bit
+	out[3] = 0x80 | q.msg[3]&0x10 | upstream.Rcode // set the RA bit; copy the query's CD bit
 	if upstream.Authentic && q.do {
 		out[3] |= 0x20
 	}
@@ -137,7 +138,8 @@ func (q *query) relay(out []byte, upstream *forward.Reply, now time.Time, limit 
 	return off
 }
 
-// join writes the local CNAMEs followed by the upstream's records, and returns the length.
+// join writes a reply that contains the local CNAME records followed by the upstream's records. It
+// returns the length of the reply.
 func (e *forwardedQuery) join(out []byte, upstream *forward.Reply) int {
 	n := copy(out, e.partial)
 	var ours, rest dns.Msg

@@ -73,7 +73,8 @@ func TestExternalNamesAreForwarded(t *testing.T) {
 	s := open(t, Config{Source: sourceOf(snap), Listen: ":0", Forward: []netip.AddrPort{resolver(t)}})
 	for _, network := range []string{"udp", "tcp"} {
 		t.Run(network, func(t *testing.T) {
-			// Use an address other than the system's default source address.
+			// Send the query to 127.0.0.2. The reply must then come from that address, and not from
+			// the system's default source address.
 			conn, err := net.Dial(network, netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), s.Addr().Port()).String())
 			if err != nil {
 				t.Fatal(err)
@@ -132,7 +133,8 @@ func TestForwardingGoroutinesAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i%500 == 499 {
-			// Wait for the server, so that it has read every packet that the kernel did not drop.
+			// Wait for the answer to a new query. By then, the server has read every earlier packet
+			// that the kernel did not drop.
 			c := dial(t, "udp", s)
 			if m := exchange(t, c, packed(t, web, dns.TypeA)); len(m.Answer) != 3 {
 				t.Fatalf("local names are not answered under load: %v", m)

@@ -84,7 +84,8 @@ func TestTCPQueriesArePipelined(t *testing.T) {
 		all = binary.BigEndian.AppendUint16(all, uint16(len(b)))
 		all = append(all, b...)
 	}
-	// Send all queries before reading any answer, in two writes that split one query.
+	// Send all queries before reading any answer. Use two writes, so that one query is split
+	// between them.
 	go func() {
 		_, _ = c.Conn.Write(all[:1001])
 		_, _ = c.Conn.Write(all[1001:])
@@ -153,7 +154,7 @@ func TestPortInUseErrorHasRemedy(t *testing.T) {
 	if !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "listen on another address") {
 		t.Errorf("got %v", err)
 	}
-	// Only the UDP port is in use.
+	// Open must also fail if only the UDP port is in use.
 	pc, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -45,8 +45,9 @@ func (s storedNames) set(name, rrtype string, values ...string) {
 	}
 }
 
-// want checks the sorted data of the answer and glue records or, for a negative answer, the
-// response code and the SOA's owner.
+// The method want sends a DNS question and compares the reply with the expected text. For a
+// positive answer, it compares the sorted data of the answer and glue records. For a negative
+// answer, it compares the response code and the owner name of the SOA record.
 func (s storedNames) want(question, want string) {
 	s.Helper()
 	synctest.Wait()

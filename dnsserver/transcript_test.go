@@ -16,8 +16,9 @@ import (
 	watched "github.com/musterhq/muster/sdk/cache"
 )
 
-// In the transcript, the step "TYPE NAME…" queries the responder and prints whether the answer was
-// built or cached. The step "away 5s" makes the store appear to have been unreachable for 5s.
+// The transcript has two special kinds of step. The step "TYPE NAME…" queries the responder and
+// prints whether the answer was newly built or came from the cache. The step "away 5s" simulates a
+// store that has been unreachable for 5 s.
 func TestCacheAgeingTranscript(t *testing.T) {
 	golden.Play(t, "testdata/ageing.txt", func(t *testing.T) func(string) string {
 		store, src := membertest.Open(t).Client(t), &fakeSource{}

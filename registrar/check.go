@@ -32,7 +32,8 @@ type CheckConfig struct {
 	Rise     int           `yaml:"rise"`
 	Fall     int           `yaml:"fall"`
 
-	// UDP and GRPC have the same syntax as TCP. GRPC may end in /SERVICE.
+	// The fields UDP and GRPC have the same syntax as the field TCP. GRPC may also end in
+	// "/SERVICE" to name the gRPC service to check.
 	UDP  string `yaml:"udp"`
 	GRPC string `yaml:"grpc"`
 	// Exec is a program and its arguments. The service must have TrustRoot.
@@ -40,9 +41,9 @@ type CheckConfig struct {
 	// Container is the name or ID of a container. The check follows the health that the container
 	// engine reports for it.
 	Container string `yaml:"container"`
-	// Alias is a service (db, db.shop) or an instance (db/h1-db) whose health the check follows.
-	// For a service on this host, it may also be the name or ID as given, before conversion to a
-	// DNS label.
+	// Alias names the service (such as "db" or "db.shop") or the instance (such as "db/h1-db")
+	// whose health the check follows. For a service on this host, Alias may also be the original
+	// name or ID, before its conversion to a DNS label.
 	Alias string `yaml:"alias"`
 
 	// Damp is how long a check that keeps changing status must pass continuously before it counts

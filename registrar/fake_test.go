@@ -36,7 +36,7 @@ type fake struct {
 	writes   int // number of write transactions
 	grants   int
 	renewals []time.Time
-	health   []string // SetHealth calls, as ref=status
+	health   []string // the calls to SetHealth, each written as "ref=status"
 }
 
 func newFake() *fake {

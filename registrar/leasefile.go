@@ -33,10 +33,10 @@ type leaseState struct {
 	Host string `json:"host,omitempty"`
 	// Inode is the inode of the writer's lock file. Unlike Host, it survives a reboot.
 	Inode uint64 `json:"inode,omitempty"`
-	// Stranded lists the replaced leases that could not be revoked (agent.stranded), in hexadecimal
-	// and separated by spaces.
+	// Stranded lists the old leases that were replaced by a new one but could not be revoked; see
+	// agent.stranded. The IDs are hexadecimal and separated by spaces.
 	Stranded string `json:"stranded,omitempty"`
-	// Draining is set from Drain until Undrain or Close.
+	// Draining is set by a call to Drain, and cleared by Undrain or Close.
 	Draining bool `json:"draining,omitempty"`
 }
 
@@ -51,12 +51,13 @@ func (m leaseState) id() int64 {
 // ErrLeaseFile means that the lease file cannot be used.
 var ErrLeaseFile = errors.New("lease file")
 
-// A leaseFile is the lease file and its lock. A leaseFile without a path stores nothing.
+// A leaseFile represents the file that records the registrar's lease, and the lock on that file. If
+// its path is empty, nothing is stored.
 type leaseFile struct {
 	path string
 	lock *os.File
-	// host is a fingerprint that changes when the file is copied to another directory or machine,
-	// and at each boot.
+	// host is a fingerprint of the file's location and of the current boot. It changes when the
+	// file is copied to another directory or machine, and when the machine reboots.
 	host  string
 	inode uint64
 	// unverified holds the file's content if the file was written before a reboot. It holds a zero

@@ -19,7 +19,8 @@ type Status struct {
 	Registered []string `json:"registered"`
 	Pending    []string `json:"pending"`
 	Blocked    []string `json:"blocked"`
-	// Rejected lists the instances whose last write the store rejected. Problems gives the causes.
+	// Rejected lists the instances whose last write was rejected by the store. The field Problems
+	// gives the causes.
 	Rejected []string `json:"rejected,omitempty"`
 	Draining bool     `json:"draining"`
 	// Ready reports that all instances are registered, their checks are passing or warning, and all
@@ -44,8 +45,8 @@ func (r *Registrar) Status() Status {
 	return s
 }
 
-// publish updates the status from the agent's state. If the parameter "drained" is true, it also
-// wakes a waiting call of Drain.
+// publish updates the status from the agent's state. If the argument "drained" is true, it also
+// wakes any call of Drain that is waiting.
 func (r *Registrar) publish(drained bool, resolveErr error) {
 	a := r.agent
 	s := Status{Lease: a.lease, Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(resolveErr, a.lastErr))}

@@ -17,7 +17,7 @@ import (
 // Trust limits the targets and kinds of a service's checks.
 type Trust uint8
 
-// The levels of trust. The services of a Config have at least TrustLocal.
+// The levels of trust. Services that are listed in a Config always have TrustLocal or higher.
 const (
 	// TrustNone is for services from an API or a label. Their checks may connect only to the
 	// instance's own addresses, and may not read files.
@@ -41,10 +41,12 @@ func rejectExec(s *ServiceConfig) error {
 	return fmt.Errorf("checks[%d]: exec: %w: commands may only come from a local file that root owns and no other user can change", k, ErrForbidden)
 }
 
-// maxChecks bounds the checks of a service from an API or a label.
+// maxChecks is the maximum number of health checks for a service that is registered through an API
+// or a container label.
 const maxChecks = 32
 
-// confine rejects the checks that a service with TrustNone may not have. d is the definition of s.
+// confine rejects the health checks that are not allowed for a service whose trust level is
+// TrustNone. The argument d is the definition of the service s.
 func (c *Config) confine(s *ServiceConfig, d definition) error {
 	if len(s.Checks) > maxChecks {
 		return fmt.Errorf("checks: has %d entries: use at most %d", len(s.Checks), maxChecks)
@@ -67,8 +69,8 @@ func (c *Config) confine(s *ServiceConfig, d definition) error {
 	return nil
 }
 
-// explicitHost returns the host in a check's target. It returns "" for a path or a port name, which
-// refer to the instance's own address.
+// explicitHost returns the host that a check's target names. It returns "" if the target is only a
+// path or a port name, because such a target refers to the instance's own address.
 func explicitHost(given CheckConfig, ch discovery.Check) string {
 	if given.HTTP != "" && given.HTTP[0] != '/' {
 		if u, err := url.Parse(ch.Target); err == nil && u.Hostname() != "" {
@@ -96,6 +98,7 @@ func (c *Config) isLocalHost(host string) bool {
 	if err != nil {
 		return false
 	}
-	own, _ := systemAddrs("") // on error the check is rejected
+	// On error, the list of local addresses is empty, so the check is rejected.
+	own, _ := systemAddrs("")
 	return ip.IsUnspecified() || slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr().Unmap() == ip.Unmap() })
 }

@@ -124,7 +124,8 @@ func WithFromKey() Option {
 	}}
 }
 
-// WithRev reads at an old revision, or watches from that revision, inclusive.
+// WithRev makes a read return the state at revision rev. It makes a watch start at revision rev,
+// inclusive.
 func WithRev(rev int64) Option {
 	return Option{"WithRev", onGet | onWatch, func(r *request) { r.rev = rev }}
 }
@@ -248,8 +249,8 @@ func WithLeaseID(id int64) Option {
 // [WithRange].
 func PrefixEnd(prefix string) string { return string(prefixEnd([]byte(prefix))) }
 
-// prefixEnd returns the smallest key greater than all keys with the prefix, or "\x00", which in
-// etcd's API means no upper bound.
+// prefixEnd returns the smallest key that is greater than all keys with the prefix. If there is no
+// such key, it returns "\x00", which in etcd's API means no upper bound.
 func prefixEnd(prefix []byte) []byte {
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] < 0xff {

@@ -49,8 +49,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		if !ok {
 			return revision, err
 		}
-		// A request that is interrupted by ctx fails with the same error as during an outage, even
-		// if the cluster is healthy. Avoid reporting that as an outage.
+		// When ctx interrupts a request, the request fails with the same error as in an outage. The
+		// cluster may be healthy, though, so avoid reporting an outage in that case.
 		switch {
 		case ctx.Err() != nil && u.rev != 0 && !errors.Is(again.reason, errConflict):
 			last = &notApplied{ctx.Err()} // not an outage: the cluster has just answered the read
@@ -59,8 +59,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		case ctx.Err() == nil || u.rev != 0 || last == nil:
 			last = again
 		}
-		// The backoff must span several round trips, or concurrent Updates keep overwriting each
-		// other's claims.
+		// Make the delay at least as long as several round trips. Otherwise concurrent calls of
+		// Update would keep overwriting each other's claims on the keys.
 		backoff.Raise(2 * min(time.Since(began), 100*time.Millisecond))
 		if !backoff.Wait(ctx) {
 			return 0, last.giveUp(ctx)
@@ -76,14 +76,15 @@ func canceledInFlight(err error) bool {
 
 var errConflict = errors.New("the keys were changed concurrently")
 
-// notApplied is the error of an attempt whose change was not applied and never will be. Update then
-// starts over.
+// notApplied is the error of an attempt whose change was not applied and never will be. After this
+// error, Update makes a new attempt.
 type notApplied struct{ reason error }
 
 func (e *notApplied) Error() string { return e.reason.Error() }
 
-// giveUp returns the error of an Update whose context has ended. It does not wrap e.reason, which
-// may be an ErrUnknownOutcome from the claim step even though the change itself was not applied.
+// giveUp returns the error for an Update whose context has ended. The error deliberately does not
+// wrap e.reason. That reason may be an ErrUnknownOutcome from claiming the keys, which would
+// wrongly suggest that the change might have been applied.
 func (e *notApplied) giveUp(ctx context.Context) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); !errors.Is(cause, err) {
@@ -102,19 +103,21 @@ func (e *notApplied) giveUp(ctx context.Context) error {
 	return fmt.Errorf("sdk: update not applied: %w; last attempt: %s", err, reason)
 }
 
-// update is one attempt of Update.
+// The type update holds the state of one attempt by Update.
 type update struct {
 	client *Client
 	keys   []string // sorted
 	caller context.Context
 
-	before  map[string]KV // the existing keys as of rev
-	rev     int64         // revision of the read, and later of the claim
+	before map[string]KV // the keys that existed at revision rev
+	// rev is the revision at which the keys were read. After the keys are claimed, it is the
+	// revision of the claim.
+	rev     int64
 	puts    map[string][]byte
 	deletes []string
 	// probeKey is an existing key that the commit changes, or "" if the commit only creates keys.
-	// After a lost response, this key's history shows the outcome: an applied commit is the key's
-	// first change after rev.
+	// If the commit's response is lost, this key's history shows the outcome. If the commit was
+	// applied, it is the key's first change after revision rev.
 	probeKey string
 }
 
@@ -160,7 +163,8 @@ func startOver(ctx context.Context, err error) error {
 	return err
 }
 
-// read returns the keys that exist at rev, or now if rev is 0, and the store's revision.
+// read returns those of the update's keys that exist at revision rev, and the store's revision. If
+// rev is 0, it reads the current state.
 func (u *update) read(ctx context.Context, rev int64) (map[string]KV, int64, error) {
 	var t Txn
 	for _, key := range u.keys {
@@ -207,10 +211,11 @@ func (u *update) plan(change func(map[string][]byte) error) error {
 	return nil
 }
 
-// guarded runs ops in a transaction if none of the keys has changed since u.rev, and returns
-// errConflict otherwise.
+// The method guarded runs ops in a transaction, provided that none of the keys has changed since
+// u.rev. Otherwise it returns errConflict.
 func (u *update) guarded(ctx context.Context, ops []Op) (int64, error) {
-	if u.caller.Err() != nil { // ctx is canceled asynchronously, so check the caller's context
+	// Check the caller's own context, because its cancellation reaches ctx only after a delay.
+	if u.caller.Err() != nil {
 		return 0, errConflict
 	}
 	t := Txn{Then: ops}
@@ -227,9 +232,9 @@ func (u *update) guarded(ctx context.Context, ops []Op) (int64, error) {
 // opTouch advances a key's revision and changes nothing else.
 func opTouch(key string) Op { return OpPut(key, nil, WithIgnoreValue(), WithIgnoreLease()) }
 
-// claim rewrites, without changing their values, the existing keys that the commit will change.
-// Every other Update must also claim the keys before it writes a value. A new value that directly
-// follows this claim therefore cannot come from another Update.
+// claim marks the existing keys that the commit will change, by writing them again with their
+// current values. Every other Update must do the same before it writes a new value. So if the next
+// write to a key changes its value, that write cannot come from another Update.
 func (u *update) claim(ctx context.Context) error {
 	if u.probeKey == "" || len(u.puts) == 0 {
 		return nil

@@ -19,8 +19,8 @@ var (
 type Credentials struct {
 	// Token is a token issued by Authenticate.
 	Token string
-	// CommonName is the common name of this connection's verified client certificate. It is never
-	// taken from the certificate of a proxy or of the server itself.
+	// CommonName is the common name in the verified client certificate of this connection. It is
+	// never taken from a proxy's certificate or from the server's own certificate.
 	CommonName string
 }
 

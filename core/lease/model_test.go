@@ -20,7 +20,7 @@ type modelLease struct {
 	// The earliest and latest allowed expiry times. They differ only for a suspect lease, which is
 	// one that is kept for a while after it has expired.
 	deadline, latest time.Duration
-	// time of the next checkpoint, or 0 for never
+	// checkpointAt is the time of the lease's next checkpoint, or 0 if it needs none.
 	checkpointAt                           time.Duration
 	expiring, recorded, recording, suspect bool
 }
@@ -43,8 +43,8 @@ func (m *modelLessor) add(id, ttl int64, now, left time.Duration) *modelLease {
 	return l
 }
 
-// suspected marks the expired lease as suspect, so that it is kept for the given duration. The
-// lessor may expire it at any time in the last quarter of that duration.
+// The method suspected marks the expired lease as suspect. The argument left is how long the lease
+// is then kept. The lessor may expire the lease at any time in the last quarter of that period.
 func (l *modelLease) suspected(now, left time.Duration) {
 	l.suspect, l.deadline, l.latest = true, now+left*3/4, now+left
 }
@@ -61,7 +61,8 @@ func (m *modelLessor) expired(got []int64, now time.Duration, limit int) error {
 			return fmt.Errorf("lease %d has expired: %+v", id, l)
 		}
 	}
-	// leases that must expire, in order; the exact time is unknown for suspect leases
+	// due lists, in order, the leases that must expire now. A suspect lease has no exact expiry
+	// time, so it is included only if Expired returned fewer leases than the limit.
 	var due []int64
 	for id, l := range m.leases {
 		if !l.expiring && l.latest <= now && (!l.suspect || len(got) < limit) {

@@ -34,7 +34,8 @@ func scriptedChange(t testing.TB, s *fuzzrand.Script, index uint64) *raftpb.Conf
 	}
 	id := uint64(s.Next())
 	if id >= 0xf0 {
-		id += ^uint64(0xff) // raft reserves the highest IDs
+		// Map these values to the highest IDs, to test the ones that raft reserves.
+		id += ^uint64(0xff)
 	}
 	c := membership.Change{
 		Op:     []membership.Op{membership.AddVoter, membership.AddLearner, membership.Promote, membership.Remove, membership.UpdatePeer}[op],
@@ -79,7 +80,8 @@ func FuzzMembershipChanges(f *testing.F) {
 	b := marshal(f, cc)
 	f.Add(append([]byte{rawChange, byte(len(b))}, b...))
 	three := uint64(3)
-	cc.Changes[0].NodeId = &three // the raft change names a different member
+	// Make raft's part of the entry name a different member than the entry's context does.
+	cc.Changes[0].NodeId = &three
 	b = marshal(f, cc)
 	f.Add(append([]byte{rawChange, byte(len(b))}, b...))
 	f.Fuzz(func(t *testing.T, script []byte) {
@@ -98,7 +100,7 @@ func FuzzMembershipChanges(f *testing.F) {
 			before := always.Publish().Members
 			allowed := always.CheckConfChange(cc)
 			if machine.IsFatal(allowed) {
-				continue // the member would have stopped
+				continue // Skip this change: a real member would stop on a fatal error.
 			}
 			if allowed == nil {
 				if err := raft.apply(cc); err != nil {

@@ -23,7 +23,7 @@ func (g *gen) rangeEnd(key []byte) []byte {
 	case 0:
 		return []byte{0}
 	case 1, 2:
-		return g.key() // may precede key, giving an empty range
+		return g.key() // the end may sort before key, which gives an empty range
 	case 3:
 		return []byte{key[0] + 1}
 	}

@@ -15,7 +15,8 @@ import (
 // PrefixQuotaSince is the feature level that introduced quotas on prefixes.
 const PrefixQuotaSince Level = 3
 
-// These bounds determine the result of SetQuota, so changing one needs a new feature level.
+// These limits affect the result of the replicated SetQuota command, so changing one needs a new
+// feature level.
 const (
 	maxPrefixQuotas = 1000
 	maxQuotaPrefix  = 1024
@@ -24,14 +25,14 @@ const (
 
 // Special values of a limit.
 const (
-	// Unlimited means that there is no limit.
+	// Unlimited is the limit value of a quota that has no limit.
 	Unlimited = -1
-	// Unchanged, in a SetQuota command, keeps the current limit. For a new quota it means
-	// Unlimited.
+	// Unchanged is a limit value that makes a SetQuota command keep the current limit. For a new
+	// quota, it means Unlimited.
 	Unchanged = -2
 )
 
-// The errors of prefix quotas. They are wrapped with the details.
+// Errors related to prefix quotas. They are returned wrapped in an error that gives the details.
 var (
 	ErrQuotaExceeded = errors.New("prefix quota exceeded")
 	ErrQuotaInvalid  = errors.New("invalid prefix quota")
@@ -49,10 +50,11 @@ func recordSize(r mvcc.Record) int64 { return int64(len(r.Key()) + len(r.Value()
 type PrefixQuota struct {
 	Prefix      string
 	Limit, Used Amount
-	// base is the usage above which the margin begins. The margin is extra space for privileged
-	// writes, such as health reports (see package reserve). base is the lowest usage since the
-	// quota was set, but never less than the limit. The full margin is therefore available even if
-	// the limit was set below the current usage.
+	// The field base is the usage at which the margin begins. The margin is extra space for
+	// privileged writes, such as health reports (see package reserve).
+	//
+	// The field holds the lowest usage since the quota was set, or the limit if that is higher. The
+	// full margin is therefore available even if the limit was set below the current usage.
 	base Amount
 }
 
@@ -60,7 +62,7 @@ func (q *PrefixQuota) covers(key []byte) bool {
 	return len(key) >= len(q.Prefix) && string(key[:len(q.Prefix)]) == q.Prefix
 }
 
-// lowerBase lowers the base to the usage, but not below the limit.
+// lowerBase lowers q.base to the current usage, but not below the quota's limit.
 func (q *PrefixQuota) lowerBase() {
 	q.base.Bytes = max(q.Limit.Bytes, min(q.base.Bytes, q.Used.Bytes))
 	q.base.Keys = max(q.Limit.Keys, min(q.base.Keys, q.Used.Keys))
@@ -75,12 +77,14 @@ func (q *PrefixQuota) digest() uint64 {
 	return d
 }
 
-// quotaTable holds the prefix quotas. No prefix begins with another, so at most one quota applies
-// to a key.
+// quotaTable holds the prefix quotas. The prefixes never overlap, so at most one quota applies to a
+// key.
 type quotaTable struct {
 	list      []PrefixQuota // sorted by prefix
-	published bool          // a view shares list
-	touched   []int         // quotas whose usage the open transaction has changed
+	published bool          // whether a published view shares the slice t.list
+	// touched holds the indexes in t.list of the quotas whose usage the current transaction has
+	// changed.
+	touched []int
 }
 
 // find returns the index of the quota that applies to key, or -1. A marker key announces that a
@@ -102,7 +106,7 @@ func (t *quotaTable) search(prefix string) (int, bool) {
 	return slices.BinarySearchFunc(t.list, prefix, func(q PrefixQuota, p string) int { return strings.Compare(q.Prefix, p) })
 }
 
-// unshare copies the list if a view shares it. Call it before each change.
+// unshare copies the slice t.list if a published view shares it. Call it before each change.
 func (t *quotaTable) unshare() {
 	if t.published {
 		t.list, t.published = slices.Clone(t.list), false
@@ -141,8 +145,8 @@ func (m *Machine) charge(key []byte, delta Amount) {
 		return
 	}
 	t.unshare()
-	// Check the last element first, because a range delete charges the same quota many times in a
-	// row.
+	// Check the last element of t.touched before searching the slice, because a range delete
+	// affects the same quota many times in a row.
 	if n := len(t.touched); n == 0 || t.touched[n-1] != i && !slices.Contains(t.touched, i) {
 		t.touched = append(t.touched, i)
 		m.content.remove(t.list[i].digest())
@@ -169,7 +173,8 @@ func (m *Machine) settleCharges() {
 	t.touched = t.touched[:0]
 }
 
-// measure returns the size and number of the live keys in r that count against a prefix.
+// measure returns the total size and number of the live keys in r that count against the quota for
+// the given prefix.
 func measure(state reader, r interval.Range, prefix string) (a Amount) {
 	count := func(part interval.Range, marks bool) {
 		if part.Empty() {
@@ -215,7 +220,7 @@ func (m *Machine) applySetQuota(body []byte, want bool) ([]byte, error) {
 	} else {
 		w := m.begin()
 		used := measure(w.Tx, allKeys, set.Prefix)
-		w.commit() // nothing was written
+		w.commit() // ends the transaction, which only read keys
 		t.list = slices.Insert(t.list, i, PrefixQuota{Prefix: set.Prefix, Limit: Amount{Unlimited, Unlimited}, Used: used})
 	}
 	q := &t.list[i]

@@ -11,7 +11,8 @@ import (
 )
 
 // A write cannot be undone, so its effect on prefix quotas is computed before it is executed. Most
-// writes fit even when counted as entirely new keys, and are admitted without reading the store.
+// writes stay within the quota even if every key in them is assumed to be new. Such writes are
+// admitted without reading the store.
 //
 // Prefix quotas are checked before the cluster's quota, so a write that exceeds a prefix quota
 // raises no NOSPACE alarm.
@@ -70,7 +71,7 @@ func (m *Machine) checkTxnQuota(r *txnRequest) error {
 // checkNetGrowth checks the net effect of the operations that a txn would execute.
 func (m *Machine) checkNetGrowth(r *txnRequest) error {
 	w := m.begin()
-	defer w.commit() // nothing is written
+	defer w.commit() // ends the transaction; this check writes nothing
 	run := txnRun{state: w.Tx, leases: m.leases, rev: m.kv.Rev(), compactRev: m.kv.CompactRev()}
 	run.choosePath(r)
 	if err := run.check(r); err != nil {
@@ -100,8 +101,8 @@ func (m *Machine) checkNetGrowth(r *txnRequest) error {
 	return nil
 }
 
-// writePlan holds the writes on the path that a txn takes. No key is put twice, but a put may
-// precede or follow a delete of its key.
+// writePlan holds the puts and deletes in the branches that a transaction will execute. No key is
+// put twice, but a key may be both put and deleted, in either order.
 type writePlan struct {
 	state   reader
 	puts    []plannedPut
@@ -132,10 +133,10 @@ func (w *writePlan) collect(run *txnRun, r *txnRequest) {
 	}
 }
 
-// deleted returns the usage under prefix that the deletes free, counting each key once. The deletes
-// must be sorted.
+// deleted returns how many bytes and keys the planned deletes would free under prefix. Each key is
+// counted once. w.deletes must be sorted.
 func (w *writePlan) deleted(prefix string) (sum Amount) {
-	from := allKeys.Begin() // keys before from have been counted
+	from := allKeys.Begin() // the variable from is where the uncounted keys begin
 	for _, d := range w.deletes {
 		from = max(from, d.Begin())
 		end, bounded := d.End()
@@ -162,9 +163,9 @@ func (w *writePlan) deletedAround(p plannedPut) (before, after bool) {
 	return before, after
 }
 
-// effect returns the txn's net growth under prefix. The argument puts holds the txn's puts under
-// that prefix. effect also returns the lowest reserve class among the puts that add or enlarge a
-// key.
+// The method effect returns the transaction's net growth under prefix. The argument puts must hold
+// the transaction's puts under that prefix. The second result is the lowest reserve class among the
+// puts that add or enlarge a key.
 func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, class reserve.Class) {
 	exists := func(key []byte) bool { _, ok := w.state.Get(key); return ok }
 	gone := w.deleted(prefix)

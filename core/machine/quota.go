@@ -7,11 +7,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// The quota counts logical bytes: all uncompacted versions, and leases. The count is equal on all
-// members, regardless of the memory that each has freed. Commands that take space (put, txn with a
-// put, grant) are rejected before they are applied if they would exceed the quota. Commands that
-// free space are always admitted. Some essential writes may use extra space above the quota
-// (reserve.go). A txn that only ends a client's wait on a key is also admitted (waiting.go).
+// The quota counts logical bytes: all uncompacted versions of keys, and all leases. The count is
+// the same on every member, regardless of how much memory each has freed.
+//
+// A command that takes space (a put, a txn with a put, or a lease grant) is rejected before it is
+// applied if it would exceed the quota. A command that frees space is always admitted. Some
+// essential writes may use extra space above the quota; see reserve.go. A txn that only ends a
+// client's wait on a key is also admitted; see waiting.go.
 
 const (
 	leaseCost = 64 // bytes that each lease counts against the quota
@@ -38,8 +40,9 @@ func costOps(ops []operation) (n int64) {
 // used returns the bytes that count against the quota.
 func (m *Machine) used() int64 { return m.kv.Bytes() + int64(m.leases.Len())*leaseCost }
 
-// admit rejects a write that would exceed the quota, and raises the NOSPACE alarm for the member
-// that received the request. While the alarm is active, it rejects every write that takes space.
+// admit rejects a write that would exceed the quota. It then also raises the NOSPACE alarm for the
+// member that received the request. While the alarm is active, admit rejects every write that takes
+// space.
 func (m *Machine) admit(cost int64, member uint64) error {
 	if cost == 0 {
 		return nil
@@ -90,8 +93,8 @@ func (m *Machine) clearFull() {
 }
 
 // minAlarmReport is the minimum time for which a NOSPACE alarm is reported. One large value can
-// raise the alarm in a mostly empty store, where it clears immediately; the operator could then not
-// see why the write was rejected.
+// raise the alarm in a mostly empty store, and the alarm then clears immediately. Without this
+// minimum, the operator could not see why the write was rejected.
 const minAlarmReport = time.Minute
 
 // A shortage records which member last hit the quota, and when. It is not replicated state: it

@@ -20,8 +20,8 @@ const (
 	overrideKey = "/muster/v1/ovr/default/web/a"
 )
 
-// fullRig returns a machine at the given level whose quota is used up by ordinary keys. It holds
-// instanceKey.
+// fullRig returns a machine at the given feature level whose quota is used up by ordinary keys. The
+// machine also stores the key instanceKey.
 func fullRig(t *testing.T, level machine.Level) *rig {
 	t.Helper()
 	r := newRig(t, machine.Config{Settings: machine.Settings{Quota: smallQuota}})

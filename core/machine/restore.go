@@ -28,8 +28,8 @@ var (
 
 // A Source provides the buckets of a checkpoint.
 type Source interface {
-	// Each calls fn for every pair of a bucket in key order, and returns the first error. A missing
-	// bucket has no pairs. Key and value are valid only during the call.
+	// Each calls fn for every key-value pair in a bucket, in key order, and returns the first
+	// error. A missing bucket counts as empty. The arguments of fn are valid only until fn returns.
 	Each(bucket string, fn func(key, value []byte) error) error
 }
 
@@ -39,8 +39,9 @@ func Restore(cfg Config, src Source) (*Machine, error) {
 }
 
 // RestoreAsNewCluster returns the initial state of a new cluster at index 0. The state has the
-// given members, and the keys, leases and prefix quotas of src. Settings come from cfg or, where
-// cfg has none, from src. The history ID keeps its Lineage part, and its History part is cleared.
+// given members, and the keys, leases and prefix quotas of src. Each setting comes from cfg if it
+// is set there, and from src otherwise. The history ID keeps its Lineage part, and its History part
+// is cleared.
 //
 // The argument bump is added to the revision. If markCompacted is set, all earlier revisions are
 // marked compacted, so that clients of the old cluster cannot mistake a new revision for an old
@@ -72,8 +73,8 @@ func RestoreAsNewCluster(cfg Config, src Source, bump int64, markCompacted bool,
 	m.history.History, m.advance = 0, pendingAdvance{}
 	// The content hash stays, because the data is unchanged.
 	m.index, m.term, m.hash, m.recent = 0, 0, 0, hashLog{}
-	// Seed the running hash from the data, so that the first hash check detects a member that was
-	// started from different data or from none.
+	// Initialize the running hash from the restored data. The first hash check can then detect a
+	// member that started with different data or with no data.
 	v := m.kv.Publish()
 	content, compactRev, rev, err := v.HashKV(0)
 	if err != nil {
@@ -183,7 +184,8 @@ func (r *restorer) finish(cfg Config, adjust func(rev, compactRev int64) (int64,
 	if !r.fromMuster {
 		m.full = m.alarms.has(pb.AlarmType_NOSPACE)
 	}
-	m.hash = r.hash // set last, because restoring must not count as an effect
+	// Set the hash last, so that the changes made by the restore itself are not included in it.
+	m.hash = r.hash
 	m.recent.add(m.index, m.stateHash())
 	return m, nil
 }
@@ -269,7 +271,8 @@ func (r *restorer) readMeta(k, v []byte) (err error) {
 	case metaTerm:
 		m.term, err = parseUint64(k, v)
 	case metaFinished, metaScheduled:
-		// Treat a compaction that etcd scheduled but did not finish as done, which it logically is.
+		// If etcd scheduled a compaction but did not finish it, treat it as finished. Clients can
+		// no longer read those revisions in either case.
 		main, _, _, err := parseRevisionKey(v)
 		r.compactRev = max(r.compactRev, main)
 		return err

@@ -10,17 +10,17 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// Settings are the limits that affect results. They are replicated, so that members with different
-// flags still reject the same commands. Only a SetSettings command changes them.
+// Settings are the limits that affect the results of commands. They are replicated, so that members
+// with different flags still reject the same commands. Only a SetSettings command changes them.
 type Settings struct {
 	Quota           int64 // bytes, including uncompacted history; negative means no limit
 	MaxTxnOps       int64
 	MaxRequestBytes int64
 	MinLeaseTTL     int64 // seconds
 	MaxLearners     int64
-	// AutoCompaction is 1 if members should compact when space runs low even though they have no
-	// retention configured. Only a SetSettings command sets it, and only at the feature level
-	// AutoCompactionLevel or higher.
+	// AutoCompaction is 1 if members should compact the history when space runs low, even if no
+	// retention period is configured. Only a SetSettings command sets this field, and only at
+	// feature level AutoCompactionLevel or higher.
 	AutoCompaction int64
 }
 

@@ -79,8 +79,8 @@ func (n *Node) pace(ctx context.Context, written int) error {
 	return ctx.Err()
 }
 
-// sendSnapshot starts a goroutine that streams a snapshot to a follower. The snapshot is the view
-// that the MsgSnap message m announces. Only the loop may call sendSnapshot.
+// sendSnapshot starts a goroutine that streams a snapshot to a follower. It sends the view that was
+// offered in m, a MsgSnap message. Only the node's main loop may call sendSnapshot.
 func (n *Node) sendSnapshot(m *raftpb.Message) {
 	to, v := m.GetTo(), n.Offered(m)
 	if v == nil {

@@ -11,9 +11,9 @@ import (
 )
 
 // A member's flags may refer to one cluster while its data belongs to another; see identity.go. The
-// cluster in the flags may start later, so the member keeps probing the URLs in its flags. Once it
-// finds a mismatch, it reports the mismatch for as long as it runs, because each of the two
-// clusters looks healthy in isolation.
+// cluster that the flags refer to may not be running yet, so the member keeps probing the URLs in
+// its flags. Once the member finds a mismatch, it keeps reporting it until it stops. The problem
+// would otherwise go unnoticed, because each of the two clusters looks healthy.
 
 // TwoClusters is the prefix of the status error that a member reports when its flags refer to
 // another cluster.
@@ -26,8 +26,8 @@ type clusterMismatch struct {
 	message    atomic.Pointer[string]
 }
 
-// record handles a response from one of the unanswered URLs, and reports a mismatch if the
-// responder belongs to another cluster.
+// The method record handles the first response from a URL in s.unanswered. It reports a mismatch if
+// the responding member belongs to another cluster.
 func (s *clusterMismatch) record(cfg *Config, clusterID uint64, info *join.Info) {
 	s.unanswered = slices.DeleteFunc(s.unanswered, func(u string) bool { return u == info.At })
 	if info.ClusterID == clusterID {

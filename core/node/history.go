@@ -32,8 +32,8 @@ func (b *base) awaitsHistory() bool {
 	if v.History.Known() {
 		return false
 	}
-	// A member publishes its name before it reports readiness, so a cluster is new if no member has
-	// a name.
+	// The cluster is new if no member has a name yet, because every member publishes its name
+	// before it reports readiness.
 	named := func(m membership.Member) bool { return m.Name != "" }
 	return v.Level >= machine.HistorySince || !b.heldBack && !slices.ContainsFunc(v.Members, named)
 }
@@ -50,14 +50,18 @@ func randomHistory() historyid.ID {
 	return historyid.ID{Lineage: max(binary.BigEndian.Uint64(b[:]), 1), History: max(binary.BigEndian.Uint64(b[8:]), 1)}
 }
 
-// historyGate is the leader's state while awaitsHistory is true.
+// historyGate holds the leader's state while the cluster is waiting for its history ID; see
+// awaitsHistory.
 type historyGate struct {
-	closed   bool          // requests may be waiting for the ID
-	proposed time.Duration // when this leader last proposed BeginHistory as a separate entry
+	closed bool // closed is true while requests may be waiting for the history ID.
+	// proposed is the time at which this leader last proposed a log entry with only the
+	// BeginHistory command.
+	proposed time.Duration
 }
 
 // advanceHistory proposes the commands that give a new or restored cluster its history ID. It
-// resumes the waiting requests once the ID is applied or the cluster must serve without an ID.
+// resumes the waiting requests when the ID has been applied, or when it turns out that the cluster
+// must serve without an ID.
 func (s *Stepper) advanceHistory() {
 	if s.established && s.awaitsHistory() {
 		g := &s.history

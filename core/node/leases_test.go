@@ -9,8 +9,9 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// keepAlive renews a lease through a member every third of its TTL, as clients do, for the given
-// duration. A failed renewal fails the test.
+// keepAlive keeps renewing a lease through the member with the ID "at", for the duration "long".
+// Like real clients, it renews the lease after each third of the TTL. A failed renewal fails the
+// test.
 func (c *trio) keepAlive(at uint64, lease int64, ttl, long time.Duration) {
 	c.t.Helper()
 	ticket, next := uint64(0), c.now
@@ -101,7 +102,7 @@ func TestLeaseClockStopsWhileLeaderIsPaused(t *testing.T) {
 	for range 20 {
 		c.tick()
 	}
-	c.now += 800 * time.Millisecond // no messages arrive during this time either
+	c.now += 800 * time.Millisecond // Advance the clock without delivering any messages.
 	for range 3 {
 		c.now += 1100 * time.Millisecond
 		c.tick()
@@ -175,7 +176,7 @@ func TestWritesWaitDuringLeadershipTransfer(t *testing.T) {
 		write()
 		c.steps[from].TransferLeader(to)
 		write()
-		for range 12 { // advance every message by one hop
+		for range 12 { // each iteration advances every message by one hop
 			c.hop()
 			write()
 		}

@@ -37,8 +37,9 @@ type levels struct {
 func (l *levels) reset() { l.reported, l.raised, l.behind = map[uint64]machine.Level{}, 0, nil }
 
 // reportsIn reports whether the outgoing message m should carry this member's feature level.
-// Heartbeat responses do. While the cluster is at the first level, append responses do too: they
-// precede the first heartbeat, so a new cluster can raise its level and start serving sooner.
+// Heartbeat responses carry it. While the cluster is at the first level, append responses carry it
+// too. They are sent before the first heartbeat, so a new cluster can raise its level and start
+// serving sooner.
 func (l *levels) reportsIn(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MessageType_MsgHeartbeatResp:
@@ -94,9 +95,9 @@ func (l *levels) raise() {
 	}
 }
 
-// stuck reports whether the last call of levels.raise found a member that is likely to keep the
-// feature level from rising for a long time. Such a member runs a release without history IDs, or
-// is overdue in responding.
+// stuck reports whether some member is likely to block raising the feature level for a long time.
+// That is the case if the member runs a release without history IDs, or if its response is overdue.
+// Only the members that the last call of levels.raise found to be behind are considered.
 func (l *levels) stuck() bool {
 	c := l.contacts
 	overdue := !c.justResumed && !c.isStalled() && l.now-max(c.leaderSince, c.resumedAt) > 2*l.cfg.ElectionTimeout

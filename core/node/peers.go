@@ -42,8 +42,9 @@ func (m *Member) Peers() map[uint64][]string {
 	return peers
 }
 
-// Moved reports whether URL updates written to the log have changed the result of Peers since Moved
-// was last called. It ignores changes caused by applying entries.
+// Moved reports whether the result of Peers has changed since the last call to Moved. It considers
+// only the URL updates that were written to the log, and ignores changes caused by applying
+// entries.
 func (m *Member) Moved() bool { return m.tail.moved.Load() && m.tail.moved.Swap(false) }
 
 // MemberStatus returns the status of a member ID in the current view. Members that were added while
@@ -65,9 +66,9 @@ func (m *Member) MemberStatus(id uint64) transport.MemberStatus {
 // Removed reports whether this member has applied its own removal.
 func (m *Member) Removed() bool { return m.MemberStatus(m.ID) == transport.Removed }
 
-// MayBeNeeded reports whether the cluster may still need this member after its removal, because
-// only one voter remains. Until that voter learns that the removal is committed, it needs this
-// member's vote to be elected.
+// MayBeNeeded reports whether the cluster may still need this member after its removal. That is the
+// case if only one voter remains. Until that voter learns that the removal is committed, it needs
+// this member's vote to be elected.
 func (m *Member) MayBeNeeded() bool { return len(m.View().ConfState.GetVoters()) == 1 }
 
 // Info returns the JSON-encoded join.Info for a prospective member.
@@ -99,11 +100,15 @@ func (m *Member) Info() ([]byte, error) {
 
 // logTail tracks the membership information in log entries that are not yet applied.
 type logTail struct {
-	changed atomic.Uint64 // the log has no membership change after this index
+	// changed is a log index after which the log contains no membership change.
+	changed atomic.Uint64
 
-	moved atomic.Bool // the moves field changed since Member.Moved was last called
+	// moved is true if the field moves has changed since the last call to Member.Moved.
+	moved atomic.Bool
 
-	last uint64 // highest index in the fields named and moves; used only by the disk goroutine
+	// last is the highest log index recorded in the fields named and moves. Only the disk goroutine
+	// uses it.
+	last uint64
 
 	mu    sync.Mutex
 	named map[uint64]uint64 // index of each member's last MemberAttributes command
@@ -116,8 +121,8 @@ type move struct {
 	urls      []string
 }
 
-// record notes the member names and membership changes in entries, which are being appended to the
-// log or overwrite its end.
+// The method record stores the member names and membership changes that it finds in entries. The
+// entries are either being appended to the log or replacing the end of the log.
 func (t *logTail) record(entries []*raftpb.Entry) {
 	if len(entries) == 0 {
 		return

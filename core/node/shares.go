@@ -11,8 +11,8 @@ import (
 const (
 	// maxPendingBytes bounds the total size of the pending commands.
 	maxPendingBytes = 64 << 20
-	// slotBytes is how many bytes of a command take one slot of the window; see the shares type. A
-	// command takes at least one slot.
+	// slotBytes is the number of command bytes that one window slot holds; see the shares type.
+	// Every command takes at least one slot.
 	slotBytes = 8 << 10
 	// urgentSlots is how many slots each account may use for urgent commands (see isUrgent), in
 	// addition to its share.
@@ -22,15 +22,16 @@ const (
 // The shares type divides a member's capacity for pending commands equally among accounts. An
 // account is a user, or a client address if authentication is disabled. There are two limits.
 //
-// The capacity bounds all pending commands. Once it is used up, only accounts below an equal share
-// are admitted, so the total can briefly reach twice the capacity while the larger accounts drain.
+// The first limit, the capacity, applies to all pending commands. When the capacity is used up,
+// commands are admitted only from accounts that use less than an equal share. The total can
+// therefore briefly reach twice the capacity, until the larger accounts' commands finish.
 //
-// The window, counted in slots, bounds the commands that are being replicated. All other commands
-// wait in their account's queue, so that no command waits behind another account's backlog. A
-// command holds its slots until its goroutine runs again and frees them, so the window also bounds
-// the number of goroutines in the Go scheduler's run queue.
+// The second limit, the window, applies to the commands that are being replicated. It is counted in
+// slots. All other commands wait in their own account's queue, so no command waits behind another
+// account's backlog. A command holds its slots until its goroutine runs again and frees them. The
+// window therefore also limits the number of goroutines in the Go scheduler's run queue.
 type shares struct {
-	// least number of bytes that a command counts as, and the capacity in bytes
+	// Every command counts as at least unit bytes. The field capacity is also in bytes.
 	unit, capacity int64
 	weight         atomic.Int64 // bytes counted for all pending commands; written under mu
 
@@ -49,10 +50,10 @@ type account struct {
 	name          string
 	weight        int64
 	slots, urgent int
-	queue         list.List // of *queuedPermit
+	queue         list.List // each element is a *queuedPermit
 }
 
-// A permit is the capacity and the window slots held by an admitted command.
+// A permit records the capacity and the window slots that an admitted command holds.
 type permit struct {
 	account *account
 	weight  int64
@@ -74,8 +75,8 @@ func newShares(maxPending int) *shares {
 }
 
 // acquire admits a command of the given size in bytes for the named account, and waits until the
-// command may be proposed. It calls isUrgent only if the command might otherwise wait or be
-// rejected. The caller must release the permit.
+// command may be proposed. It calls the function isUrgent only if an ordinary command might have to
+// wait or be rejected. The caller must release the returned permit.
 func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent func() bool) (permit, error) {
 	t := permit{weight: max(s.unit, int64(size)), slots: 1 + size/slotBytes + workSlots(ctx)}
 	s.mu.Lock()
@@ -121,17 +122,22 @@ func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent fu
 	return t, nil
 }
 
-// hasRoom reports whether the account may have another pending command. Once the capacity is used
-// up, the account must hold less than an equal share. It must also hold less than the room that
-// remains below twice the capacity, so that some room is always left for other accounts.
+// hasRoom reports whether the account may have another pending command. It is always true until the
+// capacity is used up.
+//
+// After that, the account's usage must be below an equal share of the capacity. Its usage must also
+// be below twice the capacity minus the total usage, so that some room is always left for other
+// accounts.
 func (s *shares) hasRoom(a *account) bool {
 	total := s.weight.Load()
 	return total < s.capacity || a.weight < min(s.capacity/int64(len(s.accounts)), 2*s.capacity-total)
 }
 
-// fits reports whether the account may take more window slots. An account that holds no slots may
-// always take some, so every account with a queue has a command in flight, and the queue advances
-// when that command finishes. No command is queued until the member is overloaded.
+// fits reports whether the account may take more window slots. It is always true unless the member
+// is overloaded.
+//
+// It is also true for an account that holds no slots. An account with queued commands therefore
+// always has a command in flight, and its queue advances when that command finishes.
 func (s *shares) fits(a *account, slots int) bool {
 	return s.wanted <= openWindow || a.slots == 0 ||
 		s.slots+slots <= s.window.size || a.slots+slots <= s.window.size/len(s.accounts)
@@ -162,7 +168,8 @@ func (s *shares) release(t permit, took time.Duration) {
 	s.free(t)
 }
 
-// free releases the resources of t and starts the next commands of its account.
+// free releases the capacity and the slots that the permit t holds. It then starts the next queued
+// commands of the same account.
 func (s *shares) free(t permit) {
 	a := t.account
 	a.weight -= t.weight
@@ -218,8 +225,8 @@ func (s *shares) waiting() int {
 
 type workKey struct{}
 
-// slotWork is the work that one slot represents, in bytes copied. Copying that many bytes takes
-// about as long as applying a small command.
+// slotWork is the amount of work that one window slot represents, measured in bytes copied. Copying
+// this many bytes takes about as long as applying a small command.
 const slotWork = 32 << 10
 
 // WithWork returns a context that marks its commands as expensive: applying one costs as much as
@@ -239,14 +246,15 @@ func workSlots(ctx context.Context) int {
 
 type addressKey struct{}
 
-// WithAddress returns a context whose commands count against the given client address's share of
-// the capacity for pending commands. Commands of an authenticated user still count against that
-// user's share.
+// WithAddress returns a context that attributes commands to the given client address. Each address
+// gets a share of the member's capacity for pending commands. If a command comes from an
+// authenticated user, it uses that user's share instead.
 func WithAddress(ctx context.Context, address string) context.Context {
 	return &addressContext{ctx, address}
 }
 
-// addressContext is context.WithValue in one allocation instead of two.
+// addressContext does the same as context.WithValue with an address, but needs one allocation
+// instead of two.
 type addressContext struct {
 	context.Context
 	address string

@@ -39,7 +39,8 @@ func TestWhichLeasesAreKeptWhenTheyRunOut(t *testing.T) {
 		"while an earlier release runs":    {"2i 2i", "gg", func(c *StepperConfig) { c.Speaks = machine.LeaseSuspect.Since() - 1 }},
 		"at the first level that has them": {"2i 2i", "ss", func(c *StepperConfig) { c.Speaks = machine.LeaseSuspect.Since() }},
 	} {
-		// A pause sets the lease clock back.
+		// Run each case with and without a pause of the leader. After a pause, the lease clock is
+		// behind the real clock.
 		for _, pause := range []time.Duration{0, 5 * time.Minute} {
 			c := newGroup(t, 1, keepingAll, func(c *StepperConfig) {
 				if c.Suspects.Breaker = (lease.Breaker{Share: 0.5, Owners: 2}); tc.tune != nil {
@@ -91,7 +92,8 @@ func TestSuspectRetentionIsCappedUnderClockSkew(t *testing.T) {
 }
 
 func TestSuspectExpiresEarlyOnlyIfJustItsMarkerIsLeft(t *testing.T) {
-	// One marker prefix sorts before the registration key, and the other after it.
+	// Test two prefixes for the suspect lease's marker key: one sorts before the registration key,
+	// and the other after it.
 	for _, mark := range []string{"a/", "suspect/"} {
 		c := withLease(t, 2)
 		c.steps[1].cfg.Suspects.Mark = mark

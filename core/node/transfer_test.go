@@ -33,7 +33,7 @@ func TestHungDiskTransferNeedsAdvancingMajority(t *testing.T) {
 	for name, tc := range map[string]struct {
 		cast    string // one letter per member; 'h' is a member whose disk hangs
 		atTick5 func(*trio)
-		want    int // ticks until the transfer, or 0 for never
+		want    int // expected ticks until the transfer; 0 if there must be none
 	}{
 		"two of three":      {"hvv", nothing, 6},
 		"one of three":      {"hhv", nothing, 0},
@@ -66,7 +66,8 @@ func TestHungDiskTransferNeedsAdvancingMajority(t *testing.T) {
 }
 
 func TestTransferBeforeRemovalIsTriedOncePerTerm(t *testing.T) {
-	// With two voters, the transfer is required.
+	// With only two voters, the leader cannot be removed without a leadership transfer, so the
+	// transfer is tried again.
 	for cast, second := range map[string]error{"vvv": nil, "vv": errTransferringLeader, "vvl": errTransferringLeader} {
 		t.Run(cast, func(t *testing.T) {
 			c := newGroupFromSpec(t, cast)

@@ -80,7 +80,8 @@ func placeholderCollectors() []prometheus.Collector {
 	return all
 }
 
-// Placeholders maps each etcd metric that stays at zero to the reason.
+// Placeholders returns the etcd metrics that always stay at zero. It maps each metric's name to the
+// reason.
 func Placeholders() map[string]string {
 	all := map[string]string{
 		"etcd_server_apply_duration_seconds":   notCounted,

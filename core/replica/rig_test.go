@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// disk is the state that survives a crash.
+// The type disk holds the part of a node's state that survives a crash.
 type disk struct {
 	start   Position
 	entries []*raftpb.Entry
@@ -57,7 +57,7 @@ func (n *node) IsLeader() bool { return n.Role() == raft.StateLeader }
 // boot starts a replica from its disk.
 func boot(t testing.TB, id uint64, d disk, change ...func(*Config)) *node {
 	t.Helper()
-	// raise the commit index, as core/node does
+	// Raise the commit index to at least the applied index, as core/node does.
 	if d.hard != nil && d.hard.GetCommit() < d.applied {
 		d.hard = proto.CloneOf(d.hard)
 		d.hard.Commit = &d.applied
@@ -94,7 +94,7 @@ func (n *node) snapshot() *raftpb.Snapshot {
 	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: n.disk.conf}}
 }
 
-// collect drains Ready and checks the invariants of its output.
+// collect processes all pending Ready values of the replica and checks their invariants.
 func (n *node) collect() {
 	n.t.Helper()
 	for n.HasReady() {
@@ -219,7 +219,8 @@ func (n *node) work() {
 type cluster struct {
 	t     testing.TB
 	nodes map[uint64]*node
-	snaps []*raftpb.Message // announced checkpoints; the test sends them
+	// snaps holds the messages that announce a checkpoint. The test must deliver them itself.
+	snaps []*raftpb.Message
 }
 
 func newCluster(t testing.TB, ids ...uint64) *cluster {

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 )
 
-// dialInternal returns an in-process connection for a component that has no permissions of its own.
-// The connection is made on the first call and closed by closeInternalConns.
+// dialInternal returns an in-process gRPC connection for a component that has no permissions of its
+// own. It connects lazily, on the first RPC. closeInternalConns closes the connection.
 func (s *Server) dialInternal(part string) (*grpc.ClientConn, error) {
 	conn, err := s.InProcess().Conn(access.Part{Name: part})
 	if err == nil {

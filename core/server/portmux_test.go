@@ -95,7 +95,7 @@ func TestOnePortServesGRPCAndHTTP(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 	getHello(t, addr)
-	// These methods start with the same letter as the preface.
+	// These methods start with the same letter as the HTTP/2 connection preface.
 	for _, method := range []string{"PUT", "PATCH", "PRI"} {
 		c := dial(t, addr)
 		if _, err := io.WriteString(c, method+" / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"); err != nil {
@@ -132,7 +132,8 @@ func TestSilentAndMalformedConnectionsDoNotBlockOthers(t *testing.T) {
 	waitFor(t, func() bool { return len(m.slots) == 0 }, "all slots to be free again")
 }
 
-// Consul had no limit on connections (CVE-2020-7219).
+// This test guards against a flaw that Consul had: it did not limit the number of connections
+// (CVE-2020-7219).
 func TestConnectionsBeyondTheLimitAreClosedAtOnce(t *testing.T) {
 	m, addr := muxFixture(t, 2, time.Minute)
 	first, second := dial(t, addr), dial(t, addr)

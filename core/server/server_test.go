@@ -142,7 +142,7 @@ func TestMemberServesStopsAndRestarts(t *testing.T) {
 		}
 	}
 	closeServer(t, s)
-	// The peer URL is part of the member's identity.
+	// Restart with the same peer URL, because it is part of the member's identity.
 	cfg.ListenPeerURLs = s.cfg.ListenPeerURLs
 
 	again := open(t, cfg)

@@ -38,7 +38,9 @@ func (c *Config) identities() (ids identities, err error) {
 		switch {
 		case err == nil:
 			*l.to = id
-		case len(l.side.secure) == 0 && !c.FoundsNow(): // existing member without TLS listeners
+		// The member is not new and has no TLS listeners on this side, so it can run without the
+		// certificate.
+		case len(l.side.secure) == 0 && !c.FoundsNow():
 			c.Logger.Warn(l.flag+": cannot load the certificate; continuing without TLS", "error", err)
 		default:
 			return ids, fmt.Errorf("%s: %w", l.flag, err)

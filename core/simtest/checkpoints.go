@@ -18,8 +18,8 @@ func (m *member) checkpoint() {
 	m.w.after(m.w.between(0, 50*time.Millisecond), func() { m.do(life, func() { m.save(v) }) })
 }
 
-// save writes a checkpoint and releases the log entries that the checkpoint includes. A member
-// survives a failed checkpoint, but not a failure of the log.
+// save writes a checkpoint and releases the log entries that the checkpoint includes. The member
+// keeps running if the checkpoint fails, but not if the log fails.
 func (m *member) save(v *machine.View) {
 	m.w.stats.Seen["checkpoint"]++
 	m.w.note('p', m.slot, nil)

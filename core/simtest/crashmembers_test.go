@@ -33,7 +33,8 @@ func requestUntilApplied(w *World, c membership.Change, then func()) {
 	})
 }
 
-// admit adds a member at url and starts its host concurrently.
+// admit adds a member with the given peer URL to the cluster. It starts the new member's host
+// without waiting for the change to be applied.
 func admit(w *World, url string, learner bool, then func(id uint64)) {
 	via := w.operator.via()
 	if via == nil {
@@ -55,8 +56,8 @@ func admit(w *World, url string, learner bool, then func(id uint64)) {
 	requestUntilApplied(w, c, func() { then(c.Member.ID) })
 }
 
-// initialMember returns a member of the initial cluster, even if its host is down and has no ID
-// yet.
+// initialMember returns the member of the initial cluster at index slot. It computes the ID from
+// the configuration, so it also works for a member that has not started yet.
 func initialMember(w *World, slot int) membership.Member {
 	m := w.members[slot]
 	return membership.Member{ID: membership.MemberID(m.cfg.InitialCluster[m.cfg.Name], m.cfg.Token, 0)}
@@ -123,7 +124,7 @@ func TestEveryCrashPointOfMembershipChanges(t *testing.T) {
 		name          string
 		members, slot int
 		script        func(*World)
-		must          string // event that must have occurred
+		must          string // an event that the run must produce
 	}{
 		{"joiner", 3, 3, joining, "members changed"},
 		{"leader of a joiner", 1, 0, joining, "members changed"},

@@ -26,8 +26,8 @@ import (
 // duration of the slowest seed.
 const seedLimit = 5 * time.Minute
 
-// workerMemory is the heap size at which a worker collects garbage. It takes a few seeds to
-// allocate this much, and almost all of it is garbage by then.
+// workerMemory is the heap size at which a worker collects garbage. A worker reaches this size
+// after running a few seeds. By then, almost the whole heap is garbage.
 const workerMemory = 256 << 20
 
 // TestSoak runs fresh seeds for a given time. It uses one process per core, because simulations in
@@ -109,7 +109,8 @@ func (s *soak) run(ctx context.Context, processes int, every time.Duration) {
 	}
 }
 
-// process starts one worker and feeds it seeds. It returns false if the worker cannot be started.
+// The method process starts one worker and feeds it seeds. It returns false if the worker cannot be
+// started.
 func (s *soak) process(ctx context.Context) bool {
 	var stderr bytes.Buffer
 	cmd := s.command()
@@ -234,10 +235,10 @@ func TestSoakWorker(t *testing.T) {
 // useHugePages requests huge pages for the memory that the heap will use. In a virtual machine,
 // page table lookups otherwise take an eighth of the run time.
 func useHugePages() {
-	const madvHugepage = 14 // in Linux; package syscall lacks the name
+	const madvHugepage = 14 // MADV_HUGEPAGE on Linux; package syscall does not define it
 	if runtime.GOOS == "linux" {
 		_ = syscall.Madvise(make([]byte, workerMemory), madvHugepage) // best effort
-		// Return the memory to the heap.
+		// Free the slice, so that the heap can reuse its memory.
 		runtime.GC()
 	}
 }

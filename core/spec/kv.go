@@ -16,7 +16,8 @@ type change struct {
 	wrote bool
 }
 
-// rev returns the revision for a reply at this point of the request.
+// rev returns the revision to report in a reply. It is the new revision if the request has already
+// written something, and the store's current revision otherwise.
 func (c *change) rev() int64 {
 	if c.wrote {
 		return c.s.rev + 1

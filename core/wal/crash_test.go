@@ -40,7 +40,8 @@ func (m model) last() wal.Position {
 	return wal.Position{Index: e.GetIndex(), Term: e.GetTerm()}
 }
 
-// matches reports whether r has the model's contents, apart from released entries.
+// matches reports whether the recovered log r has the same contents as the model. Entries that have
+// been released for deletion may be missing from r.
 func (m model) matches(r *wal.Recovered) bool {
 	if r.Start.Index < m.start.Index {
 		return false
@@ -56,8 +57,8 @@ func (m model) matches(r *wal.Recovered) bool {
 	return text(m.hs, start, m.ents[skip:]) == content(r)
 }
 
-// A rig runs a workload and tracks the contents that a crash may leave: the last synced state, or
-// the state after any later append.
+// A rig runs a workload and tracks which log contents are valid after a crash. The valid contents
+// are the last synced state, or the state after any later append.
 type rig struct {
 	t       testing.TB
 	mem     *vfs.Mem
@@ -117,7 +118,8 @@ func workload(g *rig) {
 			g.sync()
 		}
 	}
-	g.append(hardState(2, 2, 5), entry(7, 2, "x"), entry(8, 2, "y")) // replaces a tail
+	// Overwrites the last two entries.
+	g.append(hardState(2, 2, 5), entry(7, 2, "x"), entry(8, 2, "y"))
 	g.sync()
 	g.append(nil, entry(9, 2, data(9, 9000))) // larger than a segment
 	g.append(hardState(2, 2, 8))
@@ -320,8 +322,8 @@ func TestRandomHistoriesWithRestartsMatchTheModel(t *testing.T) {
 // config returns the configuration for random histories: small segments and a small buffer.
 func (g *rig) config() wal.Config { return flushingAt(config(g.mem, 8192), 3000) }
 
-// adopt checks that the recovered contents are among those that the crash may have left. It then
-// makes them the only contents that the rig expects.
+// adopt checks that the recovered log is in one of the states that are valid after the crash. From
+// then on, the rig expects only that state.
 func (g *rig) adopt(r *wal.Recovered, where string) {
 	g.t.Helper()
 	for _, m := range g.allowed {
@@ -333,11 +335,12 @@ func (g *rig) adopt(r *wal.Recovered, where string) {
 	g.t.Fatalf("%s: recovered %s, allowed at least %s", where, content(r), text(g.allowed[0].hs, g.allowed[0].start, g.allowed[0].ents))
 }
 
-// TestRecoveredEntriesAreDurable leaves the end of the log only in the page cache, as a killed
-// process or a failed sync does. Open may return those entries only if they survive a later power
-// failure.
+// TestRecoveredEntriesAreDurable leaves the last log entries unsynced in the page cache, as a
+// killed process or a failed sync does. If Open returns those entries, they must survive a later
+// power failure.
 func TestRecoveredEntriesAreDurable(t *testing.T) {
-	for _, size := range []int{10, 1000} { // Open replaces a small segment and keeps a large one
+	// Test both cases: Open replaces a small segment, but keeps a large one.
+	for _, size := range []int{10, 1000} {
 		mem := vfs.NewMem()
 		cfg := flushingAt(config(mem, 4096), 1)
 		l, err := wal.Create(cfg, md, wal.Position{})
@@ -360,7 +363,7 @@ func TestRecoveredEntriesAreDurable(t *testing.T) {
 	}
 }
 
-// flushingAt returns cfg with a buffer of n bytes.
+// flushingAt returns a copy of cfg that flushes the write buffer when it holds n bytes.
 func flushingAt(cfg wal.Config, n int) wal.Config {
 	cfg.FlushAt = n
 	return cfg

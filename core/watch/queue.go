@@ -13,26 +13,28 @@ type entry struct {
 type kind uint8
 
 const (
-	kindLive    kind = iota // events from Notify; may grow while queued
-	kindHistory             // events read from history
-	kindControl             // created, canceled, progress
+	// Events from Notify. More events may be added to such an entry while it is queued.
+	kindLive    kind = iota
+	kindHistory      // events read from history
+	kindControl      // a "created", "canceled" or progress response
 )
 
-// entryOverhead is charged per queue entry on top of its events.
+// entryOverhead is the number of bytes charged for each queue entry, in addition to the size of its
+// events.
 const entryOverhead = 96
 
 // A queue is a FIFO ring of entries. Entries are numbered consecutively from 1, and can be looked
 // up by number while they are queued.
 type queue struct {
 	ring []entry // length zero or a power of two
-	head uint64  // number of the first entry, minus one
+	head uint64  // sequence number of the oldest entry, minus one
 	n    int
 	peak int // maximum length since the queue was last empty
 }
 
 const minRing = 4
 
-// push returns the new entry's number.
+// push appends e to the queue and returns the sequence number assigned to it.
 func (q *queue) push(e entry) uint64 {
 	if q.n == len(q.ring) {
 		q.resize(max(minRing, 2*len(q.ring)))
@@ -64,7 +66,7 @@ func (q *queue) pop() entry {
 // last returns the newest entry, or nil.
 func (q *queue) last() *entry { return q.at(q.head + uint64(q.n)) }
 
-// dropLast removes the newest entry. Its number is used again.
+// dropLast removes the newest entry. The next entry that is pushed reuses its sequence number.
 func (q *queue) dropLast() {
 	*q.last() = entry{}
 	q.n--

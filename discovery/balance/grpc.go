@@ -138,7 +138,7 @@ func (p picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	g, _ := p.target.state()
 	e := g.choose(time.Now(), keyOf(info.Ctx), func(e *endpoint) bool { return p.ready[e.addr] != nil })
 	if e == nil {
-		// gRPC waits for the next picker
+		// This error makes gRPC wait for the next picker.
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
 	}
 	e.begin()

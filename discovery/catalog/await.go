@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// firstProgressDelay is how long Await waits before it requests watch progress from the store.
-// Further requests back off.
+// firstProgressDelay is how long Await waits before it first asks the store for a watch progress
+// notification. The delay grows for each further request.
 const firstProgressDelay = 2 * time.Millisecond
 
 // Await blocks until the snapshot has reached revision rev or ctx is done. To read your own write,
@@ -18,7 +18,9 @@ func (c *Catalog) Await(ctx context.Context, rev int64) error {
 	timer := time.NewTimer(backoff.Next())
 	defer timer.Stop()
 	for {
-		next := *c.next.Load() // load before the check, so that no publication is missed
+		// Load the channel before checking the snapshot, so that a snapshot published in between is
+		// not missed.
+		next := *c.next.Load()
 		if s := c.Snapshot(); s != nil && s.Rev() >= rev && !s.fromFile && !c.outdated(s) {
 			return nil
 		}
@@ -33,8 +35,8 @@ func (c *Catalog) Await(ctx context.Context, rev int64) error {
 	}
 }
 
-// outdated reports whether s was taken before a restore or replacement of the cluster that the
-// client has already seen.
+// outdated reports whether the client has seen a restore or replacement of the cluster that is more
+// recent than the snapshot s.
 func (c *Catalog) outdated(s *Snapshot) bool {
 	if c.cfg.Client == nil || s.history == "" {
 		return false

@@ -19,7 +19,8 @@ import (
 // feed's goroutine uses it.
 type linksMirror struct {
 	logger *slog.Logger
-	// publish receives the links after each commit, with the services that changed in any of them.
+	// publish is called after each commit. It receives all links, and the names of the services
+	// that changed in any linked data centre.
 	publish func(links []Link, changed []ServiceName)
 
 	copies  map[string]*replica
@@ -30,8 +31,8 @@ type linksMirror struct {
 type replica struct {
 	*mirror
 	cursor *linkstate.Cursor // nil if not linked
-	// stated is the Heard time in the cursor. heard is stated, capped at the local time at which
-	// the catalog first read that value.
+	// The field stated is a copy of cursor.Heard. The field heard is the same time, but no later
+	// than the local time at which the catalog first read it.
 	stated, heard time.Time
 }
 
@@ -75,8 +76,9 @@ func (m *linksMirror) Apply(ev sdk.Event) {
 	}
 }
 
-// setCursor stores a new cursor. It caps the cursor's time at now, so that a replicator whose clock
-// is ahead cannot make the replica look current for longer.
+// setCursor stores a new cursor. If cursor.Heard is in the future, it records the current time
+// instead. Otherwise a replicator whose clock is ahead would make the replica look up to date for
+// too long.
 func (c *replica) setCursor(cursor *linkstate.Cursor, now time.Time) {
 	c.cursor = cursor
 	if !cursor.Heard.Equal(c.stated) {
@@ -113,8 +115,9 @@ func (m *linksMirror) finish(commit func(*replica)) {
 
 var hostName = regexp.MustCompile(`^([A-Za-z0-9_-]{1,63}\.)*[A-Za-z][A-Za-z0-9-]{0,62}\.?$`)
 
-// useWAN sets the endpoint addresses of a remote instance to its tagged address "wan", if that is
-// an IP address or a host name. A port in that address replaces the port of the first endpoint.
+// useWAN makes the endpoints of a remote instance use the address in TaggedAddrs["wan"]. It does
+// nothing unless that address is an IP address or a host name. If the address includes a port, it
+// also replaces the port of the first endpoint.
 func useWAN(in *discovery.Instance) {
 	addr, port := in.TaggedAddrs["wan"], uint64(0)
 	if addr == "" || len(addr) > discovery.MaxFQDN {

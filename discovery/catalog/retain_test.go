@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// replaceableCluster is a cluster that can be replaced at the same address, and a catalog that
-// watches it.
+// replaceableCluster holds a cluster and a catalog that watches it. The test can replace the
+// cluster with a new one at the same address.
 type replaceableCluster struct {
 	t       *testing.T
 	network membertest.Network
@@ -33,7 +33,8 @@ func newReplaceableCluster(t *testing.T, file string) *replaceableCluster {
 	return h
 }
 
-// replace bootstraps a new cluster with the given instances, each as service/id.
+// replace replaces the cluster with a newly bootstrapped one that holds the given instances. Each
+// instance is written as "service/id".
 func (h *replaceableCluster) replace(instances ...string) {
 	m := membertest.Open(h.t)
 	h.writer = m.Client(h.t)
@@ -79,8 +80,8 @@ func (h *replaceableCluster) register(instances ...string) {
 	}
 }
 
-// want checks all instances. In the expected text, "*" marks a retained instance and "!" marks one
-// that gets no traffic.
+// The method want compares all instances in the catalog with the expected text. In that text, "*"
+// marks a retained instance and "!" marks one that gets no traffic.
 func (h *replaceableCluster) want(when, want string) {
 	h.t.Helper()
 	var got []string
@@ -196,7 +197,8 @@ func TestUndecodableKeysAreListedUntilCorrected(t *testing.T) {
 	})
 }
 
-// Contents must be compared, because older members report no history ID and remote replicas have
+// The catalog must compare the contents of two listings even if their revisions are equal. It
+// cannot rely on the history ID, because older members and replicas of remote data centres provide
 // none.
 func TestListingWithTheSameRevisionsAndOtherContentIsAChange(t *testing.T) {
 	c := newCatalog(Config{})

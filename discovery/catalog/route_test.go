@@ -35,9 +35,12 @@ func webOf(letters string, policy discovery.Service) *Snapshot {
 
 func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 	for _, c := range []struct {
-		below      float64
-		us, eu, ap string // input for webOf; a '?' makes the replica stale
-		// Route.Whole and its number of serving instances, then the shares of Route.Split
+		below float64
+		// Each of us, eu and ap describes one data centre in the format that webOf accepts. A '?'
+		// in the text marks that data centre's replica as stale.
+		us, eu, ap string
+		// The expected result starts with the data centre that Route.Whole selects and its number
+		// of serving instances. Each data centre's share of the traffic, from Route.Split, follows.
 		want string
 	}{
 		{0, "pccc", "p", "p", ":1"},

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// listed returns the snapshot of a full listing.
+// The function listed returns the snapshot that results from loading all keys in s.
 func listed(t testing.TB, s *store) *Snapshot {
 	m := newMirror(newCatalog(Config{}))
 	m.Begin(true)

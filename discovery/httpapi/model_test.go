@@ -29,7 +29,9 @@ import (
 type registered struct {
 	id, zone, node, state string
 	tags                  []string
-	health, decided, host string // the check status, and the overrides of the instance and its host
+	// The field health is the check status. The field decided is the instance's override, and the
+	// field host is its host's override.
+	health, decided, host string
 	lease                 int64
 	suspect               bool // the lease is overdue
 }
@@ -80,10 +82,12 @@ func (w wanted) matches(r registered) bool {
 type reader struct {
 	wanted wanted
 	id     string // the ID of the last event received
-	first  string // the event ID used for the first reconnect; an EventSource keeps it in its URL
-	has    map[string]string
-	end    func()        // closes the connection; nil while disconnected
-	ended  chan struct{} // closed once the stream is over
+	// The field first is the event ID that was used for the first reconnect. Later reconnects send
+	// it too, as a browser's EventSource does by reusing its URL.
+	first string
+	has   map[string]string
+	end   func()        // closes the connection; nil while disconnected
+	ended chan struct{} // closed once the stream is over
 
 	mu   sync.Mutex // guards sent
 	sent bytes.Buffer
@@ -106,7 +110,8 @@ func (r *reader) Write(b []byte) (int, error) {
 	return r.sent.Write(b)
 }
 
-// behind is the Source of a lagging member. It returns the snapshot before the last change.
+// The type behind simulates the Source of a lagging member. It serves the snapshot from before the
+// last change.
 type behind struct{ now, before *catalog.Snapshot }
 
 func (b *behind) Snapshot() *catalog.Snapshot { return b.before }
@@ -157,8 +162,8 @@ func get(t *testing.T, mux *http.ServeMux, path string, header ...string) *httpt
 	return w
 }
 
-// query looks up a service on a member, sending an earlier ETag, and checks the response. The
-// argument least is sent as min_rev.
+// query looks up a service on a member and checks the response. It sends etag as the ETag of an
+// earlier response, and the argument named least as the query parameter min_rev.
 func (m *registryModel) query(t *testing.T, member *http.ServeMux, w wanted, etag string, least int64) error {
 	v := w.values()
 	v.Set("min_rev", strconv.FormatInt(least, 10))
@@ -275,7 +280,7 @@ func (r *reader) disconnect() {
 	r.sent.Reset()
 }
 
-// settle waits until a stream has been sent its service's last change.
+// settle waits until the stream of reader r has been sent the change made at revision rev.
 func (m *registryModel) settle(r *reader, rev int64) error {
 	names := []catalog.ServiceName{{NS: discovery.DefaultNamespace, Name: r.wanted.service}}
 	for began := time.Now(); len(m.api.hub.lagging(names, rev)) > 0; runtime.Gosched() {

@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// lockTTL is how long a standby waits after the active replicator dies.
+	// lockTTL is the TTL of the replicator's lock. After the active replicator dies, a standby must
+	// wait this long to take over.
 	lockTTL = 10 * time.Second
 	// The backoff doubles from minRetry to maxRetry. If the size limit is exceeded, the delay is
 	// sizeRetry instead, because each attempt lists the whole source.
@@ -34,7 +35,8 @@ type replicator struct {
 	log   *slog.Logger
 	local linkstate.Identity // the identity of the local cluster when the cursor was last read
 
-	// an accepted source that could not be recorded because the store was full
+	// unstored is the source cluster that an operator accepted with --accept-source. It is set only
+	// if that decision could not be saved because the store was full.
 	unstored *linkstate.Identity
 
 	guard     []sdk.Cmp        // transaction comparisons that succeed only while the lock is held
@@ -43,7 +45,7 @@ type replicator struct {
 	held      contents // a summary of the keys in the replica
 	skipped   map[string]skippedKey
 	logged    map[string]bool // the skipped keys that were already logged
-	retained  map[string]bool // keys whose delete is delayed
+	retained  map[string]bool // keys whose deletion from the replica is postponed
 	conn      binding.Conn    // the latest connection to the source
 	foreign   []string        // endpoints of other clusters, excluded from conn
 	full      bool            // the last attempt failed for lack of space
@@ -167,7 +169,8 @@ func (c *replicator) report(ctx context.Context, cause error) {
 	// changes and hit the limit again, even after the source has shrunk.
 	next.Relist = next.Relist || errors.Is(cause, errTooLarge) || errors.Is(cause, errTooMany)
 	next.Warnings = c.warnings()
-	// A change was not stored, so readers must treat the replica as stale.
+	// If the store was full, a change could not be stored. Readers must then treat the replica as
+	// stale.
 	if errors.Is(cause, sdk.ErrNoSpace) {
 		next.Relist, next.Outdated = true, max(next.Outdated, 1)
 		if c.held.entries != nil {
@@ -215,8 +218,8 @@ func (c *replicator) copyFromSource(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The sets of skipped and retained keys are not stored, so only a new listing can rebuild
-		// them.
+		// The sets c.skipped and c.retained exist only in memory. If they were not empty, the
+		// source must be listed again to rebuild them.
 		c.skipped, c.retained = map[string]skippedKey{}, map[string]bool{}
 		gaps := c.cursor.Skipped > 0 || !c.cursor.Replaced.IsZero()
 		relist := compacted || gaps || c.full || c.cursor.Relist || c.cursor.Leased != c.leased

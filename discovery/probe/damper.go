@@ -6,14 +6,14 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// A check flaps when it turns critical flapFalls times within flapWindow.
+// A check counts as flapping if it turns critical flapFalls times within flapWindow.
 const (
 	flapFalls  = 3
 	flapWindow = 10 * time.Minute
 )
 
-// A damper keeps a flapping check critical until it has been healthy for the duration hold. It
-// never delays a failure. The caller supplies the current time.
+// A damper keeps a flapping check critical until the check has been healthy for the duration in the
+// field hold. It never delays a failure. The caller supplies the current time.
 type damper struct {
 	hold      time.Duration
 	falls     [flapFalls]time.Time // the times of the latest failures, oldest first
@@ -21,8 +21,8 @@ type damper struct {
 	flapping  bool
 }
 
-// suppress records s, the tracker's status after a result. It reports whether the check must be
-// kept critical although s is healthy.
+// suppress records s, the status that the tracker computed from the latest probe result. It reports
+// whether the check must stay critical because it is flapping, even though s is healthy.
 func (d *damper) suppress(s discovery.Status, now time.Time) bool {
 	if s.Serving() {
 		if d.goodSince.IsZero() {

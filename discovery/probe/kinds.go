@@ -40,7 +40,8 @@ func (a *attempt) tcp(ctx context.Context) Result {
 	return passed("connected to " + a.Target)
 }
 
-// udpRefusalWait is how long a udp check that expects no reply waits for "port unreachable".
+// udpRefusalWait applies to a UDP check that expects no reply. It is how long the check waits for
+// an ICMP "port unreachable" error.
 const udpRefusalWait = time.Second
 
 func (a *attempt) udp(ctx context.Context) Result {

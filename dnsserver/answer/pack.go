@@ -89,7 +89,9 @@ func (a *Answer) Pack(buf []byte, q Question, pick []int32, limit int) (Packed, 
 			seen[a.Glue[i][0].Header().Name] = true
 			for _, rr := range a.Glue[i] {
 				if !put(rr) {
-					break glue // write only complete sets: discard the partial one
+					// The buffer is full. Discard this partly written set of glue records, and
+					// write no more.
+					break glue
 				}
 			}
 			end = off
@@ -98,7 +100,7 @@ func (a *Answer) Pack(buf []byte, q Question, pick []int32, limit int) (Packed, 
 		off = end
 	}
 	p.Len = off
-	buf[2] = 0x84 // QR, AA
+	buf[2] = 0x84 // set the QR and AA bits
 	if p.Truncated {
 		buf[2] |= 0x02
 	}

@@ -63,7 +63,8 @@ func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []
 	}
 	slices.SortStableFunc(ips, func(x, y weighted) int { return x.ip.Compare(y.ip) })
 	for k, w := range ips {
-		// Several instances behind one address share a record and add their weights.
+		// Instances that have the same address share one record, whose weight is the sum of their
+		// weights.
 		rr := address(name, b.q.Type, ttl, w.ip)
 		switch {
 		case rr == nil: // the address belongs to the other IP family
@@ -112,7 +113,8 @@ func (b *builder) addSRV(name string, v *catalog.ServiceView, instances []*catal
 			offers = append(offers, offer{rr, glue})
 		}
 	}
-	// Clients try lower priority values first, so sort those records first for sampling.
+	// Clients try records with lower priority values first. Sort those records to the front, so
+	// that they are preferred when only some of the records are sent.
 	slices.SortStableFunc(offers, func(x, y offer) int { return cmp.Compare(x.rr.Priority, y.rr.Priority) })
 	seen := make(map[dns.SRV]bool, len(offers))
 	for _, o := range offers {
@@ -177,8 +179,9 @@ func addrsOf(views []*catalog.InstanceView) []netip.Addr {
 	return slices.Compact(ips)
 }
 
-// metadata returns one "key=value" TXT record per pair (RFC 1464), sorted by key. A pair that
-// exceeds one character-string is split over several, which the client joins.
+// metadata returns one "key=value" TXT record for each entry of meta (RFC 1464), sorted by key. If
+// the text is too long for one DNS character-string, it is split into several, which the client
+// must join.
 func metadata(name string, ttl uint32, meta map[string]string) []dns.RR {
 	var rrs []dns.RR
 	for _, k := range slices.Sorted(maps.Keys(meta)) {
@@ -196,7 +199,8 @@ func newTXT(hdr dns.RR_Header, s string) *dns.TXT {
 	return rr
 }
 
-// escapeTXT turns bytes into the form that package dns unescapes when packing.
+// escapeTXT escapes the backslashes in s, because package dns interprets escape sequences when it
+// packs a TXT record.
 func escapeTXT(s string) string { return strings.ReplaceAll(s, `\`, `\\`) }
 
 func clamp16(v uint32) uint16 { return uint16(min(v, 0xffff)) }

@@ -24,8 +24,9 @@ const (
 	maxBody    = 4096
 	// maxWaiting limits the questions in flight.
 	maxWaiting = 1000
-	// upstreamTimeout is the timeout for one upstream. clientTimeout is how long a client waits for
-	// all upstreams if a stale answer is available (RFC 8767, section 5).
+	// upstreamTimeout is the timeout for one upstream server. clientTimeout is how long a client
+	// waits for a fresh answer before it is given a stale one, if there is one (RFC 8767, section
+	// 5).
 	upstreamTimeout = 2 * time.Second
 	clientTimeout   = 1800 * time.Millisecond
 	udpSize         = 1232
@@ -72,7 +73,8 @@ func New(upstreams []netip.AddrPort, log *slog.Logger) (*Forwarder, error) {
 // Stop cancels current and future exchanges. Waiting callers get a stale answer or SERVFAIL.
 func (f *Forwarder) Stop() { f.cancel() }
 
-// Close calls Stop and waits for the goroutines started by Go. Go must not be called afterwards.
+// Close calls Stop and waits for the goroutines that [Forwarder.Go] started. That method must not
+// be called after Close.
 func (f *Forwarder) Close() {
 	f.cancel()
 	f.wg.Wait()
@@ -122,8 +124,8 @@ func (f *Forwarder) Ask(q Question) *Reply {
 			return r, nil
 		case <-time.After(f.staleAfter):
 			r := f.fallback(key)
-			// Cache the fallback so that later clients do not wait. The pending refresh will
-			// replace it.
+			// Cache the fallback reply, so that later clients do not have to wait. The refresh is
+			// still running and will replace that reply.
 			f.cacheReply(key, r)
 			return r, nil
 		}

@@ -32,7 +32,7 @@ func setOptions(fd uintptr, reusePort, pktinfo, v6 bool) error {
 	return unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_PKTINFO, 1)
 }
 
-// mmsghdr is the kernel's struct mmsghdr; Go pads it as C does.
+// mmsghdr matches the kernel's struct mmsghdr. Go adds the same padding as C does.
 type mmsghdr struct {
 	hdr unix.Msghdr
 	len uint32
@@ -57,11 +57,12 @@ type Batch struct {
 	sendIovs []unix.Iovec
 	queued   []message
 	written  int // bytes used in out
-	sent     int // elements of queued already sent
+	sent     int // how many elements of b.queued have been sent
 
 	gsoControl []byte
 
-	// The RawConn callbacks, allocated once, and their results.
+	// recvFn and sendFn are the callbacks for syscall.RawConn. They are stored here so that they
+	// are allocated only once. They leave their results in the fields received and errno.
 	recvFn, sendFn func(fd uintptr) bool
 	received       int
 	errno          syscall.Errno
@@ -174,8 +175,9 @@ func (b *Batch) Sender(i int) Sender {
 // Out returns the buffer in which to write the next datagram before calling Queue.
 func (b *Batch) Out() []byte { return b.out[b.written : b.written+b.outSize : b.written+b.outSize] }
 
-// Queue adds the first n bytes of Out as a datagram for the next Flush. It is addressed to the
-// sender of slot i or, on a dialled Conn, to the peer. Call Queue at most once per slot.
+// Queue queues a datagram for the next Flush. The datagram consists of the first n bytes of the
+// buffer that Out returned. It goes to the sender of the datagram in slot i or, on a dialled Conn,
+// to the peer. Call Queue at most once per slot.
 func (b *Batch) Queue(i, n int) {
 	at := b.written
 	b.written += n
@@ -200,9 +202,9 @@ func (b *Batch) Queue(i, n int) {
 	}
 }
 
-// clearInterface clears the interface index of a received pktinfo, so that it sets the reply's
-// source address but the routing table selects the route. A link-local address keeps its interface,
-// without which it is ambiguous.
+// clearInterface clears the interface index in the pktinfo control message of datagram i. The
+// message then sets only the reply's source address, and the routing table selects the route. The
+// index is kept for a link-local address, because such an address is ambiguous without it.
 func (b *Batch) clearInterface(i int) {
 	c := b.control[i*controlSize : (i+1)*controlSize]
 	h := (*unix.Cmsghdr)(unsafe.Pointer(&c[0]))

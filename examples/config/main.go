@@ -76,7 +76,8 @@ func follow(ctx context.Context, c *sdk.Client, prefix string, apply func(settin
 		return err
 	}
 	defer keys.Close()
-	// fails on permanent errors, such as a wrong password
+	// Wait for the first load of the keys. This fails on a permanent error, such as a wrong
+	// password.
 	if _, err := keys.Wait(ctx, 0); err != nil {
 		return err
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// connect opens the agent's own client and the client that acts for its callers.
+// connect opens two clients: one for the agent's own requests, and one for the requests that it
+// makes on behalf of its callers.
 func (a *agent) connect(ctx context.Context) error {
 	store, err := a.cfg.access.Config()
 	if err != nil {

@@ -31,7 +31,7 @@ func TestDamagedStateFilesNeitherStopTheAgentNorGrantAccess(t *testing.T) {
 			const settings = asHostUser + withHTTP + withService + withEtcdCopies
 			f.write("host.pw", "host-1")
 			f.start(settings)
-			// the saved files now record that authentication is disabled
+			// After this request, the agent's saved files record that authentication is disabled.
 			f.awaitCode(webPath, "", http.StatusOK)
 			f.awaitNoProblem("etcd")
 			f.stop()
@@ -85,7 +85,8 @@ func TestUnwritableStateIsReported(t *testing.T) {
 		f.await("the name is free", func() bool { return os.MkdirAll(f.path("data/"+name+"/inner"), 0o700) == nil })
 	}
 	f.enableAuth()
-	f.done(f.root.Put(f.ctx, "/muster/x", nil)) // makes the agent confirm its permissions
+	// This write makes the agent confirm its permissions.
+	f.done(f.root.Put(f.ctx, "/muster/x", nil))
 	f.awaitProblem("data-dir", "state cannot be saved")
 	f.awaitProblem("permissions", "cached permissions cannot be saved")
 	f.awaitProblem("etcd", "cached user accounts cannot be saved")

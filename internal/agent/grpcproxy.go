@@ -100,7 +100,7 @@ func (g *grpcProxy) declare(f *pflag.FlagSet) {
 	}
 }
 
-// complete applies the flags that don't set a field of the configuration directly.
+// The method complete applies those flags that do not map directly to a field of the configuration.
 func (g *grpcProxy) complete(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if remedy := unsupportedProxyFlags[f.Name]; remedy != "" && f.Value.String() != f.DefValue {

@@ -20,7 +20,8 @@ type schema struct {
 	flags    *pflag.FlagSet
 	sections map[string]*section
 	live     map[string]bool // flags that a reload may change
-	owner    part            // the part whose declare method is running
+	// owner is the part of the agent that is currently declaring its settings.
+	owner part
 }
 
 type section struct {
@@ -34,8 +35,8 @@ func newSchema() *schema {
 }
 
 // section declares a top-level key of the configuration file. The key's value is decoded into the
-// argument into, which is a value with yaml tags or a *yamlfile.Value. A nested key that matches a
-// flag sets that flag instead; for example, "listen" under "consul" sets --consul-listen.
+// second argument, which must be a value with yaml tags or a *yamlfile.Value. A nested key that
+// matches a flag sets that flag instead; for example, "listen" under "consul" sets --consul-listen.
 func (s *schema) section(name string, into any) {
 	s.sections[name] = &section{into: into, owner: s.owner}
 }
@@ -54,10 +55,10 @@ type assignment struct {
 	values []string
 }
 
-// assignments are keyed by flag name.
+// An assignments map holds the values to assign to flags, keyed by flag name.
 type assignments map[string]assignment
 
-// assign sets the flags that are not set yet.
+// assign applies the given values to the flags that have not been set yet.
 func (s *schema) assign(all assignments) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -169,7 +170,8 @@ func (r *fileReader) take(flag *pflag.Flag, path string, f yamlfile.Field) {
 	r.found[flag.Name] = a
 }
 
-// keysUnder returns the flag keys that follow a prefix such as "dns.".
+// keysUnder returns the configuration keys that correspond to flags and begin with a prefix such as
+// "dns.". The prefix is removed from the results.
 func (r *fileReader) keysUnder(prefix string) (keys []string) {
 	r.flags.VisitAll(func(f *pflag.Flag) {
 		if key, ok := strings.CutPrefix(f.Name, flagOf(prefix)); ok {
@@ -199,7 +201,8 @@ func (r *fileReader) rejectUnknown(prefix string, f yamlfile.Field) {
 	r.errs = append(r.errs, e)
 }
 
-// needRestart returns the settings that differ in next and that a reload cannot change.
+// needRestart compares s with the reloaded settings in the argument next. It returns the names of
+// the changed settings that take effect only after a restart.
 func (s *schema) needRestart(next *schema) (names []string) {
 	s.flags.VisitAll(func(f *pflag.Flag) {
 		if !s.live[f.Name] && f.Value.String() != next.flags.Lookup(f.Name).Value.String() {

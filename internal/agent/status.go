@@ -15,7 +15,7 @@ type partStatus struct {
 	Problems []string `json:"problems,omitempty"`
 	// Unready, if set, is the reason why the part fails /readyz and `status --ready`.
 	Unready string `json:"unready,omitempty"`
-	// Details appear in the JSON form only.
+	// Details is shown only in the JSON output.
 	Details any `json:"details,omitempty"`
 }
 
@@ -32,7 +32,8 @@ func (s *partStatus) addProblem(unready bool, format string, args ...any) {
 // use.
 func (a *agent) report(status func() partStatus) { a.reporters = append(a.reporters, status) }
 
-// partStatuses returns the current entries. Any goroutine may call it once the parts have started.
+// partStatuses returns the current status of each part of the agent. Any goroutine may call it once
+// the parts have started.
 func (a *agent) partStatuses() (parts []partStatus) {
 	for _, report := range a.reporters {
 		parts = append(parts, report())
@@ -43,8 +44,8 @@ func (a *agent) partStatuses() (parts []partStatus) {
 	return parts
 }
 
-// checkReady returns the reason why the agent cannot serve its host, or nil. The error names only
-// the part, because /readyz needs no credentials.
+// checkReady returns the reason why the agent cannot serve its host, or nil. The error names the
+// failing part but gives no details, because anyone can read /readyz without credentials.
 func (a *agent) checkReady(parts []partStatus) error {
 	if err := a.cache.usable(); err != nil {
 		return err
@@ -62,7 +63,8 @@ var (
 	readyDesc    = prometheus.NewDesc("muster_agent_ready", "1 while /readyz succeeds, otherwise 0.", nil, nil)
 )
 
-// statusCollector exports the status as metrics, so that the two cannot disagree.
+// statusCollector derives metrics from the agent's status, so that the metrics and the status
+// cannot disagree.
 type statusCollector struct{ agent *agent }
 
 func (statusCollector) Describe(descs chan<- *prometheus.Desc) {

@@ -308,8 +308,8 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 	return &res, nil
 }
 
-// loadDNS sends s the number of DNS queries given by total, and measures them. It first sends a
-// tenth as many as a warm-up.
+// loadDNS measures the performance of DNS queries to the server s. The argument total is the number
+// of queries. A warm-up of total/10 queries runs first.
 func (c *comparison) loadDNS(ctx context.Context, s *serverProcess, name, qtype string, total int) (*result, error) {
 	args := []string{"dns", name, "--type", qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid()), "--total"}
 	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(total/10, 1)))...); err != nil {
@@ -454,9 +454,9 @@ func millionKeys(ctx context.Context, r *run) error {
 	return r.stop(syscall.SIGTERM)
 }
 
-// lists measures the list requests that the Kubernetes API server makes. The API server reads small
-// pages for its clients. It fills its watch cache by reading large pages or, in newer releases, one
-// streamed list.
+// The lists benchmark measures the list requests that the Kubernetes API server makes. The API
+// server reads small pages for its clients. It fills its watch cache by reading large pages or, in
+// newer releases, one streamed list.
 func lists(ctx context.Context, r *run) error {
 	n := r.size.objects
 	all, name := strconv.Itoa(n), fmt.Sprintf("%d objects × 4 KB", n)

@@ -111,8 +111,8 @@ func (c cumulative) add(before, after cumulative) cumulative {
 	return c
 }
 
-// quantile interpolates within a bucket, as Prometheus does. Results are capped at the last finite
-// bound.
+// quantile estimates the q-quantile by interpolating within a bucket, as Prometheus does. The
+// result never exceeds the highest finite bucket bound.
 func (c cumulative) quantile(q float64) float64 {
 	rank := q * c.count()
 	var low bucket

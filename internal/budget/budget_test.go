@@ -70,7 +70,8 @@ func TestSlowReadersAreReclaimedOnlyForAStarvedAccount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(150)
 		holds := fill(b, "heavy")
-		b.Open("other", nil).Charge(30) // uses up the overdraft
+		// Use up the extra room that the budget allows beyond its limit.
+		b.Open("other", nil).Charge(30)
 		ctx, stop := context.WithCancel(t.Context())
 		go func() {
 			for ; ctx.Err() == nil; <-time.After(100 * time.Millisecond) {

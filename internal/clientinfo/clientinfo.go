@@ -24,10 +24,10 @@ type Conn interface {
 	CallTimeout() time.Duration
 }
 
-// Allowed reports whether a call with ctx may share a request, a stream or a lease with other such
-// calls. Sharing is not allowed if the context can determine which user makes the call, either
-// through a token source or through gRPC metadata. A member uses metadata when it makes calls on
-// behalf of its clients.
+// Allowed reports whether a call made with ctx may share a request, a stream or a lease with other
+// calls. Sharing is not allowed if the context can select the user who makes the call. A context
+// can do that through a token source or through gRPC metadata. A member uses metadata when it makes
+// calls on behalf of its clients.
 func Allowed(ctx context.Context, conn grpc.ClientConnInterface) bool {
 	if c, ok := conn.(Conn); !ok || !c.OneUser() {
 		return false

@@ -24,8 +24,8 @@ import (
 const (
 	// Key is the name of the gRPC metadata that carries an ID.
 	Key = "muster-history"
-	// Query is a value for the Key metadata. It asks for the member's ID without stating an
-	// expected ID.
+	// Query is a special value for the metadata named by Key. A client sends it to ask for the
+	// member's history ID without stating which ID it expects.
 	Query = "?"
 )
 

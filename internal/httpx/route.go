@@ -6,9 +6,11 @@ import "net/http"
 type Access uint8
 
 const (
-	// Undeclared routes cannot be mounted.
+	// Undeclared is the zero value. A route must declare another access level, or it cannot be
+	// mounted.
 	Undeclared Access = iota
-	// Public routes ignore credentials.
+	// Delegated routes accept a request unless its credentials are invalid. Their handlers make
+	// further calls on behalf of the caller, and each of those calls is authorized separately.
 	Public
 	// Delegated routes reject only invalid credentials. Their handlers act through further calls
 	// with the caller's identity, and those calls are authorized individually.
@@ -21,23 +23,26 @@ const (
 
 // Values for [Route.Body].
 const (
-	// SmallBody is a body limit that is enough for a few settings.
+	// MessageBody allows a body as large as the JSON encoding of the largest gRPC message that the
+	// server accepts.
 	SmallBody = 64 << 10
 	// MessageBody selects the server's size limit for a gRPC message, encoded as JSON.
 	MessageBody = -1
 )
 
-// A Route is a handler with the rules that the router of a member or an agent applies before it
-// calls the handler. Other multiplexers treat it as a plain handler.
+// A Route is a handler together with rules for its requests. The router of a member or an agent
+// applies the rules before it calls the handler. Other multiplexers treat a Route as a plain
+// handler.
 type Route struct {
 	http.Handler
 	Access Access
-	// Body is the largest request body in bytes, or MessageBody.
+	// Body is the maximum size of a request body in bytes, or the special value MessageBody.
 	Body int64
 	// Writes marks a route that modifies data. While the member is overloaded, the router rejects
-	// its requests, except for GET and HEAD.
+	// all requests to such a route except GET and HEAD.
 	Writes bool
-	// Large makes a GET wait for a concurrency slot before the handler runs.
+	// Large marks a route with large responses. A GET request for it waits for a concurrency slot
+	// before the handler runs.
 	Large bool
 	// OwnTurns gives the route its own concurrency slots. By default it shares slots with the
 	// routes whose paths have the same first two segments.

@@ -98,8 +98,9 @@ func (q *query) service(name string) discovery.Ref {
 	return discovery.Ref{NS: ns, Svc: svc}
 }
 
-// ParseTime parses a time in the past: RFC 3339, a date or time of day in now's zone, or a duration
-// before now.
+// ParseTime parses a time in the past. It accepts an RFC 3339 timestamp, a date, a time of day, or
+// a duration. A date or time of day uses the time zone of the argument now. A duration is
+// subtracted from that argument.
 func ParseTime(s string, now time.Time) (time.Time, error) {
 	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
 		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {

@@ -16,9 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// peerTimeout limits the wait for the quorum or for another member. When it expires, the request
-// returns partial results and marks them as partial, because these routes are needed most during an
-// outage.
+// peerTimeout limits how long a request waits for the quorum or for another member. After that
+// time, the request returns partial results, marked as such, instead of failing. This is because
+// the inspection API is needed most during an outage.
 const peerTimeout = 2 * time.Second
 
 // Wait is the maximum time that one request waits for unresponsive members.

@@ -20,8 +20,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// mountRecipes serves etcd's lock and election services, and the HTTP API of the recipes. They call
-// the member's own services with the identity of their caller.
+// mountRecipes serves etcd's lock and election services, and the HTTP API of the recipes. Each of
+// these handles a request by calling the member's own services on behalf of the client that sent
+// it.
 func mountRecipes(cfg *server.Config) {
 	ready := make(chan struct{})
 	var ( // set before the ready channel is closed

@@ -1,5 +1,5 @@
-// Package redact removes the parts of URLs that may hold credentials from text that is logged,
-// stored or shown.
+// Package redact keeps credentials in URLs out of text that is logged, stored or shown. It removes
+// the parts of each URL that may hold credentials.
 package redact
 
 import (
@@ -50,13 +50,16 @@ func Text(s string) string {
 	return bareUserInfo.ReplaceAllStringFunc(userInfo.ReplaceAllString(s, "://"+mark+"@"), func(match string) string {
 		at := strings.LastIndexByte(match, '@')
 		if id, ok := strings.CutPrefix(match[:at], "service:"); ok && !strings.Contains(id, ":") {
-			return match // not a password: Consul's default check ID has this form
+			// This is not a password. Consul's default check ID, "service:ID", can look like user
+			// information.
+			return match
 		}
 		return mark + match[at:]
 	})
 }
 
-// minSecret is the length below which a value is too common to be removed from text.
+// minSecret is the minimum length of a value that is redacted. A shorter value is too likely to
+// occur in the text by chance.
 const minSecret = 6
 
 // Values redacts each occurrence of the given values in s. It leaves very short values alone.

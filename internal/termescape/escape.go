@@ -42,8 +42,9 @@ func (a argument) Format(s fmt.State, verb rune) {
 	_, _ = io.WriteString(s, Text(fmt.Sprintf(fmt.FormatString(s, verb), a.value)))
 }
 
-// Fprintf is like [fmt.Fprintf], but applies [Text] to each formatted argument. Newlines must
-// therefore be in the format. It modifies args.
+// Fprintf is like [fmt.Fprintf], but applies [Text] to each formatted argument. A newline in an
+// argument is escaped, so any real newlines must be in the format string. Fprintf modifies the
+// slice args.
 func Fprintf(w io.Writer, format string, args ...any) (int, error) {
 	wrapArgs(args)
 	return fmt.Fprintf(w, format, args...)
@@ -59,8 +60,8 @@ func wrapArgs(args []any) {
 	for i, a := range args {
 		switch a.(type) {
 		case int, int64, uint64, bool, float64:
-			// These types need no escaping. An int must also stay unwrapped, because it may be the
-			// operand of a * width.
+			// The types in this case need no escaping. An int must not be wrapped for another
+			// reason too: it may supply the width for a verb such as %*d.
 		default:
 			args[i] = argument{a}
 		}
@@ -89,8 +90,8 @@ func JSON(encoded []byte) []byte {
 	return out
 }
 
-// Log returns a writer that applies [JSON] to each log line. slog's text format already escapes
-// these characters.
+// Log returns a writer that applies [JSON] to each log line, to escape non-printing characters.
+// Logs in slog's text format do not need it, because that format escapes them already.
 func Log(w io.Writer) io.Writer { return logWriter{w} }
 
 type logWriter struct{ io.Writer }

@@ -33,7 +33,7 @@ type FS interface {
 	// volume counts as empty.
 	ReadDir(dir string) ([]string, error)
 	Stat(name string) (Info, error)
-	// SyncDir makes the directory's entries durable.
+	// SyncDir makes the entries of the directory dir durable.
 	SyncDir(dir string) error
 	// Lock creates name if needed and locks it exclusively until the result is closed or the
 	// process exits. If the lock is held, it returns ErrLocked without waiting.
@@ -91,8 +91,9 @@ func EnsureDir(fsys FS, dir string) error {
 	return SyncParent(fsys, dir)
 }
 
-// SyncParent makes the name of path durable by syncing its parent directory. It does nothing if the
-// process may not read that directory, or if the file system cannot sync directories.
+// SyncParent makes the directory entry for path durable by syncing the parent directory. It does
+// nothing if the process may not read that directory, or if the file system cannot sync
+// directories.
 func SyncParent(fsys FS, path string) error {
 	if err := fsys.SyncDir(filepath.Dir(path)); !errors.Is(err, os.ErrPermission) && !errors.Is(err, syscall.EINVAL) {
 		return err

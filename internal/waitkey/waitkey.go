@@ -1,8 +1,9 @@
-// Package waitkey defines the key format of lock waiters, which members, recipes and commands
-// share.
+// Package waitkey defines the format of the keys that represent clients waiting for a lock.
+// Members, recipes and commands all use this format.
 //
-// Members apply [Owner], [MaxParked], [Marked] and [Mark.Signer] to the replicated log from feature
-// level 3 on. Changing them changes the result of old log entries, and needs a new feature level.
+// From feature level 3 on, members use [Owner], [MaxParked], [Marked] and [Mark.Signer] when they
+// apply the replicated log. A change to any of these would change the result of old log entries, so
+// it needs a new feature level.
 package waitkey
 
 import (
@@ -12,14 +13,14 @@ import (
 	"strings"
 )
 
-// MaxParked limits the combined size of a parked waiter's key and value. A key is parked when it is
-// attached to a short-lived lease while it waits. Up to this size, the key may be attached to its
-// owner's lease again even if the store is full.
+// MaxParked is a limit on the combined size of a parked waiter's key and value. A waiter is parked
+// while its key is temporarily attached to a short-lived lease. A key within the limit may be moved
+// back to its owner's lease even if the store is full.
 const MaxParked = 64 << 10
 
-// Owner returns the lease ID in a waiter's key, which has the form NAME/LEASE or NAME/LEASE-NONCE.
-// It returns zero for other keys. If the key is attached to another lease, it may be reattached to
-// the returned lease even while the store is full.
+// Owner returns the lease ID contained in the name of a waiter's key, which has the form NAME/LEASE
+// or NAME/LEASE-NONCE. It returns zero for other keys. A key that is attached to a different lease
+// may be moved back to this lease even while the store is full.
 func Owner(key string) int64 {
 	slash := strings.LastIndexByte(key, '/')
 	name, _, _ := strings.Cut(key[slash+1:], "-")
@@ -42,20 +43,20 @@ const MarksPrefix = "_muster/waiting/v1/"
 // Size limits for the components of a mark's key. A key that exceeds a limit is not treated as a
 // mark.
 const (
-	// MaxMarked is the length of the longest key that can have a mark.
+	// MaxMarked is the maximum length of the key that a [Mark] refers to.
 	MaxMarked       = 4096
 	maxMarkName     = 1024
 	maxMarkRevision = 19
 )
 
-// Mark is the parsed key of a mark.
+// A Mark holds the parsed components of a key under [MarksPrefix].
 type Mark struct {
 	Key      string
 	Revision int64 // create revision of Key
 	Name     string
 }
 
-// Marked parses the key of a mark.
+// Marked parses a key under MarksPrefix into a Mark. It returns false if the key is malformed.
 func Marked(mark string) (m Mark, ok bool) {
 	rest, ok := strings.CutPrefix(mark, MarksPrefix)
 	if !ok {
@@ -70,15 +71,17 @@ func Marked(mark string) (m Mark, ok bool) {
 	return Mark{Key: rest[:slash], Revision: rev, Name: rest[slash+1:]}, true
 }
 
-// Signature returns the suffix that identifies the user in a mark's name. Earlier releases let any
-// user write any mark. The suffix includes the history ID, which did not exist in those releases,
-// so a mark that was written under them cannot have a valid suffix.
+// Signature returns the suffix that is added to a mark's name to identify the user who wrote it.
+//
+// Earlier releases let any user write any mark, so their marks cannot be trusted. The suffix
+// includes the history ID, which those releases did not have. A mark that was written under them
+// therefore cannot have a valid suffix.
 func Signature(history, user string) string {
 	return "." + hex.EncodeToString([]byte(history+" "+user))
 }
 
 // Signer returns the history ID and the user from the mark's [Signature]. Both are empty if the
-// signature is malformed.
+// signature is malformed. The result signed reports whether the mark has a signature at all.
 func (m Mark) Signer() (history, user string, signed bool) {
 	_, encoded, signed := strings.Cut(m.Name, ".")
 	if text, err := hex.DecodeString(encoded); err == nil {
@@ -89,9 +92,9 @@ func (m Mark) Signer() (history, user string, signed bool) {
 
 type privateKey struct{}
 
-// WithPrivateSession returns a context that declares the call's session private: the session is
-// used only for this call, and is closed when the call fails or its key is released. No other call
-// can then share the key NAME/LEASE.
+// WithPrivateSession returns a context that marks the call's session as private. The caller
+// promises to use the session only for this call, and to close it when the call fails or the call's
+// key is released. No other call can then share the waiter's key, NAME/LEASE.
 func WithPrivateSession(ctx context.Context) context.Context {
 	return context.WithValue(ctx, privateKey{}, true)
 }

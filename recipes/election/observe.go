@@ -101,8 +101,8 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 	}
 }
 
-// summary identifies the leader that an observer last reported. It holds a hash instead of the
-// value, because a server runs an observer for each of its clients.
+// summary identifies the leader that an observer last reported. It holds only a hash of the
+// leader's value. This saves memory in a server, which runs one observer for each of its clients.
 type summary struct {
 	key            string
 	created, lease int64
@@ -134,9 +134,9 @@ func (o *Observer) follow(ctx context.Context, last *summary, rev int64, yield f
 			b.Events[i] = sdk.Event{} // do not retain the value while the consumer blocks
 			before := *last
 			*last = summarize(e.KV)
-			// While a candidate waits over HTTP, the server keeps its key on a short lease, and
-			// moves the key back to the candidate's own lease when it is elected. That write is not
-			// reported as a change.
+			// While a candidate waits over HTTP, the server attaches the candidate's key to a short
+			// lease. When the candidate is elected, the server moves the key back to the
+			// candidate's own lease. Do not report that write as a change.
 			moved := last.lease != before.lease && last.looksLike(before)
 			if l := o.leader(e.KV, e.KV.ModRevision); !moved && !yield(Event{Leader: l, Revision: l.Revision}, nil) {
 				return true, nil

@@ -14,16 +14,16 @@ import (
 // of its session.
 func WithTTL(ttl time.Duration) Option { return Option{func(c *config) { c.ttl = ttl }} }
 
-// Run campaigns in the named election with value, and calls lead each time it is elected. The
-// context passed to lead ends when ctx does or when the leadership is lost, and lead should then
-// return. Calls of lead never overlap.
+// Run campaigns in the named election with the given value. Each time it is elected, it calls the
+// function lead. The context passed to lead ends when ctx does or when the leadership is lost, and
+// lead should then return. Calls of lead never overlap.
 //
 // Run campaigns again, on a new session, if the leadership was lost or if lead returns a transient
 // error (see [sdk.IsTransient]), [ErrNotLeader] or [sdk.ErrSessionLost]. Otherwise it resigns and
 // returns lead's result. It also resigns if lead panics.
 //
-// While campaigning, Run waits through outages. It returns the context's error when ctx ends, and
-// a permanent error, such as a wrong password or a missing permission, at once.
+// While campaigning, Run waits through outages. When ctx ends, it returns the context's error. It
+// returns at once on a permanent error, such as a wrong password or a missing permission.
 func Run(ctx context.Context, c *sdk.Client, name string, value []byte, lead func(context.Context, *Leadership) error, opts ...Option) error {
 	task := waitqueue.Task{
 		Client: c, ErrorSet: errorSet, Name: prefix(name), TTL: configure(opts).ttl,

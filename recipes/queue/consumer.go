@@ -19,15 +19,19 @@ import (
 type Consumer struct {
 	q       *Queue
 	session *sdk.Session
-	marker  string // name of the lease marker, which exists until the session or the consumer ends
-	rev     int64  // the marker's create revision
-	limit   int    // maximum number of attempts per item
-	window  window
+	// marker is the name of the lease marker, a key that exists until the session ends or the
+	// consumer is closed.
+	marker string
+	rev    int64 // create revision of the lease marker key
+	limit  int   // maximum number of attempts per item
+	window window
 
-	presence   atomic.Pointer[presence]
-	claimers   atomic.Int32 // goroutines that are claiming directly
-	unanswered atomic.Int32 // direct claims that are in flight or whose reply was lost
-	dispatched atomic.Bool  // a Wait request may have been sent to the member; see waitAtMember
+	presence atomic.Pointer[presence]
+	claimers atomic.Int32 // number of goroutines claiming without the dispatcher
+	// unanswered counts the claim requests that bypassed the dispatcher and have no reply, either
+	// because they are still in flight or because the reply was lost.
+	unanswered atomic.Int32
+	dispatched atomic.Bool // a Wait request may have been sent to the member; see waitAtMember
 
 	ctx    context.Context // ends with the session or Close
 	cancel context.CancelCauseFunc
@@ -38,13 +42,13 @@ type Consumer struct {
 		closed bool
 		items  map[claimID]*Item // claimed, and neither acked nor released
 		slots  waitSlots
-		kept   string // the claim that Close leaves in place; see Item.Detach
+		kept   string // key of the claim that Close must not release; see Item.Detach
 	}
 }
 
-// If a queue has fewer than fewConsumers consumers, Join itself requeues abandoned items and items
-// whose delay is over. There may be no dispatcher to do so, because consumers that take one item
-// and leave may never be elected.
+// fewConsumers is the number of consumers below which Join does some of the dispatcher's work. Join
+// then requeues abandoned items and items whose delay is over. A small queue may have no
+// dispatcher, because consumers that take one item and leave may never be elected to that role.
 const fewConsumers = 16
 
 // Join registers a consumer on the session. It returns an error if the cluster is unreachable or
@@ -81,7 +85,8 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	return c, nil
 }
 
-// discard deletes the lease marker of a Join that failed with an unknown outcome.
+// discard cleans up after a call to Join whose outcome is unknown. It deletes the lease marker key
+// that the call may have written.
 func (q *Queue) discard(s *sdk.Session, key string) {
 	// If the deletion fails, the marker expires with the session.
 	_, _, _ = outcome.WaitTxn(s.Context(), q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(key)}})
@@ -98,8 +103,8 @@ func (c *Consumer) spawn(fn func()) bool {
 	return true
 }
 
-// beginWork makes Close wait until the returned function is called, unless the consumer is already
-// closed.
+// beginWork registers work that Close must wait for. Call the returned function when the work is
+// done. If the consumer is already closed, nothing is registered.
 func (c *Consumer) beginWork() (over func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,9 +118,9 @@ func (c *Consumer) beginWork() (over func()) {
 // closeTime bounds how long Close waits for the store.
 const closeTime = 5 * time.Second
 
-// Close releases the items that are claimed and not acked, without counting the attempt. It waits
-// for at most 5 s. During an outage, the cleanup continues in the background until the session
-// ends. Close may be called more than once.
+// Close releases the items that were claimed but not acknowledged. This does not count as a failed
+// attempt for those items. Close waits for at most 5 s. During an outage, the cleanup continues in
+// the background until the session ends. Close may be called more than once.
 //
 //nolint:contextcheck // the cleanup lasts as long as the session
 func (c *Consumer) Close() {
@@ -131,7 +136,7 @@ func (c *Consumer) Close() {
 	c.cancel(ErrClosed)
 	c.wg.Wait()
 	if c.session.Err() != nil {
-		return // the dispatcher requeues the items
+		return // The session has ended, so the dispatcher will requeue the claimed items.
 	}
 	for _, item := range open {
 		item.end(ErrClosed)
@@ -147,15 +152,15 @@ func (c *Consumer) Close() {
 	}
 }
 
-// leave releases the consumer's claims and deletes its keys. If kept is not empty, the claim with
-// that key stays in place. leave waits through an outage.
+// leave releases the consumer's claims and deletes its keys. If the argument kept is not empty, it
+// is the key of a claim that must stay in place. During an outage, leave waits for the store.
 func (c *Consumer) leave(ctx context.Context, kept string) {
 	// Read the claims from the store, since some may not have reached the consumer yet.
 	slots := sdk.OpDelete(c.q.key(waiting, c.marker, "/"), sdk.WithPrefix())
 	claims := c.q.key(held, c.marker, "/")
 	t := sdk.Txn{Then: []sdk.Op{slots, sdk.OpGet(claims, sdk.WithPrefix())}}
-	// While the lease marker exists, a claim that is still in flight can succeed. Block it with a
-	// fence.
+	// As long as the lease marker exists, a claim request that is still in flight could succeed.
+	// Add the fence operation to the transaction, so that such a request fails.
 	if c.dispatched.Load() || kept != "" && c.unanswered.Load() > 0 {
 		t.Then = append(t.Then, c.fence())
 	}
@@ -164,9 +169,9 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 	if kept != "" {
 		return
 	}
-	// A canceled request may have claimed more items since the read. If the marker were deleted,
-	// the dispatcher would requeue those items and count an attempt. So delete the marker only if
-	// no item is held.
+	// A canceled claim request may still have claimed items after the claims were read above.
+	// Deleting the lease marker would make the dispatcher requeue those items and count a failed
+	// attempt. So delete the marker only if the consumer holds no items.
 	remove := []sdk.Op{sdk.OpDelete(c.q.key(marks, c.marker)), slots}
 	t = sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(claims, "=", 0).WithPrefix()}, Then: remove, Else: t.Then[:2]}
 	for released {
@@ -213,7 +218,8 @@ func (c *Consumer) Claim(ctx context.Context) (*Item, error) {
 	return some[0], nil
 }
 
-// ClaimUpTo is like Claim, but returns up to n items, at most 30, if more than one is ready.
+// ClaimUpTo is like Claim, but returns several items if several are ready. It returns at most n
+// items, and never more than 30.
 func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 	ctx, cancel := waitqueue.JoinContext(ctx, c.ctx)
 	defer cancel()
@@ -232,12 +238,13 @@ func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 	}
 }
 
-// maxClaimers is how many goroutines of a consumer claim directly at once. More would mostly
-// compete with each other.
+// maxClaimers limits how many of a consumer's goroutines may claim items directly, without the
+// dispatcher, at the same time. Additional goroutines would mostly compete for the same items.
 const maxClaimers = 4
 
-// claim claims ready items directly if that is likely to succeed. When items are scarce, competing
-// for them wastes requests, so claim waits for the dispatcher to assign one instead.
+// claim gets up to n items. If plenty of items are ready, it tries to claim them directly. When
+// items are scarce, competing for them wastes requests, so it waits for the dispatcher to assign an
+// item instead.
 func (c *Consumer) claim(ctx context.Context, n int, first bool) (some []*Item, err error) {
 	if c.window.hasPlenty() {
 		if c.claimers.Add(1) <= maxClaimers {

@@ -37,7 +37,8 @@ func waitingWorker(t *testing.T, c *sdk.Client) <-chan error {
 	return ended
 }
 
-// servesAll puts items and checks that c receives each as its first attempt within ten seconds.
+// servesAll puts items in a queue and checks that the client c receives them all within ten
+// seconds. Each item must arrive on its first delivery attempt.
 func servesAll(t *testing.T, c *sdk.Client) {
 	t.Helper()
 	q := queue.New(c, "q")
@@ -81,7 +82,8 @@ func TestAnAbsentConsumerDelaysOthersOnlyBriefly(t *testing.T) {
 				}
 				t.Cleanup(func() {
 					dying.Close()
-					// let the client's attempts to revoke leases finish their backoff
+					// The client is still retrying to revoke its leases. Wait until the backoff
+					// delays of those attempts have passed.
 					pass(time.Minute)
 				})
 				waitingWorker(t, dying)

@@ -73,7 +73,9 @@ func TestDispatcherHalvesOversizedBatch(t *testing.T) {
 
 func TestAnExpiredClaimWithoutALimitIsLeftToAConsumer(t *testing.T) {
 	const id = "7f-0000000000001-000000000000"
-	expire := func(r *rig) { // lease markers of earlier releases have no attempt limit
+	// expire leaves an abandoned claim in the format of earlier releases, whose lease markers have
+	// no attempt limit.
+	expire := func(r *rig) {
 		r.set("q/items/"+id, "")
 		r.set("q/held/work/1-2/"+id, `1 11 0 "" a`)
 	}

@@ -13,9 +13,11 @@ import (
 
 // A Start is the position at which a subscription begins.
 type Start struct {
-	oldest  bool
-	rev     int64
-	seq     int64 // sequence number of the last message seen at rev; 0 if all were seen
+	oldest bool
+	rev    int64
+	// seq is the sequence number of the last message that was seen at revision rev. It is 0 if all
+	// messages of that revision were seen.
+	seq     int64
 	cursor  string
 	history string // history ID that rev belongs to; "" if unknown
 }
@@ -46,15 +48,16 @@ type subscription struct {
 	*Topic
 	yield   func(Message, error) bool
 	seq     int64  // last sequence number yielded; -1 until one is known
-	rev     int64  // revision of message seq
+	rev     int64  // revision of the message whose sequence number is s.seq
 	next    int64  // revision to watch from; 0 means the current revision
 	history string // history ID that the fields above belong to; "" if unknown
-	// unproven is set if the start position had no history ID, so that a restore cannot be ruled
-	// out. It is cleared when the first message or gap is yielded.
+	// unproven is true if the start position had no history ID, so the cluster may have been
+	// restored from a backup since then. It is cleared when the subscription first yields a message
+	// or a notice of missed messages.
 	unproven bool
 }
 
-// errStopped means that the consumer has left the loop.
+// errStopped means that the caller has exited its loop over the subscription.
 var errStopped = errors.New("left")
 
 // Subscribe yields the messages after the given start position, and blocks while it waits for new
@@ -130,7 +133,8 @@ func (s *subscription) watch(ctx context.Context) error {
 			return err
 		}
 		if s.next == 0 {
-			// FromNow starts after the revision at which the watch was created
+			// A subscription that uses FromNow starts after the revision at which the watch was
+			// created.
 			s.next = b.Header.Revision + 1
 		}
 		for _, e := range b.Events {
@@ -142,7 +146,8 @@ func (s *subscription) watch(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// deliver yields a message, preceded by any gap. It skips a message that was already yielded.
+// deliver yields a message. If earlier messages were missed, it first yields a notice of the gap.
+// It skips a message that was already yielded.
 func (s *subscription) deliver(kv sdk.KV) error {
 	m, err := s.parseMessage(kv)
 	if err != nil {
@@ -167,11 +172,13 @@ func (s *subscription) deliver(kv sdk.KV) error {
 	return nil
 }
 
-// wasRecreated reports whether the topic was deleted and created again. The parameter rev is the
-// revision of a message whose sequence number is at most s.seq, so normally rev <= s.rev. But rev
-// == s.rev+1 is no evidence of a new topic, because the deletion would have needed a revision in
-// between. That value is normal when a gap ends within a batch, since s.rev is then the revision
-// before the batch.
+// wasRecreated reports whether the topic was deleted and created again. The argument is the
+// revision of a message whose sequence number is at most s.seq. Normally that revision is at most
+// s.rev, so a higher one indicates a new topic.
+//
+// The revision s.rev+1 is an exception, because it leaves no revision in between for the deletion.
+// It occurs when a gap ends within a batch of messages, since s.rev is then the revision before
+// that batch.
 func (s *subscription) wasRecreated(rev int64) bool { return rev > s.rev+1 }
 
 func (s *subscription) gap(seq, missed, rev int64) error {
@@ -211,7 +218,9 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	if s.seq > 0 && s.wasRecreated(end.CreateRevision) {
 		s.seq = 0 // the topic was recreated
 	}
-	if last.Seq < s.seq { // the store was restored: report a gap, then replay all retained messages
+	// A lower sequence number means that the store was restored. Report a gap, then replay all
+	// retained messages.
+	if last.Seq < s.seq {
 		if err := s.gap(0, -1, end.CreateRevision-1); err != nil {
 			return err
 		}
@@ -249,8 +258,9 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	return nil
 }
 
-// reportHiddenGap yields a gap that deliver cannot detect, because no later message is retained or
-// no sequence number is known yet.
+// reportHiddenGap yields a notice of missed messages in the two cases that the method deliver
+// cannot detect. Either the topic retains no later message, or the subscription does not know a
+// sequence number yet.
 func (s *subscription) reportHiddenGap(ctx context.Context, kept []sdk.KV, last, rev int64) error {
 	switch {
 	case len(kept) == 0 && s.seq >= 0 && last > s.seq:

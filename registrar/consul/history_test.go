@@ -24,7 +24,7 @@ func (r *rig) populate(m *membertest.Member, others int, value string) {
 	golden.Write(r.T, c, "inst web/a 10.0.0.1:80 tags="+value)
 }
 
-// immediately sends a request that must not block.
+// The method immediately sends a request and checks that it is answered without blocking.
 func (r *rig) immediately(line string) answer {
 	r.Helper()
 	began := time.Now()
@@ -58,7 +58,8 @@ func TestAnIndexOfAnEarlierBootstrapNeverBlocks(t *testing.T) {
 				r.do("PUT kv/app/a?cas="+held["kv/app/a?raw&"].index()+" lost").is(200, "=false")
 				for path, want := range paths {
 					r.woken(open[path]).is(200)
-					// another client reads from the new cluster first
+					// Simulate another client that reads from the new cluster before the original
+					// client does.
 					r.do("GET "+path).is(200, want)
 					r.immediately("GET "+path+"index="+held[path].index()).is(200, want).after(held[path])
 					open[path] = r.watch(path)
@@ -109,7 +110,7 @@ func TestNumberingOffsetsOnlyRevisionsThatMayRepeat(t *testing.T) {
 	}{
 		{"", 5, 0},
 		{id(1, 1), 10, 0},    // an upgraded member reports a history ID
-		{"", 10, 0},          // an older member reports none
+		{"", 10, 0},          // an older member reports no history ID
 		{id(1, 2), 100, 0},   // a restore that continues at a higher revision
 		{id(1, 3), 100, 100}, // a restore that repeats a revision
 		{id(1, 3), 110, 100}, // the same history ID

@@ -12,7 +12,7 @@ import (
 // A topic identifies the data that a result depends on.
 type topic struct {
 	kind    topicKind
-	service catalog.ServiceName // set for oneService and routed
+	service catalog.ServiceName // service is set only if kind is oneService or routed.
 }
 
 type topicKind uint8
@@ -20,24 +20,25 @@ type topicKind uint8
 const (
 	oneService topicKind = iota
 	allRecords           // all instances, but not their health
-	allHealth            // all instances and their health
+	allHealth            // all instances, including their health
 	linked               // the replicas of other data centres
 	// one service, in this data centre and in those that the service fails over to
 	routed
 	keys // the key-value store, which has its own indexes
 )
 
-// state is the newest snapshot with the index of one topic.
+// A state holds the newest snapshot together with the blocking-query index of one topic.
 type state struct {
 	snap  *catalog.Snapshot
 	index int64
-	// offset is the difference between an index and its revision: see numbering.
+	// offset is the amount added to a revision to get the Consul index; see the type numbering.
 	offset int64
-	// rewinds counts how often the revision decreased without a change of the history ID.
+	// rewinds counts how often the revision decreased while the history ID stayed the same.
 	rewinds int
 }
 
-// indexes follows the catalog and wakes blocked queries by topic.
+// The indexes type follows the catalog and maintains an index for each topic. When a topic changes,
+// it wakes the queries that are blocked on that topic.
 //
 // A topic's index is normally the revision of its last change. Some changes have no new revision: a
 // replica expires, retained instances are dropped, or the replicas lag behind the registry. Such a
@@ -49,10 +50,12 @@ type indexes struct {
 	snap    *catalog.Snapshot
 	offset  int64
 	rewinds int
-	// last holds the index of each kind of topic. The entry for oneService is the index of the last
-	// removal of a service, and is used for all services that do not exist.
+	// The array last holds the latest index for each kind of topic. Its entry for oneService is
+	// special: it is the index at which a service was last removed. That index is reported for
+	// every service that does not exist.
 	last [linked + 1]int64
-	// raised holds the index of each existing service whose index is higher than its revision.
+	// raised holds the blocking-query index of an existing service if that index is higher than the
+	// service's revision.
 	raised  map[topic]int64
 	waiting map[topic]map[chan struct{}]bool
 }
@@ -84,7 +87,8 @@ func (x *indexes) indexLocked(t topic) int64 {
 	return max(x.snap.ServiceRev(t.service.NS, t.service.Name)+x.offset, x.raised[t])
 }
 
-// resetLocked starts over with a snapshot that is unrelated to the previous one.
+// resetLocked discards the recorded indexes and starts again from snap, which does not continue the
+// previous snapshot.
 func (x *indexes) resetLocked(snap *catalog.Snapshot) {
 	x.snap, x.raised = snap, map[topic]int64{}
 	x.offset = x.numbers.observe(snap.History(), snap.Rev())
@@ -101,8 +105,8 @@ func (x *indexes) resetLocked(snap *catalog.Snapshot) {
 	x.wakeAllLocked()
 }
 
-// replicaIndexLocked returns the index that the replicas of other data centres have reached. They
-// are watched separately from the registry.
+// replicaIndexLocked returns the highest index that any replica of another data centre has reached.
+// The replicas have their own watch, so this index can differ from that of the local registry.
 func (x *indexes) replicaIndexLocked() (index int64) {
 	for _, l := range x.snap.Links() {
 		if copied, err := x.snap.In(l.Name); err == nil {
@@ -186,9 +190,9 @@ func (x *indexes) applyLocked(ch catalog.Change) {
 	}
 }
 
-// raiseLocked sets the index of a changed topic to at least minIndex. The parameter rev is the
-// index that the registry has reached, and the parameter replicas is the one that the replicas of
-// other data centres have reached.
+// raiseLocked raises the index of a changed topic to at least minIndex. The argument rev is the
+// current index of the local registry. The argument named replicas is the current index of the
+// replicas of other data centres.
 func (x *indexes) raiseLocked(t topic, minIndex, rev, replicas int64) {
 	delete(x.raised, t)
 	switch {

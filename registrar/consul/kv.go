@@ -51,7 +51,9 @@ func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
 func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option) []sdk.Op {
 	with := func(o sdk.Option) []sdk.Option { return append([]sdk.Option{o}, opts...) }
 	switch {
-	case k.key == "": // skip the keys that begin with '/'; the next byte is '0'
+	// Select all keys except those that begin with '/'. In byte order, '0' comes directly after
+	// '/'.
+	case k.key == "":
 		return []sdk.Op{op("\x00", with(sdk.WithRange("/"))...), op("0", with(sdk.WithFromKey())...), op(flagsPrefix, with(sdk.WithPrefix())...)}
 	case k.prefix:
 		opts = with(sdk.WithPrefix())
@@ -59,7 +61,8 @@ func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option)
 	return []sdk.Op{op(k.key, opts...), op(flagsPrefix+k.key, opts...)}
 }
 
-// txn runs operations from keyRange.ops. It omits the flags if the caller may not access them.
+// txn runs the operations returned by keyRange.ops. If permission is denied, it retries without the
+// last operation, which accesses the keys that store the Consul flags.
 func (a *API) txn(ctx context.Context, conditions []sdk.Cmp, ops []sdk.Op) (sdk.TxnResult, error) {
 	res, err := a.cfg.Client.Txn(ctx, sdk.Txn{If: conditions, Then: ops})
 	if errors.Is(err, sdk.ErrPermissionDenied) {
@@ -86,8 +89,9 @@ type pair struct {
 	CreateIndex, ModifyIndex int64
 }
 
-// A listing is the content of a range at one revision. The fields rev and index, and the indexes in
-// the field pairs, are Consul indexes. A Consul index is a revision plus an offset; see numbering.
+// A listing is the content of a key range at one revision. All its revision numbers (rev, index and
+// those in pairs) are expressed as Consul indexes. A Consul index is a revision plus an offset; see
+// the type numbering.
 type listing struct {
 	pairs      []pair
 	rev, index int64
@@ -95,7 +99,8 @@ type listing struct {
 	age        time.Duration // 0 if the listing is known to be current
 }
 
-// maxIdleListing is the size of the largest listing that a blocking query keeps while it waits.
+// maxIdleListing is the maximum size in bytes of a listing that a blocking query keeps in memory
+// while it waits.
 const maxIdleListing = 4 << 10
 
 func (l listing) size() (n int) {
@@ -113,7 +118,8 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 	}
 	var age time.Duration
 	if outage := a.cfg.Catalog.Staleness(); stale && outage <= a.cfg.MaxStale {
-		opts, age = append(opts, sdk.WithSerializable()), outage // the member may lack a quorum
+		// Use a serializable read, which works even if the member has no quorum.
+		opts, age = append(opts, sdk.WithSerializable()), outage
 	}
 	history := a.cfg.Client.History()
 	res, err := a.read(ctx, k.ops(sdk.OpGet, opts...))
@@ -151,16 +157,21 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blocking) (listing, error) {
 	wasStale := a.cfg.Catalog.Staleness() > 0
 	l, err := a.list(ctx, k, keysOnly, b.stale)
-	if err == nil && b.stale && l.rev < b.index { // the member may lag
+	// A stale read may have come from a lagging member. If so, repeat it as a linearizable read.
+	if err == nil && b.stale && l.rev < b.index {
 		l, err = a.list(ctx, k, keysOnly, false)
 	}
 	otherHistory := b.index <= l.offset || b.index > l.rev
 	if err != nil || otherHistory || slices.ContainsFunc(l.pairs, func(p pair) bool { return p.ModifyIndex > b.index }) {
 		return l, err
 	}
-	from := b.index // watch from the client's index, because a listing does not show deletions
+	// A listing does not show deletions, so watch for them starting at the index that the client
+	// sent.
+	from := b.index
 	if !k.prefix && l.index == b.index {
-		from = l.rev // the client's index is the key's revision, which may be compacted
+		// The key is unchanged since the client's index. That revision may have been compacted, so
+		// watch from the listing's revision instead.
+		from = l.rev
 	}
 	dropped := l.size() > maxIdleListing
 	if dropped {
@@ -183,7 +194,7 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	case changed:
 		return a.list(ctx, k, keysOnly, false)
 	case wasStale || a.cfg.Catalog.Staleness() > 0:
-		// During an outage, a watch without events does not prove that nothing has changed.
+		// During an outage, the watch may have missed a change, so list the keys again.
 		return a.list(ctx, k, keysOnly, b.stale)
 	case dropped:
 		if l, err = a.list(ctx, k, keysOnly, b.stale); err != nil || l.offset >= b.index {
@@ -215,8 +226,8 @@ func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, err
 	return false, nil
 }
 
-// awaitStaleness waits until ctx is done or the catalog is in the wanted state. That state is stale
-// if the parameter "stale" is true, and current otherwise.
+// awaitStaleness waits until the catalog is stale, if the argument stale is true, or until the
+// catalog is up to date, if it is false. It also returns when ctx is done.
 func (a *API) awaitStaleness(ctx context.Context, stale bool) {
 	woken, leave := a.indexes.subscribe(topic{kind: keys})
 	defer leave()
@@ -262,7 +273,8 @@ func (a *API) getKeys(r *request) error {
 	return nil
 }
 
-// keyNames returns the distinct keys, each cut after the first separator that follows prefix.
+// keyNames returns the keys of pairs, without duplicates. Each key is truncated after the first
+// occurrence of separator that follows prefix.
 func keyNames(pairs []pair, prefix, separator string) []string {
 	out := []string{}
 	for _, p := range pairs {
@@ -282,8 +294,8 @@ func (r *request) number(name string) (uint64, error) {
 	return n, nil
 }
 
-// conditions translates the "cas" query parameter to transaction conditions. A missing key has
-// index 0.
+// The method conditions translates the "cas" (check-and-set) query parameter to transaction
+// conditions. An index of 0 requires that the key does not exist.
 func (a *API) conditions(r *request, key string) ([]sdk.Cmp, error) {
 	if !r.query.Has("cas") {
 		return nil, nil
@@ -303,7 +315,8 @@ func (a *API) conditions(r *request, key string) ([]sdk.Cmp, error) {
 	}
 	rev := int64(min(number, math.MaxInt64)) - offset
 	if rev <= 0 {
-		rev = math.MaxInt64 // an index from before a restore matches nothing
+		// The index dates from before a restore, so use a revision that no key can match.
+		rev = math.MaxInt64
 	}
 	return []sdk.Cmp{sdk.CmpMod(key, "=", rev)}, nil
 }

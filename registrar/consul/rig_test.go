@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig runs the API on a real member, catalog and registrar under synctest. A caller may access each
-// key that contains the caller's token as a substring.
+// rig runs the API on a real member, catalog and registrar under synctest. Its access rule is
+// simple: a caller may access a key if the key contains the caller's token as a substring.
 type rig struct {
 	*testing.T
 	cfg     Config
@@ -36,7 +36,8 @@ type rig struct {
 	member  *membertest.Member
 	network membertest.Network
 	direct  *sdk.Client // reaches the member even while the network is cut
-	// noLinks keeps the next catalog from reading the replicas of other data centres.
+	// If noLinks is true, the next catalog that the rig opens does not read the replicas of other
+	// data centres.
 	noLinks bool
 }
 
@@ -152,8 +153,9 @@ func (r *rig) do(line string, headers ...string) answer {
 	return a
 }
 
-// is checks the response's status code, and that the body contains each of parts. A part that
-// begins with ! must instead be absent, and one that begins with = must be the whole body.
+// The method "is" checks the response's status code, and that the body contains each string in
+// parts. A string that begins with "!" must instead be absent. A string that begins with "=" must
+// equal the whole body.
 func (a answer) is(code int, parts ...string) answer {
 	a.rig.Helper()
 	body, ok := a.Body.String(), a.Code == code
@@ -175,8 +177,8 @@ func (a answer) is(code int, parts ...string) answer {
 
 func (a answer) index() string { return a.Header().Get("X-Consul-Index") }
 
-// aged checks that the headers report an age in the range [least, most]. Both bounds are 0 for a
-// current result.
+// aged checks that the age of the data, as reported in the response headers, is in the range
+// [least, most]. Pass 0 for both bounds to expect up-to-date data.
 func (a answer) aged(least, most time.Duration) answer {
 	a.rig.Helper()
 	ms, err := strconv.Atoi(a.Header().Get("X-Consul-LastContact"))

@@ -35,15 +35,17 @@ const (
 // Dir registers the services defined by the files in a directory. If a file becomes invalid, the
 // services of its last good version stay registered.
 type Dir struct {
-	path  string
-	reg   *registrar.Registrar
-	log   *slog.Logger
-	state statefile.Table[serviceFile] // keyed by base name, because the directory's path may vary
+	path string
+	reg  *registrar.Registrar
+	log  *slog.Logger
+	// state holds the service files by base name, because the path of their directory may change.
+	state statefile.Table[serviceFile]
 
 	mu struct { // held while the directory is read
 		sync.Mutex
-		good     map[string]serviceFile // by path
-		unsaved  bool                   // the good map differs from the state file
+		good map[string]serviceFile // the last valid version of each file, by path
+		// True if the field good has changes that are not yet in the state file.
+		unsaved  bool
 		problems []string
 	}
 }
@@ -94,8 +96,8 @@ func (d *Dir) Run(ctx context.Context) error {
 	}
 }
 
-// conflictStamp returns a string for detecting changes in the other sources that conflict with a
-// file. The string changes whenever such a source adds or removes an instance.
+// conflictStamp returns a string that tracks the other sources whose instances conflict with one of
+// the directory's files. The string changes whenever such a source adds or removes an instance.
 func (d *Dir) conflictStamp() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -117,8 +119,9 @@ func (d *Dir) conflictStamp() string {
 	return fmt.Sprint(awaited, refs)
 }
 
-// Check returns the joined errors of the directory's files without applying them. The error for a
-// file that has no last good version is an [fs.PathError] whose Op is "load".
+// Check validates the directory's files without applying them, and returns all their errors joined.
+// If an invalid file has no earlier valid version, its error is an [fs.PathError] whose Op is
+// "load".
 func (d *Dir) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -130,8 +133,8 @@ func (d *Dir) Check() error {
 		_, more := d.merge(files)
 		errs = append(errs, more...)
 	}
-	// Ignore duplicates, because the same reload may be moving a service from the configuration
-	// file to this directory.
+	// Ignore ErrDuplicate. A service is briefly defined twice if this reload moves it from the
+	// configuration file to this directory.
 	return errors.Join(slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, registrar.ErrDuplicate) })...)
 }
 
@@ -180,14 +183,15 @@ func (d *Dir) Problems() []string {
 
 // dirContents is the result of reading all files.
 type dirContents struct {
-	good map[string]serviceFile // by path
-	// unloaded maps a service ID to the path of a file that could not be loaded and that defines a
-	// check for that service.
+	good map[string]serviceFile // the last valid version of each file, by path
+	// The map unloaded records the files that define checks but could not be loaded. The key is the
+	// ID of the checked service, and the value is the file's path.
 	unloaded map[string]string
-	// refused holds the service IDs in file versions that were rejected.
+	// The field refused holds the IDs of the services that are defined in rejected files.
 	refused map[string]bool
-	// neverGood holds the paths of the rejected files that have no last good version. The key is
-	// the index of the file's error in the errors that readLocked returns.
+	// neverGood holds the paths of the rejected files that have no earlier valid version to fall
+	// back on. Each map key is an index into the errors that readLocked returns, and identifies
+	// that file's error.
 	neverGood map[int]string
 }
 
@@ -235,7 +239,7 @@ func (d *Dir) readLocked() (files *dirContents, errs []error) {
 	withChecks := slices.DeleteFunc(slices.Clone(paths), func(path string) bool { return len(files.good[path].checks) == 0 })
 	for _, path := range paths {
 		for _, s := range files.good[path].services {
-			for { // each round reverts one changed file
+			for { // each iteration reverts one invalid file to its last good version
 				culprit, err := d.vetChecksLocked(files, s, path, withChecks)
 				if err != nil {
 					keepPrevious(culprit, files.good[culprit], err)
@@ -293,7 +297,9 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 	if err := file.parse(path); err != nil {
 		return file, err
 	}
-	var duplicate error // other errors take precedence, because a reload may resolve a duplicate
+	// Report a duplicate only if there is no other error, because a reload may resolve the
+	// duplicate.
+	var duplicate error
 	for _, s := range file.services {
 		switch ref, err := d.reg.Vet(DirName, s); {
 		case errors.Is(err, registrar.ErrForbidden):

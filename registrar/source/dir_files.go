@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
-// serviceFile is the last good version of a file. Its exported fields are saved across restarts.
+// serviceFile holds the last valid version of a file that defines services. Its exported fields are
+// saved across restarts.
 type serviceFile struct {
 	Data []byte `json:"data,omitempty"`
 	// Trusted records that only root could change the file.
@@ -22,8 +23,8 @@ type serviceFile struct {
 	// Owns lists the instances that belong to this file. If another file defines one of them too,
 	// this file's definition wins.
 	Owns []string `json:"owns,omitempty"`
-	// YieldedTo is set if the file's current version conflicts with an instance from another
-	// source. It is the name of that source.
+	// YieldedTo is the name of another source that already defines one of the instances in this
+	// file's current version. It is empty if there is no such conflict.
 	YieldedTo string `json:"yielded_to,omitempty"`
 
 	services []registrar.ServiceConfig
@@ -76,7 +77,8 @@ func parseYAML(data []byte) ([]registrar.ServiceConfig, error) {
 	return file.Services, err
 }
 
-// listFiles returns the service files in dir, and a stamp that changes when they do.
+// listFiles returns the service files in dir. It also returns a string, stamp, that changes
+// whenever the files change.
 func listFiles(dir string) (files []string, stamp string, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

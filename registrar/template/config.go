@@ -47,8 +47,8 @@ type File struct {
 	// empty list.
 	OnEmpty string `yaml:"on_empty"`
 	// Failover makes the template function "service" follow a service's failover policy, as DNS
-	// does. It has no effect on a query that names a data centre or selects instances that get no
-	// traffic.
+	// does. It does not affect a query that names a data centre. Nor does it affect a query for
+	// instances that are not serving traffic.
 	Failover bool `yaml:"failover"`
 }
 
@@ -74,7 +74,7 @@ const pathMark = "{{.Path}}"
 type job struct {
 	File
 	parsed   *template.Template
-	mode     fs.FileMode // 0 keeps the existing mode
+	mode     fs.FileMode // a mode of 0 keeps the file's current permissions
 	uid, gid int         // -1 keeps the existing owner or group
 	// loadErr is the error from loading the template or looking up its user and group. If it is
 	// set, parsed is nil.

@@ -18,14 +18,16 @@ import (
 
 const stateVersion = 1
 
-// fileState describes the installed file. It survives reloads and, with Config.StateDir, restarts.
+// fileState describes the rendered file that is currently installed. This state is kept across
+// reloads. If Config.StateDir is set, it is also kept across restarts.
 type fileState struct {
 	record
 	path  string
 	saved []byte
-	// saveErr is the result of the last save.
+	// saveErr is the error from the last save, or nil if it succeeded.
 	saveErr error
-	// keys holds the keys that the file was rendered with. They may be secret, and are not saved.
+	// keys holds the key-value pairs that were used to render the file. They may be secret, so they
+	// are not saved.
 	keys map[span][]sdk.KV
 }
 
@@ -33,12 +35,14 @@ type record struct {
 	Version   int  `json:"version"`
 	Rendered  bool `json:"rendered"`
 	ReloadDue bool `json:"reload_due"`
-	// Lists are the instances that the file was rendered with, by query, at revision Rev.
+	// Lists holds the instances that were used to render the file, keyed by query. Rev is the
+	// revision at which they were read.
 	Lists map[string][]instance `json:"lists"`
 	Rev   int64                 `json:"rev"`
 	// History is the history ID that Rev belongs to, or empty if it is unknown.
 	History string `json:"history,omitempty"`
-	// Remote has the results from other data centres that the file was rendered with, by query.
+	// Remote holds the query results from other data centres that were used to render the file. It
+	// is keyed by query.
 	Remote map[string]json.RawMessage `json:"remote,omitempty"`
 }
 
@@ -61,13 +65,16 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		logger.Warn("cannot read a template's state file; it will be replaced", "file", m.path, "error", err)
 		_, err = os.Stat(dest)
-		m.ReloadDue = err == nil // the lost state may have had a reload pending
+		// If the rendered file exists, run the reload command, because the unreadable state may
+		// have recorded a pending reload.
+		m.ReloadDue = err == nil
 	}
 	return m
 }
 
-// save writes the state file. On failure it only sets saveErr, because the rendered file, such as a
-// load balancer's configuration, must still be updated when the state directory's disk is full.
+// save writes the state file. If that fails, it only sets saveErr. A full disk under the state
+// directory must not stop updates to the rendered file, which may be a load balancer's
+// configuration.
 func (m *fileState) save() {
 	if m.path == "" {
 		return

@@ -9,14 +9,15 @@ import (
 )
 
 const (
-	// minSilence is the minimum time that must pass without any ping result before the feed counts
-	// as stale. Pings stop when the process is suspended.
+	// minSilence is a lower bound on how long a feed may go without a ping result before it counts
+	// as stale. This can happen without any error, because pings stop while the process is
+	// suspended.
 	minSilence = 15 * time.Second
-	// stuckAfter is how long a watch may lag behind the store without advancing before all keys are
-	// loaded again.
+	// stuckAfter is how long a watch may stay behind the store without making progress. After that
+	// time, all keys are loaded again.
 	stuckAfter = 30 * time.Second
-	// minLag is the minimum time that a watch gets to reach the revision that a ping reported.
-	// After that, the watch counts as lagging.
+	// minLag is how long a watch may take to reach the revision that a ping reported. After that
+	// time, the watch counts as lagging.
 	minLag = 2 * time.Second
 )
 
@@ -24,9 +25,11 @@ var errBehind = errors.New("the watch is behind the store")
 
 // freshness tracks the age of a feed's mirror.
 type freshness struct {
-	rev      int64          // revision of the last commit
-	advanced time.Time      // when rev last changed
-	epoch    *binding.Epoch // epoch of the last listing; nil before the first
+	rev      int64     // last revision committed to the mirror
+	advanced time.Time // when rev last changed
+	// epoch identifies the cluster that provided the last listing. It is nil before the first
+	// listing.
+	epoch *binding.Epoch
 
 	feedOK, pingOK   bool
 	feedErr, pingErr error
@@ -68,9 +71,12 @@ func (s *freshness) advance(rev int64) {
 }
 
 // Staleness returns 0 while the mirror is known to be current. Otherwise it returns the time since
-// the mirror was last known to be current. The mirror is not current while the store is
-// unreachable, between a restore and the next listing, or while the watch fails to catch up. A feed
-// notices these conditions within two ping intervals.
+// the mirror was last known to be current. The mirror is not current in these cases, each of which
+// a feed notices within two ping intervals:
+//
+//   - The store is unreachable.
+//   - The store was restored, and the keys have not been loaded again yet.
+//   - The watch is behind the store and fails to catch up.
 func (f *Feed) Staleness() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -102,8 +108,8 @@ func (f *Feed) lastConfirmed() time.Time {
 	return f.mu.confirmed
 }
 
-// recordResponse records that the watch has responded. That confirms that the mirror is current,
-// unless the watch is still catching up.
+// recordResponse records that the watch has responded. A response confirms that the mirror is up to
+// date, unless the watch is still catching up.
 func (f *Feed) recordResponse() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

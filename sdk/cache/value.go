@@ -37,8 +37,9 @@ type ValueConfig[T any] struct {
 	Logger *slog.Logger
 }
 
-// Value is one key, decoded and kept up to date. An invalid or missing value is reported and never
-// replaces the last valid one. All methods may be called concurrently.
+// A Value holds the decoded content of one key and keeps it up to date. If the content becomes
+// invalid or the key is deleted, the Value reports an error and keeps the last valid content. All
+// methods may be called concurrently.
 type Value[T any] struct {
 	feed   *Feed
 	closed context.Context
@@ -53,15 +54,17 @@ type Value[T any] struct {
 // valueState is an immutable state of a Value.
 type valueState[T any] struct {
 	value T
-	// whether a valid value has been seen, and whether the key has been read
+	// valid is true once a valid value has been seen. listed is true once the key has been read.
 	valid, listed bool
-	err           error         // why the stored value is not in use
-	next          chan struct{} // closed when the state is replaced
+	// err explains why the key's current content is not used: it is invalid or missing.
+	err  error
+	next chan struct{} // closed when the state is replaced
 }
 
-// OpenValue reads the key and follows it until Close. It waits through an outage until ctx ends,
-// and fails at once with [ErrNoValue], [ErrInvalidValue], [sdk.ErrUnauthenticated] or
-// [sdk.ErrPermissionDenied]. ctx has no effect after OpenValue returns.
+// OpenValue reads the key and then tracks its changes until Close is called. During an outage, it
+// waits until ctx ends. The following errors are returned at once: [ErrNoValue], [ErrInvalidValue],
+// [sdk.ErrUnauthenticated] and [sdk.ErrPermissionDenied]. ctx has no effect after OpenValue
+// returns.
 func OpenValue[T any](ctx context.Context, cfg ValueConfig[T]) (*Value[T], error) {
 	switch {
 	case cfg.Client == nil:
@@ -99,11 +102,13 @@ func (v *Value[T]) state() *valueState[T] {
 	return v.mu.state
 }
 
-// Get returns the last valid value without a request. Callers share it and must not modify it.
+// Get returns the last valid value. It sends no request to the store. The value is shared between
+// callers, so they must not modify it.
 func (v *Value[T]) Get() T { return v.state().value }
 
-// Err returns why Get may differ from the stored value: [ErrInvalidValue], [ErrNoValue], or the
-// error that keeps the store from being read. It returns nil otherwise.
+// Err explains why the result of Get may differ from the stored value. It returns
+// [ErrInvalidValue], [ErrNoValue], or the error that prevents reading the store. It returns nil if
+// there is no such problem.
 func (v *Value[T]) Err() error { return errors.Join(v.state().err, v.feed.Err()) }
 
 // Staleness returns 0 while the value is known to be current. Otherwise it returns the time since
@@ -133,8 +138,8 @@ func (v *Value[T]) Close() {
 	v.feed.Close()
 }
 
-// valueMirror is the Mirror that updates a Value. It sees every version of the key, so that a valid
-// version is not lost when an invalid one follows at once.
+// valueMirror is the Mirror that updates a Value. It processes every version of the key. A valid
+// version is therefore not lost if an invalid version immediately follows it.
 type valueMirror[T any] struct {
 	*Value[T]
 	cfg     ValueConfig[T]

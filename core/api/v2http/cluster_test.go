@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// addedID is the ID of the added member in the etcd recording.
+// addedID is the ID of the member that was added in the recorded etcd session.
 const addedID = "ba001d122a585580"
 
 // TestThreeMembersMatchEtcd replays recorded requests to a leader, to a follower, and to the leader
@@ -24,7 +24,8 @@ func TestThreeMembersMatchEtcd(t *testing.T) {
 	for who, m := range map[string]*member{"leader": members[leader], "follower": members[(leader+1)%3]} {
 		r := &replay{member: m, t: t}
 		r.ours.first = index(t, m.do(t, exchange{Method: "GET", Path: "/v2/keys"}))
-		// In the etcd recording, a membership change consumed an index.
+		// In the recorded etcd session, membership changes used up indexes, so its indexes have a
+		// gap.
 		r.etcds = indices{first: 7, skipped: []gap{{after: 8, n: 4}}}
 		roles[who] = r
 	}

@@ -12,14 +12,15 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// serveSocket serves a WebSocket with h, as etcd does. The client's messages become the lines of a
-// POST body, and each line of the response becomes a message.
+// serveSocket serves a WebSocket connection with the HTTP handler h, as etcd does. The client's
+// messages become the lines of a POST body, and each line of the response becomes a message.
 func (g *Gateway) serveSocket(w http.ResponseWriter, q *http.Request, h http.HandlerFunc) {
 	g.sockets.Add(1)
 	defer g.sockets.Done()
 	conn, err := websocket.Accept(w, q, &websocket.AcceptOptions{
-		InsecureSkipVerify: true, // the router has checked the origin
-		// the client sends its token as the second subprotocol
+		// Skip the library's origin check, because the router has already checked the origin.
+		InsecureSkipVerify: true,
+		// A client lists "Bearer" as its first subprotocol and sends its token as the second.
 		Subprotocols: []string{"Bearer"},
 	})
 	if err != nil {
@@ -36,8 +37,8 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, q *http.Request, h http.Han
 		for {
 			err := forward(ctx, conn, lines)
 			if err == nil && !slices.Contains(bidiPaths, q.URL.Path) {
-				// A unary call has one request, so end the body here. etcd waits for more and never
-				// responds.
+				// A unary call has only one request, so close the request body now. This differs
+				// from etcd, which waits for more requests and never responds.
 				_ = lines.Close()
 			}
 			if err != nil {
@@ -73,7 +74,7 @@ func forward(ctx context.Context, conn *websocket.Conn, w io.Writer) error {
 	return err
 }
 
-// socketWriter sends each line that is written as a message.
+// socketWriter sends each line written to it as one WebSocket message.
 type socketWriter struct {
 	ctx    context.Context // the request's context
 	conn   *websocket.Conn
@@ -93,7 +94,8 @@ func (w *socketWriter) Write(b []byte) (int, error) {
 	for {
 		head, rest, ended := bytes.Cut(b, []byte{'\n'})
 		if len(w.line) == 0 && len(head) > budget.Small {
-			// The gateway writes each message in one call, so a large one needs no copy.
+			// Send a large message directly, without buffering it. It is complete, because the
+			// gateway passes each message in a single call to Write.
 			if err := w.conn.Write(w.ctx, websocket.MessageText, head); err != nil {
 				return 0, err
 			}

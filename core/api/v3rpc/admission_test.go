@@ -54,7 +54,8 @@ func TestTapRejectsWritesWhenOverloaded(t *testing.T) {
 			t.Errorf("%s: %v; want it admitted", method, err)
 		}
 	}
-	// One call has started and used its capacity. The client of the other call has disconnected.
+	// Two calls were admitted. Start the handler of the first. The second never starts, as if its
+	// client had disconnected.
 	a.begin(pb.KV_Put_FullMethodName)
 	if free = 1; try(pb.KV_Put_FullMethodName) == nil {
 		t.Error("admitted a write although a pending call has the last free capacity")
@@ -82,7 +83,8 @@ func (l turnstileListener) Accept() (net.Conn, error) {
 	return l.turns.Conn(c, access.Client{}), nil
 }
 
-// admission.tap must be able to find the connection from the context that grpc passes to it.
+// When gRPC calls admission.tap, the context that it passes must let that method find the client's
+// connection.
 func TestTapRejectionThrottlesConnection(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -50,8 +50,9 @@ func (a *authServer) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) 
 	return change(ctx, a, &pb.InternalRaftRequest{AuthDisable: r}, new(pb.AuthDisableResponse))
 }
 
-// errHashSent rejects a password hash sent by a client. etcd stores it unchanged; ignoring it here
-// would create a user without a password.
+// errHashSent rejects a request in which the client sent a password hash. etcd would store such a
+// hash unchanged. Muster returns an error because silently ignoring the hash would create a user
+// without a password.
 var errHashSent = status.Error(codes.InvalidArgument, "hashedPassword is not accepted from clients: send the plain password, which the server hashes")
 
 func (a *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {
@@ -80,7 +81,8 @@ func (a *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChang
 		return nil, errHashSent
 	}
 	stored := &pb.AuthUserChangePasswordRequest{Name: r.Name}
-	if r.Password != "" { // an empty password disables login, as in UserAdd
+	// With an empty password, store no hash. The user then cannot log in, as in UserAdd.
+	if r.Password != "" {
 		hash, err := a.passwords.Hash(ctx, r.Password)
 		if err != nil {
 			return nil, toStatus(err)

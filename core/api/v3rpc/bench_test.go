@@ -16,9 +16,10 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// These benchmarks compare the services with a no-op echo on the same transport. The difference is
-// the cost of this package plus the state machine's apply. The figures include both client and
-// server, and most allocations are grpc's.
+// These benchmarks compare the services with an echo service that does no work, on the same
+// transport. The difference is the cost of this package plus the cost of applying commands to the
+// state machine. The figures include both client and server. Most of the allocations are made by
+// gRPC.
 
 // rawCodec minimizes the client's encoding cost.
 type rawCodec struct{}

@@ -18,10 +18,11 @@ const (
 	electionTurnTime = time.Second
 )
 
-// electionTurn waits for a concurrency slot if a request reads an election with large values. The
-// slot is needed because the election service keeps the value of the election's leader in memory
-// between its own calls, and that memory is not charged to the budget. The caller must call leave
-// once it has charged the reply to the budget.
+// electionTurn waits for a concurrency slot if a request reads an election that has large values.
+// The election service keeps the elected leader's value in memory while it handles the request.
+// That memory is not charged to the memory budget, so the slots limit it instead.
+//
+// The caller must charge the reply to the budget and then call leave.
 func (l *limits) electionTurn(ctx context.Context, request any) (leave func(), err error) {
 	r, ok := request.(interface{ GetName() []byte })
 	if !ok || !hasLargeValue(l.guard.node.View().KV, string(r.GetName())+"/") {
@@ -40,7 +41,7 @@ func (l *limits) electionTurn(ctx context.Context, request any) (leave func(), e
 
 // hasLargeValue reports whether one of the first keys under prefix has a large value.
 func hasLargeValue(view *mvcc.View, prefix string) (large bool) {
-	// a prefix that ends in a slash always has an end
+	// End cannot fail here, because a prefix that ends in a slash always has an upper bound.
 	end, _ := interval.Prefix([]byte(prefix)).End()
 	// Reading the current revision cannot fail.
 	_ = view.RangeEach(mvcc.RangeOptions{Key: []byte(prefix), End: []byte(end), Limit: fewKeys}, func(r mvcc.Record) bool {

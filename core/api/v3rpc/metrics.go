@@ -20,14 +20,15 @@ import (
 type method struct {
 	access.Method
 	full                    string // "/service/name"
-	local                   bool   // see servedLocally
+	local                   bool   // local is the result of servedLocally for this method.
 	started, received, sent prometheus.Counter
 	handled                 [codes.Unauthenticated + 1]prometheus.Counter
 	seconds                 prometheus.Observer // nil unless the latency histogram is enabled
 	ranges                  *rangeSeconds       // nil except for Range
 
-	// internal is the variant for internal calls, such as the registry's watch. Its counters are
-	// not exported, and its own internal field is nil.
+	// The field internal is a copy of this method that is used for calls from inside the member,
+	// such as the registry's watch. The copy's counters are not exported as metrics, and its own
+	// field internal is nil.
 	internal *method
 }
 
@@ -89,8 +90,9 @@ func newMetrics(reg prometheus.Registerer, histogram bool) (*metrics, error) {
 // discardCounter is an unregistered counter that absorbs the counts of internal calls.
 var discardCounter = prometheus.NewCounter(prometheus.CounterOpts{Name: "discarded"})
 
-// resolve creates the method's counters at zero, one for each status code. A rate needs two
-// samples, so a counter created on first use would hide the first failure.
+// resolve creates all of a gRPC method's counters in advance, with the value zero. There is one
+// counter for each status code. Prometheus needs two samples to compute a rate, so it would miss
+// the first failure if a counter were created on first use.
 func (m *metrics) resolve(row access.Method) *method {
 	l := []string{string(row.Shape), row.Service, row.Name}
 	r := &method{
@@ -123,7 +125,8 @@ func (m *metrics) resolve(row access.Method) *method {
 func (r *method) done(err error, took time.Duration) {
 	code := codes.OK
 	if err != nil {
-		// grpc converts a non-status error with status.FromContextError.
+		// Derive the code in the same way as gRPC, which uses status.FromContextError for an error
+		// that has no status.
 		if s, ok := status.FromError(err); ok {
 			code = s.Code()
 		} else {
@@ -144,15 +147,15 @@ func (r *method) done(err error, took time.Duration) {
 	}
 }
 
-// maxClientVersions bounds the label values a client can create.
+// maxClientVersions limits how many distinct values clients can create for the API version label.
 const maxClientVersions = 64
 
-// clientCounters counts requests by the client's reported API version. A lookup is one atomic load
-// and a map access; a new version copies the map.
+// clientCounters counts requests by the API version that the client reports. Looking up a known
+// version takes one atomic load and one map access. Adding a new version copies the map.
 type clientCounters struct {
 	vec   *prometheus.CounterVec
 	known atomic.Pointer[map[string]*clientCounter]
-	mu    sync.Mutex // guards replacing known
+	mu    sync.Mutex // held while the map in the field known is replaced
 }
 
 type clientCounter struct{ unary, stream prometheus.Counter }

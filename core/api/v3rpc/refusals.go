@@ -15,15 +15,16 @@ import (
 const (
 	// refusalGap is the interval that the pacer keeps between two refusals of small writes.
 	refusalGap = 250 * time.Microsecond
-	// refusalBytes scales that interval: a write adds another refusalGap for each refusalBytes of
-	// its size.
+	// refusalBytes makes the interval between refusals longer for large writes. For every
+	// refusalBytes bytes in a write, the interval grows by refusalGap.
 	refusalBytes = 2 << 10
-	// longestRefusal bounds the delay of one refusal.
+	// longestRefusal is the longest time for which the rejection of a request is delayed.
 	longestRefusal = 2 * time.Second
 )
 
-// pacer spaces out rejections. Clients that immediately retry a rejected write then wait cheaply in
-// the member, instead of using its CPU and filling a connection that others may share.
+// pacer delays the rejections of writes, to limit their rate. A client that retries a rejected
+// write immediately then spends its time waiting for a response. Without the delay, it would waste
+// the member's CPU and saturate a connection that other clients may share.
 type pacer struct {
 	held atomic.Int64 // refusals being delayed, weighted by size
 
@@ -59,10 +60,11 @@ const (
 	refusalMemory = 100 * time.Millisecond
 	// sharingMemory is how long a connection counts as shared after a second user was seen on it.
 	sharingMemory = time.Minute
-	// maxRefused bounds the callers that one connection remembers.
+	// maxRefused is the maximum number of refused callers that are recorded for one connection.
 	maxRefused = 256
-	// graceCalls is how many writes per refusalMemory a caller may make even if the member is
-	// saturated. It does not apply to a caller that was rejected recently.
+	// graceCalls is the number of writes that a caller may make in each period of length
+	// refusalMemory, even if the member is saturated. A caller whose write was rejected recently
+	// does not get this allowance.
 	graceCalls = 16
 )
 
@@ -78,10 +80,12 @@ type refusals struct {
 	sharedUntil time.Time
 }
 
-// refusedCall identifies a caller's writes by their token and method. Including the method keeps a
-// flood of puts from blocking the same user's health updates, which are transactions.
+// refusedCall identifies a caller's writes by the caller's token and the gRPC method. The method is
+// included so that a flood of puts does not block the same user's health updates, which use the Txn
+// method.
 type refusedCall struct {
-	token  uint64 // a hash, since any client can send a long token
+	// token is a hash of the caller's token, because a client can send a very long token.
+	token  uint64
 	method string
 }
 
@@ -91,14 +95,15 @@ func callOf(ctx context.Context, method string) refusedCall {
 	return refusedCall{maphash.String(tokenSeed, token(ctx)), method}
 }
 
-// A callHistory is a connection's record of one caller's recent writes.
+// A callHistory records the recent writes that one caller made on a connection.
 type callHistory struct {
 	refused    time.Time
 	graceSince time.Time
 	graceUsed  int
 }
 
-// originOf returns the client connection of a call. A call made in process has none.
+// originOf returns the client connection of a call. It returns false for an in-process call, which
+// has no connection.
 func originOf(ctx context.Context) (o origin, ok bool) {
 	if p, found := peer.FromContext(ctx); found {
 		o, ok = p.Addr.(origin)
@@ -114,9 +119,9 @@ func (r *refusals) add(call refusedCall, user string, now time.Time) {
 	r.active.Store(true)
 }
 
-// blocks reports whether an overloaded member should reject a call before reading it. That is the
-// case if the same kind of call was rejected recently, or if the member is saturated and the caller
-// has used up its graceCalls.
+// The method blocks reports whether an overloaded member should reject a call without reading its
+// request. It should if the same caller's call to the same method was rejected recently. It also
+// should if the member is saturated and the caller has used up its allowance of graceCalls.
 func (r *refusals) blocks(call refusedCall, saturated bool, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -146,7 +151,8 @@ func (r *refusals) historyOf(call refusedCall) *callHistory {
 	return h
 }
 
-// noteUser records a call of an authenticated user on a connection that has had refusals.
+// noteUser records that an authenticated user made a call. It is used on connections on which calls
+// have been refused.
 func (r *refusals) noteUser(user string, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

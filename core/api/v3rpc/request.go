@@ -11,14 +11,14 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// putRequest is an etcdserverpb.PutRequest decoded in place. body is the encoded message, which
-// normally becomes the command without being re-encoded.
+// putRequest is an etcdserverpb.PutRequest that is decoded in place. The field body holds the
+// encoded message, which normally becomes the command without being re-encoded.
 //
-// Every decoder must interpret body the same way, so that the command that is executed is the one
-// that was validated. A message is therefore re-encoded if any of its fields is repeated, unknown,
-// mistyped, padded or out of order.
+// The command that is executed must be the one that was validated, so every decoder must interpret
+// these bytes in the same way. A message is therefore re-encoded if any of its fields is repeated,
+// unknown, mistyped, padded or out of order.
 type putRequest struct {
-	buf                      mem.Buffer // holds body until release
+	buf                      mem.Buffer // backs the field body until release is called
 	body                     []byte
 	key                      []byte
 	valueLen                 int
@@ -221,7 +221,8 @@ func minSize(f *pbwire.Field) int {
 type keepAliveRequest struct{ id int64 }
 
 func (r *keepAliveRequest) unmarshalWire(data mem.BufferSlice) error {
-	// A canonical message has at most twelve bytes, so materializing it does not copy.
+	// A canonically encoded request has at most twelve bytes. It fits in one buffer, so
+	// MaterializeToBuffer does not copy it.
 	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buf.Free()
 	return r.decode(buf.ReadOnlyData())

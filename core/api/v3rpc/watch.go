@@ -31,18 +31,18 @@ import (
 // WatchConfig configures a WatchServer. Hub, Term and View are required.
 type WatchConfig struct {
 	Hub *watch.Hub
-	// ClusterID, MemberID and Term go into every response header. Term is called once per response
-	// and must cost one atomic load.
+	// ClusterID, MemberID and Term go into every response header. Term is called once per response,
+	// so it must cost no more than one atomic load.
 	ClusterID, MemberID uint64
 	Term                func() uint64
 
-	// View returns the latest published state, against which the watchers' permissions are checked.
-	// It is called once per response and must cost one atomic load.
+	// View returns the latest published state, which is used to check the watchers' permissions. It
+	// is called once per response, so it must cost no more than one atomic load.
 	View func() *machine.View
 
 	// ProgressInterval is the interval between progress notifications to idle watchers that
-	// requested them. Up to a tenth is added at random to spread the load. The default is 10 min,
-	// and the minimum is 100 ms.
+	// requested them. To spread the load, it is lengthened at random by up to 10%. The default is
+	// 10 min, and the minimum is 100 ms.
 	ProgressInterval time.Duration
 	// MaxFragmentBytes is the size at which a response is split, for watchers that requested
 	// fragments. The default is 2 MiB.
@@ -57,9 +57,9 @@ const (
 
 // WatchServer implements etcd's Watch service on a watch.Hub.
 //
-// A stream has two goroutines: the handler, which sends, and a receiver. The handler must be the
-// sender, because a server ends a stream by returning from the handler, and nothing else interrupts
-// Recv.
+// Each stream has two goroutines: the gRPC handler sends, and a second goroutine receives. The
+// roles cannot be swapped. Only returning from the handler ends a stream and interrupts Recv, so
+// the handler must not block in Recv.
 type WatchServer struct {
 	pb.UnimplementedWatchServer
 	cfg WatchConfig
@@ -102,7 +102,7 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 
 	seen := s.cfg.View().Auth
 	checks := &watchChecks{state: seen}
-	// This goroutine ends with the stream: grpc fails its Recv once the handler returns.
+	// This goroutine ends with the stream, because gRPC makes Recv fail once the handler returns.
 	go func() {
 		if err := s.receive(ctx, gs, st, checks, progress); err != nil {
 			cancel(err)
@@ -133,10 +133,12 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 // Otherwise a watcher that is created or canceled at that moment could miss the check.
 type watchChecks struct {
 	// mu guards the fields below, and is held while a watcher is created or canceled.
-	mu    sync.Mutex
-	state *auth.State // the state that all watchers were checked against
-	// revoked lists the watchers that were revoked since the sending goroutine last checked. That
-	// goroutine may already have fetched events for them, and must drop those events.
+	mu sync.Mutex
+	// state is the authentication state that was last used to check all watchers' permissions.
+	state *auth.State
+	// revoked lists the watchers that have lost their permission since the sending goroutine last
+	// read this list. That goroutine may already have fetched events for them, and must drop those
+	// events.
 	revoked []int64
 }
 
@@ -220,8 +222,8 @@ func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *
 func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine.View, r *pb.WatchCreateRequest, progress *progressTimer) {
 	key := r.GetKey()
 	if len(key) == 0 {
-		// Substitute the smallest key now, so that permissions are checked for the range that is
-		// actually watched.
+		// Replace an empty key with the smallest valid key now, so that permissions are checked for
+		// the range that is actually watched.
 		key = []byte{0}
 	}
 	// As in etcd, a negative revision is rejected before permissions are checked.
@@ -256,8 +258,8 @@ func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine
 	st.Watch(req)
 }
 
-// send writes one response. It splits a large response if the watcher requested fragments, and
-// marks all fragments but the last.
+// send writes one response. If the watcher requested fragments, it splits a large response. All
+// fragments except the last have the Fragment flag set.
 func (s *WatchServer) send(gs pb.Watch_WatchServer, r *watch.Response) error {
 	m := watchReply{id: &s.id, term: s.cfg.Term(), Response: r, events: r.Events}
 	if err := m.announce(gs); err != nil {
@@ -283,7 +285,8 @@ func (s *WatchServer) send(gs pb.Watch_WatchServer, r *watch.Response) error {
 	return nil
 }
 
-// watchReply encodes a WatchResponse from its own fields and the events' shared bytes.
+// watchReply encodes a WatchResponse. It reuses the encoded events, whose bytes are shared with
+// other watchers.
 type watchReply struct {
 	id   *identity
 	term uint64
@@ -324,16 +327,18 @@ func eventsSize(events []*watch.Encoded) (n int) {
 // watchMessage is an encoded WatchResponse. A response with a single event needs one allocation
 // besides the event's bytes.
 type watchMessage struct {
-	bufs   mem.BufferSlice
-	parts  [2]mem.Buffer
-	shared int // bytes that are charged to other watchers
+	bufs  mem.BufferSlice
+	parts [2]mem.Buffer
+	// shared is the number of bytes in this message that are already charged to other watchers'
+	// memory budgets.
+	shared int
 	fields [72]byte
 }
 
 func (m *watchMessage) marshalWire() (mem.BufferSlice, error) { return m.bufs, nil } //nolint:unparam // implements wireReply
 
-// shareFrom is the minimum event size at which watchers share the event's bytes instead of copying
-// them.
+// shareFrom is the size in bytes from which an event's encoding is shared between watchers. Smaller
+// events are copied.
 const shareFrom = 128
 
 func (m *watchReply) encode() *watchMessage {
@@ -396,8 +401,8 @@ func cancelReason(err error) string {
 	}
 }
 
-// progressTimer calls tick once per interval. It starts with the first watcher that requests
-// progress notifications, so other streams need no timer.
+// progressTimer calls the function tick once per interval. The timer starts only when a watcher
+// first requests progress notifications, so streams without such a watcher need no timer.
 type progressTimer struct {
 	tick     func()
 	interval time.Duration

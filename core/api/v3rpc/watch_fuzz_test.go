@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// scripted is a watch stream whose requests come from a script. The script's other steps change the
-// store.
+// The type scripted is a watch stream that takes its requests from a script. The script also has
+// steps that change the store.
 type scripted struct {
 	grpc.ServerStream
 	t      *testing.T
@@ -56,7 +56,7 @@ func (s *scripted) step() (kind byte, arg []byte, ok bool) {
 	return kind, arg, true
 }
 
-// Recv runs the script up to the next request.
+// Recv runs the script until it reaches a step that is a request, and returns that request.
 func (s *scripted) Recv() (*pb.WatchRequest, error) {
 	for {
 		kind, arg, ok := s.step()
@@ -72,11 +72,14 @@ func (s *scripted) Recv() (*pb.WatchRequest, error) {
 		default:
 			var r pb.WatchRequest
 			if proto.Unmarshal(arg, &r) != nil {
-				continue // grpc would have ended the stream
+				// Skip a malformed request. gRPC would end the stream instead of delivering it.
+				continue
 			}
 			if c := r.GetCreateRequest(); c != nil {
 				if c.WatchId == -1 {
-					continue // etcd accepts this request too, but its responses would be ambiguous
+					// Skip a request for watch ID -1. The server accepts it, as etcd does, but its
+					// responses would look like those that belong to no watcher.
+					continue
 				}
 				s.creates = append(s.creates, c)
 			}
@@ -88,7 +91,8 @@ func (s *scripted) Recv() (*pb.WatchRequest, error) {
 	}
 }
 
-// propose ignores errors, because the store only needs to have some history.
+// propose proposes a command and ignores any error. The test only needs some of the commands to
+// succeed, so that the store has a history.
 func (s *scripted) propose(kind machine.Kind, req proto.Message) {
 	_, _ = s.n.Propose(s.t.Context(), kind, mustMarshal(s.t, req), "", 0)
 }
@@ -135,7 +139,7 @@ func (s *scripted) check() {
 				fail("neither progress nor a refusal")
 			}
 		case w == nil && r.Canceled && s.cancels[r.WatchId] > 0:
-			// Compaction canceled this watcher before its client did.
+			// The client asked to cancel a watcher that a compaction had already canceled.
 		case w == nil:
 			fail("there is no such watcher")
 		case r.Canceled:

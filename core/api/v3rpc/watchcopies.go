@@ -8,14 +8,14 @@ import (
 )
 
 // reserveCopies reserves memory for large, newly committed events if the client is an in-process
-// handler. Watchers share the bytes of an event, but each such handler decodes its own copy.
-// releaseCopies ends the reservation.
+// handler. Other watchers share the bytes of an event, but an in-process handler decodes its own
+// copy. Call releaseCopies to end the reservation.
 func (p *watchPacer) reserveCopies(ctx context.Context, r *watch.Response) error {
 	if !p.inProcess {
 		return nil
 	}
 	size := eventsSize(r.Events)
-	// events from past revisions already have a reservation
+	// No reservation is needed for small events. Events from past revisions already have one.
 	if size <= budget.Small || p.sender.Reserved() {
 		return nil
 	}

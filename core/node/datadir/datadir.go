@@ -1,6 +1,6 @@
-// Package datadir names the contents of a member's data directory, and reads and writes its small
-// files atomically: a crash leaves the old content or the new. core/wal owns the log, and
-// core/checkpoint the checkpoints.
+// Package datadir defines the names of the files in a member's data directory, and reads and writes
+// the small ones. Writes are atomic: after a crash, a file has either its old or its new content.
+// The log is managed by core/wal, and the checkpoints by core/checkpoint.
 package datadir
 
 import (
@@ -55,8 +55,9 @@ func HasMember(fs vfs.FS, dir string) bool {
 	return false
 }
 
-// CountStart increments the counter of the member's starts. It returns the new count shifted into
-// the high bits, as the base for the IDs that this run generates.
+// CountStart increments the counter of how often the member has started. It returns the new count,
+// shifted into the high bits. The member uses the result as the base for the IDs that it generates
+// until it stops.
 func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	name := filepath.Join(dir, Starts)
 	b, err := ReadFile(fs, name)
@@ -64,7 +65,7 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 		err = fmt.Errorf("the file has %d bytes instead of 8", len(b))
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		// Restarting the count at 1 would reuse IDs.
+		// Fail instead of restarting the count at 1, which would cause IDs to be reused.
 		return 0, fmt.Errorf("start counter %s: %w", name, err)
 	}
 	n := uint64(1)
@@ -74,7 +75,9 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	count := binary.BigEndian.AppendUint64(nil, n)
 	err = ReplaceFile(fs, dir, Starts, count)
 	if n > 1 && vfs.IsFull(err) {
-		err = overwrite(fs, name, count) // writing one sector is atomic
+		// On a full disk, overwrite the file in place. This is safe because a write of one sector
+		// is atomic.
+		err = overwrite(fs, name, count)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("start counter: %w", err)

@@ -14,29 +14,30 @@ import (
 // This file implements how an existing member admits a new one (a joiner) that asks to be added.
 // seek.go has the joiner's side.
 
-// ErrNameTaken means that a member with the same name exists at other URLs. The joiner's command
-// line may have been copied by mistake, and nothing shows that the existing member is gone.
+// ErrNameTaken means that a member with the same name already exists at other URLs. That member is
+// not replaced, because it may still be running: the new member's command line may have been copied
+// from it by mistake.
 var ErrNameTaken = errors.New("the cluster already has a member with this name: if that member is permanently gone, remove it with `muster ctl member remove`; otherwise choose a different --name")
 
 // ErrWrongURL means that a joiner cannot be reached at its advertised peer URLs.
 var ErrWrongURL = errors.New("this member does not answer at its advertised peer URL: correct --initial-advertise-peer-urls, or check firewalls and proxies")
 
-// ErrRemovedEarly means that a joiner was removed before it had joined. Its next start uses a new
-// random name and therefore a new ID.
+// ErrRemovedEarly means that a new member was removed from the cluster before it had finished
+// joining. When it is started again, it uses a new random name and therefore a new ID.
 var ErrRemovedEarly = errors.New("this member was removed before it had joined: start it again to rejoin the cluster")
 
-// NextChange returns the next membership change needed to admit a joiner, which has the given peer
-// URLs and no data. First any previous member at those URLs is removed, then the joiner is added as
-// a learner. done is true if no change is needed.
+// NextChange returns the next membership change needed to admit a joining member (the joiner),
+// which has the given peer URLs and no data. The first change removes any previous member at those
+// URLs. The second adds the joiner as a learner. The result done is true if no change is needed.
 //
-// The parameter visitor is the joiner's random name. The joiner's ID is derived from it, so
-// repeated requests to any member yield the same ID. The joiner must not reuse an existing ID, even
-// that of an unnamed member: that member may have acknowledged entries and lost its disk before
+// The argument visitor is the joiner's random name. The joiner's ID is derived from it, so repeated
+// requests to any member yield the same ID. The joiner must not reuse an existing ID, even that of
+// an unnamed member. Such a member may have acknowledged entries and then lost its disk before
 // publishing its name.
 //
-// The caller must call VerifyURLs after NextChange and before proposing the change. That order
-// proves that a member to be removed is gone. The member was already in the cluster when its URL
-// turned out to reach a process without data, so it cannot be the joiner itself.
+// The caller must call VerifyURLs after NextChange and before proposing the change. This order
+// proves that a member to be removed is gone. NextChange finds that member in the cluster first.
+// VerifyURLs then shows that its URL leads to a process that has no data and has not joined yet.
 func NextChange(v *machine.View, name string, urls []string, visitor string) (c membership.Change, done bool, err error) {
 	id := visitorID(urls, visitor)
 	urls = slices.Sorted(slices.Values(urls))
@@ -60,8 +61,8 @@ func NextChange(v *machine.View, name string, urls []string, visitor string) (c 
 		return c, false, err
 	}
 	set.SetMaxLearners(int(v.Settings.MaxLearners))
-	// Check the learner limit before proposing: a proposal for each retry would block other
-	// membership changes.
+	// Check the learner limit before proposing. Otherwise each retry by the joining member would
+	// make a proposal, and those proposals would block other membership changes.
 	if err := set.Check(c); errors.Is(err, membership.ErrTooManyLearners) {
 		return c, false, err
 	}
@@ -72,8 +73,8 @@ func visitorID(urls []string, visitor string) uint64 {
 	return membership.MemberID(urls, "visitor "+visitor, 0)
 }
 
-// VerifyURLs checks that one of urls reaches the joiner. The parameter visitor is the joiner's
-// random name.
+// VerifyURLs checks that at least one of the given URLs leads to the joining member. It recognizes
+// that member by its random name, which is passed in the argument visitor.
 func VerifyURLs(ctx context.Context, fetch func(context.Context, string) ([]byte, error), urls []string, visitor string) error {
 	var errs []error
 	for _, u := range urls {
@@ -93,8 +94,8 @@ func VerifyURLs(ctx context.Context, fetch func(context.Context, string) ([]byte
 	return fmt.Errorf("%w: %w", ErrWrongURL, errors.Join(errs...))
 }
 
-// EncodeResponse returns the response to a Request that resulted in err. If err matches one of the
-// errors passed as final, the response instructs the joiner not to retry.
+// EncodeResponse encodes the response to a Request whose outcome was err. If err matches one of the
+// errors in the list final, the response tells the joining member not to retry.
 func EncodeResponse(err error, final ...error) []byte {
 	var answer response
 	if err != nil {
@@ -102,7 +103,7 @@ func EncodeResponse(err error, final ...error) []byte {
 	}
 	b, err := json.Marshal(answer)
 	if err != nil {
-		panic(err) // a string and a bool always marshal
+		panic(err) // cannot happen: marshaling a string and a bool never fails
 	}
 	return b
 }

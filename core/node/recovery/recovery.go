@@ -1,5 +1,5 @@
-// Package recovery turns a surviving member of a cluster that has permanently lost its quorum into
-// a new single-member cluster.
+// Package recovery recovers a cluster that has permanently lost its quorum. It turns one surviving
+// member into a new single-member cluster.
 package recovery
 
 import (
@@ -26,21 +26,25 @@ import (
 // ErrAlone means that the member is the only one in its cluster, so there is no quorum to recover.
 var ErrAlone = errors.New("this member is already the only member of its cluster: no recovery is needed, start it normally")
 
-// A Survivor describes the data of a stopped member. Its log ends at Term and Index, so a recovery
-// loses any later writes that other members acknowledged. Among several survivors, the one with the
-// highest term, then the highest index, is the most up to date.
+// A Survivor describes the data of a stopped member from which the cluster can be recovered. The
+// fields Term and Index give the last entry in its log. A recovery loses any later writes, even if
+// other members acknowledged them.
+//
+// The most up-to-date survivor is the one with the highest term. If the terms are equal, it is the
+// one with the highest index.
 type Survivor struct {
 	ID          uint64
 	Name        string
 	PeerURLs    []string
 	Term, Index uint64 // position of the last entry in the member's log
 	Revision    int64
-	LastHeard   time.Time // the leader's timestamp of the latest command
+	LastHeard   time.Time // the leader's timestamp on the latest command in the log
 	Others      []membership.Member
 }
 
-// Survey describes the directory of a stopped member. It includes entries that are not known to be
-// committed, because the lost members may have acknowledged them.
+// Survey reads the data directory of a stopped member and describes its contents. It includes log
+// entries that are not known to be committed, because the lost members may have acknowledged those
+// writes to clients.
 func Survey(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
 	s, _, err := survey(ctx, fs, dir)
 	return s, err
@@ -84,8 +88,9 @@ func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (
 	if err != nil {
 		return s, 0, err
 	}
-	// Remove the bootstrap marker, or a connection from the old cluster would stop this member. The
-	// other two files record how members joined the old cluster.
+	// Remove the Bootstrap marker file. If it remained, this member would stop when a member of the
+	// old cluster connected to it. Also remove the Claims and Joiner files, which record how
+	// members joined the old cluster.
 	for _, name := range []string{datadir.Bootstrap, datadir.Claims, datadir.Joiner} {
 		if err := fs.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return s, 0, fmt.Errorf("data directory: %w", err)

@@ -21,7 +21,7 @@ func inWorld(t *testing.T, test func(*testing.T, *world)) {
 }
 
 // beginHistory simulates a restore: the history ID changes and the revisions stay the same.
-// Afterwards the token t0 may read prefix.
+// Afterwards, the token "t0" may read the keys under the given prefix.
 func (w *world) beginHistory(n uint64, prefix string) {
 	w.bound = historyid.ID{Lineage: 1, History: n}
 	w.roles.History, w.roles.reads = w.bound, map[string]string{"default": "/", "t0": prefix}
@@ -113,7 +113,8 @@ func TestAFailedSaveRemovesTheOldFileAndIsRetried(t *testing.T) {
 		if _, err := os.Stat(w.file); err == nil || w.Status().SaveErr == nil {
 			t.Fatalf("the outdated file: %v; status: %+v", err, w.Status())
 		}
-		<-time.After(time.Minute) // so that only the retry can cause a write
+		// Let other pending work finish, so that only the retry can write the file.
+		<-time.After(time.Minute)
 		w.do(func() { os.RemoveAll(w.file + ".tmp") })
 		<-time.After(saveRetry + time.Second)
 		if _, err := os.Stat(w.file); err != nil || w.Status().SaveErr != nil {
@@ -202,7 +203,7 @@ func TestFailedRequestIsNotCached(t *testing.T) {
 		check("/a", sdk.ErrNoLeader, sdk.ErrNoLeader)
 		check("/a", nil, nil)
 		check("/b", sdk.ErrPermissionDenied, sdk.ErrPermissionDenied)
-		check("/b/x", nil, nil) // denying a prefix does not deny longer prefixes
+		check("/b/x", nil, nil) // The denial of /b does not apply to the longer key /b/x.
 		<-time.After(maxTokenAge)
 		check("/a", sdk.ErrNoLeader, nil)
 		check("/b", sdk.ErrNoLeader, sdk.ErrPermissionDenied)

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// A caller's ID is the key under which its permissions are cached. It starts with one of these
-// prefixes, which gives the kind of credential.
+// A caller's ID is the key under which its permissions are cached. The ID starts with one of these
+// prefixes, depending on the kind of credential.
 const (
 	tokenID      = "token:"
 	passwordID   = "password:"
@@ -39,9 +39,10 @@ func (c *Cache) knownID(caller *Caller) string {
 }
 
 // checkPassword checks a permission for a caller whose password has not been hashed yet. It queries
-// the cluster first, so that no time is spent hashing a wrong password. If the check must fall back
-// on cached decisions, it returns the caller's ID. Otherwise it returns "" and the result of the
-// check.
+// the cluster first, so that no time is spent hashing a wrong password.
+//
+// If the cluster gives no decision and the cache may hold one, checkPassword returns the caller's
+// ID for the cache lookup. Otherwise it returns "" and the result of the check.
 func (c *Cache) checkPassword(ctx context.Context, caller *Caller, q Question, cluster reachability) (id string, err error) {
 	queue, stored := c.hashQueue(caller.Name)
 	if err = ErrUnknown; cluster != unreachable {
@@ -54,7 +55,8 @@ func (c *Cache) checkPassword(ctx context.Context, caller *Caller, q Question, c
 	if !stored || isVerdict(err) {
 		return "", err
 	}
-	// Unverified passwords have their own queue, so that guesses do not delay an accepted password.
+	// Hash unverified passwords in a separate queue, so that password guessing cannot delay callers
+	// whose password has been accepted.
 	queue = "unproven " + queue
 	if !errors.Is(err, sdk.ErrTooManyRequests) {
 		return c.hashPassword(ctx, caller, queue)

@@ -18,7 +18,8 @@ import (
 
 const (
 	// A feed (an upstream watch) stops reading when even its fastest watcher is more than readAhead
-	// bytes behind. For slower watchers, it keeps up to backlog bytes of older events.
+	// bytes behind. The constant backlog limits the bytes of older events that a feed keeps for
+	// slower watchers.
 	readAhead = 64 << 10
 	backlog   = 1 << 20
 	// batchOverhead is the memory that a batch uses in addition to its bytes.
@@ -29,8 +30,8 @@ const (
 	maxWatchers = 1 << 18
 	// createTimeout is how long a member may take to respond to a new watch.
 	createTimeout = 10 * time.Second
-	// maxConcurrentCreates bounds the new watches that members have not responded to yet. Too many
-	// would delay all other calls on the connection.
+	// maxConcurrentCreates limits the number of watch creation requests that are waiting for a
+	// member's response. Too many such requests would delay all other calls on the connection.
 	maxConcurrentCreates = 32
 	// progressRetryDelay is the delay before progress is requested again from a member that was
 	// still catching up.
@@ -45,17 +46,20 @@ type watchHub struct {
 	budget         *budget.Budget
 	waitlist       *grpcbudget.Waitlist
 
-	// mu guards the feeds map, and the fields of feed, watcher and watchStream that are documented
-	// as guarded by it.
-	mu    sync.Mutex
-	feeds map[topic][]*feed // oldest first; watchers only move to older feeds
+	// mu guards the map feeds. It also guards some fields of the types feed, watcher and
+	// watchStream, whose comments say so.
+	mu sync.Mutex
+	// feeds holds the feeds of each topic, oldest first. A watcher only ever moves to an older
+	// feed.
+	feeds map[topic][]*feed
 }
 
 // A topic is the key under which watches share a feed. Watches with equal topics receive the same
 // events.
 type topic struct {
-	identity                          identity
-	history                           context.Context // see Proxy.history
+	identity identity
+	// history changes when the cluster is restored or replaced; see Proxy.history.
+	history                           context.Context
 	key, end                          string
 	prevKV, noPut, noDelete, fragment bool
 }
@@ -63,8 +67,10 @@ type topic struct {
 // batch holds all events of one or more revisions, as the member encoded them. It is immutable.
 type batch struct {
 	first, last int64
-	parts       []raw // WatchResponses without a watch ID; several if the member sent fragments
-	size        int
+	// parts holds the encoded WatchResponses, without their watch ID. There is more than one if the
+	// member split the batch into fragments.
+	parts []raw
+	size  int
 	// whether the batch has been charged to some client stream's memory budget
 	charged atomic.Bool
 }
@@ -93,8 +99,8 @@ type feed struct {
 	header     *pb.ResponseHeader // the header with the highest revision
 	watchers   map[*watcher]struct{}
 	waiting    map[*watcher]struct{} // watchers on other feeds that wait for this one to catch up
-	// listed reports whether the feed is in hub.feeds, where other watchers can find it. A feed is
-	// added only after it is certain that its start revision has not been compacted.
+	// The field listed is true if the feed is in hub.feeds, where other watchers can find it. A
+	// feed is added there only once its start revision is known not to be compacted.
 	listed  bool
 	paused  bool
 	hold    *budget.Hold
@@ -122,7 +128,7 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 	}
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.creating.Enter(ctx, account); err != nil {
-		// the same error as if ctx had ended during the call
+		// Return the same error as if ctx had ended while the watch was being created.
 		return nil, new(pb.WatchResponse), errNoResponse
 	}
 	defer p.creating.Leave(account)
@@ -132,7 +138,7 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 	first := new(pb.WatchResponse)
 	stream, err := p.cluster.NewStream(streamCtx, bidiStream, pb.Watch_Watch_FullMethodName, withCodec)
 	if err == nil {
-		_ = stream.SendMsg(createRequest(create)) // RecvMsg reports a failure
+		_ = stream.SendMsg(createRequest(create)) // if sending fails, RecvMsg returns the error
 		err = stream.RecvMsg(first)
 	}
 	if err != nil || first.Canceled {
@@ -181,9 +187,9 @@ func (p *Proxy) startFeed(f *feed, w *watcher) {
 	})
 }
 
-// dropStream releases the unread data of a stream that has ended. The garbage collector would not
-// free that data, because watchers keep referring to this feed until memory is available for a new
-// feed.
+// dropStream clears f.stream after the stream has ended, so that its unread data can be garbage
+// collected. The feed itself may live much longer, because watchers refer to it until there is
+// enough memory for a new feed.
 func (f *feed) dropStream() {
 	f.sending.Lock()
 	defer f.sending.Unlock()
@@ -247,7 +253,8 @@ func (f *feed) handleControl(r *pb.WatchResponse) {
 	f.hub.mu.Lock()
 	defer f.hub.mu.Unlock()
 	switch {
-	case r.Created: // ends a progress round; see startRoundLocked
+	// A "created" response ends a round of requesting progress; see startRoundLocked.
+	case r.Created:
 		if f.roundsDone++; f.roundsDone < f.roundsNeeded {
 			f.startRoundLocked(0)
 		} else if f.upto < f.want {
@@ -307,8 +314,8 @@ func (f *feed) trim() bool {
 	return f.paused
 }
 
-// advanceToLocked requests progress notifications from the member until the feed is known to have
-// every event up to rev. The store must already have reached rev.
+// advanceToLocked keeps requesting progress notifications from the member until they confirm that
+// the feed has every event up to rev. The store must already have reached rev.
 func (f *feed) advanceToLocked(rev int64) {
 	if f.want = max(f.want, rev); f.upto < f.want {
 		f.startRoundLocked(0)
@@ -316,10 +323,12 @@ func (f *feed) advanceToLocked(rev int64) {
 }
 
 // startRoundLocked starts a progress round, unless one is running. A round is one attempt to get a
-// progress response from the member. A member ignores a progress request while the watch is
-// catching up or starts in the future. To learn when to stop waiting, the round also sends an
-// invalid watch request. The member handles requests in order and always rejects that one. The
-// rejection carries the current revision and ends the round.
+// progress response from the member.
+//
+// A member ignores a progress request if the watch is catching up or starts at a future revision,
+// so a response may never come. The round therefore also sends an invalid watch request, which the
+// member always rejects. The member handles requests in order, so the rejection shows that the
+// round is over. It also carries the current revision.
 func (f *feed) startRoundLocked(delay time.Duration) {
 	if f.roundsStarted > f.roundsDone || f.err != nil {
 		return

@@ -33,9 +33,9 @@ func (p *Proxy) ping(ctx context.Context) (*pb.ResponseHeader, error) {
 	return r.GetHeader(), err
 }
 
-// dispatchInHistory serves a call that carries a history ID. A cluster gets a new history ID each
-// time it is restored. dispatchInHistory checks and reports the ID as a member would; see package
-// historyid.
+// dispatchInHistory serves a call whose metadata carries a history ID, which changes each time the
+// cluster is restored. Like a member, it rejects a call that expects a different ID, and reports
+// the current ID in the response. See package historyid.
 func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	ctx := s.Context()
 	if c.history != historyid.Query {
@@ -44,8 +44,9 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 		}
 	}
 	if c.expectedHistory.Conflicts(p.binding.Current().History) {
-		// The client may have seen a new history ID before the agent has. Contact the cluster
-		// first, because rejecting the call now would make the client revert to the old ID.
+		// The client may have seen a new history ID before the agent has. Ping the cluster to learn
+		// its current ID before rejecting the call. A rejection based on the agent's outdated ID
+		// would make the client revert to that ID.
 		if _, err := p.ping(ctx); err != nil {
 			return errNoResponse
 		}
@@ -68,7 +69,8 @@ func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 		if err := p.checkHistory(s, c); err != nil {
 			return err
 		}
-		return errNoResponse // the member belongs to a cluster that the agent has not switched to
+		// The member that responded belongs to a cluster that the agent has not switched to yet.
+		return errNoResponse
 	}
 	if !c.expectedHistory.Conflicts(p.binding.Current().History) {
 		tagged.setHeader()
@@ -123,8 +125,9 @@ func (s *historyStream) setHeader() {
 	s.tagged = true
 }
 
-// leaveHistory handles a restored or replaced cluster. It cancels all watchers as compacted,
-// because their revisions are no longer meaningful. The stream stays open for new watches.
+// leaveHistory runs after the cluster was restored or replaced. The watchers' revisions are then
+// meaningless, so it cancels every watcher with a "compacted" response. The stream stays open for
+// new watches.
 func (s *watchStream) leaveHistory(ctx context.Context) error {
 	if s.caller.history != "" {
 		return errOtherCluster // the client learns the new history ID when it reconnects
@@ -165,7 +168,7 @@ type droppedWatch struct {
 }
 
 func newDroppedWatches() *droppedWatches {
-	// fails only for a size below 1
+	// New fails only if the size is less than 1.
 	byRange, _ := lru.New[[2]string, []droppedWatch](maxDroppedRanges)
 	return &droppedWatches{byRange: byRange}
 }
@@ -179,9 +182,9 @@ func (d *droppedWatches) add(w *watcher) {
 	d.byRange.Add(key, append(all, droppedWatch{w.topic.history, max(1, w.began-1), w.next}))
 }
 
-// resumesLostHistory checks whether w continues a watch that ended in an outage, and if so removes
-// the record of that watch. It reports whether the earlier watch began before the cluster was
-// restored or replaced.
+// resumesLostHistory reports whether w tries to resume a watch that began before the cluster was
+// restored or replaced. It looks for a matching watch among those that ended in an outage. If it
+// finds one, it removes that record, regardless of the result.
 func (d *droppedWatches) resumesLostHistory(w *watcher) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -27,10 +27,12 @@ type watcher struct {
 
 	// The following fields are guarded by watchHub.mu. Except for woken, only the stream's
 	// goroutine writes them.
-	feed  *feed // nil once the watcher has ended
-	next  int64 // all events before this revision have been taken from the feed for sending
-	ticks int   // value of feed.ticks that was last forwarded
-	woken bool  // whether the watcher is in stream.woken
+	feed *feed // nil once the watcher has ended
+	// next is the revision of the first event that the watcher has not yet taken from the feed.
+	next int64
+	// ticks is the value that feed.ticks had when the watcher last sent a progress notification.
+	ticks int
+	woken bool // whether the watcher is in stream.woken
 }
 
 func (w *watcher) wakeLocked() {
@@ -40,8 +42,8 @@ func (w *watcher) wakeLocked() {
 	}
 }
 
-// moveLocked moves the watcher to another feed, or detaches it if to is nil. A feed ends when its
-// last watcher leaves.
+// moveLocked moves the watcher to the given feed. If that feed is nil, it only detaches the watcher
+// from its current feed. A feed ends when its last watcher leaves.
 func (w *watcher) moveLocked(to *feed) {
 	if from := w.feed; from != nil {
 		if delete(from.watchers, w); len(from.watchers) == 0 {
@@ -55,9 +57,10 @@ func (w *watcher) moveLocked(to *feed) {
 	}
 }
 
-// mergeLocked moves the watcher to an older feed that can continue from the watcher's next
-// revision. If there is no such feed yet, it requests a progress notification for whichever is
-// behind, the watcher's feed or an older one, so that a later attempt can succeed.
+// mergeLocked tries to move the watcher to an older feed that can continue from the watcher's next
+// revision. If no feed can do so yet, one of the two feeds is behind: the watcher's own feed or the
+// older one. mergeLocked then requests a progress notification for that feed, so that a later
+// attempt can succeed.
 func (w *watcher) mergeLocked() {
 	current := w.feed
 	if !current.listed {
@@ -70,8 +73,8 @@ func (w *watcher) mergeLocked() {
 		}
 		switch {
 		case w.notify && f.start > f.storeRevision() && w.start != f.start:
-			// Skip f: it starts at a future revision, so the member sends it none of the progress
-			// notifications that w wants.
+			// Skip the feed f, because w wants progress notifications. The member sends none to a
+			// feed that starts at a future revision.
 		case w.next < f.base:
 			if f.base-1 <= f.storeRevision() {
 				current.advanceToLocked(f.base - 1)
@@ -89,16 +92,18 @@ func (w *watcher) mergeLocked() {
 	}
 }
 
-// maxDelivery bounds the bytes of a delivery with several batches.
+// maxDelivery is the maximum size in bytes of a delivery that contains more than one batch.
 const maxDelivery = 16 << 10
 
 // delivery is the data that a watcher must send to its client.
 type delivery struct {
 	batches  []*batch
-	from, to int64              // the range of revisions to send from the batches
-	progress *pb.ResponseHeader // if set, a periodic notification follows the events
-	canceled *pb.WatchResponse  // set if the member canceled the watch
-	stranded bool               // whether the watcher needs a new feed
+	from, to int64 // the range of revisions to send from the batches
+	// progress, if not nil, is the header of a periodic progress notification to send after the
+	// events.
+	progress *pb.ResponseHeader
+	canceled *pb.WatchResponse // set if the member canceled the watch
+	stranded bool              // whether the watcher needs a new feed
 }
 
 // takeLocked returns the watcher's pending events whose revision is at most limit, and advances the

@@ -21,7 +21,8 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// A Client sets up the ith client of a load, and returns the function that performs one operation.
+// A Client sets up client number i of a load test. It returns the function that performs one
+// operation.
 type Client func(ctx context.Context, conn *grpc.ClientConn, i int) (operation func() error, err error)
 
 // Run repeats each client's operation until cfg's total or duration is reached, or ctx is done. If
@@ -58,7 +59,7 @@ func Run(ctx context.Context, cfg h2load.Config, period time.Duration, client Cl
 	cfg.Begin()
 	defer cfg.End()
 	if err = repeat(ctx, &cfg, period, operations, &report); ctx.Err() != nil {
-		err = nil // report the partial results
+		err = nil // ctx has ended: return the partial results instead of an error
 	}
 	return report, err
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// A gRPC client learns the size of a message only by receiving it. A client with a budget can
-// therefore ask a member to announce sizes in advance, so that the client can reserve memory first.
-// Older members ignore the request.
+// A gRPC client normally learns the size of a message only by receiving it. A client with a memory
+// budget needs to reserve the memory before that, so it can ask a member to announce sizes in
+// advance. Older members ignore this request.
 
 const (
 	// sizeKey is the metadata key that requests announcements, and the header that carries a
@@ -24,12 +24,14 @@ const (
 	// smallKey is the metadata key that makes a member reject a write whose reply may be large.
 	smallKey  = "muster-small-reply"
 	needsRoom = "etcdserver: the write was not executed: its reply needs room for %d bytes"
-	// AnnouncementID is the watch ID of an announcement, a watch response that precedes a large
-	// one. The announcement's compact revision field holds the size of the large response. Its
-	// header holds the revision before that response's first event.
+	// AnnouncementID is the watch ID that identifies an announcement. An announcement is a small
+	// watch response that is sent ahead of a large response. Its CompactRevision field holds the
+	// size of the large response. Its header holds the revision just before the large response's
+	// first event.
 	AnnouncementID = -2
-	// AnnounceFrom is the size above which a watch response is announced. A smaller response fits
-	// in the stream's window, so it arrives whether or not the client reads it.
+	// AnnounceFrom is the size in bytes above which the size of a watch response is announced in
+	// advance. A smaller response fits in the stream's flow-control window, so it arrives whether
+	// or not the client reads it.
 	AnnounceFrom = streamWindow
 )
 
@@ -43,7 +45,8 @@ func WantsSizes(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, sizeKey)) > 0
 }
 
-// AnnounceReply puts the size of a large reply into the call's header, if the client requested it.
+// AnnounceReply puts the size of a large reply into the call's header, if the client requested size
+// announcements.
 func AnnounceReply(ctx context.Context, size int) {
 	if size > budget.Small && WantsSizes(ctx) {
 		// SetHeader fails only if the call has ended.

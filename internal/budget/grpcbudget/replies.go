@@ -16,22 +16,23 @@ import (
 )
 
 const (
-	// streamWindow is how much a stream buffers for a handler that is blocked. gRPC's
-	// adaptive window would grow to 16 MiB for each stream.
+	// streamWindow is the number of bytes that a stream buffers while its handler is blocked. The
+	// size is fixed, because gRPC's adaptive window would grow to 16 MiB for each stream.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
-	// replyCopies is the factor by which a reply's size is multiplied when it is charged. It covers
-	// the decoded reply, the data that a handler derives from it, and the encoded response. With a
-	// lower factor, the budget would admit further calls between receiving the reply and writing
-	// the response.
+	// replyCopies is the factor by which a reply's size is multiplied when it is charged to the
+	// budget. It covers the decoded reply, the data that a handler derives from it, and the encoded
+	// response. With a lower factor, the budget would admit too many other calls before the handler
+	// has written its response.
 	replyCopies = 4
 )
 
-// ReplyMeter charges each large gRPC reply to the HTTP request for which the call was made. The
-// charge lasts until that request makes its next call.
+// ReplyMeter accounts for the memory of large gRPC replies. It charges each reply to the HTTP
+// request whose handler made the gRPC call. The charge lasts until that handler makes its next
+// call.
 type ReplyMeter struct {
-	// Converts is set if the handler encodes each reply and writes it immediately. The conversion
-	// then waits for a slot; see budget.Convert.
+	// Converts must be true if the handler encodes each reply and writes it immediately. The
+	// handler then waits for a concurrency slot before it encodes a reply; see budget.Convert.
 	Converts bool
 }
 
@@ -52,8 +53,9 @@ func (m ReplyMeter) unary(ctx context.Context, method string, req, reply any, cc
 	return m.received(ctx, reply, next(ctx, method, req, reply, cc, opts...))
 }
 
-// meteredCodec charges a reply before decoding it. The server has already released its own charge
-// for the reply, so the budget would otherwise admit further calls for as long as decoding takes.
+// meteredCodec charges a reply to the budget before decoding it. By that time, the server has
+// released its own charge for the reply. If the charge were made only after decoding, the budget
+// would admit too many calls in the meantime.
 type meteredCodec struct {
 	encoding.CodecV2
 	meter ReplyMeter
@@ -73,8 +75,9 @@ func (m ReplyMeter) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.
 	return &meteredStream{ClientStream: s, meter: m, ctx: ctx}, nil
 }
 
-// received charges the reply of a successful call to the budget, or records that the call was
-// refused because of overload. It returns err.
+// The method received handles the result of a call and returns err unchanged. If the call
+// succeeded, it charges the reply to the budget. If the call was refused because of overload, it
+// records that refusal.
 func (m ReplyMeter) received(ctx context.Context, reply any, err error) error {
 	if err != nil {
 		if s := status.Convert(err); s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "too many requests") {
@@ -100,7 +103,9 @@ func (m ReplyMeter) charge(ctx context.Context, size int) {
 type meteredStream struct {
 	grpc.ClientStream
 	meter ReplyMeter
-	ctx   context.Context // stored because calling ClientStream.Context disables retries
+	// The context is stored here, because calling ClientStream.Context would disable gRPC's
+	// retries.
+	ctx context.Context
 }
 
 func (s *meteredStream) RecvMsg(m any) error {

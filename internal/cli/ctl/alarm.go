@@ -81,8 +81,8 @@ or replace the diverged member.`,
 	}
 }
 
-// prepareAlarmCommand rejects any arguments and returns the printer and client for an alarm
-// command.
+// prepareAlarmCommand returns the printer and the client for an alarm command. If args is not
+// empty, it returns an error with the message noArgs.
 func (v *invocation) prepareAlarmCommand(ctx context.Context, args []string, noArgs string) (Printer, pb.MaintenanceClient, error) {
 	if len(args) > 0 {
 		return nil, nil, badArgs("%s", noArgs)
@@ -134,6 +134,6 @@ func (r alarmResult) fields(t *text) {
 	}
 }
 
-// json ignores the --hex flag, as etcdctl does.
+// The method json ignores its argument, the --hex flag, because etcdctl ignores that flag here too.
 func (r alarmResult) json(bool) any          { return r.AlarmResponse }
 func (r alarmResult) message() proto.Message { return r.AlarmResponse }

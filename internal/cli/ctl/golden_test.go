@@ -74,8 +74,8 @@ type outcome struct {
 	code           int
 }
 
-// String returns the text to compare. From stderr it omits Muster's hints, etcdctl's usage text and
-// etcdctl's client log.
+// String returns the command's output in the form that the test compares. It removes Muster's
+// hints, etcdctl's usage text and etcdctl's client log from stderr.
 func (o outcome) String(lines int) string {
 	s := o.stdout
 	if lines > 0 {

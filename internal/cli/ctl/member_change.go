@@ -146,7 +146,7 @@ func addPeerURLHint(err error, peerURLs string) error {
 	return &failure{code: exitError, text: message(err), hint: hint, cause: err}
 }
 
-// changeMember calls the function change with the ID of the member that args names, and prints the
+// changeMember reads a member ID from args, passes it to the callback named change, and prints the
 // result.
 func (v *invocation) changeMember(
 	ctx context.Context, args []string, done string, change func(context.Context, pb.ClusterClient, uint64) (changedMembers, error),

@@ -2,6 +2,6 @@ package ctl
 
 import "syscall"
 
-// dieWithParent makes the kernel kill the child if this process dies, because the lock's lease is
-// then no longer renewed.
+// dieWithParent makes the kernel kill the child if this process dies. The child must not keep
+// running, because nothing would renew the lease of its lock.
 func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }

@@ -67,7 +67,8 @@ func confirmation[Resp authResponse](done string) func(Resp) result {
 	}
 }
 
-// nameList returns a function that converts a response to a result that lists names, one per line.
+// nameList returns a function that converts a response to a printable result. The result prints the
+// names in the response, one per line.
 func nameList[Resp authResponse](field string, list func(Resp) []string) func(Resp) result {
 	return func(r Resp) result {
 		return authResult{r, func(t *text) {
@@ -108,8 +109,8 @@ func (r roleResult) simple(t *text) {
 	}
 }
 
-// formatRange formats a key range as etcdctl does. That includes the unclosed bracket in "[key,
-// <open ended>", because scripts match that text.
+// formatRange formats a key range exactly as etcdctl does, because scripts match that text. In
+// particular, it does not close the bracket in "[key, <open ended>".
 func formatRange(key, end []byte) string {
 	if len(end) == 0 {
 		return string(key)

@@ -117,7 +117,8 @@ type serviceResult struct {
 	Name      string             `json:"name"`
 	Policy    *discovery.Service `json:"policy,omitempty"`
 	Instances []instanceLine     `json:"instances"`
-	// Notes records, by instance ID, where an operator has deregistered or resumed an instance.
+	// Notes holds a note for each instance that an operator has deregistered or resumed. It is
+	// keyed by instance ID.
 	Notes map[string]discovery.Note `json:"notes,omitempty"`
 }
 

@@ -31,8 +31,8 @@ type world struct {
 	sites       int
 }
 
-// enter runs the test again in new network, mount and PID namespaces. It returns the world in that
-// inner run, and nil in the outer run.
+// enter runs the test again in new network, mount and PID namespaces. In that inner run, it returns
+// the world. In the original, outer run, it returns nil.
 func enter(t *testing.T, flag string) *world {
 	w := &world{T: t, dir: t.TempDir(), muster: os.Getenv(insideEnv)}
 	if w.muster == "" {

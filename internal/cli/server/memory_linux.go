@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockMemory makes the kernel lock each page in memory on first use. It fails if RLIMIT_MEMLOCK is
-// finite, because the process would crash later when it reached that limit.
+// lockMemory makes the kernel lock each page in memory on first use. It returns an error unless
+// RLIMIT_MEMLOCK is unlimited, because the process would later crash on reaching the limit.
 func lockMemory() error {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit); err != nil {

@@ -90,7 +90,8 @@ func TestEquivalentSpellingsGiveEqualSettings(t *testing.T) {
 		} {
 			got, err := resolveSettings(t, append(give.args, "--allow-insecure", "--initial-advertise-peer-urls=http://127.0.0.1:2380"), give.environ, give.file)
 			if got.InitialCluster = strings.TrimSpace(got.InitialCluster); c.name == "initial-cluster" {
-				// this field is compared in parsed form instead
+				// The test compares the parsed form of this setting, so ignore differences in its
+				// text.
 				got.InitialCluster = want.InitialCluster
 			}
 			if c.name == "auto-compaction-retention" {
@@ -126,8 +127,8 @@ func TestConfigFileEncodingsAreAccepted(t *testing.T) {
 	}
 }
 
-// An error must name where the value was set, the value and the expected form. It must not contain
-// the error text of Go's parsers.
+// The error for an invalid value must show the value, where it was set, and the expected form. It
+// must not contain the error text of Go's parsers.
 func TestInvalidValueErrorsShowTheExpectedForm(t *testing.T) {
 	for _, c := range []struct{ name, typed, right string }{
 		{"suspect-time", "soon", "expected a duration such as 5s"},

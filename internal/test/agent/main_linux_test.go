@@ -95,8 +95,8 @@ func addUser(name, access, prefix string) []string {
 	}
 }
 
-// enableAuth enables authentication and returns settings for agents whose default user may read the
-// registry.
+// enableAuth enables authentication and returns the settings to use for agents. With these
+// settings, an agent's default user may read the registry.
 func enableAuth(t *testing.T, c *mustertest.Cluster) string {
 	ctl(t, c, addUser("agent", "readwrite", "/muster/")...)
 	ctl(t, c, addUser("reader", "read", "/muster/")...)

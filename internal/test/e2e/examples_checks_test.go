@@ -37,7 +37,8 @@ type exampleRig struct {
 	total    int    // the expected sum of the HTTP workers' items
 }
 
-// An exampleCheck waits until a running example shows again that it works.
+// An exampleCheck verifies that a running example still works. It waits until the example produces
+// new evidence of that.
 type exampleCheck func()
 
 // examples maps an example's name to a function that starts it.
@@ -55,8 +56,8 @@ var exampleServices = examples{
 	"workers":  (*exampleRig).workers,
 }
 
-// exampleCommands are the examples that run to completion. They start before an event, such as an
-// outage, and must succeed after it.
+// exampleCommands are the examples that exit when they are done. The test starts them before an
+// event such as an outage, and checks afterwards that they succeed.
 var exampleCommands = examples{
 	"fencing":      (*exampleRig).fencing,
 	"http-recipes": (*exampleRig).httpRecipes,
@@ -105,7 +106,8 @@ func (r *exampleRig) requireSuccess(p *process) {
 	}
 }
 
-// await waits until met returns true. The test fails if one of the processes exits first.
+// await waits until the function met returns true. The test fails if one of the processes exits
+// first.
 func (r *exampleRig) await(what string, met func() bool, processes ...*process) {
 	r.t.Helper()
 	for deadline := time.Now().Add(recoveryTime); ; pause(50 * time.Millisecond) {
@@ -123,7 +125,8 @@ func (r *exampleRig) await(what string, met func() bool, processes ...*process) 
 	}
 }
 
-// awaitOutput calls trigger, if any, and waits until one of the processes prints text again.
+// awaitOutput calls the function trigger, unless it is nil. It then waits until one of the
+// processes prints a new occurrence of the given text.
 func (r *exampleRig) awaitOutput(text string, trigger func(), processes ...*process) {
 	r.t.Helper()
 	count := func() (n int) {
@@ -230,8 +233,8 @@ func (r *exampleRig) fencing() exampleCheck {
 	}
 }
 
-// rolling starts two processes of the rolling restart example, of which only one may restart the
-// service at a time. The service becomes healthy only when the returned check runs.
+// rolling starts two processes of the rolling restart example. Only one of them may restart the
+// service at a time. The service stays unhealthy until the returned check runs.
 func (r *exampleRig) rolling() exampleCheck {
 	var healthy atomic.Bool
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

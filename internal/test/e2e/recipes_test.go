@@ -149,7 +149,8 @@ func requireSettled(t *testing.T, rc *recipeClient) {
 	}
 }
 
-// A recipeTurn is one period of holding a recipe, as the client observed it.
+// A recipeTurn is one period during which a client held a recipe, such as a lock, as that client
+// observed it.
 type recipeTurn struct {
 	who, line string
 	token     int64
@@ -157,16 +158,18 @@ type recipeTurn struct {
 	alone     bool
 	from      time.Duration   // when the acquisition returned
 	alive     []time.Duration // times at which a check found the recipe still held
-	over      time.Duration   // when a check found the recipe no longer held
+	// over is the time at which a check found that the client no longer held the recipe.
+	over time.Duration
 }
 
 type recipeReports struct {
 	turns           []*recipeTurn
 	refused, failed int
-	// stoppedHolding counts the holders that were suspended and checked their handle after
-	// resuming. overAfterStop counts how many of these holders found that their handle had ended.
+	// stoppedHolding counts the clients that were suspended while holding a recipe, and that
+	// checked their handle after resuming. overAfterStop counts how many of those clients found
+	// that the handle had ended.
 	stoppedHolding, overAfterStop int
-	// writes that the guard rejected although the handle was live
+	// zombies lists the writes that the guard rejected although the client's handle had not ended.
 	zombies   []string
 	sums      []int64 // values returned by additions
 	doubtful  int     // additions with an unknown outcome
@@ -183,7 +186,7 @@ func readReports(t *testing.T, clients []*recipeClient) *recipeReports {
 		for _, line := range strings.Split(rc.Log(), "\n") {
 			var e recipeEvent
 			if !strings.HasPrefix(line, `{"event"`) {
-				continue // the SDK's own log
+				continue // skip lines that are not events, such as the SDK's log output
 			}
 			if err := json.Unmarshal([]byte(line), &e); err != nil {
 				t.Fatalf("%s reports %q: %v", rc.spec.Name, line, err)

@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// Two of three members are lost under load. The survivor was the leader, so it has every
-// acknowledged write, although the last writes are not recorded as committed on any disk.
+// Two of three members are lost under load. The survivor was the leader, so its log has every
+// acknowledged write. Recovery must keep them all, even though no disk has marked the last ones as
+// committed yet.
 func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	for name, byFlag := range map[string]bool{"by command": false, "by --force-new-cluster": true} {

@@ -31,9 +31,10 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	c.MakeLeader(t, clients[told], told)
 	eventually(t, "both have the leader's quota", func() bool { return quotaOf(told) == quota && quotaOf(untold) == quota })
 	c.MakeLeader(t, clients[untold], untold)
-	// After each write, the leader proposes an entry that makes the members compare hashes. If it
-	// proposes its settings at all, it does so no later than that entry. The test writes twice,
-	// because the first such entry may be applied before the test reads the index.
+	// After each write, the leader proposes an entry that makes the members compare hashes. If the
+	// leader is going to propose its settings, it has done so by then. The test writes twice,
+	// because the hash entry for the first write may be applied before the test reads the applied
+	// index.
 	written := func(key string) uint64 {
 		t.Helper()
 		put, err := clients[untold].Put(within(t, waitTimeout), key, "v")

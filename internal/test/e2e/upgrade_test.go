@@ -130,7 +130,7 @@ func startUpgrade(t *testing.T, dir string, n int) *upgrade {
 	u := &upgrade{old: filepath.Join(dir, "muster"), level: 1}
 	var args []string
 	if strings.Contains(runProgram(t, nil, "", u.old, "server", "--help").stdout, "--allow-insecure") {
-		args = append(args, "--allow-insecure") // 0.1.0 allowed insecure access by default
+		args = append(args, "--allow-insecure") // 0.1.0 lacks this flag and does not need it
 	}
 	u.Cluster = newCluster(t, n, args...)
 	for _, m := range u.Members {
@@ -293,8 +293,9 @@ func (u *upgrade) finish(t *testing.T) {
 	if r := must[*clientv3.AlarmResponse](t)(u.cl.AlarmList(within(t, waitTimeout))); len(r.Alarms) != 0 {
 		t.Errorf("alarms %v", r.Alarms)
 	}
-	// The limit on the wait allows for an election, which takes up to two 500 ms timeouts, or twice
-	// that after a split vote. A single-member cluster restarts in less time than that.
+	// The longest allowed wait leaves time for an election. An election takes up to two timeouts of
+	// 500 ms, or twice as long after a split vote. A single-member cluster restarts faster than
+	// that.
 	t.Logf("%d writes, the longest wait for one was %v", u.load.written(), u.load.longest())
 	if u.load.longest() > 3*time.Second {
 		t.Errorf("writes were refused for %v", u.load.longest())

@@ -24,7 +24,8 @@ type consulPort struct {
 	process   *program.Process
 }
 
-// startConsulPort starts an agent connected to member. config is its configuration file.
+// startConsulPort starts an agent that serves the Consul API and connects to the given member. The
+// argument config holds additional YAML for the agent's configuration file.
 func startConsulPort(t *testing.T, member testEndpoint, config string, flags ...string) consulPort {
 	t.Helper()
 	c := consulPort{t: t, dir: t.TempDir()}
@@ -135,7 +136,7 @@ func TestConsulsNodeClient(t *testing.T) {
 	onBothAgents(t, func(t *testing.T, c consulPort) { c.run(findProgram(t, "node"), "client.js", c.port()) })
 }
 
-// This client writes with GET requests, which Consul itself no longer accepts.
+// The Python client sends its writes as GET requests, which Consul itself no longer accepts.
 func TestConsulsPythonClient(t *testing.T) {
 	requireFile(t, "/usr/lib/python3/dist-packages/consul/std.py")
 	t.Parallel()

@@ -56,9 +56,9 @@ func changedPassword(w *world) {
 	w.flip(w.webOn(h))
 }
 
-// lockedOut calls the lock function, which takes away an agent's access, and then makes one of the
-// agent's instances fail. The instance must disappear from all answers although the agent cannot
-// write.
+// lockedOut first calls the function lock, which must revoke an agent's access. It then makes one
+// of that agent's instances fail. The instance must disappear from all answers, even though the
+// agent cannot write.
 func lockedOut(w *world, h *host, lock func()) {
 	w.serve(w.webOn(h))
 	lock()
@@ -92,7 +92,9 @@ func expiredCertificate(w *world) {
 	lockedOut(w, h, func() {
 		w.logf("the certificate of %s expires", h.name)
 		w.issue(h.name, -time.Minute)
-		h.restart() // open connections would keep working after the certificate has expired
+		// Restart to close the open connections, which would keep working after the certificate has
+		// expired.
+		h.restart()
 	})
 	w.logf("renew the certificate of %s", h.name)
 	w.issue(h.name, certificateTime)

@@ -28,28 +28,30 @@ type excuse func(*probe) bool
 func nobody(*probe) bool    { return false }
 func everybody(*probe) bool { return true }
 
-// remoteData is the excuse for faults of the link. It allows stale results and errors for the
-// queries whose answers may depend on the link.
+// remoteData selects the probes whose answers may depend on the link between the data centres.
+// While the link has a fault, these probes may return stale results or errors.
 func remoteData(p *probe) bool { return p.query.dc != "" || p.query.failover }
 
 func readersOn(h *host) excuse { return func(p *probe) bool { return p.at == h.process } }
 
-// during calls the steps function while a fault is in effect. Meanwhile, the probes that e excuses
-// may return stale results or errors, and the agents and the link may report problems.
+// The method during calls the function steps while a fault is in effect. For that time, the probes
+// selected by e may return stale results or errors, and the agents and the link may report
+// problems.
 func (w *world) during(e excuse, steps func()) {
 	w.excuses = append(w.excuses, e)
 	steps()
 	w.excuses = w.excuses[:len(w.excuses)-1]
 }
 
-// check requires that, within settleTime, all readers return the correct answer at the same time. A
-// reader may return a stale result or an error only if a current fault excuses it. If no fault is
-// in effect, neither an agent nor the link may report a problem.
+// check waits for a moment at which all readers return the correct answer, and fails if there is
+// none within settleTime. A reader may return a stale result or an error only if a current fault
+// excuses it. If no fault is in effect, neither an agent nor the link may report a problem.
 func (w *world) check() {
 	began := time.Now()
 	var wrong []*probe
 	w.expect("all readers are correct", func() (err error) {
-		// Querying only the probes that were wrong saves CPU while the platform converges.
+		// To save CPU while the platform converges, repeat only the probes whose answers were
+		// wrong.
 		if wrong, err = w.ask(wrong); err != nil {
 			return err
 		}
@@ -119,7 +121,8 @@ func (w *world) noProblems() error {
 	return err
 }
 
-// watchAnchor queries all readers for the anchor service continuously, including between checks.
+// watchAnchor keeps querying every reader for the anchor service, which must never be reported as
+// absent. It also runs between the test's checks.
 func (w *world) watchAnchor() {
 	var watchers sync.WaitGroup
 	defer watchers.Wait()
@@ -151,7 +154,7 @@ func (w *world) checkAnchor(p *probe) {
 	}
 }
 
-// checkFencing acquires a lock, and requires a token above all earlier ones.
+// checkFencing acquires a lock and checks that its fencing token is higher than all earlier tokens.
 func (w *world) checkFencing() {
 	const limit = 1e14 // upper bound for tokens: Lua prints larger numbers inexactly
 	var lock struct{ Revision int64 }

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// A process is a member, an agent or a link, across its restarts.
+// A process is a member, an agent or a link. The same value represents it across restarts.
 type process struct {
 	w      *world
 	name   string

@@ -41,7 +41,8 @@ func TestALeaseIsSharedWhileItCoversTheTime(t *testing.T) {
 		if lease(11, 10, 17) != second {
 			t.Error("the lease that replaces a revoked one isn't shared")
 		}
-		// The server's clock shows less remaining time than the local one.
+		// Delay the TTL query, so that the server reports less remaining time than the client
+		// expects.
 		wire.At("LeaseTimeToLive", recipetest.Before(func() { <-time.After(2 * time.Second) }))
 		wire.At("LeaseGrant", recipetest.LoseResponse)
 		if lease(16, 10, 17) == second {

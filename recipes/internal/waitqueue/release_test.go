@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// A deferred release often runs after its context has ended. The session is still alive, so the key
-// would otherwise remain.
+// A deferred release often runs after its context has ended. It must still delete the key, which
+// would otherwise remain for as long as the session lives.
 func TestReleaseSucceedsWithEndedContext(t *testing.T) {
 	client := mustertest.Start(t, 1).Client()
 	session := recipetest.Session(t, client)

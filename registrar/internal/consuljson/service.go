@@ -41,8 +41,9 @@ type address struct {
 
 type weights struct{ Passing, Warning uint16 }
 
-// PortSuffix is appended to the name of a tagged address to form the key that holds that address's
-// port. The key exists only if that port differs from the service's port.
+// PortSuffix forms the key under which the port of a tagged address is stored. For example, the
+// port of the address "wan" is stored under "wan:port". The key exists only if that port differs
+// from the service's port.
 const PortSuffix = ":port"
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -73,7 +74,7 @@ func (s Service) Without(id string) Service {
 	return s
 }
 
-// With returns a copy with a check added or replaced.
+// With returns a copy of s that includes the check c. It replaces any check with the same ID.
 func (s Service) With(c Check) Service {
 	c.CheckID = c.OwnID()
 	s = s.Without(c.CheckID)
@@ -81,7 +82,8 @@ func (s Service) With(c Check) Service {
 	return s
 }
 
-// Config translates the definition. The registrar validates the result.
+// Config converts the Consul service definition to a registrar.ServiceConfig. The registrar
+// validates the result.
 func (s Service) Config() (registrar.ServiceConfig, error) {
 	out := registrar.ServiceConfig{
 		Foreign: true, Name: s.Name, ID: s.ID, NS: s.Namespace, Addr: s.Address, Meta: s.Meta, Ports: map[string]registrar.Port{},

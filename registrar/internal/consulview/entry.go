@@ -219,7 +219,8 @@ func (e *Entry) addChecks(i *catalog.InstanceView) {
 	}
 }
 
-// Check returns a check of the entry's service, given its stored ID.
+// Check builds a Check for the entry's service. The argument id is the check's ID as it is stored
+// in the registry.
 func (e *Entry) Check(id string, status discovery.Status, output string) Check {
 	s := &e.Service
 	return Check{

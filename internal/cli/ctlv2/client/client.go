@@ -100,8 +100,8 @@ type request struct {
 	query        url.Values
 	body         string
 	contentType  string
-	// set if the request is not idempotent, and must not be retried once a member may have received
-	// it
+	// once is true if the request is not idempotent. Such a request must not be retried if a member
+	// may already have received it.
 	once      bool
 	wait      bool   // a long poll, without a timeout
 	debugBody string // shown in debug output instead of a body that contains a password
@@ -226,12 +226,13 @@ func (a *rawResponse) serverError(endpoint string) error {
 	return nil
 }
 
-// errNotJSON is returned if the endpoint is not a member.
+// errNotJSON is returned if a response is not valid JSON, which suggests that the endpoint is not a
+// cluster member.
 var errNotJSON = errors.New("client: response is invalid json. The endpoint is probably not valid etcd cluster endpoint")
 
-// call sends the request r and decodes the JSON response into out. The request's body is the JSON
-// encoding of the parameter named in. Both that parameter and out may be nil. call returns an error
-// if the HTTP status is not one of the values in want.
+// call sends the request r. If the argument "in" is not nil, its JSON encoding is the request body.
+// If the argument "out" is not nil, the JSON response is decoded into it. call returns an error if
+// the HTTP status is not listed in want.
 func (c *Client) call(ctx context.Context, r request, in, out any, want ...int) error {
 	if in != nil {
 		b, err := json.Marshal(in)

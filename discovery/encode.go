@@ -58,7 +58,8 @@ func (e *encoder) uint(k string, v uint64) {
 	}
 }
 
-// number writes the member k with the value v. A value of 0 is omitted unless zero is true.
+// number writes the JSON member k with the value v. A value of 0 is written only if the argument
+// zero is true.
 func (e *encoder) number(k string, v uint32, zero bool) {
 	if v != 0 || zero {
 		e.key(k)
@@ -115,9 +116,9 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// noEndpoints is stored in place of a worker's endpoints. Earlier releases expect a list in that
-// field and therefore skip the record. Skipping it protects older programs that assume that
-// Endpoints[0] exists.
+// noEndpoints is stored in place of the endpoint list of a worker, which has no endpoints. Earlier
+// releases cannot decode this value as a list, so they skip the record. That is intended, because
+// older programs assume that Endpoints[0] exists.
 const noEndpoints = `"none"`
 
 // Encode returns the stored form. Equal instances give equal bytes.

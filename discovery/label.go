@@ -30,8 +30,8 @@ func LocalID(node, id string) string {
 	return hashedLabel(strings.ToLower(joined), node+"/"+id)
 }
 
-// hashedLabel builds a DNS label from the alphanumeric runs in text, joined by hyphens, and a hash
-// of the identity argument.
+// hashedLabel builds a DNS label from two parts. The first is the runs of letters and digits in
+// text, joined by hyphens. The second is a hash of the argument identity.
 func hashedLabel(text, identity string) string {
 	sum := sha256.Sum256([]byte(identity))
 	suffix := "-" + hex.EncodeToString(sum[:4])

@@ -64,7 +64,8 @@ func (q *query) parse(msg []byte) parseResult {
 	if len(msg) < answer.HeaderSize || msg[2]&0x80 != 0 {
 		return drop
 	}
-	counts := binary.BigEndian.Uint64(msg[4:]) // QD, AN, NS, AR
+	// The counts of questions, answers, authority and additional records.
+	counts := binary.BigEndian.Uint64(msg[4:])
 	if counts>>48 == 1 && !q.parseQuestion() {
 		return malformed
 	}
@@ -80,7 +81,7 @@ func (q *query) parse(msg []byte) parseResult {
 	case counts>>48 != 1:
 		return malformed
 	case counts == 1<<48:
-		return plain // ignore bytes after the question, as other servers do
+		return plain // no other sections; ignore any trailing bytes, as other servers do
 	case counts == 1<<48|1:
 		return q.parseOPT(q.end)
 	}
@@ -192,7 +193,8 @@ func (q *query) limit(tcp bool) int {
 	return min(max(q.size, plainUDP), maxUDP)
 }
 
-// appendLower appends name to dst in lower case. Length bytes are below 'A', so they are unchanged.
+// appendLower appends a wire-format name to dst in lower case. The length bytes of its labels are
+// smaller than 'A', so they are not changed.
 func appendLower(dst, name []byte) []byte {
 	for _, c := range name {
 		if 'A' <= c && c <= 'Z' {

@@ -35,8 +35,8 @@ func (r *responder) expiryReason(e *entry) string {
 	return ""
 }
 
-// inputAge returns the age of the oldest stale data that an entry was built from, or 0. It does not
-// include the staleness of Config.Source.
+// inputAge returns the age of the oldest stale data from which the entry e was built, or 0 if none
+// was stale. It ignores whether Config.Source itself is stale.
 func (r *responder) inputAge(e *entry) time.Duration {
 	age := max(r.replicaAge(e), r.since(e.retainedSince), r.since(e.unheardSince))
 	if e.basis.UsesStored() {
@@ -45,7 +45,8 @@ func (r *responder) inputAge(e *entry) time.Duration {
 	return age
 }
 
-// replicaAge returns the age of the oldest stale replica that an entry was built from, or 0.
+// replicaAge returns the age of the oldest stale replica of another data centre from which e was
+// built, or 0 if there is none.
 func (r *responder) replicaAge(e *entry) (age time.Duration) {
 	for _, dc := range e.remoteDCs {
 		if l, _ := r.snap.Link(dc); l.Stale {
@@ -55,7 +56,8 @@ func (r *responder) replicaAge(e *entry) (age time.Duration) {
 	return age
 }
 
-// since returns the time elapsed since t, at least 1 ns, or 0 if t is zero.
+// since returns the time elapsed since t, or 0 if t is the zero time. In all other cases the result
+// is at least 1 ns.
 func (r *responder) since(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0

@@ -78,7 +78,8 @@ func TestAnswersFollowANewHistoryWithTheSameRevision(t *testing.T) {
 		s.want(dns.TypeA, "web.svc", "NOERROR 10.0.0.2")
 		s.want(dns.TypePTR, "_grpc._tcp", "NOERROR a._grpc._tcp.web.default.svc")
 
-		// The new cluster lacks the service db, so its old instance is retained.
+		// The new cluster has no service named "db", so the responder keeps serving that service's
+		// old instance.
 		s.want(dns.TypeA, "db.svc", "NOERROR 10.0.0.5, 3")
 		s.want(dns.TypeSRV, "db.svc", "NOERROR a.db.default.svc, 3")
 		s.want(dns.TypeA, "h1.node", "NOERROR 10.0.0.5, 3")
@@ -146,7 +147,8 @@ func TestNamesAreNotForwardedWhileStoredRecordsAreExpected(t *testing.T) {
 	if m := exchange(t, conn, packed(t, "db.example.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
 		t.Errorf("got %s, want SERVFAIL", dns.RcodeToString[m.Rcode])
 	}
-	// Without the store the records may never arrive, and the host must still resolve names.
+	// If the store is unreachable, the stored records may never arrive. The wait for them must end,
+	// so that the host can still resolve names.
 	r := newTestResponder(t, &fakeSource{}, false)
 	r.records = records.NewFollower()
 	for after, want := range map[time.Duration]bool{0: true, recordsGrace: false} {

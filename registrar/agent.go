@@ -34,19 +34,20 @@ type agent struct {
 	// stranded lists old leases that the agent has replaced but could not revoke. Their instances
 	// may still get traffic, so a drain waits for those leases to end.
 	stranded []int64
-	// removedEarlier is set if a drain has removed a record that an earlier registrar of this node
-	// left on another lease.
+	// removedEarlier is set once a drain has removed a leftover record. Such a record was written
+	// by an earlier registrar of this node, under another lease.
 	removedEarlier atomic.Bool
 
-	history      historyid.ID // the cluster's history ID when the lease was granted
-	inherited    bool         // the lease comes from the lease file
-	rebooted     bool         // the lease was reclaimed after a reboot
-	leaseChecked bool         // this pass has renewed the lease after a permission error
+	history   historyid.ID // the cluster's history ID when the lease was granted
+	inherited bool         // the lease comes from the lease file
+	rebooted  bool         // the lease was reclaimed after a reboot
+	// Set once this pass has hit a permission error and rechecked the lease.
+	leaseChecked bool
 	former       formerLease
-	// shared is a lease that the agent gave up because a clone of this host also uses it. It is
-	// reset to 0 once that lease has ended.
+	// shared is the ID of a lease that the agent stopped using, because a clone of this host also
+	// uses that lease. It is reset to 0 once the lease has ended.
 	shared   int64
-	draining bool  // as saved in the lease file
+	draining bool  // whether the lease file records a drain
 	saveErr  error // result of the last write of the lease file
 	rejected map[discovery.Ref]*rejection
 
@@ -64,7 +65,7 @@ type agent struct {
 	logged    map[discovery.Ref]string // conflicts that were already logged
 	adopted   map[discovery.Ref]bool
 	trackers  map[discovery.Ref]*healthTracker
-	healthDue time.Time // when the rate limit next allows health to be written
+	healthDue time.Time // earliest time at which the rate limit allows another health write
 
 	failures    int
 	retryAt     time.Time
@@ -85,8 +86,8 @@ func (a *agent) call(ctx context.Context, fn func(context.Context) error) error 
 	return a.callBatch(ctx, 0, fn)
 }
 
-// callBatch is like call, but extends the timeout for a batch of n instances. A batch takes one
-// transaction per 50 instances.
+// callBatch is like the method call, but extends the timeout for a batch of n instances. A batch
+// takes one transaction per 50 instances.
 func (a *agent) callBatch(ctx context.Context, n int, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout()+time.Duration(n/50)*100*time.Millisecond)
 	defer cancel()
@@ -115,13 +116,13 @@ func (a *agent) backoff(failures int) time.Duration {
 	return b.Delay(failures - 1)
 }
 
-// step does the work that is due and returns when it should be called next. The result "done" is
-// true if the stored records are current enough that clients will not be directed to the wrong
-// instances. step reads the desired state only after it has confirmed the lease. After a failure,
-// step does nothing until the backoff has passed.
+// step does the work that is due, and returns the time at which it should be called again. The
+// second result is true if the stored records are current enough that clients will not be directed
+// to the wrong instances. step reads the desired state only after it has confirmed the lease. After
+// a failure, step does nothing until the backoff has passed.
 func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (next time.Time, done bool) {
 	if a.file.unverified != nil && len(desired()) == 0 {
-		_ = a.reclaim(ctx, nil) // the next step retries
+		_ = a.reclaim(ctx, nil) // on failure, the next call of step tries again
 	}
 	if a.lease == 0 && len(desired()) == 0 { // a host without services needs no lease
 		a.failures, a.lastErr = 0, nil
@@ -229,7 +230,7 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 		if records, err = a.read(ctx, desired, now); err != nil {
 			return err
 		}
-		desired = getDesired() // a.read may have adopted instances, changing their desired state
+		desired = getDesired() // recompute, because a.read may have adopted stored instances
 		a.resyncAt = now().Add(time.Duration(float64(resyncEvery) * (0.9 + 0.2*a.random())))
 	}
 	p := diff(desired, a.stored, a.conflicts, now())
@@ -317,7 +318,9 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 			return err
 		})
 	}, func(discovery.Ref, error) {}); err != nil {
-		// A rejected read is ignored here. The later write of that instance reports the cause.
+		// This error is not about a single instance. If the store rejects the read of one instance,
+		// the empty callback above ignores that, and the later write of the instance reports the
+		// cause.
 		return nil, err
 	}
 	for _, rec := range records {
@@ -329,7 +332,8 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 	for ref, rec := range records {
 		h, ok := fromRecord(rec, a.lease)
 		if _, isDesired := desired[ref]; !ok && !isDesired && rec.HealthLease == a.lease {
-			stored[ref] = storedRecord{} // a health key without an instance must be removed
+			// Only the health key is left. Record it, so that it gets removed.
+			stored[ref] = storedRecord{}
 		}
 		if !ok {
 			continue
@@ -352,7 +356,7 @@ func (a *agent) register(
 	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, records map[discovery.Ref]discovery.Record,
 ) error {
 	regs := make([]discovery.Registration, 0, len(refs))
-	takenOver := map[discovery.Ref]bool{} // held by an earlier registrar of this node
+	takenOver := map[discovery.Ref]bool{} // instances that an earlier registrar of this node held
 	for _, ref := range refs {
 		reg := discovery.Registration{Instance: desired[ref].instance, Health: desired[ref].health}
 		if rec, ok := records[ref]; ok {

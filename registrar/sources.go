@@ -69,15 +69,15 @@ func (r *Registrar) Batch() (done func()) {
 		defer r.defining.Unlock()
 		if r.defining.batches--; r.defining.batches == 0 {
 			clear(r.defining.leaving)
-			// the calls that changed the definitions already returned any error
+			// Ignore the error. The calls that changed the definitions have already returned it.
 			_ = r.rebuildDefinitions()
 			r.wakeAgent()
 		}
 	})
 }
 
-// withLeaving returns defs plus the definitions whose removal a batch has postponed. The caller
-// holds r.defining.
+// withLeaving returns defs plus the definitions that were removed during a batch of changes and are
+// kept until the batch ends. The caller holds r.defining.
 func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery.Ref]definition {
 	if len(r.defining.leaving) == 0 {
 		return defs
@@ -87,10 +87,11 @@ func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery
 	return all
 }
 
-// HoldBack keeps services unregistered because the given source defines a check for them that
-// cannot run. It applies to services of the configuration and of other sources. The map "reasons"
-// gives the cause and the remedy for each service ID; IDs have the form of Consul's service_id.
-// Each call replaces the source's earlier reasons.
+// HoldBack keeps services unregistered. A source calls it when it defines a check for a service but
+// that check cannot run. The service may come from the configuration or from another source.
+//
+// The argument reasons maps each service ID to a text that gives the cause and the remedy. IDs have
+// the form of Consul's service_id. Each call replaces the source's earlier reasons.
 func (r *Registrar) HoldBack(source string, reasons map[string]string) error {
 	r.defining.Lock()
 	defer r.defining.Unlock()
@@ -107,7 +108,7 @@ func (r *Registrar) holdReason(in *discovery.Instance) (reason string) {
 	for source, reasons := range r.defining.holds {
 		for id, text := range reasons {
 			if source != in.Source && (id == in.OriginalID || id == in.ID || discovery.LocalID(in.Node, id) == in.ID) {
-				reason = max(reason, text) // max makes the choice deterministic
+				reason = max(reason, text) // if several reasons apply, always pick the same one
 			}
 		}
 	}
@@ -151,9 +152,9 @@ func (r *Registrar) definitions() map[discovery.Ref]definition {
 	return r.mu.defs
 }
 
-// rebuildDefinitions merges the configuration and the sources, and updates the running checks. If
-// both define an instance, which can happen after a reload, the configuration wins. The caller
-// holds r.defining.
+// rebuildDefinitions merges the instances from the configuration with those from the sources, and
+// updates the running checks. After a reload, the configuration and a source may define the same
+// instance. The configuration then wins. The caller holds r.defining.
 func (r *Registrar) rebuildDefinitions() error {
 	cfg := r.Config()
 	defs := map[discovery.Ref]definition{}
@@ -271,7 +272,8 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 			continue
 		}
 		in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
-		in.State = discovery.StateDraining // this record is written only during a drain
+		// Used only while draining; otherwise the record is not written.
+		in.State = discovery.StateDraining
 		out[ref] = desiredRecord{instance: in, health: h.health, pending: err != nil || !draining || h.state == discovery.StateStarting}
 	}
 	return out
@@ -285,7 +287,7 @@ func (r *Registrar) Awaits(source string) bool {
 	return r.awaits(source)
 }
 
-// awaits is Awaits for a caller that holds r.defining.
+// awaits is like Awaits, but the caller must hold r.defining.
 func (r *Registrar) awaits(source string) bool {
 	_, hasSet := r.defining.sources[source]
 	return source != "" && !hasSet && time.Since(r.opened) < sourceGrace

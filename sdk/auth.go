@@ -32,7 +32,7 @@ func (f *failover) canRenewToken(ctx context.Context, refused string) bool {
 }
 
 // authenticator caches the token of Config.Username. If authentication is disabled, it caches an
-// empty token until a member rejects a call for lack of a user.
+// empty token. That lasts until a member rejects a call because the call has no user.
 type authenticator struct {
 	account *signin.Account // lets one goroutine at a time fetch a token
 	last    string          // the last password from Config.PasswordFrom; guarded by account
@@ -113,7 +113,8 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 	switch {
 	case err == nil:
 		return token, nil
-	case signin.IsRefusal(err): // the error is shared between callers, so give each its own Error
+	// Several callers may share err, so give each of them its own Error.
+	case signin.IsRefusal(err):
 		refusal := &Error{Method: method, Endpoint: endpoint, Status: status.Convert(err), kinds: []error{ErrUnauthenticated}}
 		if described {
 			refusal.Endpoint, refusal.subject = e.Endpoint, e.subject
@@ -129,7 +130,8 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 	return "", newError(ctx, method, endpoint, err)
 }
 
-// password returns the password for a login. The caller holds a.account.
+// password returns the password for a login. It must be called only within a.account.LogIn, which
+// runs one login at a time.
 func (a *authenticator) password(cfg *Config) string {
 	if cfg.PasswordFrom == nil {
 		return cfg.Password

@@ -8,8 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
-// A client that misses the moment at which its connection becomes ready notices it only when a
-// timer fires, which shows on the fake clock. The race is rare, so the test opens many clients.
+// If a client misses the notification that its connection is ready, it waits until a timer fires.
+// The test detects that wait because the fake clock advances. The race is rare, so the test opens
+// many clients.
 func TestTheFirstCallStartsAsSoonAsTheConnectionIsReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := membertest.Open(t)

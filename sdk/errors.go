@@ -100,15 +100,15 @@ func sentinelFor(s *status.Status) error {
 // context errors and the gRPC status error. status.FromError returns the status that the member
 // sent.
 type Error struct {
-	Method   string // full gRPC method, "/etcdserverpb.KV/Put"
+	Method   string // full gRPC method name, such as "/etcdserverpb.KV/Put"
 	Endpoint string // the member that was called; empty if none
 	Status   *status.Status
 	kinds    []error
-	subject  string // the user and keys of a denied call
+	subject  string // for a denied call, describes its user and keys
 }
 
-// Error returns the member's message. If the call's outcome is unknown or no member was available,
-// a prefix says so.
+// Error returns the member's message. The message has an explanatory prefix if the call's outcome
+// is unknown or no member was available.
 func (e *Error) Error() string {
 	var b strings.Builder
 	for _, k := range e.kinds {

@@ -12,9 +12,9 @@ import (
 const (
 	// revokeInterval is the delay between failed background revocations.
 	revokeInterval = 250 * time.Millisecond
-	// lateGrant is the delay before a second attempt to revoke a lease whose grant got no reply. It
-	// applies if the first attempt found no lease, because the grant may still commit during this
-	// time.
+	// lateGrant is the delay before a second attempt to revoke a lease whose grant got no reply.
+	// The second attempt is made only if the first found no lease. It is needed because the grant
+	// may still commit during the delay.
 	lateGrant = 7 * time.Second
 )
 
@@ -22,18 +22,20 @@ const (
 type revocation struct {
 	id  int64
 	due time.Time // earliest time to revoke the lease
-	// history, if set, is a context that ends when the cluster is restored or replaced. The lease
-	// ID may then belong to a different lease.
+	// history, if set, is a context that ends when the cluster is restored or replaced. After that
+	// the revocation must not be sent, because the ID may belong to a different lease.
 	history context.Context
 	// unconfirmed is set if the lease's grant may still be in flight.
 	unconfirmed bool
-	// missed is set once a revocation has found no lease, possibly because it overtook the grant.
+	// missed is set once an attempt to revoke the lease has found no such lease. The attempt may
+	// have arrived before the grant.
 	missed bool
 }
 
-// revoker revokes abandoned leases in the background until the client is closed. A cluster renews
-// all leases when it recovers from an outage, so an abandoned lease would otherwise block others
-// for another TTL. One goroutine runs while revocations are pending.
+// revoker revokes abandoned leases in the background until the client is closed. Waiting for such a
+// lease to expire is not enough: a cluster renews all leases when it recovers from an outage, so
+// the lease would block other clients for another TTL. One goroutine runs while revocations are
+// pending.
 type revoker struct {
 	revoke func(context.Context, int64) error
 	log    *slog.Logger
@@ -86,9 +88,9 @@ func (r *revoker) signal() {
 	}
 }
 
-// close waits for the goroutine and drops the pending revocations. Before that, it makes one last
-// attempt, of at most a second, to revoke each lease whose grant got no reply. The callers of those
-// grants never learned the lease IDs, so they cannot revoke the leases themselves.
+// close waits for the background goroutine to end, and drops the pending revocations. If a lease's
+// grant got no reply, close first makes one last attempt to revoke it, for at most a second. The
+// caller of such a grant never learned the lease ID, so it cannot revoke the lease itself.
 func (r *revoker) close() {
 	r.mu.Lock()
 	r.cancel()
@@ -148,7 +150,8 @@ func (r *revoker) run() {
 	}
 }
 
-// try sends one revocation and reschedules or forgets it.
+// try makes one attempt to revoke a lease. It then either schedules another attempt or removes v
+// from the pending revocations.
 func (r *revoker) try(v *revocation) {
 	var err error
 	if v.history == nil || v.history.Err() == nil {

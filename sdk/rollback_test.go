@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// reportingMember reports one history ID in Status, and a different one in calls that make a member
-// catch up first.
+// reportingMember is a fake member that can report two different history IDs. Status reports one of
+// them. Calls for which a real member would first catch up with the leader report the other.
 type reportingMember struct {
 	pb.UnimplementedMaintenanceServer
 	pb.UnimplementedAuthServer
@@ -56,8 +56,9 @@ func TestMissingHistoryCountsOnlyAfterCatchUp(t *testing.T) {
 	t.Run("plain client", func(t *testing.T) { testLostHistory(t, binding.Default, &reportingMember{}, id, id) })
 }
 
-// testLostHistory starts with a member that reports the history ID given in id, and replaces it
-// with the given reportingMember. It checks which history ID the client then reports.
+// testLostHistory connects a client to a series of members. The first ones report the history ID in
+// the argument id. The final one is the argument last. The test checks which history ID the client
+// reports after a write to each.
 func testLostHistory(t *testing.T, policy binding.Policy, last *reportingMember, id, want string) {
 	synctest.Test(t, func(t *testing.T) {
 		var listener atomic.Pointer[bufconn.Listener]

@@ -99,7 +99,7 @@ type reloadingCredentials struct {
 
 func (r *reloadingCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	r.conns.Store(fmt.Sprint(authority, " ", conn.RemoteAddr()), conn)
-	if t, err := r.from(); err != nil { // the files may be partly written
+	if t, err := r.from(); err != nil { // reloading may fail while the files are being written
 		r.log.Warn("sdk: cannot reload the TLS settings; using the previous ones", "error", err)
 	} else {
 		c := credentials.NewTLS(t)

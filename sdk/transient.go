@@ -19,7 +19,8 @@ func IsTransient(err error) bool {
 	case is(ErrUnavailable), is(ErrNoLeader), is(ErrUnknownOutcome), is(ErrTooManyRequests):
 		return true
 	}
-	e, ok := errors.AsType[*Error](err) // the error of a broken stream matches no sentinel error
+	// Check the gRPC status too, because the error of a broken stream matches no sentinel error.
+	e, ok := errors.AsType[*Error](err)
 	if !ok {
 		return false
 	}

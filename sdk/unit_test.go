@@ -76,7 +76,8 @@ func TestParseEndpointsAcceptsCommonForms(t *testing.T) {
 	}
 }
 
-// Config.Endpoints accepts unprocessed values from a variable or a file.
+// Config.Endpoints accepts values as they come from an environment variable or a file, with spaces,
+// commas and empty entries.
 func TestOpenAcceptsEndpointLists(t *testing.T) {
 	// Open does not connect to the endpoints.
 	c, err := Open(t.Context(), Config{Endpoints: []string{" a:1", "HTTP://b:2, c:3,", "", "unix:///run/a,b"}})
@@ -191,7 +192,7 @@ func TestClassifyRetriesOnlySafeCalls(t *testing.T) {
 		{rpctypes.ErrGRPCNoSpace, true, false, final},
 		{rpctypes.ErrGRPCNoLeader, true, false, tryNext},
 		{rpctypes.ErrGRPCNotSupportedForLearner, true, false, tryNext},
-		// The leader rejected a membership change before proposing it.
+		// ErrGRPCUnhealthy means that the leader rejected a membership change before proposing it.
 		{rpctypes.ErrGRPCUnhealthy, true, false, final},
 		{rpctypes.ErrGRPCLeaderChanged, true, false, unknown},
 		{rpctypes.ErrGRPCTimeout, true, false, unknown},

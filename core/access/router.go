@@ -24,21 +24,24 @@ const bodyTimeout = 30 * time.Second
 // RouterConfig configures a Router.
 type RouterConfig struct {
 	Authorizer *Authorizer
-	// Identify, if set, returns the request's context with the caller added. An agent sets it
-	// instead of using Authorizer, because the cluster checks the credentials of the agent's
-	// clients.
+	// Identify, if set, returns the request's context with the caller's identity added. An agent
+	// uses Identify instead of Authorizer, because it leaves the checking of credentials to the
+	// cluster.
 	Identify func(*http.Request) context.Context
 	// Hosts are the accepted host names, besides localhost and IP addresses. "*" accepts any name.
 	Hosts []string
-	// Known, if set, reports whether to accept a host name that is not in Hosts.
+	// Known, if set, is called for a host name that is not in Hosts. It reports whether to accept
+	// the name anyway.
 	Known func(ctx context.Context, host string) bool
 	// Origins lists the sites (scheme://host:port) whose pages may call this member, or "*".
 	Origins []string
 	// Basic authenticates HTTP basic credentials. If it is nil, basic credentials are not accepted.
 	Basic func(ctx context.Context, name, password string) (Caller, error)
-	// Room returns the member's free and total capacity for pending writes. Nil means unlimited.
+	// Room returns how much of the member's capacity for pending writes is free, and the total
+	// capacity. If Room is nil, the capacity is unlimited.
 	Room func() (free, of int)
-	// Message is the maximum size of a gRPC message.
+	// Carry, if set, derives a context from a request's context. In-process calls made with the
+	// derived context run with the identity of the request's caller.
 	Message int64
 	// Carry, if set, derives a context whose in-process calls use the caller's identity.
 	Carry func(context.Context) context.Context
@@ -70,7 +73,7 @@ type Router struct {
 type mount struct {
 	Route
 	gate     *budget.Gate
-	fallback bool // see httpx.Route
+	fallback bool // handles unknown paths; see httpx.Route.Fallback
 }
 
 // NewRouter returns a router without routes.
@@ -115,8 +118,8 @@ func (r *Router) Mount(pattern string, h http.Handler) error {
 	return nil
 }
 
-// Partial sets whether more routes will be mounted later. While that is the case, a request for an
-// API route that is not mounted gets status 503 instead of 404.
+// Partial tells the router whether more routes will be mounted later. While more is true, a request
+// for an API route that is not mounted gets status 503 instead of 404.
 func (r *Router) Partial(more bool) { r.partial.Store(more) }
 
 // Patterns returns the mounted patterns, sorted.
@@ -152,7 +155,8 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		// net/http drains an unread body without a deadline, so set one.
 		defer func() { _ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout)) }()
 	}
-	// Over TLS, the browser has already checked the host name against the certificate.
+	// Check the host name only on plaintext connections. Over TLS, the browser has already checked
+	// it against the certificate.
 	if c := connOf(q); q.TLS == nil && (c == nil || !c.Secure) && !r.acceptsHost(q) {
 		Deny(w, q, fmt.Sprintf("host name %q is not allowed: connect to this member's IP address, or add the name to --host-whitelist", q.Host), http.StatusMisdirectedRequest)
 		return
@@ -184,7 +188,8 @@ func (r *Router) acceptsHost(q *http.Request) bool {
 	if trusted {
 		return true
 	}
-	// Use the matched pattern, because the path may contain dot segments.
+	// Look up the route by the pattern that the mux matches, not by the path, which may contain "."
+	// or ".." segments.
 	_, pattern := r.mux.Handler(q)
 	r.mu.Lock()
 	m := r.mounts[pattern]
@@ -288,7 +293,8 @@ func (r *Router) authorize(q *http.Request, row *mount, c *Conn) (context.Contex
 	return r.cfg.Authorizer.Authorize(q.Context(), row.Access, creds)
 }
 
-// timedBody gives the client bodyTimeout to send the whole body, and then clears the deadline.
+// timedBody is a request body that the client must send completely within bodyTimeout. Once the
+// body has been read, the deadline is cleared.
 type timedBody struct {
 	io.ReadCloser
 	control *http.ResponseController

@@ -48,7 +48,8 @@ func testRoutes() []Route {
 	return routes
 }
 
-// declare returns the handler to mount for one of testRoutes.
+// declare returns the handler to mount for a row of testRoutes. If the row's path names an access
+// level, the handler declares that level.
 func declare(row Route, h http.HandlerFunc) http.Handler {
 	for declared, a := range declaredAccess {
 		if row.Path == "/v1/"+a.String() {
@@ -119,8 +120,8 @@ func TestUnavailableAuthenticationIsRetryable(t *testing.T) {
 	}
 }
 
-// Registry clients expect JSON, and etcd clients text. A browser's EventSource reconnects only
-// after a stream response.
+// Registry clients expect errors as JSON, and etcd clients expect text. A browser's EventSource
+// needs the error as an event stream, because it does not reconnect after any other response.
 func TestErrorsUseTheRoutesFormat(t *testing.T) {
 	r := NewRouter(RouterConfig{Authorizer: New(nil), Room: func() (int, int) { return 0, 1 }})
 	r.Partial(true)

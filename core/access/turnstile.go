@@ -28,7 +28,8 @@ func NewTurnstile() *Turnstile {
 	return &Turnstile{turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
 }
 
-// Conn wraps a client connection once its protocol is known. See [Conn.RemoteAddr].
+// Conn wraps a client connection so that the Turnstile can throttle it. Call it once the
+// connection's protocol is known. A gRPC handler can find the wrapper through [Conn.RemoteAddr].
 func (t *Turnstile) Conn(c net.Conn, client Client) *Conn {
 	return &Conn{Conn: c, Client: client, turnstile: t, closed: make(chan struct{})}
 }
@@ -36,7 +37,7 @@ func (t *Turnstile) Conn(c net.Conn, client Client) *Conn {
 // Client describes the client of a connection.
 type Client struct {
 	Secure     bool   // the connection uses TLS
-	CommonName string // see Credentials
+	CommonName string // the common name in the verified client certificate
 }
 
 // A Conn is a client connection that a Turnstile can throttle.
@@ -49,14 +50,14 @@ type Conn struct {
 
 	mu      sync.Mutex // guards the fields below
 	hasTurn bool       // the connection currently holds a slot
-	turn    int        // counts acquired slots, so that an old timer cannot release a later one
+	turn    int        // number of the current slot; stops an old timer from releasing a newer slot
 
 	once   sync.Once
 	closed chan struct{} // closed with the connection
 }
 
-// Read releases the connection's slot, if it holds one. After a rejected request, it waits for a
-// new slot before it returns.
+// Read reads from the connection, after releasing the turnstile slot that the connection may hold.
+// If the previous request was rejected, Read waits for a new slot before it returns.
 func (c *Conn) Read(b []byte) (int, error) {
 	if c.tookTurn {
 		c.tookTurn = false
@@ -87,7 +88,7 @@ func (c *Conn) waitForTurn() {
 	c.mu.Unlock()
 	time.AfterFunc(longestTurn, func() { c.endTurn(turn) })
 	select {
-	case <-c.closed: // Close may have run before the slot was acquired
+	case <-c.closed: // Release the slot here, because Close may have run before it was acquired.
 		c.endCurrentTurn()
 	default:
 	}

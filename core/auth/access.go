@@ -53,8 +53,8 @@ func (s *State) accessOf(u *authpb.User) *Access {
 }
 
 // CheckAdmin returns an error unless the user has the root role. As in etcd, it uses the current
-// roles and ignores the revision at which the user was authenticated. If it checked that revision,
-// the first of two concurrent auth changes would cause the second to be rejected.
+// roles and ignores the revision at which the user was authenticated. Otherwise, if a user made two
+// auth changes concurrently, the first change would cause the second to be rejected.
 func (s *State) CheckAdmin(user string) error {
 	if !s.Enabled {
 		return nil
@@ -72,8 +72,8 @@ func (s *State) CheckAdmin(user string) error {
 	return nil
 }
 
-// Granted returns an Access with the union of the permissions. A range is allowed even if only
-// several permissions together cover it.
+// Granted returns an Access with the union of the permissions. A range is allowed if the
+// permissions together cover it, even if no single one does.
 func Granted(permissions ...*authpb.Permission) *Access {
 	var read, write []interval.Range
 	for _, p := range permissions {
@@ -96,8 +96,8 @@ func Reads(prefix string) *Access {
 // All reports whether the user has unrestricted access.
 func (a *Access) All() bool { return a.all }
 
-// Read returns ErrPermissionDenied unless the user may read the whole range, given as in an etcd
-// request.
+// Read returns ErrPermissionDenied unless the user may read the whole range. The arguments key and
+// end have the same meaning as in an etcd request.
 func (a *Access) Read(key, end []byte) error { return a.check(a.read, key, end) }
 
 // ReadRange is like Read, but takes an interval.Range.

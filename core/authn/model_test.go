@@ -32,7 +32,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// gate is a real member with a client for each kind of authentication.
+// gate holds a real member, and one client for each kind of authentication.
 type gate struct {
 	url   string
 	plain *grpc.ClientConn
@@ -138,14 +138,15 @@ var (
 	keys   = []string{"/a", "/b"}
 )
 
-// A pass is an issued token or an open watch, with its user's state at that time.
+// A pass is a token that was issued or a watch that was opened. It records the state that its user
+// had at that time.
 type pass struct {
 	name, token string
 	life        int
 	key         string
 	events      pb.Watch_WatchClient
 	end         func()
-	over        bool // access has been revoked since the pass was issued
+	over        bool // access was revoked after the token was issued
 }
 
 // loginModel is the model of users, roles and permissions.
@@ -230,7 +231,9 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 	case 0:
 		name, known, how = p.name, m.isCurrent(p), "a token over gRPC"
 		conn := m.plain
-		if other := people[way>>6&1]; way>>7 != 0 { // the token takes precedence
+		// Sometimes also present a certificate, possibly another user's. The token must take
+		// precedence.
+		if other := people[way>>6&1]; way>>7 != 0 {
 			conn, how = m.certs[other], how+" and the certificate of "+other
 		}
 		_, err = pb.NewKVClient(conn).Range(withToken(ctx, p.token), get)
@@ -460,7 +463,8 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 		return m.read(t.Context(), h, s[3], password, key, p)
 	}
 	m.markRevoked()
-	// Streams detect a change with their next event, which is sent either now or in a later step.
+	// A watch stream notices a change of permissions only at its next event. Either write the keys
+	// now to cause that event, or leave it to a later step.
 	for _, k := range keys {
 		if err == nil && s[2]>>3&1 == 0 {
 			err = m.write(h, k)
@@ -486,7 +490,8 @@ func (m *loginModel) checkAllReads(ctx context.Context) error {
 	return nil
 }
 
-// recreateRole deletes a role and adds one with the same name and permissions, which no user has.
+// recreateRole deletes a role and adds one with the same name and permissions. No user has the new
+// role.
 func (m *loginModel) recreateRole(h *modeltest.History, role string) error {
 	h.Logf("role %s is deleted, and added again", role)
 	c := pb.NewAuthClient(m.plain)
@@ -505,7 +510,8 @@ func (m *loginModel) recreateRole(h *modeltest.History, role string) error {
 	return err
 }
 
-// latest chooses one of the last four elements, most often the last.
+// latest picks one of the last four elements of the slice, favouring the last. The byte argument
+// determines which.
 func latest[T any](all []T, by byte) T {
 	back := []int{0, 0, 0, 0, 1, 1, 2, 3}[by&7]
 	return all[max(len(all)-1-back, 0)]

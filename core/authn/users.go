@@ -20,10 +20,10 @@ const DefaultTTL = 5 * time.Minute
 // ErrInvalidToken reports a token that is unknown, expired or revoked.
 var ErrInvalidToken = errors.New("invalid auth token")
 
-// Config configures authentication. State, Index and CatchUp are required.
+// Config configures authentication. The fields State, Index and CatchUp are required.
 type Config struct {
-	// State returns the auth state of the latest view, and must cost one atomic load. Index returns
-	// that view's applied index.
+	// State returns the auth state of the latest view. It must be as cheap as one atomic load.
+	// Index returns the applied index of the same view.
 	State func() *auth.State
 	Index func() uint64
 	// CatchUp returns once the view includes every write acknowledged before the call.
@@ -59,7 +59,7 @@ func NewUsers(cfg Config) (*Users, error) {
 	return u, nil
 }
 
-// parseToken parses a value of etcd's --auth-token flag.
+// parseToken parses the value of etcd's --auth-token flag into the kind of token and its options.
 func parseToken(spec string) (kind string, options map[string]string, err error) {
 	kind, rest, _ := strings.Cut(cmp.Or(spec, "simple"), ",")
 	if kind != "simple" && kind != "jwt" {
@@ -97,7 +97,8 @@ func (u *Users) Authenticate(ctx context.Context, c access.Credentials) (access.
 func (u *Users) CheckAdmin(c access.Caller) error {
 	err := u.cfg.State().CheckAdmin(c.User)
 	if errors.Is(err, auth.ErrPermissionDenied) {
-		return access.ErrForbidden // HTTP reports this as 403 rather than 401
+		// Unlike ErrPermissionDenied, this becomes HTTP status 403, not 401.
+		return access.ErrForbidden
 	}
 	return err
 }
@@ -149,8 +150,9 @@ func (s *session) isValid(state *auth.State) bool {
 	return user != nil && string(user.Password) == s.password
 }
 
-// Issue returns a token for a user whose password was verified against s. The function record must
-// commit the token's digest and the user's name to the log, and return the index of that entry.
+// Issue returns a token for a user whose password was verified against the auth state s. The
+// callback must commit the token's digest and the user's name to the log, and return the index of
+// that log entry.
 func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (index uint64, err error)) (string, error) {
 	if u.signer != nil {
 		return u.signer.issue(name, s.Revision)
@@ -163,8 +165,8 @@ func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (in
 	return fmt.Sprintf("%s.%d", random, index), nil
 }
 
-// Learn records a login that was read from the log and made at the given time. s is the auth state
-// after the login's log entry.
+// Learn records a login that was read from the log. The argument at is the time of the login, and s
+// is the auth state after the login's log entry.
 func (u *Users) Learn(s *auth.State, name string, digest []byte, at time.Time) {
 	if user := s.User(name); user != nil {
 		u.sessions.add(digest, name, string(user.Password), at)

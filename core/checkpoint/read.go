@@ -94,8 +94,8 @@ func NewReader(src io.ReaderAt, size int64) (*Reader, error) {
 	return r, nil
 }
 
-// sector is a divisor of every page size. As in etcd, a file is taken to end with a digest if
-// dividing its size by sector leaves a remainder of the digest's size.
+// sector is a size that divides every page size. If a file's size modulo sector equals the size of
+// a digest, the file is assumed to end with a digest. etcd uses the same rule.
 const sector = 512
 
 func hasDigest(size int64) bool { return size%sector == digestSize }

@@ -24,7 +24,7 @@ func (j *Journal) RecordAbsence(a Absence) {
 	j.absences = append(j.absences[max(0, len(j.absences)+1-maxAbsences):], a)
 }
 
-// Absences returns the most recent absences.
+// Absences returns the most recent periods during which a member did not respond to the leader.
 func (j *Journal) Absences() []Absence {
 	j.mu.Lock()
 	defer j.mu.Unlock()

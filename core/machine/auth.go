@@ -13,7 +13,8 @@ import (
 )
 
 // A Login records that a user has authenticated and may now use a token. It is not part of the
-// replicated state; each member passes it to Config.LoggedIn.
+// replicated state. Instead, each member that applies the login passes this record to
+// Config.LoggedIn.
 type Login struct {
 	User string
 	// Auth holds the users and roles at the time of the login.

@@ -8,20 +8,21 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// A Permit holds one user's permissions, based on the users, roles and leases of one state. All
-// requests are authorized through a Permit. A command is checked when it is applied, and a read is
-// checked against the view that serves it.
+// A Permit holds one user's permissions, based on the users, roles and leases at one point in time.
+// All requests are authorized through a Permit. A command is checked when it is applied, and a read
+// is checked against the view that serves it.
 type Permit struct {
-	access        *auth.Access
-	leases        interface{ Keys(id int64) [][]byte }
-	state         keyReader
-	user          string
-	level         Level
-	checkedLeases map[int64]bool // leases already checked for this txn; each may have many keys
+	access *auth.Access
+	leases interface{ Keys(id int64) [][]byte }
+	state  keyReader
+	user   string
+	level  Level
+	// Leases already checked for this txn; a check is costly if a lease has many keys.
+	checkedLeases map[int64]bool
 }
 
-// keyReader reads the keys of one state. Storing an interface in a Permit needs no allocation,
-// whereas storing method values would.
+// keyReader reads keys from one state of the store. It is an interface because a Permit can hold an
+// interface without an allocation, whereas method values would need one.
 type keyReader interface {
 	Get(key []byte) (mvcc.Record, bool)
 	RangeEach(mvcc.RangeOptions, func(mvcc.Record) bool) error
@@ -34,7 +35,7 @@ func (b machineReader) Get(key []byte) (mvcc.Record, bool) { return b.m.get(key)
 
 func (b machineReader) RangeEach(o mvcc.RangeOptions, yield func(mvcc.Record) bool) error {
 	tx := b.m.kv.Begin()
-	defer tx.Commit() // nothing was written
+	defer tx.Commit() // only ends the transaction, which wrote nothing
 	return tx.RangeEach(o, yield)
 }
 
@@ -81,7 +82,9 @@ func (p Permit) checkLease(id int64, allowed func(key, end []byte) error) error 
 		return nil
 	}
 	for _, key := range p.leases.Keys(id) {
-		var end []byte // an expiring v2 directory also deletes its contents
+		// If the key is a v2 directory, check its whole range, because its expiry also deletes its
+		// contents.
+		var end []byte
 		if r, ok := p.state.Get(key); ok {
 			end = dirEnd(key, Origin(r.Origin()))
 		}
@@ -176,7 +179,7 @@ func (m *Machine) authorize(c *Encoded) error {
 // get reads a key while no transaction is open.
 func (m *Machine) get(key []byte) (mvcc.Record, bool) {
 	tx := m.kv.Begin()
-	defer tx.Commit() // nothing was written
+	defer tx.Commit() // only ends the transaction, which wrote nothing
 	return tx.Get(key)
 }
 

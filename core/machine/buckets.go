@@ -48,10 +48,11 @@ const (
 	musterFormat   = "format" // format version of this bucket only
 	musterFull     = "full"
 	musterDisputed = "disputed"
-	musterHash     = "hash"    // hash version, then the running hash
-	musterHistory  = "history" // history ID: Lineage, then History
-	// The value is the time of the backup. The key exists only until a restored cluster has
-	// advanced its revision.
+	// Holds the version of the hash function, followed by the running hash.
+	musterHash    = "hash"
+	musterHistory = "history" // the history ID, stored as its Lineage followed by its History
+	// musterAdvance is the key that holds the time of the backup. It exists only until a restored
+	// cluster has advanced its revision.
 	musterAdvance  = "advance"
 	musterLevel    = "level"
 	musterMaxTime  = "maxTime"
@@ -102,7 +103,7 @@ func (v *View) Buckets() ([]Bucket, error) {
 		{musterRevision, be64(uint64(v.KV.Rev()))},
 		{musterSettings, v.Settings.Encode()},
 	}
-	if v.Level > FirstLevel { // release 0.1.0 would reject the unknown level key
+	if v.Level > FirstLevel { // omit the key at the first level, because release 0.1.0 rejects it
 		muster = append(muster, pair{musterLevel, be64(uint64(v.Level))})
 	}
 	muster = append(muster, v.historyPairs()...)
@@ -153,7 +154,8 @@ func (p pairs) sorted() iter.Seq2[[]byte, []byte] {
 
 func be64(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
-// revisionKey appends a key of the "key" bucket to b: main, '_', sub, and 't' for a tombstone.
+// revisionKey appends to b a key for the bucket named "key". The key consists of the main revision,
+// '_', the sub revision and, for a tombstone, 't'.
 func revisionKey(b []byte, main, sub int64, tombstone bool) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(main))
 	b = append(b, '_')
@@ -233,7 +235,8 @@ func (v *View) metaPairs() (pairs, error) {
 	if simbug.On(simbug.IndexAhead) {
 		index++
 	}
-	if simbug.On(simbug.IndexBehind) && index > 1 { // index 0 would be rejected outright
+	// Keep the index above 0, which would be rejected outright.
+	if simbug.On(simbug.IndexBehind) && index > 1 {
 		index--
 	}
 	meta := pairs{

@@ -65,7 +65,7 @@ func FuzzTxnIsReadAsProtobufReadsIt(f *testing.F) {
 	})
 }
 
-// normalise makes absent and empty fields equal.
+// normalise rewrites t so that an absent field and an empty field compare as equal.
 func normalise(t *txnRequest) {
 	fix := func(bs ...*[]byte) {
 		for _, b := range bs {
@@ -193,7 +193,8 @@ func FuzzEntriesOfAnyBytes(f *testing.F) {
 		if len(b) == 0 {
 			return
 		}
-		// Lengths in b may be padded varints, so compare only the commands.
+		// Compare the commands, not the raw bytes, because b may encode its lengths as varints that
+		// are longer than necessary.
 		var x, y [][]byte
 		for c := range Commands(b) {
 			x = append(x, c.Bytes)

@@ -217,7 +217,7 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 	if err := b.put("k", "not the same", 0); err != nil {
 		t.Fatal(err)
 	}
-	// The check refers to an earlier entry, where the members were still equal.
+	// Check the hash at an earlier index, at which the two members still had the same state.
 	if got := check(at.Index, at.Hash); len(got) != 1 || got[0].Differs {
 		t.Fatalf("want equal hashes at the earlier index, got %+v", got)
 	}
@@ -226,7 +226,7 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 	if got := check(b2.Index, theirs); len(got) != 1 || got[0] != (machine.Checked{Index: b2.Index, Hash: b2.Hash, Differs: true}) {
 		t.Fatalf("diverged members: %+v", got)
 	}
-	// Entries that are too old or in the future cannot be compared.
+	// Hashes cannot be compared at an index that is too old or has not been reached yet.
 	for _, index := range []uint64{0, 1 << 40} {
 		if got := check(index, 1); len(got) != 0 {
 			t.Fatalf("index %d: %+v", index, got)
@@ -235,8 +235,8 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 	verdict := func(index, hash uint64) error {
 		return b.apply(machine.HashVerdict, machine.Verdict{Index: index, Hash: hash, Diverged: []uint64{7}}.Encode()).Err
 	}
-	// Apply a HashVerdict that found no majority, then one whose majority hash equals this member's
-	// hash.
+	// Apply two HashVerdict commands. The first found no majority. In the second, the majority's
+	// hash equals this member's hash.
 	b.apply(machine.HashVerdict, machine.Verdict{Index: b2.Index, Diverged: []uint64{7}, Undecided: true}.Encode())
 	for _, want := range []string{"level=ERROR", "no majority", "members=[7]", fmt.Sprintf("own=%016x", b2.Hash)} {
 		if !strings.Contains(logged.String(), want) {
@@ -290,7 +290,8 @@ func TestVerdictClearsOnlyDisputeAlarms(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.m = again // the cause of the alarm survives a restart
+			// Continue with the restored machine, which must still know the alarm's cause.
+			r.m = again
 			r.apply(machine.HashVerdict, decided)
 			if got := r.m.Publish().Alarms; !slices.Equal(got, c.want) {
 				t.Errorf("after a verdict: %v, want %v", got, c.want)
@@ -377,7 +378,7 @@ func TestRefusedConfigurationChangeChangesNothing(t *testing.T) {
 	if err := r.m.CheckConfChange(cc); !errors.Is(err, membership.ErrBadChange) {
 		t.Fatal(err)
 	}
-	// A change without a context affects only raft.
+	// A ConfChange with an empty Context field affects only raft.
 	if err := r.m.CheckConfChange(&raftpb.ConfChangeV2{}); err != nil {
 		t.Fatal(err)
 	}
@@ -485,7 +486,8 @@ func TestFinishedCompactionIsLoggedOnce(t *testing.T) {
 func TestViewsEndWithAnEntry(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	r.m.Apply(1, 1, (&machine.Command{Kind: machine.Put}).AppendTo(nil), false)
-	for _, c := range []struct { // order matters: the second case ends the entry
+	// The first case needs an open log entry, and the second case closes it.
+	for _, c := range []struct {
 		name string
 		f    func()
 	}{

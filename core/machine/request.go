@@ -22,7 +22,7 @@ type comparison struct {
 	result     pb.Compare_CompareResult
 	target     pb.Compare_CompareTarget
 	key, end   []byte
-	union      protowire.Number // field number of the operand, or 0 if none
+	union      protowire.Number // protobuf field number of the operand; 0 if there is none
 	number     int64
 	operandVal []byte
 }
@@ -55,8 +55,8 @@ type operation struct {
 	txn  *txnRequest
 }
 
-// maxNesting bounds the depth of nested txns that the decoder accepts. The limit on operations
-// bounds the depth of valid txns further.
+// maxNesting limits the depth of nested txns that the decoder accepts. Valid txns are shallower
+// still, because the number of their operations is limited.
 const maxNesting = 1000
 
 // parse decodes a request. Repeated occurrences of a field are merged, as in protobuf.
@@ -141,8 +141,8 @@ func (c *comparison) parse(b []byte) error {
 	return nil
 }
 
-// operand returns the comparison's numeric operand if it was set in the protobuf field with the
-// given number, and 0 otherwise.
+// operand returns the comparison's numeric operand if it came from the protobuf field with the
+// given number. Otherwise it returns 0.
 func (c *comparison) operand(union protowire.Number) int64 {
 	if c.union != union {
 		return 0
@@ -236,7 +236,7 @@ func parseRange(o *mvcc.RangeOptions, b []byte) error {
 	return nil
 }
 
-// txnOf converts a decoded request.
+// txnOf converts a protobuf TxnRequest to a txnRequest.
 func txnOf(r *pb.TxnRequest) *txnRequest {
 	t := &txnRequest{compare: make([]comparison, 0, len(r.GetCompare()))}
 	for _, c := range r.GetCompare() {

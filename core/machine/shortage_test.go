@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// A huge value can exceed the quota of a nearly empty store. The same command then raises and
-// clears the alarm.
+// A huge value can exceed the quota of a nearly empty store. In that case a single command both
+// raises and clears the NOSPACE alarm.
 func TestClearedNoSpaceAlarmIsStillReported(t *testing.T) {
 	r := newRig(t, machine.Config{Settings: machine.Settings{Quota: 10 << 10}})
 	began := time.Unix(1700000000, 0)

@@ -85,9 +85,8 @@ func (s *Store) Compact(rev int64) error {
 		return fmt.Errorf("%w: cannot compact at %d, because the current revision is %d", ErrFutureRev, rev, s.rev)
 	}
 	s.compactRev = rev
-	// The last entry at or below rev stores the total number of bytes released. If a restore
-	// skipped revisions, that entry may be older than the last compaction, so never lower the
-	// total.
+	// The last history entry at or below rev stores the new value of s.released. Never lower that
+	// value: if a restore skipped revisions, the entry may be older than the previous compaction.
 	if e, ok := s.h.entryBefore(s.h.seekRev(rev + 1)); ok {
 		s.released = max(s.released, e.released())
 	}

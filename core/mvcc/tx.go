@@ -3,12 +3,13 @@ package mvcc
 import "slices"
 
 // A Tx is a write transaction, which creates at most one revision. It cannot be rolled back, so
-// callers must check before they write. It is valid until Commit; the Store then reuses it.
+// callers must validate a request before they write. A Tx is valid until Commit, after which the
+// Store reuses it.
 type Tx struct {
 	s       *Store
 	events  []Event
-	scratch []uint64 // index references of a DeleteRange
-	origin  int64    // recorded with subsequent changes
+	scratch []uint64 // reusable buffer for the index references that DeleteRange deletes
+	origin  int64    // the origin to store with later changes; see SetOrigin
 }
 
 // An Event is one change to a key.
@@ -16,9 +17,9 @@ type Event struct {
 	Rev    int64
 	Delete bool
 	KV     Record // for a delete, holds only the key, mod_revision and origin
-	// Prev is the key's version before this revision. It is nil if there was no such version or if
-	// that version is compacted. It is also nil if the event creates the key, even if the same
-	// revision deleted the key first. Renew does not count as creating the key.
+	// Prev is the key's version before this revision. It is nil if there was no such version, or if
+	// that version is compacted. It is also nil if the event creates the key, even if the key was
+	// deleted earlier in the same revision. A call of Tx.Renew does not count as creating the key.
 	Prev Record
 }
 
@@ -26,7 +27,7 @@ type Event struct {
 func (s *Store) Begin() *Tx {
 	s.mustBeIdle("Begin")
 	s.open = true
-	s.tx.events = nil // the caller owns the previous transaction's events
+	s.tx.events = nil // do not reuse the slice, which Commit gave to the previous caller
 	s.tx.origin = 0
 	return &s.tx
 }
@@ -46,7 +47,8 @@ func (t *Tx) Get(key []byte) (Record, bool) {
 	return v.get(key)
 }
 
-// Range is like View.Range, but includes the transaction's own writes, at revision Rev.
+// Range is like View.Range, but includes the transaction's own writes. They appear at the revision
+// that Tx.Rev returns.
 func (t *Tx) Range(o RangeOptions) (RangeResult, error) {
 	v := t.view()
 	return v.Range(o)
@@ -71,8 +73,8 @@ func (t *Tx) Put(key, value []byte, lease int64) (prev Record) {
 	return t.put(key, value, lease, false)
 }
 
-// Renew is like Put, but resets the create revision and version of an existing key, without a
-// delete event.
+// Renew is like Put, but treats an existing key as newly created: it resets the key's create
+// revision and version. It produces no delete event.
 func (t *Tx) Renew(key, value []byte, lease int64) (prev Record) {
 	return t.put(key, value, lease, true)
 }
@@ -169,7 +171,8 @@ func (t *Tx) write(kv *KV, prev uint64, old entry) uint64 {
 	ev := Event{Rev: s.rev + 1, Delete: tombstone, KV: e.record()}
 	isUpdate := kv.CreateRevision != kv.ModRevision || old.renewedAt(s.rev+1)
 	if old != nil && old.main() > s.rev {
-		// Events report the state before the revision, even if the key was written twice in it.
+		// The key was already written in this revision. The event must report the version from
+		// before the revision, so look that version up.
 		_, old, _ = s.h.versionAt(prev, s.rev)
 	}
 	if isUpdate && old != nil && !old.tombstone() {
@@ -179,9 +182,10 @@ func (t *Tx) write(kv *KV, prev uint64, old entry) uint64 {
 	return seq
 }
 
-// releasedBy returns how many bytes a compaction releases because of one new entry. That is the
-// quota charge for old, the version that the entry replaced, plus the entry's own charge if it is a
-// tombstone. If old is a tombstone, it adds nothing, because it was counted when it was written.
+// releasedBy returns how many more bytes a later compaction can release because of one new entry.
+// This includes the quota charge of the replaced version (the argument old), unless that version is
+// a tombstone and so was already counted. If the new entry is a tombstone, it also includes that
+// entry's own charge.
 func releasedBy(charge int64, tombstone bool, old entry) int64 {
 	var n int64
 	if tombstone {

@@ -12,8 +12,8 @@ import (
 // is blocked by the writer. It keeps all the memory that it can reach alive for as long as it is
 // referenced.
 type View struct {
-	snapshot         // provides Range and RangeEach
-	frozen   history // the target of snapshot.h
+	snapshot         // embedded for its methods Range and RangeEach
+	frozen   history // the copy of the history that snapshot.h points to
 	keys     int64
 
 	released, releasable int64 // as in Store
@@ -82,10 +82,11 @@ func (v *View) survives(seq uint64, e entry) bool {
 	return ok && newest == seq && (!e.tombstone() || e.main() == v.compactRev)
 }
 
-// An entrySet is a set of entries at or below the compacted revision.
+// An entrySet is a set of history entries. It can hold only entries at or below the compacted
+// revision.
 type entrySet struct {
 	h    *history
-	bits [][]uint64 // by chunk
+	bits [][]uint64 // one bitmap for each chunk of the history; nil if empty
 }
 
 func (m *entrySet) add(seq uint64) {
@@ -104,10 +105,12 @@ func (m *entrySet) has(p position) bool {
 	return b != nil && b[p.i>>6]>>(p.i&63)&1 != 0
 }
 
-// newestAt returns the set of each key's newest version at rev, restricted to versions at or below
-// the compacted revision. The set includes a tombstone only if the tombstones argument is true and
-// the tombstone is at the compacted revision. The second result is the number of keys that existed
-// at rev. The results do not depend on the progress of CompactStep.
+// newestAt returns a set with the newest version of each key as of rev. It leaves out versions
+// above the compacted revision. It includes a tombstone only if the tombstones argument is true and
+// the tombstone is at the compacted revision.
+//
+// The second result is the number of keys that existed at rev. The results do not depend on the
+// progress of CompactStep.
 func (v *View) newestAt(rev int64, tombstones bool) (m entrySet, exist int64) {
 	m = entrySet{h: v.h, bits: make([][]uint64, len(v.h.sealed)+1)}
 	var it iterator
@@ -146,8 +149,8 @@ func (v *View) Dump(yield func(main, sub int64, tombstone bool, r Record) bool) 
 }
 
 // HashKV returns a CRC-32C of the uncompacted versions up to revision rev, or up to the current
-// revision if rev <= 0. hashRev is the revision hashed. The hash does not depend on the progress of
-// CompactStep, and equals the hash of etcd 3.6 and later.
+// revision if rev <= 0. The result hashRev is the revision up to which it hashed. The hash does not
+// depend on the progress of CompactStep, and equals the hash of etcd 3.6 and later.
 func (v *View) HashKV(rev int64) (hash uint32, compactRev, hashRev int64, err error) {
 	if rev, err = v.resolveRev(rev); err != nil {
 		return 0, v.compactRev, 0, err

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Only two checkpoints are kept. Installing a third could evict a checkpoint that raft has accepted
-// but the state machine has not loaded yet.
+// Only two checkpoints are kept. While the state machine is still loading a checkpoint that raft
+// has accepted, installing another could cause that checkpoint to be deleted.
 func TestInstallIsRejectedWhileRestoring(t *testing.T) {
 	cfg := Config{
 		Name: "a", Dir: "data", FS: vfs.NewMem(), SegmentBytes: 64 << 10, Token: "t",

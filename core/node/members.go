@@ -12,7 +12,7 @@ import (
 )
 
 var (
-	// ErrRemoved stops a member that was removed from its cluster.
+	// ErrRemoved is the error with which a member stops after it was removed from its cluster.
 	ErrRemoved = errors.New("this member was removed from the cluster; delete its data directory before the host joins again")
 	// ErrBadTransferee means that the target of a leadership transfer is not a voter.
 	ErrBadTransferee = errors.New("cannot transfer leadership to this member: it is unknown or a learner")
@@ -20,11 +20,11 @@ var (
 	ErrTransferTimeout = errors.New("leadership transfer timed out")
 )
 
-// AddMember adds a member with the given peer URLs, and returns it and the new member list. The
-// member must then be started with Config.Join.
+// AddMember adds a member with the given peer URLs. It returns the new member and the new member
+// list. The new member must then be started with Config.Join.
 //
-// Any member accepts membership changes and forwards them to the leader at most once. A rejected
-// change returns an error defined in this package or in core/membership.
+// Membership changes may be sent to any member, which forwards them to the leader at most once. A
+// rejected change returns an error defined in this package or in core/membership.
 func (n *Node) AddMember(ctx context.Context, peerURLs []string, learner bool) (membership.Member, []membership.Member, error) {
 	c := membership.Change{Op: membership.AddVoter}
 	if learner {
@@ -68,14 +68,15 @@ func (n *Node) changeMembers(ctx context.Context, c membership.Change) ([]member
 			return n.Members(), nil
 		}
 		if c.Op == membership.Remove && c.Member.ID == n.Member.ID && errors.Is(n.Err(), ErrRemoved) {
-			// This member was removing itself. The other members applied the removal and rejected
-			// this member before it learned of the commit, so the request succeeded.
+			// This member was removing itself, and the removal succeeded. It got an error only
+			// because the other members applied the removal and disconnected it before it learned
+			// of the commit.
 			return slices.DeleteFunc(slices.Clone(n.Members()), func(m membership.Member) bool { return m.ID == n.Member.ID }), nil
 		}
 		if !errors.Is(err, errTransferringLeader) {
 			return nil, err
 		}
-		// Nothing was proposed, so a retry is safe.
+		// The leader was transferring its leadership and proposed nothing, so a retry is safe.
 		if retries == maxTransferRetries {
 			return nil, ErrNoLeader
 		}
@@ -110,8 +111,9 @@ func (n *Node) changeOnce(ctx context.Context, c membership.Change) error {
 	return err
 }
 
-// confirm waits until the commit of an applied change is durable on a majority; see
-// NeedsConfirmation. On a removed member, which cannot propose, confirm returns immediately.
+// confirm waits until a majority has durably recorded that an applied membership change is
+// committed; see NeedsConfirmation. On a removed member, it returns immediately, because such a
+// member cannot propose.
 func (n *Node) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, n.cfg.RequestTimeout, ErrTimeout)
 	defer cancel()
@@ -136,8 +138,8 @@ func (n *Node) awaitLeaderOtherThan(ctx context.Context, id uint64) error {
 	return n.poll(ctx, 2*n.cfg.electionTimeout(), func() bool { l := n.Leader(); return l != 0 && l != id })
 }
 
-// poll waits until the function done returns true or timeout has passed, and returns nil in both
-// cases.
+// poll waits until the given function returns true or the timeout has passed. It returns nil in
+// both cases.
 func (n *Node) poll(ctx context.Context, timeout time.Duration, done func() bool) error {
 	end := time.After(timeout)
 	ticker := time.NewTicker(max(n.cfg.Tick/10, time.Millisecond))
@@ -186,12 +188,13 @@ func (n *Node) findMember(id uint64) (membership.Member, bool) {
 	return membership.Member{}, false
 }
 
-// maxLeaveTimeouts limits, in election timeouts, how long a removed member keeps running. It stays
-// up because the cluster's only remaining member may still need its vote.
+// maxLeaveTimeouts limits how long a removed member keeps running, measured in election timeouts.
+// The member keeps running because, if only one other member is left, that member may still need
+// its vote.
 const maxLeaveTimeouts = 30
 
-// leave stops a removed member after a delay, so that its peers can learn the commit index and its
-// callers get their results.
+// leave stops this member after it has been removed from the cluster. It first waits, so that peers
+// can learn the commit index and pending callers get their results.
 func (n *Node) leave() {
 	n.leaving.Do(func() {
 		n.cfg.Logger.Warn("this member was removed from the cluster; stopping", "member-id", formatID(n.Member.ID))

@@ -25,7 +25,8 @@ func changeEntry(t *testing.T, index uint64, c membership.Change) *raftpb.Entry 
 	return &raftpb.Entry{Type: raftpb.EntryType_EntryConfChangeV2.Enum(), Index: &index, Term: proto.Uint64(1), Data: data}
 }
 
-// Peers lists a member's applied URLs first, then those from unapplied updates.
+// Peers lists a member's current URLs first, followed by the URLs from updates that are in the log
+// but not applied yet.
 func TestMovesInTheLogCountUntilTheyAreAppliedOrReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -89,7 +89,7 @@ func bufferedPipe() (near, far net.Conn) {
 	l := bufconn.Listen(32 << 10)
 	var wg sync.WaitGroup
 	wg.Go(func() { far, _ = l.Accept() })
-	near, _ = l.Dial() // neither fails while l is open
+	near, _ = l.Dial() // Accept and Dial cannot fail while l is open
 	wg.Wait()
 	return near, far
 }

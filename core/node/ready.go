@@ -43,9 +43,9 @@ func (n *Node) runOnLoop(ctx context.Context, f func(*Stepper)) error {
 	}
 }
 
-// publishSelf proposes this member's name and client URLs, retrying until they are applied. It does
-// so at every start, even if they are unchanged: the entry triggers a hash check, which detects
-// damaged data even in an idle cluster.
+// publishSelf proposes this member's name and client URLs, retrying until they are applied. It runs
+// at every start, even if they are unchanged, because the log entry triggers a hash check. That
+// check detects damaged data even in an idle cluster.
 func (n *Node) publishSelf() {
 	body := machine.EncodeMemberAttributes(n.Member.ID, n.cfg.Name, n.cfg.ClientURLs)
 	retry := time.NewTicker(10 * n.cfg.Tick)

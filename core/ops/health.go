@@ -69,7 +69,8 @@ type check struct {
 	run  func(context.Context) error
 }
 
-// A probe is /livez or /readyz with all its checks, or a single check under its own path.
+// A probe is a health endpoint. /livez and /readyz each run a list of checks. Each check also has a
+// probe of its own, such as /livez/serializable_read.
 type probe struct {
 	kind, path string
 	checks     []check
@@ -92,7 +93,8 @@ func (o *Ops) readyz() probe {
 	}}
 }
 
-// localRead succeeds unless the member has stopped, because the state is in memory.
+// localRead checks that the member can serve a local read. The state is in memory, so the check
+// fails only if the member has stopped.
 func (o *Ops) localRead(context.Context) error { return o.cfg.Member.Err() }
 
 func (o *Ops) linearizableRead(ctx context.Context) error {
@@ -105,8 +107,8 @@ func (o *Ops) linearizableRead(ctx context.Context) error {
 	return o.cfg.Member.ReadBarrier(ctx)
 }
 
-// errNoLeader fails the read check immediately when there is no leader. If the check waited for a
-// read to fail, the prober might time out first.
+// errNoLeader is returned at once by the read check when there is no leader. If the check waited
+// for a read to fail instead, the client that sent the probe might time out first.
 var errNoLeader = errors.New("no leader")
 
 func (o *Ops) noCorruption(context.Context) error {

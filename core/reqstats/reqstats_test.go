@@ -16,7 +16,7 @@ func TestAMeterCountsOnlyWhileItIsRead(t *testing.T) {
 	for port := range 10 {
 		m.Add(start, "ann", "192.0.2.1:"+strconv.Itoa(port), []byte("/app/db/host"), Counts{Requests: 1})
 	}
-	// a second reader gets the same window
+	// Read twice in quick succession. Both reads must cover the same time window.
 	for _, after := range []time.Duration{2 * time.Second, 2100 * time.Millisecond} {
 		got, over := m.Read(start.Add(after))
 		for i, c := range []Counts{got.Total, got.Users["ann"], got.Clients["192.0.2.1"], got.Prefixes[0]["/app/"], got.Prefixes[4]["/app/db/"]} {

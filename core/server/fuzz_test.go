@@ -51,7 +51,7 @@ func checkStarts(t *testing.T, cfg Config) {
 	}
 	nc.FS, nc.SegmentBytes, nc.Metrics = vfs.NewMem(), 1<<14, node.Metrics{}
 	if strings.HasSuffix(nc.Dir, "/member") || strings.ContainsRune(nc.Dir, 0) {
-		return // rejected as an etcd directory, or not a valid file name
+		return // the member would reject it as etcd's directory or an invalid name
 	}
 	for range 2 {
 		m, err := node.OpenMember(t.Context(), nc, func(*node.Member) node.Hub { return nopHub{} },
@@ -82,7 +82,7 @@ func FuzzConfig(f *testing.F) {
 	f.Add("", "", "dns-zone: !!binary aGk=\n? {a: b}\n: c\n")
 	f.Fuzz(func(t *testing.T, args, environ, yaml string) {
 		if strings.Contains(strings.ToLower(args+environ), "config") {
-			return // never read other files on this machine
+			return // skip this input: --config could read any file on this machine
 		}
 		var list []string
 		if args != "" {
@@ -114,7 +114,7 @@ func TestOutOfRangeLimitsAreRejected(t *testing.T) {
 		{"--max-txn-ops", func(c *Config) { c.MaxTxnOps = math.MaxInt32 + 1 }},
 		{"--max-learners", func(c *Config) { c.MaxLearners = math.MaxUint }},
 		{"--auto-compaction-retention", func(c *Config) { c.AutoCompactionRetention = "9223372036854775807" }},
-		// overflows to 0 ns
+		// When converted to nanoseconds, this value overflows to 0.
 		{"--auto-compaction-retention", func(c *Config) { c.AutoCompactionRetention = "-9223372036854775808" }},
 		{"--watch-progress-notify-interval", func(c *Config) { c.WatchProgressNotifyInterval = math.MaxInt64 }},
 		{"--watch-progress-notify-interval", func(c *Config) { c.WatchProgressNotifyInterval = -1 }},

@@ -69,8 +69,8 @@ func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
 		return nil, fmt.Errorf("--join-token-file %s is empty: add a secret, for example from `openssl rand -hex 32`", c.JoinTokenFile)
 	}
 	// One member's token file may start with a byte order mark while another's does not. Earlier
-	// releases treat the mark as part of the first secret. So send that secret unchanged, and
-	// accept it both with and without the mark.
+	// releases treat the mark as part of the first secret. For compatibility, send that secret
+	// unchanged, and accept it both with and without the mark.
 	const mark = "\ufeff"
 	if bare, marked := bytes.CutPrefix(tokens[0], []byte(mark)); marked {
 		return append(tokens, bare), nil

@@ -225,7 +225,8 @@ func (c *Config) retention() (r Retention, err error) {
 // CheckPeerURL returns an error if s is not a valid advertised peer URL.
 func CheckPeerURL(s string) error { return checkURL(s, false) }
 
-// checkURL returns an error if s cannot be dialled or, if listen is true, listened on.
+// checkURL returns an error if the URL s cannot be dialled. If listen is true, it checks instead
+// that a server can listen on s.
 func checkURL(s string, listen bool) error {
 	if _, rest, _ := strings.Cut(s, "://"); strings.HasPrefix(s, "http") && strings.Count(rest, ":") > 1 && !strings.Contains(rest, "[") {
 		return fmt.Errorf("%q: an IPv6 address must be in brackets: use the form http://[::1]:2379", s)

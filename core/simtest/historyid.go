@@ -9,7 +9,7 @@ import (
 // committedHistory records the first BeginHistory command in the log, which sets the cluster's
 // history ID. Later ones have no effect.
 type committedHistory struct {
-	index uint64 // 0 until one is committed
+	index uint64 // log index of the command; 0 until it is committed
 	body  []byte
 }
 

@@ -71,9 +71,10 @@ func (b *leaseChecker) applied(w *World, d node.ApplyDone) {
 	}
 }
 
-// check fails the run if a lease still exists long after its last renewal. leaderSince is the time
-// since which the cluster has had a leader. The limit is twice the TTL, which allows for one leader
-// change, plus time for elections. (The longest delay in 600 seeds was the TTL plus 4 s.)
+// check fails the run if a lease still exists long after its last renewal. The limit is twice the
+// TTL, which allows for one leader change, plus time for elections. (In 600 seeds, the longest
+// delay was the TTL plus 4 s.) The argument leaderSince is the time since which the cluster has had
+// a leader.
 func (b *leaseChecker) check(w *World, leaderSince time.Duration) {
 	for _, id := range slices.Sorted(maps.Keys(b.leases)) {
 		f := b.leases[id]

@@ -64,9 +64,9 @@ func (c *client) authOp(m *member, value string) {
 	c.call(m, "change users", "", func(id uint64) { m.propose(id, machine.AuthChange, req) }, func(outcome, bool) {})
 }
 
-// nextAuthChange returns the next step towards enabling authentication or, once it is enabled, a
-// change to eve's permissions. If s is stale, the change may be invalid, and all members must then
-// reject it.
+// nextAuthChange returns the next step towards enabling authentication. Once that is enabled, it
+// returns a change to eve's permissions. If the auth state s is stale, the change may be invalid,
+// and all members must then reject it.
 func (c *client) nextAuthChange(s *auth.State) *pb.InternalRaftRequest {
 	key := []byte(evesKeys[c.w.rng.IntN(len(evesKeys))])
 	switch {
@@ -109,9 +109,9 @@ func (m *member) commandOf(id uint64, kind machine.Kind, body []byte) *machine.C
 	return c
 }
 
-// authorized applies changes to users and roles, and checks the permissions of other requests. If
-// the second result is true, the answer is final and the request must not be passed to the
-// specification.
+// authorized handles the authentication side of a request. If the request changes users or roles,
+// it applies the change. Otherwise it checks the request's permissions. If the second result is
+// true, the answer is final, and the request must not be passed on to the specification.
 //
 // The oracle's auth state comes only from the log, never from a checkpoint. Permissions are checked
 // only for the keys of puts; core/machine's tests cover the other requests.

@@ -25,9 +25,9 @@ func (c *scriptedConn) Close() error                    { c.closed = true; retur
 func (c *scriptedConn) SetDeadline(time.Time) error     { return nil }
 func (c *scriptedConn) SetReadDeadline(time.Time) error { return nil }
 
-// FuzzAnswer runs FetchInfo against a peer that sends arbitrary bytes. A result must be the frame
-// that follows an OK status, a rejection must keep its reason, and the connection must always be
-// closed.
+// FuzzAnswer runs FetchInfo against a peer that sends arbitrary bytes. If FetchInfo succeeds, it
+// must return the frame that follows an OK status. If the peer rejects the request, the error must
+// contain the peer's reason. The connection must always be closed.
 func FuzzAnswer(f *testing.F) {
 	answer := func(s status, reason string, info []byte) []byte {
 		var b bytes.Buffer
@@ -52,7 +52,7 @@ func FuzzAnswer(f *testing.F) {
 		if !bytes.Equal(conn.written.Bytes(), hello{kind: infoConn}.encode()) {
 			t.Fatalf("the peer received %x", conn.written.Bytes())
 		}
-		end := 2 // end of the status
+		end := 2 // the offset in b at which the status ends
 		if len(b) > 1 {
 			end += int(b[1])
 		}

@@ -18,7 +18,7 @@ const (
 	maxFrame           = 65 << 20 // the largest --max-request-bytes plus overhead
 	maxJoinRequestSize = 64 << 10 // small, because the sender is not a member yet
 	frameHeader        = 8
-	// large frames are read and written in steps of this size
+	// frameStep is the size of the pieces in which a large frame is read and written.
 	frameStep    = 1 << 20
 	helloSize    = len(magic) + 2 + 24 + 2 // fixed part; URLs and checksum follow
 	maxHelloURLs = 4 << 10
@@ -59,7 +59,7 @@ var (
 type hello struct {
 	kind              connKind
 	cluster, from, to uint64
-	// urls are the sender's peer URLs, for a receiver whose membership is out of date.
+	// urls are the sender's peer URLs. The receiver needs them if its member list is out of date.
 	urls []string
 }
 

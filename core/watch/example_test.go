@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// The applier commits, publishes and then notifies. The client reads its responses from a stream.
+// The code that applies writes commits a transaction, publishes a view and then notifies the hub.
+// The client reads its responses from a stream.
 func ExampleHub() {
 	store := mvcc.New()
 	view := store.Publish()

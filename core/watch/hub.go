@@ -26,7 +26,8 @@ const (
 	minStreamBudget     = 4 << 10
 	defaultMaxWatchers  = 1 << 20
 
-	// keyBytesPerWatcher is the average size allowed for a watcher's key and range end.
+	// keyBytesPerWatcher is how many bytes a watcher's key and range end may take together,
+	// averaged over all watchers.
 	keyBytesPerWatcher = 256
 )
 
@@ -34,15 +35,17 @@ const (
 type Config struct {
 	Logger *slog.Logger // nil discards logs
 
-	// StreamBudget bounds the bytes of undelivered events in one stream. Three quarters are for
-	// live events, which come from Notify. When that part is full, watchers fall behind and read
-	// history later. The rest is for one batch of history. The default is 4 MiB and the minimum 4
-	// KiB.
+	// StreamBudget limits the size in bytes of the undelivered events in one stream. The default is
+	// 4 MiB and the minimum is 4 KiB.
+	//
+	// Three quarters of the budget are for live events, which come from Notify. When that part is
+	// full, watchers fall behind and later read the events from history. The last quarter is for
+	// one batch of such events.
 	StreamBudget int
 
-	// MaxWatchers limits the number of watchers in the hub. The default is 1,048,576. Owners (see
-	// Request.Owner) with few watchers may add more until the limit is exceeded by an eighth, so
-	// that one owner cannot lock out the others.
+	// MaxWatchers limits the number of watchers in the hub. The default is 1,048,576. Once the
+	// limit is reached, an owner (see Request.Owner) that has only a few watchers may still add
+	// more, up to a total of 9/8 of the limit. This keeps one owner from locking out the others.
 	MaxWatchers int
 }
 
@@ -61,8 +64,8 @@ type Stats struct {
 type Hub struct {
 	view          func() *mvcc.View
 	log           *slog.Logger
-	liveBudget    int // per stream, for events from Notify
-	historyBudget int // per stream, for events from history
+	liveBudget    int // each stream's queue limit for new events from Notify
+	historyBudget int // each stream's queue limit for past events read from history
 	maxWatchers   int
 
 	rev atomic.Int64 // written under mu
@@ -84,7 +87,7 @@ type Hub struct {
 	events    atomic.Uint64
 	demotions atomic.Uint64
 	behind    atomic.Int64
-	paused    atomic.Int64 // cost of the live events queued on paused streams
+	paused    atomic.Int64 // total memory of the live events queued on paused streams
 }
 
 // NewHub returns a hub for a store at revision rev. The function view must return the store's
@@ -110,10 +113,10 @@ func NewHub(rev int64, view func() *mvcc.View, cfg Config) *Hub {
 // Rev returns the revision up to which the hub has been notified.
 func (h *Hub) Rev() int64 { return h.rev.Load() }
 
-// Notify queues events for their watchers and advances the hub's revision to rev. The applier calls
-// it after publishing the view that holds the events. The events must be in revision order, and
-// their revisions must be above the hub's revision and at most rev. Notify never waits for a stream
-// and does not retain events.
+// Notify queues events for their watchers and advances the hub's revision to rev. Call it after
+// publishing the view that holds the events. The events must be in revision order, and their
+// revisions must be above the hub's revision and at most rev. Notify never waits for a stream and
+// does not retain the slice.
 func (h *Hub) Notify(rev int64, events []mvcc.Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -145,7 +148,7 @@ func (h *Hub) fanOutLocked(events []mvcc.Event) {
 			}
 		})
 	}
-	h.mu.encoder = encoder{} // do not keep the store's memory alive
+	h.mu.encoder = encoder{} // drop the encoder's references to the store's memory
 	queued := 0
 	for _, w := range touched {
 		queued += h.deliverLocked(w)
@@ -159,8 +162,9 @@ func (h *Hub) fanOutLocked(events []mvcc.Event) {
 	}
 }
 
-// deliverLocked queues as many whole revisions of w's collected events as fit in its stream's
-// budget. If some do not fit, w falls behind.
+// deliverLocked moves the events that w has collected to its stream's queue. It queues only whole
+// revisions, as many as fit in the stream's budget. If some do not fit, w falls behind and must
+// read them from history.
 func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	evs, overflow := w.take()
 	s := w.stream
@@ -168,7 +172,7 @@ func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
-		return 0 // Close is removing its watchers from the index
+		return 0 // the stream is closed; Close is still removing its watchers
 	}
 	for len(evs) > 0 {
 		n, cost := firstRevision(evs)
@@ -203,10 +207,9 @@ func (h *Hub) demoteLocked(w *watcher, next int64) {
 	w.stream.fallBehindLocked(w)
 }
 
-// Reset tells the hub that the store was replaced by a checkpoint at revision rev. The hub was
-// never notified of the events that the replacement skipped. Watchers read those events from
-// history, or are canceled if the events are compacted. Watchers that start after rev are
-// unaffected.
+// Reset tells the hub that the store was replaced by a checkpoint at revision rev. This skips
+// revisions whose events the hub never received. Watchers read those events from history, or are
+// canceled if the events are compacted. Watchers that start after rev are unaffected.
 func (h *Hub) Reset(rev int64) {
 	last, demoted := h.reset(rev)
 	h.log.Info("a checkpoint replaced the store; watchers will catch up by reading the missed events from the new store", "from_revision", last, "to_revision", rev, "watchers", demoted)
@@ -256,7 +259,7 @@ func (h *Hub) Stats() Stats {
 	}
 }
 
-// Close closes every stream, so that their Next returns ErrClosed.
+// Close closes every stream. After that, Stream.Next returns ErrClosed.
 func (h *Hub) Close() {
 	h.mu.Lock()
 	h.mu.closed = true

@@ -17,12 +17,12 @@ const (
 	// maxGathered limits how many events the watchers of one stream collect at a time. An event
 	// counts once for each watcher that collects it.
 	maxGathered = 128 << 10
-	// referenceSize is the memory that an event takes in the slice of one watcher.
+	// referenceSize is the size in bytes of one element in a watcher's slice of events.
 	referenceSize = 16
 )
 
-// Memory accounts for the batches of history that a stream reads. Its methods are called by the
-// goroutine that calls Next, without locks held.
+// Memory reserves memory for the batches of past events that a stream reads. Its methods are called
+// by the goroutine that calls Next, without locks held.
 type Memory interface {
 	// Reserve waits until n bytes are available. If it fails, Stream.Next returns the error.
 	Reserve(ctx context.Context, n int) error
@@ -45,12 +45,13 @@ func watcherCost(keyBytes int) int { return 512 + 2*keyBytes }
 // wantsHistoryLocked reports whether the next batch of history may be read.
 func (s *Stream) wantsHistoryLocked() bool {
 	if s.Memory != nil {
-		return s.mu.history == 0 // a reservation covers one batch
+		return s.mu.history == 0 // only one batch at a time can have a memory reservation
 	}
 	return s.mu.history < s.hub.historyBudget/2
 }
 
-// reserve waits, without holding a view, until memory is available for a batch of history.
+// reserve waits until memory is available for a batch of past events. It holds no view of the store
+// while it waits.
 func (s *Stream) reserve(ctx context.Context, target int64, limit int) error {
 	if s.Memory == nil {
 		return nil
@@ -77,7 +78,8 @@ func (s *Stream) measure(view *mvcc.View, target int64, limit int) (size int) {
 		return 0
 	}
 	scanned, cost, gathered, rev := 0, 0, 0, from
-	_ = view.Events(from, target, func(ev mvcc.Event) bool { // readHistory reports the error
+	// Ignore the error here; readHistory will report it.
+	_ = view.Events(from, target, func(ev mvcc.Event) bool {
 		if ev.Rev != rev && (scanned >= maxScan || cost >= limit) {
 			return false
 		}
@@ -113,9 +115,9 @@ func (s *Stream) Sent() {
 	}
 }
 
-// Pause reports that the stream will not be read until Resume. If the paused streams together queue
-// too many events, their watchers fall behind and later read the events from history. Only the
-// goroutine that calls Next may call Pause and Resume.
+// Pause tells the hub that the stream will not be read until Resume is called. If all paused
+// streams together queue too many events, their watchers stop receiving new events and later read
+// them from history. Only the goroutine that calls Next may call Pause and Resume.
 func (s *Stream) Pause() {
 	h := s.hub
 	h.mu.Lock()
@@ -137,15 +139,15 @@ func (s *Stream) Resume() {
 	s.hub.paused.Add(-int64(s.mu.live))
 }
 
-// overPaused reports whether a paused stream would exceed its limits by queuing more bytes. The
-// arguments are the bytes that it already holds and the bytes that it would add.
+// overPaused reports whether queuing extra more bytes would take a paused stream over its limits.
+// The argument queued is the number of bytes that the stream already holds.
 func (h *Hub) overPaused(queued, extra int) bool {
 	return queued+extra > pausedAllowance && h.paused.Load()+int64(extra) > pausedBudget
 }
 
-// shedLocked drops the live entries at the end of the queue, and makes their watchers read those
-// events from history later. Entries before a control response are kept, because that response
-// tells the client that the earlier events were delivered. Hub.mu and Stream.mu must be held.
+// shedLocked frees memory by dropping the live events at the end of the queue. Their watchers read
+// those events from history later. Events that precede a control response are kept, because that
+// response tells the client that they were delivered. Hub.mu and Stream.mu must be held.
 func (s *Stream) shedLocked() {
 	q := &s.mu.queue
 	for e := q.last(); e != nil && e.kind == kindLive; e = q.last() {

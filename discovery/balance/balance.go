@@ -42,8 +42,8 @@ type Balancer struct {
 	mu struct {
 		sync.Mutex
 		targets map[Target]*target
-		// linksWait times the wait for the replicas of other data centres. It starts when a target
-		// first needs them. linksLate is set when the timer fires.
+		// linksWait limits how long requests wait for the replicas of other data centres. The timer
+		// starts when a target first needs them. linksLate is set when it fires.
 		linksWait *time.Timer
 		linksLate bool
 	}
@@ -82,9 +82,9 @@ func (b *Balancer) onChange(c catalog.Change) {
 	}
 }
 
-// target returns the state of a target, creating it if needed. A target without instances is cached
-// only if longLived is set, because untrusted input may cause lookups of any number of nonexistent
-// names.
+// target returns the state of a target, creating it if needed. If the target has no instances, its
+// state is cached only if longLived is set. Otherwise untrusted input could fill the cache with
+// nonexistent names.
 func (b *Balancer) target(of Target, longLived bool) *target {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -124,9 +124,12 @@ func (t *target) state() (*group, <-chan struct{}) {
 	return t.mu.group, t.mu.next
 }
 
-// update rebuilds the target's group from s, keeping the statistics of addresses that remain.
-// pending means that the replicas of other data centres are still loading. If it is set and the
-// target has no endpoints, the group is not marked as known, so requests keep waiting.
+// update rebuilds the target's endpoint group from the snapshot s. Addresses that remain in the
+// group keep their statistics.
+//
+// The argument pending is true while the replicas of other data centres are still loading. In that
+// case, if the target has no endpoints, requests keep waiting because the group is not marked as
+// known.
 func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -262,8 +265,8 @@ func (t *target) next(ctx context.Context, usable func(*endpoint) bool) (*endpoi
 	}
 }
 
-// recordResult records the outcome of a request and ejects an endpoint that fails too often. It
-// never ejects more than half of the endpoints.
+// recordResult records the outcome of a request. If the endpoint fails too often, it is ejected,
+// which means that it temporarily gets no requests. At most half of the endpoints are ejected.
 func (t *target) recordResult(e *endpoint, began time.Time, failed bool) {
 	now := time.Now()
 	if !e.end(now, now.Sub(began), failed) {

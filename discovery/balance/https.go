@@ -11,13 +11,16 @@ import (
 	"sync"
 )
 
-// Certificates name the service, but requests go to an instance's address. HTTPS requests therefore
-// use one clone of the program's http.Transport per server name. If that transport is wrapped, for
-// example by a tracing library, requests must pass through the wrapper first. Such requests carry a
-// private URL scheme until they reach the original http.Transport, which forwards them to the
-// clone.
+// A server's certificate names the service, but requests go to an instance's address. To verify the
+// right name, HTTPS requests use a separate clone of the program's http.Transport for each server
+// name.
+//
+// If the program's transport is wrapped, for example by a tracing library, a request must pass
+// through the wrapper first. The request then carries a private URL scheme. When it reaches the
+// original http.Transport, that scheme makes the transport forward it to the clone.
 
-// cloneScheme is the private URL scheme that routes a request to a clone.
+// cloneScheme is a private URL scheme. A request with this scheme is routed to a clone of the base
+// http.Transport; see tlsClones.
 const cloneScheme = "https+muster"
 
 // tlsClones holds the clones of an http.Transport, keyed by TLS server name.
@@ -57,7 +60,8 @@ func (t *transport) prepareHTTPS(r *http.Request, name string) (http.RoundTrippe
 
 type cloneKey struct{}
 
-// cloneForwarder handles requests with cloneScheme for an http.Transport.
+// cloneForwarder is registered with an http.Transport to handle the requests whose URL scheme is
+// cloneScheme.
 type cloneForwarder struct{}
 
 func (cloneForwarder) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -81,8 +85,8 @@ var (
 	roundTripperType = reflect.TypeFor[http.RoundTripper]()
 )
 
-// findTransport returns the http.Transport inside a wrapper, or nil if none is visible. By
-// convention, a nil RoundTripper field means http.DefaultTransport.
+// findTransport searches the fields of the wrapper v for an http.Transport, and returns nil if it
+// finds none. By convention, a nil RoundTripper field stands for http.DefaultTransport.
 func findTransport(v reflect.Value, depth int) *http.Transport {
 	for v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer {
 		switch {
@@ -107,8 +111,8 @@ func findTransport(v reflect.Value, depth int) *http.Transport {
 	return nil
 }
 
-// explainHostnameError adds a remedy to a certificate error that occurs because the server name
-// could not be set.
+// explainHostnameError adds advice to a certificate host name error. It does so only if the base
+// transport cannot be cloned, so that the TLS server name could not be set.
 func (t *transport) explainHostnameError(err error) error {
 	var name x509.HostnameError
 	if t.clones.original != nil || !errors.As(err, &name) {

@@ -9,14 +9,16 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// overprovisioning is the factor by which the healthy fraction of a zone's weight is multiplied. A
-// zone keeps all of its own traffic while at least 1/1.4 (5/7) of its weight is healthy.
+// overprovisioning determines how much of its own traffic a zone keeps: the healthy fraction of the
+// zone's weight, multiplied by this factor. So a zone keeps all of it while at least 1/1.4 (5/7) of
+// its weight is healthy.
 const overprovisioning = 1.4
 
 // A group is an immutable set of the endpoints of a target.
 type group struct {
 	endpoints []*endpoint
-	// totalWeight is the weight of all instances at each distance, including unhealthy ones.
+	// totalWeight is the total weight of the instances, including unhealthy ones. It is indexed by
+	// distance: same zone, same region, elsewhere.
 	totalWeight [3]float64
 	policy      string
 	known       bool // set once the registry has been loaded
@@ -41,7 +43,7 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 			}
 		}
 	}
-	if healthy > 0 { // if all endpoints are ejected, use them anyway
+	if healthy > 0 { // skip ejected endpoints, unless all of them are ejected
 		all = slices.DeleteFunc(all, func(s candidate) bool { return s.ejected })
 	}
 	if len(all) == 0 {
@@ -71,9 +73,9 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 	}
 }
 
-// nearest selects one distance (same zone, same region or elsewhere) and returns the candidates at
-// that distance. It tries the distances from near to far, and selects each with a probability that
-// grows with the healthy fraction of the weight at that distance.
+// nearest chooses a distance (same zone, same region or elsewhere) and returns the candidates at
+// that distance. It considers the distances from near to far. The larger the healthy fraction of
+// the weight at a distance, the more likely that distance is chosen.
 func (g *group) nearest(all []candidate) []candidate {
 	var healthy [3]float64
 	for _, s := range all {
@@ -110,7 +112,7 @@ func pickRandom(all []candidate) candidate {
 // pickFaster returns the endpoint that is likely to respond first.
 func pickFaster(a, b candidate) *endpoint {
 	la, lb := a.latency, b.latency
-	if la == 0 || lb == 0 { // a latency is still unknown
+	if la == 0 || lb == 0 { // if either latency is unknown, compare only the load
 		la, lb = 1, 1
 	}
 	if float64(lb)*float64(b.outstanding+1) < float64(la)*float64(a.outstanding+1) {
@@ -137,8 +139,9 @@ func pickLeastLoaded(all []candidate) *endpoint {
 	return best.endpoint
 }
 
-// pickRoundRobin implements smooth weighted round robin. Each candidate gains its share as credit,
-// and the one with the most credit is chosen and charged the total.
+// pickRoundRobin implements smooth weighted round robin. On each call, every candidate's credit
+// grows by its share. The candidate with the most credit is chosen, and the sum of all shares is
+// subtracted from its credit.
 func pickRoundRobin(all []candidate, share func(candidate) float64) *endpoint {
 	var next *endpoint
 	most, sum := math.Inf(-1), 0.0

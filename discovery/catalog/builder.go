@@ -14,7 +14,7 @@ import (
 type builder struct {
 	e       *edit
 	snap    Snapshot
-	touched map[*ServiceView]bool // views owned by this builder, modified in place
+	touched map[*ServiceView]bool // service views that this builder created and may modify in place
 	changed map[ServiceName]bool
 }
 
@@ -39,12 +39,13 @@ func (b *builder) changedServices() []ServiceName {
 	return slices.AppendSeq(make([]ServiceName, 0, len(b.changed)), maps.Keys(b.changed))
 }
 
-// reuse compares the builder's snapshot, which comes from a full listing at revision rev, with the
-// previous snapshot, old. Unchanged services keep their pointers from old. It returns the names of
-// the added, changed and removed services.
+// reuse lets the builder's snapshot share unchanged services with the previous snapshot, the
+// argument old. The builder's snapshot must come from a full listing at revision rev. reuse returns
+// the names of the added, changed and removed services.
 //
-// Nothing is reused if the cluster may have been restored or replaced in between. That is the case
-// if the listing is older than old, if old was loaded from a file, or if replaced is set.
+// Nothing is shared if the cluster may have been restored or replaced between the two snapshots.
+// That is the case if the listing is older than the previous snapshot, if that snapshot was loaded
+// from a file, or if the argument replaced is true.
 func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 	if old == nil {
 		return b.changedServices()
@@ -57,7 +58,8 @@ func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 			b.snap.services.set(b.e, key, o)
 			continue
 		}
-		// a listing does not show when an instance was removed, so assume the latest revision
+		// The service has changed, but a full listing does not show at which revision an instance
+		// was removed. Assume the latest revision.
 		v.Rev = rev
 		changed = append(changed, ServiceName{v.NS, v.Name})
 	}
@@ -69,9 +71,9 @@ func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 	return changed
 }
 
-// sameService reports whether two views are equal. It compares contents as well as revisions,
-// because a deletion leaves no revision, and because a store without a history ID may have been
-// replaced by one with the same revisions.
+// sameService reports whether two views are equal. Equal revisions are not enough, so it also
+// compares contents. There are two reasons: a deleted key leaves no revision behind, and a store
+// without a history ID may have been replaced by another with the same revisions.
 func sameService(a, b *ServiceView) bool {
 	as, bs := a.WithWorkers(), b.WithWorkers()
 	if a.HasPolicy != b.HasPolicy || a.policyRev != b.policyRev || len(as) != len(bs) || !a.RetainedSince.Equal(b.RetainedSince) ||
@@ -129,8 +131,8 @@ func (b *builder) finishService(v *ServiceView, rev int64) {
 	}
 }
 
-// applyProtection marks critical instances as serving while the healthy fraction is at or below the
-// policy's protect threshold.
+// applyProtection enforces the protect threshold of the service's policy. While the fraction of
+// healthy instances is at or below the threshold, critical instances are marked as serving too.
 func (b *builder) applyProtection(v *ServiceView) {
 	if v.Policy.ProtectThreshold == 0 && !v.Protected {
 		return
@@ -226,15 +228,17 @@ func (b *builder) updateInstance(ref discovery.Ref, rev int64, update func(*Inst
 	}
 	n := *old
 	update(&n)
-	// A listing is in key order, not revision order, and sameService needs the newest revision.
+	// Keep the highest revision, which sameService needs. A listing delivers records in key order,
+	// so rev may be lower than old.Rev.
 	n.Rev = max(old.Rev, rev)
 	b.place(ref, &n, rev)
 	return true
 }
 
-// markSuspects updates Suspect (the lease is overdue) on the instances attached to the leases in
-// marks. It scans all instances instead of keeping an index by lease, because leases become suspect
-// only in a mass expiry, which is rare and affects most instances.
+// markSuspects updates the Suspect field of the instances that are attached to the leases in marks.
+// Suspect means that the lease is overdue. The function scans all instances instead of using an
+// index by lease. That is acceptable because leases become suspect only in a mass expiry, which is
+// rare and affects most instances anyway.
 func (b *builder) markSuspects(marks map[int64]suspectMark) {
 	var found []*InstanceView
 	for _, v := range b.snap.services.all() {
@@ -251,7 +255,7 @@ func (b *builder) markSuspects(marks map[int64]suspectMark) {
 	}
 }
 
-// place stores a view in its service and in the indexes.
+// place stores the instance view n in its service and in the indexes.
 func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
 	n.Status = discovery.Effective(&n.Instance, n.Health, n.Override, n.Suspect)
 	n.Serving = n.Status.Serving()

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The model's names, sorted.
+// The names and addresses that the model uses. Each list is sorted.
 var (
 	modelServices = []ServiceName{{"n1", "b"}, {"n1", "c"}, {"n2", "b"}}
 	modelIDs      = []string{"x", "y", "z"}

@@ -73,7 +73,7 @@ func (a *API) storeOverride(w http.ResponseWriter, q *http.Request, o Override, 
 	return nil
 }
 
-// author returns by, or the client's IP address if by is empty.
+// author returns the name in the argument by, or the client's IP address if that name is empty.
 func author(q *http.Request, by string) string {
 	if by == "" {
 		by, _, _ = net.SplitHostPort(q.RemoteAddr)

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// moving is a Source that receives changes late.
+// moving is a Source whose snapshot the test can replace at any time.
 type moving struct {
 	atomic.Pointer[catalog.Snapshot]
 	looked func()
@@ -67,7 +67,8 @@ func read(t *testing.T, a *API, path, accept string, sent func(part string, end 
 	return w.ResponseRecorder
 }
 
-// The member's catalog is slightly behind the acknowledged writes.
+// In this test the member's catalog lags slightly behind the acknowledged writes. A stream must
+// include them anyway.
 func TestStreamIncludesAcknowledgedWrites(t *testing.T) {
 	before, after := catalog.NewSnapshot(5, instanceOf("a", 1)), catalog.NewSnapshot(7, instanceOf("a", 1), instanceOf("b", 1))
 	for _, path := range []string{"/v1/services/web", "/v1/watch?service=web"} {
@@ -90,7 +91,7 @@ func TestStreamIncludesAcknowledgedWrites(t *testing.T) {
 func TestStreamWaitsForMinRev(t *testing.T) {
 	var m moving
 	m.Store(catalog.NewSnapshot(5, instanceOf("a", 1)))
-	// without Config.Await, the API cannot wait for the source to catch up
+	// Config.Await is not set, so the API has no way to block until the source has caught up.
 	a := New(Config{Source: &m})
 	var events []string
 	read(t, a, "/v1/services/web?min_rev=7", "text/event-stream", func(part string, end func()) {

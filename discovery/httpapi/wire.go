@@ -174,8 +174,8 @@ func (r *Registration) instance(ref discovery.Ref) discovery.Instance {
 	return in
 }
 
-// markZeros records which numbers in the raw registration are explicitly 0. Registration cannot
-// distinguish those from omitted ones, which get defaults.
+// markZeros records which numbers in the raw JSON of a registration are explicitly 0. The
+// Registration type cannot tell an explicit 0 from an omitted number, which gets a default.
 func markZeros(in *discovery.Instance, raw []byte) {
 	type numbers struct {
 		Weight     *uint32 `json:"weight"`
@@ -224,7 +224,7 @@ func (e Endpoint) MarshalJSON() ([]byte, error) {
 	}{plain: plain(e)})
 }
 
-// toInstance converts v to a response with only the visible fields.
+// toInstance converts v to its response form. It includes only the fields that the caller may see.
 func (s visibility) toInstance(v *catalog.InstanceView) Instance {
 	in := &v.Instance
 	out := Instance{

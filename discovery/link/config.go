@@ -30,12 +30,12 @@ type Config struct {
 	// From and To, if set, replicate the source's keys under the prefix From to the local prefix
 	// To. If they are empty, the registry is replicated.
 	From, To string
-	// If Leased is set, replicating a prefix includes the keys that have a lease. The replicated
-	// keys have no lease, so they remain while the source is unreachable.
+	// If Leased is set, replicating a prefix also copies the source's keys that have a lease. The
+	// local copies have no lease, so they remain while the source is unreachable.
 	Leased bool
-	// AcceptSource applies the deletes that were delayed because the source was restored or
-	// replaced. It accepts only the cluster that is the source when Run starts. If the source is
-	// replaced again later, deletes are delayed again.
+	// If AcceptSource is set, Run accepts a source cluster that was restored or replaced, and
+	// applies the deletes that it had delayed for that reason. This covers only the cluster that is
+	// the source when Run starts. If the source is replaced again later, deletes are delayed again.
 	AcceptSource bool
 	// MaxCount limits the number of instances or plain keys in the replica, and MaxBytes limits its
 	// size. Above either limit, replication stalls and the replica becomes stale.
@@ -79,7 +79,7 @@ type layout struct {
 	from, to  string
 	counted   string // the local prefix of the keys that count towards MaxCount
 	cursorKey string
-	state     string // the prefix of the lock and of the key that records an accepted source
+	state     string // the common prefix of the link's lock and its accepted-source key
 }
 
 func (cfg Config) layout() layout {

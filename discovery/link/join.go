@@ -25,7 +25,8 @@ func (c *replicator) readCursor(ctx context.Context) error {
 	case errors.Is(err, linkstate.ErrVersion):
 		return permanentf("%w: run the release that wrote the cursor, or start over with 'muster ctl dc forget %s'", err, c.cfg.DC)
 	case err != nil:
-		// The source may have been replaced since it was last replicated, so delay deletes.
+		// Without the cursor, it is unknown whether the source has been replaced. Assume that it
+		// has, which delays deletes.
 		c.log.Warn("the cursor is damaged; reloading all keys from the source", "error", err)
 		c.cursor = linkstate.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true, Replaced: time.Now()}
 	}
@@ -49,8 +50,8 @@ func (c *replicator) join(ctx context.Context) error {
 	}
 	c.local.Name = local.Name
 	if err = c.readCursor(ctx); errors.Is(err, errNoCursor) {
-		// The cursor existed earlier and the local cluster was not restored, so an operator has
-		// removed the link.
+		// If the cursor existed earlier and the local cluster was not restored, an operator must
+		// have removed the link.
 		if c.local.Revision > 0 && local.Continues(c.local) {
 			return ErrForgotten
 		}
@@ -62,8 +63,8 @@ func (c *replicator) join(ctx context.Context) error {
 	return err
 }
 
-// claim creates the cursor, which reserves the destination. It fails if the source is the wrong
-// cluster, but not if the source is unreachable.
+// claim creates the cursor, which reserves the destination for this link. It returns an error if
+// the source turns out to be the wrong cluster. An unreachable source is not an error.
 func (c *replicator) claim(ctx context.Context) error {
 	c.cursor = linkstate.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true}
 	if _, _, err := c.inspect(ctx, false); errors.As(err, new(permanentError)) {
@@ -87,8 +88,9 @@ func (c *replicator) claim(ctx context.Context) error {
 	}
 }
 
-// destinationFree fails if the destination prefix for plain keys is in use. Otherwise it returns
-// transaction comparisons that succeed as long as the prefix stays unused.
+// destinationFree returns an error if the link replicates plain keys and its destination prefix is
+// already in use. Otherwise it returns transaction comparisons that succeed as long as the prefix
+// stays unused.
 func (c *replicator) destinationFree(ctx context.Context) ([]sdk.Cmp, error) {
 	if c.registry {
 		return nil, nil

@@ -39,7 +39,7 @@ type batch map[string]change
 // width operations.
 type txnLimits struct{ width, bytes int }
 
-// defaultLimits fit a cluster's default limits of 128 operations and 1.5 MiB.
+// defaultLimits keeps transactions within a cluster's default limits of 128 operations and 1.5 MiB.
 var defaultLimits = txnLimits{width: 60, bytes: 1 << 20}
 
 func (l txnLimits) fit(ops, bytes int) bool { return ops <= l.width*l.width && bytes <= l.bytes }
@@ -100,7 +100,7 @@ func (c *replicator) write(ctx context.Context, b batch, next linkstate.Cursor) 
 	}
 }
 
-// explainLocal adds the remedy to an error of the local cluster.
+// explainLocal adds advice on how to fix it to an error from the local cluster.
 func (c *replicator) explainLocal(doing string, err error) error {
 	switch {
 	case errors.Is(err, sdk.ErrNoSpace):
@@ -141,8 +141,8 @@ func (c *replicator) ordered(b batch) []string {
 	return slices.SortedFunc(maps.Keys(b), func(x, y string) int { return cmp.Or(rank(x)-rank(y), strings.Compare(x, y)) })
 }
 
-// head returns the operations for the longest prefix of keys that fits in one transaction. It
-// includes the first key even if that does not fit.
+// head returns the operations for as many of the leading keys as fit in one transaction. It always
+// includes the first key, even if that key alone does not fit.
 func (l txnLimits) head(b batch, keys []string) (ops []sdk.Op) {
 	bytes := 0
 	for _, key := range keys {
@@ -174,7 +174,8 @@ func (c *replicator) commit(ctx context.Context, ops []sdk.Op, cursor linkstate.
 	ops = append(c.nest(ops), sdk.OpPut(c.cursorKey, cursor.Encode()))
 	settled := cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard)
 	if settled {
-		// An operator's --accept-source applies to only one replacement of the source.
+		// Delete the record of --accept-source, so that it does not also apply to a later
+		// replacement of the source.
 		ops = append(ops, sdk.OpDelete(c.acceptKey()))
 	}
 	rev, err := c.transact(ctx, ops)

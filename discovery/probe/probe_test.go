@@ -111,7 +111,7 @@ func TestASilentServiceTimesOut(t *testing.T) {
 	})
 }
 
-// script returns scripted probe results and records changes.
+// A script is a fake probe that returns the results that the test sets. It also records changes.
 type script struct {
 	mu      sync.Mutex
 	status  discovery.Status
@@ -184,7 +184,7 @@ func TestTheRunnerKeepsTheIntervalAfterARandomStart(t *testing.T) {
 		if st, _ := r.State(web); st.Status != discovery.StatusPassing || st.Last != discovery.StatusCritical {
 			t.Fatalf("after two failures: %+v", st)
 		}
-		time.Sleep(4 * time.Second) // a probe runs at 43.2 s
+		time.Sleep(4 * time.Second) // this sleep includes the probe at 43.2 s
 		synctest.Wait()
 		if st, _ := r.State(web); st.Status != discovery.StatusCritical || st.Output != "CRITICAL" {
 			t.Fatalf("after three failures: %+v", st)

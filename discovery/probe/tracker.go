@@ -16,8 +16,8 @@ type Tracker struct {
 	rise, fall int
 	status     discovery.Status
 	served     bool
-	// worse[l] is the number of consecutive results, up to the latest, at level l or worse.
-	// better[l] is the same for level l or better.
+	// worse[l] counts how many of the most recent results in a row were at health level l or worse.
+	// better[l] is the same count for level l or better.
 	worse, better [levels]int
 }
 
@@ -52,7 +52,7 @@ func (t *Tracker) Status() discovery.Status { return t.status }
 // Served reports whether any result has been good. Until then, the service may still be starting.
 func (t *Tracker) Served() bool { return t.served }
 
-// Failing reports whether at least t.fall consecutive results, up to the latest, were critical.
+// Failing reports whether the last t.fall results were all critical.
 func (t *Tracker) Failing() bool { return t.worse[critical] >= t.fall }
 
 // Observe records a result and reports whether the status changed.

@@ -17,7 +17,8 @@ func (run *activeCheck) initTTL(s State) {
 		return
 	}
 	run.tracker.status, run.tracker.served = s.Status, s.Served
-	s.Deadline = now.Add(min(s.Deadline.Sub(now), ttl)) // the clock or the TTL may have changed
+	// Limit the saved deadline to one TTL from now, because the clock or the TTL may have changed.
+	s.Deadline = now.Add(min(s.Deadline.Sub(now), ttl))
 	for missed := 0; !s.Deadline.After(now); missed++ {
 		if missed == run.tracker.fall {
 			s.Deadline = now.Add(ttl)
@@ -29,7 +30,8 @@ func (run *activeCheck) initTTL(s State) {
 		s.Last, s.At, s.Output = discovery.StatusCritical, s.Deadline, expired(ttl).Output
 		s.Decided, s.Deadline = s.Decided || run.tracker.Failing(), s.Deadline.Add(ttl)
 	}
-	// Like a report, an initial status is valid until its deadline.
+	// If the check started with a serving status, treat that status as if it had been reported. It
+	// stays valid until the deadline.
 	s.Decided = s.Decided || s.Status.Serving()
 	run.state = s
 }
@@ -38,9 +40,11 @@ func expired(ttl time.Duration) Result {
 	return Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("no status reported for %v", ttl)}
 }
 
-// listen applies the reports of a ttl check, and a critical result whenever its deadline passes.
+// listen applies the status reports that a ttl check receives. Whenever the check's deadline passes
+// without a report, it applies a critical result.
 func (r *Runner) listen(ctx context.Context, run *activeCheck) {
-	timer := time.NewTimer(time.Until(run.state.Deadline)) // only this goroutine writes the state
+	// No lock needed: only this goroutine writes run.state.
+	timer := time.NewTimer(time.Until(run.state.Deadline))
 	defer timer.Stop()
 	for {
 		select {

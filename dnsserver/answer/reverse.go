@@ -13,7 +13,7 @@ import (
 
 // reverseName is a name below in-addr.arpa or ip6.arpa.
 type reverseName struct {
-	addr  netip.Addr // the parts that the name omits are zero
+	addr  netip.Addr // if the name has only part of an address, the rest is zero
 	whole bool       // the name is a complete address
 	// parent is the name without its first label.
 	parent string
@@ -75,17 +75,21 @@ func IsReverse(name string) bool {
 	return ok
 }
 
-// BuildReverse answers a reverse lookup. If one instance has the address, the answer is its name.
-// If several do, it is their node's name if they share a node, and otherwise all their names. An
-// unregistered private address (RFC 6303) gets a negative answer. BuildReverse returns nil for an
-// unregistered public address, and for a name that is not a reverse name.
+// BuildReverse answers a reverse lookup. If one instance has the address, the answer is that
+// instance's name. If several instances on one node have it, the answer is the node's name. If they
+// are on different nodes, the answer lists all their names.
+//
+// An unregistered private address (RFC 6303) gets a negative answer. BuildReverse returns nil for
+// an unregistered public address, and for a name that is not a reverse name.
 func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	r, ok := parseReverse(q.Name)
 	if !ok {
 		return nil
 	}
 	b := z.newBuilder(snap, q, &Answer{Basis: Basis{pinned: -1}})
-	b.table() // record a dependency, because a stored PTR record would take precedence
+	// Mark the answer as depending on the stored records, because a stored PTR record would
+	// override it.
+	b.table()
 	var refs []discovery.Ref
 	if r.whole {
 		refs = b.refsAt(r)
@@ -109,8 +113,8 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	}
 	if len(b.a.Records) == 0 {
 		soa := z.SOA(snap.Rev())
-		// Use the narrowest zone that can contain the name, so that the SOA is inside whichever
-		// zone was delegated to this server.
+		// Give the SOA the name of the smallest zone that can contain the queried name. The SOA is
+		// then inside the zone that was delegated to this server, whichever that is.
 		soa.Hdr.Name = q.Name
 		if r.whole {
 			soa.Hdr.Name = r.parent

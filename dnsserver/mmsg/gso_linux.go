@@ -8,15 +8,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Consecutive replies of equal length to one client are coalesced into one message, which passes
-// through the kernel once and is then split into datagrams (UDP_SEGMENT in udp(7), since Linux
-// 4.18). The last reply may be shorter. This almost halves the cost of clients that send many
-// queries from few sockets, such as forwarding resolvers.
+// Consecutive replies to one client are combined into one message if they have the same length;
+// only the last may be shorter. The message passes through the kernel once and is then split into
+// datagrams (UDP_SEGMENT in udp(7), since Linux 4.18). This almost halves the cost of serving
+// clients that send many queries from few sockets, such as forwarding resolvers.
 
 const (
-	maxSegments    = 50   // maxSegments*maxSegmentSize fits in a datagram; older kernels allow 64
-	maxSegmentSize = 1232 // bytes; larger segments may exceed the path MTU and are not fragmented
-	segmentSpace   = 24   // CMSG_SPACE(2)
+	// maxSegments is chosen so that this many segments of maxSegmentSize fit in a datagram. Older
+	// kernels allow at most 64.
+	maxSegments = 50
+	// maxSegmentSize is in bytes. A larger segment may exceed the path MTU, and segments cannot be
+	// fragmented.
+	maxSegmentSize = 1232
+	segmentSpace   = 24 // CMSG_SPACE(2): size of the control message for the segment size
 )
 
 // A message is one or more queued replies that are sent together.
@@ -75,7 +79,8 @@ func (b *Batch) pktinfo(i int) []byte {
 	return b.control[i*controlSize : i*controlSize+int(b.recvHdrs[i].hdr.Controllen)]
 }
 
-// sendSeparately sends the replies of a rejected message as individual datagrams.
+// sendSeparately sends the replies in message m as individual datagrams, after the kernel has
+// rejected the combined message.
 func (b *Batch) sendSeparately(m int) {
 	t, iov := &b.queued[m], &b.sendIovs[m]
 	if t.length == 1 {

@@ -38,7 +38,8 @@ func (f *Follower) Known() <-chan struct{} { return f.known }
 // Denied reports whether the user lacks permission to read the records.
 func (f *Follower) Denied() bool { return f.denied.Load() }
 
-// mirror builds the tables in the feed's goroutine.
+// mirror receives the changes of the stored records and builds a Table from them. It runs in the
+// goroutine of the cache.Feed.
 type mirror struct {
 	follower *Follower
 	log      *slog.Logger

@@ -47,9 +47,9 @@ func main() {
 	}
 }
 
-// run increments the counter as many times as the parameter rounds says, and no more. If a reply is
-// lost, the write may still have happened. To find out, each write also records this process's
-// progress in a separate key.
+// run increments the counter exactly the given number of times. A write may have happened even if
+// its reply was lost. To detect that case, each write also records this process's progress in a
+// separate key.
 func run(ctx context.Context, c *sdk.Client, name string, rounds int) error {
 	progress := counter + "-progress/" + rand.Text()
 	defer func() {

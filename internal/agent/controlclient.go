@@ -41,7 +41,8 @@ func (r *controlClient) socket() (string, error) {
 	dir := cmp.Or(r.dataDir, config.Getenv(variableOf("data-dir")))
 	r.file = cmp.Or(r.file, config.Getenv(variableOf("config")))
 	if dir == "" && r.file != "" {
-		// Errors elsewhere in the file must not prevent a drain.
+		// Only the data directory is needed here. Ignore errors in other settings, so that they
+		// cannot prevent a command such as drain.
 		inFile, err := newConfig(allParts()...).readFile(r.file)
 		if inFile == nil {
 			return "", fmt.Errorf("%s: %w", r.file, err)
@@ -62,7 +63,7 @@ func pathExists(path string) bool {
 	return err == nil
 }
 
-// call runs one procedure of controlPart.
+// call runs the named procedure on the agent, through its control socket; see controlPart.
 func (r *controlClient) call(ctx context.Context, name string, in, out any) error {
 	path, err := r.socket()
 	if err != nil {

@@ -33,14 +33,14 @@ func checkLocal(flag string, addresses ...string) (err error) {
 	return err
 }
 
-// listener is an address in `muster agent status`.
+// listener describes one listening address in the output of `muster agent status`.
 type listener struct {
 	Flag    string `json:"flag"`
 	Address string `json:"address"`
 }
 
-// listen binds the address given by a flag and closes the listener at shutdown. A socket file is
-// accessible to the agent's group.
+// listen listens on the address given by a flag, and arranges for the listener to be closed at
+// shutdown. For a Unix socket, the socket file is accessible to the agent's group.
 func (a *agent) listen(flag, address string) (net.Listener, error) {
 	network, address := splitAddress(address)
 	l, err := a.sockets.Listen(flag, network, address, 0o660)

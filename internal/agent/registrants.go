@@ -21,13 +21,14 @@ var errNoRegistrant = errors.New("the permissions of the user who registered thi
 func (c *callers) lookUpUser(ctx context.Context, cl *caller) string {
 	ctx = metadata.AppendToOutgoingContext(context.WithValue(ctx, callerKey{}, cl), v3rpc.WhoAmIKey, "1")
 	var trailer metadata.MD
-	// only the trailer matters
+	// Ignore the response and the error. The user's name arrives in the trailer.
 	_, _ = pb.NewAuthClient(c.client.Conn()).UserGet(ctx, &pb.AuthUserGetRequest{}, grpc.Trailer(&trailer))
 	return cmp.Or(trailer.Get(v3rpc.WhoAmIKey)...)
 }
 
-// registrant returns the user to record as the owner of a registration made by the context's
-// caller, or "" if authentication is disabled. Call it after a permission check has succeeded.
+// registrant returns the user to record as the owner of a new registration, which is the caller in
+// ctx. It returns "" if authentication is disabled. Call it only after a permission check has
+// succeeded.
 func (c *callers) registrant(ctx context.Context) string {
 	user := c.verifiedUser(ctx)
 	if user == "" || !c.authCache.Status().UsersOn {
@@ -51,8 +52,9 @@ func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Re
 	return nil
 }
 
-// checkRegistrant queries whether a user may read a prefix. It needs that user's credentials only
-// if the member runs an earlier release, or if the agent's own user may not write the prefix.
+// checkRegistrant asks the cluster whether a user may read a prefix. It normally asks with the
+// agent's own credentials. It falls back to that user's credentials if the member runs an earlier
+// release, or if the agent's own user may not write the prefix.
 func (a *agent) checkRegistrant(ctx context.Context, user string, q authcache.Question) error {
 	var trailer metadata.MD
 	queryCtx := metadata.AppendToOutgoingContext(ctx, v3rpc.MayReadKey, q.Key, v3rpc.MayReadKey, sdk.PrefixEnd(q.Key))

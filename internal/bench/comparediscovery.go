@@ -102,7 +102,7 @@ type registryServer struct {
 	consulAPI bool
 }
 
-// measure starts one server, runs every part once, and removes the server.
+// measure starts one server, takes each measurement once, and removes the server.
 func (c *registryComparison) measure(ctx context.Context, kind, dir string) (err error) {
 	transport := &http.Transport{MaxIdleConnsPerHost: c.watchers}
 	defer transport.CloseIdleConnections()
@@ -409,7 +409,7 @@ func (d *registryServer) watch(ctx context.Context, svc string, onUpdate func([]
 		if err != nil {
 			return err
 		}
-		// Consul ignores this header and responds once per request.
+		// Ask for a stream. Consul ignores this header and sends one response per request.
 		q.Header.Set("Accept", "text/event-stream")
 		r, err := d.client.Do(q)
 		if err != nil {

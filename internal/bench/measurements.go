@@ -12,7 +12,8 @@ import (
 // A metric is a quantity that is measured on both Muster and the server that it is compared with.
 type metric struct {
 	name, what, unit string
-	// goal: the highest acceptable ratio of Muster's value to etcd's; 0 for none
+	// target is the highest acceptable ratio of Muster's value to etcd's, or 0 if there is no
+	// limit.
 	target float64
 }
 
@@ -76,7 +77,8 @@ func (f measurements) rows(other string) []row {
 	return rows
 }
 
-// A share is the generator's CPU time for one load, as a fraction of each server's CPU time.
+// A share compares the load generator's CPU time with each server's CPU time, for one workload. The
+// values are fractions of the server's time.
 type share struct {
 	Load           string  `json:"load"`
 	Etcd           float64 `json:"of_etcds"`
@@ -105,7 +107,7 @@ func shares(rows []row) []share {
 	return all
 }
 
-// write prints the comparison table and the generator's relative cost.
+// write prints the comparison table, and the load generator's CPU time relative to each server's.
 func (f measurements) write(w io.Writer, format string, environment []string) error {
 	rows := f.rows(kindEtcd)
 	if format == "json" {

@@ -14,7 +14,7 @@ type observation struct {
 	keys            int64
 	syncs           cumulative
 	checkpoints     float64 // number of checkpoints finished so far
-	checkpointsTook float64 // total duration of those checkpoints in seconds
+	checkpointsTook float64 // total duration of the finished checkpoints, in seconds
 }
 
 type observations []observation
@@ -52,7 +52,8 @@ type soakReport struct {
 	Checkpoints int     `json:"checkpoints"` // number of completed checkpoints
 	Beside      syncs   `json:"syncs_beside_checkpoint"`
 	Otherwise   syncs   `json:"syncs_otherwise"`
-	SyncsOK     bool    `json:"syncs_ok"` // false if there was no checkpoint
+	// Whether syncs during checkpoints were fast enough; false if no checkpoint ran.
+	SyncsOK bool `json:"syncs_ok"`
 }
 
 // syncs summarizes the latency of log syncs.

@@ -22,8 +22,8 @@ type Config struct {
 	// File, if set, is the path of a file that preserves the binding across restarts.
 	File   string
 	Logger *slog.Logger
-	// Origin, if set, provides the initial cluster. It is called once, and only if File names no
-	// cluster.
+	// Origin, if set, identifies the cluster to bind to at first. It is called at most once, and
+	// only if File does not already name a cluster.
 	Origin func() Origin
 }
 
@@ -31,18 +31,20 @@ type Config struct {
 type Binding struct {
 	cfg       Config
 	epoch     atomic.Pointer[Epoch]                  // written under mu
-	recognize func(context.Context, string) Evidence // see Origin
-	// surveying is a lock that is held while the endpoints are probed and the result is applied.
+	recognize func(context.Context, string) Evidence // the function Origin.Recognize, or nil
+	// surveying is a channel used as a lock. It is held while the endpoints are probed and the
+	// result is applied.
 	surveying chan struct{}
 
 	mu struct {
 		sync.Mutex
-		known        map[string]bool // endpoints where the bound cluster was seen
-		configured   []string        // all endpoints, sorted, when the bound cluster was last seen
+		known map[string]bool // endpoints where the bound cluster was seen
+		// The sorted list of endpoints as of the last contact with the bound cluster.
+		configured   []string
 		rejections   map[string]rejection
 		missingSince time.Time // when another cluster began to respond in place of the bound one
-		// provisional is set while the binding's initial cluster has been seen at only a minority
-		// of the endpoints.
+		// provisional is set while the first cluster that the binding chose has been seen at only a
+		// minority of the endpoints. Until then the choice is not final.
 		provisional bool
 
 		saved             []byte // the file's content
@@ -103,14 +105,15 @@ func (b *Binding) Current() *Epoch {
 	if e := b.epoch.Load(); e.ctx.Err() == nil {
 		return e
 	}
-	b.mu.Lock() // wait until adoptLocked has published the next epoch
+	// The epoch has ended. Taking the lock waits until adoptLocked has published the next one.
+	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.epoch.Load()
 }
 
-// Check handles the identity, seen, that the member at an endpoint has reported. It returns the
-// epoch that the member belongs to, which may be a new one, or a [Mismatch] if the member must not
-// be used.
+// Check verifies the identity that the member at an endpoint has reported (the argument seen). It
+// returns the epoch to which the member belongs, which may be a new one. If the member must not be
+// used, it returns a [Mismatch].
 func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Identity) (*Epoch, error) {
 	endpoints := c.Endpoints()
 	if b.MissesHistory(endpoint, seen) {
@@ -128,7 +131,8 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 	if e, err := b.checkWithoutSurvey(endpoints, endpoint, seen); e != nil || err != nil {
 		return e, err
 	}
-	// Ignore cancellation, because an interrupted survey would miss members of the bound cluster.
+	// Probe the endpoints even if ctx is canceled. An interrupted survey would miss members of the
+	// bound cluster.
 	first := !b.Current().Known()
 	s := takeSurvey(context.WithoutCancel(ctx), c, endpoints, func(s survey) bool { return first && b.recognize == nil && s.hasMajority(s.largest()) })
 	if a := s.answers[endpoint]; a.Conflicts(seen) {
@@ -194,12 +198,14 @@ func (b *Binding) checkWithoutSurvey(endpoints []string, endpoint string, seen I
 	return b.epoch.Load(), nil
 }
 
-// learnLocked copies from seen the identifiers that the bound identity lacks.
+// learnLocked fills in the identifiers that are missing from the bound cluster's identity. It takes
+// them from the argument seen.
 func (b *Binding) learnLocked(seen Identity) {
 	e := *b.epoch.Load()
 	if id := e.completedBy(seen); id != e.Identity {
 		if id.History != e.History {
-			// from now on, an endpoint counts as known only if it reports the history ID
+			// The history ID was just learned. Forget the known endpoints, because each must now
+			// report that ID to count as known.
 			clear(b.mu.known)
 		}
 		e.Identity, e.ID = id, id.History.String()
@@ -207,8 +213,9 @@ func (b *Binding) learnLocked(seen Identity) {
 	}
 }
 
-// confirmLocked records that an endpoint leads to the bound cluster, if the reported identity
-// proves it. That identity must not conflict with the bound one.
+// confirmLocked records that an endpoint leads to the bound cluster, provided that the identity
+// reported there (the argument seen) proves it. The caller must have checked that this identity
+// does not conflict with the bound one.
 func (b *Binding) confirmLocked(endpoints []string, endpoint string, seen Identity) {
 	if !seen.proves(b.epoch.Load().Identity) {
 		return
@@ -220,7 +227,8 @@ func (b *Binding) confirmLocked(endpoints []string, endpoint string, seen Identi
 	b.mu.provisional = b.mu.provisional && 2*len(b.mu.known) < len(endpoints)
 }
 
-// recordLocked updates the known endpoints from a survey.
+// recordLocked updates the set of endpoints at which the bound cluster has been seen, using the
+// answers in the survey s.
 func (b *Binding) recordLocked(s survey) {
 	working := false
 	for endpoint, a := range s.answers {
@@ -229,9 +237,9 @@ func (b *Binding) recordLocked(s survey) {
 			working = working || a.HasLeader
 		}
 	}
-	// While the bound cluster still has a leader, no other cluster can be its successor. Forget the
-	// endpoints that now lead to another cluster, so that the binding does not adopt that cluster
-	// later merely because it took over a known address.
+	// While the bound cluster still has a leader, no other cluster can have replaced it. Forget the
+	// endpoints that now lead to another cluster. Otherwise the binding could later adopt that
+	// cluster merely because it took over a known address.
 	for endpoint, a := range s.answers {
 		if working && a.Conflicts(b.epoch.Load().Identity) {
 			delete(b.mu.known, endpoint)
@@ -263,8 +271,8 @@ func (b *Binding) adoptLocked(s survey, id Identity, reason string) {
 // Status describes a binding for an operator.
 type Status struct {
 	Bound Identity
-	// Provisional is set if the choice of Bound is not final: another cluster would replace it by
-	// responding at a majority of the endpoints.
+	// Provisional is set if Bound may still change. The binding would switch to another cluster if
+	// that cluster responded at a majority of the endpoints.
 	Provisional bool
 	// Strangers maps each endpoint that leads to another cluster to the reason why it is not used.
 	Strangers map[string]*Mismatch

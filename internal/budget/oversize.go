@@ -3,8 +3,9 @@ package budget
 import "context"
 
 // LimitOversize limits each account to one oversize response at a time. A response is oversize if
-// it exceeds half of b's limit; such a response is not counted in full. A stalled oversize response
-// is aborted if another one is waiting. LimitOversize must be called before b is used.
+// it exceeds half of b's limit. Only part of such a response counts against the budget. If an
+// oversize response stalls while another is waiting, the stalled one is aborted. LimitOversize must
+// be called before b is used.
 func (b *Budget) LimitOversize() { b.oversize = &Gate{budget: b, slots: 1} }
 
 func (h *Hold) needsSlot(n int64) bool {
@@ -21,7 +22,8 @@ func (h *Hold) acquireWithSlot(ctx context.Context, n int64) error {
 	b := h.budget
 	_, err := b.wait(ctx, h.name, b.oversize, func() {
 		q := b.accounts[h.name].queues[b.oversize]
-		if h.closed || h.slot != nil { // h was closed or got a slot during the wait
+		// Give the slot back if h was closed, or got another slot, during the wait.
+		if h.closed || h.slot != nil {
 			q.running--
 			b.oversize.running--
 		} else {

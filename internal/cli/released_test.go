@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// offered adds the commands and flags under cmd to the set named now. Inherited flags go to the set
-// named implied instead.
+// offered records cmd, its subcommands and their flags. Inherited flags are added to the argument
+// implied, and everything else to the argument now.
 func offered(cmd *cobra.Command, path string, now, implied compat.Offer) {
 	cmd.InitDefaultHelpFlag()
 	now[path] = "command"

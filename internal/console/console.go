@@ -88,8 +88,9 @@ func serveFile(content []byte, contentType string) http.HandlerFunc {
 	}
 }
 
-// acceptsGzip reports whether the client accepts gzip. It ignores a gzip entry that has a q-value,
-// because the value could be 0. Browsers send gzip without a q-value.
+// acceptsGzip reports whether the client accepts gzip. A gzip entry with a q-value is ignored,
+// because q=0 would mean that gzip is refused. This is enough for browsers, which send gzip without
+// a q-value.
 func acceptsGzip(q *http.Request) bool {
 	for coding := range strings.SplitSeq(q.Header.Get("Accept-Encoding"), ",") {
 		if strings.TrimSpace(coding) == "gzip" {

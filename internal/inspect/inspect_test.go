@@ -80,8 +80,8 @@ func TestFoldersListOnlyReadableKeys(t *testing.T) {
 	expect(t, fmt.Sprint(max(1, len(deleted))), len(get[deletedList](ann, "deleted").Entries))
 }
 
-// kinds summarizes a timeline by its phrase kinds, in the form "summary(cause) | event+note |
-// bound".
+// kinds reduces an explanation to the Kind fields of its summary, events and bounds. The result has
+// the form "summary(cause) | event+note | bound".
 func kinds(e Explanation) string {
 	var words []string
 	for _, f := range e.Summary {

@@ -107,8 +107,8 @@ func TestVisitsMatchLinearScan(t *testing.T) {
 }
 
 func TestOverlapMeansASharedKey(t *testing.T) {
-	// All keys of up to three bytes over a small alphabet, plus their successors, are enough to
-	// detect any overlap between ranges from randomRange.
+	// Build all keys of up to three bytes over a small alphabet, plus their successors. If two
+	// ranges from randomRange overlap, they have one of these keys in common.
 	var keys [][]byte
 	for _, a := range []string{"", "\x00", "a", "b", "\xff"} {
 		for _, b := range []string{"", "\x00", "a", "b", "\xff"} {

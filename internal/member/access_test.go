@@ -55,7 +55,7 @@ func routes() map[string]route {
 		"/debug/pprof/symbol":  {"-xxo", "/debug/pprof/symbol", ""},
 		"/debug/pprof/trace":   {"-xxo", "/debug/pprof/trace?seconds=0.1", ""},
 
-		// the key is /app/k
+		// In these requests, L2FwcC9r is the key /app/k in base64.
 		"/v3/":                  {"-xoo", "/v3/kv/range", `{"key": "L2FwcC9r"}`},
 		"/v3/watch":             {"-xoo", "/v3/watch", `{"create_request": {"key": "L2FwcC9r"}}`},
 		"/v3/lease/keepalive":   {"-xxo", "/v3/lease/keepalive", `{"ID": 7}`},
@@ -76,7 +76,7 @@ func routes() map[string]route {
 		"GET /v1/inspect/overview":        {"-ooo", "/v1/inspect/overview", ""},
 		"GET /v1/inspect/samples":         {"-ooo", "/v1/inspect/samples", ""},
 		"GET /v1/inspect/revision":        {"-ooo", "/v1/inspect/revision", ""},
-		// Lists leave out what the caller may not read.
+		// These routes succeed for any authenticated caller, but omit what the caller may not read.
 		"GET /v1/inspect/keys":    {"-ooo", "/v1/inspect/keys", ""},
 		"GET /v1/inspect/deleted": {"-ooo", "/v1/inspect/deleted", ""},
 		"GET /v1/inspect/locks":   {"-ooo", "/v1/inspect/locks", ""},
@@ -99,7 +99,7 @@ func routes() map[string]route {
 		"/v2/keys":  {"---o", "/v2/keys?recursive=true", ""},
 		"/v2/keys/": {"--oo", "/v2/keys/app/k", ""},
 
-		// no such route
+		// This entry covers requests for unknown paths under /v1/.
 		"/v1/":                                                  {"oooo", "/v1/nothing", ""},
 		"GET /v1/openapi.json":                                  {"oooo", "/v1/openapi.json", ""},
 		"GET /v1/sd/prometheus":                                 {"-xoo", "/v1/sd/prometheus", ""},
@@ -147,7 +147,7 @@ func calls(name string) map[string]struct {
 	}
 }
 
-// A testMember is a member with all parts mounted.
+// A testMember is a member that runs all the extensions in Parts.
 type testMember struct {
 	*testing.T
 	url    string
@@ -245,7 +245,7 @@ func (w *testMember) request(pattern string, r route, name string) (byte, string
 		return verdict(said), said
 	}
 	if a.StatusCode == http.StatusOK {
-		return 'o', "" // possibly a stream without messages yet
+		return 'o', "" // do not read the body, which may be a stream with no messages yet
 	}
 	said, err := io.ReadAll(a.Body)
 	if err != nil {
@@ -307,7 +307,8 @@ func TestMountedRoutesEnforceCallerPermissions(t *testing.T) {
 			for _, pattern := range s.Routes() {
 				r, ok := routes()[pattern]
 				if !ok && (strings.HasPrefix(pattern, "/livez") || strings.HasPrefix(pattern, "/readyz")) {
-					r, ok = route{"oooo", pattern, ""}, true // one route per health check
+					// Each health check has its own route, open to all.
+					r, ok = route{"oooo", pattern, ""}, true
 				}
 				if !ok {
 					t.Fatalf("%s has no row: add its expected permissions", pattern)

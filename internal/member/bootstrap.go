@@ -29,13 +29,14 @@ func FindInitialCluster(ctx context.Context, cfg *server.Config, dns *net.Resolv
 	} else if err = discoverFromRegistry(ctx, cfg); err != nil {
 		return fmt.Errorf("--discovery-token: %w", err)
 	}
-	cfg.Founders = server.Founders{} // discovery is complete
+	cfg.Founders = server.Founders{} // clear the discovery settings, which are no longer needed
 	cfg.Logger.Info("discovered the initial members", "initial-cluster", cfg.InitialCluster)
 	return nil
 }
 
-// discoverFromDNS reads etcd's SRV records. Member IDs are derived from peer URLs, so every member
-// must spell the URLs as the records do. This member finds its own record by address.
+// discoverFromDNS sets the initial cluster from etcd's SRV records. Member IDs are derived from
+// peer URLs, so every member must spell the URLs exactly as the records do. This member recognizes
+// its own record by its IP address and port.
 func discoverFromDNS(ctx context.Context, cfg *server.Config, dns *net.Resolver) error {
 	own := map[string]bool{}
 	for _, s := range cfg.InitialAdvertisePeerURLs {
@@ -86,7 +87,7 @@ func resolveAddresses(ctx context.Context, dns *net.Resolver, host, port string)
 }
 
 // discoverFromRegistry implements etcd's v3 discovery. Each member writes a key under the cluster's
-// token, and the first members to do so, up to the configured size, form the cluster.
+// token. If the configured cluster size is n, the first n members to do so form the cluster.
 func discoverFromRegistry(ctx context.Context, cfg *server.Config) error {
 	d := &cfg.Founders
 	client, err := openRegistry(ctx, cfg)

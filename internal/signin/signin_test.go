@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// cluster accepts the password "right". While stalled it does not respond to logins, and while down
-// it does not respond at all.
+// cluster is a fake cluster that accepts the password "right". While its field stalled is set, it
+// does not respond to logins. While its field down is set, it does not respond at all.
 type cluster struct {
 	revision     uint64
 	logins       int

@@ -50,9 +50,11 @@ func (m *Mem) Crash(rng *rand.Rand, mode CrashMode) *Mem {
 }
 
 type crash struct {
-	rng   *rand.Rand
-	mode  CrashMode
-	files map[*memFile]*memFile // a file may have two names after a half-done rename
+	rng  *rand.Rand
+	mode CrashMode
+	// files maps each file to its copy after the crash. A half-done rename may leave a file with
+	// two names, and both must get the same copy.
+	files map[*memFile]*memFile
 }
 
 func (c *crash) dir(d *memDir) *memDir {
@@ -117,7 +119,8 @@ func (c *crash) file(f *memFile) *memFile {
 		}
 		out.now = c.sectors(f, out.size)
 	}
-	// Pages that are not durable must be copied, because the original file modifies them in place.
+	// Copy the pages that are not durable, because later writes to the original file would modify
+	// them in place.
 	shared := out.now
 	out.now = make([]*page, pages(out.size))
 	for i := range out.now {
@@ -182,7 +185,7 @@ func (c *crash) sectors(f *memFile, size int64) []*page {
 	return out
 }
 
-// pageOf returns page i, or zeros.
+// pageOf returns page i, or a page of zeros if there is none.
 func pageOf(pages []*page, i int) *page {
 	if i < len(pages) && pages[i] != nil {
 		return pages[i]

@@ -11,11 +11,11 @@ import (
 	"unicode/utf16"
 )
 
-// This file accepts input that the YAML library rejects but that has one clear meaning. Releases up
-// to 0.2.0 read such files.
+// This file handles YAML input that the YAML library rejects but that has one clear meaning.
+// Releases up to 0.2.0 accepted such input.
 
-// marker is a private-use character. It marks each place where the input was repaired, until the
-// file has been parsed; see parseRepaired.
+// marker is a Unicode private-use character. While a file is being parsed, it marks each place
+// where the input was repaired; see parseRepaired.
 const marker = "\U0010FFFD"
 
 var (
@@ -25,10 +25,10 @@ var (
 	surrogatePair = regexp.MustCompile(`\\u([dD][89abAB][[:xdigit:]]{2})\\u([dD][c-fC-F][[:xdigit:]]{2})`)
 )
 
-// parseRepaired parses data after replacing the text that the YAML library rejects. Each
-// replacement contains a marker. A marker in a comment disappears during parsing. A marker that
-// ends up in a value shows that the replacement changed the file's meaning, and the result is then
-// discarded.
+// parseRepaired replaces the text in data that the YAML library rejects, and then parses the
+// result. Each replacement contains a marker character. A marker in a comment disappears during
+// parsing. If a marker ends up in a value, the replacement has changed the file's meaning, and
+// parseRepaired fails.
 func parseRepaired(data []byte) (Value, bool) {
 	if bytes.IndexByte(data, 0) >= 0 {
 		return Value{}, false
@@ -67,7 +67,8 @@ func (v Value) hasMarker() bool {
 		slices.ContainsFunc(v.Fields, func(f Field) bool { return strings.Contains(f.Name, marker) || f.hasMarker() })
 }
 
-// splitCompact reads {http:80}, which YAML parses as one key without a value, as {http: 80}.
+// splitCompact repairs a mapping such as {http:80}, which YAML parses as one key without a value.
+// The result is the same as for {http: 80}.
 func splitCompact(key, value Value) (Value, Value) {
 	name, text, found := strings.Cut(key.Text, ":")
 	if !found || name == "" || key.Quoted || value.Kind != Nothing {

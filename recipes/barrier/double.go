@@ -53,7 +53,7 @@ const (
 type round struct {
 	state string
 	last  int64 // create revision of the last participant inside
-	mod   int64 // mod revision of the key NAME
+	mod   int64 // mod revision of the barrier's own key, NAME
 	rev   int64
 	all   []sdk.KV // the participants' keys, in order of arrival
 }
@@ -147,9 +147,9 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, e
 	}
 }
 
-// admit opens the barrier for the participants. A waiting participant's key is on a separate short
-// lease, so it can outlive its session. If admit finds such a key, it deletes the key and leaves
-// the barrier closed.
+// admit opens the barrier for the participants. First it checks that their sessions are still
+// alive: a waiting participant's key is on a separate short lease, so the key can outlive its
+// session. If admit finds such a key, it deletes the key and leaves the barrier closed.
 func (d *Double) admit(ctx context.Context, p round, participants []sdk.KV) error {
 	c := d.session.Client()
 	for _, kv := range participants {
@@ -169,10 +169,15 @@ func (d *Double) admit(ctx context.Context, p round, participants []sdk.KV) erro
 	return d.setState(ctx, p, open, participants[len(participants)-1].CreateRevision)
 }
 
-// wakeFilter returns an event filter that tracks arrivals and departures. It fires when the round's
-// state changes, when the caller's key is deleted, or when that key is first and enough
-// participants are waiting. Other waiters stay asleep to avoid duplicate work; the last to arrive
-// checks the state itself.
+// wakeFilter returns an event filter that tracks arriving and departing participants. The filter
+// wakes the caller in these cases:
+//
+//   - The round's state changes.
+//   - The caller's key is deleted.
+//   - The caller is first in line, and enough participants are waiting.
+//
+// The other waiters are not woken, to avoid duplicate work. The last participant to arrive needs no
+// wakeup, because it checks the state itself.
 func (d *Double) wakeFilter(p round, own *waitqueue.Waiter) func(sdk.Event) bool {
 	waiting := make(map[string]int64, len(p.all))
 	for _, kv := range p.all {
@@ -210,10 +215,13 @@ type Inside struct {
 	leaving outcome.Finalizer
 }
 
-// Context returns a context that ends as soon as the others might consider this participant lost.
-// Its cause is ErrReleased after Leave, ErrNotHeld if the key is deleted, or sdk.ErrSessionLost if
-// the session's deadline passes. That deadline comes before the lease expires. The context also
-// ends if the client loses permission to read the key, but possibly not until the key next changes.
+// Context returns a context that ends as soon as the other participants might consider this one
+// lost. Its cause is ErrReleased after Leave, ErrNotHeld if the key is deleted, or
+// sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
+// expires.
+//
+// The context also ends if the client loses permission to read the key. That loss may go unnoticed
+// until the key next changes.
 func (i *Inside) Context() context.Context { return i.held.Context() }
 
 // Token returns a fencing token that is greater than all tokens of earlier rounds.
@@ -254,8 +262,8 @@ func (i *Inside) leave(ctx context.Context) error {
 		inside := slices.DeleteFunc(p.all, func(kv sdk.KV) bool { return kv.CreateRevision > p.last })
 		switch {
 		case p.last != i.last:
-			// The next round has begun, so this participant was lost. The outcome of its own round
-			// is unknown.
+			// The next round has begun without this participant having left, so the others
+			// considered it lost. It cannot know how its own round ended.
 			return errors.Join(errorSet.Describe(d.name, waitqueue.ErrGone), i.held.Leave(ctx))
 		case p.state == done:
 			return i.held.Leave(ctx)
@@ -266,7 +274,8 @@ func (i *Inside) leave(ctx context.Context) error {
 		case !slices.ContainsFunc(inside, func(kv sdk.KV) bool { return !strings.HasSuffix(string(kv.Value), done) }):
 			err = d.setState(waiting, p, done, p.last)
 		default:
-			// The last participant to call Leave records the end of the round in NAME.
+			// Wait for the round to end. The last participant to call Leave records that in the
+			// barrier's own key, NAME.
 			err = waitqueue.AwaitNamedEvent(waiting, d.session.Client(), d.name, p.rev, d.mayEndRound)
 		}
 		if err != nil {

@@ -114,15 +114,15 @@ func failover(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	}
 }
 
-// phantom checks that a candidate whose key is gone is not elected. etcd's Campaign omits this
-// check.
+// phantom checks that a candidate whose key has been deleted is not elected. etcd's Campaign does
+// not guard against this case.
 func phantom(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	first := <-campaign(t.Context(), election.New(recipetest.Session(t, c), "phantom"), "a")
 	if first.err != nil {
 		t.Fatal(first.err)
 	}
-	// With this TTL the session does not renew its lease during the test, so only the check of the
-	// key can detect the loss.
+	// With this TTL, the session does not renew its lease during the test. So a failed renewal
+	// cannot reveal that the key is gone; only Campaign's own check of the key can.
 	s := recipetest.Session(t, c, sdk.WithTTL(time.Hour))
 	second := campaign(t.Context(), election.New(s, "phantom"), "b")
 	recipetest.AwaitKeys(t, c, "phantom", 2)
@@ -151,8 +151,8 @@ func proclaim(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 			t.Errorf("leader %+v, %v; want value %s under the same token", l, err, v)
 		}
 	}
-	// Proclaim must overwrite another client's change, and not mistake that change for its own
-	// write.
+	// Another client changes the leader's key. Proclaim must overwrite that value, and must not
+	// mistake the change for its own write.
 	if _, err := c.Put(t.Context(), w.l.Key(), []byte("x"), sdk.WithIgnoreLease()); err != nil {
 		t.Fatal(err)
 	}

@@ -89,10 +89,12 @@ func (m *Mutex) newLock(p *waitqueue.Waiter, err error) (*Lock, error) {
 // A Lock is an acquired mutex.
 type Lock struct{ held *waitqueue.Held }
 
-// Context returns a context for the protected work, which ends when the lock can no longer be
-// relied on. Its cause is ErrUnlocked after Unlock, ErrNotHeld if the key is deleted, or
+// Context returns a context for the protected work. It ends when the lock can no longer be relied
+// on. Its cause is ErrUnlocked after Unlock, ErrNotHeld if the key is deleted, or
 // sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
-// expires. The context also ends if the client loses permission to read the key, but possibly not
+// expires.
+//
+// The context also ends if the client loses permission to read the key. That loss may go unnoticed
 // until the key next changes.
 func (l *Lock) Context() context.Context { return l.held.Context() }
 

@@ -17,15 +17,17 @@ const (
 	ready       = "ready/"
 	held        = "held/"
 	marks       = "marks/"
-	present     = "present/" // one key for each consumer whose short lease is alive
+	present     = "present/" // one key for each consumer whose presence lease is alive
 	dead        = "dead/"
 	dedup       = "dedup/"
-	waiting     = "waiting/" // wait slots
-	dispatchers = "keepers/" // the election of the dispatcher
-	last        = "last"     // serializes puts into a bounded queue
+	waiting     = "waiting/" // one key for each wait slot, in which a consumer awaits an item
+	dispatchers = "keepers/" // the keys of the election that chooses the dispatcher
+	// Each put into a bounded queue rewrites this key, which serializes the puts.
+	last = "last"
 )
 
-// The kinds of lease markers: for a consumer's claims and for a delay.
+// Prefixes of the two kinds of lease marker. A working marker holds the items that a consumer has
+// claimed. A delayed marker holds items until their delay ends.
 const (
 	working = "work/"
 	delayed = "time/"
@@ -33,16 +35,20 @@ const (
 
 func (q *Queue) key(parts ...string) string { return q.prefix + strings.Join(parts, "") }
 
-// handed is the separator before and after SLOT in held/MARKER/+SLOT+ID, the key of an item that
-// was assigned to a wait slot. The key of a direct claim is held/MARKER/ID. The consumer watches
-// only the keys of assigned items.
+// handed is the separator around SLOT in the key held/MARKER/+SLOT+ID. An item has such a key if it
+// was assigned to a wait slot. If the consumer claimed the item directly, the key is
+// held/MARKER/ID. The separator lets a consumer watch only its assigned items.
 const handed = "+"
 
-// standby is the prefix of a wait slot whose consumer may have died. An item assigned to such a
-// slot is only an offer, with the key held/MARKER/+?SLOT+ID. The consumer accepts the offer by
-// renaming the key to held/MARKER/=SLOT+ID. With strict ordering the new key is
-// held/MARKER/@REVISION+ID, so that the offer's revision remains the item's token. Claims that a
-// member writes for a consumer have the same form as accepted offers.
+// These prefixes appear in the keys of offers and claims.
+//
+// standby marks a wait slot whose consumer may have died. An item assigned to such a slot is only
+// an offer, and has the key held/MARKER/+?SLOT+ID.
+//
+// The consumer accepts the offer by renaming the key to held/MARKER/=SLOT+ID. With strict ordering,
+// the new key is held/MARKER/@REVISION+ID instead, so that the offer's revision remains the item's
+// token. When a member claims an item for a consumer, it writes the same key as for an accepted
+// offer.
 const (
 	standby    = "?"
 	accepted   = "="
@@ -56,9 +62,9 @@ func (q *Queue) markerOf(key string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(dir(key), q.key(held)), "/")
 }
 
-// limitTag is part of the name of a consumer's marker, which ends in limitTag and the consumer's
-// attempt limit. Any client that requeues the consumer's claims can therefore apply that limit.
-// Markers from earlier releases have no tag.
+// limitTag precedes the attempt limit at the end of a consumer's marker name. Because the name
+// holds the limit, any client that requeues the consumer's claims can apply it. Markers from
+// earlier releases have neither the tag nor a limit.
 const limitTag = "-max"
 
 func (q *Queue) limitOf(marker string) int {
@@ -69,15 +75,15 @@ func (q *Queue) limitOf(marker string) int {
 	return q.maxAttempts
 }
 
-// knowsLimit reports whether the attempt limit for the items under a marker is known. If it is not,
-// a client that is not a consumer cannot tell whether the items are dead letters. It then counts
-// them as ready and leaves them for a consumer to move.
+// knowsLimit reports whether this client knows the attempt limit of the items held under a marker.
+// Without the limit, a client that is not a consumer cannot tell whether the items are dead
+// letters. It then counts them as ready, and leaves it to a consumer to move them.
 func (q *Queue) knowsLimit(marker string) bool {
 	return q.hasMaxAttempts || !strings.HasPrefix(marker, working) || strings.Contains(marker, limitTag)
 }
 
-// anyMarker selects all markers. Consumers can use it, because they apply their own attempt limit
-// if a marker's name contains no limit.
+// anyMarker is a filter that accepts every lease marker. Only consumers may use it: if a marker's
+// name contains no attempt limit, they can apply their own.
 func anyMarker(string) bool { return true }
 
 // base returns the item ID at the end of key.
@@ -88,19 +94,22 @@ func dir(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
 // priorityLen is the length of the priority at the start of an item ID.
 const priorityLen = 2
 
-// newID returns the n-th ID of a Put. IDs sort by descending priority, then by the store's revision
-// before the Put.
+// newID returns the ID of the n-th item that one Put call adds. IDs sort by descending priority,
+// and then by the revision that the store had before the Put.
 func newID(priority int8, rev int64, nonce uint64, n int) string {
 	return fmt.Sprintf("%02x-%013x-%010x%02x", math.MaxInt8-int(priority), rev, nonce&(1<<40-1), n)
 }
 
-// maxInlineLen is the longest value that is stored in an item's state, which saves consumers a
-// read. Longer values stay under items/.
+// maxInlineLen is the length of the longest value that is stored together with an item's state.
+// Storing it there saves consumers a read. Longer values stay under items/.
 const maxInlineLen = 1 << 10
 
-// state is the value of an item's key under ready/, held/ or dead/. Its encoding is '1 ATTEMPTS
-// MILLISECONDS "REASON" VALUE', where 1 is the version, MILLISECONDS is the put time by the
-// producer's clock, and REASON is the last failure. A long VALUE is omitted.
+// state is the value of an item's key under ready/, held/ or dead/. It is encoded as:
+//
+//   - 1 ATTEMPTS MILLISECONDS "REASON" VALUE
+//
+// The leading 1 is the format version. MILLISECONDS is the time of the put, by the producer's
+// clock. REASON describes the last failure. VALUE is omitted if it is long.
 type state struct {
 	attempts int
 	put      time.Time

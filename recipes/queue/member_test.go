@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// pairing matches a transaction in which the member writes a new item as a claim.
+// pairing matches a transaction in which the member adds an item and claims it for a waiting
+// consumer at once.
 const pairing = `put q/items/\S+ put q/held/`
 
 // busy is a rig whose member has the dispatch service. That service's transactions pass through the
@@ -93,7 +94,9 @@ func (b *busy) drained(stop func()) {
 		}
 	}
 	for _, kv := range b.keys("q/") {
-		if kv.Lease == 0 || kv.Key > "q/j" { // a lost put leaves a tombstone under items/
+		// Only tombstones may remain. A put whose reply was lost leaves one under items/, with a
+		// lease.
+		if kv.Lease == 0 || kv.Key > "q/j" {
 			b.Errorf("%s is left", kv.Key)
 		}
 	}

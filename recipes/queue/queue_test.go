@@ -96,8 +96,8 @@ func empty(t *testing.T, q *queue.Queue) {
 	}
 }
 
-// inTurn checks the delivery order for a single consumer that claims items faster than its cache of
-// ready items expires.
+// inTurn checks the order in which a single consumer receives items. The consumer claims them
+// quickly, so its cached list of ready items does not expire between claims.
 func inTurn(t *testing.T, c *sdk.Client) {
 	const n = 50
 	q := queue.New(c, "turn")
@@ -340,7 +340,8 @@ func lost(t *testing.T, c *sdk.Client) {
 	empty(t, q)
 }
 
-// inDoubt loses an ack, and lets another consumer ack the item before the retry.
+// inDoubt tests an ack that is lost on the network. Before the consumer retries it, another
+// consumer acks the same item.
 func inDoubt(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	faulty, cut := recipetest.Cuttable(cluster)
 	s := recipetest.Session(t, faulty, sdk.WithTTL(time.Hour))

@@ -7,13 +7,14 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Sweep deletes the keys of waiting calls whose server has died, until ctx ends. Every server that
-// calls [Register] should run it with the same client. The client must be able to read
-// _muster/waiting/.
+// Sweep cleans up after servers that have died: it deletes the keys of the calls that were waiting
+// on them. It runs until ctx ends. Every server that calls [Register] should run Sweep with the
+// same client. The client must be able to read _muster/waiting/.
 //
-// userOf returns the user of a call, and actAs returns a context whose requests run as that user.
-// If both are nil, the client itself needs permission to write the waiters' keys. actAs is also
-// called for the user root, to withdraw the key of a waiting call that has lost its permission.
+// The function userOf returns the user who made a call. The function actAs returns a context whose
+// requests run as a given user. If both are nil, the client itself needs permission to write the
+// waiters' keys. If a waiting call has lost its permission, Sweep deletes its key as root, through
+// actAs.
 func Sweep(
 	ctx context.Context, c *sdk.Client, userOf func(context.Context) string, actAs func(context.Context, string) context.Context,
 ) {

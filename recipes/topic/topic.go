@@ -43,20 +43,20 @@ func WithMaxAge(d time.Duration) Option { return Option{func(t *Topic) { t.maxAg
 //	NAME/receipts/ID     briefly, the number that they were given
 type Topic struct {
 	client *sdk.Client
-	prefix string // NAME/
+	prefix string // the topic's name, followed by a slash
 	leases *expiry.Leases
 
 	maxCount, maxBytes int64
 	maxAge             time.Duration
 
-	turn chan struct{} // held during Publish; guards the fields below
-	tail tail          // as last seen
-	mod  int64         // mod revision of tail
-	raw  []byte        // stored form of tail, or nil if there is no tail
+	turn chan struct{} // a lock that Publish holds; guards the fields below
+	tail tail          // the end of the log, as last seen
+	mod  int64         // mod revision of the key that stores the field tail
+	raw  []byte        // the field tail as it is stored, or nil if it is not in the store
 	seen int64         // the store's revision in the last response
 
 	halvings int       // how many times the transaction size was halved after a rejection
-	crowded  time.Time // when contention was last seen
+	crowded  time.Time // when a conflict with another writer was last seen
 	lease    int64     // lease for inbox entries; 0 if there is none
 	granted  time.Time
 }
@@ -78,23 +78,26 @@ func (t *Topic) describe(err error) error {
 	return fmt.Errorf("topic %s: %w", strings.TrimSuffix(t.prefix, "/"), err)
 }
 
-// A Message is a published value, or a gap if Missed is not 0.
+// A Message is a published value. If Missed is not 0, it is instead a notice that messages were
+// missed.
 type Message struct {
 	// Seq is the sequence number, starting at 1.
 	Seq int64
 	// Revision is the store's revision at which the message was published.
 	Revision int64
 	Value    []byte
-	// Missed is the number of messages, ending with Seq, that were trimmed before they could be
-	// delivered. It is -1 if the number is unknown, as after a restore of the store.
+	// Missed is the number of messages that were trimmed before they could be delivered. Seq is
+	// then the sequence number of the last of them. Missed is -1 if the number is unknown, as after
+	// a restore of the store.
 	Missed int64
 	// History is the history ID that Seq and Revision belong to; see [sdk.Client.History]. A
 	// program that stores Seq and Revision for [FromMessage] should store History too.
 	History string
 }
 
-// Save stores m as the position of the named cursor, for [FromCursor]. It ignores a message from
-// before a restore of the store, because the restored cursor matches the restored messages.
+// Save stores m as the position of the named cursor, for [FromCursor]. If the store has been
+// restored since m was received, Save does nothing. The restore also reset the cursor, so it
+// already matches the restored messages.
 func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
 	if t.isForeign(m.History) {
 		return nil

@@ -29,7 +29,8 @@ func TestChangeWakesOnlyItsWatchersAndCheckOutputWakesNone(t *testing.T) {
 		r.woken(web).is(200, "!critical")
 		r.woken(state).is(200, "!critical")
 		r.blocked(db, absent, list)
-		// the Gloo gateway needs the index of the service list to increase
+		// The index of the service list must increase on this change, because the Gloo gateway
+		// relies on that.
 		r.register("web", `,"Meta":{"a":"b"}`)
 		r.woken(list).is(200, `={"db":[],"web":[]}`)
 		r.do("PUT agent/service/deregister/db").is(200)

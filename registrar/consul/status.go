@@ -38,8 +38,8 @@ func voterAddresses(members []sdk.Member) []string {
 }
 
 // leader serves /v1/status/leader. Clients use it as a ping, often without a token, because Consul
-// requires none. A caller that may not query the cluster gets the agent's own address as long as
-// the cluster has a leader.
+// requires none. If the caller may not query the cluster but the cluster has a leader, the response
+// is the agent's own address.
 func (a *API) leader(r *request) error {
 	address, err := a.leaderAddress(r.Context())
 	if (errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrTooManyRequests)) && a.cfg.Catalog.Staleness() == 0 {

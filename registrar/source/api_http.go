@@ -27,7 +27,8 @@ const (
 	maxDiscard = 1 << 20
 )
 
-// A handler returns the value of the response, or nil for an empty response.
+// A handler serves one request. It returns the value to send as the response body, or nil for an
+// empty response.
 type handler func(q *http.Request, body []byte) (any, error)
 
 // Mount calls mount for each route, with a pattern in the syntax of http.ServeMux.
@@ -49,7 +50,8 @@ func (h handler) serve(w http.ResponseWriter, q *http.Request) {
 	body, err := httpx.ReadBody(http.MaxBytesReader(nil, q.Body, maxBody))
 	switch {
 	case err != nil:
-		// Closing a connection with unread bytes resets it, and the client would miss the error.
+		// Read the rest of the body. Closing a connection that has unread bytes resets it, and the
+		// client would then miss the error response.
 		_, _ = io.CopyN(io.Discard, q.Body, maxDiscard)
 	case !utf8.Valid(body):
 		err = httpx.Errorf(http.StatusBadRequest, "the body is not valid UTF-8: encode the JSON as UTF-8")
@@ -108,8 +110,8 @@ func (a *API) list(q *http.Request, _ []byte) (any, error) {
 	return map[string]any{"services": all}, nil
 }
 
-// permit checks that the caller has the permissions needed to write the instance to the store
-// without the agent.
+// permit checks that the caller could write the instance directly to the store, with the caller's
+// own permissions.
 func (a *API) permit(q *http.Request, ref discovery.Ref) error {
 	if err := a.cfg.MayWrite(q.Context(), ref.InstanceKey()); err != nil {
 		return err
@@ -122,7 +124,8 @@ func (a *API) register(q *http.Request, body []byte) (any, error) {
 		return nil, httpx.Errorf(http.StatusBadRequest, `the body is empty: send the service, such as {"ports": {"http": 8080}}`)
 	}
 	e, err := a.parse(q.PathValue("id"), string(body))
-	// Check permissions first, because ErrDuplicate would reveal that the instance exists.
+	// Report a permission error in preference to ErrDuplicate, which would reveal that the instance
+	// exists.
 	if err == nil || errors.Is(err, registrar.ErrDuplicate) {
 		err = cmp.Or(a.permit(q, e.ref), err)
 	}
@@ -135,8 +138,8 @@ func (a *API) register(q *http.Request, body []byte) (any, error) {
 	return serviceInfo{ID: e.service.ID, Service: e.ref.Svc, Namespace: e.ref.NS, Instance: e.ref.ID, Source: APIName}, err
 }
 
-// claim makes the caller the registrant of e. It fails if another source has a service with the
-// same ID and the caller may not change that service.
+// claim records the caller as the user who registered e. It fails if another source has a service
+// with the same ID and the caller may not change that service.
 func (a *API) claim(q *http.Request, e *entry) error {
 	services := a.cfg.Registrar.Services()
 	isNew := !slices.ContainsFunc(services, func(s registrar.Service) bool { return s.Source == APIName && s.Instance.Ref() == e.ref })
@@ -158,7 +161,8 @@ func (a *API) claim(q *http.Request, e *entry) error {
 	return nil
 }
 
-// notFound returns a 404 error, unless the caller's credentials are rejected.
+// notFound returns a 404 error. If the caller's credentials are rejected, it returns that error
+// instead.
 func (a *API) notFound(q *http.Request, format, id string) error {
 	if err := a.cfg.MayRead(q.Context(), discovery.Prefix); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
 		return err
@@ -168,8 +172,8 @@ func (a *API) notFound(q *http.Request, format, id string) error {
 
 func (a *API) deregister(q *http.Request, _ []byte) (any, error) { return nil, a.replace(q, nil) }
 
-// replace replaces the entry named in the request with e, or deletes it if e is nil. The caller
-// must have permission to change the existing entry.
+// replace substitutes e for the entry that the request names, or deletes that entry if e is nil.
+// The caller must have permission to change the existing entry.
 func (a *API) replace(q *http.Request, e *entry) error {
 	id := q.PathValue("id")
 	a.mu.Lock()
@@ -222,8 +226,8 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 	if len(found) == 0 {
 		return nil, a.notFound(q, "this host has no service %.80q: register it again", id)
 	}
-	// Several sources may use the same ID. If another user's service has this ID too, it must not
-	// be chosen instead of the caller's service.
+	// Several sources may use the same ID. Ignore the services that the caller may not write, so
+	// that another user's service is not chosen instead of the caller's.
 	found = slices.DeleteFunc(found, func(s registrar.Service) bool { //nolint:contextcheck // uses the request's context
 		err = a.cfg.MayWrite(q.Context(), s.Instance.Ref().HealthKey())
 		return err != nil

@@ -148,8 +148,8 @@ func anyItem(list any, match func(any) bool) bool {
 	return false
 }
 
-// in reports whether list contains item. If list is a string, it reports whether item is a
-// substring.
+// The function "in" reports whether list contains item. If list is a string, it reports whether
+// item is a substring.
 func in(list, item any) bool {
 	if s, ok := list.(string); ok {
 		part, ok := item.(string)
@@ -199,7 +199,8 @@ func byKey(pairs []pair) map[string]map[string]pair {
 	return groups
 }
 
-// explode turns sorted pairs into nested maps.
+// explode converts key-value pairs, sorted by key, to nested maps with one level for each path
+// segment of the keys.
 func explode(pairs []pair) (map[string]any, error) {
 	root := map[string]any{}
 	for _, p := range pairs {

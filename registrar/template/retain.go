@@ -19,9 +19,9 @@ import (
 
 func (j *job) retains() bool { return j.OnEmpty != "render" }
 
-// retain records list, the result of a query, under key and returns it. If list is empty, retain
-// instead returns the instances that are in the installed file, except those that were removed on
-// purpose.
+// retain keeps a query from rendering an empty list. Normally it records list, the query's result,
+// under key and returns it. If list is empty, it returns the instances in the installed file
+// instead, except those that were removed on purpose.
 func (p *pass) retain(key string, q query, list []instance) []instance {
 	if !p.w.retains() || !q.wants(consulview.Passing) {
 		return list
@@ -39,7 +39,8 @@ func (p *pass) retain(key string, q query, list []instance) []instance {
 	}
 	gone := func(i instance) bool { return i.DC == "" && find(i) == nil }
 	deregistered := false
-	// a replica does not record why instances were removed
+	// Find out why instances were removed. That is impossible for another data centre, because its
+	// local replica does not record the reason.
 	if slices.ContainsFunc(before, gone) && !q.remote {
 		var err error
 		if deregistered, err = p.lastRemovalWasDeliberate(q, discovery.Ref{NS: name.NS, Svc: name.Name}); err != nil {
@@ -76,7 +77,9 @@ func (p *pass) mayFailOver(q query, name catalog.ServiceName, dc string) bool {
 func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliberate bool, err error) {
 	from := p.w.state.Rev + 1
 	if otherHistory(p.w.state.History, p.snap.History()) {
-		from = 1 // after a restore or new bootstrap, any revision may be newer than the file
+		// The cluster was restored or replaced, so the file's revision means nothing. Search all
+		// revisions.
+		from = 1
 	}
 	err = forEachDeletion(p.ctx, p.w.cfg.Client, service.InstanceKey(), from, p.snap.Rev(), func(e *mvccpb.Event) {
 		_, ref, _ := discovery.ParseKey(string(e.GetKv().GetKey()))
@@ -87,8 +90,8 @@ func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliber
 	return deliberate, err
 }
 
-// leaseEnded reports whether the change was caused by a lease that ended. It reads the origin field
-// that members add to etcd's KeyValue (core/machine.Origin).
+// leaseEnded reports whether the change in kv was caused by the end of a lease. It reads the origin
+// field that members add to etcd's KeyValue (core/machine.Origin).
 func leaseEnded(kv *mvccpb.KeyValue) bool {
 	const originField, kindBits, expired = 15, 0xf, 7
 	for rest := []byte(kv.ProtoReflect().GetUnknown()); ; {

@@ -26,7 +26,8 @@ import (
 type exchange struct {
 	ID, Method, Path, Type, Authorization string
 	Form                                  *string
-	// Background names a request that keeps running during later steps.
+	// Background, if set, keeps this request running during later steps. Its value is the name by
+	// which those steps refer to the request.
 	Background string
 	// Await retries the request for a few seconds until the response matches.
 	Await   bool
@@ -35,13 +36,14 @@ type exchange struct {
 	Headers map[string]string
 	Body    string
 
-	Join    string // collect the response of this background request
-	Compact bool   // compact the history, as etcd did after a thousand more writes
+	Join    string // name of a background request whose response this step collects
+	Compact bool   // compact the history; in etcd, a thousand more writes had this effect
 	Member  string // "leader" or "follower", in a cluster of three
 	Stop    bool   // stop both followers
 
-	// These fields record that etcd used up Skipped indices following the index After. It used them
-	// for auth changes, or for requests that Muster rejects.
+	// These fields record a gap in etcd's indices: the gap starts after the index in After, and its
+	// length is in Skipped. etcd used those indices for auth changes, or for requests that Muster
+	// rejects.
 	After, Skipped int
 }
 
@@ -104,8 +106,10 @@ type replay struct {
 	t           *testing.T
 	background  map[string]*pendingResponse
 	ours, etcds indices
-	written     string // the last write's path and index, to check that watchers saw the write
-	at          int
+	// The fields written and at hold the path and index of the last write. They are used to check
+	// that watchers saw it.
+	written string
+	at      int
 }
 
 func (r *replay) step(x exchange) {
@@ -181,8 +185,8 @@ func (r *replay) compare(a *pendingResponse) {
 	}
 }
 
-// indices converts a server's indices to offsets from its first write, so that those of Muster and
-// etcd can be compared.
+// indices converts a server's indices to offsets from the index of its first write. This makes
+// Muster's and etcd's indices comparable.
 type indices struct {
 	first   int
 	skipped []gap
@@ -219,7 +223,7 @@ func text(r reply) string {
 func normal(status int, headers map[string]string, body string, i *indices) reply {
 	r := reply{Status: status, Headers: map[string]string{}}
 	if status == http.StatusMovedPermanently {
-		status = http.StatusTemporaryRedirect // Go's ServeMux sends this since 1.26
+		status = http.StatusTemporaryRedirect // since Go 1.26, ServeMux sends 307 instead of 301
 	}
 	if status == http.StatusTemporaryRedirect {
 		return reply{Status: status, Headers: map[string]string{"location": headers["location"]}}
@@ -247,7 +251,7 @@ func normal(status int, headers map[string]string, body string, i *indices) repl
 	var before string
 	for line := range strings.Lines(body) {
 		if line == before {
-			continue // etcd reports a deleted directory to a stream twice
+			continue // skip duplicates: etcd's stream reports a deleted directory twice
 		}
 		before = line
 		var v any
@@ -266,14 +270,14 @@ func masked(v any, name string, i *indices) any {
 		for k, e := range v {
 			v[k] = masked(e, k, i)
 		}
-		if name == "followers" { // keyed by member ID
+		if name == "followers" { // drop the map's keys, which are member IDs and vary
 			return slices.Collect(maps.Values(v))
 		}
 	case []any:
 		for k, e := range v {
 			v[k] = masked(e, name, i)
 		}
-		if name == "members" { // ordered by member ID
+		if name == "members" { // sort by content, because the order by member ID varies
 			slices.SortFunc(v, func(a, b any) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 		}
 	case float64:
@@ -286,7 +290,7 @@ func masked(v any, name string, i *indices) any {
 		case "modifiedIndex", "createdIndex", "index":
 			return i.relative(fmt.Sprint(int(v)))
 		case "ttl":
-			return int(v+5) / 10 // round the TTL, because it counts down further on a slow machine
+			return int(v+5) / 10 // round to tens, because a slow machine reports a lower TTL
 		}
 	case string:
 		switch name {
@@ -322,7 +326,8 @@ func index(t *testing.T, a *pendingResponse) int {
 	return n
 }
 
-// await is like do, but retries if the response may take a few seconds to match.
+// await sends a request like the method do. If x.Await is set, it retries until the response has
+// the expected status, for up to 20 s.
 func (m *member) await(t *testing.T, x exchange) *pendingResponse {
 	t.Helper()
 	a := m.do(t, x)

@@ -13,9 +13,9 @@ type pathState struct {
 	ancestors []pathEntry // from the top down, excluding the root
 	path      string
 	target    pathEntry
-	// restricted is set if the caller may not read all of the keys that make up the state. In that
-	// case the value was read with the caller's identity, and the directory structure with the
-	// server's identity. Error responses reveal that structure.
+	// restricted is set if the caller lacks permission to read some of the keys that describe the
+	// path. In that case, the path's value was read as the caller, but the directory structure was
+	// read with the server's permissions. Error responses can reveal that structure.
 	restricted bool
 }
 
@@ -24,8 +24,8 @@ type pathEntry struct {
 	path   string
 	file   *mvccpb.KeyValue // the key at the path; read without its value for ancestors
 	marker *mvccpb.KeyValue // the directory's marker key; not read for ancestors
-	// oldest is the oldest key in the directory, without its value. For ancestors it may be any key
-	// in the directory.
+	// oldest is the oldest key in the directory, read without its value. If the entry describes an
+	// ancestor of the requested path, this may be any key in the directory.
 	oldest *mvccpb.KeyValue
 	keys   int64 // number of keys in the directory, including the marker
 }

@@ -22,19 +22,21 @@ const maxWaiting = 32 << 20
 // guardedStream wraps it.
 type limitedStream struct {
 	grpc.ServerStream
-	limits        *limits
-	sender        *grpcbudget.Sender
-	tab           *budget.Tab
-	ctx           context.Context // carries this stream; see senderOf
-	admitted      context.Context // the guard's context, which carries the caller
-	singleRequest bool            // the client sends a single request
-	observes      bool            // the call is Election.Observe
-	leave         func()          // releases the slot acquired by electionTurn
+	limits *limits
+	sender *grpcbudget.Sender
+	tab    *budget.Tab
+	ctx    context.Context // holds this stream as a value, so that senderOf can find it
+	// The context from the authentication guard; identifies the caller.
+	admitted      context.Context
+	singleRequest bool   // the client sends a single request
+	observes      bool   // the call is Election.Observe
+	leave         func() // releases the slot acquired by electionTurn
 }
 
 type limitedKey struct{}
 
-// stream is an interceptor that wraps ss in a limitedStream and then calls the guard.
+// stream is an interceptor that wraps ss in a limitedStream and then passes it to the
+// authentication guard.
 func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx := ss.Context()
 	if l.exempt(ctx) {
@@ -65,7 +67,8 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	return l.guard.stream(srv, s, info, handler)
 }
 
-// admitted is an interceptor that runs after the guard and records the guard's context.
+// admitted is an interceptor that runs after the authentication guard has accepted a stream. It
+// saves the resulting context, which identifies the caller, in the limitedStream.
 func (*limits) admitted(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	if s, ok := ss.Context().Value(limitedKey{}).(*limitedStream); ok {
 		s.admitted = ss.Context()
@@ -73,7 +76,8 @@ func (*limits) admitted(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo,
 	return handler(srv, ss)
 }
 
-// senderOf returns the sender of a stream, or nil if the stream is exempt.
+// senderOf returns the sender of a stream, or nil if the memory budget does not apply to the
+// stream.
 func senderOf(ctx context.Context) *grpcbudget.Sender {
 	if s, ok := ctx.Value(limitedKey{}).(*limitedStream); ok {
 		return s.sender
@@ -106,7 +110,7 @@ func (s *limitedStream) endTurn() {
 	}
 }
 
-// SendMsg waits until the client has read most of the earlier messages.
+// SendMsg sends m, after waiting until the client has read most of the earlier messages.
 func (s *limitedStream) SendMsg(m any) error {
 	if err := s.sender.Wait(s.admitted); err != nil {
 		return err
@@ -156,9 +160,11 @@ const pauseTime = 100 * time.Millisecond
 // implements watch.Memory for the stream.
 type watchPacer struct {
 	stream *watch.Stream
-	sender *grpcbudget.Sender // nil if the stream is exempt
+	sender *grpcbudget.Sender // nil if the memory budget does not apply to the stream
 
-	inProcess, copying bool // see reserveCopies
+	// inProcess is set if the client is a handler in this process. copying is set while memory is
+	// reserved for that handler's copy of the events; see reserveCopies.
+	inProcess, copying bool
 }
 
 func newWatchPacer(ctx context.Context, st *watch.Stream) *watchPacer {
@@ -193,8 +199,8 @@ func (p *watchPacer) Reserve(ctx context.Context, n int) error {
 
 func (p *watchPacer) Release() { p.sender.Release() }
 
-// wait calls the function try until it succeeds. If that takes longer than pauseTime, it pauses the
-// stream for the rest of the wait.
+// wait calls the given function until it succeeds. If that takes longer than pauseTime, the stream
+// is paused for the rest of the wait.
 func (p *watchPacer) wait(ctx context.Context, try func(context.Context) error) error {
 	brief, cancel := context.WithTimeout(ctx, pauseTime)
 	defer cancel()

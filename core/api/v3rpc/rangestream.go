@@ -18,11 +18,12 @@ import (
 // streamedPart is the approximate size of the records in one message of a streamed range.
 const streamedPart = 256 << 10
 
-// compactedTime is how long a streamed range may continue after its revision has been compacted.
+// compactedTime is how long the server keeps streaming a range after the revision being read has
+// been compacted.
 const compactedTime = time.Minute
 
-// Errors for range requests that cannot be streamed, here or in etcd. The code is Unimplemented,
-// because only that code makes clients fall back to Range.
+// These errors reject range requests that neither Muster nor etcd can stream. Their code is
+// Unimplemented, because only that code makes clients fall back to Range.
 var (
 	errStreamSorted   = status.Error(codes.Unimplemented, "RangeStream does not support custom sort orders")
 	errStreamFiltered = status.Error(codes.Unimplemented, "RangeStream does not support revision filters")
@@ -47,8 +48,8 @@ func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	case r.minMod != 0 || r.maxMod != 0 || r.minCreate != 0 || r.maxCreate != 0:
 		return errStreamFiltered
 	case o.SortBy != mvcc.SortKey:
-		// etcd would sort each part separately, and start the next part after the last sorted key.
-		// That would skip keys.
+		// Reject sorting by anything but the key. etcd sorts each part separately and starts the
+		// next part after the last key in that order, which skips keys.
 		return errStreamSorted
 	}
 	state, err := k.viewForRange(s.Context(), r)
@@ -65,7 +66,8 @@ func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	return out.send(last, pbwire.AppendInt(rest, 4, total))
 }
 
-// streamRecords sends all but the last part, and counts the keys of the whole range.
+// streamRecords sends the records of a range, except for the last part, which stays in the argument
+// out. It returns the number of keys in the whole range.
 func (k *kvServer) streamRecords(ctx context.Context, view *mvcc.View, r *rangeRequest, out *rangeParts) (total int64, err error) {
 	o := r.options()
 	if r.countOnly || o.Limit > 0 {
@@ -97,10 +99,10 @@ type rangeParts struct {
 	stream   grpc.ServerStream
 	node     Node
 	rev      int64     // the view's revision
-	expiry   time.Time // zero until rev is compacted
+	expiry   time.Time // when the stream must fail; set once its revision is compacted
 	reserved bool
 	keysOnly bool
-	records  []mvcc.Record // the current part; aliases stored bytes
+	records  []mvcc.Record // the next part to send; shares memory with the store
 	size     int           // encoded size of records
 	sent     int64
 }
@@ -125,8 +127,8 @@ func (p *rangeParts) add(r mvcc.Record) error {
 		return nil
 	}
 	p.reserved = true
-	// Reserve memory for three parts: the one in the transport, the next one, and the next one's
-	// list of records.
+	// Reserve three times the size of a part. That covers the part being sent, the next part, and
+	// the list of records from which the next part is built.
 	return reserveForStream(p.stream.Context(), 3*streamedPart)
 }
 

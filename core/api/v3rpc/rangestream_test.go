@@ -110,7 +110,7 @@ func TestStreamedRangeRejectsSameRequestsAsEtcd(t *testing.T) {
 // streamed.
 func TestAReaderThatStopsHoldsLittleMemory(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
-	// The clients share this process, so bound the data that they buffer.
+	// The clients run in this process and count towards its memory, so limit how much they buffer.
 	conn, _ := serve(t, n, nil, grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(4<<20))
 	const total, readers = 4 << 20, 10
 	for kind, size := range map[string]int{"large": 4 << 10, "small": 500} {
@@ -144,7 +144,7 @@ func TestAReaderThatStopsHoldsLittleMemory(t *testing.T) {
 			}
 			streams = append(streams, s)
 		}
-		// The server has stopped sending once memory use stops growing.
+		// Wait until memory use stops growing, which means that the server has stopped sending.
 		last, now := 0, held()
 		for last < now-total/20 {
 			last, now = now, held()

@@ -20,17 +20,17 @@ import (
 const maxStreamRenewals = 256
 
 const (
-	// fewRenewals is how many renewals may run concurrently on a member before per-account limits
+	// fewRenewals is the number of concurrent renewals on a member above which per-account limits
 	// apply.
 	fewRenewals = 512
-	// maxAccountRenewals is how many more concurrent renewals each account may start beyond
-	// fewRenewals.
+	// maxAccountRenewals limits each account's concurrent renewals. It counts only renewals that
+	// start while the member is already running more than fewRenewals.
 	maxAccountRenewals = 1024
 )
 
-// beginQuery waits until the caller may query the leader about a lease, so that a flood of queries
-// from one account cannot delay the renewals of others. On success, the caller must pass the
-// returned function to endQuery.
+// beginQuery waits until the caller may query the leader about a lease. This keeps a flood of
+// queries from one account from delaying the renewals of other accounts. On success, the caller
+// must pass the returned function to endQuery.
 func (l *leaseServer) beginQuery(ctx context.Context) (leave func(), err error) {
 	if l.queries.Add(1) <= fewRenewals || l.limits.exempt(ctx) {
 		return nil, nil
@@ -47,8 +47,8 @@ func (l *leaseServer) endQuery(leave func()) {
 	}
 }
 
-// manyKeyBytes is the total size of a lease's keys above which the permission check needs a
-// concurrency slot.
+// manyKeyBytes is the total size of a lease's keys above which checking their permissions counts as
+// expensive. Each account may run only one such check at a time; see mayRenew.
 const manyKeyBytes = 4 << 10
 
 // mayRenew checks that the caller may write every key of a lease. For each account, only one lease
@@ -82,9 +82,9 @@ func (l *leaseServer) renew(ctx context.Context, id int64) (ttl int64, err error
 const slowRenewal = 500 * time.Microsecond
 
 // renewals serves one keep-alive stream. A client renews all its leases on one stream, and each
-// renewal takes a round trip between members. If a round trip takes milliseconds, leases would
-// expire during a thousand sequential renewals. Slow renewals therefore run concurrently. Responses
-// are sent in request order, as in etcd.
+// renewal takes a round trip between members. If round trips take milliseconds, renewing a thousand
+// leases one by one would let some of them expire. Slow renewals therefore run concurrently.
+// Responses are sent in request order, as in etcd.
 type renewals struct {
 	*leaseServer
 	stream    grpc.ServerStream
@@ -93,13 +93,16 @@ type renewals struct {
 	inFlight  chan struct{} // semaphore for concurrent renewals
 	ended     chan error
 
-	mu      sync.Mutex               // guards the fields below
-	turn    uint64                   // sequence number of the next response
-	waiting map[uint64]chan struct{} // by sequence number; closed when that response is next
+	mu   sync.Mutex // guards the fields below
+	turn uint64     // sequence number of the next response
+	// waiting holds a channel for each response that waits to be sent, by sequence number. The
+	// channel is closed when that response is the next to send.
+	waiting map[uint64]chan struct{}
 }
 
-// keepAlive serves the stream until either side ends it. Many streams carry only one message, so it
-// avoids a receiving goroutine if the transport can interrupt RecvMsg.
+// keepAlive serves the stream until either side ends it. If the transport can interrupt RecvMsg,
+// keepAlive receives in the calling goroutine. That saves starting a goroutine for the many streams
+// that carry only one message.
 func (l *leaseServer) keepAlive(ss grpc.ServerStream) error {
 	ctx := ss.Context()
 	r := &renewals{leaseServer: l, stream: ss, transport: statusWriterOf(ctx), ended: make(chan error, 1)}

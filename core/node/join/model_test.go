@@ -22,9 +22,9 @@ func emptyDisk(t *testing.T) vfs.FS {
 	return disk
 }
 
-// playClaims lets two hosts claim one ID while arbitrary members are down. In the model, each voter
-// remembers the first host that reached it. A host gets the ID if it reaches a majority of the
-// voters and none of them remembers the other host.
+// playClaims lets two hosts claim the same member ID while arbitrary members are down. In the
+// model, each voter remembers the first host that contacted it. A host gets the ID if it contacts a
+// majority of the voters and none of them remembers the other host.
 func playClaims(t *testing.T, h *modeltest.History) error {
 	const added = 77
 	first, _ := h.Next()
@@ -45,8 +45,8 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 				continue
 			}
 			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Claims: true, Index: 9})
-			// If this is false, the member goes down after it returns its Info and before the claim
-			// reaches it.
+			// A false value simulates a member that goes down after it has returned its Info, but
+			// before the claim reaches it.
 			reached[m.Name] = (s[2]|s[3])>>i&1 != 0
 			if reached[m.Name] && !m.IsLearner && !taken {
 				if taken = remembers[m.Name] != nil && remembers[m.Name] != host; !taken {
@@ -70,7 +70,9 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 			}
 			return claims[at].Handle(request, members, func(uint64) bool { return false }), nil
 		}}
-		lagging := infos[0] // one member responds at two URLs, first with an older list
+		// Simulate one member that responds at two URLs. Its first response has an older member
+		// list.
+		lagging := infos[0]
 		lagging.Index, lagging.Members = 5, members[:2]
 		err := claim(t.Context(), cfg, append([]Info{lagging}, infos...), added)
 		h.Logf("host %d reaches %v: %v", s[0]%2, reached, err)

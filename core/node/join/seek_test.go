@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// An unnamed member may have run and lost its disk before publishing its name. A second host with
-// its ID would lack the entries that the first acknowledged.
+// A member without a name in the member list may already have run, and lost its disk before it
+// published its name. Another host must not take over its ID, because that host would lack the log
+// entries that the member acknowledged.
 func TestSelfJoinerUsesOnlyItsOwnID(t *testing.T) {
 	urls := []string{"http://b:1"}
 	cfg := &Config{Name: "b", InitialCluster: map[string][]string{"b": urls}, JoinPeers: []string{"http://a:1"}, Visitor: "second life"}
@@ -27,8 +28,8 @@ func TestSelfJoinerUsesOnlyItsOwnID(t *testing.T) {
 	}
 }
 
-// Each joiner that waits for a learner slot retries four times a second, so retries must not cause
-// proposals.
+// A joining member retries four times a second while it waits for a learner slot. These retries
+// must not cause raft proposals.
 func TestWaitingForLearnerSlotProposesNothing(t *testing.T) {
 	learner := membership.Member{ID: 2, PeerURLs: []string{"http://b:1"}, IsLearner: true}
 	m, err := machine.New(machine.Config{}, membership.Member{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, learner)

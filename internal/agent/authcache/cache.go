@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// fallbackTimeout limits a request to the cluster if a cached allow-or-deny decision (a
-	// verdict) can be used instead.
+	// fallbackTimeout is the timeout of a request to the cluster when a cached verdict could be
+	// used instead. A verdict is a decision to allow or deny access.
 	fallbackTimeout  = time.Second
-	requestTimeout   = 5 * time.Second  // for other requests to the cluster
+	requestTimeout   = 5 * time.Second  // limits a request that has no cached verdict
 	maxEpochAge      = time.Second      // age at which Check rereads the epoch from the cluster
 	maxIdleEpochAge  = 5 * time.Second  // age at which Run rereads the epoch from the cluster
 	maxTokenAge      = 5 * time.Second  // age at which a token is rechecked for expiry
@@ -42,19 +42,20 @@ type Question struct {
 	Write bool
 }
 
-// A Caller has a Token, or a Name and a Password, or neither. It must not change after its first
-// use.
+// A Caller holds the credentials of a client: a Token, or a Name and a Password, or nothing for an
+// anonymous client. It must not be modified after its first use.
 type Caller struct {
 	Name, Password, Token string
-	// Configured means that the password comes from the agent's configuration. Only the name is
-	// then saved.
+	// Configured is set if the password comes from the agent's configuration. In that case, the
+	// cache saves only the user name to its file.
 	Configured bool
-	// Registrant means that the caller is a health check that the named user registered. The agent
-	// checks that user's permissions without having the user's credentials.
+	// Registrant is set if the caller is not a client but a health check, which the user in Name
+	// registered. The agent then checks that user's permissions without having the user's
+	// credentials.
 	Registrant bool
 	// Ask checks a permission at the cluster with the caller's credentials.
 	Ask func(context.Context, Question) error
-	// Whose, if set, looks up the user of Token at the cluster. It returns "" on failure.
+	// Whose, if set, asks the cluster which user the Token belongs to. It returns "" on failure.
 	Whose func(context.Context) string
 
 	id string // guarded by Cache.mu
@@ -72,8 +73,8 @@ type Config struct {
 	// History, if set, returns the history ID of the agent's cluster, which changes when the
 	// cluster is restored or replaced. Decisions cached under another history ID are never used.
 	History func() historyid.ID
-	// Default, if set, is the default user. The cache checks the permission in Usual for this user
-	// in advance, before the user's first request.
+	// Default, if set, is the default user. Before this user's first request, the cache checks
+	// whether the user has the permission that the field Usual names.
 	Default *Caller
 	Usual   Question
 	Logger  *slog.Logger
@@ -92,12 +93,12 @@ type Cache struct {
 
 	mu      sync.Mutex
 	epoch   *Epoch                            // nil until known; replaced when it changes
-	callers *fairshare.Table[string, *record] // by ID
-	// closed when the next attempt to read the epoch from the cluster has finished
+	callers *fairshare.Table[string, *record] // by caller ID
+	// round is closed when the next attempt to read the epoch from the cluster has finished.
 	round       chan struct{}
 	confirmedAt time.Time // when the last confirmation of the epoch began
-	version     position  // version of the cached registry at that time
-	// how the cluster responded to the last attempt to read the epoch
+	version     position  // version of the cached registry at confirmedAt
+	// cluster records how the cluster responded to the last attempt to read the epoch.
 	cluster reachability
 	status  Status
 }
@@ -141,7 +142,7 @@ type Status struct {
 	// Usable reports whether the cache has an epoch with the current history ID. Without one, every
 	// Check fails.
 	Usable bool
-	// UsersOn reports whether authentication is enabled in that epoch.
+	// UsersOn reports whether authentication is enabled, according to the cached epoch.
 	UsersOn bool
 	// ConfirmErr is the error of the last attempt to read the epoch from the cluster, or nil.
 	ConfirmErr error
@@ -166,8 +167,9 @@ func (c *Cache) Status() Status {
 // RecheckDefault verifies the credentials of Config.Default again, in the background.
 func (c *Cache) RecheckDefault() { wake(c.invalidated) }
 
-// Check returns nil if the caller has the permission. Call it after reading the response's data
-// from the cached registry, so that the confirmed epoch is at least as new as the data.
+// Check returns nil if the caller has the permission that q names. Read the response's data from
+// the cached registry first, and call Check afterwards. That order ensures that the permissions
+// checked are at least as new as the data.
 func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
 	epoch, cluster := c.currentEpoch(ctx)
 	switch {
@@ -317,9 +319,9 @@ func (c *Cache) addLocked(id string, r *record) {
 	c.callers.Add(shareOf(id, r), id, r)
 }
 
-// shareOf returns the name of the group of records, called a share, to which a record belongs.
-// Table capacity and refreshes are divided equally among shares. Each user has one share for tokens
-// and another for passwords.
+// shareOf returns the name of the share to which a record belongs. A share is a group of records.
+// The table's capacity and the refreshes are divided equally among shares. Each user has one share
+// for tokens and another for passwords.
 func shareOf(id string, r *record) string { return kindOf(id) + r.user }
 
 // evictIfFull deletes the entry that sorts first if m has reached limit.

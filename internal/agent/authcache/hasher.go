@@ -11,8 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/fairshare"
 )
 
-// hashRounds is the number of PBKDF2 iterations. It slows down password guessing, both against the
-// saved file and against an agent during an outage.
+// hashRounds is the number of PBKDF2 iterations. A high number slows down an attacker who guesses
+// passwords, whether by testing them against the saved file or by sending them to an agent during
+// an outage.
 const hashRounds = 600_000
 
 // A Hasher runs slow password hashes one at a time, which bounds the CPU time and the rate of
@@ -49,7 +50,8 @@ func (v Verifier) Matches(password string) bool {
 }
 
 // passwordKey derives the key under which a Cache stores the verdicts for a name and password.
-// Unlike a Verifier it is deterministic, so one hash finds the caller among all stored ones.
+// Unlike a Verifier, the result is deterministic. A caller can therefore be looked up with a single
+// hash, instead of one for each stored caller.
 func passwordKey(name, password string, salt []byte) ([]byte, error) {
 	return pbkdf2.Key(sha256.New, fmt.Sprintf("%q%q", name, password), salt, hashRounds, sha256.Size)
 }

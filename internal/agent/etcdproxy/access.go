@@ -34,8 +34,8 @@ var errUnconfirmed = status.Error(codes.Unavailable,
 	"muster: the cluster is unreachable, and the agent has no confirmed permissions for this user")
 
 // accessCache decides which callers may read the cached prefixes. It fetches each user's
-// permissions with that user's own token, and trusts them only until the cluster's users or roles
-// change, which starts a new epoch.
+// permissions with that user's own token. The permissions are trusted for one epoch, that is, until
+// the cluster's users or roles change.
 type accessCache struct {
 	auth    pb.AuthClient
 	binding *binding.Binding
@@ -47,18 +47,21 @@ type accessCache struct {
 
 	state atomic.Pointer[accessState]
 	down  atomic.Bool // whether the last request to the cluster failed to reach it
-	// time of the last call that may have changed users or roles, in Unix nanoseconds
+	// lastAuthCall is the time of the last call that may have changed users or roles, in Unix
+	// nanoseconds.
 	lastAuthCall atomic.Int64
 	writing      sync.Mutex // held while the state is replaced and saved
 }
 
-// accessState is immutable once published.
+// accessState holds the cached accounts and the auth epoch in which they were read. It must not be
+// modified after it has been published.
 type accessState struct {
 	version authcache.Epoch
 	// header is the header of the response that reported the epoch. It is nil until an epoch is
 	// known.
-	header      *pb.ResponseHeader
-	confirmedAt time.Time          // zero if the state was loaded from the file
+	header *pb.ResponseHeader
+	// When the cluster confirmed the epoch; zero if loaded from the file.
+	confirmedAt time.Time
 	accounts    map[string]account // by user
 }
 
@@ -71,7 +74,8 @@ func openAccess(p *Proxy, spans []interval.Range) *accessCache {
 	return a
 }
 
-// update applies change to a copy of the state, then publishes and saves that copy.
+// update calls the given function to modify a copy of the state. It then publishes and saves that
+// copy.
 func (a *accessCache) update(change func(*accessState)) *accessState {
 	a.writing.Lock()
 	defer a.writing.Unlock()
@@ -104,8 +108,8 @@ func (a *accessCache) refresh(ctx context.Context) (*accessState, error) {
 			return
 		}
 		if s.version.History.Conflicts(epoch.History) {
-			// Forget the accounts, because a token may still be valid after a restore although the
-			// password that it was issued for is not.
+			// The cluster was restored or replaced, so forget the cached accounts. A token may
+			// remain valid across a restore even if the password used to obtain it does not.
 			clear(s.accounts)
 		}
 		s.version, s.header, s.confirmedAt = epoch, header, start
@@ -124,8 +128,9 @@ func (a *accessCache) isRecent(unixNano int64) bool {
 	return unixNano > a.lastAuthCall.Load() && time.Since(time.Unix(0, unixNano)).Abs() < confirmationTTL
 }
 
-// confirm refetches the caller's cached permissions from the cluster, unless they were confirmed
-// recently and at store revision rev or later. It reports whether the permissions are now current.
+// confirm reports whether the caller's cached permissions are current, refetching them from the
+// cluster if necessary. No refetch is needed if they were confirmed recently, at store revision rev
+// or later.
 func (a *accessCache) confirm(ctx context.Context, c caller, rev int64) bool {
 	s := a.state.Load()
 	if !a.isUsable(s) || s.header.GetRevision() < rev || !a.isRecent(s.confirmedAt.UnixNano()) {
@@ -175,10 +180,12 @@ func (a *accessCache) authorize(c caller, r *pb.RangeRequest) error {
 	return nil
 }
 
-// fetchAccount verifies a token at the cluster and stores the user's account with its current
+// fetchAccount verifies a token at the cluster, and stores the user's account with its current
 // permissions. Changing a password invalidates the user's tokens, so a valid token also confirms
-// the password. The account records the epoch that was current before fetchAccount contacted the
-// cluster, so that a concurrent change of users or roles invalidates the account.
+// the password.
+//
+// The account is labelled with the epoch from before the request. A concurrent change of users or
+// roles therefore invalidates it.
 func (a *accessCache) fetchAccount(ctx context.Context, user, token string, known account) bool {
 	ctx, cancel := context.WithTimeout(caller{token: token}.outgoing(ctx), clusterTimeout)
 	defer cancel()

@@ -27,7 +27,7 @@ const (
 
 // renewalHub holds the shared keep-alive stream of each identity.
 type renewalHub struct {
-	open atomic.Int64 // number of open upstreams
+	open atomic.Int64 // number of open keep-alive streams to members
 
 	mu     sync.Mutex // guards groups and their fields
 	groups map[groupKey]*renewalGroup
@@ -36,12 +36,14 @@ type renewalHub struct {
 // groupKey identifies a group of clients that may share one keep-alive stream to a member.
 type groupKey struct {
 	identity identity
-	history  context.Context // see Proxy.history
+	history  context.Context // identifies the cluster; differs after a restore or replacement
 }
 
 type renewalGroup struct {
-	clients  int
-	upstream *upstream // if nil or ended, the next upstream that a client opens replaces it
+	clients int
+	// upstream is the group's shared stream to a member. If it is nil or has ended, the next stream
+	// that a client opens replaces it.
+	upstream *upstream
 }
 
 // upstream is a keep-alive stream to a member. The member replies in order, and ends the stream at
@@ -100,7 +102,7 @@ func (l *upstream) receive(up grpc.ClientStream, sent <-chan *renewal) error {
 		case r := <-sent:
 			r.reply <- reply
 		default:
-			return errNoResponse // an unexpected reply means that the order cannot be trusted
+			return errNoResponse // a reply without a request: later replies could be mismatched
 		}
 	}
 }
@@ -115,7 +117,8 @@ func (l *upstream) submit(ctx context.Context, lease int64) *renewal {
 	return r
 }
 
-// await returns the member's reply. It ends the upstream if the reply takes longer than timeout.
+// await returns the member's reply. If the reply takes longer than timeout, it closes the stream to
+// the member.
 func (r *renewal) await(ctx context.Context, timeout time.Duration) (raw, error) {
 	select {
 	case reply := <-r.reply:
@@ -123,7 +126,7 @@ func (r *renewal) await(ctx context.Context, timeout time.Duration) (raw, error)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	case <-time.After(timeout):
-		// this error makes the next stream prefer another member
+		// Ending the stream with this error makes the next stream prefer another member.
 		r.upstream.end(context.DeadlineExceeded)
 		return nil, errNoResponse
 	case <-r.upstream.ctx.Done():
@@ -140,7 +143,7 @@ type renewer struct {
 	caller caller
 	group  *renewalGroup
 	// accepted is set once a member has accepted this client's own token. Only then may the client
-	// use the group's upstream.
+	// use the group's shared stream to a member.
 	accepted bool
 }
 
@@ -173,8 +176,8 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 }
 
 // receive reads a client's requests in a new goroutine, until ctx ends. It converts each request
-// with the function keep, and sends the result on the returned channel. It closes the channel when
-// the client closes its side of the stream, and calls fail on any other error.
+// with the callback keep, and sends the result on the returned channel. When the client closes its
+// side of the stream, the channel is closed. Any other error is passed to the callback fail.
 func receive[Request, T any](ctx context.Context, s grpc.ServerStream, ahead int, keep func(*Request) T, fail func(error)) <-chan T {
 	requests := make(chan T, ahead)
 	go func() {
@@ -197,9 +200,9 @@ func receive[Request, T any](ctx context.Context, s grpc.ServerStream, ahead int
 	return requests
 }
 
-// renew renews the leases and sends the replies in order. A failure of the shared upstream may have
-// been caused by another client, so renew does not report it. Instead, renew retries on a new
-// upstream.
+// renew renews the leases and sends the replies in order. If the shared stream to the member fails,
+// another client may have caused the failure. So renew does not report it, and retries on a new
+// stream instead.
 func (r *renewer) renew(ctx context.Context, s grpc.ServerStream, leases []int64) error {
 	for len(leases) > 0 {
 		replies := r.renewShared(ctx, leases)
@@ -220,8 +223,8 @@ func (r *renewer) renew(ctx context.Context, s grpc.ServerStream, leases []int64
 	return nil
 }
 
-// renewShared renews the leases on the shared upstream, and returns the replies up to the first
-// failure.
+// renewShared renews the leases on the group's shared stream to a member. It returns the replies
+// that precede the first failure.
 func (r *renewer) renewShared(ctx context.Context, leases []int64) (replies []raw) {
 	r.renewals.mu.Lock()
 	l := r.group.upstream
@@ -243,8 +246,8 @@ func (r *renewer) renewShared(ctx context.Context, leases []int64) (replies []ra
 	return replies
 }
 
-// renewAlone renews a lease on a new upstream with the client's own token. It then lets the other
-// clients in the group share that upstream.
+// renewAlone renews a lease on a new stream to a member, using the client's own token. It then lets
+// the other clients in the group share that stream.
 func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err error) {
 	account := r.caller.call.account() //nolint:contextcheck // the stream's context names the client
 	if r.opening.Enter(ctx, account) != nil {
@@ -267,9 +270,9 @@ func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err e
 	return reply, err
 }
 
-// batchLimit returns how many more renewals a client may add to a batch after the batch's first
-// one. Without this limit, a group with many clients would queue far more renewals than its
-// upstream can hold.
+// batchLimit returns how many renewals a client may add to a batch in addition to the first one.
+// Without this limit, a group with many clients would queue far more renewals than its stream to
+// the member can hold.
 func (h *renewalHub) batchLimit(g *renewalGroup) int {
 	const atLeast = 7
 	h.mu.Lock()

@@ -32,7 +32,7 @@ type recorder struct {
 type recorded struct {
 	request           *pb.WatchCreateRequest
 	before            int64 // the store's revision before the request
-	start, through    int64 // the range of revisions that the proxy claims to have sent
+	start, through    int64 // the proxy claims to have sent all events between these revisions
 	created, canceled bool
 	events            []*mvccpb.Event
 }

@@ -29,7 +29,7 @@ import (
 // ageHeader is the response metadata key for the age of a stale response, in seconds.
 const ageHeader = "muster-age"
 
-// local serves reads from the cached prefixes.
+// The type local serves reads from the proxy's cached prefixes.
 type local struct {
 	copies []*prefixCopy
 	access *accessCache
@@ -98,7 +98,7 @@ func (l *local) poll(ctx context.Context, changed <-chan struct{}) {
 		minRevision := l.minRevision.Load()
 		if s, err := l.access.refresh(ctx); err == nil {
 			if rev := s.header.GetRevision(); rev < minRevision {
-				// the cluster was restored to an earlier state
+				// The revision went backwards, so the cluster was restored to an earlier state.
 				l.minRevision.CompareAndSwap(minRevision, rev)
 			}
 			l.access.reconfirm(ctx)
@@ -139,7 +139,8 @@ func (l *local) observe(c caller, method string, reply raw, err error) {
 func (l *local) age(c *prefixCopy) time.Duration {
 	age := c.feed.Staleness()
 	if s := l.access.state.Load(); age == 0 && l.access.down.Load() && !s.confirmedAt.IsZero() {
-		return time.Since(s.confirmedAt) // the feed has not noticed the outage yet
+		// The cluster is down, but the cache's feed has not noticed yet.
+		return time.Since(s.confirmedAt)
 	}
 	return age
 }
@@ -178,8 +179,8 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 	if c.needsLeader {
 		return p.forward(ctx, c, pb.KV_Range_FullMethodName, r)
 	}
-	// Try a member first, unless the cluster is known to be down and the cache can serve the read.
-	// Even a member without a quorum serves serializable reads.
+	// Try a member first, because even a member without a quorum serves serializable reads. Skip
+	// this only if the cluster is known to be down and the cache can serve the read.
 	if down, canServe := l.access.down.Load(), p.checkStaleRead(c, replica, r) == nil; !down || !canServe {
 		callCtx, cancel := withFallbackTimeout(ctx, down || canServe)
 		defer cancel()

@@ -135,8 +135,8 @@ func (r *rig) cutLink() {
 	r.dropLink()
 }
 
-// enableUsers enables authentication. It grants app/ to alice and bob, and app/eve/ to eve, each
-// through a role of the same name. A user's password is the name followed by "'s".
+// enableUsers enables authentication. It grants app/ to alice and bob, and app/eve/ to eve. Each
+// user has a role with the user's name. Passwords follow the pattern "alice's" for alice.
 func (r *rig) enableUsers() {
 	for name, prefix := range map[string]string{"root": "", "alice": "app/", "bob": "app/", "eve": "app/eve/"} {
 		must(r.direct.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: name + "'s"}))

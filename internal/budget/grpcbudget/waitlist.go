@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// Waitlist bounds how many streams may wait for memory. Each waiting stream buffers up to a
-// flow-control window of its message, and that memory is not charged. A Waitlist is safe for
-// concurrent use. A nil Waitlist imposes no bound.
+// Waitlist limits how many streams may wait for memory. A limit is needed because each waiting
+// stream buffers up to one flow-control window of data, which the memory budget does not count. A
+// Waitlist is safe for concurrent use. A nil Waitlist imposes no limit.
 type Waitlist struct {
 	capacity int
 

@@ -89,7 +89,8 @@ func TestFlagAndVariablePrecedence(t *testing.T) {
 	}
 }
 
-// Failing is safer than writing to the wrong cluster.
+// If environment variables name two different clusters, the command must fail. That is safer than
+// writing to the wrong cluster.
 func TestVariablesThatNameTwoClustersAreRefused(t *testing.T) {
 	addr := echo(t)
 	_, port, _ := strings.Cut(addr, ":")

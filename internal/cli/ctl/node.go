@@ -45,8 +45,8 @@ func nodeListCommand(g *globals) *cobra.Command {
 	}
 }
 
-// nodeChange completes cmd as a command that changes a node by calling the given callback. With
-// --wait, the command then waits until the change has reached the watchers of the node's services.
+// nodeChange sets up cmd to change a node by calling the given callback. With --wait, the command
+// then waits until the change has reached the watchers of the node's services.
 func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, string) (change, error)) *cobra.Command {
 	var wait waitFlag
 	name := cmd.Name()
@@ -65,8 +65,8 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		if err != nil {
 			return err
 		}
-		// List the instances at the revision before the change, because a drain deregisters them if
-		// the store is full.
+		// List the instances as they were just before the change. They may be gone by now, because
+		// draining deregisters instances if the store is full.
 		registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client})
 		records, _, err := registry.ListAt(changeCtx, "", "", max(0, c.rev-1))
 		if errors.Is(err, sdk.ErrCompacted) {

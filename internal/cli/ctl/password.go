@@ -26,8 +26,8 @@ func askPassword(v *invocation) (string, error) {
 	return password, nil
 }
 
-// AskSecret writes prompt to out and reads one line. The reader in must be a buffered reader of
-// stdin. If stdin is a terminal, the input is not echoed.
+// AskSecret writes prompt to out and reads one line. The second argument must be a buffered reader
+// of stdin. If stdin is a terminal, the input is not echoed.
 func AskSecret(stdin io.Reader, in *bufio.Reader, out io.Writer, prompt string) (string, error) {
 	if f, ok := stdin.(*os.File); ok && isTerminal(f) {
 		state, err := term.MakeRaw(int(f.Fd()))

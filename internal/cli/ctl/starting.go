@@ -14,7 +14,7 @@ import (
 // meantime, the member's /readyz endpoint reports what it is waiting for.
 
 // startingPrefix precedes the startup status in the response of /readyz. It must match the text in
-// core/api/ops.
+// core/ops.
 const startingPrefix = "this member is starting: "
 
 // startupStatus returns what the member at endpoint is waiting for, or "" if it is not starting or

@@ -50,7 +50,9 @@ func copiedState(ctx context.Context, from, parent string) (_ *machine.View, err
 // copyFiles copies the regular files of a directory, except the lock and temporary files. A file
 // that disappears during the copy is no longer needed and is skipped.
 func copyFiles(from, to string) error {
-	files, err := os.ReadDir(from) // the log directory may be a symbolic link to --wal-dir
+	// ReadDir follows symbolic links. That matters because the log directory may be a link to
+	// --wal-dir.
+	files, err := os.ReadDir(from)
 	if err != nil {
 		return err
 	}

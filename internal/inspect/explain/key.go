@@ -11,9 +11,9 @@ import (
 // Key returns the timeline of one key.
 func Key(src Source, key string) Timeline {
 	s := newBuilder(src)
-	// Set the lower revision bound (floor) to 0, so that the timeline includes the key's last
-	// version from before the compaction. This is safe because Key never reads the whole store at
-	// that version's revision.
+	// Remove the lower revision bound, so that the timeline includes the key's last version from
+	// before the compaction. This is safe because Key never reads the whole store at that version's
+	// revision.
 	s.floor = 0
 	s.collect(s.At, interval.Point([]byte(key)), nil)
 	s.readJournals()

@@ -32,8 +32,9 @@ type member struct {
 		sync.Mutex
 		proc     *program.Process
 		pardoned *program.Process // the process that is expected to exit
-		held     chan struct{}    // blocks restarts until closed; may be nil
-		// error message of an expected exit; the member is not restarted after that exit
+		held     chan struct{}    // if not nil, restarts wait until it is closed
+		// refusal is the error message with which the process is expected to exit. The member is
+		// not restarted after that exit.
 		refusal string
 		state   string        // --initial-cluster-state
 		initial string        // --initial-cluster
@@ -100,9 +101,9 @@ func (m *member) heldBack() chan struct{} {
 	return m.mu.held
 }
 
-// mayHaveEnded reports whether the exit of p was expected. If p exited with the error message that
-// the test expects, mayHaveEnded also blocks restarts, so that the member stays down like a failed
-// service under a supervisor.
+// mayHaveEnded reports whether the exit of process p was expected. If p exited with the error
+// message that the test expects, mayHaveEnded also prevents the member from being restarted. A real
+// supervisor would likewise leave a failed service down.
 func (m *member) mayHaveEnded(p *program.Process) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

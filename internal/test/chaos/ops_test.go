@@ -41,7 +41,7 @@ const (
 type op struct {
 	client           string
 	kind             opKind
-	key, other       string // other is the second key of a pair
+	key, other       string // the field other holds the second key if two keys are written
 	value            string // unique across all operations
 	expect           int64  // mod revision that a compare-and-swap expects
 	called, returned time.Duration
@@ -94,7 +94,7 @@ func checkOps(v *verdict, h *history, ops []op) {
 		case o.outcome == refused:
 			v.checked("refused writes never happen", happened == 0, "%v, but it happened at %d", o, happened)
 		case o.outcome == unknown:
-			o.rev = happened // 0 if the write was not applied or produced no event
+			o.rev = happened // the write's revision; 0 if it was not applied or changed nothing
 		case o.rev > h.last || o.rev < 1:
 			v.checked("responses have an existing revision", false, "%v, the last is %d", o, h.last)
 		default:

@@ -44,7 +44,7 @@ type agent struct {
 		proc  *program.Process
 		well  bool      // all catalogs have seen the agent's instances since it started
 		dead  time.Time // when the agent was killed; zero while it runs
-		turn  int       // counts changes to the fields above
+		turn  int       // incremented whenever the process or its state changes
 		lease int64     // lease of the agent's previous process
 	}
 }
@@ -72,8 +72,9 @@ type registryRun struct {
 	services int
 	dns      []string
 	copies   []*catalog.Catalog // one catalog for each member, and one for the whole cluster
-	calm     atomic.Int64       // Unix nanoseconds when member faults ended; 0 during faults
-	asked    atomic.Int64
+	// When the faults on members ended, in Unix nanoseconds; 0 while they continue.
+	calm  atomic.Int64
+	asked atomic.Int64
 }
 
 func TestRegistryUnderFaults(t *testing.T) {

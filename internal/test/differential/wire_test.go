@@ -5,8 +5,10 @@ import (
 	"math/rand/v2"
 
 	"google.golang.org/grpc/encoding"
-	_ "google.golang.org/grpc/encoding/proto"        // the codec beneath ours
-	_ "google.golang.org/grpc/health/grpc_health_v1" // its methods are called by name
+	// The protobuf codec that this file's codec wraps.
+	_ "google.golang.org/grpc/encoding/proto"
+	// Registers the health service, whose methods the test calls by name.
+	_ "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -155,7 +157,7 @@ func unknownField(rng *rand.Rand) []byte {
 	}
 }
 
-// pad adds a redundant 7-bit group to a varint in a field.
+// pad makes the varint in the encoded field f one byte longer without changing its value.
 func pad(f []byte) []byte {
 	_, typ, n := protowire.ConsumeTag(f)
 	if n < 0 || typ != protowire.VarintType && typ != protowire.BytesType {

@@ -106,7 +106,7 @@ func get(t *testing.T, cl *clientv3.Client, key string, opts ...clientv3.OpOptio
 	return r
 }
 
-// keys returns the keys in r without prefix.
+// keys concatenates the keys in r, after removing the given prefix from each.
 func keys(r *clientv3.GetResponse, prefix string) string {
 	s := ""
 	for _, kv := range r.Kvs {

@@ -39,7 +39,8 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 				run  func() (commands []exampleCheck)
 			}{
 				{"the outage", func() []exampleCheck {
-					// Lose the quorum first, then the last member.
+					// Kill two members, so that the quorum is lost before the last member goes
+					// down.
 					c.Members[0].Kill()
 					c.Members[1].Kill()
 					r.down = true

@@ -105,7 +105,8 @@ func TestRestartedMemberCatchesUpBeforeAnswering(t *testing.T) {
 	})
 }
 
-// The hosts of a running cluster move one at a time to a new cluster with a different token.
+// Move the hosts of a running cluster, one at a time, to a new cluster that has a different cluster
+// token.
 func TestNewClusterBootstrapsOnHostsOfRunningCluster(t *testing.T) {
 	t.Parallel()
 	old := startCluster(t, 3)
@@ -117,13 +118,14 @@ func TestNewClusterBootstrapsOnHostsOfRunningCluster(t *testing.T) {
 		m.Args = append(m.Args, "--initial-cluster-token=new")
 		m.Launch(t)
 		if i == 1 {
-			m.AwaitReady(t) // two of three form a quorum
+			m.AwaitReady(t) // two of the three members already form a quorum
 		}
 	}
 	old.Members[2].AwaitReady(t)
 }
 
-// A container gets a new address at each start and has no configured name.
+// This simulates a member in a container, which has no configured name and gets a new address at
+// each start.
 func TestSingleMemberRestartsWithChangedBootstrapFlags(t *testing.T) {
 	t.Parallel()
 	m := newMember(t, "default")
@@ -144,7 +146,7 @@ func TestSingleMemberRestartsWithChangedBootstrapFlags(t *testing.T) {
 	}
 	m.Stop(t)
 	m.Args = nil
-	// this address still reaches the member
+	// The member now advertises localhost, where it can still be reached.
 	requireRestart("no bootstrap flags", "http://localhost:"+portOf(m.Peer))
 	m.Kill()
 	m.Peer = freePort(t)
@@ -186,8 +188,8 @@ func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 	}
 }
 
-// If a member with another cluster's data started despite its flags to join, there would be two
-// healthy clusters, each receiving some of the clients' writes.
+// A member is configured to join one cluster but has the data of another. If it started anyway,
+// there would be two healthy clusters, each receiving some of the clients' writes.
 func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 	t.Parallel()
 	cluster, own := newMember(t, "m1"), newMember(t, "m2")
@@ -210,8 +212,8 @@ func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 	}
 }
 
-// A joining member may start before the cluster that it is told to join. It then cannot detect at
-// startup that its data belongs to another cluster.
+// A member may be started before the cluster that it is configured to join. In that case, it cannot
+// detect at startup that its data belongs to another cluster.
 func TestMemberReportsClusterMismatchUntilFlagsAreFixed(t *testing.T) {
 	t.Parallel()
 	cluster, own := newMember(t, "m1"), newMember(t, "m2")

@@ -24,7 +24,8 @@ type load struct {
 // writer writes one key after another.
 type writer struct {
 	written atomic.Int64
-	// longest gap between acknowledged writes; read only after the writer exits
+	// longest is the longest gap between acknowledged writes. Do not read it until the writer has
+	// exited.
 	longest time.Duration
 }
 

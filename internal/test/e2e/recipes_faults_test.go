@@ -25,8 +25,8 @@ type wire struct {
 	wg sync.WaitGroup
 	mu struct {
 		sync.Mutex
-		// up gates the bytes sent to the members, and down gates the bytes sent by them. A closed
-		// channel lets bytes pass; an open one blocks them.
+		// The channel up controls the bytes sent to the members, and the channel down controls the
+		// bytes that they send. A closed channel lets bytes pass; an open one blocks them.
 		up, down chan struct{}
 		conns    []*net.TCPConn
 		toServer []*net.TCPConn
@@ -169,8 +169,8 @@ type suspension struct {
 	from, to time.Duration
 }
 
-// A nemesis injects faults into a cluster and its clients, one at a time. Only client suspensions
-// overlap with other faults.
+// A nemesis injects faults into a cluster and its clients, one at a time. The exception is that a
+// client may stay suspended while other faults are injected.
 type nemesis struct {
 	t       *testing.T
 	c       *Cluster
@@ -189,8 +189,9 @@ type nemesis struct {
 	}
 }
 
-// A fault is one kind of failure. Its function returns once the fault has ended, except that the
-// function that suspends a client returns while the client is still suspended.
+// A fault is one kind of failure. Its function injects the failure and normally returns once the
+// failure has ended. The exception is suspending a client, which returns while the client is still
+// suspended.
 type fault struct {
 	name string
 	do   func(*nemesis)
@@ -213,8 +214,8 @@ func recipeFaults() []fault {
 	}
 }
 
-// between returns a random duration between ms and toMS milliseconds. In the short version of the
-// test, it divides the result by three.
+// between returns a random duration in the given range of milliseconds. In the short version of the
+// test, the result is divided by three.
 func (n *nemesis) between(ms, toMS int) time.Duration {
 	d := time.Duration(ms+n.rng.IntN(toMS-ms)) * time.Millisecond
 	if *recipesFor == 0 {
@@ -259,8 +260,8 @@ func (n *nemesis) stall(up, down bool) {
 	w.resume()
 }
 
-// stopClient finds a client that currently holds a lock or another recipe, and suspends it until
-// its lease expires. Other faults continue meanwhile.
+// stopClient finds a client that currently holds a resource of some recipe, such as a lock. It
+// suspends that client until its lease expires. Other faults continue meanwhile.
 func (n *nemesis) stopClient() {
 	deadline := time.Now().Add(waitTimeout)
 	for time.Now().Before(deadline) {
@@ -273,8 +274,8 @@ func (n *nemesis) stopClient() {
 		}
 		from := clock()
 		c.signal(n.t, syscall.SIGSTOP)
-		// Once its in-flight requests have arrived, a suspended client can no longer release the
-		// recipe.
+		// Check who the holder is only after suspending the client. Once its in-flight requests
+		// have arrived, a suspended client can no longer release what it holds.
 		if lease := n.frontLease(c.spec.Line); lease == 0 || !strings.Contains(c.Log(), fmt.Sprintf(`"lease":%d`, lease)) {
 			c.signal(n.t, syscall.SIGCONT)
 			pause(n.between(1, 50))

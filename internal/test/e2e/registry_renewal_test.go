@@ -49,7 +49,7 @@ func TestRenewalReportsLostInstances(t *testing.T) {
 	health := `{"status":"critical","lease":"` + mine + `"}`
 	a.want(t, 409, "PUT", "/v1/services/web.shop/instances/two/health", health)
 	a.want(t, 204, "DELETE", "/v1/services/web.shop/instances/two?lease="+mine, "")
-	renew(200, mine) // the DELETE stopped renewals from reporting the lost instance
+	renew(200, mine) // after the DELETE, renewals no longer report the instance as lost
 	renew(200, theirs)
 	a.register(t, "web.shop/instances/two", at(1, `,"lease":"`+mine+`"`))
 	renew(409, theirs)

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// agentArchive holds an agent's data directory, and those of two linked members.
+	// agentArchive holds the data directories of an agent and of two members that are connected by
+	// a link.
 	agentArchive = "agent.tar.gz"
 	rootLogin    = "root:sesame"
 	readerLogin  = "anne:secret"
@@ -38,8 +39,8 @@ templates:
 `
 )
 
-// A sampleSite is two data centers, us and eu. The data center us has an agent, and a link that
-// replicates data from eu.
+// A sampleSite consists of two data centers, named "us" and "eu". The first has an agent, and a
+// link that replicates data from the second.
 type sampleSite struct {
 	us, eu *Member
 	agent  *agentHost
@@ -104,8 +105,8 @@ func (s *sampleSite) checkLookups(t *testing.T) {
 	}
 }
 
-// TestRecordReleasedAgentData saves every file that the agent and the link write. See make
-// record-release.
+// TestRecordReleasedAgentData saves every file that the agent and the link write. It runs only as
+// part of `make record-release`.
 func TestRecordReleasedAgentData(t *testing.T) {
 	if compat.Recording() == "" {
 		t.Skip("for releases: make record-release")
@@ -159,7 +160,8 @@ func TestFilesOfEarlierAgentsAndLinksOpen(t *testing.T) {
 			if err := unpack(archive, dir); err != nil {
 				t.Fatal(err)
 			}
-			// A template's state file is named after the absolute path of its destination.
+			// Rename the template's state file for this test's directory. The file's name is a hash
+			// of the absolute path of the template's destination.
 			state := must[[]string](t)(filepath.Glob(filepath.Join(dir, "agent", "template-*.json")))[0]
 			name := fmt.Sprintf("template-%.8x.json", sha256.Sum256([]byte(filepath.Join(dir, "out"))))
 			if err := os.Rename(state, filepath.Join(dir, "agent", name)); err != nil {
@@ -168,7 +170,7 @@ func TestFilesOfEarlierAgentsAndLinksOpen(t *testing.T) {
 
 			s := newSampleSite(t, dir)
 			s.agent.start(t, muster, s.us.Client)
-			s.checkLookups(t) // the cluster is not running
+			s.checkLookups(t) // served from the agent's saved data: the cluster is not running
 			if status, _ := requestAs(t, "anne:wrong", "GET", s.agent.http+"/v1/services/web", ""); status == http.StatusOK {
 				t.Error("the agent accepts a wrong password")
 			}

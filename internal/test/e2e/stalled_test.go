@@ -56,8 +56,9 @@ func (r stalledRoute) generic() bool {
 	return !r.quick && (strings.Contains(r.name, "generic") || strings.HasSuffix(r.name, "(upload)"))
 }
 
-// stallTimes sets how long clients stall. They stall for at least `least`, and then until peak
-// memory has been unchanged for `flat`. They never stall for longer than `most`.
+// stallTimes sets how long clients stall. The fields least and most are the minimum and maximum
+// duration. Between these limits, the stall ends once peak memory has not changed for the duration
+// in the field flat.
 type stallTimes struct{ least, flat, most time.Duration }
 
 var (
@@ -65,14 +66,14 @@ var (
 	// fullStall lasts longer than 2 s, because a server whose memory budget is exhausted waits 2 s
 	// before it evicts stalled clients in favour of waiting clients.
 	fullStall = stallTimes{least: 2500 * time.Millisecond, flat: time.Second, most: 6 * time.Second}
-	// genericStall applies to a route with a generic client, unless the process's memory grows by
-	// genericGrowth bytes or more.
+	// genericStall is used for a route that has no test client written specifically for it. It is
+	// not used if the server's memory grows by genericGrowth bytes or more.
 	genericStall = stallTimes{flat: 200 * time.Millisecond, most: fullStall.most}
 )
 
 const (
 	genericGrowth = 64 << 20
-	flatGrowth    = 2 << 20 // growth below this many bytes is ignored
+	flatGrowth    = 2 << 20 // memory growth of fewer bytes than this is ignored
 	checkTimeout  = 2 * time.Minute
 )
 
@@ -207,7 +208,7 @@ func stallAfter(addr string, parts ...string) func(*testing.T) io.Closer {
 		_ = tcp.SetWriteBuffer(64 << 10)
 		_ = tcp.SetLinger(0)
 		go func() {
-			const piece = 16 << 10 // limits the size of each copy
+			const piece = 16 << 10 // write in pieces, because WriteString copies its argument
 			for _, part := range parts {
 				for ; part != ""; part = part[min(piece, len(part)):] {
 					if _, err := io.WriteString(conn, part[:min(piece, len(part))]); err != nil {

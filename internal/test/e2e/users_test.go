@@ -91,7 +91,8 @@ func TestBootstrapWithAuthEnabled(t *testing.T) {
 		e.fails(t, 1, "user name is empty", "get", "k")
 		e.want(t, "OK\n", "--user=root:open sesame", "put", "k", "v")
 	}
-	// Once disabled, authentication stays disabled even if a member restarts with the flag.
+	// Once disabled, authentication stays disabled, even if a member restarts with
+	// --initial-root-password-file.
 	m := c.Members[0]
 	e := etcdctl{path, m.Client}
 	e.want(t, "Authentication Disabled\n", "--user=root:open sesame", "auth", "disable")

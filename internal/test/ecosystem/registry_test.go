@@ -152,7 +152,8 @@ func TestAGeneratedClientSpeaksToTheRegistry(t *testing.T) {
 	var said []byte
 	for _, args := range [][]string{{"tool", "oapi-codegen", "-generate=types,client", "-package=main", "-o=client.go", "openapi.json"}, {"run", ".", member}} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)
-		var stderr strings.Builder // the go command reports downloads on stderr
+		// Keep stderr separate, because go prints download progress there.
+		var stderr strings.Builder
 		cmd.Dir, cmd.Stderr = dir, &stderr
 		var err error
 		if said, err = cmd.Output(); err != nil {

@@ -17,8 +17,9 @@ import (
 
 var transcribe = flag.Bool("transcribe", false, "write what each step prints into the transcripts")
 
-// Play runs each transcript that matches pattern in a testing/synctest bubble. It calls begin once
-// per file. The function that begin returns must execute one step and return the step's output.
+// Play runs each transcript file that matches pattern, inside a testing/synctest bubble. For each
+// file, it calls the argument begin to get a function. That function must execute one step and
+// return the step's output.
 func Play(t *testing.T, pattern string, begin func(t *testing.T) func(step string) string) {
 	t.Helper()
 	paths, err := filepath.Glob(pattern)

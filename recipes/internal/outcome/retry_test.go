@@ -14,7 +14,7 @@ func TestRetry(t *testing.T) {
 	for name, c := range map[string]struct {
 		results []error // errors of successive attempts; the last one repeats
 		want    []error
-		took    time.Duration // minimum duration
+		took    time.Duration // the retries must take at least this long
 	}{
 		"outage ends":        {results: []error{sdk.ErrUnavailable, sdk.ErrNoLeader, sdk.ErrUnknownOutcome, nil}},
 		"outage lasts":       {[]error{sdk.ErrUnavailable}, []error{sdk.ErrUnavailable, context.DeadlineExceeded}, time.Minute},

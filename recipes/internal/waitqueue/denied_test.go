@@ -31,7 +31,8 @@ func TestLostGrantDoesNotAffectOtherQueues(t *testing.T) {
 			holder := must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, root), Prefix: "job/"}))(t)
 			must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, root), Prefix: "lost/"}))(t)
 			denied, early := enterLater(ctx, waiter("lost/")), enterLater(ctx, waiter("job/"))
-			<-time.After(time.Second / 4) // between two renewals of the short lease
+			// time the next steps to fall between two renewals of the short lease.
+			<-time.After(time.Second / 4)
 			revoke := &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("lost/"), RangeEnd: []byte("lost0")}
 			must(pb.NewAuthClient(root.Conn()).RoleRevokePermission(ctx, revoke))(t)
 			waiting, leave := context.WithCancel(ctx)

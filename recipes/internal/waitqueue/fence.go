@@ -43,8 +43,8 @@ func hasNarrowGrant(c Config) bool {
 	return known != nil && *known == user
 }
 
-// siblingKey returns the key NAME\x00suffix for the prefix NAME/. It cannot be under the prefix,
-// where every key blocks the queue.
+// siblingKey turns the prefix NAME/ into the key NAME\x00suffix. The key must be outside the
+// prefix, because any key under the prefix would block the wait queue.
 func siblingKey(prefix, suffix string) string {
 	return strings.TrimSuffix(prefix, "/") + "\x00" + suffix
 }
@@ -80,13 +80,14 @@ func (p *Waiter) writeFenced(ctx context.Context, t sdk.Txn) (sdk.TxnResult, err
 	return r, err
 }
 
-// removeInDoubt deletes a key that a delayed request could create again. It sets the fence in the
-// same transaction, unless permissions or a full store prevent that.
+// removeInDoubt deletes the waiter's key while a delayed request could still create it again. To
+// block such a request, it writes the fence key in the same transaction, unless permissions or a
+// full store prevent that.
 func (p *Waiter) removeInDoubt(ctx context.Context, first bool) error {
 	s := p.cfg.Session
 	plain := sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(p.Key, ">", 0)}, Then: []sdk.Op{sdk.OpDelete(p.Key)}}
-	// If only one request had an unknown outcome and the key exists, that request was executed, and
-	// no delayed request remains.
+	// Suppose that only one request had an unknown outcome. If the key exists, that request must
+	// have created it, so no delayed request can still arrive.
 	lastDoubt := p.Rev == 0 && p.doubts == 1
 	t, fenced := plain, p.fence != ""
 	if fenced {
@@ -110,9 +111,9 @@ func (p *Waiter) removeInDoubt(ctx context.Context, first bool) error {
 	return nil
 }
 
-// removeLateCopies deletes the fence key after fenceTime. From then on, it watches the waiter's
-// key, starting after the given revision, and deletes the key whenever a delayed request creates it
-// again.
+// removeLateCopies deletes the fence key after fenceTime. It then watches the waiter's key for
+// changes after the given revision. Whenever a delayed request creates that key again, it deletes
+// the key.
 func (p *Waiter) removeLateCopies(ctx context.Context, after int64, fenced bool) {
 	ctx, cancel := context.WithTimeout(ctx, lateTime)
 	defer cancel()

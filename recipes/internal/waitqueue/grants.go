@@ -5,12 +5,16 @@ import (
 	"sync/atomic"
 )
 
-// Grants remembers shared keys that were recently acquired. The cleanup after a failed call never
-// deletes such a key, so a call can acquire the key again without a write, as in etcd. If a key is
-// forgotten, the only cost is one extra write. The zero value is ready for concurrent use, and a
-// nil *Grants remembers nothing.
+// Grants remembers the shared keys with which a lock was recently acquired. The cleanup after a
+// failed call never deletes a remembered key. A later call can therefore acquire the lock with that
+// key again without a write, as in etcd.
+//
+// If Grants forgets a key, the only cost is one extra write. The zero value is ready for concurrent
+// use, and a nil *Grants remembers nothing.
 type Grants struct {
-	hashes [4096]atomic.Uint64 // indexed by create revision
+	// hashes holds a hash of each acquired key and its create revision. The index is that revision
+	// modulo the array's length.
+	hashes [4096]atomic.Uint64
 }
 
 var grantSeed = maphash.MakeSeed()

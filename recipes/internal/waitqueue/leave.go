@@ -32,11 +32,14 @@ func (p *Waiter) Leave(ctx context.Context) error {
 	return err
 }
 
-// remove makes one attempt to delete the key. A shared key is deleted only if it still belongs to
-// p. Any other key has a name that is used once, so a plain deletion is enough.
+// remove makes one attempt to delete the waiter's key. A key that several calls share is deleted
+// only if it still belongs to p. Other keys have names that are never reused, so they are deleted
+// unconditionally.
 func (p *Waiter) remove(ctx context.Context) error {
 	c := p.cfg.Session.Client()
-	first := p.removals.Add(1) == 1 // a later attempt cannot tell which request deleted the key
+	// Only the first attempt can conclude that someone else deleted the key. A later attempt may be
+	// seeing the effect of an earlier one.
+	first := p.removals.Add(1) == 1
 	if p.cfg.Shared {
 		r, err := c.Txn(ctx, sdk.Txn{If: p.Guard(), Then: []sdk.Op{sdk.OpDelete(p.Key)}})
 		if first && err == nil && !r.Succeeded {
@@ -54,14 +57,16 @@ func (p *Waiter) remove(ctx context.Context) error {
 	return err
 }
 
-// cleanUp deletes the key of a failed call. The session may live on, so a deletion that takes
-// longer than cleanupTime continues in the background.
+// cleanUp deletes the waiter's key after a failed call. If that takes longer than cleanupTime, the
+// deletion continues in the background. Otherwise the key would remain for as long as the session
+// lives.
 func (p *Waiter) cleanUp(ctx context.Context) {
 	s := p.cfg.Session
 	short := p.parking.lease
 	p.unpark()
 	defer p.awaitRevocation()
-	// A parked key that cannot be deleted must expire, even if other waiters share its lease.
+	// While a call waits, its key may be attached to a short lease. If the key cannot be deleted,
+	// stop renewing that lease so that the key expires, even if other waiters share the lease.
 	letExpire := func() {
 		if short != nil {
 			short.retire()
@@ -78,11 +83,12 @@ func (p *Waiter) cleanUp(ctx context.Context) {
 	case p.cfg.Borrowed:
 		ctx, cancel = context.WithTimeout(ctx, lateTime)
 	case s.Err() != nil && !p.parked():
-		return // the key expires with the session's lease
+		return // no need to delete the key: it expires with the session's lease
 	case s.Err() != nil:
 		limit = writeGrace
 		ctx, cancel = context.WithTimeout(ctx, limit)
-	case p.cfg.Shared: // a later call on the session may use the key again
+	// Stop retrying soon, because a later call on the session may use the same key.
+	case p.cfg.Shared:
 		ctx, cancel = context.WithTimeout(ctx, cleanupTime)
 	default:
 		ctx, cancel = Join(ctx, s)
@@ -105,8 +111,9 @@ func (p *Waiter) cleanUp(ctx context.Context) {
 			}
 			if !sdk.IsTransient(err) {
 				letExpire()
-				// If permission was lost, let the call return at once. Keep trying to delete the
-				// key, in case the permission is granted again.
+				// The error is permanent, such as a lost permission, so let the call return at
+				// once. Keep trying to delete the key in the background, in case the permission is
+				// granted again.
 				finish()
 			}
 			if !retry.Sleep(ctx, time.Second/2) {

@@ -48,8 +48,8 @@ func TestReachPrefersNonLoopbackAddress(t *testing.T) {
 	}
 }
 
-// A new member lists only its peer URL at first. Reach must not conclude from it that the cluster
-// is on loopback.
+// At first, a new member lists only its peer URL. If that URL is on localhost, Reach must not
+// conclude that the whole cluster is on the loopback interface.
 func TestReachRetriesUntilClientURLsArePublished(t *testing.T) {
 	founder := sdk.Member{PeerURLs: []string{"http://localhost:2380"}}
 	if urls, err := Whereabouts([]sdk.Member{founder}); !errors.Is(err, ErrUntold) {

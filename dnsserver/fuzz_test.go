@@ -18,15 +18,15 @@ import (
 	"github.com/musterhq/muster/dnsserver/answer"
 )
 
-// expected is the reply according to the reference implementation, which uses only miekg/dns and
-// answer.Build. It holds complete sections; a real reply may omit records because of size limits
-// and sampling.
+// expected is the reply that the reference implementation gives. That implementation uses only
+// miekg/dns and answer.Build. Its sections are complete, whereas a real reply may omit records
+// because of size limits and sampling.
 type expected struct {
 	drop    bool
 	rcode   int
 	ede     uint16
 	answers []string
-	most    int // number of answer records in a reply without TC
+	most    int // the expected number of answer records if the reply is not truncated
 	ns      []string
 	extra   []string
 	edns    bool
@@ -44,9 +44,10 @@ func reference(z *answer.Zone, src Source, msg []byte, tcp bool) expected {
 	var m dns.Msg
 	err := m.Unpack(msg)
 	if err == nil && binary.BigEndian.Uint16(msg[4:]) == 1 && len(m.Question) == 0 {
-		err = dns.ErrBuf // package dns accepts a message that ends after its header
+		// The question is missing, but miekg/dns accepts a message that ends after its header.
+		err = dns.ErrBuf
 	}
-	// The rest of a message with another opcode is ignored.
+	// If the opcode is not QUERY, the rest of the message is ignored.
 	if msg[2]&0x78 != 0 {
 		want.rcode = dns.RcodeNotImplemented
 		return want
@@ -306,8 +307,8 @@ func randomQuery(t testing.TB, rnd *rand.Rand) []byte {
 	})
 }
 
-// TestRepliesAgreeWithTheReference compares the packed, cached path with the reference
-// implementation.
+// TestRepliesAgreeWithTheReference compares the replies of the optimized responder, which packs and
+// caches them, with those of the reference implementation.
 func TestRepliesAgreeWithTheReference(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(11, 12))
 	rounds := 18000
@@ -342,8 +343,8 @@ func TestRepliesAgreeWithTheReference(t *testing.T) {
 	}
 }
 
-// FuzzServe sends arbitrary bytes to a responder. It must not panic, and its reply must match
-// miekg/dns's interpretation of the bytes.
+// FuzzServe sends arbitrary bytes to a responder. The responder must not panic, and must reply to
+// the query as miekg/dns parses it.
 func FuzzServe(f *testing.F) {
 	rnd := rand.New(rand.NewPCG(13, 14))
 	for range 200 {
@@ -369,7 +370,7 @@ func FuzzServe(f *testing.F) {
 				if n > 0 && out[3]&15 != dns.RcodeFormatError {
 					t.Fatalf("rcode %d for a question that can't be read", out[3]&15)
 				}
-				continue // a compressed question name, which only package dns accepts
+				continue // the question name is compressed, which only miekg/dns accepts
 			}
 			if diff := compare(reference(r.zone, src, msg, tcp), msg, out[:n]); diff != "" {
 				t.Fatalf("%s\nquery %x\nreply %x", diff, msg, out[:n])
@@ -422,7 +423,7 @@ func FuzzAnyRegistration(f *testing.F) {
 		for _, tcp := range []bool{false, true} {
 			r := newTestResponder(t, src, tcp)
 			out := make([]byte, len(r.pack))
-			for range 2 { // built, then from the cache
+			for range 2 { // the first reply is built, and the second comes from the cache
 				got := out[:r.serve(client, msg, out)]
 				if valid {
 					if diff := compare(reference(r.zone, src, msg, tcp), msg, got); diff != "" {

@@ -16,16 +16,19 @@ import (
 type desiredRecord struct {
 	instance discovery.Instance
 	health   *discovery.Health // nil if the instance has no checks
-	// pending is set while the desired state is unknown. That is the case while the address is
-	// unresolved, or while an instance adopted from an earlier process has checks without a
-	// verdict. A verdict is a result that decides the check's status. While pending is set, an
-	// existing record is left unchanged.
+	// pending is set while the desired state is unknown. An existing record is then left unchanged.
+	// The state is unknown in two cases:
+	//
+	//   - The instance's address is not resolved yet.
+	//   - The instance was adopted from an earlier process, and one of its checks has too few
+	//     results to determine its status.
 	pending bool
 	failed  bool // the checks have decided that the instance is unhealthy
-	// undecided is set for an adopted instance whose checks have not decided its health yet.
+	// undecided is set if the instance was adopted from an earlier process and its checks have too
+	// few results to determine its health.
 	undecided bool
-	// unreported is set while a ttl check has no deciding result yet. probing is set while any
-	// other check has none.
+	// unreported is set while a TTL check has not received enough reports to determine its status.
+	// probing is set while a check of any other kind has too few results to determine its status.
 	unreported, probing bool
 }
 
@@ -40,17 +43,19 @@ type healthTracker struct {
 	// passedOnce is set once the checks have passed. Until then the instance is registered as
 	// starting.
 	passedOnce bool
-	// the instance has been healthy, even if only because its checks' initial status is healthy
+	// wasHealthy is set once the instance has been healthy. It is set even if that was only the
+	// initial status of its checks.
 	wasHealthy  bool
 	status      discovery.Status
 	since       time.Time
 	transitions uint32
 }
 
-// computeDesired computes the desired records from the definitions and the check states. The map
-// "adopted" lists the instances that were already registered at startup. The caller keeps the map
-// "trackers" between calls; computeDesired deletes the entries of removed instances from it.
-// computeDesired reads no clock and does no I/O.
+// computeDesired computes the desired records from the definitions and the check states. It reads
+// no clock and does no I/O.
+//
+// The "adopted" map lists the instances that were already registered at startup. The caller must
+// keep the "trackers" map between calls. computeDesired deletes the trackers of removed instances.
 func computeDesired(
 	defs map[discovery.Ref]definition, states map[probe.Key]probe.State, adopted map[discovery.Ref]bool,
 	trackers map[discovery.Ref]*healthTracker, draining bool, epoch uint64, now time.Time,
@@ -95,10 +100,11 @@ func computeDesired(
 type checkSummary struct {
 	health          discovery.Health
 	failing, output string // the first non-passing check and the first line of its output
-	decided         bool   // all checks have a deciding result, or one has failed
-	lapsed          bool
-	unreported      bool // a ttl check has no deciding result yet
-	probing         bool // a probed check has no deciding result yet
+	// Whether the health is known: either all checks have enough results, or one has failed.
+	decided    bool
+	lapsed     bool
+	unreported bool // a TTL check has too few reports to determine its status
+	probing    bool // a non-TTL check has too few results to determine its status
 }
 
 func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, now time.Time) checkSummary {
@@ -128,8 +134,9 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 	return v
 }
 
-// apply sets the state and health of w from v. An adopted instance keeps its stored health until
-// its checks have decided, so that a restart does not move instances into or out of traffic.
+// apply sets the state and health of the record w from the check summary v. An instance adopted
+// from an earlier process keeps its stored health until its checks have enough results. That way a
+// restart does not move instances into or out of traffic.
 func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, now time.Time) {
 	h, reason := v.health, ""
 	t.wasHealthy = t.wasHealthy || h.Status.Serving()
@@ -156,10 +163,12 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 	w.health = &h
 }
 
-// overAdopted returns the record to store in place of h, a record adopted from an earlier process,
-// while the checks of w have no deciding result. Normally h is left unchanged. But a ttl check may
-// go hours without a report, so after a reboot or during a drain the record is written without
-// waiting for one.
+// overAdopted decides whether to overwrite the record h, which was adopted from an earlier process.
+// It is called while the checks of w have too few results to determine the health, and returns the
+// desired record.
+//
+// Normally h is left unchanged until there are enough results. But a TTL check may go hours without
+// a report. After a reboot or during a drain, the record is therefore written without waiting.
 func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord {
 	switch {
 	case rebooted && w.unreported:
@@ -170,7 +179,8 @@ func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord 
 	return w
 }
 
-// startingReason returns the health reason of an instance that is not in traffic yet.
+// startingReason returns the text that explains why a starting instance does not receive traffic
+// yet.
 func startingReason(check, output string, several bool) string {
 	if output == "" {
 		output = "no result yet"

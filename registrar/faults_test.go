@@ -49,8 +49,8 @@ func (s *strictStore) History() (id string) {
 	return id
 }
 
-// admit returns the error, if any, with which the store rejects a request that involves refs and
-// lease.
+// admit returns the error with which the store rejects a request for the given records and lease.
+// It returns nil if the store accepts the request.
 func (s *strictStore) admit(put bool, lease int64, refs ...discovery.Ref) error {
 	var attached []discovery.Ref
 	for ref, rec := range s.snapshot() {

@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// FuzzLeaseFile opens arbitrary lease files. Each must either be set aside or yield a valid state
-// for this owner, with a usable lease ID if it has one. The state must survive a save and reload.
+// FuzzLeaseFile opens lease files with arbitrary contents. A file must either be set aside as
+// unusable or load as a valid state for this owner. If the state has a lease ID, the ID must be
+// usable. The state must be unchanged after it is saved and reloaded.
 func FuzzLeaseFile(f *testing.F) {
 	path := filepath.Join(f.TempDir(), "lease")
 	f.Add([]byte(`{"lease":"7b","epoch":5,"owner":"h1"}`))

@@ -40,7 +40,8 @@ func TestTTLDeadlineSurvivesRestarts(t *testing.T) {
 			set(t, r, "a", job)
 			reportTo(t, r, "job", discovery.StatusWarning)
 			pass(reportGap / 2)
-			reportTo(t, r, "job", discovery.StatusWarning) // saved with a delay
+			// This status is saved only after a delay.
+			reportTo(t, r, "job", discovery.StatusWarning)
 			deadline := time.Now().Add(10 * time.Minute)
 			pass(reportGap)
 			crash(t, r)
@@ -177,7 +178,8 @@ func TestNewHistoryGetsANewLeasePromptly(t *testing.T) {
 		s.change(func() { s.history = "1-2" })
 		eventually(t, s.fake, shown("db PASSING", "web PASSING"), historyPoll+historyJitter)
 
-		// In a new cluster, another client has the lease ID that the file names.
+		// Simulate a new cluster, in which the lease ID in the lease file belongs to another
+		// client.
 		lease := r.Status().Lease
 		r.Abandon()
 		other := discovery.Ref{NS: "default", Svc: "other", ID: "h1-other"}

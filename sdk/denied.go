@@ -13,8 +13,8 @@ import (
 const maxNamedRanges = 6
 
 // explainDenial adds the user and the request's keys to an authentication or permission error,
-// because the member's message includes neither. It modifies err in place and returns it, so no
-// other goroutine may have err yet.
+// because the member's message includes neither. It modifies err in place and returns it, so err
+// must not be shared with another goroutine yet.
 func (f *failover) explainDenial(err error, request any) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.subject != "" {

@@ -25,9 +25,9 @@ type LeaseInfo struct {
 	Keys      []string // set only if requested
 }
 
-// Grant creates a lease that expires after ttl, rounded up to whole seconds, unless it is kept
-// alive. After [ErrUnknownOutcome] the client revokes the lease in the background, unless the
-// caller chose its ID with [WithLeaseID].
+// Grant creates a lease that expires after ttl unless it is kept alive. The TTL is rounded up to
+// whole seconds. If Grant returns [ErrUnknownOutcome], the lease may exist, so the client revokes
+// it in the background. It does not do so if the caller chose the ID with [WithLeaseID].
 func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (Lease, error) {
 	r, err := newRequest(onGrant, "", nil, opts)
 	if err != nil {
@@ -47,8 +47,8 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (
 	return Lease{ID: resp.GetID(), TTL: time.Duration(resp.GetTTL()) * time.Second}, nil
 }
 
-// newLeaseID returns a random ID. A client that chooses the ID can repeat or revoke a grant whose
-// reply was lost.
+// newLeaseID returns a random lease ID. The client chooses the ID itself, so that it can repeat or
+// revoke a grant whose reply was lost.
 func newLeaseID() int64 { return rand.Int64N(1<<62) + 1 }
 
 // Revoke ends a lease and deletes its keys. It returns [ErrLeaseNotFound] if the lease does not

@@ -42,7 +42,8 @@ func TestLeaseAbandonedInAnOutageIsRevokedAfterIt(t *testing.T) {
 				opts = append(opts, sdk.WithSessionLease(must(direct.Grant(t.Context(), 10*time.Second)).ID))
 			}
 			s := must(sdk.NewBubbleSession(t.Context(), client, opts...))
-			// This session renews the lease, as a cluster does when it recovers.
+			// A second session keeps the lease alive. This imitates a cluster that extends all
+			// leases when it recovers from an outage.
 			defer must(sdk.NewBubbleSession(t.Context(), direct, sdk.WithSessionLease(s.Lease()))).Orphan()
 			l.sever()
 			c.end(t, s)

@@ -24,8 +24,8 @@ const (
 	unknown                       // a write that may have been executed
 )
 
-// classify decides what to do after a failed attempt. The parameter sent is true if the request may
-// have reached a member, and read is true if the request is safe to execute twice.
+// classify decides what to do after a failed attempt. The "sent" argument is true if the request
+// may have reached a member. The "read" argument is true if the request is safe to execute twice.
 func classify(err error, sent, read bool) verdict {
 	if o := (*otherCluster)(nil); errors.As(err, &o) {
 		if read || !sent {
@@ -41,7 +41,7 @@ func classify(err error, sent, read bool) verdict {
 	// The leader rejected a membership change as unsafe. Any other member would do the same.
 	case rpctypes.ErrorDesc(rpctypes.ErrGRPCUnhealthy):
 		return final
-	// The token is checked before execution, too.
+	// A request with a bad token is rejected before it is executed, so it is safe to retry.
 	case rpctypes.ErrorDesc(rpctypes.ErrGRPCInvalidAuthToken), rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthOldRevision),
 		rpctypes.ErrorDesc(rpctypes.ErrGRPCUserEmpty):
 		return reauthenticate
@@ -51,8 +51,8 @@ func classify(err error, sent, read bool) verdict {
 		codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented, codes.DataLoss:
 		return final
 	case codes.ResourceExhausted:
-		// A member returns this code before execution. gRPC itself can return it afterwards, for
-		// example for a response larger than MaxMsgSize.
+		// A member returns ResourceExhausted only before it executes a request. But gRPC itself can
+		// return that code after execution, for example if the response exceeds MaxMsgSize.
 		if read || strings.HasPrefix(s.Message(), "etcdserver: ") {
 			return final
 		}
@@ -136,7 +136,8 @@ func readOnly(t *pb.TxnRequest) bool {
 	return true
 }
 
-// queueDispatchMethod is the stream on which a busy queue sends its writes.
+// queueDispatchMethod is the gRPC streaming method that a queue uses for its writes under heavy
+// load.
 const queueDispatchMethod = "/musterpb.Queue/Dispatch"
 
 // needsLeader reports whether a member without a leader should reject the call instead of blocking.
@@ -164,9 +165,9 @@ func withRequireLeader(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }
 
-// backoffDelay returns the delay after an attempt. It is zero until every member has been tried,
-// then doubles from 25 ms to 1 s. The parameter jitter, from 0 to 1, scales the result to between
-// half of that delay and all of it.
+// backoffDelay returns how long to wait after an attempt. The delay is zero until every member has
+// been tried. It then starts at 25 ms and doubles with each attempt, up to 1 s. The jitter argument
+// scales the result: 0 gives half of the delay, and 1 gives all of it.
 func backoffDelay(attempt, members int, jitter float64) time.Duration {
 	round := attempt + 1 - members
 	if round < 0 {

@@ -29,8 +29,8 @@ type PutResult struct {
 	Prev   *KV
 }
 
-// GetResult is the result of a get. Count is the number of keys in the range, regardless of the
-// limit. More reports whether the limit truncated KVs.
+// GetResult is the result of a get. Its Count field is the number of keys in the range, regardless
+// of the limit. Its More field is true if the limit cut KVs short.
 type GetResult struct {
 	Header Header
 	KVs    []KV
@@ -118,8 +118,8 @@ func txnResult(r *pb.TxnResponse) TxnResult {
 	return out
 }
 
-// opResult converts op and sets its header to h, because members fill in only the revision of
-// nested headers.
+// opResult converts op and sets its header to h. The header inside op is not used, because members
+// fill in only its revision.
 func opResult(op *pb.ResponseOp, h Header) OpResult {
 	switch v := op.GetResponse().(type) {
 	case *pb.ResponseOp_ResponsePut:

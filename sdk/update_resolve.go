@@ -10,12 +10,13 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// resolve determines the outcome of a commit that failed with the given error and may still be in
-// flight. It returns the commit's revision, a [notApplied], or an [ErrUnknownOutcome].
+// resolve finds out whether a commit was applied. The commit failed with the given error, but may
+// still be in flight. If it was applied, resolve returns its revision. Otherwise the error is a
+// [notApplied] or an [ErrUnknownOutcome].
 func (u *update) resolve(ctx context.Context, lost error) (int64, error) {
 	if u.probeKey == "" {
-		// If the new keys were created and deleted again, the guards would hold again, so a retry
-		// could apply the change twice.
+		// The commit may have created the keys, and someone may have deleted them since. A retry
+		// would then pass its comparisons and apply the change a second time.
 		return 0, fmt.Errorf("sdk: cannot safely retry an update that only creates keys: %w", unknownOutcome(lost))
 	}
 	backoff := retry.Jittered(20*time.Millisecond, time.Second)
@@ -39,16 +40,17 @@ func unknownOutcome(err error) error {
 	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 }
 
-// decide returns the revision at which the commit was applied, or errConflict if it never will be.
+// decide settles the outcome of a commit whose response was lost. It returns the revision at which
+// the commit was applied, or errConflict if the commit will never be applied.
 func (u *update) decide(ctx context.Context) (int64, error) {
 	// Retrying is safe: the commit changes u.probeKey, so at most one attempt can succeed.
 	rev, err := u.commit(ctx)
 	if !errors.Is(err, errConflict) {
 		return rev, err
 	}
-	// The conflict may be on a key other than u.probeKey. That key's comparison could succeed again
-	// later, if the key was created and is deleted again. So rewrite u.probeKey, which blocks
-	// delayed attempts permanently.
+	// An earlier attempt may still be in flight. The conflict does not stop it for certain: if the
+	// cause is that another key was created, deleting that key would let the attempt succeed.
+	// Rewrite u.probeKey, so that all delayed attempts fail.
 	fence, err := u.client.Txn(ctx, Txn{
 		If:   []Cmp{CmpMod(u.probeKey, "=", u.before[u.probeKey].ModRevision)},
 		Then: []Op{opTouch(u.probeKey)},
@@ -65,8 +67,9 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 	return rev, err
 }
 
-// findCommit checks whether the next change of u.probeKey was the commit. It returns the revision
-// of that change if so, and errConflict if not.
+// findCommit checks whether this update's commit made the first change to u.probeKey after the
+// update read that key. If so, it returns the revision of that change. Otherwise it returns
+// errConflict.
 func (u *update) findCommit(ctx context.Context) (int64, error) {
 	// If nothing was written after the commit, the current values show that it was applied. This
 	// works even after a compaction.
@@ -91,7 +94,7 @@ func (u *update) findCommit(ctx context.Context) (int64, error) {
 	}
 	for _, key := range u.keys {
 		if prior[key].ModRevision != u.before[key].ModRevision {
-			return 0, errConflict // a guard did not hold
+			return 0, errConflict // a key had changed, so the commit's comparisons failed
 		}
 	}
 	if kvs, _, err = u.read(ctx, rev); err != nil {
@@ -125,7 +128,8 @@ func (u *update) nextChange(ctx context.Context) (int64, error) {
 	return 0, fmt.Errorf("%w: timed out reading the past revisions of key %q", ErrUnavailable, u.probeKey)
 }
 
-// isCommit reports whether kvs shows all of the commit's changes, with the puts made at rev.
+// isCommit reports whether kvs contains all the changes of this update's commit. The keys that the
+// commit puts must have the mod revision rev.
 func (u *update) isCommit(kvs map[string]KV, rev int64) bool {
 	for key, value := range u.puts {
 		if kv := kvs[key]; kv.ModRevision != rev || !bytes.Equal(kv.Value, value) || kv.Lease != u.before[key].Lease {

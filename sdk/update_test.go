@@ -33,7 +33,8 @@ func valueOf(t *testing.T, c *sdk.Client, key string) string {
 	return string(kv.Value)
 }
 
-// writes reports whether request is a transaction that writes, and whether it changes any value.
+// writes inspects a request. The first result is true if the request is a transaction that writes.
+// The second is true if the write is a real commit, rather than a put that keeps the key's value.
 func writes(request any) (write, commit bool) {
 	txn, _ := request.(*pb.TxnRequest)
 	for _, op := range txn.GetSuccess() {
@@ -242,7 +243,7 @@ func TestUpdateDoesNotBlameAHealthyClusterForItsDeadline(t *testing.T) {
 			return nil
 		})
 		must(c.Put(t.Context(), "n", []byte("0")))
-		// The first deadline passes during the read, and the second during the claim.
+		// The first timeout expires during Update's read, and the second during its next request.
 		for _, limit := range []time.Duration{time.Second / 2, 3 * time.Second / 2} {
 			_, err := sdk.Update(timeout(t, limit), c, []string{"n"}, increment)
 			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrUnknownOutcome) {

@@ -180,8 +180,8 @@ func TestAPasswordOverHTTPIsCheckedWithTheClientsAddress(t *testing.T) {
 	}
 }
 
-// A member without a leader may lack the newest passwords and tokens, so it must not report them as
-// wrong.
+// A member without a leader may not know the newest passwords and tokens. It must therefore report
+// that it is unavailable, not that the credentials are wrong.
 func TestFailedCatchUpIsNotReportedAsBadCredentials(t *testing.T) {
 	g := authn.NewGuard(authn.MinCost, discard)
 	c := withUsers(t, g)
@@ -301,7 +301,8 @@ func TestSignedTokenHoldsUntilTheNextChangeAndOnlyWithTheConfiguredAlgorithm(t *
 	if _, err := reader.Issue("alice", c.state, nil); err == nil {
 		t.Error("a token was signed with a public key")
 	}
-	// Algorithm confusion: the token is signed with the public key as an HMAC secret.
+	// Try an algorithm confusion attack: sign the token with HMAC, using the public key as the
+	// secret.
 	secret, err := os.ReadFile(public)
 	if err != nil {
 		t.Fatal(err)

@@ -42,18 +42,18 @@ type session struct {
 	// password is the user's password hash at login. The session ends when the hash changes or the
 	// user is deleted.
 	password string
-	used     atomic.Int64 // unix nanoseconds
+	used     atomic.Int64 // time of the last use, in Unix nanoseconds
 }
 
-// sessions holds the simple tokens known to this member. As in etcd, a token expires on a member if
-// it is not used on that member for the duration ttl.
+// sessions holds the simple tokens known to this member. As in etcd, each member expires tokens on
+// its own: it drops a token that has not been used there for the time in the ttl field.
 type sessions struct {
 	ttl time.Duration
 	now func() time.Time
 
 	mu      sync.RWMutex // guards the fields below
 	known   map[string]*session
-	sweepAt int // number of sessions at which expired ones are next removed
+	sweepAt int // expired sessions are next removed when the number of sessions reaches this value
 }
 
 func newSessions(ttl time.Duration, now func() time.Time) *sessions {

@@ -30,7 +30,9 @@ var (
 const (
 	suffix     = ".db" // the extension of etcd snapshots
 	tempSuffix = ".tmp"
-	keep       = 2 // files to retain, so that a damaged newest file has a fallback
+	// Number of checkpoint files to retain. The older one is a fallback in case the newest is
+	// damaged.
+	keep = 2
 )
 
 // Config configures a Dir. FS and Dir are required.
@@ -140,7 +142,7 @@ func newestFirst(a, b *storedFile) int {
 
 func (d *Dir) path(name string) string { return filepath.Join(d.cfg.Dir, name) }
 
-// List returns the checkpoints, newest first, without those found damaged.
+// List returns the checkpoints, newest first. It omits those known to be damaged.
 func (d *Dir) List() []Info {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -192,9 +194,9 @@ func (d *Dir) anyDamaged() bool {
 	return slices.ContainsFunc(d.mu.held, func(h *storedFile) bool { return h.damaged })
 }
 
-// NeedsSpare reports whether too few intact checkpoints remain because some are damaged. A new
-// checkpoint should then be written even if little has changed, because further damage would leave
-// no fallback.
+// NeedsSpare reports whether damage has left too few intact checkpoints. If so, the caller should
+// write a new checkpoint even if little has changed. Otherwise further damage could leave no usable
+// checkpoint.
 func (d *Dir) NeedsSpare() bool { return d.anyDamaged() && len(d.List()) < keep }
 
 // update calls the given function on a checkpoint's entry while holding the lock, and reports
@@ -272,7 +274,7 @@ func (d *Dir) Save(ctx context.Context, index, term uint64, buckets []Bucket, pa
 		}
 		switch free, err := d.cfg.FS.Free(d.cfg.Dir); {
 		case errors.Is(err, errors.ErrUnsupported):
-			// free space is unknown; a full disk will fail the write
+			// The free space is unknown. If the disk is full, the write itself will fail.
 		case err != nil:
 			return 0, err
 		case free < uint64(plan.Size()):
@@ -336,7 +338,7 @@ func (d *Dir) add(info Info, write func(temp string) (size int64, err error)) (I
 	}
 	info.Size = size
 	d.mu.Lock()
-	// Forget the entry of a damaged file, if the new file has just replaced one.
+	// If the new file has replaced a damaged one with the same name, drop the old entry.
 	d.mu.held = slices.DeleteFunc(d.mu.held, func(h *storedFile) bool { return h.name() == name })
 	d.mu.held = append(d.mu.held, &storedFile{Info: info, verified: true})
 	slices.SortFunc(d.mu.held, newestFirst)
@@ -345,8 +347,8 @@ func (d *Dir) add(info Info, write func(temp string) (size int64, err error)) (I
 	return info, nil
 }
 
-// reserve marks a checkpoint as being written. If the checkpoint already exists, it returns true
-// instead.
+// reserve marks a checkpoint as being written. If the checkpoint already exists, reserve marks
+// nothing and returns true.
 func (d *Dir) reserve(info *Info) (done bool, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,4 +1,4 @@
-// Package door keeps programs that embed a member compiling.
+// Package door exists so that older programs that embed a member still compile.
 //
 // Deprecated: Use package [access].
 package door

@@ -17,7 +17,7 @@ func TestBreakerTripsOnMassExpiry(t *testing.T) {
 	}
 	for _, c := range []struct {
 		why    string
-		gone   []lease.Loss // losses from half a minute ago
+		gone   []lease.Loss // leases that were lost 30 seconds earlier
 		atRisk []lease.Loss
 		total  int
 		want   bool

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// Errors for rejected commands. Such a command changes nothing, except that ErrNoSpace raises an
-// alarm. The errors for invalid requests use etcd's texts.
+// Errors for rejected commands. A rejected command changes nothing, except that ErrNoSpace raises
+// an alarm. The errors for invalid requests have the same messages as in etcd.
 var (
 	ErrEmptyKey          = errors.New("key is not provided")
 	ErrKeyNotFound       = errors.New("key not found")

@@ -17,9 +17,9 @@ const (
 	leaseGrant = iota
 	leaseRevoke
 	leaseAttach     // put one of four keys
-	leaseDetach     // delete one of those keys
+	leaseDetach     // delete one of the four keys that leaseAttach puts
 	leaseExpire     // expire several leases, in this term or another
-	leaseCheckpoint // checkpoint the remaining seconds
+	leaseCheckpoint // record a lease's remaining TTL, in seconds
 	leaseRestart
 	leaseSteps
 )
@@ -33,8 +33,11 @@ func leaseStep(op byte, numbers ...int64) []byte {
 }
 
 // FuzzLeaseRequests grants, revokes and expires leases of any ID and TTL, and attaches keys to
-// them. The machine must match the spec, an expiry must take effect only in its own term, and a
-// checkpoint must preserve everything, including remaining times.
+// them. It checks three things:
+//
+//   - The machine matches the spec.
+//   - An expiry takes effect only in the raft term for which it was issued.
+//   - A checkpoint preserves all state, including the leases' remaining times.
 func FuzzLeaseRequests(f *testing.F) {
 	const most = 1<<63 - 1
 	f.Add(slices.Concat(leaseStep(leaseGrant, 7, 60), leaseStep(leaseAttach, 0, 7), leaseStep(leaseAttach, 1, 7), leaseStep(leaseExpire, 1, 2, 7, 8)))
@@ -45,7 +48,7 @@ func FuzzLeaseRequests(f *testing.F) {
 	f.Fuzz(func(t *testing.T, script []byte) {
 		p := newPair(t)
 		s := fuzzrand.ScriptOf(script, 600)
-		left := map[int64]int64{} // checkpointed remaining seconds, by lease
+		left := map[int64]int64{} // each lease's remaining TTL in seconds, as last checkpointed
 		own := func(kind machine.Kind, body []byte) error {
 			p.index++
 			c := machine.Command{Kind: kind, ID: p.index, Member: 1, Body: body}

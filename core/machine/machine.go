@@ -16,20 +16,21 @@ import (
 
 // Config configures a Machine. The zero value is valid.
 type Config struct {
-	// Settings are the initial settings of a state that has none. Zero fields take their defaults.
-	// All initial members must use the same values. Later changes require a command.
+	// Settings are the initial settings, used if the state has none yet. Zero fields take their
+	// defaults. All initial members must use the same values. Later changes require a command.
 	Settings Settings
 	Logger   *slog.Logger
-	// Speaks is the highest supported level, or Latest if 0. The simulator sets it to model earlier
-	// releases.
+	// Speaks is the highest feature level that this member supports. Zero means Latest. The
+	// simulator sets it to model earlier releases.
 	Speaks Level
-	// ChunkBytes, if not 0, overrides mvcc's chunk size for the simulator's small states.
+	// ChunkBytes, if not 0, overrides the chunk size of package mvcc. The simulator sets it because
+	// its stores are small.
 	ChunkBytes int
 	// LoggedIn is called for each applied login, including during log replay. It must return
 	// quickly.
 	LoggedIn func(Login)
-	// Filling is called after each command that leaves more than half of the quota in use. It must
-	// return quickly.
+	// Filling is called after each command if the store then uses more than half of its quota. It
+	// must return quickly.
 	Filling func()
 }
 
@@ -56,18 +57,18 @@ type Machine struct {
 	auth       *auth.State // replaced, never modified
 	settings   Settings
 	alarms     alarmList
-	// full means that the NOSPACE alarm was raised because the quota was reached. The alarm is then
-	// cleared automatically once there is enough space.
+	// full is set if the NOSPACE alarm was raised by reaching the quota. Such an alarm is cleared
+	// automatically once there is enough space.
 	full     bool
 	shortage shortage
 	reserve  reserveAccount
 	quotas   quotaTable
-	// disputed means that the CORRUPT alarm was raised because no majority of members agreed on a
-	// hash. The alarm is then cleared automatically once a majority agrees.
+	// disputed is set if the CORRUPT alarm was raised because no majority of members agreed on a
+	// hash. Such an alarm is cleared automatically once a majority agrees.
 	disputed        bool
 	clusterVersion  string
-	maxLevel, level Level // levels of this release and of the cluster
-	maxTime         int64 // latest time of any command
+	maxLevel, level Level // the feature levels of this release and of the cluster
+	maxTime         int64 // the latest timestamp of any applied command
 	confState       *raftpb.ConfState
 	history         historyid.ID
 	advance         pendingAdvance
@@ -94,22 +95,24 @@ type Machine struct {
 	replayEnd uint64   // see SetReplayEnd
 }
 
-// SetReplayEnd sets the index up to which entries are being replayed after a restart. A replayed
-// HashVerdict that says another member has diverged is neither logged nor counted. It was reported
-// when first applied, and the diverged member may have been replaced since.
+// SetReplayEnd tells the machine that the entries up to the given index are being replayed after a
+// restart. During the replay, a HashVerdict that another member has diverged is neither logged nor
+// counted. That verdict was reported when it was first applied, and the member may have been
+// replaced since.
 func (m *Machine) SetReplayEnd(upTo uint64) { m.replayEnd = upTo }
 
 // A LeaseEffect reports a change of a lease to the leader's lessor. If none of Granted,
 // Checkpointed and Suspicion is set, the lease was revoked.
 type LeaseEffect struct {
 	ID      int64
-	Granted bool // the lease was granted with TTL
+	Granted bool // the lease was granted, for the time in the TTL field
 	// Checkpointed means that the lease's remaining TTL was recorded as Remaining seconds. If
 	// Remaining is 0, the recorded value was cleared.
 	Checkpointed   bool
 	TTL, Remaining int64
-	// Suspicion means that the lease has expired but is kept until the Unix time in Until. If Until
-	// is 0, the lease has returned to normal instead. See the type Suspicion.
+	// Suspicion is set if the lease's suspect state changed (see the type Suspicion). If Until is
+	// not 0, the lease has expired but is kept until that Unix time. If Until is 0, the lease is
+	// back to normal.
 	Suspicion bool
 	Until     int64
 }
@@ -185,8 +188,8 @@ func (m *Machine) TakeLeaseEffects() []LeaseEffect {
 	return e
 }
 
-// Background frees the memory of compacted versions, processing up to n records, and reports
-// whether work remains. It does not affect any result.
+// Background frees the memory of compacted versions. It processes up to n records, and reports
+// whether work remains. It has no effect on the result of any command or read.
 func (m *Machine) Background(n int) (more bool) {
 	more = m.kv.CompactStep(n)
 	if !more && m.compacting != 0 {

@@ -61,9 +61,9 @@ func TestRestoreRejectsOverflowingCounters(t *testing.T) {
 	}
 }
 
-// FuzzRestore changes one pair of a checkpoint, to imitate an edited file or a file from another
-// release. Restore must either reject the checkpoint, or return a working machine whose own
-// checkpoint restores to the same state.
+// FuzzRestore changes one key-value pair in a checkpoint, to imitate an edited file or a file from
+// another release. Restore must either reject the checkpoint or return a working machine. A new
+// checkpoint of that machine must restore to the same state.
 func FuzzRestore(f *testing.F) {
 	p := newPair(f)
 	p.apply(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: 7, TTL: 60})
@@ -80,7 +80,7 @@ func FuzzRestore(f *testing.F) {
 			f.Add(uint8(i), pair[0], append(bytes.Repeat([]byte{0xff}, 8), pair[1][min(8, len(pair[1])):]...), false, int64(0))
 		}
 	}
-	// This is the revision key of the largest possible revision.
+	// This is the database key under which the largest possible revision would be stored.
 	top := append(append([]byte{0x7f}, bytes.Repeat([]byte{0xff}, 7)...), "_\x00\x00\x00\x00\x00\x00\x00\x00"...)
 	kv := marshal(f, &pb.PutRequest{Key: []byte("z")})
 	f.Add(uint8(3), top, kv, false, int64(0))

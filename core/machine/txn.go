@@ -15,9 +15,9 @@ import (
 )
 
 // A txn runs in three steps. First, all comparisons, including nested ones, are evaluated against
-// the state before the txn, which selects the branches. Next, the operations of those branches are
-// checked against the same state. Finally they are executed, which cannot fail. Only ranges observe
-// the txn's earlier writes.
+// the state before the txn. Their results select the branches. Next, the operations of those
+// branches are validated against the same state. Finally the operations are executed, which cannot
+// fail. Only range operations see the writes that the txn has already made.
 
 // A reader is the state that a txn reads: a view, or a write transaction.
 type reader interface {
@@ -35,9 +35,9 @@ type leaseReader interface {
 type txnRun struct {
 	state           reader
 	leases          leaseReader
-	rev, compactRev int64  // before the txn
+	rev, compactRev int64  // the store's revisions before the txn started
 	path            []bool // branch taken by each txn, in depth-first order
-	next            int    // position in path during check and execution
+	next            int    // the current position in t.path, during checking and execution
 	bytes, readCost int64  // size of the store and cost of the reads so far; see overBudget
 	truncated       bool   // a read was skipped because the response grew too large
 }
@@ -75,9 +75,9 @@ func (t *txnRun) nextBranch(r *txnRequest) (bool, []operation) {
 	return ok, r.branch(ok)
 }
 
-// holds evaluates one comparison. For a range, the comparison must be true of all keys. A missing
-// key counts as having 0 for its version, revisions and lease, and any comparison of its value
-// fails.
+// holds reports whether the comparison c is true. For a range, it must be true for every key. The
+// version, revisions and lease of a missing key count as 0. Comparing the value of a missing key
+// always gives false.
 func (t *txnRun) holds(c *comparison) bool {
 	if len(c.end) == 0 {
 		r, ok := t.state.Get(c.key)
@@ -148,8 +148,9 @@ func (t *txnRun) check(r *txnRequest) error {
 	return nil
 }
 
-// checkRevision validates the revision of a range in a txn. As in etcd, and unlike outside a txn, a
-// negative revision counts as compacted once any compaction has happened.
+// checkRevision validates the revision of a range request inside a txn. Once any compaction has
+// happened, a negative revision is rejected as compacted. This matches etcd, although range
+// requests outside a txn accept negative revisions.
 func (t *txnRun) checkRevision(rev int64) error {
 	switch {
 	case rev == 0:
@@ -162,8 +163,8 @@ func (t *txnRun) checkRevision(rev int64) error {
 	return nil
 }
 
-// checkPutState rejects a put whose lease is missing or suspect, or that inherits the value or
-// lease of a missing key.
+// checkPutState rejects a put whose lease is missing or suspect. It also rejects a put that asks to
+// keep the existing value or lease if the key does not exist.
 func checkPutState(state reader, leases leaseReader, p *putRequest) error {
 	if p.lease != 0 {
 		l, ok := leases.Lookup(p.lease)
@@ -190,7 +191,7 @@ type writer interface {
 }
 
 // execute runs the chosen branch and appends the txn's response, without its header, to b. If the
-// argument want is false, it builds no response and skips the reads.
+// "want" argument is false, no response is needed, so execute builds none and skips the reads.
 func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, error) {
 	ok, ops := t.nextBranch(r)
 	if !want {
@@ -200,7 +201,8 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 	for i := range ops {
 		o := &ops[i]
 		if t.truncated = t.truncated || o.kind == opRange && t.overBudget(); t.truncated {
-			return nil, t.executeWrites(ops[i:], w) // the writes must still happen
+			// The response is truncated, but the remaining writes must still be executed.
+			return nil, t.executeWrites(ops[i:], w)
 		}
 		var outer, inner int
 		b, outer = beginMessage(b, 3)

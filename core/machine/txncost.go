@@ -8,18 +8,18 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// These limits keep the cost of a txn proportional to its encoded size. Only the member that
-// receives the request enforces them. Apply cannot, because it must reject exactly the same
-// commands as in earlier releases.
+// These limits keep the cost of a txn proportional to its encoded size. They are enforced only by
+// the member that receives the request. Apply cannot enforce them, because it must reject exactly
+// the same commands as earlier releases did.
 
 const (
-	// A txn may contain at most elementsPerOp times the cluster's operation limit in comparisons
-	// and operations, including nested ones. Even an empty comparison or operation, which takes two
-	// bytes on the wire, takes hundreds in memory.
+	// A txn may contain at most elementsPerOp * maxOps comparisons and operations, including nested
+	// ones. maxOps is the cluster's operation limit. The limit is needed because even an empty
+	// element takes hundreds of bytes in memory, but only two on the wire.
 	elementsPerOp = 100
-	// A txn may contain at most scansPerOp times the cluster's operation limit in scans, which are
-	// comparisons and operations that have a range end. The factor is 3 because a txn without
-	// nesting has three lists: compare, success and failure.
+	// A txn may contain at most scansPerOp * maxOps scans, where maxOps is the cluster's operation
+	// limit. A scan is a comparison or operation that has a range end. The factor is 3 because a
+	// txn without nesting has three lists: compare, success and failure.
 	scansPerOp = 3
 )
 
@@ -62,8 +62,8 @@ func (w *txnBudget) countTxn(b []byte, depth int) {
 	})
 }
 
-// countScan counts the encoded request b as a scan if it has a range end. end is the protobuf field
-// number of range_end.
+// countScan counts the encoded request b as a scan if it has a range end. The second argument is
+// the protobuf field number of the request's range_end.
 func (w *txnBudget) countScan(b []byte, end protowire.Number) {
 	eachMessage(b, func(num protowire.Number, v []byte) bool {
 		if num == end && len(v) > 0 {
@@ -74,7 +74,8 @@ func (w *txnBudget) countScan(b []byte, end protowire.Number) {
 	})
 }
 
-// eachMessage calls yield for the length-delimited fields of a message, until it returns false.
+// eachMessage calls yield for each length-delimited field of a message. It stops when yield returns
+// false.
 func eachMessage(b []byte, yield func(protowire.Number, []byte) bool) {
 	for len(b) > 0 {
 		f, rest, err := pbwire.Next(b)
@@ -85,9 +86,8 @@ func eachMessage(b []byte, yield func(protowire.Number, []byte) bool) {
 	}
 }
 
-// readBudget bounds the cost of a txn's reads, in bytes. If the store is larger than this, the
-// store's size is the bound instead. A txn whose ranges do not overlap therefore never exceeds the
-// budget.
+// readBudget is the limit on the cost of a txn's reads, in bytes. For a larger store, the limit is
+// the store's size instead. A txn that reads no key twice therefore never exceeds the limit.
 const readBudget = 64 << 20
 
 // visitCost is the number of bytes charged to the read budget for examining one key.

@@ -29,8 +29,8 @@ func nested(ops ...*pb.RequestOp) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: ops}}}
 }
 
-// An empty comparison takes two bytes encoded, but a hundred times as much memory once decoded. A
-// request to read all keys takes only ten bytes.
+// A small txn can be very costly. An empty comparison takes two bytes when encoded, but a hundred
+// times as much once decoded. A request to read all keys takes only ten bytes.
 func TestCostlyTxnIsRejectedBeforeDecoding(t *testing.T) {
 	const ops = 128
 	flat := &pb.TxnRequest{}

@@ -11,14 +11,16 @@ import (
 	"github.com/musterhq/muster/internal/waitkey"
 )
 
-// waitingLevel is the feature level that introduced the rules of package waitkey. A client knows
-// that the cluster has reached this level if the cluster has a history ID.
+// waitingLevel is the feature level that introduced the rules of package waitkey. History IDs were
+// introduced at the same level. A client that sees a history ID therefore knows that these rules
+// apply.
 const waitingLevel = HistorySince
 
-// endsWait reports whether a put only reattaches a waiting client's key to its owner's lease, whose
-// ID is part of the key's name. Like a delete, such a put is admitted when the store is full. It
-// cannot be repeated to fill the store further, because a full store rejects the put that would
-// attach the key to another lease again.
+// endsWait reports whether a put does nothing but move a waiting client's key back to its owner's
+// lease. The ID of that lease is part of the key's name.
+//
+// A full store accepts such a put, as it accepts a delete. Clients cannot fill the store further by
+// repeating it: they would first have to move the key to another lease, which a full store rejects.
 func (m *Machine) endsWait(p *putRequest) bool {
 	if m.level < waitingLevel || p.lease == 0 || len(p.key) > waitkey.MaxParked || waitkey.Owner(string(p.key)) != p.lease {
 		return false
@@ -28,14 +30,15 @@ func (m *Machine) endsWait(p *putRequest) bool {
 		(p.ignoreValue || bytes.Equal(p.value, old.Value()))
 }
 
-// onlyEndsWaits reports whether endsWait holds for the puts of all branches.
+// onlyEndsWaits reports whether endsWait is true for every put in every branch of the txn.
 func (m *Machine) onlyEndsWaits(t *txnRequest) bool {
 	all := true
 	t.eachPut(func(p *putRequest) { all = all && m.endsWait(p) })
 	return all
 }
 
-// isFull reports whether admit would reject a write.
+// isFull reports whether the store has no room for a write of the given cost. The admit method
+// would reject such a write.
 func (m *Machine) isFull(cost int64) bool {
 	return cost > 0 && (m.alarms.has(pb.AlarmType_NOSPACE) || m.settings.Quota >= 0 && m.used()+cost > m.settings.Quota)
 }
@@ -50,8 +53,8 @@ func parseMark(key []byte) (waitkey.Mark, bool) {
 	return waitkey.Marked(string(key))
 }
 
-// markTarget returns the key that a waiter's marker refers to, if key is a marker and the cluster's
-// level supports markers.
+// markTarget returns the key that the given waiter's marker refers to. It returns false if the
+// argument is not a marker key, or if the cluster's feature level does not support markers.
 func (p Permit) markTarget(key []byte) ([]byte, bool) {
 	mark, ok := parseMark(key)
 	if !ok || p.level < waitingLevel {
@@ -60,9 +63,9 @@ func (p Permit) markTarget(key []byte) ([]byte, bool) {
 	return []byte(mark.Key), true
 }
 
-// checkMarkPut rejects a put of a waiter's marker key that has a value, has no lease, or whose name
-// identifies another user (see waitkey.Signature). The last check matters because members act with
-// the permissions of the user that the marker names.
+// checkMarkPut validates a put of a waiter's marker key. The put must have a lease and an empty
+// value. If the key's name identifies a user (see waitkey.Signature), that user must be the caller,
+// because members later act with that user's permissions.
 func (p Permit) checkMarkPut(r *putRequest) error {
 	mark, ok := parseMark(r.key)
 	if !ok || p.level < waitingLevel {
@@ -74,8 +77,8 @@ func (p Permit) checkMarkPut(r *putRequest) error {
 	return nil
 }
 
-// checkWrite rejects a range that the user may not write. Writing a marker requires permission for
-// the key that it refers to.
+// checkWrite rejects a range that the user may not write. To write a waiter's marker key, the user
+// needs write permission for the key that the marker refers to.
 func (p Permit) checkWrite(key, end []byte) error {
 	if target, ok := p.markTarget(key); ok {
 		if err := p.access.Write(target, nil); err != nil || len(end) == 0 {

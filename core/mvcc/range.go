@@ -42,8 +42,8 @@ type RangeOptions struct {
 	Order                SortOrder // OrderNone with a SortBy other than SortKey sorts ascending
 }
 
-// RangeResult is the result of Range. Rev is the current revision, not the requested one. More
-// reports whether further keys beyond the limit passed the filters.
+// RangeResult is the result of Range. Its Rev field is the current revision, not the requested one.
+// Its More field is true if the limit cut off keys that passed the filters.
 type RangeResult struct {
 	KVs   []Record
 	Count int64
@@ -159,7 +159,8 @@ func (s *snapshot) scan(key, end []byte, yield func(ref uint64) bool) {
 	}
 }
 
-// ranks returns the number of live keys before the start and before the end of a range.
+// ranks returns two counts of live keys: those that sort before the range's start, and those that
+// sort before its end.
 func (s *snapshot) ranks(key, end []byte) (from, to int64) {
 	from = rank(s.h, s.root, key)
 	if isOpenEnd(end) {
@@ -171,9 +172,10 @@ func (s *snapshot) ranks(key, end []byte) (from, to int64) {
 	return from, rank(s.h, s.root, end)
 }
 
-// Range reads the keys that o selects. At the current revision, the count takes O(log n) time, and
-// a page in ascending or descending key order takes time proportional to its size. Older revisions,
-// filters and other sort orders examine every key in the range.
+// Range reads the keys that o selects. At the current revision, counting the keys takes O(log n)
+// time. Reading a page in ascending or descending key order takes time proportional to the page's
+// size. With an older revision, a filter or another sort order, Range examines every key in the
+// range.
 func (s *snapshot) Range(o RangeOptions) (RangeResult, error) {
 	rev, err := s.resolveRev(o.Rev)
 	if err != nil {

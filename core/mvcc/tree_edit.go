@@ -2,8 +2,8 @@ package mvcc
 
 import "slices"
 
-// tree is the write side of the index. It modifies nodes of its current epoch in place and copies
-// older ones first.
+// tree is the writable form of the index. It is copy-on-write: nodes of the current epoch are
+// modified in place, and older nodes are copied before they are modified.
 type tree struct {
 	root  *node
 	epoch uint64
@@ -90,8 +90,8 @@ func (t *tree) insert(h *history, leaf *node, pos int, fits bool, key []byte, re
 	t.insertSibling(leaf, right, sep)
 }
 
-// insertSibling adds a new right sibling next to the leaf that seek returned, which is passed as
-// left. It updates the live key counts of the ancestors.
+// insertSibling inserts the node "right" directly after the node "left", which must be the leaf
+// that seek returned. It updates the live key counts of their ancestors.
 func (t *tree) insertSibling(left, right *node, sep string) {
 	for d := t.depth - 1; d >= 0; d-- {
 		nd, i := t.path[d].nd, t.path[d].i
@@ -134,7 +134,8 @@ func (t *tree) insertSibling(left, right *node, sep string) {
 	t.root = root
 }
 
-// remove deletes the item that seek found. It must be a tombstone, so no count changes.
+// remove deletes the item that seek found. The item must be a tombstone, so the counts of live keys
+// do not change.
 func (t *tree) remove(h *history, leaf *node, pos int) {
 	copy(leaf.parts[pos:], leaf.parts[pos+1:leaf.n])
 	copy(leaf.refs[pos:], leaf.refs[pos+1:leaf.n])
@@ -254,7 +255,9 @@ func (nd *node) rebuildSepParts() {
 	if nd.n < 2 {
 		return
 	}
-	if nd.n > 2 { // a single separator would be all prefix, leaving no bytes for its part
+	// Skip a common prefix only if there are at least two separators. With one, the prefix would be
+	// the whole separator, and no bytes would remain for nd.parts.
+	if nd.n > 2 {
 		nd.skip = uint32(commonPrefix(nd.seps[1], nd.seps[nd.n-1]))
 	}
 	for i := 1; i < int(nd.n); i++ {

@@ -2,10 +2,10 @@ package mvcc
 
 import "bytes"
 
-// Visits estimates, in logarithmic time, how many index entries Range would visit. The first result
-// counts the entries whose version Range must look up. The second counts the entries of deleted
-// keys, which a read of the current revision passes over cheaply. Any positive o.Rev is treated as
-// an old revision.
+// Visits estimates how many index entries Range would visit. It takes logarithmic time. The first
+// result is the number of entries for which Range must look up a version. The second is the number
+// of entries of deleted keys, which are cheap to skip when reading the current revision. Visits
+// treats any positive o.Rev as an old revision.
 func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
 	if len(o.End) == 0 {
 		return 1, 0

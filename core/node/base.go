@@ -27,8 +27,9 @@ type base struct {
 	role   raft.StateType
 	// established is true if this member is the leader and has applied the first entry of its term.
 	established bool
-	// heldBack is true if the cluster's feature level is stuck too low for history IDs, so this
-	// leader has stopped waiting for the cluster to get one; see awaitsHistory.
+	// heldBack is true if this leader has given up waiting for the cluster to get a history ID.
+	// That happens when the cluster's feature level cannot be raised far enough to support one. See
+	// awaitsHistory.
 	heldBack bool
 }
 

@@ -22,9 +22,9 @@ var (
 	ErrUnhealthy        = errors.New("too few members have a stable connection to keep a quorum after the change; wait, or restart the members that are down")
 	ErrLearnerNotReady  = errors.New("the learner lags too far behind the leader to be promoted, or is unreachable; wait until it has caught up, or restart it")
 
-	// errTransferringLeader means that the change removes the leader, which is first transferring
-	// its leadership to spare the cluster an election timeout. The next leader will accept the
-	// change.
+	// errTransferringLeader means that the change would remove the leader. The leader first
+	// transfers its leadership, so that the cluster does not have to wait for an election timeout.
+	// The next leader will accept the change.
 	errTransferringLeader = errors.New("the leader is transferring leadership before its removal")
 )
 
@@ -43,18 +43,19 @@ type changes struct {
 	pending    bool   // a change was proposed here and is not yet applied
 	member, id uint64 // proposer and command ID of the pending change
 	index      uint64 // log index of the pending change, or 0 until appended
-	// The request in waiting has been deferred, so that its safety checks do not use a stale
-	// membership. It proceeds once the leader has applied all entries that were committed when the
-	// request arrived, including those of earlier terms.
+	// This field holds a deferred request, if there is one. A request is deferred so that its
+	// safety checks do not use a stale membership. It proceeds once the leader has applied all
+	// entries that were committed when the request arrived, including those of earlier terms.
 	waiting *changeRequest
 	recent  map[uint64][]uint64 // recent request IDs by member, to detect duplicates
-	// sharedUntil is the commit index at the last membership change. A removed member may have
-	// acknowledged entries up to this index.
+	// sharedUntil is the commit index at the time of the last membership change. Writes up to this
+	// index may have been acknowledged to clients by a member that has since been removed. See
+	// Stepper.Solo.
 	sharedUntil uint64
 	restored    uint64 // index of the last snapshot that raft accepted
 }
 
-// A changeRequest is a request to change the membership. Its field from holds the ID of the
+// A changeRequest is a request to change the membership. Its "from" field is the ID of the
 // requesting member, or 0 for a local caller.
 type changeRequest struct {
 	from    uint64
@@ -63,13 +64,15 @@ type changeRequest struct {
 	lax     bool   // skip the strict reconfiguration checks
 	// deadline is when a local caller stops waiting.
 	deadline time.Duration
-	after    uint64 // index that must be applied before the request is checked
+	after    uint64 // check the request only after this log index has been applied
 }
 
-// ChangeMembers requests a membership change. The parameter context is the change as encoded by
-// machine.ConfChangeContext, and id is the change's command ID. The outcome is delivered as the
-// machine's result for id, or as a Completion if the change is rejected before the deadline. Like
-// any proposal, the change is sent to the leader at most once.
+// ChangeMembers requests a membership change. The "context" argument is the change, encoded by
+// machine.ConfChangeContext, and id is its command ID. Like any proposal, the change is sent to the
+// leader at most once.
+//
+// If the change is applied, its outcome is the state machine's result for id. If it is rejected
+// before the deadline, its outcome is a Completion.
 func (s *Stepper) ChangeMembers(id uint64, deadline time.Duration, context []byte) {
 	s.changes.request(id, deadline, context)
 }
@@ -211,8 +214,9 @@ func (ch *changes) resume() {
 	}
 }
 
-// demote forgets the pending change and rejects the deferred request. A change that is already in
-// the log may still be applied, which the requesting member will see in its own log.
+// demote handles the loss of leadership. It forgets the pending change and rejects the deferred
+// request. A change that is already in the log may still be applied. The requesting member then
+// learns of it from its own log.
 func (ch *changes) demote() {
 	if ch.waiting != nil {
 		ch.reject(*ch.waiting, ErrNoLeader)
@@ -227,7 +231,7 @@ func (ch *changes) markApplied(member, id uint64) {
 	}
 }
 
-// applyToRaft passes the changes that the machine has applied to raft.
+// applyToRaft tells raft about the membership changes that the state machine has applied.
 func (ch *changes) applyToRaft(d ApplyDone) {
 	if len(d.ConfChanges) == 0 {
 		return
@@ -261,9 +265,9 @@ func (ch *changes) noteAppended(ents []*raftpb.Entry) {
 	}
 }
 
-// precedesSnapshot reports whether the last snapshot that raft accepted already includes the
-// entries in t. raft uses the snapshot's membership, so applying older changes again could demote a
-// voter or bring back a removed member.
+// precedesSnapshot reports whether the entries in t are already covered by the last snapshot that
+// raft accepted. Raft then has the snapshot's membership, and must not be given the older changes
+// in t again. They could demote a voter or bring back a removed member.
 func (ch *changes) precedesSnapshot(t *replica.ApplyTask) bool {
 	n := len(t.Entries)
 	if simbug.On(simbug.ChangeFromPast) {
@@ -272,9 +276,9 @@ func (ch *changes) precedesSnapshot(t *replica.ApplyTask) bool {
 	return n > 0 && t.Entries[n-1].GetIndex() <= ch.restored
 }
 
-// checkChange applies etcd's strict reconfiguration checks unless lax is set: a change must not
-// leave the active members without a quorum. Invalid changes are rejected later by the machine,
-// identically on every member.
+// checkChange applies etcd's strict reconfiguration checks, unless the "lax" argument is true. They
+// reject a change after which too few members would be active to form a quorum. Changes that are
+// invalid in other ways are rejected later by the state machine, identically on every member.
 func (ch *changes) checkChange(c membership.Change, lax bool) error {
 	set, err := membership.NewSet(ch.cfg.View().Members, nil)
 	if err != nil {
@@ -349,13 +353,16 @@ func entryID(e *raftpb.Entry) (member, id uint64, ok bool) {
 	return c.Member, c.ID, err == nil
 }
 
-// NeedsConfirmation reports whether c may be acknowledged only after a Noop command has been
-// committed following c. The Noop ensures that a majority has the change's commit index on disk.
-// raft uses a change only once it is applied. If a power failure erased the commit index and the
-// leader was lost too, the members could wait forever for a removed voter or ignore a promoted one.
+// NeedsConfirmation reports whether a Noop command must be committed after the change c before c is
+// acknowledged.
 //
-// Additions need no Noop: committing it might need the vote of the new member, which has not
-// started, and nothing depends on the change until that member starts.
+// Committing the Noop ensures that a majority has recorded on disk that c is committed. This
+// matters because raft uses a change only once it is applied. Without the Noop, a power failure
+// could make the followers forget that c was committed. If the leader were lost too, they could
+// wait forever for a removed voter, or ignore a promoted one.
+//
+// Adding a member needs no Noop. Committing the Noop might need the vote of the new member, which
+// has not started yet. And until that member starts, nothing depends on the change.
 func NeedsConfirmation(c membership.Change) bool {
 	if simbug.On(simbug.ChangeUnconfirmed) {
 		return false

@@ -75,7 +75,8 @@ func strictRules(voters string, op membership.Op, at int) error {
 		rest := voters[:at] + voters[at+1:]
 		started, healthy = majority(rest, named), majority(voters, heard)
 		if strings.Contains(heard, voters[at:at+1]) {
-			// as in etcd, the removed voter counts as connected
+			// As in etcd, if the voter being removed is in contact, it is assumed to be one of the
+			// connected voters.
 			healthy = majority(voters[1:], steady)
 		}
 	case op != membership.UpdatePeer && len(voters) > 1:

@@ -30,7 +30,7 @@ func (c *counters) read() Counters {
 	}
 }
 
-// applied adds the counts of a finished apply task.
+// applied adds the counts from a finished apply task to the totals.
 func (c *counters) applied(d *ApplyDone) {
 	c.puts.Add(d.Puts)
 	c.deletes.Add(d.Deletes)

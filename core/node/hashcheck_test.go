@@ -93,7 +93,8 @@ func TestNoMajorityHashRaisesCorruptAlarm(t *testing.T) {
 	}
 }
 
-// An idle cluster has no new entry that would trigger another check.
+// Divergence must be detected even in an idle cluster, where no new log entry triggers another hash
+// check.
 func TestDivergenceIsDetectedWithoutWrites(t *testing.T) {
 	for name, test := range map[string]struct {
 		slow uint64 // member that stops applying until member 3 has reported
@@ -120,7 +121,8 @@ func TestDivergenceIsDetectedWithoutWrites(t *testing.T) {
 					c.cut[[2]uint64{3, 1}] = test.lost
 				}
 				if slices.Contains(c.steps[1].hashCheck.diverged, 3) {
-					// member 3 would stop on applying the entry that names it as diverged
+					// Delay member 3. Otherwise it would apply the entry that marks it as diverged,
+					// and stop.
 					c.slow = 3
 				}
 			}
@@ -157,7 +159,8 @@ func (c *trio) ticks(n int) {
 	}
 }
 
-// The CORRUPT alarm blocks writes, so the leader must repeat the hash check without a new entry.
+// The CORRUPT alarm blocks writes, so no new log entry will trigger another hash check. The leader
+// must repeat the check on its own.
 func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	c := newTrio(t)
 	isolate := func(cut bool) {
@@ -177,7 +180,9 @@ func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	isolate(false)
 	c.sent = func(uint64, Envelope) {
 		if slices.Contains(c.steps[1].hashCheck.diverged, 3) {
-			c.slow = 3 // member 3 would stop on applying the entry that names it as diverged
+			// Delay member 3. Otherwise it would apply the entry that marks it as diverged, and
+			// stop.
+			c.slow = 3
 		}
 	}
 	c.ticks(150)
@@ -186,12 +191,14 @@ func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	}
 }
 
-// A leader that is slow to apply entries has never computed its own hash for the latest check yet.
-// A follower must therefore report its earlier mismatches again too.
+// A follower must repeat its reports of all mismatches, not only the latest. A leader that applies
+// entries slowly may always lack its own hash for the latest check, so it can compare only earlier
+// ones.
 func TestEveryMismatchIsReportedAgain(t *testing.T) {
 	c := newTrio(t)
 	c.ticks(15)
-	// Drop member 3's reports for now, or the leader would start more checks, which would match.
+	// Drop member 3's reports for now. Otherwise the leader would start more hash checks, and their
+	// hashes would match.
 	c.cut[[2]uint64{3, 1}] = true
 	reports := map[uint64]int{}
 	c.sent = func(from uint64, e Envelope) {
@@ -218,8 +225,9 @@ func TestEveryMismatchIsReportedAgain(t *testing.T) {
 	}
 }
 
-// A correct member may report a mismatch late, or because it compared its hash with that of a
-// diverged leader.
+// Even a member with correct data can report a hash mismatch. Its report may be late, or it may
+// have compared its hash with that of a diverged leader. Such a report must not block later
+// disputes.
 func TestUnanimousDisputeDoesNotBlockLaterOnes(t *testing.T) {
 	c := newTrio(t)
 	c.ticks(15)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// An older copy of the data directory lacks entries that the member has acknowledged, so raft
-// cannot continue.
+// A member that is started on an older copy of its data directory lacks entries that it has already
+// acknowledged. Raft cannot continue in that state.
 func TestAMemberOnAnOlderCopyOfItsDataStopsAndSaysWhy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -58,7 +58,9 @@ func TestACopyOfAMemberThatRunsIsRefused(t *testing.T) {
 			t.Fatalf("got %v, want ErrDuplicateMember", err)
 		}
 		ms[0].stop(t)
-		twin.open(t) // with the original member stopped, the copy looks like a change of address
+		// Once the original member is stopped, the copy is accepted: it looks like the same member
+		// at a new address.
+		twin.open(t)
 	})
 }
 

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// An outages value is a cluster of five members that may disconnect or have their disks hang. It
-// checks that, while a majority is healthy, a request to any healthy member is answered within 30
-// seconds, regardless of earlier failures.
+// An outages value is a test cluster of five members, in which members get disconnected and disks
+// hang. The test checks that every healthy member answers a request within 30 seconds as long as a
+// majority is healthy. Earlier failures must not affect this.
 type outages struct {
 	*trio
 	away map[uint64]bool
@@ -33,14 +33,14 @@ func (o *outages) healthy() (ids []uint64) {
 	return ids
 }
 
-// mayFail reports whether a majority stays healthy without the member.
+// mayFail reports whether the member can fail and still leave a healthy majority.
 func (o *outages) mayFail(id uint64) bool {
 	well := o.healthy()
 	return !slices.Contains(well, id) || len(well) > int(o.size)/2+1
 }
 
-// toggle reconnects a disconnected member. It disconnects a connected one, provided that a majority
-// stays healthy.
+// toggle reconnects the member if it is disconnected. Otherwise it disconnects the member, provided
+// that a majority stays healthy.
 func (o *outages) toggle(h *modeltest.History, id uint64) {
 	if !o.away[id] && !o.mayFail(id) {
 		return
@@ -98,8 +98,8 @@ func (o *outages) leader() uint64 {
 
 const leased = 7 // ID of a long-lived lease
 
-// requestKinds lists the kinds of request. Each has a function that checks whether the request has
-// finished and succeeded.
+// requestKinds lists the kinds of request. Each entry includes a function that checks whether such
+// a request has finished successfully.
 var requestKinds = []struct {
 	what string
 	ask  func(o *outages, at uint64) (id uint64)

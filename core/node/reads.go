@@ -19,14 +19,16 @@ import (
 // batch. An unanswered request is resent with a new ID. A request is also resent after a leader
 // change, because raft may have dropped it or may answer it with a stale index (etcd #20418).
 type reads struct {
-	next        []ticket    // reads waiting for the next batch
-	unconfirmed []ticket    // reads of the batch in flight
-	ctx         uint64      // ID of the request in flight, or 0
-	age         int         // ticks since the request was sent
-	ready       []readBatch // confirmed reads whose index is not yet applied, in index order
+	next        []ticket // reads waiting for the next batch
+	unconfirmed []ticket // reads of the batch in flight
+	ctx         uint64   // ID of the request in flight, or 0
+	age         int      // ticks since the request was sent
+	// Confirmed reads that wait for their index to be applied, in index order.
+	ready []readBatch
 
-	// deferred holds the followers' MsgReadIndex requests until this leader may confirm reads; see
-	// sendNext. Each follower has one request in flight, so only its latest is kept.
+	// deferred holds the followers' MsgReadIndex requests until this leader is allowed to confirm
+	// reads (see sendNext). Only the latest request of each follower is kept, because a follower
+	// has just one in flight at a time.
 	deferred map[uint64]*raftpb.Message
 
 	readsConfig
@@ -63,11 +65,11 @@ func (r *reads) add(t ticket) {
 	r.sendNext()
 }
 
-// sendNext starts the next batch if none is in flight.
+// sendNext starts the next batch of reads if none is in flight.
 //
-// Invariant: a leader sends a request only after applying the first entry of its term. Before that
-// its commit index may be behind acknowledged writes, and raft does not check this when there is a
-// single voter.
+// Invariant: a leader sends a read index request only after it has applied the first entry of its
+// term. Until then, its commit index may not cover all acknowledged writes. Raft skips its own
+// check for this when there is a single voter.
 func (r *reads) sendNext() {
 	if r.ctx != 0 || len(r.next) == 0 || !r.canRequest() {
 		return
@@ -91,7 +93,7 @@ func (r *reads) requestCtx() []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.self), r.ctx)
 }
 
-// deferRequest stores a follower's request for takeDeferred.
+// deferRequest stores a follower's read request until takeDeferred collects it.
 func (r *reads) deferRequest(from uint64, m *raftpb.Message) {
 	if r.deferred == nil {
 		r.deferred = map[uint64]*raftpb.Message{}
@@ -118,8 +120,9 @@ func (r *reads) tick(now time.Duration) {
 	}
 }
 
-// dropOverdue fails the reads whose deadline has passed, so that they do not accumulate while there
-// is no leader or applying is stalled. It abandons a request that has no reads left.
+// dropOverdue fails the reads whose deadline has passed. They would otherwise accumulate while
+// there is no leader, or while the applier is stalled. If no reads are left waiting for the
+// ReadIndex request in flight, that request is abandoned.
 func (r *reads) dropOverdue(now time.Duration) {
 	overdue := func(t ticket) bool {
 		late := t.deadline < now
@@ -181,9 +184,9 @@ func (r *reads) release(applied uint64) bool {
 	return n > 0
 }
 
-// Read starts a read barrier. A Completion with this id follows once the published view reflects
-// every write acknowledged before the call. If the deadline passes first, the Completion has
-// ErrTimeout.
+// Read starts a read barrier. Once the published view reflects every write that was acknowledged
+// before the call, the Stepper emits a Completion with the given id. If the deadline passes first,
+// the Completion carries ErrTimeout.
 func (s *Stepper) Read(id uint64, deadline time.Duration) {
 	if simbug.On(simbug.NoReadBarrier) {
 		s.endRead(id, nil)
@@ -199,7 +202,8 @@ func (s *Stepper) Read(id uint64, deadline time.Duration) {
 // canRequestRead reports whether a ReadIndex request may be sent.
 func (s *Stepper) canRequestRead() bool { return s.leader != 0 && !s.isLeaderNotReady() }
 
-// endRead reports the outcome of a read to the renewal or the caller that is waiting for it.
+// endRead reports the outcome of a read to whoever is waiting for it: a lease renewal or a caller
+// of Read.
 func (s *Stepper) endRead(id uint64, err error) {
 	if !s.leases.readEnded(id, err) {
 		s.done(Completion{ID: id, Err: err})

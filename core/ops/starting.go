@@ -19,7 +19,8 @@ type Starting struct {
 	waits   atomic.Pointer[string]
 }
 
-// NewStarting returns a Starting that reports the given versions and the metrics in registry.
+// NewStarting returns a [Starting] handler that reports the given versions and the registry's
+// metrics.
 func NewStarting(version, storageVersion string, registry *prometheus.Registry) *Starting {
 	s := &Starting{
 		// etcd reports "not_decided" until the cluster has formed.

@@ -19,7 +19,7 @@ type TracesConfig struct {
 	Collector string
 	// Service and Instance are the spans' service name and optional instance ID.
 	Service, Instance string
-	// PerMillion is the number of calls per million to sample. A sampling decision sent by the
+	// PerMillion is how many of every million calls are sampled. A sampling decision sent by the
 	// client takes precedence.
 	PerMillion int
 	Logger     *slog.Logger // nil disables logging

@@ -25,7 +25,7 @@ type Config struct {
 	CA string
 	// ClientAuth requires a client certificate. Setting CA has the same effect.
 	ClientAuth bool
-	// CRL is the file of the certificate revocation list.
+	// CRL is the path of the certificate revocation list.
 	CRL string
 	// AllowedNames and AllowedHosts restrict clients by their certificate's common name, or by a
 	// host name that it is valid for. One match is enough.
@@ -41,11 +41,12 @@ type Config struct {
 // Used reports whether TLS is configured.
 func (c *Config) Used() bool { return c.Cert != "" || c.Key != "" || c.Auto }
 
-// Demands reports whether clients must present a certificate. As in etcd, setting CA implies it.
+// Demands reports whether clients must present a certificate. As in etcd, they must whenever the CA
+// field is set.
 func (c *Config) Demands() bool { return c.ClientAuth || c.CA != "" }
 
-// Validate returns an error for invalid settings. The error names etcd's flags with the given
-// prefix, such as "peer-".
+// Validate returns an error for invalid settings. The error refers to each setting by its etcd flag
+// name, with the given prefix (such as "peer-") in front.
 func (c *Config) Validate(prefix string) error {
 	var errs []error
 	bad := func(flag, format string, args ...any) {

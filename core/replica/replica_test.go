@@ -125,7 +125,8 @@ func TestRestartKeepsHardStateAndReappliesEntries(t *testing.T) {
 	again := boot(t, 2, d)
 	again.work()
 	if want := []string{"4 b"}; !slices.Equal(again.applied, want) {
-		// The stored commit index lags, because it is never written on its own.
+		// Only entry 4 is expected, because the stored commit index lags behind. It is saved only
+		// together with other data.
 		t.Errorf("applied %q, want %q", again.applied, want)
 	}
 	if again.Term() != n.Term() {
@@ -141,7 +142,8 @@ func TestRestartKeepsHardStateAndReappliesEntries(t *testing.T) {
 	}
 }
 
-// A follower that learns the commit index of an entry it already has can respond without a write.
+// A follower does not need a disk write to respond when it is told that an entry it already has is
+// committed.
 func TestAFollowerThatHearsOfACommitAnswersWithoutAWrite(t *testing.T) {
 	c := newCluster(t, 1, 2, 3)
 	leader := c.elect(1)

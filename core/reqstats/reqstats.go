@@ -23,7 +23,7 @@ const (
 	Window = 900 * time.Millisecond
 
 	maxRows   = 4096
-	maxPrefix = 200 // bytes
+	maxPrefix = 200 // maximum length of a prefix, in bytes
 )
 
 // Counts holds the statistics of a set of requests.
@@ -114,7 +114,8 @@ type Meter struct {
 // On reports whether the meter is counting. Callers should call Add only if it is.
 func (m *Meter) On() bool { return m.on.Load() }
 
-// Add counts a request like Tally.Add. It turns the meter off if it has not been read for Linger.
+// Add counts a request, as Tally.Add does. If nobody has read the meter for the duration Linger,
+// Add turns the meter off instead.
 func (m *Meter) Add(now time.Time, user, address string, key []byte, c Counts) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -127,9 +128,10 @@ func (m *Meter) Add(now time.Time, user, address string, key []byte, c Counts) {
 }
 
 // Read turns the meter on. It returns the load per second in the last complete measurement window,
-// and that window's length, which is 0 if no window is complete yet. A Read ends the current window
-// only if it has lasted at least as long as the constant Window, so several readers do not disturb
-// each other.
+// and the length of that window. The length is 0 if no window is complete yet.
+//
+// Read also starts a new window, but only if the current one has reached the minimum length,
+// [Window]. Several readers therefore do not disturb each other.
 func (m *Meter) Read(now time.Time) (Tally, time.Duration) {
 	m.mu.Lock()
 	switch age := now.Sub(m.began); {

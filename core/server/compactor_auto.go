@@ -38,9 +38,10 @@ func usageOf(v *machine.View) storeUsage {
 
 // excess returns how many bytes of the oldest history to discard, or 0.
 //
-// Compaction starts when three quarters of the quota are used, or earlier if the largest allowed
-// request would not fit in the last quarter. History may always fill half of the space that live
-// data leaves free, so that watchers can still catch up in a nearly full store.
+// Compaction starts when three quarters of the quota are used. It starts earlier if the largest
+// allowed request would not fit in the last quarter. However, history is always allowed to use half
+// of the space that is not taken by live data. This lets watchers catch up even in a nearly full
+// store.
 func (f storeUsage) excess() int64 {
 	if f.quota < 0 {
 		return 0
@@ -51,8 +52,8 @@ func (f storeUsage) excess() int64 {
 		return f.history - min(f.history, clears-live)/2
 	}
 	if f.noSpace || live >= f.quota {
-		// Compaction cannot clear the NOSPACE alarm here, but it frees the extra space beyond the
-		// quota that is reserved for health reports.
+		// Compaction cannot clear the NOSPACE alarm here. It is still useful, because it frees
+		// space in the reserve beyond the quota, which health reports need.
 		if f.used > f.quota && f.history >= reserve.Size(f.quota)/4 {
 			return half
 		}
@@ -87,8 +88,8 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 	return nil
 }
 
-// retentionInForce returns the retention that this member applies while it is the leader: "auto",
-// "0", a duration or a number of revisions.
+// retentionInForce returns the compaction retention that this member uses when it is the leader.
+// The result is "auto", "0", a duration or a number of revisions.
 func (s *Server) retentionInForce() string {
 	keep, _ := s.cfg.retention() // Open has validated it
 	switch {
@@ -102,13 +103,15 @@ func (s *Server) retentionInForce() string {
 	return "0"
 }
 
-// Retention returns the member's effective --auto-compaction-retention.
+// Retention returns the effective value of the member's --auto-compaction-retention flag.
 func (in *Insight) Retention() string { return in.server.retentionInForce() }
 
-// recordAutoCompaction makes "auto" the default retention of a cluster that this member helps to
-// bootstrap. An initial member may start long after the others, so the cluster counts as new only
-// if this member is its leader or nothing has been written to the store. Followers also propose the
-// setting, in case the first leader stops before proposing it.
+// recordAutoCompaction makes "auto" the default retention of a new cluster. It runs on the
+// cluster's initial members.
+//
+// An initial member may start long after the others, when the cluster is no longer new. A member
+// therefore proposes the setting only if it is the leader or the store is still unwritten.
+// Followers propose it too, in case the first leader stops before doing so.
 func (s *Server) recordAutoCompaction(ctx context.Context) {
 	leads := func() bool { return s.node.Leader() == s.node.ID() }
 	if s.node.WaitReady(ctx) != nil || !leads() && s.node.View().KV.Rev() > 1 {
@@ -134,10 +137,10 @@ func (s *Server) recordAutoCompaction(ctx context.Context) {
 	s.log.Warn("cannot confirm that the cluster stored the --initial-auto-compaction-retention setting", "error", err, "remedy", "set --auto-compaction-retention auto on all members")
 }
 
-// compactUnderPressure implements the "auto" retention while this member is the leader. It sleeps
-// while the store is less than half full.
+// compactUnderPressure implements the "auto" retention setting. It acts only while this member is
+// the leader and the store is at least half full.
 func (s *Server) compactUnderPressure(ctx context.Context) {
-	// time for the write that woke the loop to appear in the node's view
+	// settle is the time allowed for the write that woke the loop to appear in the node's view.
 	const settle = 2 * time.Millisecond
 	for woken := false; ; {
 		v := s.node.View()
@@ -146,8 +149,9 @@ func (s *Server) compactUnderPressure(ctx context.Context) {
 				return
 			}
 		}
-		// again makes the loop poll. A full store rejects writes, so no write would wake the loop
-		// after this member becomes the leader.
+		// While the store is more than half full, also poll with a timer. Writes normally wake this
+		// loop, but a full store rejects them. Without the timer, a member that becomes the leader
+		// of a full store would never compact.
 		var again <-chan time.Time
 		if quota := v.Settings.Quota; woken || quota >= 0 && v.Used > quota/2 {
 			again = time.After(time.Second)

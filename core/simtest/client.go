@@ -32,8 +32,9 @@ type client struct {
 
 const (
 	opTimeout = 4 * time.Second
-	keysAlive = 6  // keys in use at a time
-	opsPerKey = 60 // bounds each key's history, so that it can be checked
+	keysAlive = 6 // number of keys in use at any one time
+	// Limits the operations per key, so that each key's history is short enough to check.
+	opsPerKey = 60
 )
 
 func newClient(w *World, id int) *client {
@@ -125,8 +126,8 @@ func numbered(prefix string, a, b int) string {
 	return string(strconv.AppendInt(append(strconv.AppendInt(append(buf[:0], prefix...), int64(a), 10), '-'), int64(b), 10))
 }
 
-// guess returns the expected value for a compare-and-swap: the member's current value, which may be
-// stale.
+// guess returns the value that a compare-and-swap should expect. It is the key's current value on
+// the given member, which may be stale.
 func (c *client) guess(m *member, key string) string {
 	if r, ok := m.n.View().KV.Get([]byte(key)); ok {
 		return string(r.Value())
@@ -241,7 +242,8 @@ func (c *client) txn(m *member, value string) {
 	}
 	del := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("t0"), RangeEnd: []byte("t2"), PrevKv: true}}}
 	all := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("t"), RangeEnd: []byte("u")}}}
-	// This revision may be compacted. All members must agree on whether it is.
+	// This read uses an old revision, which may have been compacted. All members must agree on
+	// whether the read fails for that reason.
 	past := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{
 		Key: []byte("t"), RangeEnd: []byte("u"), Revision: max(0, w.acked-w.rng.Int64N(60)),
 	}}}

@@ -292,7 +292,8 @@ func (w *World) heal() {
 	w.net.repair()
 	for _, m := range w.hosts() {
 		m.slow, m.lag, m.disk.fail = 0, 0, nil
-		if w.mode == nil && !m.disk.secondCut { // a scripted power cut stays armed
+		// Do not cancel a power cut that a script has scheduled.
+		if w.mode == nil && !m.disk.secondCut {
 			m.disk.cutAt = 0
 		}
 		m.freeDisk()

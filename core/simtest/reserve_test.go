@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// fullStore is a script that fills a small quota and then the reserve. The specification has no
-// quota, so it receives only the writes that must succeed. A member that accepts any other write
-// diverges from the specification.
+// fullStore is a scripted scenario that fills a small quota and then the reserve beyond it. The
+// reference model (the specification) has no quota, so it is given only the writes that must
+// succeed. If a member accepts any other write, its state no longer matches the model.
 type fullStore struct {
 	*World
 	mode   crashMode
@@ -71,7 +71,8 @@ func (s *fullStore) put(key string, size int, want error) {
 	})
 }
 
-// converge waits until all members have applied everything at the given level.
+// converge waits until all members have applied all entries and have reached the given feature
+// level.
 func (s *fullStore) converge(level machine.Level) {
 	s.until(s.now + time.Second)
 	s.await("the members to agree", func() bool {
@@ -98,7 +99,7 @@ func (s *fullStore) play(w *World) {
 	s.converge(machine.AutoCompactionLevel - 1)
 	s.put("fill", smallQuota-1<<10, nil)
 	s.put("more", 4<<10, machine.ErrNoSpace)
-	// replaying the log after the upgrade must reject this put too
+	// This put is rejected. It must also be rejected when the log is replayed after the upgrade.
 	s.put(healthKey, 8, machine.ErrNoSpace)
 	for _, m := range w.members {
 		m.runAs(machine.Latest)

@@ -19,8 +19,8 @@ import (
 type Recovered struct {
 	Metadata  Metadata
 	HardState *raftpb.HardState // nil if none was ever appended
-	Start     Position          // just before the first entry
-	Entries   []*raftpb.Entry   // contiguous
+	Start     Position          // the log position just before the first entry
+	Entries   []*raftpb.Entry   // the entries, with consecutive indexes
 	Repaired  string            // describes the incomplete write that was discarded, if any
 }
 
@@ -68,8 +68,8 @@ type recovery struct {
 	repaired string
 
 	lastBatches []batch // valid batches of the last segment
-	end         int64   // offset at which lastBatches end
-	numDurable  int     // number of lastBatches that are known to be durable
+	end         int64   // file offset just after the last valid batch
+	numDurable  int     // how many of the batches in lastBatches are known to be durable
 }
 
 // batch is a valid batch of the last segment.
@@ -106,7 +106,9 @@ func (r *recovery) findSegments() error {
 		if h.seq != seq || h.name() != name {
 			return r.corrupt(name, 0, "the header belongs to segment %s", h.name())
 		}
-		if h.reset { // names sort by sequence, so r.segs holds only earlier segments
+		// A reset makes all earlier segments obsolete. The files are read in sequence order, so
+		// r.segs holds exactly those segments.
+		if h.reset {
 			for _, s := range r.segs {
 				r.obsolete = append(r.obsolete, s.name)
 			}
@@ -160,8 +162,9 @@ func (r *recovery) readHeader(name string) (h header, size int64, err error) {
 	return h, size, err
 }
 
-// replay reads segment i up to the end offset that the next segment's header records. The last
-// segment is read as far as it is valid.
+// replay reads segment i. It stops at the segment's end offset, which is stored in the header of
+// the next segment. The last segment has no such offset, so it is read until the data is no longer
+// valid.
 func (r *recovery) replay(i int) error {
 	seg := &r.segs[i]
 	if seg.pos != r.state.last || seg.hard != r.state.hard {
@@ -183,7 +186,8 @@ func (r *recovery) replay(i int) error {
 		if err != nil {
 			break
 		}
-		// Copy the payload, because entries alias it and buf is reused.
+		// Copy the payload, because the decoded entries point into it and the read buffer is
+		// reused.
 		b := batch{off: off, before: r.state, payload: append([]byte(nil), payload...)}
 		r.maxIndex = 0
 		if err := decodeRecords(b.payload, r); err != nil {
@@ -271,9 +275,10 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	r.maxIndex = max(r.maxIndex, pos.Index)
 	r.state.last = pos
 	if pos.Index <= r.start.Index {
-		// This happens only if this segment overwrote the last entries of an earlier segment, and
-		// ReleaseBefore has since removed that earlier segment. The replacement entries count as
-		// released too, so they only move the log's start.
+		// An entry at or before the log's start is possible in one case only. This segment
+		// overwrote the last entries of an earlier segment, and ReleaseBefore later removed that
+		// earlier segment. The new entries then count as released too: do not keep them, just move
+		// the log's start.
 		r.start, r.entries = pos, nil
 		return nil
 	}

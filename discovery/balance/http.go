@@ -13,9 +13,10 @@ import (
 const maxAttempts = 3
 
 // Transport returns a RoundTripper that sends requests for URLs such as
-// http://web.svc.muster.internal/ to an instance of the service. All requests go through base,
-// which defaults to http.DefaultTransport and may be a wrapper, such as a tracing transport. The
-// Host header keeps the URL's host, and HTTPS certificates must be valid for that name.
+// http://web.svc.muster.internal/ to an instance of the service. All requests go through the
+// RoundTripper "base", which may be a wrapper such as a tracing transport. It defaults to
+// http.DefaultTransport. The Host header keeps the URL's host, and HTTPS certificates must be valid
+// for that name.
 func (b *Balancer) Transport(base http.RoundTripper) http.RoundTripper {
 	if base == nil {
 		base = http.DefaultTransport
@@ -36,7 +37,7 @@ type transport struct {
 	b       *Balancer
 	base    http.RoundTripper
 	clones  tlsClones
-	wrapped bool // base wraps clones.original
+	wrapped bool // whether t.base is a wrapper around t.clones.original
 }
 
 // RoundTrip implements http.RoundTripper.

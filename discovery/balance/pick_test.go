@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// sampleShares makes many choices from g, ending each request immediately, and returns each
-// endpoint's share.
+// sampleShares picks an endpoint from g many times, and returns the fraction of picks that went to
+// each endpoint. Each request ends immediately.
 func sampleShares(g *group, now time.Time, key func(int) string) map[string]float64 {
 	const n = 20000
 	share := map[string]float64{}

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// renew renews a lease and returns an error if one of its registrations was removed or taken over.
-// The lease is renewed even then, because it may have other instances, and because a client may
-// poll this route until another program releases an instance ID.
+// renew renews a lease. It returns an error if one of the lease's registrations was removed or
+// taken over, but renews the lease all the same. The lease may have other instances, and its client
+// may be polling this route until another program releases an instance ID.
 func (a *API) renew(w http.ResponseWriter, q *http.Request) error {
 	l, err := a.keepAlive(q.Context(), q.PathValue("lease"))
 	if err != nil {
@@ -55,8 +55,9 @@ func leaseEndedError(lease int64) error {
 	return httpx.Errorf(http.StatusNotFound, "lease %x has ended, and its registrations were removed: register again", lease)
 }
 
-// lossError returns the error for lost registrations. If some were removed and others were taken
-// over, it reports the removed ones, because registering those again displaces no other program.
+// lossError returns the error for lost registrations. Some may have been removed, and others taken
+// over by another program. If there are both kinds, the error lists the removed ones, because they
+// can be registered again without displacing anyone.
 func (a *API) lossError(lease int64, losses []discovery.Loss) error {
 	var gone, taken []string
 	var by string

@@ -80,7 +80,9 @@ func TestHeldDeletesNeverKeepADrain(t *testing.T) {
 		pass(time.Second)
 		l, serving = us.seen()
 		equal(t, []any{serving, l.State(), l.Stale}, "[[a b failing new] current false]")
-		eu.fail("c") // a new health record must not be mistaken for a retained one
+		// This creates a health record. The link must not mistake it for a record that was kept
+		// because deletes are delayed.
+		eu.fail("c")
 		pass(time.Second)
 		eu.register("c", "10.2.0.1")
 		eu.del(web("new").InstanceKey())
@@ -114,8 +116,8 @@ func TestALocalEditIsUndoneAndIsNoRestore(t *testing.T) {
 	}
 }
 
-// Rolling a disk back to an earlier state does not change the history ID, and members of earlier
-// releases have no history ID.
+// The history ID alone cannot detect every replaced source. It stays the same when a disk is rolled
+// back to an earlier state, and members of earlier releases have no history ID at all.
 func TestAReplacedSourceIsRecognisedWithoutAHistoryID(t *testing.T) {
 	for name, history := range map[string]func(*centre){
 		"the revision went back":       func(*centre) {},

@@ -24,10 +24,12 @@ func (c *replicator) markReplaced(ctx context.Context, id linkstate.Identity) er
 	return c.commit(ctx, nil, next)
 }
 
-// retainable returns the keys to keep while deletes are delayed. extra holds the replicated records
-// that the source no longer has. Overrides are never kept, because an operator cannot remove an
-// override that no longer exists at the source. Drained instances are not kept either, because they
-// would return to traffic without their overrides.
+// retainable returns the keys to keep while deletes are delayed. The argument holds the replicated
+// records that the source no longer has.
+//
+// Overrides are never kept, because an operator cannot remove an override that no longer exists at
+// the source. Drained instances are not kept either, because without their overrides they would
+// receive traffic again.
 func (l layout) retainable(extra batch) map[string]bool {
 	keep := map[string]bool{}
 	for key, record := range extra {
@@ -48,8 +50,8 @@ func (l layout) retainable(extra batch) map[string]bool {
 	return keep
 }
 
-// accept stores the operator's acceptance of the current source. The active replicator, which may
-// be another process, acts on it.
+// accept records in the store that an operator has approved the current source cluster. The active
+// replicator, which may be another process, acts on that record.
 func (c *replicator) accept(ctx context.Context) error {
 	id, replaced, err := c.inspect(ctx, true)
 	if err != nil {
@@ -73,8 +75,8 @@ func (c *replicator) accept(ctx context.Context) error {
 	return err
 }
 
-// released reports whether there are delayed deletes that may now be applied. id is the identity of
-// the current source.
+// released reports whether there are delayed deletes that may now be applied. The id argument
+// identifies the current source cluster.
 func (c *replicator) released(ctx context.Context, id linkstate.Identity) (bool, error) {
 	if c.cursor.Replaced.IsZero() {
 		return false, nil
@@ -85,7 +87,7 @@ func (c *replicator) released(ctx context.Context, id linkstate.Identity) (bool,
 	return c.accepted(ctx, id)
 }
 
-// accepted reports whether an operator has accepted the cluster with the identity id as the source.
+// accepted reports whether an operator has approved the given cluster as the source of replication.
 func (c *replicator) accepted(ctx context.Context, id linkstate.Identity) (bool, error) {
 	if c.unstored != nil && id.Continues(*c.unstored) {
 		return true, nil

@@ -41,8 +41,8 @@ type State struct {
 	Status discovery.Status
 	// Served is set once the check has had a passing or warning result.
 	Served bool
-	// Decided is set once Status is based on results: one good result, or Fall consecutive bad
-	// ones.
+	// Decided is set once there are enough results to determine Status. That takes one good result,
+	// or as many consecutive bad results as the check's Fall setting.
 	Decided bool
 	// Output is the output of the last result.
 	Output string
@@ -58,16 +58,16 @@ type State struct {
 // Config configures a Runner; the zero Config works.
 type Config struct {
 	Logger *slog.Logger
-	// Parallel limits the number of concurrent probes. Confined checks have a separate limit of the
-	// same size, so they cannot starve the others.
+	// Parallel limits the number of concurrent probes. Checks that are marked as confined have
+	// their own limit of the same size, so that they cannot starve the other checks.
 	Parallel int
 	// Owner, if set, returns the user who registered a check. It is used to share the Parallel
-	// limit fairly: a user with fewer running probes than an equal share of that limit never waits
-	// for another user's probes.
+	// limit fairly among users. Each user has an equal share of the limit, and a user who is below
+	// that share never waits for another user's probes.
 	Owner func(Key) string
-	// OnChange is called when a check's status changes or Decided becomes true. Until the first
-	// good result, it is also called when Output changes, so that users can see why an instance is
-	// still starting.
+	// OnChange is called when a check's status changes, or when State.Decided becomes true. Until
+	// the check's first good result, OnChange is also called when State.Output changes. This lets
+	// users see why an instance is still starting.
 	OnChange func(Key, State)
 	// Probe, if set, replaces Prober.Probe.
 	Probe func(context.Context, discovery.Check) Result
@@ -75,8 +75,8 @@ type Config struct {
 	// concurrent use.
 	Random func() float64
 	// Resume, if set, is called when a check starts, and may return the check's state from an
-	// earlier process. A ttl check continues from that state. A check of any kind that was critical
-	// ignores Check.Initial. Resume must not call the Runner.
+	// earlier process. A TTL check continues from that state. If the state was critical, a check of
+	// any kind ignores Check.Initial. Resume must not call the Runner.
 	Resume func(Key) (State, bool)
 }
 
@@ -103,7 +103,7 @@ type activeCheck struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 	reports chan Result
-	applied chan struct{} // acknowledges each report once State reflects it
+	applied chan struct{} // signalled after each report has been applied to the state
 
 	tracker *Tracker
 	damper  damper
@@ -201,7 +201,8 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	return nil
 }
 
-// resume returns a check's state in an earlier process, or the zero State.
+// resume returns the state that a check had in an earlier process, or the zero State if there is
+// none.
 func (r *Runner) resume(k Key) State {
 	if r.cfg.Resume != nil {
 		if s, ok := r.cfg.Resume(k); ok {
@@ -211,8 +212,8 @@ func (r *Runner) resume(k Key) State {
 	return State{}
 }
 
-// stateFor returns the state that this stopped check passes on to its new definition, next. It
-// returns the zero State if there is nothing to pass on.
+// stateFor returns the state to carry over when this stopped check is replaced by the given new
+// definition. It returns the zero State if there is nothing to carry over.
 func (run *activeCheck) stateFor(next discovery.Check) State {
 	s := run.state
 	if s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
@@ -224,8 +225,8 @@ func (run *activeCheck) stateFor(next discovery.Check) State {
 	return s
 }
 
-// start runs a check. earlier is the check's state under its previous definition or in an earlier
-// process, or the zero State.
+// start starts running a check. The last argument is the state to resume from, which comes from the
+// check's previous definition or from an earlier process. It is the zero State if there is none.
 func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &activeCheck{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
@@ -252,8 +253,8 @@ func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
 // poll probes at the check's interval.
 func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 	c := run.check
-	// Probe early once, so that the service gets traffic quickly. Then continue at a random phase
-	// of the interval.
+	// Run the first probe soon, so that the service gets traffic quickly. Run the later probes once
+	// per interval, at a random offset within the interval.
 	wait := time.Duration(r.cfg.Random() * float64(min(c.Interval, maxFirstDelay)))
 	phase := time.Duration(r.cfg.Random() * float64(c.Interval))
 	next := time.Now().Add(wait)
@@ -323,7 +324,8 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	}
 }
 
-// Report sets the status of a ttl check. State reflects it when Report returns.
+// Report sets the status of a TTL check. When Report returns, [Runner.State] already shows the new
+// status.
 func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 	switch s {
 	case discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical:
@@ -377,12 +379,14 @@ func (r *Runner) States() map[Key]State {
 	return out
 }
 
-// phases is the number of points in time per interval at which probes run. Grouping the probes of
-// all checks at these points saves CPU, because waking an idle process costs more than a probe.
+// phases is the number of time slots in each check interval. All checks run their probes in these
+// slots, so that the process wakes up less often. Waking an idle process costs more CPU than a
+// probe does.
 const phases = 5
 
-// align returns the time of a check's second probe, within one interval after the first. It rounds
-// the random phase to one of the points in time that all checks share.
+// align returns the time of a check's second probe, which is at most one interval after the first.
+// The phase argument is a random offset within the interval. align rounds it to a time grid that
+// all checks share.
 func (r *Runner) align(first time.Time, phase, interval time.Duration) time.Time {
 	step := interval / phases
 	return r.began.Add(first.Sub(r.began).Truncate(step) + phase.Truncate(step) + step)

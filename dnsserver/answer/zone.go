@@ -27,12 +27,13 @@ const (
 type Config struct {
 	// Zone is the zone's name; a missing final dot is added.
 	Zone string
-	// Addrs lists the server's addresses, which are returned for ns.dns.Z.
+	// Addrs lists the server's addresses. They are the answer to queries for ns.dns.ZONE.
 	Addrs []netip.Addr
 	// TTL is the TTL in seconds for services whose policy sets none. Zero means 5.
 	TTL uint32
-	// NegativeTTL is the SOA's TTL and MINIMUM in seconds. Resolvers may cache a negative answer,
-	// and so miss a new service, for this long. Zero means 5.
+	// NegativeTTL is the TTL and the MINIMUM field of the SOA record, in seconds. Resolvers may
+	// cache a negative answer for this long, which can delay their discovery of a new service. Zero
+	// means 5.
 	NegativeTTL uint32
 	// MaxAnswers and MaxSRV limit the address and SRV records in one answer, unless the service's
 	// policy sets a limit. Larger sets are sampled by weight. Zero means 16 addresses, and 64 SRV
@@ -47,7 +48,9 @@ type Zone struct {
 	nsName     string
 	hostmaster string
 	cfg        Config
-	wholeSRV   int // MaxSRV as configured, or 0 if unset; the limit for Question.Whole
+	// wholeSRV is the limit on SRV records when Question.Whole is set. It is the configured MaxSRV
+	// without the default applied, so it is 0 if MaxSRV is unset.
+	wholeSRV int
 }
 
 // NewZone validates cfg, applies its defaults and returns the zone.
@@ -93,7 +96,8 @@ func checkOrigin(origin string) error {
 // Origin returns the zone's name, absolute and in lower case.
 func (z *Zone) Origin() string { return z.origin }
 
-// Contains reports whether name (absolute, lower-case) is the zone or below it.
+// Contains reports whether a name is the zone's own name or lies within the zone. The name must be
+// absolute and in lower case.
 func (z *Zone) Contains(name string) bool {
 	return name == z.origin || strings.HasSuffix(name, z.suffix)
 }
@@ -107,7 +111,8 @@ func (z *Zone) SOA(rev int64) *dns.SOA {
 	}
 }
 
-// soaFor returns the SOA of the closest zone cut above name (see cutOf), or of the zone.
+// soaFor returns the SOA record for a name. The record belongs to the closest zone cut above the
+// name (see cutOf), or to the whole zone if there is no such cut.
 func (z *Zone) soaFor(name string, rev int64) *dns.SOA {
 	soa := z.SOA(rev)
 	if name != z.origin {

@@ -52,8 +52,8 @@ func newSet(name, rrtype string) (set, error) {
 	return s, nil
 }
 
-// namePrefix returns the key prefix that the sets of all types share for s.owner. Labels cannot
-// contain '@', so no other name has keys with this prefix.
+// namePrefix returns the key prefix of all record sets for the name s.owner, whatever their type.
+// Labels cannot contain '@', so no other name has keys with this prefix.
 func (s set) namePrefix() string { return keyOf(s.owner) + "/@" }
 func (s set) prefix() string     { return s.namePrefix() + strings.ToLower(s.rrtype) + "-" }
 func (s set) key(i int) string   { return fmt.Sprintf("%s%02d", s.prefix(), i) }
@@ -97,9 +97,9 @@ func (s set) encode(value string, ttl uint32) ([]byte, error) {
 	return stored, nil
 }
 
-// Set atomically replaces the values that earlier calls to Set stored for a name and type. Records
-// written by other programs are kept. For a PTR record, name may be an IP address. ttl is in
-// seconds; 0 selects the DNS server's default.
+// Set atomically replaces the values of the given name and record type. It replaces only values
+// that earlier calls to Set stored, and keeps records written by other programs. For a PTR record,
+// name may be an IP address. ttl is in seconds; 0 selects the DNS server's default.
 func Set(ctx context.Context, c *sdk.Client, name, rrtype string, ttl uint32, values ...string) error {
 	s, err := newSet(name, rrtype)
 	if err != nil {

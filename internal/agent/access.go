@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// loginTimeout bounds one login. It is shorter than the timeout for reading the version of the
-	// users and roles, so that authStatus has time for a second call that needs no login.
+	// loginTimeout is the time limit of one login. It is shorter than the overall timeout of
+	// authStatus, so that authStatus still has time to retry without logging in.
 	loginTimeout = 3 * time.Second
 	// refusedAfter is the number of consecutive login timeouts after which the agent assumes that
 	// the cluster rejects its credentials.
@@ -47,9 +47,9 @@ func (c *settings) tlsDigest() (digest string) {
 	return digest
 }
 
-// reloadCredentials checks the credential files, and returns a function that applies them. Only TLS
-// files need applying: each login rereads the password file, but an open connection would keep its
-// old certificate.
+// reloadCredentials checks the credential files, and returns a function that applies them. Only the
+// TLS files need to be applied, because an open connection would otherwise keep its old
+// certificate. The password file is reread at each login anyway.
 func (a *agent) reloadCredentials() (apply func(), err error) {
 	digest := a.cfg.tlsDigest()
 	if _, err := a.cfg.access.Config(); err != nil {
@@ -82,18 +82,19 @@ func (c *callerConfig) checkPasswordFile() error {
 	return nil
 }
 
-// history returns the history ID that the agent is bound to. It is safe for concurrent use.
+// history returns the history ID of the cluster that the agent is bound to. It is safe for
+// concurrent use.
 func (a *agent) history() historyid.ID {
 	id, _ := historyid.Parse(a.client.History()) // the client returns only valid IDs
 	return id
 }
 
-// authEpoch returns the current version of the cluster's users and roles. It first tries the
-// connection that also updates the registry cache. After an outage, cached permissions can thus be
-// confirmed as soon as that connection delivers new data.
+// authEpoch returns the current version of the cluster's users and roles. It first asks over the
+// connection that updates the registry cache. That way, after an outage, the cached permissions can
+// be confirmed as soon as the registry cache receives new data.
 func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
 	epoch, _, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) { return a.authStatus(ctx) })
-	// the member's release does not support authentication
+	// The member runs a release that does not support authentication.
 	if status.Code(err) == codes.Unimplemented {
 		return authcache.Epoch{}, nil
 	}
@@ -113,9 +114,9 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	if refused {
 		a.credentials.failures.Store(refusedAfter)
 	}
-	// Try again without logging in, which AuthStatus allows. If this call succeeds, the first call
-	// must have failed because of its login. This detects a wrong password even when members delay
-	// the user's logins until they time out.
+	// Try again without logging in, since AuthStatus needs no login. If this call succeeds, the
+	// first call must have failed at the login. This detects a wrong password even if members
+	// throttle the user's logins so much that they time out.
 	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if err == nil && !refused && r.Enabled && a.cfg.access.User != "" {
 		a.credentials.failures.Add(1)
@@ -123,8 +124,8 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	return r, err
 }
 
-// reportAccess adds the status of the agent's credentials and of its callers' permissions. It runs
-// after the parts have started.
+// reportAccess adds two sections to the agent's status: its own credentials and its callers'
+// permissions. It runs after the agent's parts have started.
 func (a *agent) reportAccess() {
 	a.report(a.accessStatus)
 	if slices.ContainsFunc(a.listeners, func(l listener) bool { return l.Flag == "http-listen" || l.Flag == "consul-listen" }) {
@@ -151,8 +152,8 @@ func (a *agent) accessStatus() partStatus {
 		}
 		s.addProblem(true, "the cluster refuses the login of user %q, so service registrations will expire and lookups will return stale data: %s", user, remedy)
 	}
-	// An open connection keeps working after its certificate expires, so invalid files make the
-	// agent unready only once the connection is lost.
+	// Invalid credential files make the agent unready only if it has also lost its connection. An
+	// open connection keeps working after its certificate expires.
 	for _, problem := range own.Problems(time.Now()) {
 		s.addProblem(cluster.ConfirmErr != nil, "%s", problem)
 	}

@@ -15,14 +15,14 @@ import (
 // budgetSize is the memory that all listeners together may hold for large requests and answers.
 const budgetSize = 24 << 20
 
-// openBudget creates the memory budget. Clients that are opened with the returned context charge
-// the replies that they receive to that budget.
+// openBudget creates the memory budget and returns a context for opening clients. Those clients
+// charge every reply that they receive to the budget.
 func (a *agent) openBudget(ctx context.Context) context.Context {
 	a.budget = budget.New(budgetSize)
 	a.budget.LimitOversize()
 	a.metrics.MustRegister(a.budget)
-	// The ReplyMeter options must come second, so that a reply is charged before its reservation is
-	// released.
+	// The ReplyMeter options must come after the relaylimit options. A reply is then charged to the
+	// budget before the memory reserved for it is released.
 	return dialopt.With(ctx, append(relaylimit.DialOptions(a.budget), grpcbudget.ReplyMeter{}.DialOptions()...)...)
 }
 
@@ -40,7 +40,8 @@ type identified struct {
 	identify func(*http.Request) context.Context
 }
 
-// withinBudget wraps h to enforce the memory budget. An access.Router enforces it already.
+// withinBudget wraps h to enforce the memory budget. It returns an access.Router unchanged, because
+// a Router enforces the budget itself.
 func (a *agent) withinBudget(h http.Handler) http.Handler {
 	if _, ok := h.(*access.Router); ok {
 		return h

@@ -69,7 +69,7 @@ func (a *agent) setAsideUnless(want fs.FileMode, name string) {
 // change, so a full disk could otherwise go unnoticed for a long time.
 type diskProbe struct {
 	dir string
-	mu  sync.Mutex // held while the probe's file exists
+	mu  sync.Mutex // held while the probe's test file exists
 }
 
 func (p *diskProbe) status() partStatus {

@@ -76,7 +76,8 @@ func (p *etcdPart) validate(c *settings) error {
 	return errors.Join(errs...)
 }
 
-// sameSocket reports whether an endpoint refers to a listening address, without resolving names.
+// sameSocket reports whether the endpoint refers to the given listening address. It does not
+// resolve host names.
 func sameSocket(address, endpoint string) bool {
 	normal := func(s string) string {
 		_, s = splitAddress(strings.TrimSuffix(strings.TrimPrefix(s, "https://"), "/"))
@@ -142,8 +143,8 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// ports groups the addresses by socket. If a certificate is configured, only http:// addresses
-// accept plain text.
+// ports groups the listening addresses by socket. If a certificate is configured, a socket accepts
+// unencrypted connections only if it is listed with http://.
 func (p *etcdPart) ports(secure *tls.Config) map[string]etcdproxy.Port {
 	ports := map[string]etcdproxy.Port{}
 	for _, address := range p.listen {

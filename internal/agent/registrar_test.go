@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// awaitStored waits until the registry contains each of texts. A text that begins with "!" must be
-// absent instead.
+// awaitStored waits until the registry contains each of the given strings. A string that begins
+// with "!" must be absent instead.
 func (f *fixture) awaitStored(texts ...string) {
 	f.Helper()
 	f.await("the registry has "+strings.Join(texts, ", "), func() bool {
@@ -115,7 +115,7 @@ func TestReloadAppliesNodeAndDrainSettingsOrFails(t *testing.T) {
 	if delay := *f.agent.registrar.Config().Drain.Delay; delay != time.Second {
 		t.Errorf("drain.delay is %v", delay)
 	}
-	// These tagged addresses are invalid only when a service uses them.
+	// These tagged addresses are invalid, but they cause an error only when a service uses them.
 	f.configure(flagged + "node: {addr: 10.0.0.2, tagged_addrs: {'': ''}}\nservices: []\n")
 	f.wantFailure(`service "db"`, "reload")
 }

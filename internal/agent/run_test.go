@@ -56,7 +56,7 @@ func TestCommandsFailWithTheCauseInsteadOfRunning(t *testing.T) {
 	}
 }
 
-// dyingPart fails after the start.
+// dyingPart is an agent part that starts successfully and then fails.
 type dyingPart struct{ recipesPart }
 
 func (*dyingPart) start(ctx context.Context, a *agent) error {

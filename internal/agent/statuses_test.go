@@ -58,7 +58,7 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 		requests []string
 	}{
 		{"missing credentials", nil, "", 401, guarded},
-		// more attempts would be throttled
+		// Send only one request with a wrong password, because more would be throttled.
 		{"wrong password", nil, "guest:wrong", 401, guarded[:1]},
 		{"invalid token", nil, "invalid.1", 401, guarded},
 		{"permission denied", nil, "nobody:nobody-1", 403, guarded},
@@ -75,8 +75,8 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 			instance + "{" + endpoints + `, "meta": {` + largeMeta(long[:500]) + `}}`, put + long + long, "POST /v1/topics/t " + huge[:1<<20],
 		}},
 		{"unknown lease", nil, root, 404, []string{"POST /v1/leases/1/renew", instance + "{" + endpoints + `, "lease": "1"}`, "POST /v1/locks/a/renew?lease=1", "GET /v1/inspect/leases?id=1"}},
-		// The next two cases have different statuses on purpose: both were documented in 0.3.0, and
-		// muster ctl derives an exit code from the second.
+		// The next two cases are similar, but their statuses differ on purpose. Both statuses were
+		// documented in 0.3.0, and muster ctl derives an exit code from the second.
 		{"subscriber ahead of the store", nil, root, 409, []string{"GET /v1/topics/t?from=99999"}},
 		{"future revision", nil, root, 400, []string{"GET /v1/inspect/keys?rev=99999"}},
 		{"wrong method", nil, root, 405, []string{"POST /v1/services", "PUT /v1/locks/a", "POST /v1/inspect/keys", "GET /v1/agent/services/web", "GET /drain"}},

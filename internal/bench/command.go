@@ -56,8 +56,8 @@ type options struct {
 	access h2load.Access
 }
 
-// addFlags declares the shared flags. The parameter noun is the word for the operations in the
-// usage strings, such as "puts".
+// addFlags declares the flags that all benchmarks share. The usage strings refer to the benchmark's
+// operations by the given noun, such as "puts".
 func (o *options) addFlags(f *pflag.FlagSet, noun string) {
 	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
 	f.IntVar(&o.conns, "conns", 100, "number of connections")
@@ -66,7 +66,8 @@ func (o *options) addFlags(f *pflag.FlagSet, noun string) {
 	o.addRunFlags(f, 100000, noun)
 }
 
-// addRunFlags declares the flags that every load has. total is the default of --total.
+// addRunFlags declares the flags that every benchmark has. The parameter "total" is the default
+// value of the --total flag.
 func (o *options) addRunFlags(f *pflag.FlagSet, total int, noun string) {
 	f.IntVar(&o.total, "total", total, "number of "+noun+" (0: run for --duration)")
 	f.DurationVar(&o.duration, "duration", 0, "how long to run; overrides the default of --total")
@@ -75,7 +76,7 @@ func (o *options) addRunFlags(f *pflag.FlagSet, total int, noun string) {
 	f.StringVarP(&o.output, "write-out", "w", "simple", "output format: simple or json")
 }
 
-// resolve validates the flags and sets addrs and access.
+// resolve validates the flags and sets o.addrs and o.access.
 func (o *options) resolve(cmd *cobra.Command) (err error) {
 	f := cmd.Flags()
 	if o.output != "simple" && o.output != "json" {

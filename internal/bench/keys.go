@@ -39,7 +39,7 @@ func (k *keyspace) validate() error {
 	return nil
 }
 
-// maxKey limits the key size. It is far above any practical size.
+// maxKey limits the key size, in bytes. The limit is far above any practical size.
 const maxKey = 64 << 10
 
 // set writes n into key as zero-padded decimal digits.
@@ -75,7 +75,7 @@ func putRequest(keySize int, value []byte) (message []byte, keyAt int) {
 	return protowire.AppendBytes(message, value), keyAt
 }
 
-// randomValue returns size random printable bytes.
+// randomValue returns a random printable value of the given size in bytes.
 func randomValue(size int, seed uint64) []byte {
 	rng := rand.New(rand.NewPCG(seed, 1<<63))
 	b := make([]byte, size)

@@ -153,10 +153,13 @@ func (c *loadGroup) run(d time.Duration) error {
 	return context.Cause(c.ctx)
 }
 
-// rates holds the results of a load. perSecond is the number of operations per second. The other
-// fields are per operation: the clients' Txn calls, revisions, watch events, and the combined CPU
-// time of the member and the clients in microseconds. Revisions include the transactions that the
-// member runs on behalf of queue clients.
+// rates holds the results of a benchmark. perSecond is the number of operations per second. The
+// other fields are per operation:
+//
+//   - txns counts the clients' Txn calls.
+//   - revisions counts new revisions, including those that the member writes for queue clients.
+//   - events counts watch events.
+//   - cpu is the combined CPU time of the member and the clients, in microseconds.
 type rates struct{ perSecond, txns, revisions, events, cpu float64 }
 
 // sample measures a running load after a warm-up.
@@ -286,8 +289,8 @@ func (t *recipesTable) topic(ctx context.Context) error {
 	}
 	r, err := t.sample(ctx, c)
 	if err == nil {
-		// The member runs no transactions of its own for a topic, so the clients' Txn calls account
-		// for all transactions, including read-only and failed ones.
+		// The member starts no transactions of its own for a topic. Counting the clients' Txn calls
+		// therefore counts all transactions, including read-only and failed ones.
 		t.print("topic, 50 publishers, separate clients", r, fmt.Sprintf("%.2f Txn calls per message", r.txns), "≤ 2")
 	}
 	return err

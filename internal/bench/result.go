@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/bench/histogram"
 )
 
-// A result is the report of a load. With -w json, the command prints it as JSON.
+// A result is the report of one benchmark run. With -w json, the command prints it as JSON.
 type result struct {
 	Load        string            `json:"load"`
 	Connections int               `json:"connections"`
@@ -59,11 +59,12 @@ func (l *latency) from(h *histogram.Histogram) {
 	}
 }
 
-// cheapEnough is the largest ratio of generator to server CPU time at which the generator counts as
-// clearly cheaper.
+// cheapEnough limits the load generator's CPU time, as a fraction of the server's CPU time. Above
+// this limit, the generator may be the bottleneck.
 const cheapEnough = 0.5
 
-// generatorTooCostly reports whether the generator may be the bottleneck.
+// generatorTooCostly reports whether the load generator uses so much CPU that it may be the
+// bottleneck.
 func (r *result) generatorTooCostly() bool {
 	return r.ServerMicros > 0 && r.GeneratorMicros > cheapEnough*r.ServerMicros
 }

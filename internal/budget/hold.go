@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// The grace periods are how long a client may make no progress while the budget is full.
+// A grace period is how long a client may go without progress before it is aborted. The periods
+// apply only while the budget is full.
 const (
-	// applies if no other account needs memory, or there are few clients
+	// slowGrace is the grace period if no other account needs memory, or if there are few clients.
 	slowGrace      = 8 * time.Second
 	grace          = 2 * time.Second
 	graceOverShare = 500 * time.Millisecond // applies if the account has more than an equal share
@@ -31,14 +32,15 @@ type Hold struct {
 	aborted, closed bool
 	number          uint64 // orders holds by the time of their first charge
 	relayed         bool   // see OpenRelayed
-	slot            *queue // the slot held at budget.oversize; guarded by budget.mu
+	// This Hold's slot for oversized requests (see Budget.oversize). It is guarded by budget.mu.
+	slot *queue
 }
 
 // Open returns an empty Hold. It takes no lock.
 //
-// The budget calls abort at most once, to reclaim the bytes of a stalled client. The function must
-// not block and must cause Close to be called; it may run concurrently with Close. If abort is nil,
-// the bytes are never reclaimed.
+// The budget calls the "abort" function at most once, to reclaim the bytes of a stalled client.
+// That function must not block, and must make sure that Close gets called. It may run concurrently
+// with Close. If it is nil, the bytes are never reclaimed.
 func (b *Budget) Open(account string, abort func()) *Hold {
 	if b == nil {
 		return nil
@@ -46,9 +48,9 @@ func (b *Budget) Open(account string, abort func()) *Hold {
 	return &Hold{budget: b, name: account, abort: abort}
 }
 
-// OpenRelayed is like Open, for bytes that are sent to a handler in this process. That handler
-// tracks the progress of its client with a separate Hold, so the returned Hold is aborted only
-// after StallTime.
+// OpenRelayed is like Open, but for bytes that go to a handler in this process rather than directly
+// to a client. The handler tracks its client's progress with a Hold of its own. The budget
+// therefore aborts the returned Hold only after StallTime has passed.
 func (b *Budget) OpenRelayed(account string, abort func()) *Hold {
 	h := b.Open(account, abort)
 	if h != nil {
@@ -80,7 +82,7 @@ func (h *Hold) Charge(n int) {
 	h.add(int64(n))
 }
 
-// Release returns n bytes to the budget, which counts as progress.
+// Release returns n bytes to the budget. It also records that the client has made progress.
 func (h *Hold) Release(n int) {
 	if h == nil {
 		return
@@ -105,7 +107,8 @@ func (h *Hold) Close() {
 }
 
 // Progress records that the client has made progress and that the server is now waiting for the
-// client. Charging an empty Hold has the same effect. Progress takes no lock.
+// client. It takes no lock. The same is recorded automatically when bytes are charged to an empty
+// Hold.
 func (h *Hold) Progress() {
 	if h != nil {
 		h.since.Store(new(time.Now()))
@@ -120,9 +123,9 @@ func (h *Hold) Busy() {
 	}
 }
 
-// weight returns how many of h's bytes count against the budget, which is at most half of the
-// budget's limit. Without this cap, a response that is larger than the budget would block all
-// others, or be aborted for its size alone.
+// weight returns how many of h's bytes count against the budget. The result is capped at half of
+// the budget's limit. Without the cap, a response larger than the whole budget would either block
+// all other responses or be aborted just for its size.
 func (h *Hold) weight() int64 { return min(h.bytes, h.budget.limit/2) }
 
 func (h *Hold) add(n int64) {
@@ -213,12 +216,13 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		case c.hold.relayed:
 			allowed = StallTime
 		case spare && starved && used >= b.ceiling():
-			// slow clients of one account must not block another account's first response
+			// Abort at once. One account's slow clients must not keep another account from
+			// receiving its first response.
 			allowed = 0
 		case !b.othersWait(c.account) && used < 2*b.limit:
-			// Allow more time, because TCP pauses for seconds on a congested link. Only this
-			// account's callers are waiting, and they are not refused as long as its transfers
-			// complete.
+			// Allow more time, because TCP can pause for seconds on a congested link. No other
+			// account is waiting for memory. This account's own callers may be waiting, but they
+			// are not refused as long as its transfers keep completing.
 			allowed = slowGrace
 			if now.Sub(c.account.completed) < slowGrace {
 				allowed = StallTime
@@ -237,7 +241,7 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 	return victims
 }
 
-// othersWait reports whether any other account is waiting for memory or for a slot.
+// othersWait reports whether any account other than the given one is waiting for memory or a slot.
 func (b *Budget) othersWait(a *account) bool {
 	for q := range b.waiting {
 		if q.account != a {
@@ -247,8 +251,8 @@ func (b *Budget) othersWait(a *account) bool {
 	return false
 }
 
-// hasStarvedAccount reports whether an account that uses less than its share has been waiting for
-// at least graceOverShare.
+// hasStarvedAccount reports whether any account is starved. An account is starved if it uses less
+// than its share of the budget and has waited at least graceOverShare for memory.
 func (b *Budget) hasStarvedAccount() bool {
 	for q := range b.waiting {
 		if q.account.used < b.share() && time.Since(q.first().since) >= graceOverShare {

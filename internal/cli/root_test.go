@@ -50,10 +50,11 @@ func TestExitCodesAndMessages(t *testing.T) {
 	}
 	defer taken.Close()
 	for _, c := range []struct {
-		name       string
-		args       []string
-		code       int
-		out, stage string // text expected in stdout, and in the single line of stderr
+		name string
+		args []string
+		code int
+		// The text expected in stdout, and the text expected in the single line of stderr.
+		out, stage string
 	}{
 		{"muster", []string{"version"}, 0, "etcd Version: 3.7.3", ""},
 		{"muster", []string{"--version"}, 0, "muster Version: ", ""},

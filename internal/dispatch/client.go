@@ -23,15 +23,15 @@ var ErrDeclined = errors.New("dispatch: request declined")
 var errNoReply = fmt.Errorf("%w: the member did not answer a write to the queue", sdk.ErrUnknownOutcome)
 
 const (
-	// busyCalls is the number of calls within a second at which a client opens a stream.
+	// busyCalls is how many calls a client must make within one second before it opens a stream.
 	busyCalls = 16
 	// quietTime is how long a stream may go without a reply, or without any requests, before it is
 	// closed.
 	quietTime = 5 * time.Second
 	// cancelGrace is how long a call whose context has ended still waits for its reply.
 	cancelGrace = 200 * time.Millisecond
-	// After a failure, a client opens no stream for failurePause. If the server lacks the service
-	// or denies access to it, the client waits for absencePause instead.
+	// failurePause is how long a client waits after a failure before it opens another stream.
+	// absencePause is the wait if the server lacks the service or denies access to it.
 	failurePause = 5 * time.Second
 	absencePause = time.Minute
 )
@@ -43,15 +43,17 @@ type Client struct {
 	store  *sdk.Client
 	prefix string
 
-	mu        sync.Mutex // guards the fields below and those of the streams
-	current   *stream    // the stream that accepts requests; nil if there is none
-	running   bool       // a stream is being opened or served
-	calls     int        // number of calls since the time stored in the counted field
+	mu      sync.Mutex // guards the fields below and those of the streams
+	current *stream    // the stream that accepts requests; nil if there is none
+	running bool       // a stream is being opened or served
+	// Number of calls since the counter was last reset. The next field holds the time of that
+	// reset.
+	calls     int
 	counted   time.Time
 	notBefore time.Time // when the next stream may be opened
 }
 
-// stream is the client's end of a stream.
+// stream holds the client-side state of one dispatch stream.
 type stream struct {
 	history string        // history ID of the cluster when the stream was opened
 	timeout time.Duration // timeout of a request whose context has no deadline
@@ -60,8 +62,8 @@ type stream struct {
 	unsent     []byte
 	last, sent uint64 // sequence numbers of the last queued and last sent requests
 	waiting    map[uint64]waiter
-	// active is set if, since the last check, a reply arrived or a request was made on an idle
-	// stream.
+	// active records whether anything has happened since the last idle check. It is set when a
+	// reply arrives, and when a request is made while no other is pending.
 	active bool
 }
 
@@ -194,7 +196,8 @@ func (c *Client) run(ctx context.Context) error {
 	for err == nil {
 		if err = conn.RecvMsg(&m); err == nil {
 			err = c.deliver(s, m.GetValue())
-		} else if !errors.Is(err, sdk.ErrOtherCluster) { // ErrOtherCluster leaves the stream open
+			// After ErrOtherCluster the stream is still open, so it has no trailer yet.
+		} else if !errors.Is(err, sdk.ErrOtherCluster) {
 			c.declineListed(s, conn.Trailer())
 		}
 	}
@@ -204,9 +207,9 @@ func (c *Client) run(ctx context.Context) error {
 	return err
 }
 
-// supervise returns when s has been inactive for quietTime, or ctx has ended. It returns
-// clientinfo.ErrSilent as soon as a reply is overdue. One timer serves all requests, because a
-// separate timer for each request would slow them down.
+// supervise monitors the stream s. It returns nil when s has been inactive for quietTime or ctx has
+// ended, and clientinfo.ErrSilent as soon as a reply is overdue. It uses one timer for all
+// requests, because a timer per request would be slower.
 func (c *Client) supervise(ctx context.Context, s *stream) error {
 	const checks = 5
 	tick := time.NewTicker(quietTime / checks)

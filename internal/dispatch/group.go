@@ -17,12 +17,13 @@ const (
 	// stays valid for countTime.
 	countInterval = 5 * time.Millisecond
 	countTime     = 50 * time.Millisecond
-	// If waiter keys exist, one in shareEvery items is written to ready/ instead of being handed to
-	// a Wait request. Otherwise consumers without a stream to this member would get no work.
+	// While waiter keys exist, one of every shareEvery items is written to ready/ instead of being
+	// handed directly to a Wait request. Without this, consumers that have no stream to this member
+	// would get no work.
 	shareEvery = 32
-	// A transaction starts when it is full, or when the previous one has ended or has run for
-	// overlapTime. Even with a slow disk or network, a request thus does not have to wait for the
-	// whole round trip of the previous transaction.
+	// overlapTime is the longest that a transaction waits for the previous one to finish. A full
+	// transaction does not wait at all. With a slow disk or network, this saves requests from
+	// waiting for the whole round trip of the previous transaction.
 	overlapTime = 3 * time.Millisecond
 	maxRunning  = 16
 )
@@ -88,7 +89,7 @@ func (g *group) run() {
 		}
 		for running < maxRunning {
 			if running == 0 {
-				runtime.Gosched() // lets the streams that are runnable add their requests
+				runtime.Gosched() // yield, so that other streams can add their requests first
 			}
 			now := time.Now()
 			if early := overlapTime - now.Sub(started); running > 0 && early > 0 && !g.full() {
@@ -126,13 +127,15 @@ func (g *group) full() bool {
 }
 
 // plan dequeues the calls for the next transaction and returns them as a batch. If Wait requests
-// remain queued, due is the time until the oldest one needs a waiter key.
+// remain queued, it also returns the time left until a waiter key must be written for the oldest
+// one.
 func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.writes, g.waits = slices.DeleteFunc(g.writes, declineIfUnreachable), slices.DeleteFunc(g.waits, declineIfUnreachable)
-	// A new item may go straight to a consumer, bypassing ready/, only if there is a waiter key for
-	// each item that is already in ready/.
+	// A new item may go straight to a consumer, without passing through ready/, only if it
+	// overtakes no other item. That is so if there are enough waiter keys for all the items in
+	// ready/.
 	bypass := now.Sub(g.counts.received) < countTime && g.counts.ready <= g.counts.waiters
 	b = &batch{prefix: g.prefix}
 	n := 0
@@ -157,8 +160,8 @@ func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
 			g.paired = 0
 			continue
 		}
-		// Pick the newest Wait request. It probably came with an Ack in this batch, so that the two
-		// replies can share one message.
+		// Pick the newest Wait request. It probably arrived together with an Ack request that is in
+		// this batch. If so, the replies to both can share one message.
 		last := len(g.waits) - 1
 		b.pair(c, g.waits[last])
 		g.waits = slices.Delete(g.waits, last, last+1)

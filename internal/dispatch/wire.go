@@ -17,9 +17,9 @@ var streamDesc = grpc.StreamDesc{StreamName: "Dispatch", ClientStreams: true, Se
 
 // Limits of the protocol. A member ends the stream of a client that exceeds them.
 const (
-	maxUnanswered = 256     // unanswered requests per stream
-	maxName       = 512     // bytes of a prefix, an ID or an owner
-	maxValue      = 2 << 10 // bytes of a value
+	maxUnanswered = 256     // maximum number of unanswered requests per stream
+	maxName       = 512     // maximum length of a prefix, an ID or an owner, in bytes
+	maxValue      = 2 << 10 // maximum size of a value, in bytes
 )
 
 // Kind is the type of a request.
@@ -33,9 +33,11 @@ const (
 	// Ack deletes the item Request.ID and its claim key held/OWNER, if that key's mod revision is
 	// Request.Rev.
 	Ack
-	// Wait either claims a new item by writing the key held/OWNER/=ID+ITEM, or creates the waiter
-	// key for Request.ID, attached to Request.Lease. The lease marker named by Request.Owner must
-	// have the create revision Request.Rev, and must not have been written after the revision
+	// Wait asks for an item. It either claims a new item, by writing the key held/OWNER/=ID+ITEM,
+	// or registers a waiter, by creating the key for Request.ID with the lease Request.Lease.
+	//
+	// It has two conditions on the lease marker key that Request.Owner names. The key's create
+	// revision must be Request.Rev, and the key must not have been written after revision
 	// Request.Seen.
 	Wait
 )
@@ -132,8 +134,8 @@ func appendNumbers(b []byte, numbers ...uint64) []byte {
 	return b
 }
 
-// next decodes one record from b. A record consists of varints, which are stored in numbers,
-// followed by length-prefixed byte strings, which are stored in fields.
+// next decodes one record from b. A record consists of varints followed by length-prefixed byte
+// strings. next stores the varints in the "numbers" slice and the strings in the "fields" slice.
 func next(b []byte, numbers []uint64, fields [][]byte) (rest []byte, ok bool) {
 	for i := range numbers {
 		n, size := binary.Uvarint(b)

@@ -19,8 +19,8 @@ func openAlarm() alarm {
 	return alarm{os.NewFile(uintptr(fd), "timerfd")}
 }
 
-// sleep waits for d, which must be positive, and reports whether it succeeded. It uses raw system
-// calls, which do not wake the runtime's monitor thread.
+// sleep blocks for the duration d, which must be positive. It returns false if the timer failed. It
+// uses raw system calls, because they do not wake the Go runtime's monitor thread.
 func (a alarm) sleep(d time.Duration) bool {
 	raw, err := a.file.SyscallConn()
 	if err != nil {

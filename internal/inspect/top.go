@@ -71,8 +71,8 @@ func (a *API) top(ctx context.Context, q *query) (any, error) {
 	return top, nil
 }
 
-// rank sums the members' tables, and returns the heaviest rows followed by one row for the
-// remainder.
+// rank sums the members' tables. It returns the rows with the highest load, followed by one row
+// that totals all the others.
 func (t *Top) rank(tables []reqstats.Table, order string, limit int) []Row {
 	sum := reqstats.Table{}
 	for _, table := range tables {

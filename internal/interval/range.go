@@ -4,13 +4,14 @@ package interval
 // empty. Ranges are comparable with ==.
 type Range struct {
 	begin string
-	end   string // exclusive; meaningless if open
+	end   string // exclusive upper bound; unused if the range is unbounded
 	open  bool   // no upper end
 }
 
 // Point returns the range that holds only key.
 func Point(key []byte) Range {
-	// No byte string sorts between k and k+"\x00", so a point is a half-open range like any other.
+	// No byte string sorts between key and key+"\x00", so the half-open range between those two
+	// holds exactly one key.
 	b := make([]byte, len(key)+1)
 	copy(b, key)
 	s := string(b)

@@ -44,48 +44,52 @@ type Cursor struct {
 	Witness Witness `json:"witness,omitzero"`
 	// Relist is set if all keys must be reloaded from the source before it is watched again.
 	Relist bool `json:"relist,omitempty"`
-	// Count is the number of instances, or of plain keys, in the replica.
+	// Count is the number of service instances in the replica. If the replica holds plain keys
+	// instead of a registry, it is the number of keys.
 	Count int `json:"count"`
 	// Heard is when the replica was last known to be current. It is zero until the first full copy
 	// from the source is complete.
 	Heard time.Time `json:"heard,omitzero"`
-	// Replaced is when a restore or new bootstrap of the source was detected. Deletes are delayed
-	// while it is set.
+	// Replaced is the time at which the replicator detected that the source cluster was restored or
+	// created anew. Deletes are delayed while it is set.
 	Replaced time.Time `json:"replaced,omitzero"`
 	// Error explains why the replicator makes no progress.
 	Error string `json:"error,omitempty"`
 
-	// The fields below are missing from the cursors of earlier releases, which ignore them.
+	// The fields below were added later. Earlier releases neither write nor read them.
 
-	// Sum is a checksum of the replica as the replicator wrote it. It is too short to reveal any
-	// value.
+	// Sum is a checksum of the replica's contents, as the replicator wrote them. The checksum is
+	// too short to reveal any stored value.
 	Sum *uint16 `json:"sum,omitempty"`
 	// Skipped counts the keys that this cluster rejected. SkipReasons explains the first few.
 	Skipped     int      `json:"skipped,omitempty"`
 	SkipReasons []string `json:"skip_reasons,omitempty"`
-	// Outdated counts the records that are known to differ from the source. A record differs if its
-	// deletion is being delayed, or if its new value could not be written and its previous value
-	// could not be removed.
+	// Outdated counts the replicated records that are known to differ from the source. There are
+	// two causes:
+	//
+	//   - The record's deletion is being delayed.
+	//   - Writing the new value failed, and removing the old value failed too.
 	Outdated int `json:"outdated,omitempty"`
-	// Endpoints says where the replicator last saw Source. The replicator uses it to decide which
-	// cluster may replace Source.
+	// Endpoints holds the addresses at which the replicator last reached the source cluster. The
+	// replicator uses them to decide whether another cluster may replace that source.
 	Endpoints binding.Endpoints `json:"endpoints,omitzero"`
 	// Warnings lists faults that do not affect replication yet.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// A Witness describes one past change in the source. If the source no longer has that change, it
-// was restored or replaced, even if its IDs are unchanged.
+// A Witness describes one past change in the source cluster. If that change is missing from the
+// source, the source was restored or replaced, even if its IDs are unchanged.
 type Witness struct {
-	// Key is the changed key, or empty if the key is too long to store with each write.
+	// Key is the changed key. It is left empty if the key is too long, because the cursor is stored
+	// with every write.
 	Key      []byte `json:"key"`
 	Revision int64  `json:"revision"`
 	Deleted  bool   `json:"deleted,omitempty"`
-	// Sum is a checksum of the value. It is too short to reveal the value.
+	// Sum is a checksum of the key's value. The checksum is too short to reveal the value.
 	Sum uint16 `json:"sum"`
 }
 
-// Encode returns the stored form.
+// Encode returns the cursor in the form in which it is stored.
 func (c Cursor) Encode() []byte {
 	c.Version = version
 	b, _ := json.Marshal(c) // plain values always marshal
@@ -95,7 +99,8 @@ func (c Cursor) Encode() []byte {
 // ErrVersion means that a cursor was written by a later release.
 var ErrVersion = errors.New("unknown format")
 
-// DecodeCursor reads the stored form. After an error the cursor has only Error set.
+// DecodeCursor parses a stored cursor. If it fails, only the Error field of the returned cursor is
+// set.
 func DecodeCursor(value []byte) (Cursor, error) {
 	var c Cursor
 	err := json.Unmarshal(value, &c)
@@ -118,8 +123,8 @@ type Copy struct {
 	Cursor
 }
 
-// Copies reads the cursors of all replicas. They are sorted by data centre, and each data centre's
-// registry comes before its key prefixes.
+// Copies reads the cursors of all replicas. The result is sorted by data centre. Within a data
+// centre, the replica of the registry comes before the replicas of key prefixes.
 func Copies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, error) {
 	copies, _, err := KeyCopies(ctx, c, opts...)
 	if err != nil {

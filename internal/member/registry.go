@@ -20,7 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// mountRegistry serves the registry's HTTP API. It returns the catalog, which DNS shares.
+// mountRegistry sets up the registry's HTTP API. It returns the catalog so that the DNS server can
+// use it too.
 func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 	cfg.SoughtKey = discovery.Prefix
 	index := &lazyCatalog{since: time.Now(), synced: make(chan struct{})}
@@ -51,9 +52,9 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 	return index
 }
 
-// suspectConfig returns the policy for mass expiry: leases are kept if more than 15% of the
-// registrations, and at least 20 registrations, would expire at once. The loss of a single host
-// never triggers the policy, however many services the host has.
+// suspectConfig returns the policy for leases that expire in large numbers. The leases are kept
+// alive if more than 15% of the registrations, and at least 20, would expire at once. The loss of a
+// single host never triggers the policy, however many services the host has.
 func suspectConfig(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
 		Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: keep,
@@ -71,9 +72,9 @@ func watchBacklog(local server.InProcess) func(string) []httpapi.Debt {
 	}
 }
 
-// legacyReaders returns a function that lists the connected clients that run release 0.1.0. The DNS
-// server and SDK catalog of that release ignore operator overrides. Such clients can be recognized
-// because every 5 s they read a key that no later release reads.
+// legacyReaders returns a function that lists the connected clients that run release 0.1.0. In that
+// release, the DNS server and the SDK catalog ignore operator overrides. These clients are
+// recognized by a key that they read every 5 s and that later releases never read.
 func legacyReaders(local server.InProcess) func() []string {
 	const window = 12 * time.Second
 	return func() (clients []string) {
@@ -84,8 +85,8 @@ func legacyReaders(local server.InProcess) func() []string {
 	}
 }
 
-// readAuthorizer returns a function that checks whether a request's caller may read a prefix that
-// is served from the in-memory catalog.
+// readAuthorizer returns a function that checks whether the caller may read a key prefix. It is for
+// requests that are answered from the in-memory catalog.
 func readAuthorizer(local server.InProcess) func(context.Context, string) error {
 	return func(ctx context.Context, prefix string) error {
 		err := local.MayRead(ctx, prefix)
@@ -107,9 +108,9 @@ type lazyCatalog struct {
 	dns    atomic.Pointer[dnsserver.Server] // nil while DNS is not served
 }
 
-// follow maintains the catalog until ctx is done. It first waits for the member to be ready. An
-// earlier read would fail for lack of a leader, and the retry backoff would then delay the first
-// sync.
+// follow keeps the catalog up to date until ctx is done. It first waits for the member to be ready.
+// Reading before that would fail for lack of a leader, and the retry backoff would then delay the
+// first sync.
 func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, cfg catalog.Config) error {
 	if local.WaitReady(ctx) != nil { // the member is stopping and logs the cause
 		<-ctx.Done()

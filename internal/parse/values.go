@@ -43,7 +43,7 @@ func Duration(s string) (time.Duration, error) {
 	var full time.Duration
 	if m := days.FindStringSubmatch(s); m != nil {
 		n, _ := strconv.ParseFloat(m[1], 64)
-		if n > 100_000 { // time.Duration ends at 292 years
+		if n > 100_000 { // avoid overflow: a time.Duration holds at most 292 years
 			return 0, errDuration
 		}
 		if full, s = time.Duration(n*24*float64(time.Hour)), s[len(m[0]):]; s == "" {

@@ -64,7 +64,7 @@ func (s *Store) ListenPacket(purpose, network, address string) (net.PacketConn, 
 }
 
 func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind func() (T, error)) (T, error) {
-	// hashed, because systemd allows no colons in names
+	// The name is a hash of the key, because systemd does not allow colons in socket names.
 	name := fmt.Sprintf("%.12x", sha256.Sum256([]byte(key)))
 	if f := s.inherited[name]; f != nil {
 		if socket, err := inherit(f); err == nil {
@@ -74,7 +74,8 @@ func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind f
 		s.release(name)
 	}
 	socket, err := bind()
-	// a socket inherited from the previous configuration may hold the address
+	// The address may be in use by an inherited socket that only the previous configuration needed.
+	// Release such sockets and retry.
 	for errors.Is(err, syscall.EADDRINUSE) {
 		if s.ReleaseUnused(); time.Since(s.released) > releaseTime {
 			break

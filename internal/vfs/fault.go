@@ -42,7 +42,7 @@ func (k Kind) String() string {
 	return fmt.Sprintf("op(%d)", uint8(k))
 }
 
-// Changes reports whether the operation may affect the state after a crash.
+// Changes reports whether this kind of operation can affect what is found on disk after a crash.
 func (k Kind) Changes() bool {
 	switch k {
 	case OpWrite, OpSync, OpTruncate, OpPreallocate, OpMkdir, OpRemove, OpRename, OpSyncDir, OpLock, OpOpen:
@@ -61,7 +61,8 @@ type Op struct {
 	Len  int
 }
 
-// ShortWrite, when returned by an injector, writes only the first N bytes and fails with Err.
+// ShortWrite is an error that an injector can return. It makes a write store only the first N bytes
+// and then fail with Err.
 type ShortWrite struct {
 	N   int
 	Err error
@@ -70,8 +71,8 @@ type ShortWrite struct {
 func (e *ShortWrite) Error() string { return fmt.Sprintf("short write of %d bytes: %v", e.N, e.Err) }
 func (e *ShortWrite) Unwrap() error { return e.Err }
 
-// BitRot, when returned by an injector, lets a read succeed but XORs the byte at file offset Off
-// with Mask.
+// BitRot is an error that an injector can return. It makes a read succeed with corrupt data: the
+// byte at file offset Off is XORed with Mask.
 type BitRot struct {
 	Off  int64
 	Mask byte
@@ -81,7 +82,8 @@ func (e *BitRot) Error() string {
 	return fmt.Sprintf("bit rot with mask %#02x at offset %d", e.Mask, e.Off)
 }
 
-// Misdirected, when returned by an injector, lets a write succeed but at file offset Off.
+// Misdirected is an error that an injector can return. It makes the write succeed, but at the wrong
+// file offset, Off.
 type Misdirected struct{ Off int64 }
 
 func (e *Misdirected) Error() string { return fmt.Sprintf("misdirected write to offset %d", e.Off) }

@@ -14,8 +14,7 @@ import (
 var (
 	// ErrNotHeld reports that a hold on the barrier, or a participant's key, has been lost.
 	ErrNotHeld = errors.New("barrier: no longer held")
-	// ErrReleased is the cause that the context of a Hold or an Inside reports after Release or
-	// Leave.
+	// ErrReleased is the cause with which a context ends after [Hold.Release] or [Inside.Leave].
 	ErrReleased = errors.New("barrier: released")
 )
 
@@ -69,8 +68,9 @@ func (b *Barrier) set(ctx context.Context, to string) error {
 		if err != nil {
 			return errorSet.Describe(b.name, err)
 		}
-		// After a lost response, this call may have made the change itself. Writing again could
-		// undo a later change by another client.
+		// If a response was lost, the comparison may have failed only because an earlier attempt of
+		// this call succeeded. Do not write again, since that could undo a later change by another
+		// client.
 		if t.Succeeded || doubt {
 			return nil
 		}
@@ -88,8 +88,9 @@ func (b *Barrier) Hold(ctx context.Context, s *sdk.Session) (*Hold, error) {
 	return &Hold{h}, nil
 }
 
-// Wait blocks until a single read shows that the barrier is neither raised nor held. It waits
-// through outages, and returns an error if ctx ends or the failure is permanent.
+// Wait blocks until the barrier is neither raised nor held. Both conditions must be true in the
+// same read. Wait keeps waiting during an outage. It returns an error if ctx ends or a request
+// fails permanently.
 func (b *Barrier) Wait(ctx context.Context) error {
 	for {
 		r, _, err := outcome.WaitTxn(ctx, b.client, sdk.Txn{Then: []sdk.Op{
@@ -120,10 +121,15 @@ func (b *Barrier) Wait(ctx context.Context) error {
 // A Hold keeps a barrier closed.
 type Hold struct{ held *waitqueue.Held }
 
-// Context returns a context that ends when the hold can no longer be relied on. Its cause is
-// ErrReleased after Release, ErrNotHeld if the key is deleted, or sdk.ErrSessionLost if the
-// session's deadline passes. That deadline comes before the lease expires. The context also ends if
-// the client loses permission to read the key, but possibly not until the key next changes.
+// Context returns a context that ends when the hold can no longer be relied on. Its cause is then
+// one of:
+//
+//   - ErrReleased, after Release.
+//   - ErrNotHeld, if the key is deleted.
+//   - sdk.ErrSessionLost, at the session's deadline, which comes before the lease expires.
+//
+// The context also ends if the client loses permission to read the key. That may go unnoticed until
+// the key next changes.
 func (h *Hold) Context() context.Context { return h.held.Context() }
 
 // Token returns a fencing token that is greater than those of all earlier holds.
@@ -139,8 +145,8 @@ func (h *Hold) Guard() []sdk.Cmp { return h.held.Guard() }
 // ErrNotHeld or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (h *Hold) Verify(ctx context.Context) error { return h.held.Verify(ctx) }
 
-// Release ends the hold. It waits for the key to be deleted until ctx ends, or for 5 s if ctx has
-// no deadline. Even if ctx has already ended, it waits for up to a second. An unfinished deletion
-// continues in the background until the session ends. Release may be called again to get the
-// result.
+// Release ends the hold by deleting its key. It waits for the deletion until ctx ends, or for 5 s
+// if ctx has no deadline. If ctx has already ended, it still waits for up to a second. If the wait
+// ends first, the deletion continues in the background until the session ends. Call Release again
+// to get the result.
 func (h *Hold) Release(ctx context.Context) error { return h.held.Leave(ctx) }

@@ -36,9 +36,9 @@ type config struct {
 func WithEpoch(epoch int64) Option { return Option{func(c *config) { c.epoch = epoch }} }
 
 // WithSessionKey makes all campaigns of one session share the key NAME/LEASE, as etcd's clients do.
-// A second Campaign on the session is then the same candidate and keeps the first one's value. The
-// candidacy ends when any of these campaigns resigns, or when the Campaign that created the key is
-// canceled.
+// A second Campaign call on the session then joins the existing candidacy and does not change its
+// value. The candidacy ends when any of these campaigns resigns, or when the Campaign call that
+// created the key is canceled.
 func WithSessionKey() Option { return Option{func(c *config) { c.shared = true }} }
 
 // An Election is a named election in which a session can campaign.
@@ -65,9 +65,10 @@ func configure(opts []Option) config {
 
 func prefix(name string) string { return strings.TrimSuffix(name, "/") + "/" }
 
-// Campaign registers a candidate with the given value and blocks until it is elected. If ctx or the
-// session ends first, it withdraws the candidate and returns the cause. If the cluster is
-// unreachable for 5 s, the withdrawal continues in the background until the session ends.
+// Campaign registers a candidate with the given value and blocks until that candidate is elected.
+// If ctx or the session ends first, Campaign withdraws the candidate and returns the cause. If the
+// withdrawal cannot reach the cluster within 5 s, it continues in the background until the session
+// ends.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: e.session, Prefix: e.prefix, Value: value, Shared: e.shared, Strict: true, Park: true})
 	h, err := errorSet.Hold(p, err, e.prefix, e.epoch)
@@ -80,11 +81,15 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 // A Leadership is the result of a successful campaign.
 type Leadership struct{ held *waitqueue.Held }
 
-// Context returns a context for the leader's work, which ends when the leadership can no longer be
-// relied on. Its cause is ErrResigned after Resign, ErrNotLeader if the key is deleted, or
-// sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
-// expires. The context also ends if the client loses permission to read the key, but possibly not
-// until the key next changes.
+// Context returns a context for the leader's work. The context ends when the leadership can no
+// longer be relied on. Its cause is then one of:
+//
+//   - ErrResigned, after Resign.
+//   - ErrNotLeader, if the key is deleted.
+//   - sdk.ErrSessionLost, at the session's deadline, which comes before the lease expires.
+//
+// The context also ends if the client loses permission to read the key. That may go unnoticed until
+// the key next changes.
 func (l *Leadership) Context() context.Context { return l.held.Context() }
 
 // Token returns a fencing token that is greater than those of all earlier leaders.
@@ -100,15 +105,15 @@ func (l *Leadership) Guard() []sdk.Cmp { return l.held.Guard() }
 // ErrNotLeader or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (l *Leadership) Verify(ctx context.Context) error { return l.held.Verify(ctx) }
 
-// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. Once
-// a call has returned, even with an unknown outcome, its write cannot arrive late and overwrite the
-// value set by a later call.
+// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. A
+// delayed write from an earlier call never overwrites the value of a later call, even if the
+// earlier call returned with an unknown outcome.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	return l.held.Update(ctx, value)
 }
 
-// Resign ends Context and lets the next candidate lead. It waits for the key to be deleted until
-// ctx ends, or for 5 s if ctx has no deadline. Even if ctx has already ended, it waits for up to a
-// second. An unfinished deletion continues in the background until the session ends. Resign may be
-// called again to get the result.
+// Resign cancels the leadership's context and lets the next candidate lead. It waits for the
+// leader's key to be deleted until ctx ends, or for 5 s if ctx has no deadline. If ctx has already
+// ended, it still waits for up to a second. If the wait ends first, the deletion continues in the
+// background until the session ends. Call Resign again to get the result.
 func (l *Leadership) Resign(ctx context.Context) error { return l.held.Leave(ctx) }

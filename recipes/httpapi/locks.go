@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// lock serves both lock and election requests, because a leader is just the holder of a lock whose
-// key has a value.
+// lock serves both lock and election requests. An election is implemented as a lock: the leader is
+// the lock's holder, and stores its value in its key.
 func (c *call) lock(ctx context.Context) error {
 	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
 		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Waiter, error) {
@@ -36,12 +36,12 @@ func (c *call) lock(ctx context.Context) error {
 	})
 }
 
-// waiterName matches what follows the prefix in the key of a holder or waiter.
+// waiterName matches the last part of a holder's or waiter's key, after the lock's prefix.
 var waiterName = regexp.MustCompile(`^[0-9a-f]{1,16}(-[0-9a-f]{16})?$`)
 
-// busyIf returns errBusy if err matches the sentinel error in the parameter busy, and err
-// otherwise. If the blocking key does not belong to a holder or waiter, the returned error names
-// that key.
+// busyIf returns errBusy if err matches the given sentinel error. It returns any other error
+// unchanged. If the request was blocked by a key that belongs to neither a holder nor a waiter, the
+// returned error also names that key.
 func (c *call) busyIf(err, busy error) error {
 	if !errors.Is(err, busy) || errors.Is(err, waitqueue.ErrUnrelated) {
 		return err

@@ -55,9 +55,9 @@ func (c *call) put(ctx context.Context) error {
 // joinsAtOnce limits how many consumers may be joining one queue at the same time.
 const joinsAtOnce = 16
 
-// join waits for a concurrency slot and joins q. A joining consumer that sees only a few other
-// consumers scans the queue for orphaned items. Without the limit, every consumer in a burst would
-// run that scan.
+// join joins the queue q as a consumer, but limits how many consumers may be joining at once. A
+// joining consumer scans the queue for orphaned items if it sees only a few other consumers.
+// Without the limit, all consumers in a burst would see few others, and all would scan.
 func (c *call) join(ctx context.Context, q *queue.Queue, s *sdk.Session) (*queue.Consumer, error) {
 	if err := c.joins.Enter(ctx, c.name); err != nil {
 		return nil, err
@@ -104,7 +104,8 @@ func (c *call) claim(ctx context.Context) error {
 	return err
 }
 
-// withItem renews the request's lease and finds the item that was claimed with it.
+// withItem renews the lease named in the request, finds the item claimed under that lease, and
+// passes the item to the callback.
 func (c *call) withItem(ctx context.Context, do func(*sdk.Session, *queue.Item) error) error {
 	s, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithSessionLease(c.numbers[lease]))
 	if err != nil {

@@ -29,10 +29,10 @@ type dispatcher struct {
 	isSubstitute bool
 
 	rev       int64    // revision of the last read
-	items     []sdk.KV // all ready items up to lastItem
+	items     []sdk.KV // all ready items whose keys sort at or before lastItem
 	lastItem  string   // items after this key are unknown; "" if all are known
 	slots     []sdk.KV
-	moreSlots bool // unknown wait slots may exist
+	moreSlots bool // whether the store may hold wait slots that the dispatcher has not read
 }
 
 func (d *dispatcher) recordEvent(e sdk.Event) {
@@ -96,7 +96,8 @@ func (d *dispatcher) dispatch(ctx context.Context) error {
 	}
 	together := !d.isSubstitute
 	for t := (sdk.Txn{}); ; {
-		// If the response is lost, the next read shows the outcome.
+		// Read the queue in the same transaction. If the response is lost, the next read shows
+		// which assignments took effect.
 		t.Then, t.Else = append(t.Then, look...), look
 		r, err := d.send(ctx, t)
 		if err != nil {
@@ -133,7 +134,7 @@ func (d *dispatcher) send(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error)
 }
 
 // plan pairs known items with known wait slots, removes them from d, and returns the transaction
-// that assigns them. If the parameter together is true, all assignments succeed or fail as one,
+// that assigns them. If the "together" argument is true, the assignments all succeed or all fail,
 // which is cheaper for the member.
 func (d *dispatcher) plan(together bool) (t sdk.Txn, err error) {
 	slices.SortFunc(d.items, byKey)
@@ -174,22 +175,25 @@ func (d *dispatcher) assign(kv sdk.KV, slot string, together bool) (t sdk.Txn, e
 		sdk.OpDelete(kv.Key), sdk.OpDelete(slot),
 		sdk.OpPut(d.key(held, name, "/", handed, slot[len(folder):], handed, base(kv.Key)), s.encode()),
 	}
-	if !together { // delete the slot if its consumer's marker is gone
+	// If the consumer's marker key is gone, the consumer has ended, so delete its wait slot.
+	if !together {
 		t.Else = []sdk.Op{sdk.OpTxn(sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(marker, "=", 0)}, Then: []sdk.Op{sdk.OpDelete(slot)}})}
 	}
 	return t, nil
 }
 
-// firstSince returns the condition that no ready item that sorts at or before kv has been added or
-// changed after revision rev.
+// firstSince returns a transaction condition on the ready items up to and including kv. The
+// condition is true if none of them was added or changed after revision rev.
 func (q *Queue) firstSince(rev int64, kv sdk.KV) sdk.Cmp {
 	return sdk.CmpMod(q.key(ready), "<", rev+1).WithRange(kv.Key + "\x00")
 }
 
-// substitute dispatches in place of a stalled dispatcher. The dispatcher counts as stalled if
-// *first, the item that was at the front of the queue at the previous check, is still there. The
-// result reports whether the caller should check again later. Only one goroutine per Queue
-// substitutes at a time.
+// substitute does the work of the dispatcher if the dispatcher has stalled. *first holds the item
+// that was at the front of the queue at the previous check. If that item is still there, the
+// dispatcher counts as stalled.
+//
+// substitute reports whether the caller should check again later. Only one goroutine per Queue runs
+// it at a time.
 func (q *Queue) substitute(ctx context.Context, first *sdk.KV) (again bool) {
 	if !q.substituting.CompareAndSwap(false, true) {
 		return true
@@ -201,7 +205,8 @@ func (q *Queue) substitute(ctx context.Context, first *sdk.KV) (again bool) {
 	case err != nil || !ok:
 		return err != nil
 	case now.Key == first.Key && now.ModRevision == first.ModRevision:
-		// Ignore the error: the next check finds the item still unassigned.
+		// Ignore the error. If the dispatch fails, the next check finds the item still unassigned
+		// and tries again.
 		_ = (&dispatcher{Queue: q, isSubstitute: true}).dispatch(ctx)
 	}
 	*first = now

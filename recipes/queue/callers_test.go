@@ -46,7 +46,9 @@ func TestCallsOfDifferentUsersShareNothing(t *testing.T) {
 			r.is(err, nil)
 			defer c.Close()
 			q, granted, stranger := queue.New(c, "q"), as("a"), as("b")
-			for range 20 { // early rounds exercise merging, and later rounds the dispatch stream
+			// Repeat to cover both paths. At first the client merges concurrent puts, and later it
+			// opens a dispatch stream.
+			for range 20 {
 				var wg sync.WaitGroup
 				for range 3 {
 					wg.Go(func() {
@@ -88,8 +90,8 @@ func TestBusyProducerReportsRevokedLogin(t *testing.T) {
 	})
 }
 
-// runAuthenticated runs test with the users "a", who may use the queue, and "b", who may not. The
-// dispatch service writes as "a", and the rig's store client is logged in as root.
+// runAuthenticated runs a test with authentication enabled. User "a" may use the queue, and user
+// "b" may not. The dispatch service writes as "a", and the rig's store client is logged in as root.
 func runAuthenticated(t *testing.T, name string, test func(*rig, *membertest.Member)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {

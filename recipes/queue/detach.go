@@ -8,7 +8,7 @@ import (
 )
 
 // Detach closes the item's consumer but leaves the item claimed until the session's lease ends. Any
-// process that has the lease can then finish the item through [Queue.Resume].
+// process with a session on that lease can then finish the item through [Queue.Resume].
 func (i *Item) Detach() {
 	i.c.mu.Lock()
 	i.c.mu.kept = i.key

@@ -29,12 +29,13 @@ type Item struct {
 	duplicate bool   // the consumer already has an Item for this claim
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
-	timer     *time.Timer // enforces the work time; nil if there is no limit
+	timer     *time.Timer // fires when the work time is over; nil if there is no limit
 
 	acking, nacking outcome.Finalizer
 
-	ackMu        sync.Mutex // held during an attempt to ack
-	acked, doubt bool       // whether an ack succeeded, and whether one may have succeeded
+	ackMu sync.Mutex // held during an attempt to ack
+	// acked is set once an ack has succeeded. doubt is set if an ack had an unknown outcome.
+	acked, doubt bool
 }
 
 type claimID struct {
@@ -44,9 +45,11 @@ type claimID struct {
 
 func (i *Item) claim() claimID { return claimID{i.key, i.rev} }
 
-// appendClaimed appends the item that was claimed from the given ready/ key. If the item's value is
-// stored under items/, the parameter far holds the result of reading that value. After a lost
-// response, two calls of one consumer may find the same claim; only the first gets the item.
+// appendClaimed appends to the list the item that was claimed from the given ready/ key. If the
+// item's value is stored separately under items/, the "far" argument is the result of reading it.
+//
+// After a lost response, two calls on one consumer may find the same claim. The item is then
+// appended only for the first.
 func (c *Consumer) appendClaimed(some []*Item, place sdk.KV, far *sdk.GetResult, rev int64) []*Item {
 	s, _ := decode(place) // cannot fail: the key was decoded before it was claimed
 	s.attempts++
@@ -83,10 +86,13 @@ func (c *Consumer) newItem(s state, claim sdk.KV) *Item {
 	return item
 }
 
-// Context returns a context for the work on the item, which ends when the claim can no longer be
-// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, [ErrOverdue] after the time
-// set by [WithWorkTime], [ErrSettled] after Ack or Nack, or [ErrClosed] after the consumer is
-// closed.
+// Context returns a context for the work on the item. The context ends when the claim can no longer
+// be relied on. Its cause is then one of:
+//
+//   - sdk.ErrSessionLost, at the session's deadline.
+//   - [ErrOverdue], after the time set by [WithWorkTime].
+//   - [ErrSettled], after Ack or Nack.
+//   - [ErrClosed], after the consumer is closed.
 func (i *Item) Context() context.Context { return i.ctx }
 
 // Token returns a fencing token that is greater than those of all earlier claims of this item.
@@ -107,8 +113,8 @@ func (i *Item) Verify(ctx context.Context) error {
 	if i.ctx.Err() != nil {
 		return fmt.Errorf("%w: %s: %w", ErrNotHeld, i.ID, context.Cause(i.ctx))
 	}
-	// The read makes the transaction linearizable. A stale member could answer a transaction that
-	// has no operations.
+	// Include a read to make the transaction linearizable. Without any operations, the transaction
+	// could be answered by a stale member.
 	r, err := i.c.q.client.Txn(ctx, sdk.Txn{If: i.Guard(), Then: []sdk.Op{sdk.OpGet(i.key, sdk.WithKeysOnly())}})
 	if err != nil {
 		return i.c.q.describe(err)
@@ -159,20 +165,20 @@ func (i *Item) end(cause error) bool {
 	return first
 }
 
-// forget removes the item from those that Close releases.
+// forget removes the item from its consumer's list, so that Close does not requeue it.
 func (i *Item) forget() {
 	i.c.mu.Lock()
 	defer i.c.mu.Unlock()
 	delete(i.c.mu.items, i.claim())
 }
 
-// Ack deletes the item from the queue. If ctx has ended, it still waits for up to a second, and the
-// deletion continues in the background until the session ends. Ack may be called again to get the
+// Ack deletes the item from the queue. Even if ctx has ended, Ack waits for up to a second. An
+// unfinished deletion continues in the background until the session ends. Call Ack again to get the
 // result.
 //
-// Ack returns [ErrNotHeld] if the item was requeued meanwhile and is delivered again. It returns
-// sdk.ErrUnknownOutcome if the session was lost before the response arrived, so that another
-// consumer may have been the one that acked the item.
+// Ack returns [ErrNotHeld] if the item has been requeued in the meantime for another delivery. It
+// returns sdk.ErrUnknownOutcome if the session was lost before the response arrived. In that case
+// it is unknown whether this consumer or another one acked the item.
 func (i *Item) Ack(ctx context.Context) error {
 	i.end(ErrSettled)
 	if i.ackAtMember(ctx) {
@@ -190,7 +196,7 @@ func (i *Item) settle(ctx context.Context, d *outcome.Finalizer, how func(contex
 		ctx, cancel := context.WithTimeout(ctx, closeTime)
 		defer cancel()
 		err := how(ctx)
-		// Retry once to learn the outcome.
+		// If the outcome is unknown, retry once to find it out.
 		if unresolved(err) && !sdk.IsTransient(err) && ctx.Err() == nil {
 			err = how(ctx)
 		}
@@ -234,8 +240,9 @@ func (i *Item) ack(ctx context.Context) error {
 }
 
 // Nack requeues the item after the given delay, which has the same precision as [Message.Delay]. If
-// this was the last attempt, the item becomes a dead letter with the given reason. It is not an
-// error if the item was already requeued. Like Ack, Nack continues if ctx has ended.
+// this was the last attempt, the item instead becomes a dead letter with the given reason. It is
+// not an error if the item was already requeued. As with Ack, the operation continues even if ctx
+// has ended.
 func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) error {
 	i.end(ErrSettled)
 	return i.settle(ctx, &i.nacking, func(ctx context.Context) error { return i.requeue(ctx, delay, reason, true) })

@@ -20,7 +20,8 @@ type Message struct {
 	Priority int8
 	// Delay is the time from the call of Put until the item can be claimed.
 	Delay time.Duration
-	// DedupID, if set, suppresses other messages with the same DedupID for five minutes.
+	// DedupID, if set, makes the queue ignore further messages with the same DedupID for five
+	// minutes.
 	DedupID string
 }
 
@@ -33,12 +34,13 @@ const (
 	batchBytes = 1 << 20
 )
 
-// Put adds messages to the queue and returns their IDs. For a duplicate DedupID it returns the ID
-// of the earlier message. It does not wait for capacity: it returns [ErrFull] if [WithMaxDepth]
-// would be exceeded. After sdk.ErrUnknownOutcome the messages may have been added.
+// Put adds messages to the queue and returns their IDs. For a message with a duplicate DedupID, it
+// returns the ID of the earlier message. Put does not wait for room in the queue: it returns
+// [ErrFull] if [WithMaxDepth] would be exceeded. If it returns sdk.ErrUnknownOutcome, the messages
+// may have been added.
 //
-// Up to 30 messages with a total of 1 MiB are added atomically. A larger call is split, and after
-// an error the returned IDs are those of the messages that were added.
+// Up to 30 messages with a total of 1 MiB are added atomically. Larger calls are split into several
+// transactions. If one of them fails, Put returns the IDs of the messages that were already added.
 func (q *Queue) Put(ctx context.Context, ms ...Message) ([]string, error) {
 	ids := make([]string, 0, len(ms))
 	for len(ms) > 0 {
@@ -62,7 +64,9 @@ type batch struct {
 	rev   int64  // the store's revision before the put
 	first string // key of the first new item
 	state []byte // encoded state of the last new item
-	keyed []int  // indexes of the messages with a DedupID, in the order of txn.Else
+	// Indexes of the messages that have a DedupID. They are in the same order as the operations in
+	// txn.Else.
+	keyed []int
 }
 
 func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
@@ -82,7 +86,8 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 			return nil, err
 		}
 		var r sdk.TxnResult
-		// A single short item that writes only its own two keys can share a transaction.
+		// A put can share a transaction with other puts if it has a single small item and writes
+		// only that item's two keys.
 		if len(ms) == 1 && len(b.txn.Then) == 2 && len(ms[0].Value) <= maxInlineLen {
 			r, err = q.putPlain(ctx, b)
 		} else {
@@ -104,7 +109,8 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 			q.observeRevision(r.Header.Revision)
 			return b.ids, nil
 		default:
-			// A concurrent Put used the same DedupID or the same bounded queue.
+			// A concurrent Put interfered: it used the same DedupID, or wrote to the same bounded
+			// queue.
 			for i, at := range b.keyed {
 				if kv, ok := r.Results[i].Get.First(); ok {
 					ids[at] = string(kv.Value)
@@ -147,7 +153,9 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 		return nil, err
 	}
 	nonce, now := rand.Uint64(), time.Now()
-	seen := map[string]string{} // a transaction may write each DedupID and marker only once
+	// Records the DedupIDs and markers already in the transaction, which may write each key only
+	// once.
+	seen := map[string]string{}
 	for i, m := range ms {
 		if m.DedupID != "" && b.ids[i] == "" {
 			b.ids[i] = seen[m.DedupID]
@@ -199,8 +207,8 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 	return b, nil
 }
 
-// delay returns a lease marker that lasts at least d, and the operation that creates it. The
-// operation fails if the lease has already expired.
+// delay prepares a marker key whose lease expires after at least d. It returns the marker's name
+// and the operation that creates the key. That operation fails if the lease has already expired.
 func (q *Queue) delay(ctx context.Context, d time.Duration) (marker string, op sdk.Op, err error) {
 	lease, err := q.leases.Lease(ctx, d, time.Second)
 	if err != nil {
@@ -220,7 +228,8 @@ func newItems(ms []Message, ids []string) (n int) {
 	return n
 }
 
-// reserve sets the revision that orders the new items, and enforces the maximum depth.
+// reserve sets b.rev, the revision that determines where the new items sort in the queue. It also
+// enforces the queue's maximum depth.
 func (q *Queue) reserve(ctx context.Context, b *batch, missing int) error {
 	rev, recent := q.lastRevision()
 	if recent && !q.strict && q.maxDepth == 0 {
@@ -237,8 +246,8 @@ func (q *Queue) reserve(ctx context.Context, b *batch, missing int) error {
 		return nil
 	}
 	if depth := r.Results[1].Get.Count + r.Results[2].Get.Count; depth+int64(missing) > int64(q.maxDepth) {
-		// Items whose last attempt has expired are dead letters and do not count against the
-		// maximum depth.
+		// Some claimed items may belong to dead consumers and have no attempts left. They are dead
+		// letters, which do not count against the maximum depth. Move them and count again.
 		if r.Results[2].Get.Count > 0 && q.returnOrphans(ctx, b.rev, q.knowsLimit) {
 			return q.reserve(ctx, b, missing)
 		}
@@ -255,10 +264,12 @@ func count(prefix string) sdk.Op { return sdk.OpGet(prefix, sdk.WithPrefix(), sd
 // tombstoneTime is how long a tombstone blocks a delayed Put request.
 const tombstoneTime = time.Hour
 
-// resolvePut reports whether a Put whose response was lost was executed. It first blocks a delayed
-// request by writing a tombstone to the first item's key. Unlike an item, the tombstone has a
-// lease. The key's history then shows which write came first, even if the item has been acked
-// since.
+// resolvePut finds out whether a Put was executed after its response was lost.
+//
+// The request may still be in flight. To block it, resolvePut writes a tombstone to the first
+// item's key, unless that key exists. It then looks at the first write in the key's history, which
+// works even if the item has since been acked. That write is the tombstone if it has a lease, and
+// the item otherwise.
 func (q *Queue) resolvePut(ctx context.Context, b *batch) (bool, error) {
 	lease, err := q.leases.Lease(ctx, tombstoneTime, tombstoneTime/10)
 	if err != nil {

@@ -36,7 +36,8 @@ func (l lossy) Read(p []byte) (int, error) {
 type ledger struct {
 	t  *testing.T
 	mu sync.Mutex
-	// put holds the values whose Put succeeded. done holds the values whose Ack succeeded.
+	// The "put" set holds the values whose Put succeeded, and the "done" set those whose Ack
+	// succeeded.
 	put, done map[string]bool
 	claims    int
 }
@@ -144,8 +145,8 @@ func (l *ledger) work(item *queue.Item) {
 	l.claims++
 	done := l.done[value]
 	l.mu.Unlock()
-	// A claim whose response arrived after its session ended is invalid, and Verify must report
-	// that.
+	// An acknowledged item can be received again only through a late response to a claim whose
+	// session has ended. Verify must report such a claim as invalid.
 	if done && item.Verify(l.t.Context()) == nil {
 		l.t.Errorf("%s (%s) was delivered after its ack", value, item.ID)
 	}

@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Stats is a snapshot of a queue's size. An item whose delay is over or whose consumer has died
-// counts as ready or dead, even if no consumer has moved it yet.
+// Stats is a snapshot of a queue's size. Items are counted in the state that they should be in,
+// even if no consumer has moved them there yet. For example, an item counts as ready once its delay
+// is over, and as ready or dead once its consumer has died.
 type Stats struct {
 	Ready   int64 // can be claimed
 	Working int64 // claimed
@@ -80,8 +81,8 @@ func (q *Queue) stats(ctx context.Context) (Stats, error) {
 // span is the range of keys from start up to, but not including, end.
 type span struct{ start, end string }
 
-// eachOrphan calls visit for each item that the dispatcher would move out of held/ at revision rev.
-// It passes the prefix to which the item would move, and the item's new state.
+// eachOrphan calls visit for each orphaned item as of revision rev. These are the items that the
+// dispatcher would move out of held/. visit receives the item's destination prefix and new state.
 func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV, place string, s state)) error {
 	spans, err := q.orphanSpans(ctx, rev)
 	if err != nil {
@@ -120,8 +121,10 @@ func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV,
 	return nil
 }
 
-// orphanSpans returns the key ranges under held/ that belong to no existing lease marker, and the
-// ranges that hold offers to consumers whose key under present/ is gone.
+// orphanSpans returns the key ranges under held/ that contain orphaned items. There are two kinds:
+//
+//   - Ranges whose lease marker key no longer exists.
+//   - Ranges of items that were offered to a consumer whose key under present/ no longer exists.
 func (q *Queue) orphanSpans(ctx context.Context, rev int64) ([]span, error) {
 	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
 		sdk.OpGet(q.key(marks), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithRev(rev)),

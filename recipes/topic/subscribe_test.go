@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// In each case a subscriber starts after "1:a 2:b", which have been compacted. The topic retains
-// three messages.
+// In each case, messages 1 ("a") and 2 ("b") have been published and their revisions compacted. A
+// subscriber then starts from the position after them. The topic retains three messages.
 func TestSubscriberBehindCompactionGetsMessagesAndGaps(t *testing.T) {
 	for _, tc := range []struct {
 		name                  string
@@ -121,7 +121,7 @@ func TestASubscription(t *testing.T) {
 	})
 	run(t, "begins again with a topic that is shorter than it was", func(r *rig) {
 		seen := r.publish("a")
-		seen.Seq++ // a position beyond the tail, as after a restore
+		seen.Seq++ // move past the topic's last message, as can happen after a restore
 		r.compact()
 		r.expect(topic.FromMessage(seen), "0:--1 1:a")
 	})

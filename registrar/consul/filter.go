@@ -9,7 +9,8 @@ import (
 
 const (
 	maxFilter = 4096
-	// maxFilterSteps bounds the parser, whose time grows exponentially with nested parentheses.
+	// maxFilterSteps limits the work of the filter parser, whose running time grows exponentially
+	// with the depth of nested parentheses.
 	maxFilterSteps = 2_000_000
 )
 
@@ -60,8 +61,8 @@ const (
 	checksField = `\bChecks\.[A-Z]\w*`
 )
 
-// checksClause matches a comparison with a field of Checks. It also matches any other quoted string
-// as a whole, so that the text inside quotes is not rewritten.
+// checksClause matches a comparison that involves a field of Checks. It also matches every quoted
+// string outside such a comparison, so that text inside quotes is never mistaken for one.
 var checksClause = regexp.MustCompile(`(` + checksField + `\s*(?:==|!=|(?:not\s+)?(?:contains|matches)|is(?:\s+not)?)\s*` + operand +
 	`|` + operand + `\s+(?:not\s+)?in\s+` + checksField + `)|` + quoted)
 

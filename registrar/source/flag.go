@@ -22,7 +22,7 @@ func ParseFlag(text string) (registrar.ServiceConfig, error) {
 		return s, err
 	}
 	name, rest, hasPort := strings.Cut(text, ":")
-	// without this check, a typo would register an oddly named worker
+	// Without this check, a mistyped flag would register a service with an odd name and no port.
 	if strings.ContainsAny(name, "=,/ ") {
 		return s, errors.New("use the form NAME:PORT, NAME:PORT/PATH, NAME or {name: NAME, …}")
 	}

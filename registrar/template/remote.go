@@ -27,9 +27,10 @@ func (p *pass) noteLink(dc string) {
 	}
 }
 
-// computeOrLast returns the result of calling compute, which reads the data centre that q names. If
-// that data centre has no usable replica, computeOrLast instead returns the result that the
-// installed file was rendered with, or the zero value.
+// computeOrLast calls the "compute" function, which reads from the data centre that q names, and
+// returns its result. If that data centre has no usable replica, computeOrLast returns the previous
+// result instead, from which the installed file was rendered. If there is no previous result, it
+// returns the zero value.
 func computeOrLast[T any](p *pass, key string, q query, compute func() T) (result T, err error) {
 	if q.unavailable == nil {
 		if result = compute(); q.remote {
@@ -40,8 +41,8 @@ func computeOrLast[T any](p *pass, key string, q query, compute func() T) (resul
 	}
 	link, _ := p.snap.Link(q.dc)
 	loading := !link.Expired && !errors.Is(q.unavailable, catalog.ErrUnknownDC)
-	// Carry over the saved lists. For the template function "services", key is a prefix that is
-	// shared by one list per service.
+	// Keep the saved lists for this query. The template function "services" has one list per
+	// service, so its key is matched as a prefix.
 	for k, list := range p.w.state.Lists {
 		if k == key || strings.HasSuffix(key, " ") && strings.HasPrefix(k, key) {
 			p.lists[k] = list
@@ -71,8 +72,9 @@ func (p *pass) noteMissing(cause error, loading bool) {
 	p.noteStale("%v; the output file lists no instances from that data centre", cause)
 }
 
-// awaitReplicas returns an error if a rendering with missing results must not be installed yet.
-// That is the case if no service query was answered, or if the missing replica may load soon.
+// awaitReplicas decides whether output may be installed although the replica of some data centre is
+// missing. It returns an error, meaning "not yet", if no service query at all was answered, or if
+// the replica may finish loading soon.
 func (w *worker) awaitReplicas(p *pass) error {
 	if !p.loading {
 		w.loadingSince = time.Time{}

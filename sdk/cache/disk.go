@@ -21,7 +21,7 @@ const (
 	saveRate = 1 << 20
 	// confirmEvery is how often an unchanged cache is saved to update the file's timestamp.
 	confirmEvery = time.Minute
-	// asideSuffix is appended to the name of a file that cannot be used.
+	// asideSuffix is appended to the name of an unusable cache file to move it out of the way.
 	asideSuffix = ".unusable"
 )
 
@@ -31,9 +31,10 @@ type diskCache struct {
 	maxAge        time.Duration
 	log           *slog.Logger
 	lastConfirmed func() time.Time
-	keys          *Cache // the keys to save; this Cache runs no feed
+	// The keys to save. This Cache is only a container and has no feed of its own.
+	keys *Cache
 
-	readErr  error                 // why the file was unusable, and renamed, at startup
+	readErr  error                 // why the file could not be used at startup and was moved aside
 	writeErr atomic.Pointer[error] // why the last write failed
 
 	mu struct { // held while the file is written
@@ -44,8 +45,8 @@ type diskCache struct {
 	}
 }
 
-// openFile loads Config.File into m. It returns the mirror that the feed must update, which keeps
-// both m and the keys to be saved up to date.
+// openFile loads Config.File into m. It returns the mirror that the feed must update from then on.
+// That mirror applies each update both to m and to the set of keys that is saved to the file.
 func (f *Feed) openFile(m Mirror) Mirror {
 	own, isCache := m.(mirror)
 	if !isCache {
@@ -130,12 +131,13 @@ func (k *diskCache) read() (cachefile.Head, []sdk.KV, bool) {
 	return head, keys, true
 }
 
-// save writes the file if it is outdated. If the parameter end is true, the feed is closing, and
-// the rate limit does not apply.
+// save writes the cache file if it is outdated. Writes are rate-limited, except when the feed is
+// closing, which the caller indicates by passing true.
 func (k *diskCache) save(end bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	// get the time before the view, so that the view is at least this recent
+	// Read the confirmation time before taking the view, so that the view is at least as recent as
+	// that time.
 	at := k.lastConfirmed()
 	view := k.keys.View()
 	if view == nil || view.fromFile {

@@ -12,9 +12,10 @@ type Source interface {
 	// List calls fn for every key at one revision, in key order, and returns that revision. If it
 	// fails, fn may have been called for some of the keys.
 	List(ctx context.Context, fn func(sdk.KV)) (int64, error)
-	// Watch yields the events from revision rev on, in order. It also yields a progress batch for
-	// each value received from the channel ask. It must resume after a lost connection. It ends
-	// with an error, which is sdk.ErrCompacted if rev has been compacted.
+	// Watch yields the events in order, starting at revision rev. It also yields a progress batch
+	// for each value that it receives from the "ask" channel. It must resume after a lost
+	// connection. The sequence ends with an error, which is sdk.ErrCompacted if rev has been
+	// compacted.
 	Watch(ctx context.Context, rev int64, ask <-chan struct{}) iter.Seq2[sdk.WatchBatch, error]
 	// Revision returns the store's current revision with a linearizable read.
 	Revision(ctx context.Context) (int64, error)
@@ -23,7 +24,7 @@ type Source interface {
 type clientSource struct {
 	client *sdk.Client
 	prefix string
-	single bool // select only the key that equals prefix
+	single bool // whether the prefix field names one exact key instead of a range
 }
 
 func (s clientSource) options(opts ...sdk.Option) []sdk.Option {

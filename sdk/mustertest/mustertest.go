@@ -29,7 +29,8 @@ func (c *Cluster) Endpoints() []string {
 	return urls
 }
 
-// Client returns a new client of all members. It is closed when the test ends.
+// Client returns a new client that uses all members as its endpoints. The client is closed when the
+// test ends.
 func (c *Cluster) Client() *sdk.Client { return c.Open(sdk.Config{}) }
 
 // Open is like Client but uses cfg. If cfg has no endpoints, the client uses all members.

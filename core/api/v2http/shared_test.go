@@ -38,7 +38,7 @@ func (m *member) put(t *testing.T, key, value string) int64 {
 	return r.Header.Revision
 }
 
-// listed returns the paths in a listing, with their values and TTLs.
+// listed returns the paths in a directory listing, with their values and TTLs.
 func listed(n *v2http.Node) []string {
 	var all []string
 	for _, c := range n.Nodes {

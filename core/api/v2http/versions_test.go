@@ -28,7 +28,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// versions holds an in-memory member, v2 and v3 clients, and the model.
+// versions is the test fixture: an in-memory member, clients for the v2 and v3 APIs, and the model.
 type versions struct {
 	node    *node.Node
 	kv      pb.KVClient
@@ -38,12 +38,12 @@ type versions struct {
 	model   model
 }
 
-// A follower is a v2 watch stream.
+// A follower is a client's v2 watch stream, not a raft follower.
 type follower struct {
 	path      string
 	recursive bool
 	*httptest.ResponseRecorder
-	mu sync.Mutex // guards Body, which an expiry writes to asynchronously
+	mu sync.Mutex // guards Body, which is written asynchronously when a key expires
 }
 
 func (f *follower) Write(p []byte) (int, error) {
@@ -147,8 +147,8 @@ func playVersions(t *testing.T, h *modeltest.History) error {
 	return v.replay(t.Context(), "/", true, 1)
 }
 
-// replay checks a stream that starts at a past index, and therefore gets many revisions in one
-// response.
+// replay checks a watch stream that starts at a past index. Such a stream receives many revisions
+// in one response.
 func (v *versions) replay(ctx context.Context, p string, recursive bool, from int64) error {
 	f := &follower{path: p, recursive: recursive}
 	defer v.follow(ctx, f, from)()
@@ -270,8 +270,8 @@ func (v *versions) doV2(ctx context.Context, h *modeltest.History, s modeltest.S
 	return nil
 }
 
-// aim turns w into a conditional swap or delete whose conditions are met. Random conditions are
-// seldom met.
+// aim turns the write w into a conditional swap or delete that will succeed. Tests need this
+// because randomly chosen conditions are seldom true.
 func (m *model) aim(w *write, s modeltest.Step) {
 	values := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return !m.isValue(p) })
 	if len(values) == 0 {
@@ -284,7 +284,8 @@ func (m *model) aim(w *write, s modeltest.Step) {
 	w.prevValue, w.prevIndex = one(s[2]>>4, "", m.keys[w.path].value), one(s[2]>>5, 0, m.keys[w.path].modified)
 }
 
-// lookBack requests the first v2 event at or after an index, if there is one.
+// lookBack sends a v2 watch request for the first event at or after the given index. It does so
+// only if the model has such an event.
 func (v *versions) lookBack(ctx context.Context, h *modeltest.History, p string, recursive bool, from int64) error {
 	i := slices.IndexFunc(v.model.events, func(e modelEvent) bool { return e.rev >= from && v.model.visible(e, p, recursive) })
 	if i < 0 {
@@ -388,8 +389,9 @@ func TestBothVersionsShowWhatTheModelHas(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 20}, playInBubble, simbug.EndsForeignLease)
 }
 
-// The model test found two bugs: a refresh failed to create a node, and watchers saw a directory's
-// refresh. Both bugs also leaked a lease.
+// This is a regression test for two bugs that the model test found. A refresh request failed to
+// create a node, and watchers were notified when a directory was refreshed. Both bugs also leaked a
+// lease.
 func TestDirectoryRefreshLeaksNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, err := openVersions(t)

@@ -16,12 +16,13 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// admission limits the work that rejected writes cause. The node decides which writes to reject,
-// based on each user's share of the write capacity, and admission delays those rejections. When too
-// many rejections are being delayed, the tap method rejects further puts, deletes and transactions
-// from the same callers. tap runs in the connection's reader goroutine, before the body is read.
-// Without this, clients that retry rejected writes would starve the goroutines that renew leases
-// and maintain leadership.
+// admission limits the work that rejected writes cause. Without it, clients that retry rejected
+// writes would starve the goroutines that renew leases and maintain leadership.
+//
+// The node decides which writes to reject, based on each user's share of the write capacity.
+// admission delays those rejections to slow the clients down. When too many rejections are being
+// delayed, the tap method rejects further puts, deletes and transactions from the same callers.
+// That is cheap, because tap runs in the connection's reader goroutine before the body is read.
 //
 // An admitted call counts against the capacity until its handler starts. If the client disconnects
 // first, the handler never starts and the call remains counted. The reconcile method removes such
@@ -81,7 +82,8 @@ func (a *admission) refuses(ctx context.Context, method string) bool {
 	}
 	o, ok := p.Addr.(origin)
 	if !ok {
-		return false // never refuse in-process calls, whose connection all HTTP clients share
+		// Never refuse an in-process call, because all HTTP clients share that one connection.
+		return false
 	}
 	return o.refusals.blocks(callOf(ctx, method), int64(free) <= pending, time.Now())
 }
@@ -98,9 +100,9 @@ func chargeAddress(ctx context.Context, address string) context.Context {
 	return node.WithAddress(ctx, address)
 }
 
-// refuse records that the node rejected a write, so that tap can reject the caller's next writes
-// early. It waits as long as the pacer requires for a write of this size, and then returns the
-// error for the client.
+// refuse handles a write that the node has rejected. It records the rejection, so that the tap
+// method can reject the caller's next writes early. It then waits for a delay that the pacer
+// derives from the write's size, and returns the error for the client.
 func (a *admission) refuse(ctx context.Context, size int) error {
 	if o, ok := originOf(ctx); ok {
 		method, _ := grpc.Method(ctx)
@@ -111,7 +113,8 @@ func (a *admission) refuse(ctx context.Context, size int) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// noteRefusal throttles the connection of a rejected call, unless other users share it.
+// noteRefusal throttles the connection on which a call was rejected. It does nothing if other users
+// share that connection.
 func noteRefusal(ctx context.Context) {
 	if o, ok := originOf(ctx); ok && !o.refusals.shared(time.Now()) {
 		o.Conn.Refused()
@@ -128,7 +131,8 @@ func (a *admission) begin(full string) {
 	}
 }
 
-// reconcile stops counting admitted calls whose handlers never started. It is called periodically.
+// reconcile corrects the count of pending calls, by removing calls that were admitted but whose
+// handlers never started. It is called periodically.
 func (a *admission) reconcile() {
 	if free, of := a.room(); free >= of-of/4 {
 		a.abandoned.Add(a.pending())

@@ -5,7 +5,8 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc/encoding"
-	// the codec that everything but the hot messages goes through
+	// Registers the standard protobuf codec, which handles all messages that do not encode
+	// themselves.
 	_ "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 )
@@ -16,8 +17,9 @@ type wireReply interface {
 	marshalWire() (mem.BufferSlice, error)
 }
 
-// A wireRequest is a request that decodes itself. grpc frees data after the call, so an
-// implementation must take a reference to, or copy, any bytes that it keeps.
+// A wireRequest is a request that decodes itself. gRPC frees the input buffers when unmarshalWire
+// returns. To keep any of their bytes, an implementation must copy them or take a reference to the
+// buffers.
 type wireRequest interface {
 	unmarshalWire(data mem.BufferSlice) error
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// callHeader holds the metadata that the guard checks for every call. It is filled in by
-// admission.tap, which can look keys up directly in the header map. A later lookup through grpc
-// would scan the whole header whenever a key is absent.
+// callHeader holds the request metadata that the guard checks for every call. admission.tap
+// extracts the values early, while it has direct access to the header map. Looking them up later
+// through gRPC would be slower, because gRPC scans the whole header when a key is absent.
 type callHeader struct {
 	history, apiVersion, requireLeader []string
 }
@@ -30,7 +30,7 @@ func (c *headerContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// withHeader returns a context from which headerOf reads the values in md.
+// withHeader stores the relevant values of the metadata md in a context. headerOf retrieves them.
 func withHeader(ctx context.Context, md metadata.MD) context.Context {
 	h := callHeader{md[historyid.Key], md[rpctypes.MetadataClientAPIVersionKey], md[rpctypes.MetadataRequireLeaderKey]}
 	if h.history == nil && h.apiVersion == nil && h.requireLeader == nil {

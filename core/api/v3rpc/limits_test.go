@@ -188,7 +188,7 @@ func TestAbandonedWriteKeepsReservationUntilApplied(t *testing.T) {
 	})
 }
 
-// slowNode delays proposals until apply is closed.
+// slowNode blocks proposals until its "apply" channel is closed.
 type slowNode struct {
 	*fakeNode
 	apply chan struct{}

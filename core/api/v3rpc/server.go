@@ -39,10 +39,11 @@ type Config struct {
 	ClusterID, MemberID uint64
 	// Watch is the watch service; see NewWatchServer. If nil, watches fail with Unimplemented.
 	Watch pb.WatchServer
-	// Services register additional services, whose methods must be in the access table.
+	// Services holds functions that register additional gRPC services. The methods of those
+	// services must be listed in the access table.
 	Services []func(grpc.ServiceRegistrar)
-	// ProbeKey is a key that does not exist. The server records which clients read it; see
-	// Server.KeyProbers.
+	// ProbeKey names a key that is never stored, but that certain clients poll. The server records
+	// which clients read it; see Server.KeyProbers.
 	ProbeKey string
 	// Journal is the node's journal, to which the server adds client addresses. It may be nil.
 	Journal *journal.Journal
@@ -65,10 +66,11 @@ type Config struct {
 	MaxConcurrentStreams uint32 // per connection, default 65536
 	// Room returns the member's free and total capacity for pending writes. Nil means unlimited.
 	Room func() (free, of int)
-	// Budget bounds the memory that calls hold. The default is a private budget of 64 MiB.
+	// Budget limits the memory that calls may use. By default the server creates its own budget of
+	// 64 MiB.
 	Budget *budget.Budget
-	// ElectionTimeout determines how soon streams that require a leader end when there is none. The
-	// default is 1 s.
+	// ElectionTimeout is the cluster's election timeout. It determines how soon after the loss of
+	// the leader the server ends the streams that require one. The default is 1 s.
 	ElectionTimeout time.Duration
 	// WarnAfter is how long a unary call may take before it is logged. The default is 300 ms. A
 	// negative value disables the logging.
@@ -76,8 +78,8 @@ type Config struct {
 	// These match etcd's --grpc-keepalive-* flags. The defaults are 5 s, 2 h and 20 s.
 	KeepaliveMinTime, KeepaliveInterval, KeepaliveTimeout time.Duration
 
-	// LatencyHistogram adds grpc_server_handling_seconds, a histogram for
-	// every method (etcd's --metrics=extensive).
+	// LatencyHistogram enables the metric grpc_server_handling_seconds, a latency histogram for
+	// every method. It corresponds to etcd's --metrics=extensive.
 	LatencyHistogram bool
 	Registerer       prometheus.Registerer // if nil, metrics are kept but not registered
 	Logger           *slog.Logger          // nil disables logging
@@ -137,7 +139,7 @@ type Server struct {
 	health *health.Server
 	guard  *guard
 	limits *limits
-	intake int64 // how many requests of one connection are read at a time
+	intake int64 // how many requests are read concurrently from one connection
 
 	probers keyProbers
 	stop    context.CancelFunc
@@ -186,9 +188,10 @@ const (
 	streamWorkers = 1024
 	// writeBuffer is the size of the pooled buffer that a connection holds while it writes.
 	writeBuffer = 64 << 10
-	// window is how many bytes of a call may arrive before the server reads them; a larger message
-	// needs another round trip. The stream and connection windows are static, because grpc's
-	// bandwidth estimation costs a ping per round trip.
+	// window is the flow-control window of a stream: the number of bytes that a client may send
+	// before the server reads them. A larger message needs another round trip. The stream and
+	// connection windows have fixed sizes, because gRPC's automatic sizing costs one ping per round
+	// trip.
 	window     = 64 << 10
 	connWindow = 1 << 20
 	// headerList bounds the size of a call's headers. The largest header in practice is a token.
@@ -210,7 +213,9 @@ func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 		grpc.NumStreamWorkers(streamWorkers),
 		grpcbudget.ServerPool(),
 		grpc.WriteBufferSize(writeBuffer),
-		grpc.ReadBufferSize(0), // grpc would keep a read buffer per connection; see socket.Buffered
+		// Disable gRPC's read buffer, which it would keep for every connection. See
+		// socket.Buffered.
+		grpc.ReadBufferSize(0),
 		grpc.InitialWindowSize(window),
 		grpc.InitialConnWindowSize(connWindow),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: cfg.KeepaliveMinTime}),

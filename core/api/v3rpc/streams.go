@@ -19,7 +19,7 @@ type streamSet struct {
 type openStream struct {
 	cancel        context.CancelCauseFunc
 	requireLeader bool
-	transport     statusWriter // set if the handler waits in RecvMsg itself
+	transport     statusWriter // set if the handler blocks directly in RecvMsg
 }
 
 func (o openStream) end(reason error) {
@@ -28,8 +28,8 @@ func (o openStream) end(reason error) {
 	}
 }
 
-// A statusWriter ends a stream from outside its handler, which interrupts RecvMsg. grpc's streams
-// implement it, although no public interface guarantees that.
+// A statusWriter can end a stream from outside its handler, which interrupts a blocked RecvMsg.
+// gRPC's streams implement this interface, although gRPC does not promise that.
 type statusWriter interface{ WriteStatus(*status.Status) error }
 
 // statusWriterOf returns the stream of ctx as a statusWriter, or nil if it is not one.
@@ -58,7 +58,7 @@ func (s *streamSet) add(o openStream) (remove func(), err error) {
 	}, nil
 }
 
-// endLeaderless cancels all require-leader streams.
+// endLeaderless cancels all streams whose clients asked to be served only while there is a leader.
 func (s *streamSet) endLeaderless(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -52,7 +52,7 @@ var spanNames = map[string]string{
 	pb.Watch_Watch_FullMethodName:          "watch",
 }
 
-// hot puts a span around a handler that decodes its own request.
+// hot adds a trace span to a hotHandler, which is a handler that decodes its own request.
 func (t *traces) hot(full string, serve hotHandler) hotHandler {
 	return func(ctx context.Context, decode func(any) error) (any, error) {
 		ctx, span := t.Start(ctx, spanNames[full])
@@ -86,9 +86,9 @@ func (t *traces) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	return handler(srv, s)
 }
 
-// tracedStream creates a span for each request on a stream. The span lasts until the handler
-// receives the next request, so a watcher's span covers only its setup. In etcd the span lasts as
-// long as the watcher, and is exported only when the watcher ends.
+// tracedStream creates a span for each request on a stream. The span lasts until the handler asks
+// for the next request. The span of a watcher therefore covers only its setup. This differs from
+// etcd, where the span lasts as long as the watcher and is not exported until the watcher ends.
 type tracedStream struct {
 	grpc.ServerStream
 	*traces

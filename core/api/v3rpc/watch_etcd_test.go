@@ -97,10 +97,11 @@ func (c *watchClient) next() *pb.WatchResponse {
 	return r
 }
 
-// quiet waits for all outstanding responses and returns them. Muster responds in order, so quiet
-// sends an invalid request and waits for its response. It repeats that after the watchers have
-// caught up. A real etcd (hub is nil) does not respond in order, so quiet waits for a while
-// instead.
+// quiet waits for all outstanding responses and returns them.
+//
+// Muster responds in order. quiet therefore sends an invalid request and reads up to its response,
+// and does so again after the watchers have caught up. A real etcd, indicated by a nil hub, does
+// not respond in order. In that case quiet waits until no response has arrived for a while.
 func (c *watchClient) quiet(hub *watch.Hub) (all []*pb.WatchResponse) {
 	c.t.Helper()
 	if hub != nil {

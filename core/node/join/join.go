@@ -59,7 +59,7 @@ func (c *Config) otherJoinPeers() []string {
 	return slices.DeleteFunc(slices.Clone(c.JoinPeers), func(u string) bool { return slices.Contains(c.InitialCluster[c.Name], u) })
 }
 
-// OtherURLs returns the sorted peer URLs of the other members in the flags.
+// OtherURLs returns the peer URLs of the other members, as given in the flags. They are sorted.
 func (c *Config) OtherURLs() []string {
 	urls := c.otherJoinPeers()
 	for name, at := range c.InitialCluster {

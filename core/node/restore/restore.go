@@ -1,8 +1,8 @@
 // Package restore creates the data directory of a new cluster's initial member from an etcd or
 // Muster snapshot file.
 //
-// The directory contains datadir.Restoring until the restore is complete. No member starts in such
-// a directory, and the restore can be rerun.
+// Until the restore is complete, the directory contains the marker file datadir.Restoring. A member
+// refuses to start in such a directory, and the restore can be run again.
 package restore
 
 import (
@@ -38,7 +38,7 @@ type Config struct {
 	FS   vfs.FS // default vfs.OS()
 	Dir  string
 	Name string
-	// InitialCluster and Token are as for the members' first start.
+	// InitialCluster and Token have the same meaning as when a new cluster is first started.
 	InitialCluster map[string][]string
 	Token          string
 	Machine        machine.Config
@@ -68,18 +68,19 @@ type Options struct {
 	// must be set if and only if BumpRevision is set.
 	MarkCompacted bool
 	// AdvanceRevision makes the cluster's first leader raise the revision to a value derived from
-	// its clock, so that no restore repeats the revisions of an earlier restore. Use it instead of
-	// the two options above.
+	// its clock. A restored cluster then never reuses the revisions of an earlier restore. Use it
+	// instead of BumpRevision and MarkCompacted.
 	AdvanceRevision bool
 	// SkipHashCheck accepts a file whose digest is missing or wrong.
 	SkipHashCheck bool
 }
 
-// Snapshot initializes cfg.Dir for an initial member of a new cluster, using the data in a snapshot
-// file. All members must be restored from the same data with the same options: the cluster ID is
-// derived from the restored state, so members that differ reject each other. Snapshot returns the
-// starting revision. With AdvanceRevision, the cluster starts at a higher revision than the one
-// returned.
+// Snapshot restores a snapshot file into cfg.Dir, for an initial member of a new cluster. All
+// members must be restored from the same data with the same options. Otherwise they derive
+// different cluster IDs and reject each other.
+//
+// Snapshot returns the revision of the restored state. With AdvanceRevision, the cluster raises
+// that revision further when it starts.
 func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revision int64, err error) {
 	if err := cfg.setDefaults(); err != nil {
 		return 0, err
@@ -166,9 +167,9 @@ func loadDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Metad
 	return cfg.FS.SyncDir(cfg.Dir)
 }
 
-// Begin writes the marker file datadir.Restoring. The directory must be missing, empty, or left by
-// an interrupted restore. A missing directory is created atomically with the marker, so a crash
-// cannot leave it empty.
+// Begin starts a restore by writing the marker file datadir.Restoring. The data directory must be
+// missing, empty, or left over from an interrupted restore. If it is missing, the directory and the
+// marker are created in one atomic step, so that a crash cannot leave an empty directory.
 func Begin(cfg *Config) error {
 	if err := cfg.setDefaults(); err != nil {
 		return err

@@ -15,8 +15,8 @@ import (
 // raw is a message that is passed through without decoding.
 type raw []byte
 
-// relayed is a member's reply that stays in the buffers in which it arrived. Sending the reply
-// frees the buffers.
+// relayed is a member's reply that is forwarded without being copied out of its receive buffers.
+// Sending the reply frees those buffers.
 type relayed struct{ data mem.BufferSlice }
 
 // head returns the first bytes of the reply, which contain its header.
@@ -29,7 +29,8 @@ func (m *relayed) head() raw {
 	return head[:m.data.CopyTo(head)]
 }
 
-// codec passes *raw, *relayed and mem.BufferSlice through, and treats other messages as protobuf.
+// codec is a gRPC codec that passes messages of the types *raw, *relayed and mem.BufferSlice
+// through unchanged. It treats all other messages as protobuf.
 type codec struct{}
 
 var withCodec = grpc.ForceCodecV2(codec{})

@@ -12,19 +12,20 @@ import (
 	"time"
 )
 
-// A gateway whose endpoint is itself, or another gateway that leads back to it, would open
-// connections in a loop until it ran out of file descriptors. To detect this under any name or
-// address, the gateway sends each endpoint a unique marker and checks whether the marker comes
-// back.
+// Loop detection. A gateway's endpoint may be the gateway itself, or another gateway that leads
+// back to it. The gateway would then open connections until it ran out of file descriptors.
+// Comparing names or addresses cannot find every such loop. So the gateway sends each endpoint a
+// request with a unique marker, and checks whether that request comes back.
 
 const (
 	// firstReadTimeout is how long the proxy waits for a client's first bytes before it connects to
 	// a member anyway.
 	firstReadTimeout = 5 * time.Second
-	// firstReadSize is large enough for a gateway's probe request.
+	// firstReadSize is the size of the buffer for a client's first bytes. It is large enough for
+	// the probe request with which a gateway detects loops.
 	firstReadSize = 512
-	// probeTimeout is how long a probe waits for a connection, and then for its marker or a
-	// response.
+	// probeTimeout is how long a loop probe waits for a connection. The probe then waits up to this
+	// long again for a response, or for its own request to arrive back at this gateway.
 	probeTimeout = time.Second
 )
 
@@ -42,8 +43,8 @@ func (c *loopDetector) marker() string {
 	return c.mark
 }
 
-// isOwnProbe reports whether a connection's first bytes are a probe from this gateway, and records
-// the probed endpoint if so.
+// isOwnProbe reports whether a connection's first bytes are a probe that this gateway sent itself.
+// If so, it records the probed endpoint.
 func (c *loopDetector) isOwnProbe(first []byte) bool {
 	_, rest, ok := strings.Cut(string(first), c.marker()+"/")
 	if ok {
@@ -80,7 +81,7 @@ func (p *Proxy) leadsBack(ctx context.Context, endpoint string) bool {
 		return true
 	}
 	_ = conn.SetDeadline(time.Now().Add(probeTimeout)) // if conn is closed, the write below fails
-	// A member responds with its health, or with an error if it expects TLS.
+	// Any reply will do. A member responds with its health, or with an error if it expects TLS.
 	if _, err := fmt.Fprintf(conn, "GET /health HTTP/1.1\r\nHost: localhost\r\nUser-Agent: %s/%s\r\nConnection: close\r\n\r\n", p.loops.marker(), endpoint); err != nil {
 		return false
 	}

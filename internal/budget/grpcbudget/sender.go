@@ -18,23 +18,28 @@ const (
 	// messageOverhead is the approximate memory that the transport uses for a queued message in
 	// addition to its bytes.
 	messageOverhead = 256
-	// batchCost is the total cost of consecutive small messages that are tracked with a single
-	// marker. A message's cost is its size plus messageOverhead.
+	// Small messages are tracked in batches, not one by one. batchCost is the total cost of one
+	// such batch. A message's cost is its size plus messageOverhead.
 	batchCost = 8 << 10
 	// queueCost is the total cost of queued messages at which a stream must wait before it sends
 	// more.
 	queueCost = 24 << 10
-	// progressStep is the unit in which progress within a message is observed.
+	// progressStep is the granularity, in bytes, with which a client's progress through a large
+	// message is measured.
 	progressStep = 64 << 10
-	// sharedTimeout is how long a stream's client may make no progress. After that, the stream is
-	// also charged for the bytes that it shares with other streams.
+	// sharedTimeout applies to memory that a stream shares with other streams, which normally bear
+	// the charge for it. If the stream's client makes no progress for this long, the stream is
+	// charged for that memory too.
 	sharedTimeout = 5 * time.Second
 )
 
-// Sender charges the outgoing messages of one call to a budget. It is safe for concurrent use.
+// Sender charges the outgoing messages of one call to a memory budget. It is safe for concurrent
+// use.
 //
-// The call's stream is reset if the budget reclaims its bytes, or if it has bytes charged and the
-// client reads nothing for budget.StallTime.
+// The call's stream is reset in two cases:
+//
+//   - The budget reclaims the charged bytes.
+//   - Bytes are charged, and the client reads nothing for budget.StallTime.
 type Sender struct {
 	ctx     context.Context
 	budget  *budget.Budget
@@ -43,13 +48,13 @@ type Sender struct {
 
 	mu       sync.Mutex   // guards the fields below
 	hold     *budget.Hold // nil until something is charged
-	conn     *conn        // set together with the hold field; may be nil
+	conn     *conn        // set when the hold field is set, but may remain nil
 	reserved int
-	queued   int // bytes of the large messages in the transport
+	queued   int // total size of the large messages that are queued in the transport
 	shared   int // queued bytes that are charged to other streams
 	charged  int // max(reserved, withCopies(queued-shared))
-	batch    int // cost of the messages since the last marker
-	cost     int // cost of the messages in the transport that a marker tracks
+	batch    int // total cost of the small messages that are not tracked yet (see batchCost)
+	cost     int // total cost of the tracked messages that the transport has not freed yet
 	progress time.Time
 	deadline *time.Timer
 	// closed when the cost field falls below queueCost; nil unless a caller is waiting
@@ -58,31 +63,32 @@ type Sender struct {
 	dropped       bool
 }
 
-// NewSender returns the sender of the call that ctx belongs to. The sender calls the account
-// function when it first charges bytes. The caller must call Close.
+// NewSender returns a Sender for the call that ctx belongs to. The "account" function supplies the
+// name of the account to charge; it is called at the first charge. The caller must call Close.
 func NewSender(ctx context.Context, b *budget.Budget, account func() string) *Sender {
 	return &Sender{ctx: ctx, budget: b, account: account}
 }
 
-// DisableCompression turns off compression for the messages that a call sends. It must be called
-// before the call sends its header. The transport would otherwise queue a compressed copy of each
-// message, which no Sender can track.
+// DisableCompression turns off compression for the messages that a call sends. With compression,
+// the transport would queue a compressed copy of each message, which no Sender can track. It must
+// be called before the call sends its header.
 func DisableCompression(ctx context.Context) {
 	if s, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream); ok && s.RecvCompress() != "" {
 		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // fails only if the call has ended
 	}
 }
 
-// AllowPauses lets the client stop reading for any length of time, until Close is called. The
-// stream is then reset only if the budget is full.
+// AllowPauses lets the client stop reading for any length of time. The stream of a paused client is
+// reset only if the memory budget is full. The setting lasts until Close is called.
 func (s *Sender) AllowPauses() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pausesAllowed = true
 }
 
-// Reserve waits for n bytes of memory that the caller is about to allocate. Queued messages up to
-// that size cause no further charge. The reservation lasts until Release or Close.
+// Reserve waits until n bytes of the budget are free and reserves them. Call it before allocating
+// the memory. Messages that are queued later use up the reservation before they cause a further
+// charge. The reservation lasts until Release or Close.
 func (s *Sender) Reserve(ctx context.Context, n int) error {
 	n = s.withCopies(n)
 	s.mu.Lock()
@@ -100,7 +106,8 @@ func (s *Sender) Reserve(ctx context.Context, n int) error {
 	return nil
 }
 
-// ReserveNow is Reserve without the wait, for a caller that a budget.Gate has admitted.
+// ReserveNow is like Reserve, but does not wait. It is for callers that have already passed a
+// budget.Gate.
 func (s *Sender) ReserveNow(n int) {
 	n = s.withCopies(n)
 	s.mu.Lock()
@@ -111,8 +118,9 @@ func (s *Sender) ReserveNow(n int) {
 	s.reconcile()
 }
 
-// withCopies returns the memory to charge for a message of n bytes. It is higher for a client in
-// this process, which is an HTTP handler that decodes the message and encodes it again.
+// withCopies returns how much memory to charge for a message of n bytes. The charge is higher if
+// the client is an HTTP handler in this process, because the handler decodes the message and
+// encodes it again.
 func (s *Sender) withCopies(n int) int {
 	const inProcessCopies = 4
 	if n > 0 && s.InProcess() {
@@ -129,14 +137,14 @@ func inProcess(ctx context.Context) bool {
 	return ok && p.Addr != nil && p.Addr.Network() == "in-process"
 }
 
-// Reserved reports whether there is a reservation.
+// Reserved reports whether the sender holds memory that was reserved with Reserve or ReserveNow.
 func (s *Sender) Reserved() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reserved > 0
 }
 
-// Release ends the reservation. Queued messages stay charged.
+// Release frees the memory reserved by Reserve. Queued messages stay charged.
 func (s *Sender) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,7 +152,8 @@ func (s *Sender) Release() {
 	s.reconcile()
 }
 
-// Close ends the reservation and undoes AllowPauses. Call it when the handler returns.
+// Close releases the memory reserved by Reserve and undoes AllowPauses. Call it when the handler
+// returns.
 func (s *Sender) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,8 +164,8 @@ func (s *Sender) Close() {
 // Ready reports whether Wait would return at once.
 func (s *Sender) Ready() bool { return !s.full.Load() }
 
-// Wait returns once the transport has written all but a few small messages. A stream calls it
-// before each message.
+// Wait blocks until the transport has written the queued messages, except for a few small ones. A
+// stream calls it before sending each message.
 func (s *Sender) Wait(ctx context.Context) error {
 	if s.Ready() {
 		return nil
@@ -179,8 +188,9 @@ func (s *Sender) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Track takes ownership of a message and returns the buffers that the codec must pass to grpc. A
-// message larger than budget.Small is charged, without waiting, until those buffers are freed.
+// Track takes ownership of a message and returns the buffers that the codec must pass to gRPC. If
+// the message is larger than budget.Small, Track charges it to the budget without waiting. The
+// charge lasts until the buffers are freed.
 func (s *Sender) Track(message mem.BufferSlice) mem.BufferSlice {
 	return s.TrackShared(message, 0)
 }
@@ -237,10 +247,10 @@ func (s *Sender) onStep() {
 	s.recordProgress()
 }
 
-// onLinkProgress counts progress on the connection as progress of this stream, which may be waiting
-// for its share of the bandwidth. Once the stream has sent nothing for budget.StallTime, the
-// connection's progress no longer counts, because the stream must then be blocked by its own
-// flow-control window.
+// onLinkProgress is called when the connection makes progress. That counts as progress for this
+// stream too, because the stream may just be waiting for its share of the bandwidth. It no longer
+// counts once the stream itself has sent nothing for budget.StallTime. By then the stream must be
+// blocked by its own flow-control window.
 func (s *Sender) onLinkProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -341,8 +351,9 @@ func (s *Sender) abort() {
 	}
 }
 
-// drop releases the charge for the messages of a stream that has ended, whether or not the
-// transport frees them. A reservation stays, because the handler may still be using it.
+// drop releases the charge for the messages of a stream that has ended, even if the transport has
+// not freed them. Memory reserved with Reserve stays charged, because the handler may still be
+// using it.
 func (s *Sender) drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -351,15 +362,17 @@ func (s *Sender) drop() {
 }
 
 const (
-	// Tiny is the size up to which a reply need not be tracked, because it uses no more memory than
-	// its stream does.
+	// Tiny is the largest reply size that needs no tracking. Such a reply uses no more memory than
+	// the stream that carries it.
 	Tiny = 4 << 10
-	// connAllowance is how many bytes of small replies a connection may queue without a charge.
+	// connAllowance is how many bytes of small replies a connection may queue before they are
+	// charged to the budget.
 	connAllowance = 64 << 10
 )
 
-// TrackReply is like [Sender.Track] for the reply of a unary call that has made no reservation. It
-// also charges a small reply if many small replies are queued on the connection.
+// TrackReply is like [Sender.Track], but for the reply of a unary call that has not reserved
+// memory. Unlike Track, it charges even a small reply if many small replies are queued on the
+// connection.
 func TrackReply(ctx context.Context, b *budget.Budget, account func() string, reply mem.BufferSlice) mem.BufferSlice {
 	size := reply.Len()
 	if size <= Tiny {

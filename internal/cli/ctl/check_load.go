@@ -23,7 +23,7 @@ type writeLoad struct {
 	writers      int
 	timeout      time.Duration // time limit of each put
 	perSecond    int           // 0 means unlimited
-	total        int           // 0 means until the context is done
+	total        int           // number of puts to send; 0 means no limit
 	progress     io.Writer
 	progressText func(done int) string
 }
@@ -73,7 +73,8 @@ func (t *writeStats) printErrors(out io.Writer) (ok bool) {
 	return false
 }
 
-// run writes until the total is reached or ctx is done. It waits for the puts in flight.
+// run sends puts until it has sent the configured total or ctx is done. It then waits for the puts
+// in flight.
 func (w *writeLoad) run(ctx context.Context) *writeStats {
 	t := &writeStats{failures: map[string]int{}}
 	keys := make(chan string)

@@ -12,7 +12,7 @@ type finding struct {
 	Remedy  string `json:"remedy"`
 }
 
-// A diagnosis is the result of doctor. Its findings are ordered by decreasing severity.
+// A diagnosis is the result of the doctor command. Its findings are ordered by decreasing severity.
 type diagnosis struct {
 	Findings []finding `json:"findings"`
 	// Retention lists the distinct values of --auto-compaction-retention among the members.

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// linkFindings reports links to other data centres whose replicated data is stale, or that are
-// postponing deletes. It reports nothing if the link state cannot be read: the user may lack
-// permission, and other findings report problems of the local cluster.
+// linkFindings reports the links to other data centres that have stale data or are delaying
+// deletes. It reports nothing if it cannot read the links' state. The user may simply lack
+// permission, and any problem of the local cluster is covered by other findings.
 func (v *invocation) linkFindings(ctx context.Context) []finding {
 	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
 	defer cancel()

@@ -30,9 +30,9 @@ func endpointCommand(g *globals) *cobra.Command {
 	return cmd
 }
 
-// targets returns the client and the endpoints to query. These are the endpoints in --endpoints or,
-// if cluster is true, the client URLs of all members. The member list is fetched with a
-// serializable read, which works without a quorum.
+// targets returns the client and the endpoints to query. By default these are the endpoints in
+// --endpoints. If the "cluster" argument is true, they are the client URLs of all members. The
+// member list is fetched with a serializable read, which works without a quorum.
 func (v *invocation) targets(ctx context.Context, cluster bool) (*sdk.Client, []string, error) {
 	c, err := v.open(ctx)
 	if err != nil || !cluster {

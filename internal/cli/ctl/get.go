@@ -17,7 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// getFlags holds the flags of get, which is both a command and an operation in the input of txn.
+// getFlags holds the flags of "get". They are used by the get command, and also by get operations
+// in the input of the txn command.
 type getFlags struct {
 	consistency, order, sortBy           string
 	limit, rev                           int64

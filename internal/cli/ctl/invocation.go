@@ -54,7 +54,7 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 }
 
 // runWithPrinter is like run, but also passes a printer to fn. The shape argument is an empty value
-// of the command's result type. It is used to reject an unsupported output format before any
+// of the command's result type. With it, an unsupported output format can be rejected before any
 // request is sent.
 func (g *globals) runWithPrinter(shape result, fn func(context.Context, *invocation, Printer, []string) error) func(*cobra.Command, []string) error {
 	return g.run(func(ctx context.Context, v *invocation, args []string) error {

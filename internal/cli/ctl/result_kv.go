@@ -32,7 +32,7 @@ func (t *text) kvFields(prefix string, kv *mvccpb.KeyValue) {
 	t.idField(prefix+"Lease", kv.GetLease())
 }
 
-// idField writes a lease ID, as 16 hexadecimal digits with --hex.
+// idField writes a lease ID as a field. With --hex, the ID is written as 16 hexadecimal digits.
 func (t *text) idField(name string, id int64) {
 	if t.hex {
 		t.printf("%q : %016x\n", name, id)

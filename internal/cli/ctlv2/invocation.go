@@ -67,8 +67,8 @@ func (v *invocation) startTimeout(ctx context.Context) context.Context {
 	return ctx
 }
 
-// open starts the timeout and, unless --no-sync is set, replaces the endpoints with the members'
-// client URLs.
+// open starts the command's timeout and returns the client. Unless --no-sync is set, it first
+// replaces the client's endpoints with the client URLs of the cluster's members.
 func (v *invocation) open(ctx context.Context) (context.Context, *client.Client, error) {
 	ctx = v.startTimeout(ctx)
 	if !v.g.noSync {
@@ -92,7 +92,7 @@ func (v *invocation) sync(ctx context.Context, c *client.Client) error {
 	case errors.As(err, &unavailable), errors.Is(err, context.DeadlineExceeded):
 		return prefixedError(exitConnection, err)
 	}
-	// After any other error, such as a permission error, the given endpoints remain in use.
+	// Ignore any other error, such as a permission error, and keep using the configured endpoints.
 	v.debugf("got endpoints(%s) after sync", strings.Join(c.Endpoints(), ","))
 	return nil
 }

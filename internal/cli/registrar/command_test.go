@@ -108,7 +108,7 @@ func launch(t *testing.T, as string, args ...string) *program {
 	return p
 }
 
-// await waits for a line that contains want.
+// await waits for a line of output that contains the given text.
 func (p *program) await(t *testing.T, want string) string {
 	t.Helper()
 	timeout := time.After(waitTimeout)

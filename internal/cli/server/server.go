@@ -33,8 +33,9 @@ const (
 	// closeTime is the time allowed for a graceful shutdown. Supervisors and test harnesses expect
 	// the process to exit within 1.5 s of SIGTERM.
 	closeTime = 1300 * time.Millisecond
-	// closeLimit is the hard limit on shutdown. A member that overruns closeTime is blocked on disk
-	// or CPU, and a supervisor would kill it a few seconds later anyway.
+	// closeLimit is the hard time limit for a shutdown. A member that needs longer than closeTime
+	// is waiting for the disk or the CPU. There is no point in waiting much longer, because a
+	// supervisor would kill the member a few seconds later.
 	closeLimit = 5 * time.Second
 )
 

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// A slow sync delays all writes, because each write waits until a majority has synced.
+	// slowSync is the threshold for reporting slow disk syncs. They delay all writes, because each
+	// write waits until a majority has synced.
 	slowSync = 100 * time.Millisecond
 	// maxClockSkew is the largest clock difference that is not reported. It is larger than the
 	// measurement error, which is the one-second resolution of the HTTP Date header plus a round
@@ -24,8 +25,8 @@ const (
 	minDiskFree   = 0.05 // minimum free fraction of the file system
 )
 
-// A report function adds a problem of the given kind. The problem's texts are the phrases named
-// trouble.KIND and remedy.KIND.
+// A report function adds a problem of the given kind to the result. The problem's description and
+// remedy are looked up under the phrase names trouble.KIND and remedy.KIND.
 type report func(kind string, args ...any)
 
 // measured returns the members whose vitals are known.
@@ -61,8 +62,8 @@ func (e *Exam) checkQuorum(add report) {
 	}
 }
 
-// joinNames joins member names into a list. A report collected inside the cluster uses commas
-// instead of "and", because the console may translate the report.
+// joinNames joins member names with "and". If the report is collected inside the cluster, it uses
+// commas instead, because the console may translate that report into another language.
 func (e *Exam) joinNames(names []string) string {
 	if e.Inside {
 		return strings.Join(names, ", ")

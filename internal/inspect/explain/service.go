@@ -16,7 +16,7 @@ type serviceBuilder struct {
 	*builder
 	subject  discovery.Ref
 	complete bool    // set if the user may read all keys that affect which instances get traffic
-	removals []Event // instance removals
+	removals []Event // the events that removed an instance
 }
 
 // Service returns the timeline of a service, or of one instance if ref has an ID. It fails only if
@@ -61,8 +61,8 @@ func (s *serviceBuilder) get(at *mvcc.Moment, key string) mvcc.Record {
 	return at.Get([]byte(key))
 }
 
-// gather collects the changes to the keys of the service or instance, and to the keys that describe
-// its nodes and leases.
+// gather collects the changes to the keys of the service or instance. It also collects the changes
+// to the keys that describe the related nodes and leases.
 func (s *serviceBuilder) gather(now *catalog.ServiceView) {
 	collect := func(keys interval.Range, wanted func(string) bool) {
 		if s.Readable(keys) {
@@ -171,8 +171,8 @@ func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
 	return change{now: s.get(s.At, key)}
 }
 
-// replay adds the events of one revision. It attaches notes about the effect on traffic to the last
-// of these events.
+// replay adds the events of one revision to the timeline. It annotates the last of these events
+// with the revision's effect on traffic.
 func (s *serviceBuilder) replay(changes []change) {
 	earlier, at := s.moment(changes[0].rev()-1), s.moment(changes[0].rev())
 	var ids []string

@@ -11,7 +11,7 @@ import (
 
 // change is one write or deletion of a key.
 type change struct {
-	now mvcc.Record // a tombstone for a deletion
+	now mvcc.Record // the key's new version; a tombstone if the key was deleted
 	old mvcc.Record // nil if the key did not exist or its previous version is compacted
 }
 
@@ -26,7 +26,7 @@ type window struct {
 	changes []change // oldest first after a call to trim
 	size    int      // maximum number of revisions
 	floor   int64
-	cut     bool // set if older changes were dropped to stay within size
+	cut     bool // whether old changes were dropped to fit the window's size limit
 	trimmed int  // len(changes) after the last trim
 }
 

@@ -35,8 +35,8 @@ type host struct {
 	kept   map[string]*os.File
 }
 
-// newHost starts an agent. The settings argument holds lines for the agent's configuration file
-// that stay the same when its services change.
+// newHost starts an agent. The settings argument holds extra lines for the agent's configuration
+// file. They are kept when the file is rewritten with other services.
 func newHost(t *testing.T, endpoints []string, name, settings string, services ...string) *host {
 	h := &host{t: t, dir: t.TempDir(), kept: map[string]*os.File{}}
 	h.base = fmt.Sprintf("endpoints: %s\ndata-dir: %s/data\nnode: {name: %s}\ndns-listen: 127.0.0.1:0\nhttp-listen: 127.0.0.1:0\n%s\n",
@@ -208,8 +208,8 @@ func lookup(server, name string, header ...string) answer {
 	return answer{sorted(addrs), r.Header.Get("Age")}
 }
 
-// awaitAddresses waits until DNS and HTTP lookups of the service both return the addresses in want,
-// in answers that are not marked as stale.
+// awaitAddresses waits until both DNS and HTTP lookups of the service return the expected
+// addresses. The answers must not be marked as stale.
 func (h *host) awaitAddresses(name, want string) {
 	h.t.Helper()
 	eventually(h.t, name+" by DNS and HTTP", fmt.Sprint(answer{text: want}, answer{text: want}), func() string {

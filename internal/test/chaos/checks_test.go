@@ -36,10 +36,11 @@ func TestChecksDetectInvalidResponses(t *testing.T) {
 	}
 	with := func(o ...op) []op { return append(append([]op(nil), good...), o...) }
 	tests := []struct {
-		name      string
-		ops       []op
-		wrong     string // the check that must fail, if any
-		porcupine bool   // porcupine must also detect the error without watch events
+		name  string
+		ops   []op
+		wrong string // the check that must fail, if any
+		// Whether the porcupine checker, which sees no watch events, must also detect the error.
+		porcupine bool
 	}{
 		{"nothing", good, "", false},
 		{"a write of unknown outcome that was read before it ended", with(at(15, 16, op{kind: opGet, key: k, rev: 5, found: reading{"c", 5}})), "", false},

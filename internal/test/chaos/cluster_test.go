@@ -169,7 +169,8 @@ func (c *cluster) endpoints() []string {
 	return e
 }
 
-// await polls a condition until it returns nil, and returns the time taken.
+// await calls the condition function repeatedly until it returns nil. It returns the time that this
+// took.
 func (c *cluster) await(what string, condition func() error) time.Duration {
 	c.t.Helper()
 	began := time.Now()

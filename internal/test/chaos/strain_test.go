@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// strain records when this process's timers fire late. The machine is then overloaded, and timing
-// measurements of the members are meaningless.
+// strain records the moments at which this process's timers fired late. At those moments the
+// machine was overloaded, so timing measurements of the members are meaningless.
 type strain struct {
 	mu    sync.Mutex
 	begun time.Time
@@ -18,8 +18,8 @@ type lateness struct{ at, by time.Duration }
 
 const (
 	strainBeat = 20 * time.Millisecond
-	// strained is the timer delay at which timing measurements become invalid. Members that are
-	// delayed this long start elections.
+	// strained is the timer delay from which on the machine counts as overloaded, and timing
+	// measurements as invalid. Members that are delayed this long start elections.
 	strained = 500 * time.Millisecond
 )
 
@@ -41,7 +41,7 @@ func (s *strain) watch(ctx context.Context) {
 	}
 }
 
-// since returns the largest timer delay after the given time.
+// since returns the largest timer delay that was recorded after the given time.
 func (s *strain) since(from time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

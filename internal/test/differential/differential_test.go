@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// maxFailures is the number of failing random programs that ends a run.
+// maxFailures is how many random programs may fail before the run stops.
 const maxFailures = 5
 
 // treesPerPair is the number of random programs that run on one pair of servers. Replacing the

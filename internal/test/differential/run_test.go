@@ -42,7 +42,7 @@ type run struct {
 	life    context.Context // context of the program's streams
 	streams map[int]*watchStream
 	renew   grpc.ClientStream // keep-alive stream
-	renewer *member           // the member that serves renew
+	renewer *member           // the member that handles lease renewals
 }
 
 // run executes a program and then removes all keys and leases. After an error the server must not
@@ -197,8 +197,8 @@ func (s *server) call(ctx context.Context, step Step, request proto.Message, wir
 	return text, nil
 }
 
-// refusal formats an error response from the server as text. Any other failure, such as a broken
-// connection, is returned as an error.
+// refusal formats err as text if it is an error response from the server. It returns any other
+// failure, such as a broken connection, as an error.
 func (s *server) refusal(err error) (string, error) {
 	st, ok := status.FromError(err)
 	if !ok || !s.running() || strings.Contains(st.Message(), "error reading from server") || errors.Is(err, context.DeadlineExceeded) {
@@ -283,12 +283,13 @@ func (s *server) serverStream(ctx context.Context, full string, m method, wire a
 			if parts == nil {
 				parts = new(pb.RangeResponse)
 			}
-			proto.Merge(parts, part.RangeResponse) // the number of parts is unspecified
+			// Merge the parts, because servers may split the response differently.
+			proto.Merge(parts, part.RangeResponse)
 			continue
 		}
 		texts = append(texts, s.render(response))
 		if full == observeMethod {
-			break // the stream never ends
+			break // stop after the first response, because an Observe stream never ends
 		}
 	}
 	if parts != nil {
@@ -416,7 +417,7 @@ func (s *server) render(m proto.Message) string {
 // missing is the placeholder that a transcript shows for an ID that the server failed to set.
 const missing = 404
 
-// normalise removes the parts of a response that differ between any two servers.
+// normalise removes the parts of a response that would differ even between two correct servers.
 func (s *server) normalise(m proto.Message) {
 	if h := headerOf(m); h != nil {
 		for _, id := range []*uint64{&h.ClusterId, &h.MemberId, &h.RaftTerm} {
@@ -473,7 +474,8 @@ func (s *server) normalise(m proto.Message) {
 	}
 }
 
-// leaseOrder sorts server-assigned lease IDs last, in the order of their assignment.
+// leaseOrder compares two lease IDs for sorting. IDs that the server assigned come last, in the
+// order in which they were assigned.
 func (s *server) leaseOrder(a, b int64) int {
 	rank := func(id int64) (int, int64) {
 		if n, ok := s.leases[id]; ok {

@@ -33,8 +33,8 @@ var (
 	lightEtcd = flag.String("light-user-etcd", "", "an etcd server to measure under the same writes and reads")
 )
 
-// These constants set the goals for each operation of the light user, who sends few requests while
-// another user loads the cluster.
+// These constants are the performance goals for each operation of the "light" user. That user sends
+// a few requests while another user puts the cluster under heavy load.
 const (
 	leastSuccess  = 0.999
 	longestMedian = 100 * time.Millisecond
@@ -332,7 +332,8 @@ func (s heavySpec) run() (h2load.Report, error) {
 	})
 }
 
-// heavyTxn returns a write that first reads all of the heavy user's keys several times.
+// heavyTxn returns a transaction that writes one key and reads all of the heavy user's keys several
+// times.
 func heavyTxn(load string) *pb.TxnRequest {
 	key, end := []byte("/heavy/"), []byte("/heavy0")
 	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("/heavy/key")}}}}}

@@ -116,7 +116,8 @@ func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
 	const leases, ttl = 1000, 4
 	c := startCluster(t, 3)
 	stalled := c.Leader(t, connect(t, c.Endpoints()...))
-	var others []string // a connection to the stalled member would hang silently
+	// Use only the other members, because a connection to the stalled member would hang silently.
+	var others []string
 	for _, m := range c.Members {
 		if m != stalled {
 			others = append(others, m.Client)
@@ -126,7 +127,7 @@ func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
 	var ended atomic.Int64
 	for range leases {
 		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), ttl))
-		// Do not use WithRequireLeader, with which a client drops its leases as soon as there is no
+		// Do not use WithRequireLeader: it makes the client drop its leases as soon as there is no
 		// leader.
 		alive, err := cl.KeepAlive(t.Context(), l.ID)
 		if err != nil {
@@ -210,8 +211,8 @@ func TestRegistrationsOnOneLeaseAreIndependent(t *testing.T) {
 	}
 }
 
-// A lookup of the namespace "user" or the service "web" must not match "user-admin" or "web-admin",
-// as a key prefix without a trailing slash would.
+// A lookup of the namespace "user" must not match "user-admin", and a lookup of the service "web"
+// must not match "web-admin". They would match if the key prefix had no trailing slash.
 func TestHTTPLookupDoesNotMatchLongerNames(t *testing.T) {
 	a := registryOf(startCluster(t, 1).Members[0])
 	var last int64

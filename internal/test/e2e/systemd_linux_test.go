@@ -36,9 +36,9 @@ type supervised struct {
 	all    bool // NotifyAccess=all: accept notifications from any process of the unit
 }
 
-// startUnit runs the systemd unit in text. It first edits the unit with replace, a list of old and
-// new strings as for strings.NewReplacer. The environment argument is the content of the unit's
-// environment files.
+// startUnit runs a systemd unit, given as the text of its unit file. The "environment" argument is
+// the content of the unit's environment files. The remaining arguments are pairs of old and new
+// strings to replace in the unit file, as for strings.NewReplacer.
 func startUnit(t *testing.T, text, environment string, replace ...string) supervised {
 	t.Helper()
 	options, err := unit.DeserializeOptions(strings.NewReader(strings.NewReplacer(replace...).Replace(text)))
@@ -89,11 +89,11 @@ func startUnit(t *testing.T, text, environment string, replace ...string) superv
 	for name, value := range variables {
 		env = append(env, name+"="+value)
 	}
-	// The shell approximates systemd's handling of quotes and variables.
+	// Run the command through a shell, to approximate how systemd expands quotes and variables.
 	return supervised{start(t, program.NewOutput(), "", env, "/bin/bash", "-c", "exec "+command), socket, all}
 }
 
-// awaitNotify waits for the process to send the notification want.
+// awaitNotify waits until the process sends the given systemd notification.
 func (s supervised) awaitNotify(t *testing.T, want string) {
 	t.Helper()
 	if err := s.socket.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
@@ -181,8 +181,8 @@ func registrarGuideUnit(t *testing.T) string {
 	return text
 }
 
-// The test runs the guide's unit with muster dns as the service, so the notification comes from a
-// child of the unit's main process.
+// The test runs the unit file from the registrar guide, with `muster dns` as the wrapped command.
+// The readiness notification therefore comes from a child of the unit's main process.
 func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 	client, dns := freePort(t), freePort(t)
 	member := startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+freePort(t)+

@@ -21,7 +21,7 @@ import (
 type collector struct {
 	coltracepb.UnimplementedTraceServiceServer
 	mu    sync.Mutex // guards spans
-	spans []string   // trace, instance, service, name and attributes
+	spans []string   // one string per span, with its trace, instance, service, name and attributes
 }
 
 func (c *collector) Export(_ context.Context, r *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {

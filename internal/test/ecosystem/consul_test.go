@@ -21,8 +21,8 @@ func findConsul(t *testing.T) string {
 	return own
 }
 
-// TestConsulMigrationGuide registers the guide's service in a real Consul and in a member, and
-// copies the keys.
+// TestConsulMigrationGuide follows the migration guide. It registers the guide's example service in
+// a real Consul server and in a Muster member, and copies Consul's keys to the member.
 func TestConsulMigrationGuide(t *testing.T) {
 	const page = "operate/from-consul.md"
 	path, dir := findConsul(t), t.TempDir()

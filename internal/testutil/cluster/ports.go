@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// Ports come from below the ephemeral range, so that no outgoing connection takes a member's port
-// while the member restarts. A process reserves port p by binding the UDP port p+portCount. The
-// kernel lets only one socket bind that UDP port, and releases it when the process exits.
+// The ports lie below the ephemeral range, so that no outgoing connection takes a member's port
+// while the member restarts. To reserve port p, a process binds the UDP port p+portCount as a lock.
+// The kernel lets only one socket bind that UDP port, and releases it when the process exits.
 const (
 	firstPort = 20000
 	portCount = 6000

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Leases shares one lease among keys that are due at about the same time. It is safe for concurrent
-// use.
+// Leases hands out leases, and shares one lease among keys that should expire at about the same
+// time. It is safe for concurrent use.
 type Leases struct {
 	client *sdk.Client
 	begun  time.Time
@@ -24,11 +24,11 @@ type Leases struct {
 	}
 }
 
-// slot is an expiry time on the local clock. It is used only to find a lease that might be reused;
-// the server is then asked how much time that lease really has left.
+// A slot is an approximate expiry time on the local clock. It serves only as a key for finding a
+// lease to reuse. Before the lease is reused, the server is asked how much time it really has left.
 type slot struct {
 	grain time.Duration
-	end   time.Duration // offset from Leases.begun
+	end   time.Duration // when the lease ends, as an offset from Leases.begun
 }
 
 // New returns an empty set of leases.
@@ -55,7 +55,7 @@ func (l *Leases) Lease(ctx context.Context, d, grain time.Duration) (int64, erro
 			return 0, err
 		}
 	}
-	// If a response is lost, the lease that it granted expires unused.
+	// If a response is lost, the lease granted by that attempt is never used and simply expires.
 	granted, _, err := outcome.Do(ctx, func() (sdk.Lease, error) { return l.client.Grant(ctx, s.end-now) })
 	if err != nil {
 		return 0, err

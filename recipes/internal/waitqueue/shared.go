@@ -10,17 +10,19 @@ import (
 )
 
 // Other calls on the same lease may adopt a shared key, that is, use it as their own. etcd's mutex
-// and earlier releases do so without a write. The only proof that nobody holds the key is therefore
-// an older key in the queue.
+// and earlier Muster releases adopt a key without writing to it, so adoption cannot be detected.
+// The only way to be sure that nobody holds the lock through this key is to find an older key ahead
+// of it in the queue.
 //
-// The version of a waiting key tracks how many calls wait on it. A call that finds the key rewrites
-// it on arrival, and a call that gives up rewrites it if the version is even. An odd version thus
-// means that one call is left. The count is exact for up to two calls at a time. A wrong count can
-// cost a call its place in the queue, but never causes a held key to be deleted.
+// While a key waits in the queue, its version tracks how many calls share it. Each call that finds
+// the key already there rewrites it, which increments the version. A call that gives up rewrites
+// the key too, if the version is even. An odd version thus means that one call is left. This count
+// is exact for up to two calls at a time. A wrong count can cost a call its place in the queue, but
+// never causes a held key to be deleted.
 
 const (
-	// turnWindow is how long a call that has given up may still delete its key once the key is
-	// first in the queue.
+	// turnWindow applies to a call that has given up waiting. For this long afterwards, the call
+	// may delete its key even if the key is first in the queue.
 	turnWindow = time.Second
 	// The stall detector's timer fires every pulseInterval. A gap longer than stallTime means that
 	// the process was suspended.
@@ -28,8 +30,8 @@ const (
 	stallTime     = pulseInterval + 750*time.Millisecond
 )
 
-// stallDetector detects that the process was suspended. During a suspension, the caller may have
-// retried on another server and adopted the key.
+// stallDetector detects that this process was suspended. This matters because the client may have
+// retried its call on another server in the meantime, and that call may now be using the key.
 type stallDetector struct {
 	begun   time.Time
 	last    atomic.Int64 // when the timer last fired, as an offset from begun
@@ -72,8 +74,8 @@ func (p *Waiter) join(ctx context.Context) error {
 	if !p.cfg.Borrowed || !p.found || p.front {
 		return nil
 	}
-	// Write the mark first: once this call is counted, the key's creator may leave and delete its
-	// own mark.
+	// Write this call's marker key before joining. Once this call counts as a waiter, the call that
+	// created the shared key may leave and delete its own marker.
 	if p.cfg.Session.TTL() > ParkTTL {
 		_, _ = p.mark(ctx) // on failure, Block tries again
 	}
@@ -82,21 +84,21 @@ func (p *Waiter) join(ctx context.Context) error {
 	return err
 }
 
-// withdrawal ends a failed call's use of a shared key, and deletes the key if no other call uses
-// it.
+// A withdrawal cleans up after a failed call that used a shared key. It ends the call's use of the
+// key, and deletes the key if no other call uses it.
 type withdrawal struct {
 	place *Waiter
 	begun time.Time
-	// counted is the key's mod revision just before the write that removes this call from the count
-	// of waiting calls, or zero.
+	// counted is the key's mod revision at the time when this call last tried to decrement the
+	// count of waiting calls. It is zero if there is no such attempt.
 	counted int64
 }
 
-// try makes one attempt. It returns nil if the withdrawal is complete.
+// try makes one attempt at the withdrawal. It returns nil if the withdrawal is complete.
 //
-// If the caller has lost its permission, the server undoes the call's write with root's
-// permissions. In that case the server never deletes a key that is first in the queue, because that
-// key may be held.
+// If the caller has lost its permission, the server that runs the call for it undoes the call's
+// write as root. When it acts as root, the server never deletes a key that is first in the queue,
+// because someone may hold the lock through that key.
 func (w *withdrawal) try(ctx context.Context) error {
 	err := w.withdraw(ctx, true)
 	if !isRefusal(err) || !w.place.cfg.Borrowed {
@@ -129,7 +131,8 @@ func (w *withdrawal) withdraw(ctx context.Context, evenFirst bool) error {
 		case p.cfg.Borrowed && kv.Version%2 == 0:
 			w.counted, t.Then = kv.ModRevision, []sdk.Op{p.moveTo(kv.Lease)}
 			if r, err = c.Txn(ctx, t); errors.Is(err, sdk.ErrNoSpace) && !evenFirst {
-				// The sweeper cannot act for a user who has lost permission, so delete the key now.
+				// The store is too full for that write. Normally the sweeper would clean up later,
+				// but it cannot act for a user who has lost permission. Delete the key now instead.
 				t.Then = []sdk.Op{sdk.OpDelete(p.Key)}
 				_, err = c.Txn(ctx, p.unlessFirst(t))
 				return err
@@ -149,8 +152,8 @@ func (w *withdrawal) withdraw(ctx context.Context, evenFirst bool) error {
 	}
 }
 
-// mayDeleteFirst reports whether the call gave up recently enough that its key may still be deleted
-// when the key is first in the queue.
+// mayDeleteFirst reports whether the waiter's key may be deleted even if it is first in the queue.
+// This is allowed only for a short time after the call gave up waiting.
 func (w *withdrawal) mayDeleteFirst() bool {
 	window := turnWindow
 	if w.place.front {
@@ -159,7 +162,7 @@ func (w *withdrawal) mayDeleteFirst() bool {
 	return !w.place.found && time.Since(w.begun) < window && !w.place.stalls.stalled()
 }
 
-// unlessFirst returns a transaction that runs t only while an older key exists.
+// unlessFirst returns a transaction that runs t only if the waiter's key is not first in the queue.
 func (p *Waiter) unlessFirst(t sdk.Txn) sdk.Txn {
 	return sdk.Txn{If: []sdk.Cmp{p.isFirst()}, Else: []sdk.Op{sdk.OpTxn(t)}}
 }

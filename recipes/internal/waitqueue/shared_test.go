@@ -110,7 +110,7 @@ func TestObserversReportTheSessionLeaseOfAParkedKey(t *testing.T) {
 		s := must(sdk.NewSession(t.Context(), dying, sdk.WithTTL(time.Hour)))(t)
 		defer s.Orphan()
 		waiter := enterLater(waitqueue.WithParking(t.Context()), waitqueue.Config{Session: s, Prefix: "job/"})
-		dying.Close() // the key stays parked
+		dying.Close() // the waiter's key stays in the queue after its client is gone
 		<-waiter
 		if err := holder.Leave(t.Context()); err != nil {
 			t.Fatal(err)

@@ -7,12 +7,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// watchDelay is the longest time that a key is held before it is watched.
+// watchDelay is the longest delay between acquiring a key and starting to watch it for deletion.
 const watchDelay = 100 * time.Millisecond
 
 // unwatched lists, per session, the held keys that are not watched yet. The keys of a session share
-// one timer, because starting a timer wakes a thread, which is a large part of the cost of holding
-// a lock briefly.
+// one timer. Starting a timer wakes a thread, so a timer per key would add much to the cost of
+// holding a lock briefly.
 var unwatched = struct {
 	sync.Mutex
 	of map[*sdk.Session]map[*Held]struct{}
@@ -45,7 +45,7 @@ func startWatches(s *sdk.Session) {
 	delete(unwatched.of, s)
 }
 
-// watchKey ends the context when the key is deleted, or when it can no longer be watched.
+// watchKey cancels h.ctx when the held key is deleted or can no longer be watched.
 func (h *Held) watchKey() {
 	if err := AwaitDeletion(h.ctx, h.waiter.cfg.Session.Client(), h.waiter.Key, h.waiter.Rev); h.ctx.Err() == nil {
 		h.lose(h.ctx, err)

@@ -39,7 +39,7 @@ func Datacenters(snap *catalog.Snapshot) []string {
 	return names
 }
 
-// In returns the view of a data centre, or of the local one if dc is empty.
+// In returns the view of the data centre dc. An empty dc means the local data centre.
 func In(snap *catalog.Snapshot, dc string) (v View, err error) {
 	v = View{Snapshot: snap, DC: cmp.Or(strings.ToLower(dc), Datacenter(snap))}
 	if v.DC != Datacenter(snap) {
@@ -48,13 +48,13 @@ func In(snap *catalog.Snapshot, dc string) (v View, err error) {
 	return v, err
 }
 
-// Name returns the stored name of a service.
+// Name converts a Consul service name to the name under which the registry stores the service.
 func Name(ns, name string) catalog.ServiceName {
 	return catalog.ServiceName{NS: ns, Name: discovery.Label(name)}
 }
 
-// Instances returns the instances of s, which may be nil. Like Consul, it includes workers, which
-// are instances without ports.
+// Instances returns the instances of the service s, or nil if s is nil. As in Consul, the result
+// includes workers, which are instances without ports.
 func Instances(s *catalog.ServiceView) []*catalog.InstanceView {
 	if s == nil {
 		return nil
@@ -69,11 +69,12 @@ func (v View) append(entries []Entry, s *catalog.ServiceView) []Entry {
 	return entries
 }
 
-// Route applies a service's failover policy to select a site. It is for a reader that lists only
-// the instances that satisfy both of the functions "match" and "accept". It normally selects the
-// same site as DNS. If the reader would find no instance at that site, Route applies the policy
-// again, counting only the instances that satisfy accept. v must be the view of the local data
-// centre.
+// Route selects a site by applying a service's failover policy. v must be the view of the local
+// data centre.
+//
+// The two functions are the caller's filters: the caller lists only the instances that pass both.
+// Route first applies the policy with the "match" filter alone, which selects the same site as DNS
+// does. If no instance at that site passes both filters, Route applies the policy again with both.
 func (v View) Route(n catalog.ServiceName, match, accept func(*catalog.InstanceView) bool) catalog.Route {
 	listed := func(i *catalog.InstanceView) bool { return match(i) && accept(i) }
 	route := v.Snapshot.Route(n.NS, n.Name, match)
@@ -129,7 +130,7 @@ func HasTags(tags, wanted []string) bool {
 	return !slices.ContainsFunc(wanted, func(tag string) bool { return !HasTag(tags, tag) })
 }
 
-// Tags holds the sorted union of tags by service name.
+// Tags maps each service name to the sorted union of its instances' tags.
 type Tags map[string][]string
 
 // Add adds an instance's tags.

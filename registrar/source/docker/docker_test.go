@@ -24,9 +24,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// memoryEngine is a fake engine with one container and no events. It is unreachable while its
-// container is nil. It is used to test timeouts that are too long to wait for in the tests that use
-// a real Podman.
+// memoryEngine is a fake container engine with one container and no events. It is unreachable while
+// its container is nil. It serves to test timeouts that would take too long with a real Podman.
 type memoryEngine struct {
 	atomic.Pointer[container.InspectResponse]
 }

@@ -55,7 +55,7 @@ const (
 	Absent  Exist = "false"
 )
 
-// Put holds the options of a write. A condition with its zero value is not checked.
+// Put holds the options of a write. Conditions that are left at their zero value are not checked.
 type Put struct {
 	Value     string
 	Dir       bool
@@ -80,7 +80,8 @@ func (c *Client) Put(ctx context.Context, key string, p Put) (*Response, error) 
 	return c.keys(ctx, formRequest(http.MethodPut, key, query, form, p.Exist == Absent))
 }
 
-// Append creates a key under dir whose name is greater than those of earlier keys.
+// Append creates a new key in the directory dir. The key's name sorts after the names of the keys
+// appended earlier.
 func (c *Client) Append(ctx context.Context, dir, value string, ttl int) (*Response, error) {
 	form := ttlForm(ttl)
 	form.Set("value", value)
@@ -97,7 +98,8 @@ func (c *Client) Get(ctx context.Context, key string, g Get) (*Response, error) 
 	}})
 }
 
-// Delete holds the options of a removal. A condition with its zero value is not checked.
+// Delete holds the options of a removal. Conditions that are left at their zero value are not
+// checked.
 type Delete struct {
 	Dir, Recursive bool
 	PrevValue      string
@@ -116,9 +118,8 @@ func (c *Client) Delete(ctx context.Context, key string, d Delete) (*Response, e
 	return c.keys(ctx, formRequest(http.MethodDelete, key, query, nil, true))
 }
 
-// Watch calls fn for each change of key, in order, until fn returns false or an error. It reports
-// the changes whose index is greater than the parameter named after. If that is 0, it starts at the
-// current index.
+// Watch calls fn for each change of key, in order, until fn returns false or an error. The watch
+// starts just after the given index, or at the current index if the given one is 0.
 func (c *Client) Watch(ctx context.Context, key string, after uint64, recursive bool, fn func(*Response) (more bool, err error)) error {
 	next := uint64(0)
 	if after > 0 {

@@ -55,8 +55,8 @@ func (c *Client) RemoveMember(ctx context.Context, id string) error {
 	return c.call(ctx, r, nil, nil, http.StatusNoContent, http.StatusGone)
 }
 
-// Healthy reports whether the member at url is healthy. It accepts both the string "true" and the
-// boolean, because etcd releases differ.
+// Healthy reports whether the member at url is healthy. It accepts the health field both as a
+// string and as a boolean, because etcd releases differ in this.
 func (c *Client) Healthy(ctx context.Context, url string) (bool, error) {
 	a, err := c.sendTo(ctx, url, request{method: http.MethodGet, path: "/health"})
 	if err != nil {

@@ -15,9 +15,9 @@ const (
 	DidResume     = "resume"
 )
 
-// A Note records the author and reason of the manual removal of an instance or an override. The
-// latest note of each instance and node is kept for KeepNote. An instance that disappears without a
-// note was removed by its owner.
+// A Note records who manually removed an instance or an override, and why. For each instance and
+// each node, the latest note is kept for the duration KeepNote. If an instance disappears without a
+// note, its owner removed it.
 type Note struct {
 	// Did is the action, DidDeregister or DidResume.
 	Did string `json:"did"`
@@ -68,8 +68,9 @@ func decodeNote(key string, data []byte) (n Note, err error) {
 	return n, err
 }
 
-// deleteWithNote deletes keys and stores n, provided that the first key exists. It returns the
-// revision and the first key's old value, or revision 0 if that key did not exist.
+// deleteWithNote deletes the given keys and stores the note n, but only if the first of the keys
+// exists. It returns the revision of the change and the first key's old value. If that key did not
+// exist, the revision is 0.
 func deleteWithNote(ctx context.Context, op Operator, noteKey string, n Note, keys ...string) (int64, sdk.KV, error) {
 	if err := n.validate(); err != nil {
 		return 0, sdk.KV{}, err
@@ -80,7 +81,8 @@ func deleteWithNote(ctx context.Context, op Operator, noteKey string, n Note, ke
 		t.Then = append(t.Then, sdk.OpDelete(key))
 	}
 	res, err := putLeased(ctx, op, noteKey, func(time.Time) []byte { return n.encode() }, KeepNote, t)
-	if errors.Is(err, sdk.ErrNoSpace) { // a full store accepts deletes, so omit the note
+	// A full store still accepts deletes, so retry without the note.
+	if errors.Is(err, sdk.ErrNoSpace) {
 		if res, err = op.Txn(ctx, t); err == nil && !res.Succeeded {
 			err = errConditionFailed
 		}

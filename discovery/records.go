@@ -12,7 +12,7 @@ import (
 type Record struct {
 	Ref      Ref
 	Instance Instance
-	// Health is nil if there is no health key.
+	// Health is nil if the instance has no health key in the store.
 	Health *Health
 	// Override is the effective override of the instance or its node, or nil. Only List sets it.
 	Override *Override
@@ -90,9 +90,9 @@ func (r *Registry) Get(ctx context.Context, ref Ref) (Record, bool, error) {
 // listPage is the number of keys that List reads per request.
 const listPage = 1000
 
-// List returns the instances of one service, one namespace (svc empty) or all namespaces (both
-// empty) as of the returned revision, sorted by namespace, service and ID. Undecodable records are
-// included with Err set.
+// List returns instances, sorted by namespace, service and ID, and the revision at which it read
+// them. It lists one service if ns and svc are both set, one namespace if only ns is set, and all
+// namespaces if both are empty. Records that cannot be decoded are included, with Err set.
 func (r *Registry) List(ctx context.Context, ns, svc string) ([]Record, int64, error) {
 	return r.ListAt(ctx, ns, svc, 0)
 }

@@ -67,7 +67,8 @@ func TestABatchStaysBelowTheRequestLimit(t *testing.T) {
 	if err := r.Register(t.Context(), 7, regs...); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(f.txns, []int{16, 16, 16, 16, 16}) { // 8 instances of 128 kB each
+	// Each transaction holds 8 instances of 128 kB, with two operations per instance.
+	if !slices.Equal(f.txns, []int{16, 16, 16, 16, 16}) {
 		t.Fatalf("operations a transaction: %v", f.txns)
 	}
 }
@@ -95,7 +96,8 @@ func TestALaterIncarnationTakesOverAndAnotherOwnerDoesNot(t *testing.T) {
 	if _, l := f.value(ref("a").InstanceKey()); l != 8 {
 		t.Fatal("an earlier incarnation took over")
 	}
-	// A starting record does not replace a serving one, but does replace another starting one.
+	// A record in StateStarting does not replace a record that is serving. It does replace another
+	// record in StateStarting.
 	starting := registration("a", "h1", 9)
 	starting.Instance.State = StateStarting
 	if err := r.Register(t.Context(), 9, starting); !errors.As(err, &ce) || !ce.Serving {
@@ -156,7 +158,7 @@ func TestUnknownFieldsSurviveReregistration(t *testing.T) {
 	if v, _ := f.value(ref("a").HealthKey()); !strings.Contains(v, `"hold":1`) {
 		t.Fatalf("got %s", v)
 	}
-	// With the record from Fetch, one transaction is enough.
+	// If the record from Fetch is passed in, the write needs only one transaction.
 	recs, err := r.Fetch(t.Context(), ref("a"))
 	if err != nil {
 		t.Fatal(err)

@@ -53,7 +53,7 @@ func TestCachedAnswerRespectsEachClientsSizeLimit(t *testing.T) {
 		}
 	}
 
-	// The age text is omitted if it does not fit.
+	// The text that reports a stale answer's age is omitted if it does not fit into the response.
 	src.stale.Store(int64(time.Hour))
 	r, out := newTestResponder(t, src, false), make([]byte, maxUDP)
 	for size := 600; size < 616; size++ {

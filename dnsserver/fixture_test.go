@@ -33,8 +33,8 @@ func sourceOf(snap *catalog.Snapshot) *fakeSource {
 	return f
 }
 
-// makeInstances returns n instances, i0001 and so on, with one http endpoint each. If both is set,
-// they have addresses of both families.
+// makeInstances returns n instances, i0001 and so on, with one http endpoint each. If the argument
+// both is true, each instance has an IPv4 and an IPv6 address.
 func makeInstances(svc string, n int, both bool) []discovery.Instance {
 	var out []discovery.Instance
 	for i := range n {

@@ -17,7 +17,8 @@ var labelledTypes = [...]uint16{
 
 const maxRcode = dns.RcodeBadVers
 
-// counters holds the statistics of one responder. It is padded so that loops share no cache line.
+// counters holds the statistics of one responder. It is padded so that the counters of different
+// responders never share a cache line.
 type counters struct {
 	replies                            [len(labelledTypes) + 1][maxRcode + 1]atomic.Uint64
 	dropped, truncated, built, limited atomic.Uint64
@@ -143,7 +144,7 @@ func alwaysExported(rcode int) bool {
 
 func rcodeLabel(rcode int) string {
 	if rcode == dns.RcodeBadVers {
-		return "BADVERS" // package dns names code 16 BADSIG, its meaning in TSIG
+		return "BADVERS" // package dns would return BADSIG, which code 16 means only in TSIG
 	}
 	if s, ok := dns.RcodeToString[rcode]; ok {
 		return s

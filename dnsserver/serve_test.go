@@ -273,7 +273,7 @@ func TestTruncation(t *testing.T) {
 					r, limit = tcp, 65535
 				}
 				out := make([]byte, maxTCP)
-				for range 2 { // built, then cached
+				for range 2 { // the first answer is built, and the second comes from the cache
 					size := r.serve(client, packed(t, web, qtype, opts...), out)
 					var m dns.Msg
 					if err := m.Unpack(out[:size]); err != nil {
@@ -314,7 +314,7 @@ func TestAboveMaxAnswersASampleIsAnsweredWithoutTC(t *testing.T) {
 	}{{snap, dns.TypeA, 16}, {limited, dns.TypeSRV, 64}} {
 		r := newTestResponder(t, sourceOf(c.snap), true)
 		seen := map[string]bool{}
-		for range 1500 { // a cached sample of 300 records is redrawn after 1456 uses
+		for range 1500 { // a new sample of the 300 records is chosen after 1456 cached answers
 			m := r.ask(t, packed(t, web, c.qtype, edns(1232)))
 			if len(m.Answer) != c.want || m.Truncated {
 				t.Fatalf("type %d: %d answers, TC %v, want %d without", c.qtype, len(m.Answer), m.Truncated, c.want)

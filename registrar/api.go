@@ -100,8 +100,8 @@ func (r *Registrar) findCheck(name string) (probe.Key, error) {
 			found = append(found, k)
 		}
 	}
-	// Prefer the checks that no API user registered. Otherwise a user could make the name of such a
-	// check ambiguous by registering a similar one.
+	// Prefer checks that were not registered by an API user. Otherwise an API user could register a
+	// check with a similar name, and so make the name of an existing check ambiguous.
 	if own := slices.DeleteFunc(slices.Clone(found), func(k probe.Key) bool { return r.registrantOf(k) != "" }); len(own) > 0 {
 		found = own
 	}

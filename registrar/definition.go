@@ -17,13 +17,14 @@ import (
 type definition struct {
 	instance discovery.Instance
 	checks   map[string]discovery.Check
-	// unresolved is set while the address is unknown. The stored record is then left unchanged.
+	// The field "unresolved" is set while the instance's address is unknown. The stored record is
+	// then left unchanged.
 	unresolved      bool
 	spec            string   // the address as configured
 	order           []string // check IDs in configuration order
 	deregisterAfter time.Duration
 	registrant      string
-	definers        map[string]string // the registrant of each check by ID, if known
+	definers        map[string]string // who registered each check, by check ID, if known
 	heldBack        string            // why the instance is not registered; see Registrar.HoldBack
 }
 
@@ -34,8 +35,9 @@ func (d *definition) lapsed(s probe.State, now time.Time) bool {
 	return d.deregisterAfter > 0 && s.Decided && !s.Status.Serving() && now.Sub(s.Since) >= d.deregisterAfter
 }
 
-// definitions returns the definitions of the configured services. resolve converts an address
-// specification (empty, iface: or cidr:) to an address.
+// definitions returns the definitions of the configured services. The argument "resolve" is a
+// function that converts an address setting to an address. Such a setting is empty or begins with
+// "iface:" or "cidr:".
 func (c *Config) definitions(resolve func(spec string) (string, error)) (map[discovery.Ref]definition, error) {
 	out := make(map[discovery.Ref]definition, len(c.Services))
 	var errs []error
@@ -151,7 +153,8 @@ func (s *ServiceConfig) normalize(node string) {
 	}
 }
 
-// isFreeText reports whether a name or ID of the service must be mapped to a DNS label.
+// isFreeText reports whether the argument, which is the service's name or ID, must be converted to
+// a DNS label before it is stored.
 func (s *ServiceConfig) isFreeText(name string) bool {
 	return s.Foreign || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789-") != ""
 }

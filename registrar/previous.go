@@ -28,7 +28,8 @@ func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRe
 	if err != nil {
 		for _, w := range desired {
 			if !w.pending {
-				return nil // an instance with its own address need not wait for the host's address
+				// Some instance does not need the host's address, so do not delay its registration.
+				return nil
 			}
 		}
 		return err
@@ -57,8 +58,8 @@ func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRe
 	return nil
 }
 
-// earlierRecord returns the record of ref. ok reports whether the record is readable and an earlier
-// registrar of this node holds it under another lease.
+// earlierRecord returns the stored record of ref. The boolean result is true if the record is
+// readable and belongs to an earlier registrar of this node, under a different lease.
 func (a *agent) earlierRecord(ctx context.Context, ref discovery.Ref) (rec discovery.Record, ok bool, err error) {
 	err = a.call(ctx, func(ctx context.Context) error {
 		records, err := a.store.Fetch(ctx, ref)
@@ -75,9 +76,9 @@ func sameAddresses(x, y *discovery.Instance) bool {
 	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
 }
 
-// removeEarlier removes the records of failed or drained instances that are still attached to
-// earlier leases, and returns those instances. It keeps a record whose endpoints differ from the
-// instance's, because that record belongs to a clone or predecessor of this host.
+// removeEarlier removes the records that failed or drained instances still have under earlier
+// leases, and returns those instances. If a record's endpoints differ from the instance's, the
+// record belongs to a clone or predecessor of this host, and is kept.
 func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]desiredRecord) (removed []discovery.Ref, err error) {
 	if a.file.path == "" {
 		return nil, nil // without the file lock, the earlier registrar may still be running
@@ -97,7 +98,8 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 		}
 		err = a.call(ctx, func(ctx context.Context) error { return a.store.Deregister(ctx, rec.Lease, ref) })
 		if isRejection(err) {
-			continue // the instance's own write reports the cause
+			// The attempt to register the instance will report the reason for the rejection.
+			continue
 		}
 		if err != nil {
 			return nil, err
@@ -110,7 +112,8 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 	return removed, nil
 }
 
-// revokeStranded tries to revoke the stranded leases, and forgets those that have ended.
+// revokeStranded retries revoking the old leases that could not be revoked when they were replaced
+// (a.stranded). It forgets the leases that have ended.
 func (a *agent) revokeStranded(ctx context.Context) {
 	before := len(a.stranded)
 	a.stranded = slices.DeleteFunc(a.stranded, func(lease int64) bool {

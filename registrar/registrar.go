@@ -28,12 +28,13 @@ type Options struct {
 	Random func() float64
 	// Parallel limits the number of concurrent probes. Zero means 64.
 	Parallel int
-	// ResumeDrain continues a drain that the previous process did not finish with Close or Undrain,
-	// unless the host has rebooted since. It needs a lease file.
+	// ResumeDrain makes the registrar continue a drain that the previous process began and did not
+	// end with Close or Undrain. It has no effect if the host has rebooted since. It requires a
+	// lease file.
 	ResumeDrain bool
-	// MayFollow, if set, returns nil if a registrant may read a service, and
-	// sdk.ErrPermissionDenied if not. It is called before each probe of an alias check that has a
-	// registrant.
+	// MayFollow, if set, decides whether a user may read a service. It returns nil if so, and
+	// sdk.ErrPermissionDenied if not. It is called before each probe of an alias check, with the
+	// user who registered that check, if there is one.
 	MayFollow func(ctx context.Context, registrant string, service discovery.Ref) error
 }
 
@@ -56,7 +57,7 @@ type Registrar struct {
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the agent's goroutine has ended
 
-	mayFollow func(context.Context, string, discovery.Ref) error // may be nil
+	mayFollow func(context.Context, string, discovery.Ref) error // Options.MayFollow; may be nil
 
 	// The address resolver and its cache. Only the agent's goroutine uses them.
 	resolver   *resolver
@@ -65,19 +66,22 @@ type Registrar struct {
 
 	closing sync.Mutex // serializes Close and Abandon; taken before mu
 
-	defining struct { // serializes changes of the definitions and their checks; taken before mu
+	// Its mutex serializes changes to definitions and their checks. Lock it before mu.
+	defining struct {
 		sync.Mutex
 		sources map[string]map[discovery.Ref]ServiceConfig
-		addrs   map[string]string // the last address found for each specification
-		// holds stores, for each source, the reasons that it passed to HoldBack.
+		// The last address resolved for each address setting, such as "iface:eth0".
+		addrs map[string]string
+		// The field holds maps each source of definitions to the reasons that the source passed to
+		// HoldBack.
 		holds map[string]map[string]string
-		// batches counts the batches that Batch has opened and that have not ended. The field
-		// "leaving" holds the definitions that were removed while a batch was open.
+		// The field batches counts the batches that the method Batch has opened and that are still
+		// open. The field "leaving" holds the definitions that were removed while a batch was open.
 		batches int
 		leaving map[discovery.Ref]definition
 	}
 
-	mu struct { // guards the state that the agent's goroutine shares with the methods
+	mu struct { // guards the state shared between the agent's goroutine and Registrar's methods
 		sync.Mutex
 		cfg  Config
 		defs map[discovery.Ref]definition
@@ -86,9 +90,9 @@ type Registrar struct {
 		registrants map[probe.Key]string
 		provided    map[discovery.CheckKind]probeFunc
 		draining    bool
-		away        bool // Drain timed out because the store did not respond
+		away        bool // set if Drain timed out because the store did not respond
 		closed      bool
-		drained     chan struct{} // closed when the draining state is stored
+		drained     chan struct{} // closed once the drain has been written to the store
 		status      Status
 	}
 }
@@ -171,7 +175,7 @@ func (r *Registrar) run(ctx context.Context) {
 	defer close(r.ended)
 	lastLogged := ""
 	for ctx.Err() == nil {
-		// The checks run even if the store is unreachable.
+		// Resolve the addresses first, so that the checks run even if the store is unreachable.
 		resolveErr := r.resolveAddrs()
 		r.mu.Lock()
 		draining := r.mu.draining
@@ -204,8 +208,8 @@ const (
 	historyJitter = time.Second
 )
 
-// wait blocks until the time given by "next", until the agent is woken, or until shortly after the
-// cluster's history ID has changed.
+// wait blocks until the time "next". It returns earlier if the agent is woken, or shortly after the
+// cluster's history ID changes.
 func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	a := r.agent
 	timer := time.NewTimer(time.Until(next))
@@ -260,8 +264,9 @@ func (r *Registrar) startsHealthy(k probe.Key) bool {
 	return r.definitions()[k.Instance].checks[k.Check].Initial.Serving()
 }
 
-// checksToSave returns the checks whose state must survive a restart: all ttl checks, and the
-// failed checks that would otherwise start again with a healthy initial status.
+// checksToSave returns the checks whose state must survive a restart. These are all ttl checks, and
+// all failing checks whose initial status is healthy. The latter would otherwise appear healthy
+// after the restart.
 func (r *Registrar) checksToSave() map[probe.Key]probe.State {
 	states := r.Checks()
 	maps.DeleteFunc(states, func(k probe.Key, s probe.State) bool {

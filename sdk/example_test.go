@@ -100,7 +100,7 @@ func ExampleClient_Watch() {
 	}
 	for batch, err := range c.Watch(ctx, "config/", sdk.WithPrefix(), sdk.WithRev(r.Header.Revision+1)) {
 		if err != nil {
-			log.Print(err) // after sdk.ErrCompacted, read the state again
+			log.Print(err) // if err is sdk.ErrCompacted, read the state again
 			return
 		}
 		for _, ev := range batch.Events {

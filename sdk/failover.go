@@ -21,7 +21,7 @@ import (
 const (
 	// dialStagger is how long to wait for a connecting member before also dialing the next one.
 	dialStagger = 250 * time.Millisecond
-	// demotionPeriod is how long other members are preferred after a member fails a call.
+	// demotionPeriod is how long the client avoids a member after a call to that member has failed.
 	demotionPeriod = 3 * time.Second
 )
 
@@ -196,9 +196,9 @@ func (f *failover) membersExcept(m *member) []*member {
 	return slices.DeleteFunc(slices.Clone(f.mu.members), func(other *member) bool { return other == m })
 }
 
-// pick waits for a usable member: the preferred one if it is connected, or else the first to
-// connect. If all connections fail, it returns a failing member, so that the call reports the
-// connection's error.
+// pick waits for a usable member. It returns the preferred member if that one is connected, and
+// otherwise the first member that connects. If all connections fail, it returns one of the failed
+// members, so that the call reports that connection's error.
 func (f *failover) pick(ctx context.Context) (*member, error) {
 	start := time.Now()
 	for {
@@ -212,8 +212,8 @@ func (f *failover) pick(ctx context.Context) (*member, error) {
 	}
 }
 
-// choose is one attempt of pick to find a usable member. If there is none yet, it returns a channel
-// to wait on.
+// choose makes one attempt to find a usable member, on behalf of the method pick. If no member is
+// usable yet, it returns a channel to wait on.
 func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

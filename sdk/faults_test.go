@@ -103,8 +103,9 @@ func intercepted(t *testing.T, m *membertest.Member, intercept interceptor) *sdk
 	return proxied(t, up, intercept)
 }
 
-// proxied returns a client of a proxy that forwards to the given connection. Messages are forwarded
-// as the unknown fields of an emptypb.Empty.
+// proxied starts a proxy that forwards to the given connection, and returns a client of that proxy.
+// The proxy does not know the message types: it decodes each message as an emptypb.Empty, which
+// keeps the contents as unknown fields.
 func proxied(t *testing.T, up grpc.ClientConnInterface, intercept interceptor) *sdk.Client {
 	t.Helper()
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {

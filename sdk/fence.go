@@ -27,15 +27,16 @@ type Fence struct {
 		greatest Token
 		running  map[*fencedCall]struct{} // the running calls, which all have the same token
 		holder   Token                    // the token of the running calls
-		idle     chan struct{}            // closed when running becomes empty
+		idle     chan struct{}            // closed when the last running call returns
 	}
 }
 
 type fencedCall struct{ cancel context.CancelCauseFunc }
 
-// Do calls fn and returns its error, or returns [ErrStaleToken] if the fence has seen a token
-// greater than t. It first waits for calls with smaller tokens to return, or for ctx to end. If a
-// greater token arrives while fn runs, fn's context is canceled with the cause ErrStaleToken.
+// Do calls fn and returns its error. If the fence has seen a token greater than t, Do returns
+// [ErrStaleToken] instead. Before calling fn, Do waits until all calls with smaller tokens have
+// returned, or until ctx ends. If a greater token arrives while fn runs, fn's context is canceled
+// with the cause ErrStaleToken.
 func (f *Fence) Do(ctx context.Context, t Token, fn func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -57,8 +58,9 @@ func (f *Fence) Do(ctx context.Context, t Token, fn func(context.Context) error)
 	}
 }
 
-// enter registers c as a running call. If calls with an older token are running, it instead cancels
-// them and returns a channel that is closed when they have returned.
+// enter registers c as a running call. If calls with an older token are still running, it does not
+// register c. It cancels those calls instead, and returns a channel that is closed when they have
+// all returned.
 func (f *Fence) enter(c *fencedCall, t Token) (before <-chan struct{}, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -36,11 +36,13 @@ func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Durati
 func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 	id, uncertain := newLeaseID(), false
 	for {
-		// An attempt is bounded so that a frozen member cannot use up a long deadline.
+		// Limit each attempt, so that one frozen member cannot use up all the time until ctx's
+		// deadline.
 		attempt, cancel := context.WithTimeout(ctx, max(defaultTimeout, ttl/2))
 		l, err := s.leases.Grant(attempt, ttl, WithLeaseID(id))
 		if uncertain && errors.Is(err, ErrLeaseExists) {
-			l, err = s.leases.KeepAliveOnce(attempt, id) // an earlier attempt was executed
+			// An earlier attempt created the lease, so renew it.
+			l, err = s.leases.KeepAliveOnce(attempt, id)
 		}
 		cancel()
 		uncertain = uncertain || errors.Is(err, ErrUnknownOutcome)
@@ -61,9 +63,9 @@ func (s *Session) revokeLater(v revocation) {
 	}
 }
 
-// abandon schedules the revocation of a lost session's lease. The revocation is delayed by the
-// safety margin, so that the holder has time to stop its work. An adopted lease may have other
-// holders and is not revoked.
+// abandon schedules the revocation of a lost session's lease. It delays the revocation by the
+// session's safety margin, so that the holder has time to stop its work. If the session adopted an
+// existing lease, abandon does not revoke it, because others may be using it too.
 func (s *Session) abandon() {
 	if s.adoptedIn != nil || errors.Is(context.Cause(s.ctx), ErrSessionClosed) {
 		return
@@ -75,7 +77,8 @@ func (s *Session) abandon() {
 }
 
 // closeGrace is the minimum time that Close waits for a revocation, even if its context has ended.
-// Close is usually deferred, and the process exits directly afterwards.
+// Close is usually deferred, so the process often exits immediately afterwards and could not finish
+// the revocation in the background.
 const closeGrace = time.Second
 
 // Close ends the session and revokes its lease, which deletes the attached keys. It blocks until

@@ -184,7 +184,7 @@ func TestSlowRenewalCountsFromSendTime(t *testing.T) {
 		var first atomic.Bool
 		k := &fakeLeases{answer: func(ctx context.Context) error {
 			if first.CompareAndSwap(false, true) {
-				// this renewal was sent after a third of the 10 s TTL
+				// The first renewal is sent after a third of the 10 s TTL, and takes 2 s.
 				return wait(ctx, 2*time.Second, nil)
 			}
 			<-ctx.Done()
@@ -201,7 +201,8 @@ func TestSlowRenewalCountsFromSendTime(t *testing.T) {
 func TestSessionThatSleptThroughItsLeaseEndsSoonAfterWaking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		var asleep time.Duration // time suspended: CLOCK_BOOTTIME counts it, timers do not
+		// time spent suspended, which CLOCK_BOOTTIME counts but timers do not.
+		var asleep time.Duration
 		var mu sync.Mutex
 		now := func() time.Duration {
 			mu.Lock()
@@ -246,7 +247,8 @@ func TestAnAnswerAfterTheDeadlineDoesNotReviveASession(t *testing.T) {
 		start := time.Now()
 		var jump atomic.Int64
 		k := &fakeLeases{answer: func(context.Context) error {
-			time.Sleep(time.Millisecond) // between two checks of the clock
+			// Make the clock jump between two of the session's clock checks.
+			time.Sleep(time.Millisecond)
 			jump.Store(int64(6 * time.Second))
 			return nil
 		}}
@@ -280,14 +282,15 @@ func TestSessionContextsCheckClock(t *testing.T) {
 			}
 			jump.Store(int64(time.Minute))
 			if name == "used by call" {
-				// This failover has no members, so the call must fail before it picks one.
+				// A failover without members cannot pick one, so the call must fail before it tries
+				// to.
 				err := (&failover{}).Invoke(ctx, pb.KV_Put_FullMethodName, nil, nil)
 				if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrSessionLost) || errors.Is(err, ErrUnknownOutcome) {
 					t.Errorf("call: %v; want it canceled for the lost session", err)
 				}
 				return
 			}
-			// No timer has fired yet.
+			// The contexts must report the lost session although no timer has fired yet.
 			if ctx.Err() == nil || !errors.Is(context.Cause(ctx), ErrSessionLost) || child.Err() == nil {
 				t.Errorf("%s: Err() is %v, cause %v, a child's %v; want all ended by ErrSessionLost", name, ctx.Err(), context.Cause(ctx), child.Err())
 			}

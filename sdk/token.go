@@ -7,12 +7,12 @@ import (
 )
 
 // A Token is a fencing token: of two holders of a lock or leadership, the later one has the greater
-// token. Send it with every request to the protected resource, which should reject a token less
-// than one it has seen. [Fence] implements that check.
+// token. Send it with every request to the protected resource. The resource should reject a token
+// that is less than one it has already seen. [Fence] implements that check.
 //
-// Revision is the create revision of the holder's key. It increases over the life of a store, and
-// across a restore that raises the revision, as Muster's does. After any other restore, the
-// operator must raise Epoch.
+// Revision is the create revision of the holder's key. Revisions increase over the life of a store.
+// They also keep increasing after a restore that raises the store's revision, as Muster's restore
+// does. After any other kind of restore, the operator must raise Epoch.
 type Token struct{ Epoch, Revision int64 }
 
 // Less reports whether t is older than u, comparing the epoch and then the revision.

@@ -15,8 +15,9 @@ import (
 // member.
 const unsentDetail = "muster: not sent"
 
-// markUnsent adds unsentDetail to an Unavailable status. Errors returned by members stay unchanged,
-// because clients compare them exactly and already know that the write was not executed.
+// markUnsent adds unsentDetail to an Unavailable status. It leaves errors that came from a member
+// unchanged. Clients compare those errors exactly, and can already tell from them that the write
+// was not executed.
 func markUnsent(err error) error {
 	s := status.Convert(err)
 	if s.Code() != codes.Unavailable || strings.HasPrefix(s.Message(), "etcdserver: ") || isUnsent(s) {
@@ -41,7 +42,8 @@ func isUnsent(s *status.Status) bool {
 // unknown outcome.
 const replyTime = 200 * time.Millisecond
 
-// beforeDeadline returns a context that ends early enough to report a failure to a remote caller.
+// beforeDeadline returns a context that ends shortly before the deadline of ctx. That leaves time
+// to report a failure to a remote caller.
 func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -50,8 +52,9 @@ func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, deadline.Add(-min(replyTime, time.Until(deadline)/4)))
 }
 
-// tooLateToResend reports whether a write that every endpoint has refused should not be sent
-// again, because another refusal might not arrive before the deadline.
+// tooLateToResend reports whether to stop resending a write that every endpoint has refused. It
+// returns true if the deadline is so close that the response to another attempt might not arrive in
+// time.
 func (f *failover) tooLateToResend(ctx context.Context, attempts int) bool {
 	deadline, _ := ctx.Deadline()
 	return time.Until(deadline) < replyTime && attempts >= len(f.Endpoints())

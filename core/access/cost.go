@@ -6,20 +6,21 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// Cost determines when a route's requests wait for a concurrency slot. The slots limit how many
-// responses are built at once. Whatever the Cost, the bytes that a request reads and writes count
-// against the memory budget.
+// Cost determines at which point a route's requests wait for a concurrency slot. The slots limit
+// how many responses are built at once. The bytes that a request reads and writes always count
+// against the memory budget, regardless of the Cost.
 type Cost uint8
 
 const (
-	// Large is the default: a GET waits for a concurrency slot before its handler runs. A handler
-	// that blocks must call budget.Yield first.
+	// Large is the default Cost. A GET request waits for a concurrency slot before its handler
+	// runs. A handler must call budget.Yield before it blocks.
 	Large Cost = iota
-	// Varied routes start their handlers immediately. Use Varied if the responses are small or come
-	// from in-process calls. Also use it if the handler itself calls budget.Build before it builds
-	// a large response.
+	// Varied marks a route whose handler starts immediately, without a concurrency slot. Use it if
+	// the responses are small or come from in-process calls. Also use it if the handler itself
+	// calls budget.Build before it builds a large response.
 	Varied
-	// Alias routes pass each request to the router again under another path.
+	// Alias marks a route that rewrites the path of each request and passes the request back to the
+	// router.
 	Alias
 )
 

@@ -67,7 +67,7 @@ func (c *headerConn) Read(p []byte) (int, error) {
 	var hold *budget.Hold
 	if !c.active && c.read > smallHeader && c.hold == nil {
 		account := budget.Account("", c.RemoteAddr().String())
-		// SetReadDeadline fails only if the connection is closed.
+		// Ignore the error: SetReadDeadline fails only if the connection is already closed.
 		hold = c.listener.budget.Open(account, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })
 		c.hold = hold
 	}

@@ -4,23 +4,25 @@ package access
 type Access uint8
 
 const (
-	// Closed calls are always rejected. Any call that is not in the access table is Closed.
+	// Closed marks a method whose calls are always rejected. It is the level of any method that is
+	// not in the access table.
 	Closed Access = iota
-	// Public calls need no credentials.
+	// Public marks a method that needs no credentials.
 	Public
-	// User calls are open to any authenticated user. Some of them allow more for the root user.
+	// User marks a method that any authenticated user may call. Some of these methods allow the
+	// root user to do more.
 	User
-	// Keys calls are checked against the caller's permissions on keys.
+	// Keys marks a method that requires permission for the keys that the request accesses.
 	Keys
-	// Lease calls are checked against the keys attached to the lease.
+	// Lease marks a method that requires permission for the keys attached to the lease.
 	Lease
-	// Admin calls need the root role.
+	// Admin marks a method that requires the root role.
 	Admin
-	// Requests calls are streams that any client may open. Each request on the stream is authorized
-	// separately, as a Keys call.
+	// Requests marks a stream that any client may open. Each request on the stream is authorized
+	// separately, against the caller's permissions on keys.
 	Requests
-	// Mounted calls go to a service, such as the lock service, that does all its work by making
-	// further calls. Those calls are authorized with the original caller's identity.
+	// Mounted marks a method of a service, such as the lock service, that does all its work by
+	// calling other methods. Those inner calls are authorized with the original caller's identity.
 	Mounted
 )
 
@@ -28,8 +30,8 @@ func (a Access) String() string {
 	return [...]string{"closed", "public", "user", "keys", "lease", "admin", "requests", "mounted"}[a]
 }
 
-// Request returns the access level that applies to each request on a stream of level [Requests].
-// For other levels it returns Closed.
+// Request returns the access level for the individual requests on a stream whose level is
+// [Requests]. If a is any other level, Request returns Closed.
 func (a Access) Request() Access {
 	if a == Requests {
 		return Keys

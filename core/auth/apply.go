@@ -41,9 +41,9 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 	return nil, fmt.Errorf("%w: the request contains no change to users or roles", ErrMalformed)
 }
 
-// enable turns authentication on. As in etcd, it does not raise the auth revision. That is safe
-// because a request that was submitted earlier carries no user, and so is rejected if it is applied
-// after this change.
+// enable turns authentication on. As in etcd, it does not raise the auth revision. A request that
+// was submitted before this change and is applied after it is still rejected, because it carries no
+// user.
 func (s *State) enable() (*State, error) {
 	if s.Enabled {
 		return s, nil

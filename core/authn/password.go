@@ -44,10 +44,11 @@ type Guard struct {
 	slots chan struct{} // semaphore for concurrent hashing
 	decoy func() []byte // the hash to compare with for an unknown user
 
-	guessing chan struct{} // the queue for sources with more than freeFailures failed logins
+	// Shared queue for logins from sources that have failed more than freeFailures times.
+	guessing chan struct{}
 
 	mu       sync.Mutex                            // guards the fields below and their contents
-	queues   *simplelru.LRU[string, chan struct{}] // by source.name
+	queues   *simplelru.LRU[string, chan struct{}] // login queues, by user name (source.name)
 	failures *simplelru.LRU[source, *failures]
 
 	pending   int // logins that are queued, being verified or being delayed
@@ -63,7 +64,8 @@ type Attempt struct {
 // A source is the key by which logins are throttled. It combines a user name with the network
 // prefix of the client's address; see networkOf.
 type source struct {
-	// name is empty for all unknown users, so that inventing names does not avoid throttling.
+	// name is the user name. It is empty for all unknown users, so that an attacker cannot avoid
+	// throttling by inventing names.
 	name    string
 	network netip.Prefix
 }
@@ -71,7 +73,8 @@ type source struct {
 // failures counts a source's failed logins since its last successful one.
 type failures struct {
 	count int
-	// turns bounds concurrent attempts, so that parallel guesses cannot defeat the delay.
+	// The semaphore "turns" limits concurrent login attempts, so that an attacker cannot avoid the
+	// delay by guessing in parallel.
 	turns chan struct{}
 }
 
@@ -81,8 +84,8 @@ const (
 	maxDelay              = 5 * time.Second
 	maxConcurrentAttempts = 4 // per source
 	maxSources            = 1 << 14
-	// Once maxPending logins are pending in total, each source may have only maxConcurrentAttempts
-	// logins pending.
+	// maxPending is the total number of pending logins at which a stricter limit begins. From then
+	// on, each source may have only maxConcurrentAttempts logins pending.
 	maxPending = 4096
 	// guesserTimeout is how long a login may be queued once its source has exceeded freeFailures.
 	guesserTimeout = maxDelay + time.Second
@@ -160,9 +163,10 @@ func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
 	return wait
 }
 
-// queueTimeout returns a channel that is closed when a queued login should give up. That is shortly
-// before ctx ends, or after guesserTimeout if the source has too many failures. Logins from other
-// sources need no such timeout, because their queues advance with each password comparison.
+// queueTimeout returns a channel that is closed when a queued login should give up. Every login
+// gives up shortly before the deadline of ctx. A login from a source with too many failures also
+// gives up after guesserTimeout. Other logins need no such timeout, because their queues advance
+// with each password comparison.
 func (g *Guard) queueTimeout(ctx context.Context, m *failures) (giveUp <-chan struct{}, stop func()) {
 	waiting, cancel := context.WithTimeout(ctx, beforeDeadline(ctx, math.MaxInt64))
 	var review func()
@@ -285,7 +289,8 @@ func (g *Guard) isGuessing(m *failures) bool {
 	return m.count > freeFailures
 }
 
-// queueOf returns the semaphore that bounds how many of a user's logins compete for the slots.
+// queueOf returns the semaphore that limits how many of a user's logins compete for the password
+// hashing slots at once.
 func (g *Guard) queueOf(name string) chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -300,7 +305,7 @@ func (g *Guard) queueOf(name string) chan struct{} {
 func (g *Guard) resetFailures(src source, m *failures) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	m.count = 0 // Reset m as well as removing it, because logins that are still queued refer to it.
+	m.count = 0 // Queued logins still refer to m, so removing m from g.failures is not enough.
 	g.failures.Remove(src)
 }
 

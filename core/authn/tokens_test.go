@@ -49,8 +49,8 @@ func newMember(t *testing.T, token string, ttl time.Duration) *member {
 	return m
 }
 
-// after advances the clock by d, and then authenticates with a token issued to ann. It also
-// presents a certificate's common name, which must be ignored.
+// after advances the clock by d, and then authenticates with a token issued to the user ann. The
+// credentials also include a certificate's common name, which the member must ignore.
 func (m *member) after(d time.Duration, token string, refusal error) {
 	m.t.Helper()
 	m.now = m.now.Add(d)
@@ -96,7 +96,7 @@ func TestAMemberCatchesUpOnlyForAnUnknownTokenFromALaterEntry(t *testing.T) {
 	next := stateWith(t, 8, "changed")
 	var logged []byte
 	token, _ := m.Issue("ann", next, func(digest []byte) (uint64, error) { logged = digest; return 10, nil })
-	// a login is recorded before its view is published
+	// A member records a login before it publishes the state that contains the login.
 	m.catchUp = func() { m.Learn(next, "ann", logged, m.now); m.state = next }
 	if got, err := m.Authenticate(t.Context(), access.Credentials{Token: token}); got != (access.Caller{User: "ann", Revision: 8}) {
 		t.Errorf("%+v, %v", got, err)

@@ -10,14 +10,14 @@ import (
 const (
 	pageSize       = 4096
 	pageHeaderSize = 16
-	elemSize       = 16 // of leaf and branch elements alike
+	elemSize       = 16 // size of one element, in both leaf and branch pages
 
 	branchFlag   = 0x01
 	leafFlag     = 0x02
 	metaFlag     = 0x04
 	freelistFlag = 0x10
 
-	bucketLeafFlag = 0x01 // a leaf element that is a bucket
+	bucketLeafFlag = 0x01 // marks a leaf element that is a bucket
 
 	boltMagic    = 0xED0CDAED
 	boltVersion  = 2
@@ -97,8 +97,9 @@ func (n *node) reset() {
 	n.elems, n.data, n.size = n.elems[:0], n.data[:0], pageHeaderSize
 }
 
-// add appends an element. In the first pass, which only counts pages, it drops the values and keeps
-// only the keys that a parent branch page may need.
+// add appends an element to the page. The argument "counting" is true during the first pass, which
+// only counts pages. In that pass, add stores no values, and stores only the keys that a parent
+// branch page may need.
 func (n *node) add(key, value []byte, e elem, counting bool) {
 	e.ksize, e.vsize = len(key), len(value)
 	if !counting || len(n.elems) == 0 || !n.leaf {

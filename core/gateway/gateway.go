@@ -1,4 +1,4 @@
-// Package gateway keeps programs that embed a member compiling.
+// Package gateway exists so that programs that embed a member and import it still compile.
 //
 // Deprecated: Use package [v3json].
 package gateway

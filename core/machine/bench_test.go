@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// benchKeys is enough keys for a tree of several levels.
+// benchKeys is a key count large enough to give the tree several levels.
 const benchKeys = 100_000
 
 func benchMachine(b *testing.B) *machine.Machine {

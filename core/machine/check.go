@@ -108,8 +108,8 @@ func (o *operation) check(maxOps int) error {
 }
 
 // A writeSet holds the keys that a list of operations may write in any branch. It omits unbounded
-// deletes (range_end "\x00"), because etcd does not check puts against them either; the later
-// operation wins.
+// deletes (range_end "\x00"), because etcd does not treat a put and such a delete as a conflict. If
+// both affect a key, the later operation wins.
 type writeSet struct {
 	puts map[string]struct{}
 	dels interval.Tree[struct{}]
@@ -174,7 +174,8 @@ func collectWrites(ops []operation) (*writeSet, error) {
 		for _, nested := range [...]*writeSet{then, otherwise} {
 			for k := range nested.puts {
 				if w.has(k) {
-					return nil, ErrDuplicateKey // map order is random, so do not name the key
+					// Omit the key: with random map order, members could report different keys.
+					return nil, ErrDuplicateKey
 				}
 			}
 		}
@@ -194,8 +195,8 @@ func collectWrites(ops []operation) (*writeSet, error) {
 	return w, nil
 }
 
-// mayWriteTwice reports whether ops could contain more than one write. Most txns do not, and skip
-// collectWrites.
+// mayWriteTwice reports whether ops could contain more than one write. Most txns contain at most
+// one, so the caller can skip collectWrites for them.
 func mayWriteTwice(ops []operation) bool {
 	n := 0
 	for i := range ops {

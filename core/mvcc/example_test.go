@@ -34,7 +34,7 @@ func ExampleStore_Compact() {
 		tx.Commit()
 	}
 	fmt.Println(s.Compact(3))
-	for s.CompactStep(1000) { // between batches of writes
+	for s.CompactStep(1000) { // a real caller would run each step between two batches of writes
 	}
 	v := s.Publish()
 	r, err := v.Range(mvcc.RangeOptions{Key: []byte("k"), Rev: 3})

@@ -29,9 +29,9 @@ const (
 	// has such a link.
 	jumpLevel = 3
 
-	// recordOverhead is the quota charge for a version in addition to its encoded size. It
-	// approximates the header, offset and index item. It must never change, because all replicas
-	// must reach the quota at the same byte.
+	// recordOverhead is the number of bytes that each version counts against the quota in addition
+	// to its encoded size. It approximates the size of the version's header, offset and index item.
+	// It must never change, because all replicas must agree exactly on when the quota is reached.
 	recordOverhead = 48
 )
 
@@ -66,22 +66,24 @@ func (e entry) jump() uint64 {
 
 func (e entry) setJump(s uint64) { binary.LittleEndian.PutUint64(e[headerSize:], s) }
 
-// renewedAt reports whether the key still existed when the version after e was written with create
-// revision rev. Only Tx.Renew gives an existing key a new create revision.
+// renewedAt is called on a key's previous version e, when the next version has create revision rev.
+// It reports whether that write renewed an existing key rather than created a new one. Only
+// Tx.Renew gives an existing key a new create revision.
 func (e entry) renewedAt(rev int64) bool { return e != nil && !e.tombstone() && e.main() < rev }
 
 // A chunk is a run of entries ordered by sequence number, and therefore by revision. A sealed chunk
-// never changes, except for the dead field, which readers do not use. The slices of the last (tail)
-// chunk only grow, so a reader's copy of them remains a valid prefix.
+// never changes, except for its field "dead", which readers do not use. The last chunk (the tail)
+// is only appended to, so a reader's copy of its slices stays valid.
 type chunk struct {
 	first uint64   // sequence number of entry 0
 	buf   []byte   // the entries, concatenated
 	offs  []uint32 // offset of each entry in buf
-	seqs  []uint32 // sequence numbers minus first; nil if they are consecutive
+	seqs  []uint32 // each entry's sequence number minus c.first; nil if the numbers are consecutive
 	dead  deadSet  // used only by the writer
 }
 
-// A deadSet marks the entries of a chunk that no read at or after the compacted revision can reach.
+// A deadSet marks the dead entries of a chunk. An entry is dead if no read at or after the
+// compacted revision can return it.
 type deadSet struct {
 	bits  []uint64
 	count int
@@ -116,8 +118,8 @@ func (c *chunk) seq(i int) uint64 {
 	return c.first + uint64(c.seqs[i])
 }
 
-// lowerBound returns the index of the first entry whose sequence number is at least seq, which must
-// be at least c.first.
+// lowerBound returns the index of the first entry whose sequence number is at least seq. The
+// argument seq must not be less than c.first.
 func (c *chunk) lowerBound(seq uint64) int {
 	d := seq - c.first
 	if c.seqs == nil {
@@ -130,11 +132,13 @@ func (c *chunk) lowerBound(seq uint64) int {
 	return i
 }
 
-// history holds all entries in revision order: the sealed chunks, then the tail. It also serves as
-// the revision index. Each View holds a shallow copy, so existing elements of the firsts and sealed
-// slices are never modified; the slices are replaced instead.
+// history holds all entries in revision order: first the sealed chunks, then the tail chunk. It
+// also serves as the revision index.
+//
+// Each View holds a shallow copy of the history. Existing elements of the slices h.firsts and
+// h.sealed must therefore never be modified; the slices are replaced instead.
 type history struct {
-	firsts  []uint64 // sealed[i].first, kept contiguous for binary search
+	firsts  []uint64 // the field "first" of each sealed chunk, copied here for fast binary search
 	sealed  []*chunk
 	tail    chunk
 	next    uint64 // sequence number of the next entry; the first one is 1
@@ -168,7 +172,7 @@ func (h *history) chunkOf(seq uint64) int {
 	return lo - 1
 }
 
-// find returns the entry, or false if it was compacted away.
+// find returns the entry with sequence number seq, or false if compaction has removed it.
 func (h *history) find(seq uint64) (entry, bool) {
 	p, ok := h.locate(seq)
 	if !ok {
@@ -190,7 +194,8 @@ func (h *history) locate(seq uint64) (position, bool) {
 	return position{n, i}, true
 }
 
-// newest returns the entry that an index item points to, which is always present.
+// newest returns the entry that an index item points to. That entry always exists, because it is
+// the newest version of its key.
 func (h *history) newest(it uint64) entry {
 	e, ok := h.find(it &^ tombItem)
 	if !ok {
@@ -199,12 +204,13 @@ func (h *history) newest(it uint64) entry {
 	return e
 }
 
-// versionAt returns the version, possibly a tombstone, that an index item's key had at revision
-// rev. It returns false if there was none, or if it was a tombstone that has been compacted away.
+// versionAt returns the version that a key had at revision rev, which may be a tombstone. The
+// argument "it" is the key's index item. The result is false if the key had no version then, or if
+// that version was a tombstone that compaction has removed.
 //
-// The versions of a key form a skip list. Each links to its predecessor and has a pseudorandom
-// level. One in eight also has a jump link to the nearest older version that has a higher level.
-// Skipping a million versions therefore takes a few hundred steps.
+// The versions of a key form a skip list. Each version links to its predecessor and has a
+// pseudorandom level. One in eight also has a jump link to the nearest older version with a higher
+// level. Skipping a million versions therefore takes a few hundred steps.
 func (h *history) versionAt(it uint64, rev int64) (seq uint64, e entry, ok bool) {
 	for seq = it &^ tombItem; seq != 0; seq = h.stepBack(e, rev) {
 		if e, ok = h.find(seq); !ok {
@@ -217,9 +223,9 @@ func (h *history) versionAt(it uint64, rev int64) (seq uint64, e entry, ok bool)
 	return 0, nil, false
 }
 
-// stepBack returns the next version to visit after e, when searching backwards for rev. It follows
-// e's jump link if the link's target is still newer than rev. A target that cannot be found was
-// compacted, and so is older than any readable revision.
+// stepBack returns the next version to visit after e in a backward search for rev. It follows e's
+// jump link if the link's target is still newer than rev. If the target cannot be found, it has
+// been compacted, and is therefore older than any readable revision.
 func (h *history) stepBack(e entry, rev int64) uint64 {
 	if target := e.jump(); target != 0 {
 		if e, ok := h.find(target); ok && e.main() > rev {
@@ -237,7 +243,8 @@ func levelOf(seq uint64) int {
 	return bits.TrailingZeros64(seq ^ seq>>31)
 }
 
-// newestAbove returns the newest version at or before seq whose level is higher than level, or 0.
+// newestAbove returns the newest version at or before seq whose skip-list level exceeds the given
+// level. It returns 0 if there is none.
 func (h *history) newestAbove(level int, seq uint64) uint64 {
 	for seq != 0 && levelOf(seq) <= level {
 		e, ok := h.find(seq)
@@ -253,9 +260,11 @@ func (h *history) newestAbove(level int, seq uint64) uint64 {
 	return seq
 }
 
-// seekRev returns the position of the first entry whose main revision is at least rev, or the end.
+// seekRev returns the position of the first entry whose main revision is at least rev. If there is
+// none, it returns the position after the last entry.
 func (h *history) seekRev(rev int64) position {
-	// The last chunk that starts below rev is the first that can hold rev.
+	// Find the first chunk that starts at or after rev. The wanted entry may also be in the chunk
+	// before it.
 	n := sort.Search(len(h.sealed)+1, func(n int) bool {
 		c := h.chunkAt(n)
 		return c.len() == 0 || c.entry(0).main() >= rev
@@ -269,7 +278,7 @@ func (h *history) seekRev(rev int64) position {
 	return position{n, 0}
 }
 
-// each calls yield for the entries from p on, until it returns false.
+// each calls yield for each entry, starting at position p, until yield returns false.
 func (h *history) each(p position, yield func(p position, seq uint64, e entry) bool) {
 	for ; p.chunk <= len(h.sealed); p = (position{p.chunk + 1, 0}) {
 		for c := h.chunkAt(p.chunk); p.i < c.len(); p.i++ {
@@ -312,9 +321,9 @@ func (h *history) append(kv *KV, sub int64, tombstone bool, prev uint64, release
 	return seq, e
 }
 
-// isLarge reports whether a record of this size is large. A large record that does not fit into the
-// tail causes the tail to be sealed early. Smaller records leave at most an eighth of a chunk
-// unused.
+// isLarge reports whether a record of this size takes at least an eighth of a chunk. If such a
+// record does not fit into the tail (the chunk being appended to), the tail is sealed instead of
+// grown. Smaller records leave at most an eighth of a chunk unused.
 func (h *history) isLarge(size int) bool { return size >= h.size/8 }
 
 // makeRoom ensures that the tail has size bytes of free capacity.
@@ -344,11 +353,12 @@ func (h *history) seal() {
 	h.tailCap = min(cap(c.buf), h.size)
 	if cap(c.buf)-len(c.buf) > len(c.buf)/8 {
 		c.buf = append(make([]byte, 0, len(c.buf)), c.buf...)
-		// a large record forced an early seal and may do so again
+		// A large record caused this chunk to be sealed before it was full. That may happen again,
+		// so allocate only as much as this chunk used.
 		h.tailCap = min(len(c.buf), h.size)
 	}
 	if len(c.offs) == 1 {
-		h.tailCap = 0 // a single large record does not predict the next size
+		h.tailCap = 0 // the size of a single large record says nothing about the next chunk's size
 	}
 	offs := len(c.offs)
 	c.offs = append(make([]uint32, 0, offs), c.offs...)
@@ -357,7 +367,8 @@ func (h *history) seal() {
 	h.tail = chunk{first: h.next, offs: make([]uint32, 0, offs)}
 }
 
-// replace substitutes c, which may be nil, for the sealed chunks [i, j). It allocates new slices.
+// replace replaces the sealed chunks [i, j) with the chunk c, or removes them if c is nil. It
+// allocates new slices instead of modifying the old ones.
 func (h *history) replace(i, j int, c *chunk) {
 	sealed := make([]*chunk, 0, len(h.sealed)+1)
 	sealed = append(sealed, h.sealed[:i]...)

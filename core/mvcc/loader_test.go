@@ -19,8 +19,9 @@ func wire(t *testing.T, kv *mvccpb.KeyValue) []byte {
 	return b
 }
 
-// An etcd snapshot may hold versions that its compaction had not deleted yet, tombstones with only
-// a key, and an empty record from a restore that bumped the revision.
+// An etcd snapshot may contain three unusual kinds of record: versions that are compacted but not
+// yet deleted, tombstones that hold only a key, and an empty record written by a restore that
+// raised the revision.
 func TestLoaderAcceptsEtcdSnapshot(t *testing.T) {
 	l := NewLoader()
 	for _, r := range []struct {

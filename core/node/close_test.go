@@ -93,7 +93,8 @@ func TestCloseWaitsForLateSnapshotSend(t *testing.T) {
 			}
 			n.sendSnapshot(&raftpb.Message{To: new(uint64), Snapshot: snap})
 		}})
-		<-begun // the loop runs no more events once Close has started
+		// Wait for the event to begin, because the loop starts no new events once Close is called.
+		<-begun
 		m.stop(t)
 		if !said.Load() {
 			t.Error("Close returned while a checkpoint was still being sent")

@@ -28,8 +28,8 @@ type hashChecker struct {
 
 	checked []machine.Checked // this member's hashes at recent checks
 	differs bool              // this member's hash differed from the leader's at the last check
-	// nextReport is when to report a mismatch again, in case the report was lost and no write
-	// triggers another check.
+	// nextReport is the time at which to report a hash mismatch again. The report is repeated
+	// because it may have been lost, and without writes no new check would run.
 	nextReport time.Duration
 
 	// The remaining fields are used on the leader.
@@ -37,11 +37,13 @@ type hashChecker struct {
 	index     uint64 // index whose hashes are being collected, or 0
 	began     time.Duration
 	hashes    map[uint64]uint64 // reported hashes, by member ID
-	// a verdict (an entry naming the diverged members) was proposed for index
+	// hasVerdict is set once a verdict has been proposed for the hashes being collected. A verdict
+	// is the log entry that names the diverged members.
 	hasVerdict bool
-	diverged   []uint64 // members reported as diverged at index
+	// Members that were reported as diverged at the log index in the field index.
+	diverged []uint64
 
-	verdictIndex   uint64   // checked index of the last verdict proposed
+	verdictIndex   uint64   // log index that the last proposed verdict is about
 	verdictMembers []uint64 // members named in the last verdict; their late reports are ignored
 }
 
@@ -68,7 +70,7 @@ func (d *hashChecker) proposeHashCheck(v *machine.View) {
 		return
 	}
 	if d.proposeInternal(machine.HashCheck, machine.EncodeHashCheck(v.Index, v.Hash)) != 0 {
-		d.checkedAt = v.Index + 1 // the check is itself an entry
+		d.checkedAt = v.Index + 1 // add one, because the proposed check is itself a log entry
 	}
 }
 
@@ -91,9 +93,10 @@ func (d *hashChecker) noteChecked(found []machine.Checked) {
 	}
 }
 
-// repeatReports resends this member's mismatched hashes until a later check matches or the leader's
-// verdict on which members diverged is applied. It reports every index that had a mismatch, because
-// the leader may not have applied the latest ones.
+// repeatReports resends this member's mismatched hashes to the leader. It stops once a later check
+// matches, or once the leader's verdict (the log entry that names the diverged members) is applied.
+// It reports every index that had a mismatch, because the leader may not have applied the latest
+// ones.
 func (d *hashChecker) repeatReports() {
 	if !d.differs || d.now < d.nextReport || d.cfg.View().Disputed {
 		return
@@ -106,8 +109,8 @@ func (d *hashChecker) repeatReports() {
 	}
 }
 
-// reportHash reports this member's hash at index to the leader. The leader may be this member
-// itself, if an earlier leader proposed the check.
+// reportHash sends the leader this member's hash at the given log index. If this member has become
+// the leader since the check was proposed, it records the hash directly.
 func (d *hashChecker) reportHash(index uint64) {
 	if h, ok := d.ownHash(index); ok && d.established {
 		d.recordHash(d.cfg.ID, index, h)
@@ -156,9 +159,10 @@ func (d *hashChecker) requestHashes(v *machine.View) {
 	}
 }
 
-// proposeVerdict proposes a verdict, the log entry that names the diverged members. It does so as
-// soon as one hash has a majority, and again whenever another diverged member is found. It returns
-// true if a majority agrees and no verdict was needed.
+// proposeVerdict proposes a verdict, which is the log entry that names the diverged members. It
+// proposes one as soon as a majority of the voters has the same hash, and another whenever a
+// further diverged member is found. It returns true if a majority agrees and no member has
+// diverged.
 func (d *hashChecker) proposeVerdict(v *machine.View) (agreed bool) {
 	right, ok := majority(v.ConfState.GetVoters(), d.hashes)
 	if !ok {
@@ -194,15 +198,16 @@ func majority(voters []uint64, hashes map[uint64]uint64) (uint64, bool) {
 	return 0, false
 }
 
-// advanceDispute continues collecting hashes after a mismatch, and reports whether a new check must
-// wait until they are collected. It is called at each check interval.
+// advanceDispute continues collecting the members' hashes after a mismatch. It returns true if the
+// collection is still in progress, in which case no new check may start. It is called once per
+// check interval.
 func (d *hashChecker) advanceDispute(v *machine.View) bool {
 	if d.index == 0 {
 		return false
 	}
 	if d.now-d.began >= disputeTimeout || d.hasVerdict {
 		if !d.hasVerdict {
-			d.checkedAt = 0 // some members have no hash for that index
+			d.checkedAt = 0 // force a new check, because some members have no hash for the last one
 		}
 		d.end()
 		return false
@@ -214,15 +219,14 @@ func (d *hashChecker) advanceDispute(v *machine.View) bool {
 	}
 	if _, ok := majority(v.ConfState.GetVoters(), d.hashes); !ok {
 		d.alarmCorrupt(v)
-		d.end() // the next check may reach another voter
+		d.end() // give up for now; another voter may respond to the next check
 	} else if agreed {
 		d.end()
 	}
 	return true
 }
 
-// recheckDue reports whether no hash had a majority at the last comparison and it is time for
-// another check.
+// recheckDue reports whether a new hash check is due because the last check found no majority.
 func (d *hashChecker) recheckDue(v *machine.View) bool {
 	return v.Disputed && d.now >= d.began+disputeTimeout
 }

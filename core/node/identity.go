@@ -17,12 +17,14 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// As in etcd, a member's data takes precedence over the bootstrap and join flags, which apply only
-// to the first start and go stale as the membership changes. The flags can still reveal a wrong
-// data directory:
+// As in etcd, a member's data directory takes precedence over the bootstrap and join flags. Those
+// flags apply only to the first start, and become outdated as the membership changes. They can
+// still reveal that the data directory is wrong in one of two ways:
 //
-//   - It is a copy, or belongs to another member: two processes would vote under one ID.
-//   - The flags refer to a different cluster than the data: clients could write to either.
+//   - The directory is a copy, or belongs to another member. Two processes would then vote under
+//     one ID.
+//   - The directory belongs to a different cluster than the flags name. Clients could then write to
+//     either cluster.
 
 // Errors for a data directory that must not be used by this member.
 var (
@@ -33,10 +35,12 @@ var (
 	ErrOtherCluster = errors.New("the data directory holds a single-member cluster, but the flags refer to another cluster: to join that cluster, delete the data directory; to keep this data, remove the flags that name the other cluster's members")
 )
 
-// checkIdentity returns an error if the flags show that the directory belongs to another member.
-// Flags may be stale, so the directory is rejected only if its cluster ID, member name and URLs all
-// differ from the flags. There is one exception, for a member whose URLs changed before it
-// published its name: it is accepted if its flags list another member of its cluster.
+// checkIdentity returns an error if the flags show that the data directory belongs to another
+// member. Flags may be outdated, so the directory is rejected only if its cluster ID, member name
+// and URLs all differ from the flags.
+//
+// There is one exception. If the member's URLs changed before it published its name, the directory
+// is accepted as long as the flags list another member of the same cluster.
 func (r *recovered) checkIdentity(cfg *Config) error {
 	_, self, clusterID, err := initialMembers(cfg)
 	if err != nil || clusterID == r.clusterID || self == r.id {
@@ -103,12 +107,14 @@ func (r *recovered) sharesPeerWith(cfg *Config) bool {
 	return false
 }
 
-// probeMismatchedURLs queries the URLs on which the flags and the data disagree, to detect a
-// duplicate member or a second cluster. It must run before this member sends any raft message.
+// probeMismatchedURLs contacts the peer URLs that differ between the flags and the data directory.
+// This detects a running copy of this member, or a second cluster. It must run before this member
+// sends any raft message.
 func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 	peers := m.Peers()
 	stored, flagURLs := peers[m.ID], cfg.InitialCluster[cfg.Name]
-	// A joiner that has not received its state has nothing to compare.
+	// A joining member that has not yet received the cluster's state has no stored URLs to compare
+	// with the flags.
 	if len(m.View().Members) == 0 || len(stored) == 0 || len(flagURLs) == 0 {
 		return nil
 	}
@@ -152,9 +158,9 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 	return nil
 }
 
-// fetchWhileStarting queries peers that may be down. Meanwhile it answers incoming queries with the
-// random ID in the parameter start, so that this process can detect a URL that leads back to
-// itself.
+// fetchWhileStarting queries peers that may be down. While it waits, it answers incoming queries
+// with the argument "start", which is a random ID of this process. If a response contains that ID,
+// the URL leads back to this process.
 func fetchWhileStarting(ctx context.Context, cfg *Config, start string, peers []join.Peer) ([]join.Info, error) {
 	own, err := json.Marshal(join.Info{Version: join.FirstInfoVersion, Start: start})
 	if err != nil {
@@ -200,8 +206,9 @@ func (n *Node) Peers() map[uint64][]string {
 	return peers
 }
 
-// adoptURLs updates the registered peer URLs of a cluster's only member to match the flags. A
-// container may get a new address at each start, and there is no other member to make the change.
+// adoptURLs applies only to a single-member cluster. It updates the member's registered peer URLs
+// to match the flags. This is needed because a container may get a new address at each start, and
+// no other member exists to make the change.
 func (n *Node) adoptURLs() {
 	if len(n.movedTo) == 0 || len(n.Members()) != 1 {
 		return

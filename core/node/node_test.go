@@ -66,7 +66,8 @@ func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 			t.Fatalf("%s does not connect to all others: %v", m.cfg.Name, err)
 		}
 	}
-	<-time.After(ms[0].cfg.HealthInterval) // membership changes are allowed after this
+	// The cluster rejects membership changes until this interval has passed.
+	<-time.After(ms[0].cfg.HealthInterval)
 	return ms
 }
 

@@ -143,7 +143,7 @@ func TestTheLeasesClockStopsOnceARenewalHasWaitedForAnElectionTimeOut(t *testing
 	c.settle()
 	c.ticks(30) // only ten of these ticks count against the lease
 	c.now += 2 * time.Second
-	c.tick() // a pause gives the lease ten more ticks, even while a renewal waits
+	c.tick() // after the 2 s pause, the lease gets ten more ticks, although a renewal is pending
 	c.wake()
 	c.want(ticket, nil)
 	c.endsAfter(8, 20)
@@ -152,7 +152,7 @@ func TestTheLeasesClockStopsOnceARenewalHasWaitedForAnElectionTimeOut(t *testing
 func TestARenewalWaitsForTheOutcomeOfAnExpiryInTheLog(t *testing.T) {
 	for _, committed := range []bool{true, false} {
 		c := withLease(t, 2)
-		c.grant(8, 600) // this lease has a pending TTL checkpoint
+		c.grant(8, 600) // the leader still has to write this lease's remaining TTL to the log
 		c.ticks(19)
 		c.drop(raftpb.MessageType_MsgApp)
 		c.tick()
@@ -234,7 +234,8 @@ func TestNewLeaderExpiresMoreThanOneLoadBatch(t *testing.T) {
 	}
 	c.steps[1].Submit(b)
 	c.tick()
-	c.now += time.Minute // the lease clock falls behind
+	// Simulate a pause of one minute, during which the lease clock does not advance.
+	c.now += time.Minute
 	c.tick()
 	c.elect(2)
 	c.endsAfter(n, 30+n/maxExpiriesPerTick)
@@ -242,7 +243,8 @@ func TestNewLeaderExpiresMoreThanOneLoadBatch(t *testing.T) {
 
 func TestALeaseLivesWhileItsRenewalWaitsForALogEntry(t *testing.T) {
 	c := withLease(t, 3)
-	c.ticks(28) // a TTL checkpoint is written, which the renewal must clear
+	// Long enough for the leader to log the remaining TTL, which the renewal must then reset.
+	c.ticks(28)
 	c.drop(raftpb.MessageType_MsgApp)
 	ticket := c.renew(2, 7)
 	c.settle()

@@ -34,7 +34,7 @@ func snapshotOf(t *testing.T, m *member) string {
 	return file
 }
 
-// prepare returns unopened initial members.
+// prepare returns the initial members of a new cluster, without opening them.
 func prepare(t *testing.T, names ...string) []*member {
 	t.Helper()
 	initial := map[string][]string{}

@@ -37,8 +37,8 @@ type host struct {
 	state            hostState
 }
 
-// A fleet models, for a whole cluster, the leases that are suspect (expired but retained). Each
-// step of a test run is an outage of some hosts.
+// A fleet is a model of a cluster's hosts and their leases. It tracks which leases are suspect
+// (expired but retained). Each step of a test run is an outage of some hosts.
 type fleet struct {
 	*trio
 	h     *modeltest.History
@@ -116,10 +116,10 @@ func (f *fleet) agreeAfter(d time.Duration) error {
 	return nil
 }
 
-// runOut updates the model when the leases of the hosts that stopped renewing expire. Leases with a
-// lock are always revoked. The other leases are counted together with those that expired in the
-// last minute. They are retained if that makes at least two leases, which hold at least three
-// registrations and more than 30% of all registrations.
+// runOut updates the model when the leases of hosts that stopped renewing expire. A lease that
+// holds a lock is always revoked. The other expired leases form a group with those that expired in
+// the last minute. They are retained if the group has at least two leases, at least three
+// registrations, and more than 30% of all registrations.
 func (f *fleet) runOut() {
 	risk, owners, total := 0, 0, 0
 	for _, l := range f.lost {
@@ -203,8 +203,8 @@ func (f *fleet) outage(rng *rand.Rand) error {
 	rest := time.Second
 	if rng.IntN(4) == 0 {
 		f.depose()
-		// The leader's lease clock was paused, so wait until the breaker has certainly forgotten
-		// all earlier expiries.
+		// The leader's lease clock was paused. Wait long enough that the check for mass expiries no
+		// longer counts any earlier expiry.
 		rest = time.Minute
 	}
 	for _, at := range []time.Duration{f.now + 2*time.Second, end - keepTime/4 - time.Second} {

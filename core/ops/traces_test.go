@@ -77,7 +77,8 @@ func TestUnreachableCollectorIsLoggedOnceAndBlocksNothing(t *testing.T) {
 			if again = true; !strings.Contains(line, "the trace collector is reachable again") {
 				t.Errorf("the log says %s, want one line for an outage", line)
 			}
-		case <-time.After(time.Millisecond): // a busy machine may drop the first spans
+		// Send another span, because a busy machine may drop the first ones.
+		case <-time.After(time.Millisecond):
 			span()
 		}
 	}
@@ -88,5 +89,5 @@ func TestUnreachableCollectorIsLoggedOnceAndBlocksNothing(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()          // as if shutdown had already used up its time
-	traces.Close(ctx) // goleak checks that Close stops the exporter although nothing was sent
+	traces.Close(ctx) // goleak checks that this stops the exporter, even with no time left to send
 }

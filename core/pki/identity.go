@@ -218,8 +218,8 @@ func (id *Identity) Server(protocols ...string) *tls.Config {
 func (id *Identity) Client(host string) *tls.Config {
 	m := id.current()
 	t := id.baseConfig()
-	// Present the certificate even if the server does not list its CA, so that the server can
-	// report why it rejects it.
+	// Present the certificate even if its CA is not among those that the server accepts. The server
+	// can then report the reason for rejecting the certificate.
 	t.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.client, nil }
 	t.ServerName, t.RootCAs = host, m.authorities
 	t.InsecureSkipVerify = id.cfg.Auto && id.cfg.Cert == "" && id.cfg.CA == ""

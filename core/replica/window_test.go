@@ -43,7 +43,7 @@ func TestWindowBounds(t *testing.T) {
 	}{
 		{11, 15, 1000, 4, nil},
 		{12, 14, 1000, 2, nil},
-		{11, 15, 1, 1, nil}, // at least one entry, however large
+		{11, 15, 1, 1, nil}, // at least one entry is returned, even if it exceeds the size limit
 		{11, 15, 2 * (entryOverhead + 5), 2, nil},
 		{13, 13, 1000, 0, nil},
 		{10, 12, 1000, 0, raft.ErrCompacted},
@@ -73,7 +73,8 @@ func TestWindowAppend(t *testing.T) {
 		{entries(14, 15, 3, 1), "10/2: 11/3 12/3 13/3 14/3 15/3"},
 		{entries(12, 12, 4, 1), "10/2: 11/3 12/4"},
 		{entries(11, 15, 4, 1), "10/2: 11/4 12/4 13/4 14/4 15/4"},
-		{entries(8, 12, 4, 1), "10/2: 11/4 12/4"}, // a checkpoint includes the first entries
+		// entries 8 to 10 are already covered by the checkpoint.
+		{entries(8, 12, 4, 1), "10/2: 11/4 12/4"},
 		{entries(8, 10, 4, 1), "10/2: 11/3 12/3 13/3"},
 	} {
 		w := window(Position{10, 2}, entries(11, 13, 3, 1), 0)
@@ -116,9 +117,9 @@ func TestTrimKeepsTailUnappliedAndPinnedEntries(t *testing.T) {
 	}{
 		{1000, 30, 0, 0, 10}, // below the limit
 		{100, 30, 0, 0, 20},  // ten entries remain
-		{100, 15, 0, 0, 15},  // the rest is not applied
+		{100, 15, 0, 0, 15},  // entries that are not yet applied are kept
 		{100, 30, 12, 1 << 20, 12},
-		{100, 30, 12, 150, 20}, // a follower needs them, but the hard limit is exceeded
+		{100, 30, 12, 150, 20}, // a follower needs the entries, but the hard limit is exceeded
 		{160, 30, 0, 0, 10},    // up to 25% over the limit is tolerated
 	} {
 		w := window(Position{10, 1}, entries(11, 30, 1, 10), c.keep)

@@ -23,9 +23,10 @@ type machineName struct {
 	short     func() (string, error)                                 // os.Hostname, except in tests
 	canonical func(ctx context.Context, host string) (string, error) // CNAME lookup
 
-	lock    chan struct{} // cancellable mutex for the fields below
-	full    string        // with a trailing dot
-	expires time.Time     // when to resolve full again; DNS may be unavailable at boot
+	lock chan struct{} // mutex for the fields below; a channel, so that waiting can be cancelled
+	full string        // fully qualified host name, with a trailing dot
+	// When to look up the full name again, since DNS may be unavailable at boot.
+	expires time.Time
 }
 
 func newMachineName() *machineName {
@@ -66,7 +67,7 @@ func (m *machineName) fqdn(ctx context.Context, own string) string {
 	defer done()
 	full, err := m.canonical(lookupCtx, own)
 	if ctx.Err() != nil {
-		return "" // the request was cancelled; the next one retries
+		return "" // the request was cancelled; the next request repeats the lookup
 	}
 	if m.expires = time.Now().Add(nameLifetime); err == nil {
 		m.full = strings.TrimSuffix(full, ".") + "."

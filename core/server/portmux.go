@@ -47,10 +47,11 @@ type portMux struct {
 	ticker        *idleticker.Ticker
 	slots         chan struct{} // semaphore with one slot per connection
 	grpc, http    *connQueue
-	serving       chan struct{} // closed once gRPC is served; if nil, connections never wait
-	received      prometheus.Counter
-	sent          prometheus.Counter
-	timeout       time.Duration
+	// Closed once the gRPC server is ready; if nil, connections do not wait for it.
+	serving  chan struct{}
+	received prometheus.Counter
+	sent     prometheus.Counter
+	timeout  time.Duration
 
 	wg sync.WaitGroup
 	mu struct {
@@ -241,7 +242,7 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 		return nil, false, err
 	}
 	if wantsTLS := len(c.seen) > 0 && c.seen[0] == tlsRecord; !wantsTLS || !protos.secure {
-		if wantsTLS { // an HTTP server would wait forever for a request line
+		if wantsTLS { // reject it, because an HTTP server would wait forever for a request line
 			c.reject("Client sent a TLS handshake to an HTTP server.")
 			return nil, false, errTLS
 		}

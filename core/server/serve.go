@@ -48,7 +48,8 @@ func (s *Server) acceptClients() {
 	}
 }
 
-// protocolsOf returns the protocols of lis, which an http and an https URL may share.
+// protocolsOf returns the protocols to serve on lis. An http URL and an https URL may share one
+// listener.
 func (s *Server) protocolsOf(lis net.Listener) (protos protocols) {
 	protos.onlyGRPC = len(s.listeners.http) > 0
 	for i, l := range s.listeners.client {

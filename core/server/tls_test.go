@@ -100,10 +100,12 @@ func makeDirs(t *testing.T, dir, path string) {
 	}
 }
 
-// A setting that is rejected for a new cluster must not stop an existing cluster from serving.
+// Some settings are rejected when a new cluster is created. They must not prevent a member of an
+// existing cluster from starting.
 func TestExistingMemberStartsDespiteBootstrapErrors(t *testing.T) {
 	cfg, log := testConfig(t)
-	makeDirs(t, cfg.DataDir, "lost+found") // the root of a new volume counts as empty
+	// A directory with only lost+found, as on a new volume, counts as empty.
+	makeDirs(t, cfg.DataDir, "lost+found")
 	cfg.ListenPeerURLs = []string{"unix://" + filepath.Join(t.TempDir(), "peer")}
 	settings := map[string]struct {
 		change func(*Config)

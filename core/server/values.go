@@ -79,7 +79,8 @@ func millis(to *time.Duration) pflag.Value {
 	return millisValue{rangeValue[time.Duration]{to, time.Millisecond, 0, math.MaxUint32, "milliseconds"}}
 }
 
-// millisValue adds a hint to the error for a value with a unit, such as 1s.
+// millisValue is a flag whose value is in milliseconds. If the user gives a value with a unit, such
+// as 1s, it adds a hint to the error.
 type millisValue struct{ pflag.Value }
 
 func (m millisValue) Set(s string) error {

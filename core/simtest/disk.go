@@ -14,8 +14,8 @@ import (
 // A crashMode is either a vfs.CrashMode or the constant killed.
 type crashMode int8
 
-// killed means that the process dies but the machine keeps running. Unsynced writes remain visible,
-// but a later power cut may still lose them.
+// killed is the crash mode in which the process dies but the machine keeps running. Unsynced writes
+// remain visible, but a later power cut may still lose them.
 const killed crashMode = -1
 
 func (c crashMode) String() string {
@@ -42,20 +42,20 @@ type disk struct {
 	changes int // number of mutating operations, counted across restarts
 	// If cutAt is not 0, the power fails just before the mutating operation with this number.
 	cutAt int
-	// If cutAgain is not 0, the power fails a second time, this many operations after the first
-	// cut. The second cut happens even after the fault phase has ended, because the member may be
-	// recovering then.
+	// If cutAgain is not 0, the power fails a second time, cutAgain operations after the first
+	// failure. This happens even if the run's fault phase has ended, because the member may still
+	// be recovering then.
 	cutAgain  int
-	secondCut bool // cutAt refers to the second cut
-	// fail, if set, is called for each operation until it returns an error. That operation then
-	// fails with the error.
+	secondCut bool // set if the field cutAt schedules the second power cut
+	// If the hook "fail" is set, it is called for each disk operation until it returns an error.
+	// That operation then fails with the error.
 	fail func(vfs.Op) error
 	// faulted is set if a disk fault was injected since the member last started. The member is then
 	// allowed to exit with an error.
 	faulted bool
 	full    bool
-	// damaged is set if a file was corrupted. mirror is a copy of the disk from before the
-	// corruption.
+	// The field "damaged" is set if a file was corrupted. The field "mirror" is then a copy of the
+	// disk from before the corruption.
 	damaged bool
 	mirror  *vfs.Mem
 	flipped bitFlip
@@ -65,7 +65,7 @@ type disk struct {
 type bitFlip struct {
 	name   string
 	at     int64
-	around [16]byte // file contents at the offset after the flip
+	around [16]byte // 16 bytes of the file from the offset "at", as they were after the flip
 	mask   byte
 }
 
@@ -137,9 +137,9 @@ func (m *member) freeDisk() {
 	m.disk.full = false
 }
 
-// corruptFile flips a bit where corruption can be distinguished from a crash: in a checkpoint, or
-// in a log segment other than the last. It reports whether a bit was flipped. The member must be
-// down.
+// corruptFile flips one bit in a checkpoint, or in a log segment other than the last. Only in those
+// files can corruption be distinguished from the effects of a crash. It reports whether it flipped
+// a bit. The member must be down.
 func (m *member) corruptFile() bool {
 	w := m.w
 	var names []string
@@ -177,8 +177,8 @@ func (m *member) corruptFile() bool {
 	return done
 }
 
-// repairFile undoes the corruption of a file once the member has started in spite of it. This
-// ensures that at most one file is corrupt at a time.
+// repairFile restores a corrupted file. It is called once the member has started despite the
+// corruption. This ensures that at most one file is corrupt at a time.
 func (m *member) repairFile() {
 	m.disk.damaged, m.disk.mirror = false, nil
 	r := m.disk.flipped
@@ -189,7 +189,8 @@ func (m *member) repairFile() {
 	m.patch(r.name, func(f vfs.File, _ int64) error {
 		var now [16]byte
 		if n, _ := f.ReadAt(now[:], r.at); n == 0 || now != r.around {
-			return nil // the file has been rewritten
+			// The file has been rewritten since the corruption, so there is nothing to undo.
+			return nil
 		}
 		return r.flip(f)
 	})

@@ -10,8 +10,8 @@ import (
 )
 
 // loseDisk crashes m, erases its disk and restarts it with the same flags after the given delay.
-// Three seconds after the restart, it stops m for good. It fails the test if m was then running
-// under its old member ID, because a member that has forgotten its votes could vote twice in one
+// Three seconds after the restart, it stops m permanently. If m was running under its old member ID
+// at that point, the test fails: a member that has forgotten its votes could vote twice in one
 // term.
 func (m *member) loseDisk(after time.Duration) {
 	id := m.id
@@ -23,7 +23,7 @@ func (m *member) loseDisk(after time.Duration) {
 			m.w.fail("%s reused its member ID after it lost its disk", m.name)
 		}
 		m.retire()
-		m.id = id // so that the operator can remove it
+		m.id = id // restore the old ID, so that the operator can remove the member
 	})
 }
 
@@ -39,9 +39,10 @@ func restartAll(w *World, a, b, loser *member) {
 	w.after(60*time.Millisecond, func() { b.step(func(s *node.Stepper) { s.Campaign() }) })
 }
 
-// yetToReplay is a scenario in which all members are killed and one of them loses its disk. That
-// member queries the others before they have replayed their logs. At that point they have loaded
-// only their checkpoints, which were written before the wiped member published its name.
+// yetToReplay is a scenario in which all members are killed and one of them loses its disk. The
+// wiped member then queries the others before they have replayed their logs. At that point the
+// others know only what is in their checkpoints, which were written before the wiped member
+// published its name.
 func yetToReplay(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 2, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax, o.shape.checkpoints = true, 0
@@ -56,7 +57,7 @@ func yetToReplay(o *Options) {
 		w.after(2600*time.Millisecond, func() {
 			j := w.newHost("http://h1:2380", "m2", map[string][]string{a.cfg.Name: a.urls, b.cfg.Name: b.urls})
 			j.startIn(0)
-			// Only two members get the next entries.
+			// Cut off b, so that only a and j receive the next log entries.
 			w.after(2400*time.Millisecond, func() { w.cutOff(b.slot) })
 			w.after(3400*time.Millisecond, func() {
 				if !j.named {
@@ -70,8 +71,8 @@ func yetToReplay(o *Options) {
 
 func TestMemberDoesNotConfirmJoinBeforeReplay(t *testing.T) { mustRun(t, yetToReplay) }
 
-// initialYetToReplay is like yetToReplay, but the wiped member is one of the initial members. The
-// members have only the first checkpoint, which holds no member names.
+// initialYetToReplay is like yetToReplay, but the member whose disk is wiped is one of the initial
+// members. No member has a checkpoint other than the first one, which contains no member names.
 func initialYetToReplay(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.checkpoints = 0
@@ -89,9 +90,9 @@ func TestWipedInitialMemberDoesNotBootstrapAgain(t *testing.T) {
 	mustRun(t, initialYetToReplay)
 }
 
-// Two lagging voters still list four voters, because they do not know that a change to three voters
-// is committed. Meanwhile, two of the three current voters have committed more entries. The lagging
-// voters must not be able to confirm a join.
+// The cluster has shrunk from four voters to three. Two lagging voters do not know that this change
+// is committed, so they still list four voters. Meanwhile, two of the three current voters have
+// committed more entries. The lagging voters must not be able to confirm a join.
 func TestLaggingVotersCannotConfirmJoin(t *testing.T) {
 	mustRun(t, func(o *Options) {
 		o.Seed = 2
@@ -174,7 +175,7 @@ func bootstrapAgain(o *Options) {
 				w.fail("%s bootstrapped a cluster again, or was not rejected later: %v", a.name, w.stats.Seen)
 			}
 			a.retire()
-			a.id = id // so that the operator can remove it
+			a.id = id // restore the old ID, so that the operator can remove the member
 		})
 	}
 }
@@ -241,8 +242,8 @@ func addedAndLost(o *Options) {
 	}
 }
 
-// bootstrappedAndLost is like addedAndLost, but the host that loses its disk is an initial member
-// that has already contacted the others.
+// bootstrappedAndLost is like addedAndLost, but the host that loses its disk is one of the initial
+// members. It loses the disk after it has contacted the others.
 func bootstrappedAndLost(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax = true
@@ -253,8 +254,8 @@ func bootstrappedAndLost(o *Options) {
 	}
 }
 
-// The restarted member has an empty log, but the leader relies on the entries that the member
-// acknowledged before it lost its disk.
+// A member that lost its disk restarts with an empty log. It must not reuse its ID, because the
+// leader still relies on the entries that the member acknowledged earlier.
 func TestWipedUnnamedMemberCannotReuseItsID(t *testing.T) {
 	for name, kind := range map[string]func(*Options){"added": addedAndLost, "added to three": func(o *Options) { o.Seed = 2; addedAndLost(o) }, "founder": bootstrappedAndLost} {
 		if w := mustRun(t, kind); w.stats.Seen["nameless disk lost"] != 1 {

@@ -10,11 +10,13 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// In a mild run, at most one member or link is faulty at a time (or two of five members), and
-// sometimes all members are slow to apply. A lease that is renewed through a healthy member must
-// then survive, whatever happens to the leader. Each renewal must also be answered before the
-// lease's TTL runs out. Runs with harsher faults check only that acknowledged renewals are honored,
-// because they cannot distinguish a lease lost to a fault from a lease lost to a bug.
+// In a mild run, at most one member or link is faulty at a time (or two of five members). Sometimes
+// all members are also slow to apply entries. A lease that is renewed through a healthy member must
+// survive such a run, whatever happens to the leader. Each renewal must also be answered before the
+// lease's TTL runs out.
+//
+// Runs with harsher faults check only that acknowledged renewals are honored. They cannot tell
+// whether a lease was lost because of a fault or because of a bug.
 
 // A leaseHolder is a client that depends on one lease, like the holder of a lock. Like etcd's
 // client, it renews the lease at intervals of a third of the TTL, with at most one renewal in
@@ -28,8 +30,9 @@ type leaseHolder struct {
 // renewTimeout is how long a leaseHolder waits for a response. Members use the same timeout.
 const renewTimeout = 7 * time.Second
 
-// isMild reports whether o selects a mild run. Soak tests use large seeds, and one in eight of
-// those is mild. The small seeds that TestMutants uses are mild only if o.mild is set.
+// isMild reports whether the options select a mild run, which injects only faults that the cluster
+// must tolerate. One in eight of the large seeds that soak tests use gives a mild run. The small
+// seeds of TestMutants give one only if o.mild is set.
 func isMild(o Options) bool {
 	return o.mild || o.Seed > 1<<32 && o.Seed%8 == 0 && o.script == nil && o.kinds == nil && !o.NoFaults
 }
@@ -75,7 +78,7 @@ func (k *leaseHolder) send(start func(*member, uint64), retry func()) {
 	w := k.w
 	f := w.leases.of(k.lease)
 	if w.calm {
-		f.mustLive = false // the lease may expire now
+		f.mustLive = false // the client stops renewing, so the lease is now allowed to expire
 		return
 	}
 	m, called, over := w.healthyMember(), w.now, false
@@ -87,12 +90,15 @@ func (k *leaseHolder) send(start func(*member, uint64), retry func()) {
 		over = true
 		if o.err != nil {
 			if !f.mustLive {
-				retry = k.grant // the lease may have expired before its first renewal
+				// grant a new lease, since this one may have expired before its first renewal.
+				retry = k.grant
 			}
 			w.after(500*time.Millisecond, retry)
 			return
 		}
-		f.mustLive = !o.applied // true after a renewal, but not after the grant
+		// The lease must stay alive only once it has been renewed. o.applied is true for the grant
+		// and false for a renewal.
+		f.mustLive = !o.applied
 		w.leases.promised(w, k.lease, k.ttl, called)
 		w.after(k.ttl/3, k.renew)
 	}
@@ -114,7 +120,8 @@ func (k *leaseHolder) send(start func(*member, uint64), retry func()) {
 	start(m, id)
 }
 
-// writeNow proposes a write on m, which must not reject it even if there is briefly no leader.
+// writeNow proposes a write on m. The member must accept the write even if the cluster briefly has
+// no leader.
 func (w *World) writeNow(m *member) {
 	if !m.up() {
 		return
@@ -145,8 +152,8 @@ func (m *member) markFaulty(d time.Duration) {
 // recovery is the fault-free interval between two mild faults.
 const recovery = 3 * time.Second
 
-// mildFaults returns faults that take effect only after the cluster has recovered from the previous
-// one.
+// mildFaults returns the kinds of fault for a mild run. Each fault is injected only after the
+// cluster has recovered from the previous fault.
 func mildFaults() []faultKind {
 	one := func(name string, weight int, from, to time.Duration, do func(w *World, m *member, d time.Duration)) faultKind {
 		return faultKind{name, weight, func(w *World, m *member) bool {
@@ -171,8 +178,8 @@ func mildFaults() []faultKind {
 			m.slow = d // delays the next write by d
 			w.after(200*time.Millisecond, func() { m.slow = 0 })
 			life := m.incarnation
-			// Check only the term that is current after one second. A leader elected later has had
-			// no time to step down.
+			// Check only that the member steps down from the term that is current after one second.
+			// If it is elected in a later term, it may not have had time to step down.
 			w.after(time.Second, func() {
 				m.do(life, func() {
 					term := m.n.Step.Term()
@@ -181,7 +188,8 @@ func mildFaults() []faultKind {
 			})
 		}),
 		one("one message lost", 6, time.Millisecond, 2*time.Millisecond, func(w *World, m *member, _ time.Duration) {
-			m.faulty = false // clients of this member must not be affected
+			// Count the member as healthy: one lost message must not affect its clients.
+			m.faulty = false
 			for _, o := range w.members {
 				if o != m {
 					w.net.links[o.slot][m.slot].loseNext, w.net.links[m.slot][o.slot].loseNext = w.chance(0.5), w.chance(0.5)

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// A mutant describes the search for one deliberately enabled bug: the number of seeds within which
-// the simulator must find it and, optionally, the kind of run. Seeds start at 1. The test prints
-// how many seeds it took to find each bug.
+// A mutant describes how the simulator searches for one deliberately enabled bug. It gives the
+// number of seeds within which the bug must be found and, optionally, the kind of run. Seeds start
+// at 1. The test prints how many seeds it took to find each bug.
 type mutant struct {
 	seeds  uint64
 	narrow func(*Options)
@@ -125,7 +125,8 @@ func only(kinds ...string) func(*Options) {
 
 func mildRuns(o *Options) { o.mild, o.Clients = true, 2 }
 
-// busyRuns repeatedly delays applies so long that renewals time out.
+// busyRuns configures a run in which applying entries is repeatedly delayed until renewals time
+// out.
 func busyRuns(o *Options) {
 	mildRuns(o)
 	o.kinds, o.Duration = []string{"much to apply"}, 3*time.Minute
@@ -168,8 +169,8 @@ func upgrading(o *Options) {
 	o.upgrading = true
 }
 
-// manyLeases makes many leases expire during the failing leadership transfer that follows the
-// faults.
+// manyLeases configures a run in which many leases expire during a leadership transfer that fails.
+// That transfer takes place after the fault phase.
 func manyLeases(o *Options) {
 	only("leader transfer")(o)
 	o.leasesOnly, o.Clients = true, 12

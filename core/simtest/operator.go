@@ -19,7 +19,7 @@ type operator struct {
 	w        *World
 	requests []*request
 	pending  int               // requests without an outcome
-	names    map[uint64]string // names of the hosts that it added, by member ID
+	names    map[uint64]string // names of the hosts that the operator added, by member ID
 	replaced *member           // host being replaced, which may be dead
 	timeout  time.Duration     // request timeout
 }
@@ -30,7 +30,7 @@ type request struct {
 	id      commandID
 	change  membership.Change
 	known   bool  // a response arrived
-	applied bool  // the response came from applying the change
+	applied bool  // the change was applied, and the response reports the result
 	err     error // error in the response
 }
 
@@ -42,7 +42,7 @@ func (q *request) refused() bool {
 // accepted reports whether the change was applied successfully.
 func (q *request) accepted() bool { return q.known && q.applied && q.err == nil }
 
-// requestTimeout is core/node's default.
+// requestTimeout equals the default request timeout in package core/node.
 const requestTimeout = 7 * time.Second
 
 func (op *operator) init(w *World) {
@@ -87,7 +87,8 @@ func (op *operator) request(via *member, c membership.Change, then func(*request
 	w.after(op.timeout, func() { end(outcome{}, false) })
 }
 
-// confirm simulates Node.confirm, which runs between applying a change and responding.
+// confirm simulates Node.confirm, the step that runs after a membership change is applied and
+// before the response is sent.
 func (op *operator) confirm(via *member, life int, c membership.Change, o outcome, then func()) {
 	if !node.NeedsConfirmation(c) || !o.applied || o.err != nil || via.incarnation == life && via.n.Removed() {
 		then()
@@ -164,17 +165,19 @@ func (op *operator) add(via *member, url, name string, learner bool) bool {
 	return true
 }
 
-// mayAddVoter reports whether another voter can be added safely. Without strict reconfiguration
-// checks, it is up to the operator to wait until the previously added voter has started. Otherwise
-// two of four voters might not have started while the other two have an uncommitted change in their
-// logs. The new voters could then never join.
+// mayAddVoter reports whether another voter can be added safely. If strict reconfiguration checks
+// are off, the operator itself must wait until the previously added voter has started.
+//
+// Without that wait, the cluster could get stuck. Of four voters, two might not have started yet,
+// and the other two might have an uncommitted membership change in their logs. The two new voters
+// could then never join.
 func (op *operator) mayAddVoter() bool {
 	coming := func(p membership.Member) bool { return !p.IsLearner && op.w.memberOf(p.ID) == nil }
 	return !op.w.shape.lax || op.pending == 0 && !slices.ContainsFunc(op.w.oracle.roster.members, coming)
 }
 
-// peersOf returns the initial peers for the host with the given name, taken from the given member's
-// member list.
+// peersOf returns the initial peers for the named host. It takes them from the member list that the
+// member "via" currently has.
 func (op *operator) peersOf(via *member, name string) map[string][]string {
 	peers := map[string][]string{}
 	for _, p := range via.n.View().Members {
@@ -208,8 +211,9 @@ func (op *operator) pickMember(via *member, fits func(membership.Member) bool) (
 
 func anyMember(membership.Member) bool { return true }
 
-// notJustLost returns false if p's host was retired in the last five seconds. The leader may still
-// consider a recently retired member healthy, and promoting that member could lose the quorum.
+// notJustLost returns false if the host of member p was retired (shut down for good) in the last
+// five seconds. The leader may still consider such a member healthy, and promoting it could cost
+// the cluster its quorum.
 func (op *operator) notJustLost(p membership.Member) bool {
 	host := op.w.memberOf(p.ID)
 	return host == nil || !host.retired || op.w.now-host.retiredAt > 5*time.Second
@@ -256,8 +260,8 @@ func (op *operator) promote(via *member) bool {
 }
 
 // remove removes a random member. It usually does nothing if the cluster is below its initial size.
-// While any member's host is permanently down, only such a member is removed, because the leader
-// may not have noticed that the host is down.
+// If some member's host is permanently down, remove chooses only among such members, because the
+// leader may not have noticed that the host is down.
 func (op *operator) remove(via *member) bool {
 	if len(via.n.View().Members) < op.w.opts.Members && op.w.chance(0.8) {
 		return false
@@ -291,9 +295,9 @@ func (op *operator) replace(via *member) bool {
 	return true
 }
 
-// canLose reports whether host can be retired without losing the quorum. No membership change may
-// be pending, and a majority of the voters must remain. It always returns false without strict
-// reconfiguration checks, because the next change could then lose the quorum.
+// canLose reports whether host can be retired without losing the quorum. That requires that no
+// membership change is pending and that a majority of the voters remains. If strict reconfiguration
+// checks are off, canLose always returns false, because the next change could then lose the quorum.
 func (op *operator) canLose(host *member) bool {
 	w := op.w
 	underWay := func(q *request) bool {
@@ -317,7 +321,7 @@ func (op *operator) replaceStep(host *member, m membership.Member, tries int) {
 	w := op.w
 	again := func() {
 		if tries == 0 || w.calm {
-			op.replaced = nil // cleanUp removes the member later if it is dead
+			op.replaced = nil // give up; if the member is dead, cleanUp removes it later
 			return
 		}
 		w.after(time.Second, func() { op.replaceStep(host, m, tries-1) })
@@ -374,7 +378,8 @@ func (op *operator) move(via *member) bool {
 // reject it when it is applied.
 func (op *operator) requestInvalid(via *member) bool {
 	w := op.w
-	m, ok := op.pickMember(via, op.notJustLost) // promoting m may succeed, so m must be alive
+	// The request to promote m might succeed, so choose a member that is alive.
+	m, ok := op.pickMember(via, op.notJustLost)
 	if !ok {
 		return false
 	}
@@ -385,7 +390,8 @@ func (op *operator) requestInvalid(via *member) bool {
 	fresh := membership.Member{ID: via.n.FreshID(m.PeerURLs, via.cfg.Wall()), PeerURLs: m.PeerURLs}
 	changes := []membership.Change{
 		{Op: membership.AddVoter, Member: membership.Member{ID: removed, PeerURLs: []string{w.freshURL()}}},
-		// Add a learner rather than a voter, because this change succeeds if the URL becomes free.
+		// This change is invalid only while the URL is in use, so it might succeed. Adding a
+		// learner by accident is safer than adding a voter.
 		{Op: membership.AddLearner, Member: fresh},
 		{Op: membership.Promote, Member: membership.Member{ID: m.ID}},
 		{Op: membership.Remove, Member: membership.Member{ID: removed}},
@@ -428,9 +434,9 @@ func (op *operator) requestDuringTransfer(*member) bool {
 	return true
 }
 
-// cleanUp runs every second and removes members that have no host. Such a member can result from
-// requestInvalid, if the requested change becomes valid before it is applied. If there is no
-// leader, cleanUp starts a host for such a member instead, to restore the quorum.
+// cleanUp runs every second and removes members that have no host. requestInvalid can create such a
+// member, because its invalid change may become valid before it is applied. If there is no leader,
+// cleanUp instead starts a host for the member, to restore the quorum.
 func (op *operator) cleanUp() {
 	w := op.w
 	w.after(time.Second, op.cleanUp)
@@ -441,7 +447,8 @@ func (op *operator) cleanUp() {
 	if via == nil {
 		return
 	}
-	for _, p := range w.oracle.roster.members { // without a leader, start the missing host instead
+	// Without a leader, start a host for the member instead of removing it.
+	for _, p := range w.oracle.roster.members {
 		if w.leader() == nil && w.memberOf(p.ID) == nil && w.net.at[p.PeerURLs[0]] == nil {
 			op.names[p.ID] = w.hostName()
 			w.newHost(p.PeerURLs[0], op.names[p.ID], op.peersOf(via, op.names[p.ID])).start()
@@ -456,7 +463,8 @@ func (op *operator) cleanUp() {
 	}
 }
 
-// isJoining reports whether a host is about to join as the added member p.
+// isJoining reports whether a host is about to join the cluster as p, a member that was already
+// added.
 func (op *operator) isJoining(p membership.Member) bool {
 	return slices.ContainsFunc(p.PeerURLs, func(u string) bool { m := op.w.net.at[u]; return m != nil && !m.retired && m.id == 0 })
 }

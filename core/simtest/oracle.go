@@ -22,9 +22,9 @@ import (
 	"github.com/musterhq/muster/core/spec"
 )
 
-// The oracle records the committed history as seen by the first member to apply each entry, and
-// checks it against the specification. All other members, reads and watchers are checked against
-// the oracle.
+// The oracle records the committed history and checks it against the specification. It takes each
+// entry from the first member that applies the entry. All other members, reads and watchers are
+// then checked against the oracle.
 type oracle struct {
 	events    [][]change // by revision
 	lastIndex uint64     // highest index that any member has applied
@@ -103,8 +103,9 @@ func (t *oracle) init() {
 	t.spec, t.users, t.tokens = spec.New(), auth.New(), map[string]bool{}
 }
 
-// notified receives the events that a member is about to send to its watchers. It records those of
-// new revisions, and checks the others against the record.
+// notified receives the events that a member is about to send to its watchers. It records the
+// events of revisions that it has not seen before. It compares all other events with the recorded
+// ones.
 func (t *oracle) notified(w *World, m *member, rev int64, events []mvcc.Event) {
 	for len(events) > 0 {
 		rev := events[0].Rev
@@ -167,8 +168,9 @@ func (t *oracle) at(key string, rev int64) *change {
 
 func equalChanges(a, b []change) bool { return slices.EqualFunc(a, b, change.equal) }
 
-// applying is called before a member applies a task. Entries that no member has applied before are
-// applied to the specification. The remaining entries must match those that other members applied.
+// applying is called before a member applies a task. It applies an entry to the specification if
+// this member is the first to apply that entry. Otherwise it checks that the entry matches what the
+// other members applied.
 func (t *oracle) applying(w *World, m *member, task *replica.ApplyTask) {
 	for _, e := range task.Entries {
 		index := e.GetIndex()
@@ -250,7 +252,7 @@ func (t *oracle) applyCommand(w *World, term uint64, c *machine.Encoded) {
 	id := commandID{c.Member, c.ID}
 	a, ok := t.requests[id]
 	if !ok {
-		return // an internal command
+		return // no client submitted this command; the member proposed it itself
 	}
 	if !bytes.Equal(a.body, body) {
 		w.fail("the log has %x for command %d of member %x, which was %v", body, c.ID, c.Member, a.req)
@@ -391,7 +393,8 @@ func (t *oracle) checkResult(w *World, m *member, res *machine.Result) {
 
 // sameError reports whether a member's error corresponds to the specification's etcd error.
 func sameError(got, want error) bool {
-	if cause := errors.Unwrap(want); cause != nil { // auth errors wrap Muster's own sentinels
+	// The specification's auth errors wrap Muster's own sentinel errors.
+	if cause := errors.Unwrap(want); cause != nil {
 		return errors.Is(got, cause)
 	}
 	for _, pair := range [...]struct{ ours, etcds error }{

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/core/node/join"
 )
 
-// This file simulates hosts that join without an operator: the admission and self-promotion that
-// node.Node performs around a node.Member, with delays between the steps.
+// This file simulates hosts that join without an operator. It imitates the steps that node.Node
+// performs for a node.Member, namely admission and self-promotion, and adds delays between them.
 
 // newSelfJoiner adds a host that listens on url and looks for the cluster at peers.
 func (w *World) newSelfJoiner(url, name string, peers ...string) *member {
@@ -48,8 +48,8 @@ func (op *operator) wipeAndRejoin(via *member) bool {
 	return true
 }
 
-// joinURLs returns the value of --join for a host at url, taken from the given member's member
-// list.
+// joinURLs returns the value of --join for a host at url. It consists of url and the peer URLs of
+// all members that the member via knows.
 func (op *operator) joinURLs(via *member, url string) []string {
 	urls := []string{url}
 	for _, p := range via.n.View().Members {
@@ -114,7 +114,8 @@ func (w *World) admit(via, host *member, life, steps int) {
 					w.after(w.between(0, time.Second), func() {
 						w.operator.request(via, c, func(q *request) {
 							if errors.Is(q.err, membership.ErrIDRemoved) && c.Op == membership.AddLearner && host.isSelfJoining() {
-								// a restarted process joins under a new temporary name
+								// Simulate a restart of the process, which then joins under a new
+								// random name.
 								host.cfg.Visitor += "+"
 							}
 							if !q.refused() {

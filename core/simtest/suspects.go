@@ -24,8 +24,8 @@ func suspects(keep time.Duration) node.SuspectConfig {
 	}
 }
 
-// suspect applies a LeaseSuspect command to the specification. The command either keeps expired
-// leases as suspect, or returns suspect leases to normal.
+// suspect applies a LeaseSuspect command to the specification. The command either marks expired
+// leases as suspect, so that they are kept, or removes that mark.
 func (t *oracle) suspect(w *World, body []byte, term uint64) {
 	s, err := machine.ParseSuspicion(body)
 	if err != nil || s.Term != term {
@@ -51,6 +51,6 @@ func (t *oracle) suspect(w *World, body []byte, term uint64) {
 	w.stats.Seen["suspect leases renewed"] += int64(len(before))
 }
 
-// isMark reports whether key is a marker that announces a suspect lease. Members write these keys
-// and, unlike the values that clients write, their values may repeat.
+// isMark reports whether key is a marker that announces a suspect lease. These keys are written by
+// members, not clients. Their values may repeat, whereas the values that clients write are unique.
 func isMark(key string) bool { return strings.HasPrefix(key, suspectMark) }

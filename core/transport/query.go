@@ -19,8 +19,8 @@ const (
 // ErrNoQueries means that the peer runs a release without Query.
 var ErrNoQueries = errors.New("the peer's release does not support queries")
 
-// Query sends a request to a peer's Config.Answer and returns the response. It uses a separate
-// connection, so that raft messages never wait behind it.
+// Query sends a request to a peer and returns the response of that peer's Config.Answer function.
+// It uses a separate connection, so that it never delays raft messages.
 func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]byte, error) {
 	p := t.peer(to)
 	since := t.ActiveSince(to)
@@ -48,8 +48,8 @@ func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]by
 	return readFrame(bufio.NewReader(conn), nil)
 }
 
-// checkQuery accepts queries only from known members. Raft messages are accepted from an unknown
-// sender because that sender may be the leader, but queries need no such exception.
+// checkQuery accepts queries only from known members. This is stricter than for raft messages,
+// which must be accepted from an unknown sender because it may be the leader.
 func (t *Transport) checkQuery(h hello) (status, string) {
 	if t.cfg.Handler.MemberStatus(h.from) != Current {
 		return statusRefused, fmt.Sprintf("member %s does not belong to this cluster", formatID(h.from))

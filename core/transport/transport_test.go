@@ -173,7 +173,7 @@ func eventually(t *testing.T, is func() bool) {
 	}
 }
 
-// sendUntilUp retries while the stream is still being dialled.
+// sendUntilUp sends the frame f, and retries until the stream to the peer is connected.
 func sendUntilUp(t *testing.T, tr *Transport, to uint64, f string) {
 	t.Helper()
 	deadline := time.Now().Add(10 * time.Second)
@@ -221,8 +221,8 @@ func TestFramesArriveInOrderAndAgainAfterTheOtherSideRestarts(t *testing.T) {
 	}
 }
 
-// A peer that connects to this member is evidently reachable again, so waiting for the backoff
-// would lose messages needlessly.
+// When a peer connects to this member, the peer is evidently reachable again. The member must
+// redial immediately, because messages would be lost while it waited for the backoff to end.
 func TestIncomingHelloTriggersRedial(t *testing.T) {
 	la, lb := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
 	var away atomic.Bool
@@ -415,7 +415,7 @@ func TestSendNeverBlocksAndItsQueueIsBounded(t *testing.T) {
 	frame := make([]byte, 256<<10)
 	for i := range 10_000 {
 		if !a.Send(2, frame) {
-			if i < 3 { // the first frame may still be queued
+			if i < 3 { // the earlier frame "x" may still take up space in the queue
 				t.Fatalf("queue refused frame %d, before its bound", i)
 			}
 			return

@@ -6,7 +6,7 @@ import "github.com/musterhq/muster/internal/interval"
 type Backlog struct {
 	Client string // copied from Stream.Client
 	stream *Stream
-	last   uint64 // number of the last queued entry
+	last   uint64 // sequence number of the last entry in the stream's queue at that time
 }
 
 // Backlogs returns the backlog of each stream that watches any of keys and has unsent responses.
@@ -43,8 +43,8 @@ func (d Backlog) Paid() bool {
 	return d.flushedLocked()
 }
 
-// flushedLocked reports whether the backlog has been sent. It assumes that the goroutine that reads
-// the stream dequeues a response only after it has sent the previous one.
+// flushedLocked reports whether the backlog has been sent. It relies on the stream's reader
+// goroutine to send each response before it dequeues the next.
 func (d Backlog) flushedLocked() bool {
 	m := &d.stream.mu
 	return m.closed || m.behind == 0 && (m.waiting || m.queue.head > d.last)

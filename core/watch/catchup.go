@@ -15,8 +15,8 @@ import (
 // how long a view is held and how long a cancellation goes unnoticed.
 const maxScan = 4096
 
-// takeOverLocked adds the watchers that have fallen behind to s.lagging, and removes canceled
-// watchers from it. Only the reader goroutine calls it.
+// takeOverLocked updates s.lagging: it adds the watchers that have fallen behind, and removes those
+// that were canceled. Only the reader goroutine calls it.
 func (s *Stream) takeOverLocked() {
 	for _, w := range s.mu.fallen {
 		if !w.canceled {
@@ -38,11 +38,12 @@ func (s *Stream) takeOverLocked() {
 	s.mu.dropped = nil
 }
 
-// catchUp reads one batch of past events for the watchers that are behind. The batch's size in
-// bytes is about the given limit, but it holds at least one whole revision. Watchers that reach the
-// hub's revision are added to the hub's index, and get new events from there. One scan serves all
-// watchers, starting at the oldest revision that any of them needs. The package documentation
-// explains why no event is lost or repeated.
+// catchUp reads one batch of past events for the watchers that are behind. The batch holds about
+// "limit" bytes, but always at least one whole revision. A single scan serves all these watchers,
+// starting at the oldest revision that any of them needs.
+//
+// A watcher that reaches the hub's revision is added to the hub's index, and then receives live
+// events. The package documentation explains why no event is lost or repeated.
 func (s *Stream) catchUp(ctx context.Context, limit int) error {
 	if len(s.lagging) == 0 {
 		return nil
@@ -148,9 +149,9 @@ func (s *Stream) readHistory(view *mvcc.View, from, target int64, limit int) (to
 	return to, err
 }
 
-// postponeHalf limits the memory that a batch uses. For half of the watchers, it leaves the events
-// of revision rev and later to another batch. One watcher's events of a revision cannot be split
-// across batches, but different watchers can get them in different batches.
+// postponeHalf limits the memory that a batch uses. It picks half of the watchers, and postpones
+// their events from revision rev onward to a later batch. It divides the work by watcher because
+// the events that one watcher gets for one revision must stay in the same batch.
 func (s *Stream) postponeHalf(rev int64) {
 	keep := false
 	for _, w := range s.touched {
@@ -165,9 +166,9 @@ func (s *Stream) postponeHalf(rev int64) {
 	}
 }
 
-// queueHistory queues the events collected up to revision upTo. It returns the revision up to which
-// every watcher's events have been queued. Each watcher's last response carries the revision that
-// the watcher has reached.
+// queueHistory queues the events that were collected, up to revision upTo. The last response for
+// each watcher carries the revision that this watcher has reached. queueHistory returns the highest
+// revision that all of the watchers have reached.
 func (s *Stream) queueHistory(upTo int64) (all int64) {
 	for _, w := range s.lagging {
 		w.next = max(w.next, upTo+1)
@@ -186,7 +187,8 @@ func (s *Stream) queueHistory(upTo int64) (all int64) {
 			continue
 		}
 		queued += len(evs)
-		w.open = 0 // entries queued earlier must not receive later events
+		// Stop appending to the watcher's earlier queue entry, to keep its events in order.
+		w.open = 0
 		for len(evs) > 0 {
 			e := entry{w: w, kind: kindHistory, rev: to, cost: entryOverhead}
 			n := 0
@@ -210,8 +212,9 @@ func (s *Stream) queueHistory(upTo int64) (all int64) {
 	return all
 }
 
-// markSynced moves the lagging watchers into the hub's index. All their events up to revision
-// target must already have been queued. It stops early if the hub advances past target.
+// markSynced moves the watchers in s.lagging into the hub's index, so that they receive live
+// events. All their events up to the revision "target" must already be queued. markSynced stops
+// early if the hub advances past that revision.
 func (s *Stream) markSynced(target int64) {
 	h := s.hub
 	for len(s.lagging) > 0 {

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// event returns a put event that belongs to no store.
+// event builds a put event without writing to a store.
 func event(t testing.TB, rev int64, key, value string) mvcc.Event {
 	t.Helper()
 	b, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), CreateRevision: 2, ModRevision: rev, Version: rev - 1})
@@ -27,8 +27,8 @@ func event(t testing.TB, rev int64, key, value string) mvcc.Event {
 	return mvcc.Event{Rev: rev, KV: b}
 }
 
-// Nonexistent keys can be watched, so without a limit a few thousand 1 MB keys would exhaust
-// memory.
+// A client can watch keys that do not exist. Without a limit on the size of watched keys, a few
+// thousand watches with 1 MB keys would exhaust memory.
 func TestWatchedKeyBytesAreBounded(t *testing.T) {
 	h := NewHub(1, nil, Config{MaxWatchers: 4})
 	defer h.Close()
@@ -362,7 +362,7 @@ func TestBacklogLastsUntilAllResponsesAreSent(t *testing.T) {
 		t.Fatal("the backlog counts as sent while a response is still being sent")
 	}
 	s.put("a/2", "")
-	next() // reading the next response implies that the backlog was sent
+	next() // asking for another response implies that the previous one has been sent
 	if !debts[0].Paid() || len(s.hub.Backlogs(all)) != 1 {
 		t.Fatalf("flushed %v, remaining backlogs %v", debts[0].Paid(), s.hub.Backlogs(all))
 	}

@@ -30,7 +30,7 @@ func TestFileIsServedUntilFirstListing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A replaced cluster has different content at the same revision.
+	// The cluster is replaced by one that has different content at the same revision.
 	after := newStore()
 	after.txn(record("2"))
 	after.down = errors.New("away")

@@ -24,9 +24,9 @@ type Link struct {
 	// Heard is when the replica was last known to be current. It is zero until the initial
 	// replication is complete.
 	Heard time.Time
-	// Stale is set if Heard is at least 45 s ago or the replica has records that are known to be
-	// outdated. Expired is set if Heard is older than [Config.MaxAge]. An expired replica is not
-	// used.
+	// Stale is set if the time in the field Heard is at least 45 s in the past, or if the replica
+	// has records that are known to be outdated. Expired is set if that time is more than
+	// [Config.MaxAge] in the past. An expired replica is not used.
 	Stale, Expired bool
 	// SourceRev is the revision of the other cluster that the replica reflects.
 	SourceRev int64
@@ -55,8 +55,8 @@ func (l Link) State() string {
 // Problems returns Error and all other problems that the replicator reports, with remedies.
 func (l Link) Problems() []string { return l.reported().Problems() }
 
-// reported returns the link's cursor (the state that the replicator stores), with Heard and Error
-// taken from l.
+// reported returns the link's cursor, which is the state that the replicator stores. The cursor's
+// fields Heard and Error are replaced by those of l.
 func (l Link) reported() linkstate.Cursor {
 	var c linkstate.Cursor
 	if l.cursor != nil {
@@ -94,9 +94,11 @@ func (s *Snapshot) Link(dc string) (Link, bool) {
 	return Link{}, false
 }
 
-// In returns the registry of the data centre dc, which is s itself if dc is empty or the local
-// name. Instances of a remote data centre have DC set, and their endpoints use the tagged address
-// "wan" if there is one. Their revisions are revisions of the local store.
+// In returns a snapshot of the registry of the data centre dc. It returns s itself if dc is empty
+// or is the name of the local data centre.
+//
+// Instances of a remote data centre have their field DC set. Their endpoints use the address tagged
+// "wan", if there is one. Their revisions refer to the local store, not the remote one.
 func (s *Snapshot) In(dc string) (*Snapshot, error) {
 	if dc == "" || dc == s.dc {
 		return s, nil
@@ -122,8 +124,9 @@ func (s *Snapshot) withLinks(links *linkSet) *Snapshot {
 	return &n
 }
 
-// ageLinks returns the links with Stale and Expired evaluated at now, and the next time at which
-// either changes (zero if never).
+// ageLinks returns a copy of the links with the fields Stale and Expired set for the given time. It
+// also returns the next time at which one of these fields will change, or the zero time if none
+// will.
 func ageLinks(links []Link, now time.Time, maxAge time.Duration) (_ *linkSet, next time.Time) {
 	links = slices.Clone(links)
 	passed := func(at time.Time) bool {

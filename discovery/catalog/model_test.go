@@ -37,8 +37,8 @@ func (s modelStore) with(ev sdk.Event) modelStore {
 	return n
 }
 
-// catalogModel sends events to a mirror, as a feed would, and compares each snapshot with the model
-// store.
+// catalogModel sends events to a mirror, as a feed would. It compares each resulting snapshot with
+// the expected state in its modelStore.
 type catalogModel struct {
 	modelStore
 	past    []modelStore
@@ -46,11 +46,11 @@ type catalogModel struct {
 	touched map[ServiceName]bool // the services that the unsent events may concern
 	mirror  *mirror
 	told    []Change
-	shown   facts // the facts of the last snapshot
+	shown   facts // what the last snapshot showed
 }
 
-// playCatalog runs a random sequence of changes. Some of the changes store odd, an arbitrary value,
-// under keys of every kind.
+// playCatalog runs a random sequence of changes. The argument odd is an arbitrary value, which some
+// of the changes store under keys of every kind.
 func playCatalog(h *modeltest.History, odd []byte) error {
 	m := &catalogModel{touched: map[ServiceName]bool{}}
 	m.modelStore = modelStore{rev: 1, keys: map[string]sdk.KV{}, facts: factsOfKeys(nil), changed: map[ServiceName]int64{}}
@@ -63,7 +63,8 @@ func playCatalog(h *modeltest.History, odd []byte) error {
 		case op == 22 && s[2]&1 == 0:
 			m.wipe(h, []string{"/n1/", "/n1/b", "/health/", "/inst/"}[s[1]%4])
 		case op < 27 || s[3]&1 == 0:
-			// keep full listings rare, because they hide errors in earlier incremental updates
+			// Usually send incremental changes. A full listing would hide errors in earlier
+			// incremental updates.
 			h.Logf("the changes arrive")
 			err = m.publish(false, m.mirror.Commit)
 		case op < 30:
@@ -89,8 +90,8 @@ func (m *catalogModel) restart() {
 	m.mirror, m.shown = newMirror(newCatalog(Config{OnChange: func(ch Change) { m.told = append(m.told, ch) }})), nil
 }
 
-// fork simulates a restore. It undoes the last changes, and then writes a different value to the
-// first undone key at the same revision.
+// fork simulates a restore from a backup. It undoes the given number of recent changes. It then
+// repeats the first undone change with the same key and revision, but with a different value.
 func (m *catalogModel) fork(h *modeltest.History, undone int) error {
 	lost, n := m.keys, len(m.past)-undone
 	m.modelStore, m.past = m.past[n], m.past[:n]
@@ -199,8 +200,8 @@ func (m *catalogModel) publish(resync bool, commit func(rev int64)) error {
 	return m.checkChange(old, now, resync)
 }
 
-// checkRevisions checks that no service has changed since its ServiceRev. Resumed streams rely on
-// that.
+// checkRevisions checks that no service has changed since the revision that Snapshot.ServiceRev
+// reports for it. Resumed streams rely on that.
 func (m *catalogModel) checkRevisions(old, now *Snapshot, resync bool) error {
 	for _, n := range modelServices {
 		rev, v := now.ServiceRev(n.NS, n.Name), now.Service(n.NS, n.Name)
@@ -223,8 +224,8 @@ func (m *catalogModel) checkRevisions(old, now *Snapshot, resync bool) error {
 	return nil
 }
 
-// checkChange checks that OnChange reports exactly the services with new views, and any new data
-// centre name.
+// checkChange checks what OnChange reported. It must report exactly the services whose views have
+// changed. It must also be called if the data centre's name has changed.
 func (m *catalogModel) checkChange(old, now *Snapshot, resync bool) error {
 	ch := Change{Old: old, New: now}
 	if len(m.told) > 0 {
@@ -250,8 +251,8 @@ func TestSnapshotsMatchTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 200, Runs: 28}, func(_ *testing.T, h *modeltest.History) error { return playCatalog(h, []byte("bad")) })
 }
 
-// FuzzChanges lets the fuzzer choose the changes, and a value that is stored under keys of every
-// kind.
+// FuzzChanges lets the fuzzer choose a sequence of changes. The fuzzer also chooses a value, which
+// some changes store under keys of every kind.
 func FuzzChanges(f *testing.F) {
 	f.Add([]byte{64, 1, 2, 3, 250, 100}, []byte(`{"node":"h1","state":"DRAINING"}`))
 	f.Add([]byte("some more of these choices"), []byte(`{"status":"STARTING","ns":"n1"}`))

@@ -16,7 +16,8 @@ func (s *ServiceView) WithWorkers() []*InstanceView {
 	return all
 }
 
-// NodeWorkers is like Node but returns the instances without endpoints.
+// NodeWorkers is like Node, but returns the node's workers, which are instances that have no
+// endpoints.
 func (s *Snapshot) NodeWorkers(node string) []*InstanceView {
 	if l, ok := s.workers.get(node); ok {
 		return l.views

@@ -25,15 +25,16 @@ type Source interface {
 	Staleness() time.Duration
 }
 
-// Client is the store interface that the API uses, with each request's context. *sdk.Client
-// implements it.
+// Client is the interface through which the API accesses the store. The API passes each request's
+// context to its methods. *sdk.Client implements it.
 type Client interface {
 	discovery.Operator
 	KeepAliveOnce(ctx context.Context, id int64) (sdk.Lease, error)
 }
 
-// leaseReader is an optional extension of Client that lets renewals report lost registrations.
-// Without it, they report only an expired lease.
+// leaseReader is an optional extension of Client. If the client implements it, a renewal can report
+// which registrations were lost. Otherwise a renewal can report only that the whole lease has
+// expired.
 type leaseReader interface {
 	TimeToLive(ctx context.Context, id int64, withKeys bool) (sdk.LeaseInfo, error)
 }
@@ -46,18 +47,19 @@ type Config struct {
 	// Permit returns an error unless the caller in ctx may read the keys with the given prefix. If
 	// nil, all reads are allowed.
 	Permit func(ctx context.Context, prefix string) error
-	// Stand derives a stream's context from its request's context. The result is passed to Permit
-	// before each event. It must keep identifying the user who opened the stream, even if users and
-	// roles change. If Stand is nil, the request's context is used.
+	// Stand derives the context of a stream from the context of the request that opened it. The
+	// stream's context is passed to Permit before each event. That context must keep identifying
+	// the user who opened the stream, even if users and roles change. If Stand is nil, the
+	// request's context is used.
 	Stand func(ctx context.Context) context.Context
-	// Await blocks until Source has reached rev. If Await is nil, a request for a revision that
-	// Source has not reached is served from the store.
+	// Await blocks until Config.Source has reached rev. If Await is nil, requests for later
+	// revisions than the source has are served from the store instead.
 	Await func(ctx context.Context, rev int64) error
-	// Owed returns the clients that watch the prefix directly on this member and have undelivered
-	// events. It may be nil.
+	// Owed, if not nil, returns one Debt for each client that has undelivered watch events. It
+	// covers the clients that watch the prefix directly on this member.
 	Owed func(prefix string) []Debt
-	// Deaf returns the clients that watch services on this member but do not read overrides, and
-	// therefore do not notice when an instance is drained. It may be nil.
+	// Deaf, if not nil, returns the clients that do not notice when an instance is drained. These
+	// clients watch services on this member but do not read the override keys.
 	Deaf   func() []string
 	Logger *slog.Logger
 	// Heartbeat is how often an idle stream sends a [Bookmark] event. The default is 10 s.
@@ -67,8 +69,9 @@ type Config struct {
 	MaxStale time.Duration
 }
 
-// A Debt is the watch backlog of one client at the time of a call to Config.Owed. String identifies
-// the client, and Paid reports whether the backlog has been sent.
+// A Debt holds the watch events that were not yet sent to one client when Config.Owed was called.
+// Its String method identifies the client. Its Paid method reports whether those events have since
+// been sent.
 type Debt interface {
 	fmt.Stringer
 	Paid() bool
@@ -105,7 +108,8 @@ func New(cfg Config) *API {
 	return a
 }
 
-// Mount passes each route to handle, with a pattern of [http.ServeMux].
+// Mount registers each route by calling the function "handle" with the route's [http.ServeMux]
+// pattern and handler.
 func (a *API) Mount(handle func(pattern string, h http.Handler) error) error {
 	known := http.NewServeMux()
 	for _, r := range routes() {
@@ -137,7 +141,8 @@ func (a *API) handler(r route) http.Handler {
 	}}
 }
 
-// Changed wakes the streams of the services in ch. Use it as catalog.Config.OnChange.
+// Changed wakes the streams that watch any of the services listed in the change. Use it as
+// catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
 	all := ch.Old == nil || ch.Old.History() != ch.New.History() || ch.Old.LinksKnown() != ch.New.LinksKnown()
 	a.hub.wake(slices.Concat(ch.Services, ch.Far), all)
@@ -190,6 +195,6 @@ var statuses = []httpstatus.Rule{
 	{Err: discovery.ErrNotHeld, Status: http.StatusNotFound},
 	{Err: discovery.ErrNotRegistered, Status: http.StatusNotFound},
 	{Err: catalog.ErrUnknownDC, Status: http.StatusNotFound},
-	// Registry writes are idempotent, so an unknown outcome is an ordinary transient failure.
+	// Registry writes are idempotent, so a write with an unknown outcome can simply be retried.
 	{Err: sdk.ErrUnknownOutcome, Status: http.StatusServiceUnavailable},
 }

@@ -22,7 +22,8 @@ type route struct {
 	serve          func(a *API, w http.ResponseWriter, q *http.Request) error
 }
 
-// declare wraps h with the route's access rule and size limits, for the router to enforce.
+// declare wraps h in an httpx.Route that states the route's access rule and size limits. The router
+// enforces them.
 func (r *route) declare(h http.Handler) httpx.Route {
 	d := httpx.Route{Handler: h, Access: httpx.Delegated}
 	switch strings.Split(r.path, "/")[2] {
@@ -31,7 +32,7 @@ func (r *route) declare(h http.Handler) httpx.Route {
 	case "nodes":
 		d.Body, d.Writes = httpx.SmallBody, true
 	case "leases":
-		// Writes stays false, because renewals must work while writes are rejected
+		// Leave d.Writes false, because renewals must work even while writes are rejected.
 		d.Body = httpx.SmallBody
 	case "datacenters":
 		d.Large = true
@@ -55,7 +56,7 @@ type paramKind uint8
 const (
 	textParam paramKind = iota
 	revisionParam
-	durationParam // 30 or 30s
+	durationParam // a duration, such as 30 or 30s
 )
 
 func routes() []route {

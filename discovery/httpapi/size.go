@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// manyServices is the number of services at which a service list counts as a large response.
+// manyServices is the threshold for service lists: a list with this many services counts as a large
+// response.
 const manyServices = budget.Small / 100
 
 // awaitBudget waits until the server's memory budget has enough space for a large response.
@@ -31,7 +32,7 @@ func awaitBudgetIfLarge(ctx context.Context, instances []*catalog.InstanceView) 
 	return nil
 }
 
-// awaitBudgetIfLarge calls awaitBudget if the next update of the stream may be large.
+// awaitBudgetIfLarge calls awaitBudget if the stream's next update may be large.
 func (s *follower) awaitBudgetIfLarge(ctx context.Context, sites []site) error {
 	size := 0
 	for i, at := range sites {

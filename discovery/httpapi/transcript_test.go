@@ -32,7 +32,7 @@ func TestTranscripts(t *testing.T) {
 		})
 		d.must(err)
 		t.Cleanup(func() { d.m.cat.Close() })
-		// start at a fixed time, regardless of startup duration
+		// Start at a fixed simulated time, however long the startup took.
 		<-time.After(time.Until(time.Date(2000, 1, 1, 0, 0, 20, 0, time.UTC)))
 		return d.step
 	})
@@ -53,8 +53,8 @@ func (d *dialogue) must(err error) {
 	}
 }
 
-// step runs one transcript step and returns the output that all requests received meanwhile. A
-// prefix such as "a:" gives a request a name.
+// step runs one step of a transcript, and returns the output that all open requests received during
+// that step. A step that begins with a prefix such as "a:" gives its request the name a.
 func (d *dialogue) step(step string) (out string) {
 	ctx, over := d.t.Context(), time.After(11*time.Millisecond)
 	snap := d.m.Snapshot()
@@ -109,8 +109,8 @@ func (d *dialogue) step(step string) (out string) {
 	return usual.Replace(strings.ReplaceAll(out, `"`, ""))
 }
 
-// taggedID matches ETags and the IDs of incomplete events. They include a hash of the history ID,
-// which varies between runs.
+// taggedID matches ETags and the IDs of incomplete events. Both are derived from a hash of the
+// history ID, so they vary between runs.
 var taggedID = regexp.MustCompile(`\b9\d{13}`)
 
 var milliseconds = regexp.MustCompile(`(_ms":"?\d+)\d{3}`)
@@ -151,8 +151,8 @@ func (d *dialogue) request(name, line string) {
 	}()
 }
 
-// A call is the connection of one request. Its client receives only flushed output, and receives
-// nothing after the step "set slow NAME".
+// A call is the simulated connection of one request. Its client receives only output that was
+// flushed. After the transcript step "set slow NAME", the client receives nothing.
 type call struct {
 	*httptest.ResponseRecorder
 	end   func()

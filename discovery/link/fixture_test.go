@@ -41,7 +41,7 @@ type centre struct {
 	member *membertest.Member
 
 	mu    sync.Mutex
-	wan   dialer // the dialer for links; nil while it is partitioned
+	wan   dialer // the dialer for links to other centres; nil during a network partition
 	conns []net.Conn
 }
 
@@ -78,7 +78,7 @@ func (c *centre) cut() {
 
 func (c *centre) heal() { c.route(c.member.Dial) }
 
-// route changes where new connections lead.
+// route makes new connections use the dialer d.
 func (c *centre) route(d dialer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,7 +110,8 @@ func keys(from, to string) func(*Config) { return func(cfg *Config) { cfg.From, 
 
 func accepting(cfg *Config) { cfg.AcceptSource = true }
 
-// link starts a replicator and lets it run for a second. stop returns the result of Run.
+// link starts a replicator and lets it run for a second. The returned function stops the replicator
+// and returns the result of Run.
 func (c *centre) link(from *centre, changes ...func(*Config)) (stop func() error) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	done, cfg := make(chan error, 1), c.config(from, changes...)

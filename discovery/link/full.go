@@ -17,8 +17,8 @@ import (
 
 const noSpaceRemedy = "compact the store's history, delete keys or raise --quota-backend-bytes"
 
-// newSession returns the session for the lock. If the store is full, it uses a lease ID that may be
-// granted from the space reserved above the quota.
+// newSession returns the session for the replicator's lock. If the store is full, it uses a special
+// lease ID. The store grants leases with such IDs from space that is reserved above the quota.
 func (c *replicator) newSession(ctx context.Context) (*sdk.Session, error) {
 	session, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL))
 	if !errors.Is(err, sdk.ErrNoSpace) {
@@ -31,10 +31,12 @@ func (c *replicator) newSession(ctx context.Context) (*sdk.Session, error) {
 	return sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL), sdk.WithSessionLease(grant.GetID()))
 }
 
-// shed deletes the replicated instances that get no traffic according to the source's listing. A
-// full store accepts no new records, so failures and drains can only be replicated as deletes. shed
-// leaves the cursor's checksum unchanged, so the next replicator finds a mismatch and lists the
-// source again.
+// shed is used when the local store is full. A full store accepts no new records, so failures and
+// drains can be replicated only as deletes. shed therefore deletes the replicated instances that,
+// according to the source's listing, should get no traffic.
+//
+// It leaves the cursor's checksum unchanged. The next replicator then finds a mismatch and lists
+// the source again.
 func (c *replicator) shed(ctx context.Context, listed batch) error {
 	unusable := batch{}
 	for key := range c.held.entries {
@@ -60,8 +62,8 @@ func (c *replicator) shed(ctx context.Context, listed batch) error {
 	return nil
 }
 
-// serves reports whether, according to records, the instance exists, is healthy and is not drained.
-// records is indexed by local key.
+// serves reports whether the instance exists, is healthy and is not drained. It looks only at the
+// given records, which are indexed by their keys in the local store.
 func (l layout) serves(records batch, ref discovery.Ref) bool {
 	in, err := discovery.DecodeInstance(ref, records[l.localKey(ref.InstanceKey())].value)
 	if err != nil || in.State == discovery.StateStarting || l.drained(records, &in) {

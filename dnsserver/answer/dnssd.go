@@ -100,7 +100,8 @@ func sdText(name string, ttl uint32, meta map[string]string) *dns.TXT {
 	for _, k := range slices.Sorted(maps.Keys(meta)) {
 		pair := k + "=" + meta[k]
 		if len(pair) > maxTXTString || size+len(pair)+1 > maxSDText {
-			continue // too large; a TXT query for the instance's name still returns the pair
+			// Too large for this record; available through a TXT query for the instance's name.
+			continue
 		}
 		size += len(pair) + 1
 		rr.Txt = append(rr.Txt, escapeTXT(pair))

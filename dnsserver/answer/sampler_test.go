@@ -59,8 +59,8 @@ func TestEarlierTiersAreExhaustedFirst(t *testing.T) {
 	}
 }
 
-// TestFirstDrawFollowsWeights checks that frequencies are within six standard deviations. The seed
-// is fixed, so the test is not flaky.
+// TestFirstDrawFollowsWeights checks that each record is drawn as often as its weight predicts,
+// within six standard deviations. The seed is fixed, so the test is not flaky.
 func TestFirstDrawFollowsWeights(t *testing.T) {
 	const draws = 60000
 	for _, weights := range [][]uint32{nil, {10, 10, 10, 10, 10}, {1, 2, 3, 4, 90}} {
@@ -86,8 +86,8 @@ func TestFirstDrawFollowsWeights(t *testing.T) {
 	}
 }
 
-// TestSecondDrawFollowsRemainingWeights checks that, after a record with a very large weight has
-// been drawn, the second record is drawn in proportion to the remaining small weights. This
+// TestSecondDrawFollowsRemainingWeights first draws a record with a very large weight. It then
+// checks that the second record is drawn in proportion to the small weights that remain. This
 // exercises both rejection sampling and its fallback.
 func TestSecondDrawFollowsRemainingWeights(t *testing.T) {
 	const draws = 40000

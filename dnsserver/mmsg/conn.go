@@ -15,7 +15,8 @@ import (
 type Conn struct {
 	udp *net.UDPConn
 	raw syscall.RawConn
-	// wildcard is set if the socket has a wildcard address, so replies must specify their source.
+	// wildcard is set if the socket is bound to a wildcard address. Each reply must then specify
+	// its source address.
 	wildcard bool
 	// dialled is set if the socket is connected, so datagrams need no destination address.
 	dialled bool
@@ -113,13 +114,15 @@ func (c *Conn) SetReadDeadline(t time.Time) error { return c.udp.SetReadDeadline
 // Close closes the socket and unblocks pending calls.
 func (c *Conn) Close() error { return c.udp.Close() }
 
-// A Sender holds a datagram's addresses, so that a reply can be sent after its batch is reused.
+// A Sender holds the addresses of a received datagram. With it, a reply can be sent even after the
+// batch that held the datagram has been reused.
 type Sender struct {
 	addr    netip.AddrPort
 	control []byte
 }
 
-// Send immediately sends one datagram to a sender. It drops a datagram that the kernel rejects.
+// Send immediately sends one datagram as a reply to the given Sender. If the kernel rejects the
+// datagram, it is dropped.
 func (c *Conn) Send(p []byte, to Sender) {
 	_, _, _ = c.udp.WriteMsgUDPAddrPort(p, to.control, to.addr)
 }

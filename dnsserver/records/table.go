@@ -56,10 +56,13 @@ func (t *Table) Owned(name string) []*Record { return scan(t.byOwner, name+" ") 
 // NameServers returns the name servers of a zone. A name without name servers is not a zone.
 func (t *Table) NameServers(zone string) []*Record { return scan(t.byZone, zone+" ") }
 
-// Lookup returns the records of a name inside a zone. The result has the records that [Set] stored
-// for the name and, as in SkyDNS, all records without a Type whose keys are below the name's key.
-// If there are no such keys, the record at the name's own key is used instead. A name without
-// records exists if there are names below it.
+// Lookup returns the records of a name inside a zone. The result has two parts:
+//
+//   - The records that [Set] stored for the name.
+//   - As in SkyDNS, all records without a Type whose keys are below the name's key. If there are
+//     none, the record at the name's own key is used instead.
+//
+// The boolean result can be true for a name without records, if there are names below it.
 func (t *Table) Lookup(name string) (found []*Record, exists bool) {
 	below := scan(t.byKey, keyOf(name)+"/")
 	exists = len(below) > 0
@@ -71,8 +74,9 @@ func (t *Table) Lookup(name string) (found []*Record, exists bool) {
 	return append(found, filterByGroup(below)...), exists
 }
 
-// filterByGroup finds the records with the fewest key segments. If they all have the same Group, it
-// removes the records of other groups. Records without a Group are always kept.
+// filterByGroup filters records by their Group field. It looks at the records whose keys have the
+// fewest segments. If those all have the same Group, it removes the records of other groups.
+// Records without a Group are always kept.
 func filterByGroup(all []*Record) []*Record {
 	group, top := "", 0
 	for _, r := range all {

@@ -20,7 +20,7 @@ var (
 	errTooOld    = errors.New("the service index is too old")
 )
 
-// registryCache is the catalog that all parts share.
+// registryCache is the catalog that all parts of the agent share.
 type registryCache struct {
 	catalog  atomic.Pointer[catalog.Catalog] // nil while no part needs it
 	maxStale time.Duration
@@ -29,8 +29,8 @@ type registryCache struct {
 	listeners []func(catalog.Change)
 }
 
-// catalog returns the cached registry, opening it on the first call. A part must not answer from
-// the cache once the cache's Staleness exceeds settings.maxStale.
+// catalog returns the cached registry, opening it on the first call. Callers must not answer
+// queries from the cache once its Staleness exceeds settings.maxStale.
 func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	if c := a.cache.catalog.Load(); c != nil {
 		return c, nil

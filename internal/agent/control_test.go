@@ -62,7 +62,7 @@ func TestMaintenanceIsStoredOrFails(t *testing.T) {
 func TestAFailingCheckMakesTheStatusUnready(t *testing.T) {
 	f := newFixture(t)
 	f.start(withHTTP + "node-addr: 10.0.0.1\nservices: [{name: web, ports: {http: 80}, checks: [{ttl: 1h}]}]")
-	f.awaitCode("/readyz", "", http.StatusOK) // lookups work
+	f.awaitCode("/readyz", "", http.StatusOK) // the agent can answer lookups
 	f.wantFailure("not ready", "status", "--ready")
 	f.wantOutput("web", "checks")
 	out, err := f.command("status", "-w", "json")
@@ -133,8 +133,8 @@ func TestAStoppingAgentFinishesItsRequests(t *testing.T) {
 	}
 }
 
-// closeSignal is a listener that accepts connections once its started channel is closed. It signals
-// when Close is called.
+// closeSignal is a listener that starts to accept connections when the channel in its field
+// "started" is closed. It signals on the channel "closed" when Close is called.
 type closeSignal struct {
 	net.Listener
 	started, closed chan struct{}

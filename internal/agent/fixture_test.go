@@ -178,7 +178,8 @@ func (f *fixture) address(flag string) string {
 	return ""
 }
 
-// get requests a path of --http-listen with a token or NAME:PASSWORD, if any.
+// get sends a GET request for path to the agent's --http-listen address. The credentials are a
+// token, NAME:PASSWORD or empty.
 func (f *fixture) get(path, credentials string) (code int, body string) {
 	q, err := http.NewRequestWithContext(f.ctx, http.MethodGet, "http://"+f.address("http-listen")+path, nil)
 	f.ok(err)
@@ -227,8 +228,8 @@ func (f *fixture) awaitReady() {
 	f.await("the agent is ready", func() bool { _, err := f.command("status", "--ready"); return err == nil })
 }
 
-// awaitProblem waits until a part's status lists a problem that contains text, and the metric
-// counts a problem for that part.
+// awaitProblem waits until the status of the named part of the agent lists a problem that contains
+// the given text. It also waits until the agent's metrics count a problem for that part.
 func (f *fixture) awaitProblem(part, text string) {
 	f.Helper()
 	f.await(fmt.Sprintf("%s has the problem %q", part, text), func() bool {

@@ -14,17 +14,19 @@ const (
 	// thriftyGCPercent lets the heap grow by a quarter between collections. Go's default lets it
 	// double.
 	thriftyGCPercent = 25
-	// maxHeadroom limits how much garbage may accumulate when GOGC is above thriftyGCPercent.
+	// maxHeadroom is the most garbage, in bytes, that may accumulate when GOGC is above
+	// thriftyGCPercent.
 	maxHeadroom = 12 << 20
 	// minMemoryLimit is the lowest soft memory limit. Above the limit, the runtime returns free
 	// memory to the operating system immediately.
 	minMemoryLimit = 96 << 20
 )
 
-// tuneGC makes the garbage collector run more often to save memory, unless GOGC is set. There are
-// two exceptions: standalone commands such as `muster dns`, which may serve a whole network, and
-// agents with an etcd endpoint, which creates much garbage. They keep Go's default while the heap
-// is small.
+// tuneGC makes the garbage collector run more often to save memory, unless GOGC is set. Two kinds
+// of process keep Go's default while their heap is small:
+//
+//   - Standalone commands such as `muster dns`, which may serve a whole network.
+//   - Agents with an etcd endpoint, because that endpoint creates much garbage.
 func tuneGC(c *settings) {
 	proxies := slices.ContainsFunc(c.parts, func(p part) bool {
 		etcd, ok := p.(*etcdPart)
@@ -39,9 +41,11 @@ func tuneGC(c *settings) {
 	}
 }
 
-// limitMemory sets the runtime's soft memory limit slightly above the memory in use, and runs again
-// after the next collection. limit is the soft limit currently in effect. Without a limit, pages
-// freed after a burst of large responses stay resident for minutes.
+// limitMemory sets the runtime's soft memory limit slightly above the memory in use. It schedules
+// itself to run again after the next garbage collection. The argument "limit" is the soft limit
+// currently in effect.
+//
+// Without a soft limit, pages freed after a burst of large responses stay resident for minutes.
 func limitMemory(b *budget.Budget, limit int64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
 	metrics.Read(samples)
@@ -53,9 +57,9 @@ func limitMemory(b *budget.Budget, limit int64) {
 	runtime.AddCleanup(new([16]byte), func(limit int64) { limitMemory(b, limit) }, limit)
 }
 
-// memoryLimit returns the soft memory limit, given the size of the live heap and of the fixed
-// memory that no collection frees. It allows less garbage if pressed is set, which means that
-// clients are using much of the memory budget.
+// memoryLimit returns the soft memory limit. The argument "live" is the size of the live heap, and
+// "fixed" is the size of the memory that no collection frees. The argument "pressed" is true if
+// clients are using much of the memory budget; the limit then allows less garbage.
 func memoryLimit(live, fixed int64, pressed bool) int64 {
 	const step, runtimeOwn = 2 << 20, 12 << 20
 	garbage := live / 4
@@ -65,8 +69,9 @@ func memoryLimit(live, fixed int64, pressed bool) int64 {
 	return max(minMemoryLimit, (live+garbage+fixed+runtimeOwn)/step*step)
 }
 
-// limitHeadroom adjusts GOGC so that garbage stays near maxHeadroom, and runs again after the next
-// collection. percent is the current GOGC value.
+// limitHeadroom adjusts GOGC so that about maxHeadroom bytes of garbage can accumulate. It
+// schedules itself to run again after the next garbage collection. The argument "percent" is the
+// current GOGC value.
 func limitHeadroom(percent int) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
 	metrics.Read(samples)

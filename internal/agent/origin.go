@@ -22,17 +22,19 @@ import (
 // sampleSize is the number of cached keys that are compared with the cluster's keys.
 const sampleSize = 8
 
-// storedData summarizes the agent's cache and lease files. The agent uses it to recognize its
-// cluster when the file that records the cluster's identity is missing or unusable.
+// storedData summarizes the agent's cache files and lease file. If the cluster identity file is
+// missing or unusable, the agent uses this summary to recognize its cluster.
 type storedData struct {
-	identity binding.Identity // zero for the files of earlier releases
+	identity binding.Identity // zero if the files were written by an earlier release
 	lease    int64
-	revision int64    // the revision of the cache file with the most keys
-	sample   []sdk.KV // that file's oldest keys, which are the most likely to still exist
+	revision int64 // the revision of the cache file with the most keys
+	// The oldest keys of the cache file with the most keys. Old keys are the most likely to still
+	// exist.
+	sample []sdk.KV
 }
 
-// readStoredData reads the cache files and the lease file. It skips unusable files; the parts that
-// own those files report them.
+// readStoredData reads the cache files and the lease file. It silently skips unusable files,
+// because the parts of the agent that own those files report the problem.
 func readStoredData(dir string) (d storedData) {
 	if dir == "" {
 		return d
@@ -62,7 +64,7 @@ func readStoredData(dir string) (d storedData) {
 		History historyid.ID `json:"history"`
 	}
 	if data, err := os.ReadFile(filepath.Join(dir, "lease.json")); err == nil && json.Unmarshal(data, &file) == nil {
-		d.lease, _ = strconv.ParseInt(file.Lease, 16, 64) // empty after a clean stop
+		d.lease, _ = strconv.ParseInt(file.Lease, 16, 64) // file.Lease is empty after a clean stop
 		if !d.identity.History.Known() {
 			d.identity.History = file.History
 		}
@@ -84,17 +86,18 @@ func (d storedData) origin(store sdk.Config) binding.Origin {
 		defer client.Close()
 		doubtful := binding.Plausible
 		if len(store.Endpoints) == 2 {
-			// Require a definite match, because with two endpoints no majority could correct a
-			// wrong choice of cluster.
+			// Require a definite match. With only two endpoints, a wrong choice of cluster could
+			// not later be outvoted by a majority of the endpoints.
 			doubtful = binding.NoMatch
 		}
 		return d.compare(ctx, client, doubtful)
 	}}
 }
 
-// compare reports whether the stored data came from the client's cluster, by looking there for the
-// stored lease and the sample of cached keys. If the result is inconclusive, because the keys were
-// compacted away or only some of them match, it returns the value of doubtful.
+// compare reports whether the stored data came from the cluster that the client is connected to. It
+// looks in that cluster for the stored lease and for the sample of cached keys. The result is
+// inconclusive if the keys were compacted away or only some of them match. In that case compare
+// returns its argument "doubtful".
 func (d storedData) compare(ctx context.Context, client *sdk.Client, doubtful binding.Evidence) binding.Evidence {
 	if d.lease != 0 {
 		if _, err := client.TimeToLive(ctx, d.lease, false); err == nil {
@@ -102,7 +105,8 @@ func (d storedData) compare(ctx context.Context, client *sdk.Client, doubtful bi
 		}
 	}
 	if len(d.sample) == 0 {
-		// An empty cache identifies no cluster. It only rules out clusters with a lower revision.
+		// An empty cache cannot identify a cluster. Its revision can only rule out a cluster whose
+		// current revision is lower.
 		r, err := client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
 		if err != nil || r.Header.Revision < d.revision {
 			return binding.NoMatch

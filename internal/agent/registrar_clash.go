@@ -24,16 +24,17 @@ const (
 	rescanAfter  = time.Minute // delay after a failed scan
 )
 
-// clashDetector finds another host that registers services under this agent's node name. It looks
-// for a lease that is being renewed and whose instances all have addresses of other hosts. A
-// different lease alone is not enough, because several registrars on one host may share the node
-// name.
+// clashDetector detects when another host registers services under this agent's node name. It looks
+// for a lease that is still being renewed and whose instances all have addresses of other hosts.
+// The addresses must be checked because several registrars on one host may share the node name,
+// each with its own lease.
 type clashDetector struct {
 	registrar *registrar.Registrar
 	client    *sdk.Client
 	catalog   *atomic.Pointer[catalog.Catalog]
 	log       *slog.Logger
-	// mayScan allows one full read of the registry, which is needed if the agent does not cache it.
+	// If mayScan is set, the detector may read the whole registry once. It needs to do so if the
+	// agent does not cache the registry.
 	mayScan bool
 
 	scanAt   time.Time
@@ -71,7 +72,8 @@ func (d *clashDetector) check(ctx context.Context) {
 	remote := d.remoteLeases(records)
 	for _, lease := range slices.Sorted(maps.Keys(remote)) {
 		s := d.suspects[lease]
-		if !s.renewed { // require a renewal, to rule out the lease of this host's previous process
+		// An unrenewed lease may belong to this host's previous process, so wait for a renewal.
+		if !s.renewed {
 			info, err := d.client.TimeToLive(ctx, lease, false)
 			if errors.Is(err, sdk.ErrLeaseNotFound) {
 				continue
@@ -88,9 +90,10 @@ func (d *clashDetector) check(ctx context.Context) {
 	}
 }
 
-// nodeRecords returns the node's instances. If the agent does not cache the registry, the detector
-// scans it only once and afterwards tracks only the instances that it found. In that case, of two
-// hosts with the same name, only the one that started later reports the clash.
+// nodeRecords returns the instances that are registered for the node. If the agent does not cache
+// the registry, the detector scans the registry only once, and afterwards tracks only the instances
+// that it found. If two hosts then have the same name, only the host that started later reports the
+// clash.
 func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records []discovery.Record, err error) {
 	if c := d.catalog.Load(); c != nil {
 		snapshot := c.Snapshot()

@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// unreadableDirs acts as if all directories had mode 0733.
+// unreadableDirs is a file system that acts as if all directories had mode 0733: writable but not
+// readable.
 type unreadableDirs struct{ vfs.FS }
 
 func (unreadableDirs) SyncDir(string) error { return os.ErrPermission }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// freeze stops a process for d.
+// freeze suspends a process with SIGSTOP for the duration d.
 func freeze(p *os.Process, d time.Duration) error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The loads run as an ordinary user, because root bypasses permission checks.
+// The benchmarks run as an ordinary user, because root bypasses permission checks.
 const benchUser, benchPassword = "bench", "bench's"
 
 // enableTLS configures the server to accept only TLS. It must be called before start.

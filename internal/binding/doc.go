@@ -6,9 +6,10 @@
 // cluster or adopts it, as the binding's [Policy] prescribes. Adoption ends the current [Epoch],
 // and with it all sessions and watches.
 //
-// A missing identifier never conflicts with a known one. When a binding learns an identifier, as it
-// does when the members are upgraded, the epoch continues. However, a member that has reported a
-// history ID and later reports none belongs to another cluster: see [Binding.MissesHistory].
+// Some of the identifiers in an Identity may be unknown. An unknown identifier never conflicts with
+// a known one. The epoch therefore continues when a binding learns an identifier, as it does when
+// the members are upgraded. There is one exception: if a member has reported a history ID and later
+// reports none, it belongs to another cluster. See [Binding.MissesHistory].
 //
 // All methods are safe for concurrent use.
 package binding

@@ -24,10 +24,10 @@ const (
 type Answer struct {
 	Identity
 	HasLeader bool
-	// NoHistory is set if the member reports no history ID although it has caught up with its
-	// leader.
+	// NoHistory is set if the member has caught up with its leader but still reports no history ID.
 	NoHistory bool
-	// Proxy is set instead of NoHistory if an agent or its gRPC proxy answers.
+	// Proxy is set if the response has no history ID and came from an agent or its gRPC proxy.
+	// NoHistory is then false.
 	Proxy bool
 	// Revision is the member's revision, or 0 if it is unknown.
 	Revision int64
@@ -39,8 +39,8 @@ type survey struct {
 	answers   map[string]Answer
 }
 
-// takeSurvey probes the endpoints concurrently. If the function enough is not nil, the survey ends
-// as soon as that function returns true.
+// takeSurvey probes the endpoints concurrently. If the callback "enough" is not nil, the survey
+// ends as soon as the callback returns true.
 func takeSurvey(ctx context.Context, c Conn, endpoints []string, enough func(survey) bool) survey {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -62,7 +62,7 @@ func takeSurvey(ctx context.Context, c Conn, endpoints []string, enough func(sur
 	return s
 }
 
-// count returns the number of endpoints that lead to a cluster.
+// count returns the number of endpoints that belong to the given cluster.
 func (s survey) count(id Identity) (n int) {
 	for _, a := range s.answers {
 		if a.proves(id) {
@@ -74,8 +74,8 @@ func (s survey) count(id Identity) (n int) {
 
 func (s survey) hasMajority(id Identity) bool { return 2*s.count(id) > len(s.endpoints) }
 
-// largest returns the cluster that most endpoints lead to. In a tie, the cluster whose endpoint is
-// listed first wins.
+// largest returns the cluster to which the most endpoints belong. In a tie, it returns the cluster
+// whose endpoint is listed first.
 func (s survey) largest() (id Identity) {
 	most := 0
 	for _, endpoint := range s.endpoints {
@@ -86,12 +86,15 @@ func (s survey) largest() (id Identity) {
 	return id
 }
 
-// Monitor probes c's endpoints until ctx ends. A client talks to one member at a time, so without
-// Monitor the binding would know few endpoints and notice other clusters late. Monitor sends no
-// probes until the binding has a cluster. It also retries failed writes of Config.File.
+// Monitor probes c's endpoints until ctx ends. A client talks to only one member at a time. Without
+// Monitor, the binding would therefore learn about few endpoints, and would be slow to notice an
+// endpoint that belongs to another cluster.
+//
+// Monitor sends no probes until the binding has a cluster. It also retries failed writes of
+// Config.File.
 func (b *Binding) Monitor(ctx context.Context, c Conn) {
 	if b.cfg.Policy == Any {
-		return // probes would make the binding switch back and forth between clusters
+		return // under the policy Any, probes would make the binding switch between clusters
 	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -113,7 +116,8 @@ func (b *Binding) Monitor(ctx context.Context, c Conn) {
 		s := takeSurvey(ctx, c, endpoints, nil)
 		for _, endpoint := range endpoints {
 			if a, ok := s.answers[endpoint]; ok && epoch.Replaced() == nil {
-				_, _ = b.Check(ctx, c, endpoint, a.Identity) // Status reports a rejection
+				// If Check rejects the endpoint, the method Status reports that.
+				_, _ = b.Check(ctx, c, endpoint, a.Identity)
 			}
 			interval := b.probeInterval(endpoint, s.answers[endpoint].Known())
 			due[endpoint] = time.Now().Add(interval - rand.N(interval/4))
@@ -144,8 +148,8 @@ func (b *Binding) probeInterval(endpoint string, answered bool) time.Duration {
 }
 
 // Accept binds to the cluster that answers at the given endpoint, regardless of the policy. It is
-// called at an operator's request. It returns the bound identities before and after the call; see
-// [Identity.Extends].
+// called at an operator's request. It returns the identity of the bound cluster before and after
+// the call. Use [Identity.Extends] to compare the two.
 func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, after Identity, err error) {
 	endpoints := c.Endpoints()
 	if !slices.Contains(endpoints, endpoint) {

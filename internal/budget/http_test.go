@@ -26,7 +26,8 @@ func (l pipeListener) Accept() (net.Conn, error) {
 func (pipeListener) Close() error   { return nil }
 func (pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// request sends text to a handler within b, and returns the client's end of the connection.
+// request sends the raw request text to the handler h, which runs under the budget b. It returns
+// the client's end of the connection.
 func request(t *testing.T, b *Budget, p Policy, text string, h http.HandlerFunc) net.Conn {
 	client, server := net.Pipe()
 	t.Cleanup(func() { client.Close() })
@@ -122,7 +123,8 @@ func TestADozenSlowReadersOfLargeAnswersAreAllServed(t *testing.T) {
 						defer conn.Close()
 						r, err := http.ReadResponse(bufio.NewReader(conn), nil)
 						for read := 0; read < size && err == nil; read += chunk {
-							// 3*b.limit is half of what all the responses together would be charged
+							// All responses together would be charged 6*b.limit. At most half of
+							// that may be in use at once.
 							if used := b.Stats().Used; used > 3*b.limit {
 								t.Errorf("%d bytes are in use", used)
 							}

@@ -5,9 +5,10 @@ import (
 	"sync/atomic"
 )
 
-// Ledger bounds memory that clients may hold indefinitely, such as the memory of open streams.
-// Callers never wait for a Ledger, and it reclaims nothing. Once it is full, it admits only
-// accounts that use less than an equal share, until its limit is exceeded by a quarter.
+// Ledger limits memory that clients may hold indefinitely, such as the memory of open streams. A
+// Ledger never makes callers wait, and never takes memory back. Once it reaches its limit, it
+// grants more memory only to accounts that use less than an equal share. The total never exceeds
+// the limit by more than a quarter.
 type Ledger struct {
 	limit int64
 	held  atomic.Int64 // bytes in all Tabs, whether or not they count against the limit
@@ -20,9 +21,12 @@ type Ledger struct {
 // Unbounded is an account that a Ledger neither limits nor counts.
 const Unbounded = "\x00\x00"
 
-// NewLedger returns a ledger whose limit is the given number of bytes. b.Pressed returns true while
-// the ledger's Tabs hold more than a quarter of the limit. That total includes bytes taken from
-// allowances and bytes of the Unbounded account. A budget has at most one ledger.
+// NewLedger returns a ledger whose limit is the given number of bytes. A budget has at most one
+// ledger.
+//
+// The method b.Pressed returns true while the ledger's Tabs together hold more than a quarter of
+// the limit. Bytes taken from allowances and bytes charged to the Unbounded account count towards
+// that total.
 func (b *Budget) NewLedger(limit int64) *Ledger {
 	l := &Ledger{limit: limit, accounts: map[string]int64{}}
 	b.ledger.Store(l)
@@ -40,8 +44,8 @@ func (l *Ledger) take(account string, n int64) bool {
 		if held == 0 {
 			accounts++
 		}
-		// The ledger may exceed its limit by a quarter. An account may take at most half of what is
-		// left of that margin, which leaves some for the next account.
+		// The ledger may exceed its limit by a quarter. One account may take at most half of what
+		// remains of this extra quarter, so that some is left for other accounts.
 		if held+n > min(l.limit/accounts, l.limit+l.limit/4-after) {
 			return false
 		}
@@ -68,9 +72,9 @@ func (l *Ledger) add(account string, n int64) {
 
 func (l *Ledger) underPressure() bool { return l != nil && l.held.Load() > l.limit/4 }
 
-// Allowance is the number of bytes that one connection may use before it draws on a Ledger.
-// Ordinary clients therefore never take the ledger's lock. Many connections together can use more
-// than the ledger's limit.
+// Allowance is the number of bytes that one connection may use before it has to take bytes from a
+// Ledger. Ordinary clients stay within their allowance, so they never take the ledger's lock.
+// Allowances do not count against the ledger's limit, so many connections together can exceed it.
 type Allowance struct{ left atomic.Int64 }
 
 // NewAllowance returns an allowance of n bytes.
@@ -87,13 +91,15 @@ type Tab struct {
 	allowance *Allowance
 	account   func() string
 
-	mu             sync.Mutex // guards the fields below
-	name           string     // cached result of calling account
-	allowed, drawn int64      // bytes taken from the allowance and from the ledger
+	mu sync.Mutex // guards the fields below
+	// The account's name, cached from the first call of the function account.
+	name           string
+	allowed, drawn int64 // bytes taken from the allowance and from the ledger
 	closed         bool
 }
 
-// Open returns an empty Tab. The Tab calls the account function when the allowance first runs out.
+// Open returns an empty Tab. The argument account is a function that names the account to charge.
+// The Tab calls it when the allowance first runs out.
 func (l *Ledger) Open(allowance *Allowance, account func() string) *Tab {
 	return &Tab{ledger: l, allowance: allowance, account: account}
 }

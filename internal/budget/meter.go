@@ -8,18 +8,19 @@ import (
 )
 
 const (
-	// freeBytes is how much of a message of unknown length is read without a reservation. It is
-	// less than Small because any number of clients may be waiting for a reservation, and each
-	// keeps the bytes read so far in an even larger buffer.
+	// freeBytes is how many bytes of a message of unknown length are read before memory is reserved
+	// for the message. It is less than the constant Small, because any number of clients may be
+	// waiting for a reservation. Each of them holds a buffer that is larger than the bytes read so
+	// far.
 	freeBytes = 6 << 10
 	// firstReserve is the amount reserved once a message of unknown length exceeds freeBytes.
 	firstReserve = 1 << 20
 	// maxReserve bounds the reservation for a body with a Content-Length. Further bytes are charged
 	// as they arrive.
 	maxReserve = 4 << 20
-	// maxUploads bounds how many uploads of one account may wait for memory. The server does not
-	// notice that a client has disconnected while its body is unread, so a queue that keeps
-	// advancing could otherwise grow without bound.
+	// maxUploads is the maximum number of one account's uploads that may wait for memory. The
+	// server cannot notice that a client has disconnected until it reads the request body. Without
+	// this limit, abandoned uploads could accumulate in the queue indefinitely.
 	maxUploads = 1024
 )
 

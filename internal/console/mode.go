@@ -26,7 +26,7 @@ const (
 
 func (m Mode) String() string { return string(m) }
 
-// Type names the value in a command's help.
+// Type returns the type name that a command's help shows for the flag.
 func (Mode) Type() string { return "mode" }
 
 // Set parses the name of a mode.

@@ -17,11 +17,11 @@ type batch struct {
 	prefix string
 	calls  []*call
 	txn    sdk.Txn
-	count  bool // also count ready items and waiter keys
+	count  bool // whether the transaction also counts the ready items and the waiter keys
 }
 
-// item adds to the transaction what every Put request needs: a condition that the item does not
-// exist, and a write of its key under items/.
+// item adds a Put request to the batch. It adds the part that all Put requests have in common: a
+// condition that the item does not exist yet, and a write of the item's key under items/.
 func (b *batch) item(put *call) {
 	key := b.prefix + "items/" + put.ID
 	b.calls = append(b.calls, put)
@@ -29,8 +29,8 @@ func (b *batch) item(put *call) {
 	b.txn.Then = append(b.txn.Then, sdk.OpPut(key, nil))
 }
 
-// consumer adds to the transaction what every Wait request needs: the conditions on the consumer's
-// lease marker.
+// consumer adds a Wait request to the batch. It adds the part that all Wait requests have in
+// common: the conditions on the consumer's lease marker key.
 func (b *batch) consumer(wait *call) {
 	b.calls = append(b.calls, wait)
 	marker := b.prefix + "marks/" + wait.Owner
@@ -64,8 +64,8 @@ func (b *batch) ack(c *call) {
 	b.txn.Then = append(b.txn.Then, sdk.OpDelete(claim), sdk.OpDelete(b.prefix+"items/"+c.ID))
 }
 
-// commit runs the transaction and answers the calls. It returns the key counts if they were
-// requested and the transaction succeeded, and zero counts otherwise.
+// commit runs the batch's transaction and answers its calls. If b.count is set and the transaction
+// succeeds, commit returns the numbers of ready items and waiter keys. Otherwise it returns zeros.
 func (b *batch) commit(store *sdk.Client) (c counts) {
 	writes := len(b.txn.Then)
 	if b.count {

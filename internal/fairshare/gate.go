@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// Gate is a semaphore that is fair among users. A user that holds less than an equal share of the
-// slots is admitted even if all slots are taken, because a slot cannot be taken away from its
-// holder. A Gate is safe for concurrent use.
+// Gate is a semaphore that is fair among users. A slot cannot be taken away from its holder. So a
+// user that holds less than an equal share of the slots is admitted immediately, even if that
+// exceeds the number of slots. A Gate is safe for concurrent use.
 type Gate struct {
 	slots int
 

@@ -30,8 +30,9 @@ func CredentialsOf(r *http.Request) Credentials {
 	return c
 }
 
-// IsWebSocket reports whether r is a WebSocket handshake. A handler that accepts WebSockets must
-// use this test, so that it agrees with the origin check.
+// IsWebSocket reports whether r is a WebSocket handshake. The origin check uses this function. A
+// handler that accepts WebSockets must use it too, so that both agree on which requests are
+// handshakes.
 func IsWebSocket(r *http.Request) bool {
 	return strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
 }
@@ -40,7 +41,7 @@ func IsWebSocket(r *http.Request) bool {
 type BrowserPolicy uint8
 
 const (
-	// NoBrowsers rejects every request with a header that only browsers send.
+	// NoBrowsers rejects every request that contains a header sent only by browsers.
 	NoBrowsers BrowserPolicy = iota
 	// NoPages rejects requests that a web page caused the browser to send, but accepts a request
 	// for a URL that the user typed.

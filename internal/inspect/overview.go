@@ -48,7 +48,8 @@ type memberEntry struct {
 	progress
 }
 
-// progress is the part of a member's health that the overview shows unchanged.
+// progress holds the fields of a member's health report that are copied unchanged into the
+// overview.
 type progress struct {
 	Version  string    `json:"version,omitempty"`
 	Started  time.Time `json:"started,omitzero"`

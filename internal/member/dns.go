@@ -100,8 +100,8 @@ func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config,
 	if index.WaitSynced(ctx) != nil {
 		return nil // the member is stopping
 	}
-	// The catalog already detects when the member is stale, so this feed rarely needs to ping the
-	// member.
+	// The catalog already detects when the member is stale, so the feed of DNS records can use a
+	// long ping interval.
 	feed, err := cfg.Records.Follow(context.WithoutCancel(ctx), cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
 	if err != nil {
 		return err

@@ -33,9 +33,9 @@ const (
 	etcdMetrics = "testdata/etcd-3.7.3-metrics.txt"
 )
 
-// compared lists the differences from etcd that the differential tests allow. It maps each one to
-// the affected call or field, or to "" if the difference is general. The differences are described
-// in the doc.go file of those tests.
+// compared returns the differences from etcd that the differential tests allow. It maps each
+// difference to the call or field that it affects, or to "" if the difference is general. The
+// doc.go file of those tests describes the differences.
 func compared() map[string]string {
 	return map[string]string{
 		"text of malformed messages":          "",
@@ -49,7 +49,7 @@ func compared() map[string]string {
 	}
 }
 
-// apart returns the differences that the differential tests do not cover.
+// apart returns the differences from etcd that the differential tests do not cover.
 func apart() map[string]string {
 	return map[string]string{
 		"Cluster.MemberUpdate":   "Rejects URLs that no member could dial, as MemberAdd does.",
@@ -179,7 +179,8 @@ func differences(t *testing.T) (differ map[string]string, general, uncompared []
 	return differ, general, uncompared
 }
 
-// described returns the calls in etcd's descriptors and the fields of all messages that they use.
+// described returns the methods in etcd's protobuf descriptors, and the fields of all messages that
+// those methods use.
 func described() (calls []protoreflect.MethodDescriptor, fields []protoreflect.FieldDescriptor) {
 	seen := map[protoreflect.FullName]bool{}
 	var visit func(protoreflect.MessageDescriptor)
@@ -230,8 +231,8 @@ func (w *testMember) serves(call protoreflect.MethodDescriptor) bool {
 	return status.Code(s.RecvMsg(new(emptypb.Empty))) != codes.Unimplemented
 }
 
-// metricNames returns etcd's metric names. It adds to the differ map the metrics that Muster lacks
-// or always reports as zero.
+// metricNames returns etcd's metric names. If Muster lacks a metric or always reports it as zero,
+// metricNames also adds that metric to the map "differ".
 func (w *testMember) metricNames(differ map[string]string) []string {
 	w.Helper()
 	recorded, err := os.ReadFile(etcdMetrics)
@@ -269,14 +270,15 @@ func list(page *strings.Builder, items []string) {
 	}
 }
 
-// section writes a table of the names that have an entry in the differ map, and removes those
-// entries. It returns the other names, grouped by service, message or metric prefix.
+// section writes a table of the names that have an entry in the map "differ", and removes those
+// entries from the map. It returns the other names, grouped by service, message or metric prefix.
 func section(page *strings.Builder, title string, all []string, differ map[string]string) (same groups) {
 	fmt.Fprintf(page, "\n## %s\n\n| Differs from etcd | Behaviour in Muster |\n|---|---|\n", title)
 	for _, name := range all {
 		owner, own, ok := strings.Cut(name, ".")
 		if !ok {
-			owner, own = regexp.MustCompile(`^(etcd_)?[a-z]+`).FindString(name), name // a metric
+			// a name without a dot is a metric; group it by its prefix.
+			owner, own = regexp.MustCompile(`^(etcd_)?[a-z]+`).FindString(name), name
 		}
 		if why, ok := differ[name]; ok {
 			fmt.Fprintf(page, "| `%s` | %s |\n", name, why)

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// One event can reach any number of watches at once. All but a few watches therefore accept only
-// small messages. To receive a large message, such a watch reserves memory and opens a new stream
-// for it.
+// A single large event can be sent to any number of watches at once, and use a lot of memory. Most
+// watches therefore accept only small messages. To receive a large message, such a watch first
+// reserves memory, and then opens a new stream for that message.
 
 const (
 	unlimitedWatches = 4
@@ -88,7 +88,8 @@ func (l *limiter) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc
 	return open(ctx, desc, cc, method, opts...)
 }
 
-// grantedStream ends after the message that it was opened for.
+// grantedStream is a watch stream that is opened to receive one large message. It ends after that
+// message.
 type grantedStream struct {
 	grpc.ClientStream
 	hold        *budget.Hold

@@ -19,7 +19,7 @@ type Bug string
 
 // Bugs that the simulator finds. Numbers refer to etcd issues and pull requests.
 const (
-	// Durability.
+	// Bugs in durability.
 
 	SkipSync Bug = "skip-sync" // the log acknowledges writes without syncing
 	// a follower acknowledges entries before they are durable (14370, ZOOKEEPER-4646)
@@ -44,10 +44,10 @@ const (
 	StartsForgotten Bug = "starts-forgotten"
 	RotInLog        Bug = "rot-in-log" // a log batch's checksum is not verified
 
-	// Acknowledgement.
+	// Bugs in acknowledging writes.
 
 	AckBeforeCommit Bug = "ack-before-commit" // the leader responds as soon as it has proposed
-	// a command that may be in a log is reported as rejected
+	// a command is reported as rejected although it may have been appended to a log
 	TellRefused      Bug = "tell-refused"
 	RefuseInHandOver Bug = "refuse-in-hand-over" // writes are rejected during a leadership transfer
 	// a duplicate of a forwarded batch is proposed again
@@ -55,19 +55,20 @@ const (
 	// a batch whose log entry was overwritten is reported as applied
 	ReplacedAcked Bug = "replaced-acked"
 
-	// Reads.
+	// Bugs in reads.
 
 	NoReadBarrier Bug = "no-read-barrier" // a linearizable read skips the read barrier
 	// a sole voter confirms reads before the first entry of its term is committed
 	ReadBeforeTerm Bug = "read-before-term"
-	// the response to an abandoned read index request confirms the next batch of reads (20418)
+	// a late response to an abandoned read index request is used to confirm the next batch of reads
+	// (20418)
 	OldReadIndex Bug = "old-read-index"
 	ReusedReadID Bug = "reused-read-id" // the IDs of read index requests are reused
 	// a member serves local reads before it has caught up after starting
 	ServeEarly   Bug = "serve-early"
 	RestoreEarly Bug = "restore-early" // a checkpoint counts as applied before it is loaded
 
-	// Membership. A "change" is a membership change.
+	// Bugs in membership changes.
 
 	LearnerVotes   Bug = "learner-votes"   // a learner is added to raft as a voter
 	LearnerReads   Bug = "learner-reads"   // a learner skips the read barrier
@@ -76,27 +77,31 @@ const (
 	KeepsVote      Bug = "keeps-vote"      // a removal is not applied to raft
 	// a removed member is treated as unknown, even by itself
 	RemovedStays     Bug = "removed-stays"
-	RemovedForgotten Bug = "removed-forgotten"  // removed IDs are missing from checkpoints
-	IDReuse          Bug = "id-reuse"           // a removed ID can be added again
-	ChangeAtProposal Bug = "change-at-proposal" // the leader applies a change when it proposes it
-	// a change is acknowledged when it has been proposed
+	RemovedForgotten Bug = "removed-forgotten" // removed IDs are missing from checkpoints
+	IDReuse          Bug = "id-reuse"          // a removed ID can be added again
+	// The leader applies a membership change as soon as it proposes the change.
+	ChangeAtProposal Bug = "change-at-proposal"
+	// a membership change is acknowledged as soon as it has been proposed
 	ChangeAckEarly Bug = "change-ack-early"
-	// a change is acknowledged while the remaining members could still forget that it was committed
+	// a membership change is acknowledged while the remaining members could still forget that it
+	// was committed
 	ChangeUnconfirmed Bug = "change-unconfirmed"
-	ChangeToldRefused Bug = "change-told-refused" // a change is proposed but reported as rejected
-	// a duplicate of a forwarded change is proposed again
+	// A membership change is proposed but reported as rejected.
+	ChangeToldRefused Bug = "change-told-refused"
+	// a duplicate of a forwarded membership change is proposed again
 	ChangeTwice Bug = "change-twice"
-	// a second change is proposed while one is pending
+	// a second membership change is proposed while one is pending
 	SecondChange Bug = "second-change"
-	// a leader proposes a change before it has applied its term's first entry
+	// a leader proposes a membership change before it has applied its term's first entry
 	ChangeBeforeTerm Bug = "change-before-term"
-	// the commit index is not persisted with the entries, so a member campaigns with unapplied
-	// changes
+	// the commit index is not persisted with the entries, so a member campaigns before it has
+	// applied all committed membership changes
 	ForgetCommit  Bug = "forget-commit"
-	RefusedCounts Bug = "refused-counts" // a rejected change is applied to raft
-	// changes after a checkpoint are applied to the configuration from before that checkpoint
+	RefusedCounts Bug = "refused-counts" // a rejected membership change is still applied to raft
+	// membership changes after a checkpoint are applied to the older configuration from before that
+	// checkpoint
 	ConfStale Bug = "conf-stale"
-	// raft reapplies changes that an installed checkpoint already contains
+	// raft reapplies membership changes that an installed checkpoint already contains
 	ChangeFromPast Bug = "change-from-past"
 	// peer URL changes in the log are ignored until they are applied
 	MoveUnseen Bug = "move-unseen"
@@ -106,37 +111,40 @@ const (
 	JoinUnvouched Bug = "join-unvouched"
 	// a linearizable read is served before its read index is applied
 	ReadUnapplied Bug = "read-unapplied"
-	// leases expire while renewals cannot be processed
-	ClockRunsOn    Bug = "clock-runs-on"
-	ClaimForgotten Bug = "claim-forgotten" // two hosts can claim the same member ID in turn
+	// leases keep expiring while the leader cannot process renewals
+	ClockRunsOn Bug = "clock-runs-on"
+	// Two hosts can claim the same member ID, one after the other.
+	ClaimForgotten Bug = "claim-forgotten"
 	// an initial member that never published its name bootstraps again, although its peers have
 	// already been in contact with it
 	MetForgotten Bug = "met-forgotten"
 	// a member that bootstrapped alone ignores probes from an older cluster
 	FoundAgain Bug = "found-again"
-	// a bootstrap is aborted if a previous cluster still responds at the URLs of members that have
-	// not started yet
+	// a bootstrap is aborted because some members have not started yet and a previous cluster still
+	// responds at their URLs
 	OlderStops Bug = "older-stops"
-	// the last remaining member serves reads before applying the removed member's writes
+	// after a removal leaves one member, that member serves reads before it has applied the writes
+	// that the removed member acknowledged
 	SoloEarly Bug = "solo-early"
 
-	// State.
+	// Bugs in the state machine.
 
-	// a checkpoint claims one entry more than it holds (13766)
+	// a checkpoint's index is one too high, so an entry is skipped (13766)
 	IndexAhead Bug = "index-ahead"
 	// a checkpoint's index is one too low, so an entry is applied twice (14685)
 	IndexBehind Bug = "index-behind"
 	// compaction drops a delete event at the compacted revision itself (18089, 19179)
 	DropTombstone Bug = "drop-tombstone"
 	RevisionFalls Bug = "revision-falls" // the revision is lower after a restart (17780)
-	// a txn's compaction check depends on the member's local compaction progress (18667)
+	// whether a txn's read fails as compacted depends on how far the member's own compaction has
+	// got (18667)
 	TxnRangeLocal Bug = "txn-range-local"
 	// compaction frees versions that are visible at the compacted revision
 	CompactTooFar Bug = "compact-too-far"
 	CompactTwice  Bug = "compact-twice" // compacting an already compacted revision succeeds
 	AlarmsLost    Bug = "alarms-lost"   // alarms are missing from checkpoints
 	QuotasLost    Bug = "quotas-lost"   // a checkpoint's prefix quotas are not read
-	// a txn is charged for its puts and not credited for its deletes
+	// a quota counts the bytes that a txn puts, but not the bytes that it deletes
 	QuotaGross   Bug = "quota-gross"
 	SettingsLost Bug = "settings-lost" // a checkpoint's settings are not read
 	// a put attaches its key to a lease that no longer exists
@@ -149,25 +157,27 @@ const (
 	// permissions are not rebuilt from roles after loading a checkpoint (14571)
 	AccessForgotten Bug = "access-forgotten"
 
-	// Watches.
+	// Bugs in watches.
 
 	CatchUpGap Bug = "catch-up-gap" // catch-up begins one revision late
 	// events between the end of catch-up and live delivery are lost
 	JoinGap Bug = "join-gap"
 	// the first revision that overflows a watcher's buffer is lost (17529)
 	OverflowGap Bug = "overflow-gap"
-	// after a checkpoint is installed, watchers receive their first events again (15271)
+	// after a checkpoint is installed, watchers receive old events a second time (15271)
 	ReplayOld Bug = "replay-old"
 	// a watcher of a future revision receives earlier events (20221)
 	FutureGetsOld Bug = "future-gets-old"
 	// progress is reported while events are undelivered (15220)
 	ProgressAhead Bug = "progress-ahead"
-	PrevIsNew     Bug = "prev-is-new"  // prev_kv of a historical event is the new value
-	AfterCancel   Bug = "after-cancel" // a cancelled watcher keeps receiving events
+	// In a replayed past event, prev_kv holds the new value instead of the old one.
+	PrevIsNew   Bug = "prev-is-new"
+	AfterCancel Bug = "after-cancel" // a cancelled watcher keeps receiving events
 	// a watcher is cancelled for a compaction that did not happen
 	CancelEarly Bug = "cancel-early"
 
-	// Leases. A suspect lease is one that is kept past its TTL because many expired at once.
+	// Bugs in leases. A suspect lease is one that is kept past its TTL because many expired at
+	// once.
 
 	// a renewal succeeds although the lease's expiry is already in the log (20590)
 	RenewExpiring    Bug = "renew-expiring"
@@ -205,8 +215,9 @@ const (
 	OldToken       Bug = "old-token"       // a token stays valid after a password change
 	WatchUnrevoked Bug = "watch-unrevoked" // a watch continues after its permission is revoked
 	// an open stream survives a password change or the re-creation of its user
-	StreamUnproven   Bug = "stream-unproven"
-	EndsForeignLease Bug = "ends-foreign-lease" // a v2 write revokes the v3 lease that its key had
+	StreamUnproven Bug = "stream-unproven"
+	// A v2 write revokes the lease that a v3 client had attached to the key.
+	EndsForeignLease Bug = "ends-foreign-lease"
 	// a query for several tags matches instances that have only one of them
 	AnyTag Bug = "any-tag"
 	// watchers are not notified when a service's last instance is removed
@@ -221,11 +232,12 @@ const (
 	OldHealthStays Bug = "old-health-stays"
 	// instances stay marked as suspect after their lease has been renewed
 	SuspectForGood Bug = "suspect-for-good"
-	// a cached negative answer survives the creation of the name
+	// a cached negative DNS answer is still served after the name is created
 	DenialStands Bug = "denial-stands"
 	// a cached negative answer survives the creation of the namespace
-	NamespaceDenied  Bug = "namespace-denied"
-	LastAnswerStands Bug = "last-answer-stands" // a cached answer outlives the service
+	NamespaceDenied Bug = "namespace-denied"
+	// A cached DNS answer is still served after the service is gone.
+	LastAnswerStands Bug = "last-answer-stands"
 	// an item whose consumers keep dying is redelivered forever
 	NeverDead Bug = "never-dead"
 	LateAck   Bug = "late-ack" // an ack succeeds after the item was released

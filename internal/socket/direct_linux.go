@@ -12,14 +12,16 @@ import (
 	"unsafe"
 )
 
-// Direct returns a TCP connection whose reads and small writes bypass the scheduler's system call
-// bookkeeping. Other connections are returned unchanged.
+// Direct wraps a TCP connection so that its reads and small writes bypass the Go scheduler's
+// bookkeeping for system calls. Other kinds of connection are returned unchanged.
 //
-// Sockets never block, but package net marks each call as potentially blocking. In an idle process,
-// such a call wakes the runtime's monitor thread, which then polls every 20 µs until the process is
-// idle again. Direct lets the monitor sleep. However, the monitor also preempts goroutines, so a
-// long computation after an idle period may keep its processor until the next timer fires. That
-// takes at most one raft tick if the reader wakes the ticker (see internal/idleticker).
+// Calls on Go's sockets never block, but package net marks each call as potentially blocking. In an
+// idle process, such a call wakes the runtime's monitor thread, which then polls every 20 µs until
+// the process is idle again. Direct lets that thread keep sleeping.
+//
+// The drawback is that the monitor thread is also what preempts goroutines. A long computation
+// after an idle period may therefore keep its processor until the next timer fires. That takes at
+// most one raft tick, provided that the reader wakes the ticker (see internal/idleticker).
 func Direct(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
@@ -91,7 +93,8 @@ func (h *direction) init(op string, trap uintptr, poll func(func(uintptr) bool) 
 	}
 }
 
-// transfer waits until the socket is ready, and makes one successful call.
+// transfer waits until the socket is ready, and then makes one read or write system call with p. It
+// retries the call after EAGAIN.
 func (h *direction) transfer(c net.Conn, p []byte) (int, error) {
 	h.buf = p
 	err := h.poll(h.try)

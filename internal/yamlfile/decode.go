@@ -13,7 +13,8 @@ import (
 )
 
 // Decode stores v in the variable that its argument points to. Fields that are absent from v are
-// left unchanged. A type with a method UnmarshalYAML(func(any) error) error decodes itself.
+// left unchanged. If a type has the method UnmarshalYAML(func(any) error) error, Decode calls that
+// method to decode it.
 func (v Value) Decode(into any) error { return v.decode("", into) }
 
 func (v Value) decode(field string, into any) error {

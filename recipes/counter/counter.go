@@ -41,7 +41,8 @@ func New(s *sdk.Session, name string) *Counter {
 }
 
 // counters caches the *Counter for each session and name until the session ends. Each Counter keeps
-// a key in the store, so a program that calls New for every addition must get the same Counter.
+// its own key in the store. Without the cache, a program that calls New for every addition would
+// create ever more keys.
 var counters sync.Map
 
 type identity struct {
@@ -64,8 +65,8 @@ func (c *Counter) Get(ctx context.Context) (int64, error) {
 }
 
 // Add adds delta, which may be negative, and returns the new value. It waits through outages until
-// ctx or the session ends. After sdk.ErrUnknownOutcome the addition may have been applied. After
-// any other error, such as [ErrOverflow], it was not.
+// ctx or the session ends. If the error is sdk.ErrUnknownOutcome, the addition may have been
+// applied. Any other error, such as [ErrOverflow], means that it was not applied.
 func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	select {
 	case c.turn <- struct{}{}:
@@ -76,14 +77,15 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	c.additions++
 	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()
-	maybe := false                       // an earlier attempt may have been applied
-	for fresh := false; ; fresh = true { // fresh: this call has read the value from the store
+	maybe := false // an earlier attempt may have been applied
+	// fresh is true once this call has read the value from the store.
+	for fresh := false; ; fresh = true {
 		sum := c.value + delta
 		if delta != 0 && (delta > 0) != (sum > c.value) {
 			if fresh {
 				return 0, c.wrapError(ErrOverflow)
 			}
-			sum = c.value // force a failed comparison, which reads the value
+			sum = c.value // make the comparison below fail, so that the transaction reads the value
 			c.mod = -1
 		}
 		r, doubt, err := outcome.WaitTxn(ctx, c.session.Client(), sdk.Txn{
@@ -108,9 +110,9 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 		if err := c.recordValue(r); err != nil {
 			return 0, c.wrapError(err)
 		}
-		// The value has changed, so a delayed duplicate of the attempt can no longer succeed. The
-		// key c.note records whether this attempt made the change. If that key is missing, the
-		// outcome is unknown, because the key expires with the lease.
+		// The counter has changed, so a delayed duplicate of this attempt can no longer succeed.
+		// The key c.note shows whether it was this attempt that changed the counter. That key
+		// expires with the lease, so if it is missing, the outcome is unknown.
 		note, noted := r.Results[1].Get.First()
 		if which, sum, _ := strings.Cut(string(note.Value), " "); doubt && which == strconv.FormatUint(c.additions, 10) {
 			return strconv.ParseInt(sum, 10, 64)

@@ -49,8 +49,8 @@ type View struct {
 	Members  []Member
 }
 
-// Since returns the members that joined and left between the view earlier and the view v. The
-// argument may be the zero View.
+// Since compares v with an earlier view, and returns the members that have joined and the members
+// that have left since then. The earlier view may be the zero View.
 func (v View) Since(earlier View) (joined, left []Member) {
 	return without(v.Members, earlier.Members), without(earlier.Members, v.Members)
 }
@@ -164,14 +164,19 @@ func (g *Group) Join(ctx context.Context, s *sdk.Session, value []byte) (*Member
 // A Membership is the caller's handle on its entry in a group.
 type Membership struct{ held *waitqueue.Held }
 
-// Context returns a context that ends before others can see the member leave. Its cause is ErrLeft
-// after Leave, ErrNotMember if the key is deleted, or sdk.ErrSessionLost if the session's deadline
-// passes. That deadline comes before the lease expires. The context also ends if the client loses
-// permission to read the key, but possibly not until the key next changes.
+// Context returns a context that ends before other clients can see the member leave. Its cause is
+// one of:
+//
+//   - ErrLeft, after Leave.
+//   - ErrNotMember, if the member's key is deleted.
+//   - sdk.ErrSessionLost, if the session's deadline passes, which happens before the lease expires.
+//
+// The context also ends if the client loses permission to read the key, but possibly not until the
+// key next changes.
 func (m *Membership) Context() context.Context { return m.held.Context() }
 
-// Token returns a fencing token that is greater than those of all earlier members. Its revision is
-// [Member.Joined].
+// Token returns a fencing token that is greater than the tokens of all earlier members. The token's
+// revision equals [Member.Joined].
 func (m *Membership) Token() sdk.Token { return m.held.Token() }
 
 // Key returns the member's key, as in [Member.Key].
@@ -190,8 +195,9 @@ func (m *Membership) Update(ctx context.Context, value []byte) error {
 	return m.held.Update(ctx, value)
 }
 
-// Leave ends the membership. It waits for the key to be deleted until ctx ends, or for 5 s if ctx
-// has no deadline. Even if ctx has already ended, it waits for up to a second. An unfinished
-// deletion continues in the background until the session ends. Leave may be called again to get the
-// result.
+// Leave ends the membership and waits for the member's key to be deleted. It waits until ctx ends,
+// or for 5 s if ctx has no deadline. If ctx has already ended, it still waits for up to a second.
+//
+// If the deletion has not finished by then, it continues in the background until the session ends.
+// Call Leave again to get its result.
 func (m *Membership) Leave(ctx context.Context) error { return m.held.Leave(ctx) }

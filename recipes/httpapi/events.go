@@ -20,14 +20,15 @@ func awaitEncoding(ctx context.Context, value []byte) {
 	}
 }
 
-// follow sends the items of source, with heartbeats in between, until either side fails.
+// follow calls the function "send" for each item that the source yields, and sends heartbeats in
+// between. It returns when reading or sending fails.
 func follow[T any](ctx context.Context, c *call, source func(context.Context) iter.Seq2[T, error], send func(T) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var reading sync.WaitGroup
 	defer reading.Wait()
 	defer cancel(nil)
-	// The source does not advance until the current item has been sent, because advancing releases
-	// the item's memory.
+	// Do not advance the source iterator until the current item has been sent, because advancing
+	// releases that item's memory.
 	items, sent := make(chan T), make(chan struct{}, 1)
 	defer close(sent)
 	reading.Go(func() {

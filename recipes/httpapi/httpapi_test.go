@@ -235,7 +235,7 @@ func TestLongRequestsFollowTheCallersPermissions(t *testing.T) {
 		r.want(401, request)
 	}
 	alice.want(204, "DELETE locks/app?lease="+held.Lease)
-	<-waiter // the wait survived the change to another user's permissions
+	<-waiter // the call kept waiting although another user's permissions changed
 
 	connected := alice.stream("POST locks/app2?ttl=4")
 	connected.next("acquired")

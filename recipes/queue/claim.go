@@ -15,30 +15,32 @@ import (
 
 const (
 	windowLen = 128
-	// The cached window of ready items is used only briefly, so that new urgent items come first.
-	// Under contention it is used longer, because reads then dominate the cost and the order is
-	// approximate anyway.
+	// A consumer caches a window of ready items only briefly, so that it soon sees new items of
+	// higher priority. When consumers compete, it keeps the window longer, because reads are then
+	// the main cost and the order is approximate anyway.
 	windowTime     = 10 * time.Millisecond
 	windowTimeBusy = 100 * time.Millisecond
 	crowdedTime    = 250 * time.Millisecond
-	// choices is how many candidates a claim tries for each item that it wants, since other
-	// consumers may take some of them first.
+	// choices is the number of candidate items that a consumer tries for each item that it wants.
+	// It needs several, because other consumers may take some of them first.
 	choices = 3
 )
 
 // window caches the first ready items of the queue.
 type window struct {
-	mu        sync.Mutex
-	kvs       []sdk.KV
-	read      time.Time
-	spread    int       // how many extra items candidates are drawn from; grows with contention
-	scarce    bool      // items are scarce, so waiting is cheaper than competing
+	mu   sync.Mutex
+	kvs  []sdk.KV
+	read time.Time
+	// Number of extra items from which to choose candidates; grows with contention.
+	spread int
+	// Set if few items are ready, so that waiting for one is cheaper than competing.
+	scarce    bool
 	contended time.Time // when other waiters were last seen
 }
 
-// expect sets whether the window treats items as scarce, from what a new waiter saw: whether any
-// items were ready, and whether other consumers were waiting. Until the first call, the window
-// assumes that there are more items than consumers.
+// expect records whether items are scarce, based on what a new waiter saw. They are scarce if no
+// items were ready, or if other consumers were waiting. Before the first call, the window assumes
+// that items are not scarce.
 func (w *window) expect(items, others bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -61,14 +63,15 @@ func (w *window) hasPlenty() bool {
 	return !w.scarce
 }
 
-// pick holds the candidates for a claim. Each lane is a list of alternatives for one wanted item.
+// pick holds the items that a consumer will try to claim. For each item that the consumer wants,
+// the field lanes has one list of alternatives.
 type pick struct {
 	lanes  [][]sdk.KV
 	readAt time.Time // when the window was read
 }
 
-// take picks candidates for n items. If the slice fresh is not nil, it replaces the cached items.
-// Otherwise the cached items are used if they are recent.
+// take picks candidates for claiming n items. If the argument fresh is not nil, it replaces the
+// cached items. Otherwise take uses the cached items, provided that they were read recently.
 func (w *window) take(n int, fresh []sdk.KV) pick {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,8 +83,7 @@ func (w *window) take(n int, fresh []sdk.KV) pick {
 		w.kvs = nil
 	}
 	want := min(n*choices, len(w.kvs))
-	// Choose the candidates at random among this many keys at the start of the window, and keep
-	// their order.
+	// Choose the candidates at random from w.kvs[:from], and keep them in their original order.
 	from := min(want+w.spread, len(w.kvs))
 	var rest []sdk.KV
 	p := pick{readAt: w.read}
@@ -101,8 +103,9 @@ func (w *window) take(n int, fresh []sdk.KV) pick {
 	return p
 }
 
-// recordResult puts the untried candidates back into the window. It increases w.spread if other
-// consumers took any candidates, and otherwise decreases it occasionally.
+// recordResult updates the window after an attempt to claim items. It puts the untried candidates
+// back. If other consumers took any candidates, it increases w.spread. If they took none, it
+// decreases w.spread with a probability of one in four.
 func (w *window) recordResult(p pick, untried []sdk.KV, missed, got int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,7 +124,7 @@ func (w *window) recordResult(p pick, untried []sdk.KV, missed, got int) {
 	}
 }
 
-// claimReady claims up to n ready items. It returns none only if none is ready.
+// claimReady claims up to n ready items. The result is empty only if no item is ready.
 func (c *Consumer) claimReady(ctx context.Context, n int) ([]*Item, error) {
 	for {
 		if some, found, err := c.claimOnce(ctx, n); err != nil || len(some) > 0 || !found {
@@ -130,8 +133,8 @@ func (c *Consumer) claimReady(ctx context.Context, n int) ([]*Item, error) {
 	}
 }
 
-// claimOnce makes one attempt to claim up to n items. The result found is true if there were any
-// candidates.
+// claimOnce makes one attempt to claim up to n items. The boolean result reports whether there were
+// any items to try to claim.
 func (c *Consumer) claimOnce(ctx context.Context, n int) (some []*Item, found bool, err error) {
 	var rev int64
 	p := c.window.take(n, nil)
@@ -168,7 +171,8 @@ func (c *Consumer) markerError(ctx context.Context) error {
 	return errMarkerGone
 }
 
-// claimPick claims the first available item of each lane.
+// claimPick claims one item from each list of alternatives in p.lanes: the first one that is still
+// available.
 func (c *Consumer) claimPick(ctx context.Context, p pick, rev int64) ([]*Item, error) {
 	lanes := p.lanes
 	if len(lanes) == 0 {
@@ -177,8 +181,8 @@ func (c *Consumer) claimPick(ctx context.Context, p pick, rev int64) ([]*Item, e
 	marker := c.q.key(marks, c.marker)
 	seen, _ := c.q.lastRevision()
 	t := sdk.Txn{
-		// The conditions on the lease marker let Consumer.fence block this request if it is
-		// delayed.
+		// If this request is delayed, Consumer.fence can make it fail by changing the lease marker
+		// key that these conditions check.
 		If:   []sdk.Cmp{sdk.CmpCreate(marker, "=", c.rev), sdk.CmpMod(marker, "<", seen+1)},
 		Else: []sdk.Op{sdk.OpGet(marker)},
 	}
@@ -241,7 +245,8 @@ func (c *Consumer) claimedItems(p pick, r sdk.TxnResult) (some []*Item) {
 	return some
 }
 
-// chain returns a transaction that claims the first item of lane that is still ready.
+// chain returns a transaction that tries the given items in order, and claims the first one that is
+// still ready.
 func (c *Consumer) chain(lane []sdk.KV) (t sdk.Txn, err error) {
 	kv := lane[0]
 	s, err := decode(kv)
@@ -266,7 +271,8 @@ func (c *Consumer) chain(lane []sdk.KV) (t sdk.Txn, err error) {
 }
 
 // resolveClaim finds out which items were claimed by a request whose response was lost. If ctx ends
-// first, it continues in the background and releases those items.
+// before the answer is known, resolveClaim continues in the background and then releases the
+// claimed items.
 func (c *Consumer) resolveClaim(ctx context.Context, lanes [][]sdk.KV) ([]*Item, error) {
 	found := make(chan []*Item)
 	if !c.spawn(func() {
@@ -290,8 +296,9 @@ func (c *Consumer) resolveClaim(ctx context.Context, lanes [][]sdk.KV) ([]*Item,
 	}
 }
 
-// findClaimed returns the candidates that were claimed. It rewrites the other candidates, so that a
-// delayed claim request cannot take them without the consumer's knowledge.
+// findClaimed finds out which of the candidate items this consumer has claimed, and returns them.
+// It rewrites the keys of the other candidates. A delayed claim request then fails instead of
+// taking those items without the consumer's knowledge.
 func (c *Consumer) findClaimed(lanes [][]sdk.KV) (some []*Item) {
 	for _, lane := range lanes {
 		for _, kv := range lane {

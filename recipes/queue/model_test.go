@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// These times are chosen so that delays and work times end near the start of a step. The model is
-// therefore exact at the end of each step, even though leases expire up to 2 s late.
+// These durations are chosen so that an item's delay or work time always ends early in a step. The
+// model is therefore exact by the end of each step, even though leases expire up to 2 s late.
 const (
 	stepTime    = 10 * time.Second
 	delayTime   = 12 * time.Second
@@ -35,10 +35,10 @@ type job struct {
 	id, value string
 	priority  int8
 	attempts  int
-	put       time.Time // time of the put; may be slightly early
+	put       time.Time // when the item was added; may be slightly earlier than the true time
 	reason    string
 	place     string    // "ready", "delayed", "working", "dead" or "gone"
-	until     time.Time // the end of its delay or work time
+	until     time.Time // when the item's delay or work time ends
 	claim     *claimed  // the latest claim
 }
 
@@ -70,9 +70,9 @@ type model struct {
 	client  *sdk.Client
 	wire    *recipetest.Wire
 	queue   *queue.Queue // accessed through the fault-injecting proxy
-	seen    *queue.Queue // an operator's view, without faults
+	seen    *queue.Queue // the same queue as an operator sees it, without injected faults
 	strict  bool
-	jobs    []*job     // in the order of their puts
+	jobs    []*job     // in the order in which they were added to the queue
 	claims  []*claimed // claims that were neither acked nor nacked
 	dedup   map[string]firstPut
 	workers [3]*worker
@@ -113,7 +113,7 @@ func (m *model) put(s modeltest.Step) error {
 	age := time.Since(first.at)
 	full := len(m.in("ready", "delayed", "working")) >= maxDepth
 	if age >= 5*time.Minute && age < 5*time.Minute+35*time.Second {
-		return nil // the DedupID may or may not have expired
+		return nil // skip this put: at this age, the DedupID may or may not have expired
 	}
 	m.h.Logf("put %.3s: priority %d, delay %v, dedup ID %q", j.value, j.priority, msg.Delay, msg.DedupID)
 	ids, err := m.queue.Put(m.t.Context(), msg)
@@ -134,7 +134,8 @@ func (m *model) put(s modeltest.Step) error {
 	return nil
 }
 
-// took records a claim that was made in the step that began at the given time.
+// took records that worker w claimed the item, which must be one of the given jobs. The argument
+// "at" is the start time of the step in which the claim was made.
 func (m *model) took(w *worker, item *queue.Item, at time.Time, among []*job) error {
 	i := slices.IndexFunc(among, func(j *job) bool { return j.id == item.ID })
 	if i < 0 {
@@ -167,11 +168,12 @@ func (m *model) tryClaim(w *worker, n int) error {
 func (m *model) settle(s modeltest.Step) error {
 	i := len(m.claims) - 1 - int(s[1])%min(3, len(m.claims))
 	c, ctx, want := m.claims[i], m.t.Context(), queue.ErrNotHeld
-	j := &job{} // a claim that has ended changes nothing
+	j := &job{} // if the claim has ended, update a dummy job so that the model stays unchanged
 	if c.holds() {
 		j, want = c.job, nil
 	} else {
-		// after a lost response, the consumer could not tell who acked the item
+		// Stop injecting faults. If a response were lost, the consumer could not tell whether it or
+		// another consumer had acked the item.
 		m.wire.ClearFaults()
 	}
 	if s[2]%5 == 0 {

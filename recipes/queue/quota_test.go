@@ -32,7 +32,7 @@ func TestAQueueOverItsPrefixQuotaCanBeDrained(t *testing.T) {
 		if _, err := q.Put(t.Context(), queue.Message{Value: []byte("letter")}); !errors.Is(err, sdk.ErrQuotaExceeded) {
 			t.Errorf("Put: %v", err)
 		}
-		// Each item fails once, so that it is stored with a delay and a failure reason, and later
+		// Each item fails once. It is then stored with a delay and a failure reason, and is later
 		// assigned to a waiting worker.
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()

@@ -13,8 +13,8 @@ import (
 )
 
 func TestAWaiter(t *testing.T) {
-	// kept runs a test with a worker that goes through the proxy, while another worker is the
-	// dispatcher.
+	// The function "kept" runs a test with two workers. The worker under test connects through the
+	// proxy, and the other worker is the dispatcher.
 	kept := func(name string, test func(*rig, *worker)) {
 		run(t, name, func(r *rig) {
 			r.compact()
@@ -128,7 +128,8 @@ func TestAWaiter(t *testing.T) {
 			r.ends(call, "", sdk.ErrPermissionDenied)
 		}
 		r.equal(len(r.keys("q/waiting/")), 0)
-		put(r.T, r.mine, queue.Message{Delay: time.Hour}) // make the queue observe a later revision
+		// This put only makes the queue see a later revision.
+		put(r.T, r.mine, queue.Message{Delay: time.Hour})
 		r.ends(r.wait(w, 1), "b1", nil)
 		ack(r.T, first.items[0])
 	})
@@ -154,7 +155,8 @@ func TestAWaiter(t *testing.T) {
 		pass(moment)
 		r.ends(first, "a1", nil)
 		r.ends(second, "a1", nil)
-		r.wait(w, 1) // the worker saw another waiter, so it does not claim directly
+		// Having seen another waiter, the worker waits instead of claiming the ready item.
+		r.wait(w, 1)
 		r.ready("b0")
 	})
 }

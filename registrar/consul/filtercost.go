@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// A filter may take baseSteps plus stepsPerItem per item. A step is about one field read.
+	// Evaluating a filter may take at most baseSteps steps, plus stepsPerItem for each item. A step
+	// is roughly the cost of reading one field.
 	baseSteps    = 200_000
 	stepsPerItem = 1000
 	// maxPatternSize bounds the total number of compiled instructions in a filter's regular
@@ -36,7 +37,8 @@ func (m *filterMeter) visit(v reflect.Value) reflect.Value {
 	m.left--
 	switch v.Kind() {
 	case reflect.Map:
-		// count all keys as steps now, because iterating over them does not call visit
+		// Charge for all keys of the map now, because the filter iterates over them without calling
+		// visit.
 		m.left -= v.Len() * (1 + m.patternSize/64)
 	case reflect.String:
 		m.left -= v.Len() * (1 + m.patternSize) / matchesPerStep

@@ -201,7 +201,7 @@ func TestEachChangeNeedsBothKeysAndIsReadBackAtOnce(t *testing.T) {
 		r.do("PUT agent/check/fail/service:web", tokenHeader, "/inst/").is(403)
 		for _, c := range []struct{ change, want string }{
 			{"check/fail/service:web", `"critical"`},
-			// the health write is delayed by a second
+			// this change of health is written to the store a second later
 			{`check/update/service:web {"Status":"warning"}`, `"warning"`},
 			{"service/maintenance/web?enable=true", "_service_maintenance"},
 			{`service/register {"Name":"web","Port":81}`, "_service_maintenance"},

@@ -15,8 +15,8 @@ import (
 
 const listBoth = listWeb + `[{{range service "web@eu"}}{{.ID}}{{end}}]`
 
-// link gives the cluster a data centre name, and a replica of the data centre eu that has the
-// instance web9.
+// link names the cluster's data centre "us". It also adds a replica of the data centre "eu", which
+// contains the instance web9.
 func (r *rig) link() {
 	r.put(linkstate.NameKey, "us")
 	r.registerFar("web9")
@@ -73,7 +73,7 @@ func TestEveryFunctionKeepsItsLastResultFromALostReplica(t *testing.T) {
 		r.start()
 		r.expect("web 1 e1 1 [eu us][]", "current")
 		r.openCatalog()
-		r.file.OnEmpty = "render" // an unloaded replica must not count as empty
+		r.file.OnEmpty = "render" // a replica that is not loaded yet must not be rendered as empty
 		r.start()
 		r.register("web1", 0, up)
 		r.expect("web 1 e1 1 [eu us][web1]", "stale")

@@ -55,9 +55,9 @@ func (n *Node) setExpiration(lease int64, now time.Time) {
 	}
 }
 
-// dirNode returns the directory p with its children. It builds them from the sorted v3 keys that
-// begin with dirKey(p), and skips keys that are not valid v2 paths. A path that is both a value and
-// a directory is shown as the directory.
+// dirNode returns the directory at path p, with its children. It builds the children from the given
+// v3 keys, which are sorted and begin with dirKey(p). It skips keys that are not valid v2 paths. If
+// a path is both a value and a directory, the directory is shown.
 func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) *Node {
 	root := &Node{Key: p, Dir: true}
 	nodes := map[string]*Node{p: root}
@@ -70,7 +70,7 @@ func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) 
 			at = path.Dir(at)
 		}
 		d := makeDirs(nodes, at, p, kv)
-		if dir { // the marker sorts before the directory's other keys
+		if dir { // the directory's marker key, which sorts before its other keys
 			d.explicit, d.Modified = true, kv.ModRevision
 			d.setExpiration(kv.Lease, now)
 			continue
@@ -86,9 +86,9 @@ func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) 
 	return root
 }
 
-// makeDirs returns the node of the directory whose path is the parameter at. If necessary, it
-// creates that node and its ancestors, up to the directory named by top. A directory's created
-// index is that of its oldest key.
+// makeDirs returns the node of the directory whose path is the argument "at". It creates that node
+// and any missing ancestors, up to the directory "top". A directory's created index is that of its
+// oldest key.
 func makeDirs(nodes map[string]*Node, at, top string, kv *mvccpb.KeyValue) *Node {
 	d := nodes[at]
 	var parent *Node

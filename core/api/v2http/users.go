@@ -157,8 +157,8 @@ func (h *Handler) changeUser(q *http.Request, c userChange, has []string) (int, 
 }
 
 // checkRolesExist returns an error if one of the roles does not exist. Callers check this before
-// they change anything. etcd instead grants a missing role, and then fails on requests to show that
-// user.
+// they change anything. This differs from etcd, which lets a missing role be granted and then fails
+// every request to show that user.
 func (h *Handler) checkRolesExist(q *http.Request, names []string) error {
 	for _, name := range names {
 		if name == guest {

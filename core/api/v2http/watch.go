@@ -22,7 +22,8 @@ func (h *Handler) watch(w http.ResponseWriter, q *http.Request, r *request) {
 	// covers some siblings, whose events the loop below skips.
 	stream, got, err := h.openWatch(ctx, r, dirEnd(r.path))
 	if status.Code(err) == codes.PermissionDenied && !r.recursive {
-		stream, got, err = h.openWatch(ctx, r, "") // the caller may have access to the value only
+		// Retry for the single key; the caller may lack access to the keys below it.
+		stream, got, err = h.openWatch(ctx, r, "")
 	}
 	if err == nil && r.waitIndex != 0 && h.isCompacted(ctx, int64(r.waitIndex)) {
 		// The next response carries the compaction revision.
@@ -82,8 +83,8 @@ func (h *Handler) isCompacted(ctx context.Context, index int64) bool {
 	return isRPCError(err, rpctypes.ErrGRPCCompacted)
 }
 
-// resolveDirDelete adds the directory's previous state to e, and reports whether the directory was
-// really deleted.
+// resolveDirDelete handles a delete event for a directory. It adds the directory's previous state
+// to the event e, and reports whether the directory has really ceased to exist.
 func (h *Handler) resolveDirDelete(ctx context.Context, e *Event, now time.Time) bool {
 	own := &pb.RangeRequest{Key: []byte(dirKey(e.Node.Key)), Revision: e.Node.Modified, Serializable: true}
 	inside := &pb.RangeRequest{

@@ -13,16 +13,17 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// An outcome is the result of a successful request, and any leases that it left unused.
+// An outcome holds the result of a successful request. It also lists any leases that are no longer
+// in use after the request.
 type outcome struct {
 	event  *Event
 	header *pb.ResponseHeader
 	unused []unusedLease
 }
 
-// write executes a write request. It reads the path state, plans the write, and commits it if the
-// plan's guards still hold. Otherwise the transaction returns the current state, and write plans
-// again.
+// write executes a write request. It reads the current state of the path, plans the write, and
+// commits the plan in a transaction that checks that the state is unchanged. If the state has
+// changed, the transaction returns the new state, and the write is planned again.
 func (h *Handler) write(ctx context.Context, method string, r *request) (out outcome, err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()
@@ -31,8 +32,8 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 			return out, err
 		}
 	}
-	// The first attempt may use a stale read, but a planning error must be confirmed by a
-	// linearizable read.
+	// The first attempt may use a stale read. If planWrite returns an error for that state, the
+	// loop below reads again, linearizably, before it reports the error.
 	s, err := h.readPathState(ctx, r.path, true)
 	if err != nil {
 		return out, err
@@ -59,10 +60,10 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 		}
 		txn := &pb.TxnRequest{Compare: p.guards, Success: p.ops, Failure: pathStateOps(r.path, false)}
 		if s.restricted {
-			// The caller may not read the node's ancestors or descendants, so the txn cannot
-			// compare them. If one of them is created concurrently, a path can end up as both a
-			// value and a directory. v2 then sees the directory, as it does when v3 clients create
-			// both.
+			// The caller has no permission to read the node's ancestors or descendants, so the txn
+			// cannot check that they are unchanged. If one of them is created concurrently, a path
+			// can end up as both a value and a directory. The v2 API then shows the directory, as
+			// it does when v3 clients create both.
 			txn.Compare, txn.Failure = slices.DeleteFunc(p.guards, func(c *pb.Compare) bool { return string(c.Key) != p.key || c.RangeEnd != nil }), nil
 		}
 		done, err := h.commit(ctx, txn, p.keepParent)
@@ -90,8 +91,8 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 	}
 }
 
-// commit executes txn. It adds the operation keepParent to txn if the caller has permission to
-// write the parent directory.
+// commit executes txn together with keepParent, an optional operation that preserves the parent
+// directory. If the caller has no permission for keepParent, commit executes txn alone.
 func (h *Handler) commit(ctx context.Context, txn *pb.TxnRequest, keepParent *pb.RequestOp) (*pb.TxnResponse, error) {
 	if keepParent != nil {
 		more := &pb.TxnRequest{Compare: txn.Compare, Success: append(slices.Clip(txn.Success), keepParent), Failure: txn.Failure}
@@ -139,7 +140,8 @@ func withoutCaller(ctx context.Context) context.Context {
 	return metadata.NewOutgoingContext(ctx, metadata.MD{})
 }
 
-// event returns the event for an executed plan, and the node's previous lease.
+// event returns the v2 event that describes an executed plan. It also returns the lease that the
+// node had before the write.
 func (p *plan) event(done *pb.TxnResponse, now time.Time) (ev *Event, replaced int64) {
 	ev, replaced = &Event{Action: actionOf(p.kind)}, p.lease
 	for _, r := range done.Responses {
@@ -160,7 +162,7 @@ func (p *plan) event(done *pb.TxnResponse, now time.Time) (ev *Event, replaced i
 	if p.deletes {
 		ev.Node = ev.Prev.tombstone(done.Header.GetRevision())
 	} else if p.prev != nil {
-		ev.Node.Created = p.prev.Created // a directory has the created index of its oldest key
+		ev.Node.Created = p.prev.Created // a directory's created index is that of its oldest key
 	}
 	return ev, replaced
 }

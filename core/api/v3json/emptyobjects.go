@@ -7,7 +7,7 @@ const (
 	// objects. A typical small object is {"key":"YQ=="}. The limit exists because an empty object
 	// takes two bytes as JSON, but hundreds once it is decoded.
 	minObjectBytes = 8
-	// fewObjects is the number of objects that a request may have regardless of their size.
+	// fewObjects is the number of JSON objects up to which a request is exempt from minObjectBytes.
 	fewObjects = 1000
 )
 

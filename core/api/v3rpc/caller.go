@@ -63,9 +63,9 @@ func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Cont
 	return ctx, nil
 }
 
-// A streamAuth is the identity of a stream's caller. The caller is authenticated once, with the
-// credentials that opened the stream, so a token may expire while the stream is open. The user must
-// continue to exist with the same password.
+// A streamAuth is the identity of a stream's caller. The caller is authenticated only once, with
+// the credentials that opened the stream. The stream therefore stays valid when its token expires.
+// It becomes invalid if the user is deleted or the password changes.
 type streamAuth struct {
 	authenticate func() (access.Caller, error)
 
@@ -118,14 +118,15 @@ func snapshotUser(state *auth.State, c access.Caller) userSnapshot {
 	return userSnapshot{state.Revision, u != nil, string(u.GetPassword())}
 }
 
-// matches reports whether the user has not been deleted, recreated or given a new password.
+// matches reports whether the user is unchanged since the snapshot, that is, has not been deleted,
+// recreated or given a new password.
 func (p userSnapshot) matches(state *auth.State, c access.Caller) bool {
 	u := state.User(c.User)
 	return (u != nil) == p.exists && string(u.GetPassword()) == p.password && state.Added(c.User) <= p.revision
 }
 
-// permit returns the permissions of the caller of ctx in v. While authentication is disabled, it
-// allows everything and does not authenticate the caller.
+// permit returns the permissions that the caller in ctx has according to the view v. While
+// authentication is disabled, it allows everything and does not authenticate the caller.
 func permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	caller := access.From(ctx)
 	if s, ok := ctx.Value(streamAuthKey{}).(*streamAuth); ok && v.Auth.Enabled {
@@ -152,13 +153,13 @@ func token(ctx context.Context) string {
 }
 
 // A carrier passes a caller's identity and address over an in-process connection as gRPC metadata.
-// The metadata keys are chosen at random on each start, so a client cannot forge them through a
-// gateway that forwards headers.
+// The names of the metadata keys are chosen at random on each start. A client therefore cannot
+// forge them, even through a gateway that forwards headers.
 type carrier struct {
 	header, from string
-	// via is the metadata key that carries the client's address in calls made by a mounted gRPC
-	// service, such as the lock service. Such calls are treated as internal, because the metrics
-	// have already counted the client's own call.
+	// The field "via" is the metadata key for the client's address in calls that a mounted gRPC
+	// service, such as the lock service, makes for a client. Such calls are treated as internal,
+	// because the metrics have already counted the client's own call.
 	via string
 }
 
@@ -167,8 +168,8 @@ func newCarrier() carrier {
 	return carrier{header: "caller-" + random + "-bin", from: "from-" + random, via: "via-" + random + "-bin"}
 }
 
-// pack returns a context whose outgoing calls carry the caller of ctx, even an anonymous one. A
-// context that does not belong to a request is returned unchanged.
+// pack returns a context whose outgoing calls carry the identity of the caller in ctx, even if that
+// caller is anonymous. If ctx does not belong to a request, it is returned unchanged.
 func (c carrier) pack(ctx context.Context) context.Context {
 	if from := access.Remote(ctx); from != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, c.from, from)

@@ -91,9 +91,10 @@ func memberOf(m membership.Member) *pb.Member {
 	return &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner}
 }
 
-// parsePeerURLs accepts URLs that are valid in etcd and that a member can dial: scheme, host and
-// port, or a Unix socket. The check is strict because adding an unreachable voter can cost the
-// cluster its quorum, without which the voter cannot be removed again.
+// parsePeerURLs accepts only URLs that are valid in etcd and that a member can dial. Such a URL has
+// a scheme, host and port, or names a Unix socket. The check is strict because adding an
+// unreachable voter can cost the cluster its quorum. Without a quorum, that voter cannot be removed
+// again.
 func parsePeerURLs(given []string) ([]string, error) {
 	if len(given) == 0 {
 		return nil, rpctypes.ErrGRPCMemberBadURLs

@@ -55,9 +55,9 @@ func (g *guard) checkHistory(ctx context.Context, m *method) error {
 	return nil
 }
 
-// localHistory returns the member's history ID. A member that has just started may not have applied
-// the entry that sets the ID yet. It then catches up first, so that the call does not run without
-// the check.
+// localHistory returns the member's history ID. A member that has just started may not yet have
+// applied the entry that sets the ID. In that case localHistory waits for the member to catch up,
+// so that the caller can still check the ID.
 func (g *guard) localHistory(ctx context.Context, m *method) (historyid.ID, error) {
 	if own := g.node.View().History; own.Known() || describesMember(m.full) {
 		return own, nil
@@ -75,7 +75,8 @@ func (g *guard) localHistory(ctx context.Context, m *method) (historyid.ID, erro
 	return g.node.View().History, nil
 }
 
-// describesMember reports whether a method diagnoses a member, and so must not wait for a quorum.
+// describesMember reports whether a gRPC method is used to diagnose a member. Such a method must
+// not wait for a quorum.
 func describesMember(full string) bool {
 	switch full {
 	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Cluster_MemberList_FullMethodName,

@@ -26,7 +26,7 @@ func TestSlowRenewalsRunConcurrentlyAndRespondInOrder(t *testing.T) {
 	}
 	close(done[leases+1])
 	n.renewing = func(id int64) {
-		if id == 0 { // marks the stream's renewals as slow
+		if id == 0 { // a slow first renewal makes the server treat this stream's renewals as slow
 			<-time.After(2 * slowRenewal)
 			return
 		}

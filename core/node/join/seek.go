@@ -94,7 +94,8 @@ func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 	first := c.JoinPeers[0]
 	for _, i := range infos {
 		switch {
-		case i.Visitor == "": // the peer has joined and is waiting for its state
+		// The peer has already joined a cluster and is waiting to receive its state.
+		case i.Visitor == "":
 			return false, ErrNoCluster
 		case i.Visitor != c.Visitor && i.Founder != first:
 			return false, fmt.Errorf("%w (the peer lists %s first, but this member lists %s first)", ErrTwoLists, i.Founder, first)
@@ -114,9 +115,9 @@ func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 // A Request asks a member to admit a joiner, or to record a joiner's claim to a member ID.
 type Request struct {
 	Name    string `json:"name"`
-	Visitor string `json:"visitor"` // the joiner's random name, as in its Info
-	// Claim, if not 0, is the ID of an added member that the sender claims. The request is then not
-	// a join request; see claim.go.
+	Visitor string `json:"visitor"` // the random name that the joiner also reports in its Info
+	// Claim, if not 0, is the ID of an already added member. The sender then asks to use that ID,
+	// rather than to join as a new member. See claim.go.
 	Claim uint64 `json:"claim,omitempty"`
 }
 

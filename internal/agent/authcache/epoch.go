@@ -19,13 +19,14 @@ type Epoch struct {
 	Cluster  uint64 `json:"cluster"`
 	Enabled  bool   `json:"users_on"` // whether authentication is enabled
 	Revision uint64 `json:"revision"`
-	// History is unknown if the cluster reports none, and in files of earlier releases.
+	// History is the cluster's history ID. It is unknown if the cluster reports none, or if the
+	// Epoch was read from a file written by an earlier release.
 	History historyid.ID `json:"history,omitzero"`
 }
 
-// ReadEpoch calls authStatus and returns the epoch and header of its response. The function history
-// returns the current history ID. If that ID changes during the call, ReadEpoch retries, because
-// the response may come from either the old or the new cluster.
+// ReadEpoch calls authStatus and returns the epoch and header of its response. The argument
+// "history" is a function that returns the current history ID. If that ID changes while authStatus
+// runs, ReadEpoch retries, because the response could be from either the old or the new cluster.
 func ReadEpoch(history func() historyid.ID, authStatus func() (*pb.AuthStatusResponse, error)) (Epoch, *pb.ResponseHeader, error) {
 	for {
 		before := history()
@@ -44,7 +45,8 @@ type reachability int
 
 const (
 	reachable reachability = iota
-	// the cluster responded late: use cached decisions, and query it only for other checks
+	// The state "slow" means that the cluster responded late. Cached decisions are then used
+	// without waiting, and the cluster is queried only for checks that are not cached.
 	slow
 	unreachable
 )
@@ -58,7 +60,8 @@ type position struct {
 
 func (c *Cache) position() position { return position{c.cfg.History(), c.cfg.Version()} }
 
-// epochLocked returns the epoch, or nil if there is none or it has a different history ID.
+// epochLocked returns the current epoch. It returns nil if there is none, or if the epoch's history
+// ID conflicts with the given one.
 func (c *Cache) epochLocked(history historyid.ID) *Epoch {
 	if c.epoch == nil || c.epoch.History.Conflicts(history) {
 		return nil
@@ -66,7 +69,8 @@ func (c *Cache) epochLocked(history historyid.ID) *Epoch {
 	return c.epoch
 }
 
-// Run keeps the epoch, the verdicts and the file up to date until ctx ends.
+// Run keeps the epoch, the cached permission decisions and the cache file up to date until ctx
+// ends.
 func (c *Cache) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.refreshLoop(ctx) })
@@ -169,8 +173,9 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 	}
 }
 
-// refreshLoop refetches the cached decisions that a new epoch has invalidated. Without it, any
-// change to a role would leave idle callers with no cached permissions in the next outage.
+// refreshLoop fetches cached permission decisions again after a new epoch has invalidated them.
+// Otherwise, after any change to a role, callers that are idle would have no valid cached decisions
+// when the next outage begins.
 func (c *Cache) refreshLoop(ctx context.Context) {
 	var retryTimer <-chan time.Time
 	for {
@@ -187,9 +192,9 @@ func (c *Cache) refreshLoop(ctx context.Context) {
 	}
 }
 
-// checkDefault queries the cluster for the default user's permission for Config.Usual, and reports
-// whether the cluster returned a decision. It ignores any cached decision, which may have been made
-// for a different password.
+// checkDefault asks the cluster whether the default user has the permission Config.Usual, and
+// reports whether the cluster gave a decision. It ignores any cached decision, which may have been
+// made for a different password.
 func (c *Cache) checkDefault(ctx context.Context) bool {
 	caller := c.cfg.Default
 	if caller == nil || !c.Status().UsersOn {
@@ -201,7 +206,8 @@ func (c *Cache) checkDefault(ctx context.Context) bool {
 		c.cfg.Logger.Error("the cluster refuses the default user's name or password", "user", caller.Name)
 		return false
 	}
-	c.lookup(id, caller, c.cfg.Usual) // attaches the caller to the verdicts loaded from the file
+	// This lookup associates the caller with its cached decisions that were loaded from the file.
+	c.lookup(id, caller, c.cfg.Usual)
 	return isVerdict(err)
 }
 
@@ -211,8 +217,9 @@ type staleVerdict struct {
 	q  Question
 }
 
-// refresh refetches the cached decisions of earlier epochs, taking one from each user in turn. It
-// stops if the epoch changes again. If a request fails, it skips that user's remaining decisions.
+// refresh fetches new decisions to replace the cached ones from earlier epochs. It takes turns
+// among the users, one decision at a time. It stops if the epoch changes again. If a request fails,
+// it skips that user's remaining decisions.
 func (c *Cache) refresh(ctx context.Context) {
 	for users := c.staleVerdicts(); len(users) > 0; {
 		for user, left := range users {

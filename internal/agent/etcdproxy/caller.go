@@ -20,9 +20,9 @@ import (
 	"github.com/musterhq/muster/internal/signin"
 )
 
-// noToken replaces a missing token. A member ignores it while authentication is disabled, and
-// rejects it otherwise. Without any token, the member would authenticate the caller as the user of
-// the agent's client certificate.
+// noToken is the token that the proxy sends for a caller that has none. A member ignores this token
+// while authentication is disabled, and rejects it otherwise. If the proxy sent no token at all,
+// the member would authenticate the caller as the user in the agent's client certificate.
 const noToken = "anonymous"
 
 // throttledToken replaces the token of an HTTP request whose login was throttled. A member rejects
@@ -50,8 +50,9 @@ var (
 
 // caller is the client that made a call. The zero value is anonymous.
 type caller struct {
-	token       string
-	certificate string // common name; unverified and used only in an error message
+	token string
+	// The certificate's common name; unverified and used only in an error message.
+	certificate string
 	needsLeader bool
 	metadata    []string // alternating keys and values
 	// history is the value of the metadata key historyid.Key. It is empty if the client does not
@@ -90,21 +91,22 @@ func (c caller) outgoing(ctx context.Context) context.Context {
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-// outgoingShared is like outgoing, but for a stream that other callers may join. It asks the member
-// to end the stream if it has no leader, so that callers do not stay on a partitioned member.
+// outgoingShared is like outgoing, but for a stream that other callers may join. The context asks
+// the member to end the stream when the member has no leader. Callers therefore do not stay
+// connected to a partitioned member.
 func (c caller) outgoingShared(ctx context.Context) context.Context {
 	c.metadata = []string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader}
 	return c.outgoing(ctx)
 }
 
-// translateError replaces an error that the client did not cause: one that is due to metadata that
-// the proxy added to the call, such as a placeholder token.
+// translateError replaces errors that were caused by metadata that the proxy added to the call,
+// such as a placeholder token. The client did not cause these errors, so they would mislead it.
 func (c caller) translateError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader) && !c.needsLeader:
-		return errNoQuorum // etcd's clients permanently cancel a watch on "no leader"
+		return errNoQuorum // etcd's clients would cancel a watch for good if they got "no leader"
 	case c.token == throttledToken && errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	case c.token != "" || !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
@@ -131,8 +133,8 @@ type identity string
 type login struct {
 	user     string
 	identity identity
-	// used is when a call last presented the token. confirmed is when the cluster last verified the
-	// token. Both are in Unix nanoseconds.
+	// The field "used" is when a call last presented the token. The field "confirmed" is when the
+	// cluster last verified the token. Both are in Unix nanoseconds.
 	used, confirmed atomic.Int64
 }
 

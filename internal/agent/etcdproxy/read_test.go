@@ -29,7 +29,8 @@ func (r *rig) awaitCache(rev int64) {
 	})
 }
 
-// get reads a key serializably. stale reports whether the response has an age header.
+// get reads a key with a serializable read. The result "stale" is true if the response has an age
+// header.
 func (r *rig) get(ctx context.Context, key string) (value string, stale bool, err error) {
 	var header metadata.MD
 	got, err := r.through.Range(ctx, &pb.RangeRequest{Key: []byte(key), Serializable: true}, grpc.Header(&header))

@@ -174,7 +174,7 @@ func TestMoreBytesThanOurWindowsAreReceived(t *testing.T) {
 	}
 }
 
-// large streams ten messages of the given size in response to any call.
+// large is a server that responds to any call with a stream of ten messages of the given size.
 type large struct{ size int }
 
 func (l *large) serve(_ any, st grpc.ServerStream) error {

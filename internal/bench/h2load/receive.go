@@ -218,13 +218,15 @@ func (s *session) messages(sl *slot, p []byte, now time.Duration) error {
 			}
 		case s.cfg.Stream:
 			s.answered(sl, now, failure)
-		case failure != "": // a unary call completes only with its trailers
+		// Count the failure now; the unary call ends only when its trailers arrive.
+		case failure != "":
 			sl.failed = true
 			s.stats.fail(failure)
 		}
 		p = p[messagePrefix+n:]
 	}
-	// Skip the copy if sl.partial already holds exactly p, which may be large.
+	// Save the remaining bytes for the next call. Skip the copy if sl.partial already holds exactly
+	// those bytes, because they may be many.
 	if !joined || len(p) < before {
 		sl.partial = append(sl.partial[:0], p...)
 	}
@@ -256,7 +258,7 @@ func (s *session) replyHeaders(flags http2.Flags, id uint32, block []byte, now t
 		failure = fmt.Sprintf("%s: %s", codeName(a.code), a.message)
 	}
 	if failure == "" && sl.failed {
-		sl.waiting = false // already counted as a failure
+		sl.waiting = false // this call's failure was counted earlier, so do not count it again
 		s.idle = append(s.idle, sl.client)
 	}
 	s.end(sl, now, failure)

@@ -13,6 +13,7 @@ func init() {
 	experimental.SetDefaultBufferPool(mem.NewTieredBufferPool(256, 4<<10, 8<<10, 16<<10, 32<<10, 64<<10, 128<<10, 256<<10, 512<<10, 1<<20))
 }
 
-// ServerPool returns an option that makes a server use this package's buffer pool. It is needed
-// because grpc-go chooses the default pool for servers before this package replaces the pool.
+// ServerPool returns an option that makes a server use this package's buffer pool. This package
+// replaces grpc-go's default pool, but grpc-go has by then already stored the old pool in its
+// default server options.
 func ServerPool() grpc.ServerOption { return experimental.BufferPool(mem.DefaultBufferPool()) }

@@ -43,7 +43,7 @@ type Receiver struct {
 	Relayed func(context.Context) bool
 }
 
-// copies is the assumed number of in-memory copies of a request in its handler.
+// copies is how many copies of a request its handler is assumed to keep in memory.
 const copies = 2
 
 // headerSize is the size of a message's compression flag and length.
@@ -79,8 +79,8 @@ func (r *Receiver) Receive(ctx context.Context, m any, single bool) (_ *budget.H
 	if compressed && (header[0] != 1 || encoding.GetCompressor(stream.RecvCompress()) == nil) {
 		return nil, status.Errorf(codes.Internal, "grpc: unexpected payload format %d with encoding %q", header[0], stream.RecvCompress())
 	}
-	// For a compressed message, reserve the maximum size until the real size is known. Waiting for
-	// more memory while holding some could deadlock.
+	// For a compressed message, reserve the maximum size until the real size is known. Reserving
+	// less and then waiting for the rest could deadlock.
 	reserved := int(size)
 	if compressed {
 		reserved = r.MaxBytes

@@ -8,16 +8,16 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// These constants are the fractions of a prefix quota at which the prefix counts as nearly full and
-// as full. The threshold for full is below 1, because writes of ordinary size are rejected before
-// the last byte is used.
+// A prefix counts as nearly full, or as full, once it uses these fractions of its quota.
+// fullPrefixQuota is below 1 because writes of ordinary size are rejected before the quota's last
+// byte is used.
 const (
 	nearPrefixQuota = 0.8
 	fullPrefixQuota = 0.99
 )
 
-// A quotaNote is a quota and its state. A full prefix affects only its users, so it does not count
-// as a cluster problem.
+// A quotaNote is a prefix quota and its state. A full quota affects only the users of that prefix,
+// so it does not count as a cluster problem.
 type quotaNote struct {
 	quotaRow
 	State string `json:"state"` // "ok", "near" or "full"
@@ -74,7 +74,7 @@ func quotaHistory(quotas []quotaNote, retentions []string) *finding {
 	}
 }
 
-// maxQuotaLines limits how many quotas doctor lists among those that still have free space.
+// maxQuotaLines is the maximum number of quotas with free space that the doctor command lists.
 const maxQuotaLines = 10
 
 // printQuotas prints the warnings about full and nearly full quotas, and then the usage of the

@@ -35,8 +35,8 @@ type failure struct {
 	text  string
 	hint  string
 	cause error
-	// started is set if the command had already begun its work. A failed login normally exits with
-	// exitConnection; if started is set, it exits with this failure's own code.
+	// started is set if the command had already begun its work when it failed. It affects only a
+	// failed login: the exit code is then the field "code" instead of exitConnection.
 	started bool
 }
 
@@ -48,8 +48,8 @@ func badArgs(format string, args ...any) error {
 	return &failure{code: exitArgs, text: fmt.Sprintf(format, args...)}
 }
 
-// wrapFailure wraps err with an exit code. If the format argument is not empty, it is used to
-// format err's message. wrapFailure returns nil if err is nil.
+// wrapFailure wraps err with an exit code. If the format string is not empty, it is applied to
+// err's message. wrapFailure returns nil if err is nil.
 func wrapFailure(code int, format string, err error) error {
 	if err == nil {
 		return nil
@@ -72,7 +72,8 @@ func (s signaled) Error() string { return "ended by signal: " + s.signal.String(
 func (s signaled) ExitCode() int { return 128 + int(s.signal) }
 func (signaled) Reported() bool  { return true }
 
-// A reported is an error that has already been printed. The main function uses only its exit code.
+// The type reported wraps an error that has already been printed. The main function uses only its
+// exit code.
 type reported struct {
 	error
 	code int
@@ -95,7 +96,8 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 		code, hint, started = f.code, f.hint, f.started
 	}
 	if !started && isLoginFailure(err) {
-		code = exitConnection // etcdctl logs in while it connects, so it exits with this code
+		// Etcdctl logs in while connecting, so it reports a failed login with this code.
+		code = exitConnection
 	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
 		hint = g.startupHint(cmd.Context())

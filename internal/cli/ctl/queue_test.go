@@ -53,7 +53,7 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 
 	t.Run("a command does not inherit the variables of another item", func(t *testing.T) {
 		t.Setenv("MUSTER_ITEM", "outer")
-		t.Setenv("MUSTER_LOCK_TOKEN", "0.7") // the lock's variable must still be inherited
+		t.Setenv("MUSTER_LOCK_TOKEN", "0.7") // unlike MUSTER_ITEM, this variable must be inherited
 		run("a\x00b", "queue", "put", "nested")
 		if out, code := run("", "queue", "take", "nested", "--", "sh", "-c", `echo "[$MUSTER_ITEM] $MUSTER_LOCK_TOKEN"`); code != 0 || out != "[] 0.7\n" {
 			t.Errorf("exit code %d, output %q", code, out)

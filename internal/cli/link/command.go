@@ -189,8 +189,8 @@ func (o *options) linkConfigs() (copies []link.Config, err error) {
 	return copies, nil
 }
 
-// clientConfig returns the SDK configuration for a cluster. The flag argument is the name of the
-// flag that lists the endpoints, for use in errors.
+// clientConfig returns the SDK configuration for a cluster. Error messages mention the first
+// argument, which is the name of the command-line flag that lists the endpoints.
 func clientConfig(flag string, a connect.Access) (cfg sdk.Config, err error) {
 	if a.Endpoints, err = sdk.ParseEndpoints(a.Endpoints...); err != nil {
 		return cfg, fmt.Errorf("%s: %w", flag, err)

@@ -16,7 +16,7 @@ type child struct {
 	pid  int
 	done chan struct{} // closed after the command has exited and mu.status is set
 
-	mu struct { // guards against signalling a process that was reaped
+	mu struct { // its lock prevents sending a signal to a process that was already reaped
 		sync.Mutex
 		ended  bool
 		status unix.WaitStatus

@@ -27,7 +27,8 @@ func draw(rng *rand.Rand) victims {
 	return oneOf(rng, share[victims]{35, anyOne}, share[victims]{30, theLeader}, share[victims]{15, anyTwo}, share[victims]{20, all})
 }
 
-// hit kills the selected members simultaneously. It adds the state that each one was in to count.
+// hit kills the selected members simultaneously. In the map "count", it tallies the state that each
+// member was in when it was killed.
 func (l *load) hit(rng *rand.Rand, v victims, count map[killed]int) (hit int) {
 	targets := slices.Clone(l.members)
 	rng.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })

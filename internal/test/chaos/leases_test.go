@@ -82,11 +82,11 @@ func (s *leases) runLease(cl *clientv3.Client, rng *rand.Rand, key string, ttl i
 	defer cancel()
 	g, err := cl.Grant(ctx, ttl)
 	if err != nil {
-		return // the lease, if granted, has no keys
+		return // if the lease was granted despite the error, it has no keys to check
 	}
 	s.add(r, sent+live)
 	if _, err := cl.Txn(ctx).Then(clientv3.OpPut(r.keys[0], key, clientv3.WithLease(g.ID)), clientv3.OpPut(r.keys[1], key, clientv3.WithLease(g.ID))).Commit(); err != nil {
-		return // if the write is applied, the keys expire with the lease
+		return // if the write was applied despite the error, its keys expire with the lease
 	}
 	s.mu.Lock()
 	r.attached = true
@@ -139,8 +139,8 @@ func (s *leases) renewed(r *leaseRecord, deadline time.Duration) {
 	r.deadline = max(r.deadline, deadline)
 }
 
-// lost handles a response that says that a lease was not found. It fails the test unless the lease
-// has been revoked or its earliest allowed expiry has passed.
+// lost is called when a response says that a lease was not found. It fails the test unless the
+// lease was revoked or was already allowed to expire.
 func (s *leases) lost(r *leaseRecord, asked time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

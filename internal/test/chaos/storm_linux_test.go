@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// A storm injects every kind of fault into a loaded cluster that runs in namespaces.
+// A storm injects every kind of fault into a cluster that is under load and runs in Linux
+// namespaces.
 type storm struct {
 	*load
 	rng     *rand.Rand
@@ -26,8 +27,9 @@ type storm struct {
 
 // An effect holds the measurements for one kind of fault.
 type effect struct {
-	outages []time.Duration // intervals without an acknowledged write
-	// times from the end of the fault until all members were ready; not measured for every fault
+	outages []time.Duration // durations of the periods in which no write was acknowledged
+	// The field "back" holds the times from the end of a fault until all members were ready. This
+	// is not measured for every fault.
 	back []time.Duration
 	busy int // measurements discarded because the machine was overloaded
 }
@@ -114,7 +116,7 @@ func result(t *testing.T) string {
 	return "all well"
 }
 
-// startStorm bootstraps a cluster in namespaces, with separate clocks for each member.
+// startStorm bootstraps a cluster in Linux namespaces. Each member has its own clocks.
 func startStorm(t *testing.T, seed uint64) *storm {
 	t.Helper()
 	s := &storm{
@@ -143,8 +145,9 @@ func startStorm(t *testing.T, seed uint64) *storm {
 	return s
 }
 
-// hasOwnClock checks that the member's process is in its own time namespace. Before Linux 6.3, a
-// process that created a time namespace did not enter it; only its children did.
+// hasOwnClock checks that the member's process is in its own time namespace. The check is needed
+// because, before Linux 6.3, only the children of a process entered the time namespace that it
+// created.
 func (m *member) hasOwnClock() error {
 	own, err := os.Readlink("/proc/self/ns/time")
 	if err != nil {
@@ -209,7 +212,7 @@ func (s *storm) runFault(f fault, besides *fault) {
 	s.awaitWrites()
 	outage := s.outage(from)
 	text, back := "", time.Duration(0)
-	// Usually, wait until all members are ready before the next fault.
+	// Three times out of four, wait until all members are ready before the next fault.
 	if s.rng.IntN(4) > 0 {
 		s.awaitReady(s.members...)
 		back = s.now() - healed

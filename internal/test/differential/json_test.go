@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// routes maps the methods that random programs call to JSON gateway routes. gatewayFile covers the
-// other routes.
+// routes maps gRPC methods to their JSON gateway routes. It lists only the methods that the random
+// test programs call; gatewayFile covers the other routes.
 var routes = map[string]string{
 	kvService + "Range":              "/v3/kv/range",
 	kvService + "Put":                "/v3/kv/put",

@@ -140,7 +140,8 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 	awaitDoctorOutput(t, []string{"--endpoints=" + m1.Client + ",127.0.0.1:1"}, "No member answers at 127.0.0.1:1 (dial tcp 127.0.0.1:1: connect: connection refused)", "Correct --endpoints")
 }
 
-// startSkewProxy returns the address of a proxy that dates HTTP responses one hour ahead.
+// startSkewProxy starts a proxy that sets the Date of HTTP responses one hour ahead, and returns
+// the proxy's address.
 func startSkewProxy(t *testing.T, to string) string {
 	t.Helper()
 	l := must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))

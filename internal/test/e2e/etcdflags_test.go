@@ -91,7 +91,7 @@ func TestBootstrapWithDiscoveryToken(t *testing.T) {
 		t.Errorf("a fourth: %v\n%s", state, tail(late.Log()))
 	}
 
-	// A member that has data restarts without the discovery cluster.
+	// A member that already has data can restart although the discovery cluster is down.
 	registry.Stop(t)
 	c.Members[0].Stop(t)
 	c.Members[0].Start(t)

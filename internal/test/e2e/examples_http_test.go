@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// httpRecipes starts the Python and shell workers. Delayed queue items keep the workers busy during
-// the event under test, such as an outage. All runs share one queue and one total.
+// httpRecipes starts the Python and shell workers. It adds delayed items to the queue, so that the
+// workers stay busy during the event under test, such as an outage. All runs share one queue and
+// one file that holds the running total.
 func (r *exampleRig) httpRecipes() exampleCheck {
 	t := r.t
 	if r.totalDir == "" {
@@ -38,8 +39,8 @@ func (r *exampleRig) httpRecipes() exampleCheck {
 	}
 	return func() {
 		for _, p := range workers {
-			// Wait twice as long: if the reply to a lock request was lost, the lock can remain held
-			// after the lease of the claimed item has expired.
+			// Allow twice the usual recovery time. If the reply to a lock request was lost, the
+			// lock can stay held even after the claimed item's lease has expired.
 			if state := p.wait(t, 2*recoveryTime); !state.Success() {
 				t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, tail(p.Log()))
 			}

@@ -21,8 +21,8 @@ func segments(t *testing.T, m *Member) []string {
 	return files
 }
 
-// patchFile finds text in the file and calls change to modify the bytes from that offset onward. It
-// returns the offset.
+// patchFile finds the given text in the file and returns its offset. It lets the callback "change"
+// modify the file's bytes from that offset onward.
 func patchFile(t *testing.T, file, text string, change func([]byte)) (offset int) {
 	t.Helper()
 	b, err := os.ReadFile(file)

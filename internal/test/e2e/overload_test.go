@@ -31,8 +31,8 @@ import (
 
 var overloadFor = flag.Duration("overload", 0, "how long to overload; 0: a few seconds, with a smaller crowd")
 
-// A crowd describes an overload: ten times as many concurrent writes as the members accept, each
-// resent as soon as it is answered.
+// A crowd describes an overload. Clients send ten times as many concurrent writes as the members
+// accept, and send each write again as soon as it is answered.
 type crowd struct {
 	accepted int           // --max-pending-requests
 	duration time.Duration // how long the overload lasts
@@ -107,8 +107,8 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 		t.Errorf("%d flood writes were applied, %d acknowledged and %d sent", versions, done, begun)
 	}
 
-	// The member may buffer at most budget bytes for a stalled watcher. The constant smallest is
-	// the minimum size of an event in bytes.
+	// The constant budget is the most bytes that the member may buffer for a stalled watcher. The
+	// constant smallest is the minimum size of an event in bytes.
 	const budget, smallest = 4 << 20, floodValue + 16
 	t.Logf("stalled watcher: %.0f of %d events are buffered in memory (%.1f MiB)", pending, versions, pending*smallest/(1<<20))
 	if pending*smallest > budget {
@@ -179,7 +179,7 @@ func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration
 func floodWorker(text string) int {
 	const (
 		keys   = 1000
-		digits = 2 // size of the protobuf tag and length that precede the key
+		digits = 2 // offset of the key in the encoded request, after the protobuf tag and length
 	)
 	var spec floodSpec
 	err := json.Unmarshal([]byte(text), &spec)

@@ -72,9 +72,9 @@ func isOver(ctx context.Context) bool {
 	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
 }
 
-// pool puts some items and runs queue.Work until Work has completed as many items as were put.
-// Completing more would starve the other clients, because each of them puts one item and then waits
-// to receive one.
+// pool adds some items to the queue. It then runs queue.Work until Work has completed the same
+// number of items. Completing more would starve the other clients, because each of them adds one
+// item and then waits to receive one.
 func (w *worker) pool() turn {
 	n := 0
 	return func(ctx context.Context, who string, _ bool) error {
@@ -109,11 +109,11 @@ func (w *worker) pool() turn {
 			case remaining < 0:
 				return errors.New("another client's turn")
 			case remaining == 0:
-				stop() // the current item must still be acknowledged
+				stop() // Work must still acknowledge the current item after it is stopped
 			}
 			if rand.IntN(2) == 0 && item.Ack(ctx) == nil {
 				w.report(recipeEvent{Event: "done", Who: who, At: clock(), Item: item.ID})
-			} else { // Work acknowledges the item
+			} else { // leave it to Work to acknowledge the item
 				w.report(recipeEvent{Event: "perhaps done", Who: who, At: clock(), Item: item.ID})
 			}
 			return nil

@@ -42,9 +42,9 @@ func (a *clientAgent) start(t *testing.T) {
 	a.process = startEndpoint(t, a.args...)
 }
 
-// startRecipeClients starts the workers. The released argument is the path of the last release's
-// worker program. It is empty in the short run, which also tests fewer combinations of worker
-// style, recipe and connection (direct or through the agent).
+// startRecipeClients starts the workers. The argument "released" is the path of the worker program
+// from the last release. It is empty in a short run. A short run also tests fewer combinations of
+// worker style, recipe and connection (direct or through the agent).
 func startRecipeClients(t *testing.T, c *Cluster, agent *clientAgent, released string) (clients []*recipeClient) {
 	t.Helper()
 	self := must[string](t)(os.Executable())
@@ -103,9 +103,9 @@ func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *wire) *r
 	return &recipeClient{spec, w, start(t, out, "", env, binary)}
 }
 
-// buildReleasedWorker compiles this package's tests as of the last release and returns the
-// program's path. If recipeWorkerEnv is set, that program runs as a worker with that release's SDK
-// and recipes.
+// buildReleasedWorker compiles this package's tests from the sources of the last release, and
+// returns the path of the test program. When it is started with the environment variable
+// recipeWorkerEnv, that program acts as a worker that uses the released SDK and recipes.
 func buildReleasedWorker(t *testing.T) string {
 	t.Helper()
 	commit := strings.TrimSpace(string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))))

@@ -121,11 +121,12 @@ etcd_server_proposals_applied_total etcd_server_proposals_committed_total etcd_s
 // mayStayZero lists the metrics that may be zero in this test, because its workload does not
 // reliably change them.
 var mayStayZero = []string{
-	"muster_leases_suspect",                            // needs hundreds of lost registrations
-	"muster_watch_fell_behind_total",                   // needs a stalled client
-	"etcd_debugging_mvcc_slow_watcher_total",           // needs a stalled client
+	// Appears only after hundreds of registrations are lost.
+	"muster_leases_suspect",
+	"muster_watch_fell_behind_total",                   // appears only after a client has stalled
+	"etcd_debugging_mvcc_slow_watcher_total",           // appears only after a client has stalled
 	"etcd_server_proposals_pending",                    // nonzero only briefly
-	"etcd_disk_backend_commit_duration_seconds_bucket", // needs a checkpoint
+	"etcd_disk_backend_commit_duration_seconds_bucket", // appears only after a checkpoint
 }
 
 func TestMonitoredMetricsChange(t *testing.T) {
@@ -169,7 +170,7 @@ func TestMonitoredMetricsChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i := range 3 { // sample while the watch is open
+		for i := range 3 { // scrape each member while the watch is still open
 			if scrape(i)["etcd_server_is_leader"] == 1 {
 				leader = i
 			}

@@ -71,10 +71,11 @@ func findServer(tb testing.TB) string {
 	return must(buildCached(cmd, tb.TempDir()))
 }
 
-// buildCached runs goBuild and returns the path of the binary in dir. Linking takes longer than
-// most tests, so buildCached keeps the binary in the user's cache directory, where go build relinks
-// it only if it is stale. A lock protects that directory during the build. The file in dir is a
-// hard link or a copy, so later builds do not affect it.
+// buildCached runs the command goBuild and returns the path of the resulting binary in dir.
+//
+// Linking takes longer than most tests. The binary is therefore built in the user's cache
+// directory, where go build relinks it only if it is stale. A lock protects that directory during
+// the build. The file in dir is a hard link or a copy, so later builds do not affect it.
 func buildCached(goBuild *exec.Cmd, dir string) (string, error) {
 	path := filepath.Join(dir, binaryName)
 	target := path
@@ -92,7 +93,8 @@ func buildCached(goBuild *exec.Cmd, dir string) (string, error) {
 	if target == path || os.Link(target, path) == nil {
 		return path, nil
 	}
-	data, err := os.ReadFile(target) // the cache is on another file system
+	// A hard link failed, as it does across file systems, so copy the file.
+	data, err := os.ReadFile(target)
 	if err == nil {
 		err = os.WriteFile(path, data, 0o755)
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// wait waits for the nearest key ahead to be deleted, and repeats until there is none.
+// wait blocks until p's key is first in the queue. It waits for the deletion of the key directly
+// ahead, and repeats that until no key is ahead.
 func (p *Waiter) wait(ctx context.Context) error {
 	for checkHead := p.cfg.Strict; ; checkHead = false {
 		t := sdk.Txn{If: p.Guard(), Then: []sdk.Op{
@@ -87,9 +88,9 @@ func AwaitDeletion(ctx context.Context, c *sdk.Client, key string, created int64
 	}
 }
 
-// AwaitEvent watches key for events after the given revision. It blocks until the function matches
-// accepts one, or until events may have been lost to a compaction. If matches is nil, any event is
-// accepted. AwaitEvent returns an error if ctx ends or the watch fails.
+// AwaitEvent watches key for events after the given revision. It blocks until the callback
+// "matches" returns true for an event, or until events may have been lost to a compaction. A nil
+// callback accepts any event. AwaitEvent returns an error if ctx ends or the watch fails.
 func AwaitEvent(ctx context.Context, c *sdk.Client, key string, after int64, matches func(sdk.Event) bool, opts ...sdk.Option) error {
 	for b, err := range c.Watch(ctx, key, append(opts, sdk.WithRev(after+1))...) {
 		if errors.Is(err, sdk.ErrCompacted) {

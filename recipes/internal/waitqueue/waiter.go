@@ -24,27 +24,29 @@ type Config struct {
 	Session *sdk.Session
 	Prefix  string // ends in a slash
 	Value   []byte
-	// Lane is the sub-prefix in which the waiter's key is created. The waiter is blocked by older
-	// keys under the sub-prefix WaitsFor. Each ends in a slash, or is empty to mean the whole
-	// queue.
+	// Lane is the sub-prefix under which the waiter's key is created. WaitsFor is the sub-prefix
+	// whose older keys block the waiter. Each of the two ends in a slash, or is empty to mean the
+	// whole queue.
 	Lane, WaitsFor string
-	// Wait, if set, is called instead of waiting until the key is first in the queue.
+	// Wait, if set, replaces the default way of waiting, which is to block until the key is first
+	// in the queue.
 	Wait func(context.Context, *Waiter) error
-	// Shared makes all acquisitions of one session use the same key, as etcd's clients do.
+	// Shared makes all acquisitions by one session use the same key, as etcd's clients do.
 	Shared bool
-	// Borrowed means that the lease belongs to a remote caller and outlives the session. A failed
-	// call then removes its key even after the session has ended.
+	// Borrowed means that the lease belongs to a remote caller and outlives the session. The key
+	// then does not disappear with the session, so a failed call deletes it even after the session
+	// has ended.
 	Borrowed bool
-	// Grants, if set, avoids rewriting a shared key that is acquired again.
+	// Grants, if set, lets a session acquire its shared key again without rewriting the key.
 	Grants *Grants
 	// Strict makes Enter fail if a key ahead of the waiter has no lease, instead of waiting for
 	// that key to be deleted.
 	Strict bool
 	// NoWait makes Enter fail during an outage instead of waiting for the outage to end.
 	NoWait bool
-	// Park attaches a waiting key to a short lease until the key is first in the queue. If the
-	// waiter is disconnected or loses its permission, it then blocks others only for ParkTTL
-	// instead of its session's TTL.
+	// Park attaches the waiter's key to a short lease until the key is first in the queue. A waiter
+	// that is disconnected or loses its permission then blocks others only for ParkTTL, instead of
+	// for its session's TTL.
 	Park bool
 }
 
@@ -58,30 +60,34 @@ type Waiter struct {
 	// Value is the key's value when the waiter joined. For a shared key, another call may have set
 	// it.
 	Value []byte
-	// Header is from the response that showed the key at the front.
+	// Header is the header of the response that showed that the key is first in the queue.
 	Header sdk.Header
 
-	lease  int64  // the lease that the key was last seen on
-	head   sdk.KV // the first key in the queue, if the creation's condition failed
-	front  bool   // no key was ahead when this one was created
-	found  bool   // the shared key was created by an earlier call
-	doubts int    // create requests with an unknown outcome that may still be executed
-	fence  string // a key whose existence blocks those requests; empty if there is none
-	// this call rewrote an existing shared key to register as a waiter; see join
+	lease int64  // the lease that the key was last seen on
+	head  sdk.KV // the first key in the queue; set only if the transaction to create p.Key failed
+	front bool   // no older key was in the queue when this key was created
+	found bool   // the shared key was created by an earlier call
+	// Number of create requests whose outcome is unknown and that may still be executed.
+	doubts int
+	// Name of a key that, once it exists, makes delayed create requests fail. Empty if there is no
+	// such key.
+	fence string
+	// joined is set if this call rewrote an existing shared key to register as a waiter. See the
+	// method join.
 	joined  bool
 	parking parking        // used if the key is not shared and has to wait
 	marking marking        // used if the key is shared and has to wait
-	stalls  *stallDetector // runs while a shared key may have to be withdrawn
+	stalls  *stallDetector // runs while this call may still have to delete its shared key
 
 	removals atomic.Int32 // attempts to delete the key
-	missing  atomic.Bool  // the first attempt found the key already deleted
+	missing  atomic.Bool  // the first attempt to delete the key found that it was already gone
 }
 
 func newWaiter(ctx context.Context, c Config) *Waiter {
 	p := &Waiter{cfg: c, lease: c.Session.Lease()}
 	if c.Shared {
 		p.Key = fmt.Sprintf("%s%s%x", c.Prefix, c.Lane, p.lease)
-		// with a private session, no other call shares the key
+		// A private session is used by only one call, so its key is not really shared.
 		p.cfg.Shared = !waitkey.HasPrivateSession(ctx)
 		return p
 	}
@@ -109,18 +115,20 @@ func Nonce(s *sdk.Session) string {
 // SkipWait is a Config.Wait for recipes whose keys do not block each other.
 func SkipWait(context.Context, *Waiter) error { return nil }
 
-// Enter joins the queue and blocks until the key is first, even through an outage. If it fails, it
-// deletes the key. If the key expires while it is parked, Enter rejoins the queue at its end under
-// a new name. A Shared key on a private session cannot change its name, so in that case Enter
-// returns sdk.ErrSessionLost.
+// Enter adds a key to the queue and blocks until that key is first, even through an outage. If
+// Enter fails, it deletes the key.
+//
+// A waiting key may expire if it is on a short lease (see Config.Park). Enter then rejoins the
+// queue at the end, with a new key name. A shared key on a private session cannot be renamed, so in
+// that case Enter returns sdk.ErrSessionLost.
 func Enter(ctx context.Context, c Config) (*Waiter, error) {
 	for {
 		p := newWaiter(ctx, c)
 		served, err := p.acquire(ctx, func(ctx context.Context) error {
 			for {
 				err := p.enter(ctx)
-				// Another call may have deleted the shared key when it gave up. This call starts
-				// over.
+				// Another call that shares the key may have given up and deleted the key. In that
+				// case, start over.
 				if !c.Borrowed || !p.found || !errors.Is(err, ErrGone) || ctx.Err() != nil {
 					return err
 				}
@@ -131,15 +139,17 @@ func Enter(ctx context.Context, c Config) (*Waiter, error) {
 		if !errors.Is(err, errExpired) {
 			return served, err
 		}
-		// This key is named after its lease, so rejoining would reuse the name. A delayed deletion
-		// of the expired key could then delete the new key.
+		// A shared key on a private session cannot rejoin the queue. It is named after its lease,
+		// so the new key would have the same name. A delayed deletion of the expired key could then
+		// delete the new key.
 		if c.Shared && !p.cfg.Shared {
 			return nil, fmt.Errorf("%w: %w", sdk.ErrSessionLost, err)
 		}
 	}
 }
 
-// enter creates the key, or finds the shared key of another call, and waits for its turn.
+// enter creates the waiter's key and waits for its turn. If the key is shared and another call has
+// already created it, enter uses the existing key.
 func (p *Waiter) enter(ctx context.Context) error {
 	err := p.create(ctx, sdk.CmpCreate(p.Key, "=", 0))
 	if err == nil {
@@ -158,9 +168,9 @@ func (p *Waiter) enter(ctx context.Context) error {
 	return p.adopt(ctx)
 }
 
-// adopt makes it safe to hold a shared key that another call created. That call may have failed,
-// and its cleanup may arrive at any time. The cleanup deletes only a key that was never rewritten,
-// so adopt rewrites the key.
+// adopt makes it safe to hold a shared key that another call created. If that call has failed, its
+// request to delete the key may arrive at any time. That request deletes the key only if the key
+// was never rewritten, so adopt rewrites it.
 func (p *Waiter) adopt(ctx context.Context) error {
 	if !p.found || p.Mod != p.Rev || p.cfg.Grants.contains(p) {
 		return nil
@@ -168,12 +178,13 @@ func (p *Waiter) adopt(ctx context.Context) error {
 	if len(p.cfg.Value) == 0 {
 		return p.attach(ctx)
 	}
-	p.Value = p.cfg.Value // set the value now, so that a campaign needs no second write
+	// Write the value now, so that an election candidate needs no second write.
+	p.Value = p.cfg.Value
 	return p.Update(ctx, p.Value)
 }
 
-// EnterIfEmpty creates the key only if no other key would block it. Otherwise it returns ErrTaken
-// and changes nothing.
+// EnterIfEmpty joins the queue only if no other key would block the new key. Otherwise it returns
+// ErrTaken and changes nothing.
 func EnterIfEmpty(ctx context.Context, c Config) (*Waiter, error) {
 	c.NoWait = true
 	p := newWaiter(ctx, c)
@@ -191,8 +202,8 @@ func EnterIfEmpty(ctx context.Context, c Config) (*Waiter, error) {
 	})
 }
 
-// acquire calls the function get with a context that ends when ctx or the session does. It cleans
-// up if get fails.
+// acquire calls the function "get" with a context that ends when either ctx or the session ends. If
+// that function fails, acquire removes the waiter's key.
 func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (*Waiter, error) {
 	s := p.cfg.Session
 	ctx, cancel := Join(ctx, s)
@@ -239,7 +250,8 @@ func Join(ctx context.Context, s *sdk.Session) (context.Context, context.CancelF
 	return JoinContext(ctx, s.Context())
 }
 
-// JoinContext returns a child of ctx that also ends, with the same cause, when other does.
+// JoinContext returns a child of ctx. The child also ends when the second context ends, and then
+// has that context's cause.
 func JoinContext(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(other, func() { cancel(context.Cause(other)) })
@@ -249,13 +261,13 @@ func JoinContext(ctx, other context.Context) (context.Context, context.CancelFun
 	}
 }
 
-// create puts the key if the condition holds, and determines from the response whether the key is
-// first. It is idempotent.
+// create puts the waiter's key if the given condition holds. From the response, it determines
+// whether the key is first in the queue. It is idempotent.
 func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 	s := p.cfg.Session
-	// A new key has the highest create revision, so it is first only if no other key exists, and
-	// counting the keys is enough. A sorted read would visit every key that the queue has had since
-	// the last compaction.
+	// Counting the keys is enough: a new key has the highest create revision, so it is first only
+	// if no other key exists. A sorted read would visit every key that the queue has had since the
+	// last compaction.
 	count := sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
 	t := sdk.Txn{
 		If:   []sdk.Cmp{when},
@@ -263,7 +275,7 @@ func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 		Else: []sdk.Op{sdk.OpGet(p.Key), p.getHead()},
 	}
 	if p.cfg.WaitsFor != "" {
-		// the caller's condition may not cover the waiter's key
+		// The caller's condition may not check p.Key, so also require that p.Key does not exist.
 		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0))
 	}
 	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) {
@@ -286,20 +298,21 @@ func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 	if kv, ok := r.Results[0].Get.First(); ok {
 		p.Rev, p.Mod, p.lease, p.found = kv.CreateRevision, kv.ModRevision, kv.Lease, p.cfg.Shared
 		p.Value = kv.Value
-		p.doubts = max(p.doubts-1, 0) // one request with an unknown outcome was executed
+		// The key exists, so one of the requests with an unknown outcome was executed.
+		p.doubts = max(p.doubts-1, 0)
 	}
 	head, ok := r.Results[1].Get.First()
 	p.head, p.front = head, p.Rev != 0 && (!ok || head.CreateRevision >= p.Rev)
 	return nil
 }
 
-// getHead returns a read of the oldest key among those that p waits for.
+// getHead returns an operation that reads the oldest of the keys that p waits for.
 func (p *Waiter) getHead() sdk.Op {
 	return sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1), sdk.WithKeysOnly())
 }
 
-// repeat repeats an idempotent call after transient errors. With Config.NoWait, it gives up as soon
-// as no member can be reached.
+// repeat calls the given idempotent function and retries it after transient errors. If
+// Config.NoWait is set, repeat gives up as soon as no member can be reached.
 func (p *Waiter) repeat(ctx context.Context, call func() (sdk.TxnResult, error)) (sdk.TxnResult, error) {
 	if !p.cfg.NoWait {
 		return outcome.Retry(ctx, call)
@@ -313,21 +326,22 @@ func (p *Waiter) Read(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	return p.repeat(ctx, func() (sdk.TxnResult, error) { return p.cfg.Session.Client().Txn(ctx, t) })
 }
 
-// write sends t once. It waits briefly for the response even if ctx ends, because the cleanup is
-// cheaper when the outcome is known. The cleanup of a shared key is safe only when the outcome is
-// known.
+// write sends the transaction t once. Even if ctx ends, it waits briefly for the response, so that
+// the outcome is known. A known outcome makes the later cleanup of the key cheaper. For a shared
+// key, cleanup is not even safe without it.
 func (p *Waiter) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	grace := writeGrace
 	deadline, bounded := ctx.Deadline()
 	switch {
-	case p.cfg.Borrowed: // a long grace period delays no one: the remote caller has disconnected
+	// The remote caller has disconnected by then, so a long grace period delays no one.
+	case p.cfg.Borrowed:
 		grace, deadline, bounded = 30*time.Second, time.Now(), true
 	case p.cfg.Shared:
 		grace = ctxutil.Grace
 	}
 	ctx, cancel := ctxutil.Context(ctx, grace)
 	defer cancel()
-	if bounded { // otherwise the client's default timeout applies
+	if bounded { // without a deadline, the client's default timeout applies
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(grace))
 		defer cancel()
 	}
@@ -339,8 +353,8 @@ func (p *Waiter) Guard() []sdk.Cmp { return []sdk.Cmp{sdk.CmpCreate(p.Key, "=", 
 
 // Verify checks with a linearizable read that the key exists, and returns ErrGone if not.
 func (p *Waiter) Verify(ctx context.Context) error {
-	// The read makes the transaction linearizable. A stale member could answer a transaction that
-	// has no operations.
+	// Include a read so that the transaction is linearizable. Without any operations, it could be
+	// answered by a member with stale data.
 	r, err := p.cfg.Session.Client().Txn(ctx, sdk.Txn{If: p.Guard(), Then: []sdk.Op{sdk.OpGet(p.Key, sdk.WithKeysOnly())}})
 	if err != nil {
 		return err
@@ -354,8 +368,9 @@ func (p *Waiter) Verify(ctx context.Context) error {
 	return nil
 }
 
-// Update sets the key's value if the key still exists, and moves a parked key to the session's
-// lease. Each write is conditional on the last change, so a retry cannot restore an older value.
+// Update sets the key's value if the key still exists. If the key is on a short lease (see
+// Config.Park), Update also moves it to the session's lease. Each write requires that the key is
+// unchanged since it was last seen, so a retry cannot restore an older value.
 func (p *Waiter) Update(ctx context.Context, value []byte) error {
 	lease, parked := p.cfg.Session.Lease(), p.parked()
 	onLease := sdk.WithIgnoreLease()
@@ -379,7 +394,8 @@ func (p *Waiter) moveTo(lease int64) sdk.Op {
 	return sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease))
 }
 
-// rewrite returns a transaction that applies put if the key is unchanged, and otherwise reads it.
+// rewrite returns a transaction that executes the operation "put" if the waiter's key is unchanged,
+// and otherwise reads the key.
 func (p *Waiter) rewrite(put sdk.Op) sdk.Txn {
 	return sdk.Txn{If: append(p.Guard(), sdk.CmpMod(p.Key, "=", p.Mod)), Then: []sdk.Op{put}, Else: []sdk.Op{sdk.OpGet(p.Key)}}
 }
@@ -387,8 +403,9 @@ func (p *Waiter) rewrite(put sdk.Op) sdk.Txn {
 // isFirst returns the condition that no key in the queue is older than this one.
 func (p *Waiter) isFirst() sdk.Cmp { return sdk.CmpCreate(p.cfg.Prefix, ">", p.Rev-1).WithPrefix() }
 
-// change retries put until it succeeds, or until the function done reports that an earlier attempt
-// has taken effect. In both cases the key must end up on the session's lease.
+// change executes the operation "put" on the waiter's key, with retries. It stops when the put
+// succeeds, or when the callback "done" reports that an earlier attempt has taken effect. In both
+// cases the key must end up on the session's lease.
 func (p *Waiter) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
@@ -399,7 +416,8 @@ func (p *Waiter) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool)
 		t := p.rewrite(put)
 		r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
 		if errors.Is(err, sdk.ErrNoSpace) {
-			// A full store refuses t whichever branch it would take. An earlier attempt may have
+			// A full store rejects t even if its conditions fail and it would only read. So
+			// evaluate the conditions with a read-only transaction: an earlier attempt may have
 			// succeeded, or the key may have changed or expired.
 			refusal := err
 			t.Then = t.Else

@@ -85,7 +85,7 @@ func (e *faultyEngine) RoundTrip(q *http.Request) (*http.Response, error) {
 	return r, nil
 }
 
-// host is a Source with a real registrar and member.
+// host is a test fixture that runs a Source with a real registrar and a real member.
 type host struct {
 	*testing.T
 	*faultyEngine
@@ -162,8 +162,9 @@ func (h *host) emit(name, action, signal string) {
 	}
 }
 
-// after waits for d. It then checks the services' statuses, and that each reported problem contains
-// the corresponding string in problems.
+// after waits for the duration d. It then checks that the services' statuses match the argument
+// "want". It also checks that each reported problem contains the corresponding string from the
+// argument "problems".
 func (h *host) after(d time.Duration, want string, problems ...string) {
 	h.Helper()
 	<-time.After(d)

@@ -37,21 +37,26 @@ type Announcement struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	writeLock chan struct{} // held while writing the record; guards session
+	// writeLock is held while the record is written. It also guards the session field.
+	writeLock chan struct{}
 	session   *sdk.Session
 
 	mu struct {
 		sync.Mutex
-		reg              Registration
-		changed, written int                // the current and the last stored version of reg
+		reg Registration
+		// changed is the current version number of reg, and written is the last version that was
+		// stored.
+		changed, written int
 		redo             context.CancelFunc // makes keepRegistered register the instance again
 	}
 }
 
 // Announce registers an instance and keeps it registered until Close. It renews the lease in the
 // background. If the lease is lost or the record is deleted, it registers the instance again as
-// soon as the store is reachable. ctx bounds only the first registration, whose error Announce
-// returns. The lease TTL is 15 s unless set with sdk.WithTTL; a process that dies stays registered
+// soon as the store is reachable.
+//
+// The context limits only the first registration. If that registration fails, Announce returns the
+// error. The lease TTL is 15 s unless set with sdk.WithTTL; a process that dies stays registered
 // for that long.
 //
 // An endpoint without an address gets the local address used to reach the cluster, which is
@@ -136,9 +141,10 @@ func hostLabel() string {
 // Ref returns the name of the instance.
 func (a *Announcement) Ref() Ref { return a.ref }
 
-// Report sets the health of the instance, which gets traffic while it is passing or warning. If the
-// store is unreachable, Report returns an error and the status is written later. If the store is
-// too full to record a failure, the instance is deregistered until the store has free space.
+// Report sets the health of the instance. The instance gets traffic while its status is passing or
+// warning. If the store is unreachable, Report returns an error and the status is written later. If
+// the store is too full to record a failing status, the instance is deregistered until the store
+// has free space.
 func (a *Announcement) Report(ctx context.Context, status Status, reason string) error {
 	return a.change(ctx, func(r *Registration) {
 		h := Health{Status: status, SinceUnixMS: time.Now().UnixMilli(), Reason: reason[:min(len(reason), MaxReason)]}
@@ -169,7 +175,9 @@ func (a *Announcement) change(ctx context.Context, apply func(*Registration)) er
 		}
 	}
 	if errors.Is(err, ErrRemoved) {
-		return nil // the instance gets no traffic; keepRegistered retries until the store has space
+		// The store is full and has removed the instance, so the instance gets no traffic.
+		// keepRegistered registers it again once there is space.
+		return nil
 	}
 	return err
 }
@@ -187,7 +195,8 @@ func (a *Announcement) Close(ctx context.Context) error {
 	select {
 	case a.writeLock <- struct{}{}:
 		return a.closeSession(ctx)
-	case <-ctx.Done(): // a write is in progress; close its session afterwards
+	// A write is still in progress. Close the session in the background once it finishes.
+	case <-ctx.Done():
 		go func() {
 			a.writeLock <- struct{}{}
 			_ = a.closeSession(ctx)
@@ -262,7 +271,8 @@ func (a *Announcement) keepRegistered(ctx context.Context, s *sdk.Session, rev i
 				backoff.Reset()
 			}
 		}
-		// Always wait, or two processes with the same ID would replace each other in a tight loop.
+		// Always wait before retrying. Otherwise two processes that announce the same instance ID
+		// would overwrite each other's record in a tight loop.
 		if !backoff.Wait(ctx) {
 			return
 		}

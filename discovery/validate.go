@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of one record. They keep a full batch below the store's request size limit and every name
-// valid in DNS.
+// These are the limits for one record. They ensure that a full batch of records fits in one request
+// to the store, and that every name is valid in DNS.
 const (
 	MaxLabel     = 63
 	MaxFQDN      = 253
@@ -37,8 +37,8 @@ func (e *FieldError) Error() string { return e.Field + ": " + e.Problem + ": " +
 // Unwrap makes errors.Is(err, ErrInvalid) true.
 func (e *FieldError) Unwrap() error { return ErrInvalid }
 
-// Naming holds the DNS zone and data centre of the cluster, which limit the length of instance
-// names.
+// Naming holds the cluster's DNS zone and data centre. Both are part of every DNS name, so they
+// limit how long an instance's names may be.
 type Naming struct {
 	Zone string // "muster.internal." if empty
 	DC   string // "dc1" if empty
@@ -120,8 +120,8 @@ func (p *problems) meta(field string, m map[string]string) {
 	}
 }
 
-// Validate reports all invalid fields of a normalized instance. n determines the length of its DNS
-// names.
+// Validate reports all invalid fields of a normalized instance. It uses n to compute the length of
+// the instance's DNS names.
 func (i *Instance) Validate(n Naming) error {
 	var p problems
 	p.name("id", i.ID)
@@ -185,7 +185,8 @@ func (p *problems) endpoints(es []Endpoint) {
 		e := &es[k]
 		field := fmt.Sprintf("endpoints[%d]", k)
 		if e.Name != "" {
-			p.label(field+".name", e.Name, MaxLabel-1) // DNS prefixes it with "_"
+			// Leave room for the "_" that DNS puts before the name.
+			p.label(field+".name", e.Name, MaxLabel-1)
 		} else if len(es) > 1 {
 			p.add(field+".name", "is empty", "name every endpoint if there are several")
 		}

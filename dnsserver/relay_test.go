@@ -31,8 +31,9 @@ func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 		name string
 		how  opt
 		tcp  bool
-		// want has the DO and CD bits of the upstream query, or "known" if no query is sent. The
-		// reply's code, flags, record counts and extended error follow.
+		// The string want has two parts. The first is the DO and CD bits of the upstream query, or
+		// "known" if no upstream query is sent. The second is the reply's code, flags, record
+		// counts and extended error.
 		want string
 	}{
 		{"WWW.example.", edns(1232), false, "false false: NOERROR rd ra 1/0/1 3"},
@@ -58,7 +59,7 @@ func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 		out := bytes.Repeat([]byte{0xff}, maxTCP)
 		reply := out[:r.serve(client, query, out)]
 		if e := r.forwarded; e != nil {
-			clear(query) // the loop reuses both buffers
+			clear(query) // simulate the server's receive loop, which reuses query and out
 			clear(out)
 			upstream := *f.Ask(e.question)
 			upstream.Authentic, upstream.Stale = true, true

@@ -16,9 +16,9 @@ import (
 
 // Size classes of cached messages. The class is the last byte of the cache key.
 const (
-	classPlain byte = iota // 512 bytes, no OPT
+	classPlain byte = iota // at most 512 bytes, without an OPT record
 	classEDNS              // 1232 bytes, including space for an OPT record
-	classTCP               // below 64 KiB, including space for an OPT record
+	classTCP               // less than 64 KiB, including space for an OPT record
 )
 
 // A responder turns queries into replies. It is not safe for concurrent use.
@@ -38,11 +38,13 @@ type responder struct {
 	stored *records.Table // nil until the records are loaded
 	gen    uint64
 	stale  bool
-	// the source's staleness in whole seconds; ageText is its extended error text
+	// The field age is the source's staleness, in whole seconds. ageText is the same value,
+	// formatted for an extended DNS error.
 	age     time.Duration
 	ageText string
 	expired bool
-	// recordsStaleness is Config.RecordsStaleness, and recordsAge its last result.
+	// recordsStaleness is a copy of Config.RecordsStaleness. recordsAge holds the value that this
+	// function last returned.
 	recordsStaleness func() time.Duration
 	recordsAge       time.Duration
 	started          time.Time
@@ -52,7 +54,7 @@ type responder struct {
 	forwarded *forwardedQuery // set if the current query must be forwarded
 	slipped   bool
 
-	// Scratch space.
+	// The following buffers are reused for each query.
 	q    query
 	key  []byte
 	pick []int32
@@ -165,8 +167,8 @@ func (r *responder) cachedEntry() *entry {
 	return e
 }
 
-// build answers a query whose cached answer is missing, due for a new random sample, or too large
-// for this client.
+// build builds a new answer to a query. It is used if there is no cached answer, if the cached
+// answer is too large for this client, or if it is time to pick a new random sample of the records.
 func (r *responder) build(out []byte, class byte) int {
 	q := &r.q
 	name := dottedName(r.key[:len(q.name)])
@@ -214,8 +216,9 @@ func (r *responder) build(out []byte, class byte) int {
 	return r.reply(out, e)
 }
 
-// room returns the maximum size of header, question and records for this client. Space for EDNS
-// options is always reserved, so that the records do not depend on which options are sent.
+// room returns the maximum combined size of the header, question and records in a reply to this
+// client. It always reserves space for EDNS options, so that the choice of records does not depend
+// on which options the reply has.
 func (r *responder) room() int {
 	limit := r.q.limit(r.tcp)
 	if r.q.edns {
@@ -308,8 +311,9 @@ func (r *responder) replyEmpty(out []byte, rcode int, ede uint16, text string) i
 	return off
 }
 
-// slip handles a rate-limited query. It drops every second one and answers the others with an empty
-// TC reply, so that a real client retries over TCP or with the cookie from that reply.
+// slip handles a rate-limited query. It drops every second such query and answers the others with
+// an empty reply that has the truncated (TC) bit set. A real client then retries, either over TCP
+// or with the cookie from that reply.
 func (r *responder) slip(out []byte) int {
 	r.counters.limited.Add(1)
 	if r.slipped = !r.slipped; !r.slipped {

@@ -18,7 +18,8 @@ type lockedResponder struct {
 	out [maxTCP]byte // guarded by mu
 }
 
-// serve appends the reply to msg to dst, or returns the query if it must be forwarded.
+// serve answers the query in msg and appends the reply to dst. If the query must be forwarded,
+// serve returns the query instead.
 func (l *lockedResponder) serve(dst []byte, from netip.Addr, msg []byte) ([]byte, *forwardedQuery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -7,9 +7,9 @@ import (
 )
 
 // defaultNodeName returns the first label of the host name. In a Kubernetes pod that has its own
-// host name, it returns the pod's whole name instead. Only the whole name is unique, because a
-// pod's name may contain dots and its host name is cut to 63 characters. readFile is called only
-// inside Kubernetes.
+// host name, it returns the pod's whole name instead. The first label may not be unique there,
+// because a pod's name may contain dots and its host name is cut to 63 characters. The readFile
+// function is called only inside Kubernetes.
 func defaultNodeName(host string, getenv func(string) string, readFile func(string) ([]byte, error)) string {
 	first, _, _ := strings.Cut(host, ".")
 	if getenv("KUBERNETES_SERVICE_HOST") == "" && getenv("POD_NAMESPACE") == "" {
@@ -20,7 +20,8 @@ func defaultNodeName(host string, getenv func(string) string, readFile func(stri
 		return discovery.Label(pod)
 	}
 	if pod == "" && host != first && !strings.Contains(host, ".svc.") {
-		// The kubelet writes a different first line for a pod that uses its node's host name.
+		// This first line shows that the pod has its own host name. The kubelet writes a different
+		// line if the pod uses the node's host name.
 		if hosts, _ := readFile("/etc/hosts"); strings.HasPrefix(string(hosts), "# Kubernetes-managed hosts file.\n") {
 			return discovery.Label(host)
 		}

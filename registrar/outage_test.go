@@ -150,8 +150,8 @@ func TestAfterACrashTheLeaseIsAdopted(t *testing.T) {
 		}
 		second.Abandon()
 
-		// The service died together with the registrar. The new registrar must detect the failure,
-		// although it has never seen the check pass.
+		// Simulate a service that died together with the registrar. The new registrar must detect
+		// the failure, even though it has never seen the health check pass.
 		c.set("10.0.0.1:8080", discovery.StatusCritical)
 		third := start(t, f, c, cfg)
 		synctest.Wait()

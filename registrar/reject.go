@@ -20,12 +20,14 @@ const noSpaceRemedy = "compact the store or raise --quota-backend-bytes; 'muster
 
 // rejection records that the store refused a write for one instance.
 type rejection struct {
-	overQuota bool          // the cause is the quota on a prefix
-	problem   string        // names the instance, the cause and the remedy
-	offered   desiredRecord // the rejected record; a changed record is tried without backoff
-	noSpace   bool
-	failures  int
-	retryAt   time.Time
+	overQuota bool   // the cause is the quota on a prefix
+	problem   string // names the instance, the cause and the remedy
+	// offered is the record that was rejected. If the desired record changes, the new one is
+	// written without waiting for the backoff.
+	offered  desiredRecord
+	noSpace  bool
+	failures int
+	retryAt  time.Time
 }
 
 // isRejection reports whether the store refused a request because of its content. If so, a request
@@ -42,8 +44,8 @@ func isRejection(err error) bool {
 	return code == codes.InvalidArgument || code == codes.ResourceExhausted
 }
 
-// describeRejection returns the line for the log and the status. It omits the member's address, so
-// that the line is the same at each attempt.
+// describeRejection returns the message that the log and the status show for a rejected record. The
+// message omits the member's address, so that it is the same for each attempt.
 func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
 	cause := err.Error()
 	if e, ok := errors.AsType[*sdk.Error](err); ok {
@@ -54,7 +56,7 @@ func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
 		const grant = "'muster ctl role grant-permission ROLE readwrite %s --prefix'"
 		cause = fmt.Sprintf("permission denied: run "+grant+" and "+grant, service.InstanceKey(), service.HealthKey())
 	case errors.Is(err, sdk.ErrQuotaExceeded):
-		// the member's message includes the prefix, usage, limit and remedy
+		// Keep the member's error message, which already names the prefix, usage, limit and remedy.
 	case errors.Is(err, sdk.ErrNoSpace):
 		cause = "the store's quota is used up: " + noSpaceRemedy
 	case status.Code(err) != codes.Unknown:
@@ -64,9 +66,9 @@ func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
 	return fmt.Sprintf("%s cannot be stored: %s", ref, cause)
 }
 
-// isolate calls the function "do" for refs. If the store rejects the call, isolate bisects refs to
-// find the instances that cause the rejection, and passes each of them to the function "rejected".
-// It returns any other error.
+// isolate calls the function do(refs). If the store rejects the call, isolate bisects refs to find
+// the instances responsible, and reports each one to the callback named rejected. Errors other than
+// rejections are returned.
 func (a *agent) isolate(
 	ctx context.Context, refs []discovery.Ref, now func() time.Time,
 	do func([]discovery.Ref) error, rejected func(discovery.Ref, error),
@@ -83,8 +85,8 @@ func (a *agent) isolate(
 	if err == nil || !isRejection(err) {
 		return err
 	}
-	// Renew the lease to find out whether it caused the permission error. Also renew it if the
-	// renewal has become due during a long bisection.
+	// After a permission error, renew the lease to find out whether the lease is the cause. Also
+	// renew the lease if its renewal has become due during a long bisection.
 	if errors.Is(err, sdk.ErrPermissionDenied) && !a.leaseChecked || !now().Before(a.renewAt) {
 		a.leaseChecked = true
 		renewAt := a.renewAt
@@ -92,7 +94,9 @@ func (a *agent) isolate(
 			return err
 		}
 		if now().Before(renewAt) {
-			a.renewAt = renewAt // frequent permission errors must not postpone a.verify
+			// Keep the original schedule. Otherwise frequent permission errors would keep
+			// postponing the regular renewal and its call to a.verify.
+			a.renewAt = renewAt
 		}
 	}
 	if len(refs) == 1 {
@@ -108,9 +112,11 @@ func (a *agent) isolate(
 // retryBudget bounds the time that one pass spends on instances that were rejected before.
 const retryBudget = 250 * time.Millisecond
 
-// write calls the function "do" for refs, and records the instances that the store rejects. A
-// previously rejected instance is retried in a separate call after all others, once its backoff has
-// passed. If its desired state has changed, it is instead written together with the others.
+// write calls the function do(refs) and records the instances that the store rejects.
+//
+// An instance that was rejected earlier is left out of that call. Once its backoff has passed, it
+// is retried in a separate call at the end. If its desired record has changed since the rejection,
+// the instance is treated like any other.
 func (a *agent) write(
 	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, now func() time.Time, do func([]discovery.Ref) error,
 ) error {
@@ -143,7 +149,8 @@ func (a *agent) reject(ref discovery.Ref, w desiredRecord, err error, now time.T
 		r = &rejection{}
 		a.rejected[ref] = r
 	}
-	// The usage in a quota error changes between attempts, so its text cannot be compared.
+	// Log a problem only if it is new. All quota errors count as the same problem, because their
+	// text includes the current usage, which changes between attempts.
 	problem, overQuota := describeRejection(ref, w, err), errors.Is(err, sdk.ErrQuotaExceeded)
 	if problem != r.problem && (!overQuota || !r.overQuota) {
 		a.logger.Error("the store rejected an instance; the others are not affected", "problem", problem)
@@ -154,8 +161,9 @@ func (a *agent) reject(ref discovery.Ref, w desiredRecord, err error, now time.T
 	r.retryAt = now.Add(a.backoff(r.failures))
 }
 
-// noteStatusStored updates a.stored after Register has failed with err. When a quota rejects a
-// changed record, Register still writes the state and health of w to the existing record.
+// noteStatusStored updates a.stored after Register has failed with err. This is needed because a
+// failed Register can still write something: if a quota rejects the changed record w, the state and
+// health from w are written to the existing record.
 func (a *agent) noteStatusStored(ref discovery.Ref, w desiredRecord, err error) {
 	h, stored := a.stored[ref]
 	if !stored || !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, discovery.ErrRemoved) {
@@ -168,7 +176,8 @@ func (a *agent) noteStatusStored(ref discovery.Ref, w desiredRecord, err error) 
 	}
 }
 
-// forgetRejections drops the rejections of instances that need no write.
+// forgetRejections deletes the recorded rejection of each instance for which the plan p has nothing
+// to write.
 func (a *agent) forgetRejections(p plan) {
 	if len(a.rejected) == 0 {
 		return
@@ -180,7 +189,8 @@ func (a *agent) forgetRejections(p plan) {
 	maps.DeleteFunc(a.rejected, func(ref discovery.Ref, _ *rejection) bool { return !needed[ref] })
 }
 
-// misleading returns the rejected instances whose stored record sends traffic to the wrong place.
+// The misleading method returns the instances whose update was rejected and whose old record in the
+// store now sends traffic to the wrong place.
 func (a *agent) misleading(desired map[discovery.Ref]desiredRecord) (refs []discovery.Ref) {
 	for _, ref := range sortedRefs(a.rejected) {
 		h, stored := a.stored[ref]
@@ -194,9 +204,9 @@ func (a *agent) misleading(desired map[discovery.Ref]desiredRecord) (refs []disc
 	return refs
 }
 
-// withdraw deregisters an instance if the store rejected the write of its failing status, its drain
-// or its new address. This works even in a full store, which still accepts deletes. The instances
-// are registered again once the store accepts their records.
+// withdraw deregisters each instance for which the store refused to record a failing status, a
+// drain or a new address. Deregistration works even if the store is full, because a full store
+// still accepts deletes. The instances are registered again once the store accepts their records.
 func (a *agent) withdraw(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	return a.isolate(ctx, a.misleading(desired), now, func(refs []discovery.Ref) error {
 		if err := a.remove(ctx, refs); err != nil {

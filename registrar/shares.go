@@ -5,9 +5,9 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// maxSharedServices limits the services of a source in which several users register services.
-// Services are never evicted, so the limit is higher than maxServices: a new user can then still
-// register after others have filled the source.
+// maxSharedServices limits the total number of services that all users may register in one source.
+// It is higher than the per-user limit maxServices, so that a new user can still register after
+// other users have filled the source. Existing services are never evicted to make room.
 const maxSharedServices = 4 * maxServices
 
 // checkCount enforces the hard limits on the number of services in a source.

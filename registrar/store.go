@@ -8,10 +8,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Store is the Registrar's interface to the cluster: one lease and the registrations under it.
-// Methods must return when ctx is done, and report an expired or revoked lease as
-// sdk.ErrLeaseNotFound. A Store may also implement [MemberLister]. That lets a registrar avoid
-// registering a loopback address when it runs on the same host as a member.
+// Store is the Registrar's interface to the cluster. It manages one lease and the registrations
+// under it. Methods must return when ctx is done, and must report an expired or revoked lease as
+// sdk.ErrLeaseNotFound.
+//
+// A Store may also implement [MemberLister]. A registrar on the same host as a member can then
+// avoid registering a loopback address.
 type Store interface {
 	Grant(ctx context.Context, ttl time.Duration) (sdk.Lease, error)
 	KeepAlive(ctx context.Context, lease int64) (sdk.Lease, error)

@@ -54,12 +54,13 @@ func (e *otherCluster) GRPCStatus() *status.Status {
 // memberIdentity is the identity that a member last reported on its current connection.
 type memberIdentity struct {
 	binding.Identity
-	// the binding's epoch when it accepted the member; nil if it rejected the member
+	// epoch is the epoch in which the binding accepted the member. It is nil if the member was
+	// rejected.
 	epoch *binding.Epoch
 }
 
-// withHistory adds metadata that makes the member reject the call unless its history ID matches
-// that of e.
+// withHistory adds metadata that makes the member reject the call unless the member's history ID
+// matches that of epoch e.
 func withHistory(ctx context.Context, e *binding.Epoch) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, historyid.Key, cmp.Or(e.ID, historyid.Query))
 }
@@ -78,20 +79,20 @@ func clusterIn(response any) uint64 {
 	return 0
 }
 
-// identify checks the identity that a member reported in its response to a call. e is the epoch in
-// which the call was made. identify returns nil if the member belongs to the client's cluster. The
-// check itself may make the client switch to the member's cluster.
+// identify checks the identity that a member reported in its response to a call. The parameter e is
+// the epoch in which the call was made. The result is nil if the member belongs to the client's
+// cluster. As a side effect, the client may adopt the member's cluster as its own.
 func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, seen binding.Identity) error {
 	if !seen.Known() {
 		return nil
 	}
 	if s := m.identity.Load(); s != nil && s.epoch == e && !s.Conflicts(seen) && (s.History.Known() || !seen.History.Known()) {
-		return nil // the usual case
+		return nil // usual case: the member was already accepted with this identity
 	}
 	if replaced := e.Replaced(); replaced != nil {
 		current := f.binding.Current()
 		if seen.Conflicts(current.Identity) || seen.History.Known() && seen.History == e.History && !current.History.Known() {
-			// a late response must not switch the client back to the old cluster
+			// This is a late response from the old cluster. It must not switch the client back.
 			return &otherCluster{replaced}
 		}
 	}
@@ -112,8 +113,9 @@ func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, se
 	return err
 }
 
-// rejectedHistory returns an error if the member rejected a call because its history ID differs
-// from that of e. Such a call was not executed. For any other err, it returns nil.
+// rejectedHistory checks whether err means that the member refused a call because the member's
+// history ID differs from that of epoch e. If so, the call was not executed, and rejectedHistory
+// returns an error. Otherwise it returns nil.
 func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Epoch, err error, trailer metadata.MD) error {
 	if status.Code(err) != codes.FailedPrecondition {
 		return nil
@@ -128,8 +130,9 @@ func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Ep
 	return &otherCluster{&binding.Mismatch{Bound: e.Identity, Seen: seen, Reason: "the client has switched to the new cluster"}}
 }
 
-// verifyMember checks a member's identity once per connection, before the member gets a call.
-// Members that report no history ID would otherwise execute a call meant for another cluster.
+// verifyMember checks a member's identity once per connection, before any call is sent to the
+// member. Without this check, a member that does not support history IDs would execute a call meant
+// for another cluster.
 func (f *failover) verifyMember(ctx context.Context, m *member, token string) error {
 	e := f.binding.Current()
 	if s := m.identity.Load(); s != nil && s.epoch == e || !e.Known() && !f.strict() {
@@ -166,8 +169,8 @@ func (m *member) probe(ctx context.Context, token string) (binding.Answer, error
 	if code := status.Code(err); code != codes.Unauthenticated && code != codes.PermissionDenied && code != codes.InvalidArgument {
 		return answer(st, st.GetLeader() != 0), err
 	}
-	// Status requires valid credentials for the member's cluster, so fall back to AuthStatus, which
-	// does not.
+	// The Status RPC requires valid credentials for the member's cluster. Fall back to AuthStatus,
+	// which needs none.
 	auth := pb.NewAuthClient(m.cc)
 	r, err := auth.AuthStatus(withRequireLeader(ctx), &pb.AuthStatusRequest{}, grpc.Header(&header))
 	if !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
@@ -182,8 +185,9 @@ const (
 	agentRejection = "muster: the agent does not serve "
 )
 
-// awaitHistory fills in the history ID of a probe answer that lacks one. It calls AuthStatus, which
-// makes the member catch up with its leader before it reports the ID. Status does not do that.
+// awaitHistory fills in the history ID if a probe's answer lacks one. It gets the ID from the
+// AuthStatus RPC, because a member catches up with its leader before answering AuthStatus, but not
+// before answering Status.
 func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answer) binding.Answer {
 	ctx = withRequireLeader(metadata.NewOutgoingContext(ctx, metadata.Pairs(historyid.Key, historyid.Query)))
 	auth := pb.NewAuthClient(m.cc)
@@ -196,9 +200,9 @@ func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answe
 	if err != nil || a.History.Known() {
 		return a
 	}
-	// Find out whether the endpoint is an agent of an earlier release, which relays responses
-	// unchanged but drops the history ID. Such an agent differs from a member only in how it
-	// rejects an unknown method.
+	// Find out whether the endpoint is an agent of an earlier release. Such an agent relays
+	// responses unchanged but drops the history ID. The only way to tell it from a member is the
+	// error that it returns for an unknown method.
 	err = m.cc.Invoke(ctx, unknownMethod, &pb.StatusRequest{}, &pb.StatusResponse{})
 	if s := status.Convert(err); s.Code() == codes.Unimplemented {
 		a.Proxy = strings.HasPrefix(s.Message(), agentRejection)

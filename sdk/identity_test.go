@@ -36,7 +36,8 @@ func TestRestoreEndsSessionsButNotClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := uint64(0xa1), uint64(0xa1)
 		for _, members := range [][]*fakeMember{{memberOf(&a)}, {memberOf(&a), memberOf(&b)}} {
-			synctest.Wait() // let the previous round's handlers finish reading a and b
+			// Let the handlers of the previous iteration finish reading the variables a and b.
+			synctest.Wait()
 			a, b = 0xa1, 0xa1
 			c := openFake(t, Config{}, members...)
 			if _, err := c.Get(t.Context(), "k"); err != nil {
@@ -112,7 +113,8 @@ func TestMixedClusterEndpointsFail(t *testing.T) {
 	})
 }
 
-// One member was bootstrapped again by mistake, while the others still run the original cluster.
+// In this test, one member is bootstrapped again by mistake and forms a new cluster. The client
+// must stay with the other members, which still run the original cluster.
 func TestClientStaysWithSurvivingCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := uint64(0xa1), uint64(0xa1)

@@ -2,11 +2,12 @@ package sdk
 
 import "time"
 
-// term computes the deadline and renewal schedule of a session's lease. Its times are offsets on a
-// clock that never stops, such as CLOCK_BOOTTIME, and are supplied by the caller.
+// A term computes the deadline and the renewal schedule of a session's lease. The caller supplies
+// all times, as offsets on a clock that never stops, such as CLOCK_BOOTTIME.
 //
-// A member counts the TTL from the receipt of a renewal, which is after the client sent it. The
-// lease therefore lasts at least until sent + ttl, and deadline is a safety margin before that.
+// A member starts counting the TTL when it receives a renewal, which is after the client sent it.
+// The lease therefore lasts at least one TTL from the time of sending. The deadline is a safety
+// margin earlier than that.
 type term struct {
 	ttl      time.Duration
 	deadline time.Duration
@@ -29,8 +30,8 @@ func (t *term) renewed(sent, ttl time.Duration) {
 	t.failures = 0
 }
 
-// failed schedules the retry of a failed renewal, with exponential backoff up to a sixth of the
-// TTL.
+// The failed method handles a failed renewal. It schedules a retry with exponential backoff, which
+// is capped at a sixth of the TTL.
 func (t *term) failed(now time.Duration) {
 	step := t.ttl / 6
 	if t.failures < 5 {
@@ -42,17 +43,19 @@ func (t *term) failed(now time.Duration) {
 
 func (t *term) expired(now time.Duration) bool { return now >= t.deadline }
 
-// attempt returns the timeout for a renewal that is sent now. The timeout is half of the TTL, which
-// leaves time to try another member, but it never extends beyond the deadline. attempt also
-// schedules a second renewal for a sixth of the TTL later, in case this one is slow.
+// attempt returns the timeout for a lease renewal that is sent now. The timeout is half of the TTL,
+// which leaves time to try another member. It is shortened if it would extend beyond the deadline.
+//
+// In case this renewal is slow, the method also schedules a second one for a sixth of the TTL
+// later.
 func (t *term) attempt(now time.Duration) time.Duration {
 	t.next = now + t.ttl/6
 	return max(0, min(t.ttl/2, t.deadline-now))
 }
 
-// checkInterval returns how long to sleep before checking the deadline again. Timers stop while the
-// machine is suspended. The sleeps are therefore short, so that after the machine resumes, a missed
-// deadline is noticed within the safety margin.
+// checkInterval returns how long to sleep before checking the deadline again. The interval is short
+// because timers stop while the machine is suspended. If the deadline passes during a suspension,
+// it is then noticed within the safety margin after the machine resumes.
 func (t *term) checkInterval(now time.Duration) time.Duration {
 	return max(0, min(t.deadline-now, margin(t.ttl)/2))
 }

@@ -10,10 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// FuzzWatchStreams delivers one sequence of events in every way that members may: starting at or
-// before the requested revision, in arbitrary fragments, with interleaved progress, from lagging
-// members, and over streams that break. The watch must yield every event once, in complete
-// revisions, and never report progress beyond the events that it has yielded.
+// FuzzWatchStreams delivers one sequence of events to a watch, in all the ways that members are
+// allowed to. A stream may start before the requested revision, split responses into fragments,
+// interleave progress notifications, come from a lagging member, or break.
+//
+// The watch must yield every event exactly once and only in complete revisions. It must never
+// report progress beyond the events that it has yielded.
 func FuzzWatchStreams(f *testing.F) {
 	const created, events, fragment, last, progress, cut = 0, 1, 2, 3, 4, 5
 	f.Add(int64(0), []byte{created, 3, events, 9, progress, 0, cut, 0, created, 9, events, 40})
@@ -81,7 +83,7 @@ func FuzzWatchStreams(f *testing.F) {
 					begun = from(asked)
 				}
 				at = from(asked)
-				if w.next > 0 { // a member may start at an earlier revision
+				if w.next > 0 { // a member may resend events from before the requested revision
 					at = from(max(asked-arg%3, first))
 				}
 				open = at
@@ -97,7 +99,7 @@ func FuzzWatchStreams(f *testing.F) {
 				send(&pb.WatchResponse{Events: history[at:to]}, history[to-1].Kv.ModRevision)
 				at, open = to, to
 			case fragment:
-				// keep the last event for the final delivery
+				// A fragment never includes the last event, which is left for the final response.
 				to := min(at+int(arg%4), len(history)-1)
 				if to < at {
 					continue
@@ -109,8 +111,8 @@ func FuzzWatchStreams(f *testing.F) {
 				if at < len(history) {
 					rev = history[at].Kv.ModRevision - 1
 				}
-				// A progress notification between fragments does not mean that the unfinished batch
-				// was delivered.
+				// The server may send a progress notification between the fragments of a batch. The
+				// client must not conclude from it that the batch is complete.
 				if !fragmented || len(w.parts) > 0 {
 					send(&pb.WatchResponse{}, rev)
 				}

@@ -6,8 +6,9 @@ import "context"
 type Caller struct {
 	// User is the name of the user whose permissions apply.
 	User string
-	// Revision is the auth revision at which the caller was authenticated. A write's log entry
-	// stores it with User, so that a permission revoked after authentication is detected.
+	// Revision is the auth revision at which the caller was authenticated. It is stored together
+	// with User in the log entry of a write, so that the member can detect that a permission was
+	// revoked after authentication.
 	Revision uint64
 	// Reads is set instead of User if the caller is an internal component. The component may only
 	// read keys with this prefix.
@@ -37,7 +38,7 @@ func HasCaller(ctx context.Context) bool { return ctx.Value(callerKey{}) != nil 
 // the in-process connections that the component opens.
 type Part struct {
 	Name  string // for example "dns"
-	Reads string // see Caller.Reads; empty grants no access
+	Reads string // key prefix that the component may read; empty means no access
 }
 
 // Network implements net.Addr.

@@ -66,7 +66,8 @@ func TestFailuresAreCountedByUserAndNetwork(t *testing.T) {
 		{Attempt{"ann", "", "[2001:db8::1]:1"}, Attempt{"ann", "", "[2001:db8:0:1::1]:1"}, false},
 		{Attempt{Name: "ann"}, Attempt{Name: "cert"}, false},
 		{Attempt{Name: "ann"}, Attempt{Name: "unknown"}, false},
-		// This is the password of the decoy hash that unknown users are compared with.
+		// Logins of unknown users are checked against a decoy hash. "nobody's" is the password that
+		// matches that hash.
 		{Attempt{Name: "unknown"}, Attempt{Name: "another", Password: "nobody's"}, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -74,7 +75,8 @@ func TestFailuresAreCountedByUserAndNetwork(t *testing.T) {
 			for range freeFailures {
 				timeOf(t, g, s, c.first)
 			}
-			// Neither of these logins resets the count of failures.
+			// The count of failures must survive both of these successful logins: one by another
+			// user from the same address, and one by the same user from another address.
 			timeOf(t, g, s, Attempt{"anna", "right", c.first.From})
 			timeOf(t, g, s, Attempt{"ann", "right", "192.0.2.99"})
 			if took := timeOf(t, g, s, c.then); (took > 0) != c.shared {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// FuzzReader reads arbitrary bytes without a digest check. The reader must terminate, with
-// ascending keys or ErrCorrupt.
+// FuzzReader feeds arbitrary bytes to the reader, skipping the digest check. The reader must
+// terminate, and must either yield ascending keys or return ErrCorrupt.
 func FuzzReader(f *testing.F) {
 	file := write(f, map[string][]pair{"key": records(300, 50), "meta": records(3, 8), "big": {{[]byte("k"), make([]byte, 9000)}}})
 	f.Add([]byte{}, uint32(0))
@@ -51,9 +51,9 @@ func mangle(b, patch []byte, at uint32, longer int16) []byte {
 	return out
 }
 
-// FuzzDamagedFile mangles the newer of a member's two checkpoints. Dir must skip the file, unless
-// the mangling left it unchanged; then it must read back correctly. The same applies to a
-// checkpoint received from the leader.
+// FuzzDamagedFile randomly modifies the newer of a member's two checkpoint files. If the file has
+// changed, Dir must skip it. If it happens to be unchanged, it must read back correctly. The same
+// applies to a checkpoint received from the leader.
 func FuzzDamagedFile(f *testing.F) {
 	want := map[string][]pair{"key": records(300, 50), "meta": records(3, 8), "big": {{[]byte("k"), make([]byte, 9000)}}}
 	template := vfs.NewMem()
@@ -72,10 +72,10 @@ func FuzzDamagedFile(f *testing.F) {
 	must(f, file.Close())
 
 	f.Add([]byte{}, uint32(0), int16(0))
-	f.Add([]byte{}, uint32(0), int16(-32)) // without its digest
+	f.Add([]byte{}, uint32(0), int16(-32)) // a file with its digest cut off
 	f.Add([]byte{}, uint32(0), int16(512))
 	f.Add([]byte{}, uint32(0), int16(-512))
-	f.Add([]byte{}, uint32(0), int16(480)) // a size that indicates no digest
+	f.Add([]byte{}, uint32(0), int16(480)) // a file size that implies that there is no digest
 	f.Add([]byte{1}, uint32(4096*3), int16(0))
 	f.Add(bytes.Repeat([]byte{0xaa}, 600), uint32(100), int16(0)) // makes the two meta pages differ
 	f.Fuzz(func(t *testing.T, patch []byte, at uint32, longer int16) {

@@ -10,20 +10,23 @@ import (
 
 const (
 	readAhead = 256 << 10
-	maxDepth  = 64 // ample, because nearly every branch page has at least two children
+	// maxDepth limits the depth of a tree. Valid trees are far shallower, because nearly every
+	// branch page has at least two children.
+	maxDepth = 64
 )
 
 // A walk traverses one tree in key order.
 type walk struct {
-	r         *Reader
-	visit     func(key, value []byte, flags uint32) error
-	pagesLeft uint64 // pages that may still be read; running out means a cycle
+	r     *Reader
+	visit func(key, value []byte, flags uint32) error
+	// pagesLeft is how many more pages may be read. If it reaches zero, the tree has a cycle.
+	pagesLeft uint64
 	prev      []byte
 	hasPrev   bool
 
 	window []byte // read-ahead buffer, starting at file offset winOff
 	winOff int64
-	side   []byte // buffer for pages outside the window
+	side   []byte // buffer for pages outside the read-ahead window
 }
 
 func (r *Reader) newWalk(visit func(key, value []byte, flags uint32) error) *walk {
@@ -127,9 +130,11 @@ func (w *walk) readPage(id uint64) ([]byte, error) {
 	return w.fetch(off, int64(overflow+1)*size)
 }
 
-// fetch returns n bytes at offset off. A read near the end of the read-ahead window advances the
-// window. Any other read outside the window, usually of a branch page, uses a separate buffer. If
-// the page turns out to be a leaf, the window moves to that page.
+// fetch returns n bytes at offset off, from the read-ahead window if possible. If the bytes are
+// just past the end of the window, the window moves forward.
+//
+// Bytes elsewhere usually belong to a branch page, so they are read into a separate buffer and the
+// window stays in place. If that page turns out to be a leaf, the window moves to it.
 func (w *walk) fetch(off, n int64) ([]byte, error) {
 	end := w.winOff + int64(len(w.window))
 	switch {

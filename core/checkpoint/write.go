@@ -18,12 +18,12 @@ var (
 	ErrOrder = errors.New("keys out of order")
 	// ErrSize means that a key is empty, or a key or value is too large for bbolt.
 	ErrSize = errors.New("key or value size is outside bbolt's limits")
-	// ErrChanged means that the source changed between the two passes.
+	// ErrChanged means that the source data changed between planning a checkpoint and writing it.
 	ErrChanged = errors.New("the source data changed while the checkpoint was being written")
 )
 
-// A Bucket is a named, ordered list of pairs that can be iterated more than once. Nil Pairs means
-// an empty bucket, and a nil value means an empty value.
+// A Bucket is a named, ordered list of key-value pairs. Pairs must support being iterated more than
+// once. If Pairs is nil, the bucket is empty. A nil value is stored as an empty value.
 type Bucket struct {
 	Name  string
 	Pairs iter.Seq2[[]byte, []byte]
@@ -110,7 +110,8 @@ func (p *Plan) appendHead(b []byte) []byte {
 
 const writeBuffer = 64 << 10
 
-// A builder numbers pages as they fill up, and writes them unless counting is set.
+// A builder assigns a number to each page as the page fills up. It also writes the page, unless the
+// counting field is true.
 type builder struct {
 	counting bool
 	next     uint64
@@ -180,14 +181,15 @@ func (b *builder) newNode(leaf bool) *node {
 	if last := len(b.spare) - 1; last >= 0 {
 		n, b.spare = b.spare[last], b.spare[:last]
 	} else {
-		n = &node{elems: make([]elem, 0, pageSize/64)} // roughly a page of small pairs
+		n = &node{elems: make([]elem, 0, pageSize/64)} // enough for about one page of small pairs
 	}
 	n.leaf = leaf
 	n.reset()
 	return n
 }
 
-// A tree is a bucket being built bottom-up. It has one open page per level, leaves first.
+// A tree is a bucket's B+tree, which is built bottom-up. Each level has one page that is being
+// filled. Level 0 holds the leaves.
 type tree struct {
 	b       *builder
 	levels  []*node

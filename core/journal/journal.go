@@ -3,8 +3,8 @@
 //
 // The store's records lack this information, but each command in the log carries the user, the
 // leader's time and the member that received the request. Every member records these as it applies
-// a command. Only the receiving member knows the client's address, and adds it afterwards. A
-// complete result therefore merges the journals of all members.
+// a command. Only the receiving member knows the client's address, and adds it afterwards. To get
+// the complete information, a reader must therefore merge the journals of all members.
 //
 // A journal is in memory and holds about the last [Capacity] revisions. It is not replicated state,
 // and no decision depends on it. It reads no clock. All methods are safe for concurrent use.
@@ -18,7 +18,8 @@ import (
 const (
 	pageSize = 4096
 	pages    = 64
-	// Capacity is the most revisions that a journal holds. The oldest are dropped a page at a time.
+	// Capacity is the maximum number of revisions that a journal holds. The oldest revisions are
+	// dropped one page at a time.
 	Capacity = pageSize * pages
 
 	maxName = 128 // longer user names are truncated
@@ -56,15 +57,16 @@ type Write struct {
 	Address string `json:"address,omitempty"`
 }
 
-// Journal is one member's journal. The zero value is empty and ready to use.
+// A Journal records who wrote each recent revision, and when. Each member has its own. The zero
+// value is empty and ready to use.
 type Journal struct {
 	mu       sync.Mutex
 	pages    [pages]*page
 	absences []Absence
 }
 
-// A page holds the entries of pageSize consecutive revisions. An entry refers to a name by its
-// index in names, so entries contain no pointers for the garbage collector to follow.
+// A page holds the entries of pageSize consecutive revisions. An entry stores each name as an index
+// into the page's names slice, so entries contain no pointers for the garbage collector to follow.
 type page struct {
 	names   []string // names[0] is empty
 	numbers map[string]uint16
@@ -128,9 +130,9 @@ func (j *Journal) recyclePageLocked(rev int64) *page {
 	return p
 }
 
-// Attribute records the client's address for revision rev, if the given command created that
-// revision. If the command changed nothing, rev was created by an earlier command, and Attribute
-// does nothing.
+// Attribute records the client's address for revision rev, provided that the given command created
+// that revision. This matters for a command that changed nothing: its rev was created by an earlier
+// command, so Attribute leaves it alone.
 func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -157,9 +159,11 @@ func (j *Journal) Lookup(rev int64) (Write, bool) {
 	return Write{Rev: rev, Time: time.Unix(0, e.time).UTC(), How: e.how, Member: e.member, User: p.names[e.user], Address: p.names[e.address]}, true
 }
 
-// Before returns the highest revision in the journal that was written at or before t, or 0. The
-// journal may have gaps, so the result is the store's revision at t only if the journal also has
-// the next revision, or if there is no next revision.
+// Before returns the highest revision in the journal that was written at or before t, or 0 if there
+// is none.
+//
+// The journal may have gaps. The result is therefore certain to be the store's revision at t only
+// if it is the latest revision, or if the journal also has the revision after it.
 func (j *Journal) Before(t time.Time) (rev int64) {
 	for i := range pages {
 		j.mu.Lock() // lock one page at a time, so that writes are not blocked for long

@@ -22,8 +22,8 @@ type RaisedAlarm struct {
 	Type   pb.AlarmType
 }
 
-// alarmList is sorted by type, then member. It is replaced, never modified, so
-// views share it.
+// An alarmList is sorted by type, then by member. A list is never modified in place, so views can
+// share it.
 type alarmList []RaisedAlarm
 
 func compareAlarms(a, b RaisedAlarm) int {
@@ -103,8 +103,8 @@ func (a RaisedAlarm) encode() []byte {
 }
 
 // applyClusterVersion raises the cluster version, which selects the semantics that all members
-// follow. It rejects a downgrade. A version newer than this release is fatal, because the member
-// would diverge.
+// follow. It rejects a downgrade. If the version is newer than this release supports, the error is
+// fatal, because the member's state would diverge from the others'.
 func (m *Machine) applyClusterVersion(body []byte, want bool) ([]byte, error) {
 	var r membershippb.ClusterVersionSetRequest
 	if err := proto.Unmarshal(body, &r); err != nil {
@@ -190,9 +190,11 @@ func (m *Machine) applySettings(body []byte, want bool) ([]byte, error) {
 }
 
 // applyHashCheck compares the leader's hash at an earlier index with this member's hash at that
-// index, and queues the result for TakeChecks. If the hashes differ, a later HashVerdict decides by
-// majority which member is wrong. The check is skipped if the index is from before this member's
-// last restart, because hashes are not kept across restarts.
+// index, and queues the result for TakeChecks. If the hashes differ, a later HashVerdict command
+// decides by majority which member is wrong.
+//
+// Hashes are not kept across restarts, so the check is skipped if the index is from before this
+// member's last restart.
 func (m *Machine) applyHashCheck(body []byte, want bool) ([]byte, error) {
 	index, hash, comparable, err := parseHashCheck(body)
 	if err != nil {
@@ -205,10 +207,11 @@ func (m *Machine) applyHashCheck(body []byte, want bool) ([]byte, error) {
 }
 
 // applyVerdict applies a HashVerdict command. It returns ErrDiverged if this member's hash at the
-// verdict's index differs from the majority's hash. If no hash had a majority, it raises the
-// CORRUPT alarm; a later verdict with a majority clears that alarm. An alarm that an operator
-// raised stays until it is disarmed, because the operator may have found a difference that these
-// hashes cannot detect.
+// verdict's index differs from the majority's hash.
+//
+// If no hash had a majority, it raises the CORRUPT alarm. A later verdict with a majority clears
+// that alarm. A verdict never clears an alarm that an operator raised, because the operator may
+// have found a difference that these hashes cannot detect.
 func (m *Machine) applyVerdict(body []byte, want bool) ([]byte, error) {
 	v, comparable, err := parseVerdict(body)
 	if err != nil {
@@ -265,7 +268,8 @@ type ChangeCommand struct {
 	Change membership.Change
 }
 
-// ParseChangeCommand decodes the context of a configuration change made by ConfChangeContext.
+// ParseChangeCommand decodes a context that ConfChangeContext encoded for a raft configuration
+// change.
 func ParseChangeCommand(context []byte) (ChangeCommand, error) {
 	c, err := ParseCommand(context)
 	if err != nil {
@@ -283,8 +287,9 @@ func (c ChangeCommand) ConfChange() (*raftpb.ConfChangeV2, error) {
 	return c.Change.ConfChange(c.Bytes)
 }
 
-// parseConfChange decodes a change made by ConfChangeContext. Raft uses a change without a context
-// to leave a joint configuration; for such a change, the returned Op is empty.
+// parseConfChange decodes a configuration change that ConfChangeContext created. Raft itself
+// creates a change with an empty Context field in order to leave a joint configuration. For such a
+// change, the returned Op is empty.
 func parseConfChange(cc *raftpb.ConfChangeV2) (Encoded, membership.Change, error) {
 	if len(cc.GetContext()) == 0 && len(cc.GetChanges()) == 0 {
 		return Encoded{}, membership.Change{}, nil

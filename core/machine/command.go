@@ -107,7 +107,7 @@ type Encoded struct {
 	Kind       Kind
 	ID, Member uint64
 	Time       int64
-	Offset     int    // position in the entry, for StampTime
+	Offset     int    // the command's byte offset in the entry, for use with StampTime
 	Bytes      []byte // the whole command, for Apply; aliases the entry
 }
 
@@ -151,10 +151,10 @@ func ParseCommand(b []byte) (Encoded, error) {
 	}, nil
 }
 
-// An entry's data is a version byte followed by commands, each prefixed with its length as an
-// unsigned varint. The empty entries that raft creates have no data.
+// The data of a log entry is a version byte followed by commands. Each command is prefixed with its
+// length as an unsigned varint. Raft also creates entries of its own, which have no data.
 
-// AppendEntryHeader starts an entry.
+// AppendEntryHeader appends the header of a new log entry to b.
 func AppendEntryHeader(b []byte) []byte { return append(b, entryVersion) }
 
 // AppendCommand appends c to an entry and returns the command's offset, for StampTime.

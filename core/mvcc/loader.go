@@ -30,9 +30,9 @@ func NewLoader() *Loader { return &Loader{s: New()} }
 // SetChunkSize calls SetChunkSize on the store being loaded.
 func (l *Loader) SetChunkSize(n int) { l.s.SetChunkSize(n) }
 
-// Add appends one record at revision main.sub. r is the encoded KeyValue, and is copied. Revisions
-// must increase from call to call. An empty r only raises the revision; etcdutl writes such a
-// record to bump the revision of a restored snapshot.
+// Add appends one record at revision main.sub. The argument r is the encoded KeyValue; Add copies
+// it. Revisions must increase from call to call. If r is empty, Add only raises the store's
+// revision. Such a record is written by etcdutl to bump the revision of a restored snapshot.
 func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 	if main < l.main || main == l.main && (sub <= l.sub && l.started) || main <= 0 || sub < 0 || sub >= jumpFlag {
 		return fmt.Errorf("%w: revision %d.%d after %d.%d", ErrCorrupt, main, sub, l.main, l.sub)
@@ -46,7 +46,8 @@ func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 		return fmt.Errorf("%w: record %d.%d: %w", ErrCorrupt, main, sub, err)
 	}
 	if tombstone {
-		kv = KV{Key: kv.Key, ModRevision: main, Origin: kv.Origin} // etcd stores only the key
+		// For a deletion, etcd stores only the key.
+		kv = KV{Key: kv.Key, ModRevision: main, Origin: kv.Origin}
 	} else if kv.ModRevision != main || kv.Version <= 0 || kv.CreateRevision <= 0 || kv.CreateRevision > main {
 		return fmt.Errorf("%w: record %d.%d has inconsistent fields: mod_revision %d, create_revision %d, version %d",
 			ErrCorrupt, main, sub, kv.ModRevision, kv.CreateRevision, kv.Version)
@@ -62,9 +63,10 @@ func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 	return nil
 }
 
-// Finish returns the store at revision rev, compacted at compactRev (-1 for never). As in etcd, rev
-// is raised if it is below compactRev or below the newest record's revision. Records that are
-// obsolete at compactRev are freed. The Loader cannot be used afterwards.
+// Finish returns the store at revision rev, compacted at compactRev. A compactRev of -1 means that
+// the store was never compacted. As in etcd, rev is raised to at least compactRev and at least the
+// newest record's revision. Records that are obsolete at compactRev are freed. The Loader cannot be
+// used afterwards.
 func (l *Loader) Finish(rev, compactRev int64) (*Store, error) {
 	s := l.s
 	if s == nil {
@@ -108,7 +110,7 @@ func (l *Loader) Finish(rev, compactRev int64) (*Store, error) {
 type sortItem struct {
 	part    uint64 // eight bytes of the key
 	ref     uint64
-	depth   uint32 // offset in the key at which those eight bytes start
+	depth   uint32 // offset in the key of the eight bytes held in part
 	sameKey bool   // same key as the previous item
 }
 
@@ -244,7 +246,7 @@ func (t *tree) build(h *history, items []sortItem) {
 		return
 	}
 	var level []*node
-	var seps []string // seps[i] precedes level[i]
+	var seps []string // seps[i] is the separator key before the node level[i]
 	var last []byte   // last key of the previous leaf
 	for i := range evenSpans(len(items), fill) {
 		nd := &node{epoch: t.epoch}
@@ -254,7 +256,7 @@ func (t *tree) build(h *history, items []sortItem) {
 		nd.n = uint32(i.hi - i.lo)
 		nd.skip = uint32(nd.prefixLen(h))
 		for k, it := range items[i.lo:i.hi] {
-			if nd.skip >= it.depth && nd.skip <= it.depth+4 { // the bytes are already in it.part
+			if nd.skip >= it.depth && nd.skip <= it.depth+4 { // the needed key bytes are in it.part
 				nd.parts[k] = uint32(it.part << (8 * (nd.skip - it.depth)) >> 32)
 			} else {
 				nd.parts[k] = keyPart(h.newest(it.ref).key(), int(nd.skip))

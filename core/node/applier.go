@@ -30,7 +30,8 @@ type Applier struct {
 	// Self and FirstID identify the commands proposed by this process. Only those commands have
 	// waiting callers, so results are built only for them.
 	Self, FirstID uint64
-	// Publish makes a view visible to readers, before the hub and the waiters are notified.
+	// Publish makes a view visible to readers. It is called before the hub and the waiting callers
+	// are notified.
 	Publish func(*machine.View)
 	// Restore loads the checkpoint at an index.
 	Restore func(index uint64) (*machine.Machine, error)
@@ -130,8 +131,8 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 }
 
 // divergenceError extends err with the member's name and instructions for replacing the member. A
-// member whose state has diverged cannot repair itself by discarding its data, because a member
-// that loses acknowledged entries must not rejoin under the same ID.
+// diverged member must be replaced. It cannot just discard its data and rejoin, because a member
+// that loses acknowledged entries must not keep the same ID.
 func (a *Applier) divergenceError(err error) error {
 	members := a.Machine.Members()
 	name := ""
@@ -178,8 +179,9 @@ func (a *Applier) nextConf(cc *raftpb.ConfChangeV2) *raftpb.ConfState {
 	return a.conf
 }
 
-// nextConfState returns the ConfState that raft will have after applying cc. The machine needs it
-// before the loop passes cc to raft, because a view may be published and checkpointed in between.
+// nextConfState returns the ConfState that raft will have after applying cc. The state machine
+// needs this ConfState before the node's loop passes cc to raft, because a view may be published
+// and checkpointed before then.
 func nextConfState(cs *raftpb.ConfState, cc *raftpb.ConfChangeV2) *raftpb.ConfState {
 	next := proto.CloneOf(cs)
 	without := func(ids []uint64, id uint64) []uint64 {

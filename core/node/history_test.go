@@ -43,7 +43,7 @@ func TestSilentInitialMemberDoesNotBlockNewCluster(t *testing.T) {
 	c.isolate(3)
 	c.steps[1].Campaign()
 	c.tick()
-	c.steps[1].ReportActive(3) // member 3 is active once, but never reports its level
+	c.steps[1].ReportActive(3) // member 3 is seen once, but never reports its feature level
 	put := c.put(2, putBody(t, "k"))
 	c.ticks(25)
 	c.want(put, nil)
@@ -86,7 +86,7 @@ func TestEveryRestoreHasANewHistoryAndHigherRevisions(t *testing.T) {
 			t.Helper()
 			ms := prepare(t, "a", "b", "c")
 			ms[2].cfg.PeerListeners[0].Close()
-			ms = ms[:2] // a majority suffices
+			ms = ms[:2] // restore only two of the three members; a majority is enough
 			for _, m := range ms {
 				if _, err := restore.Snapshot(t.Context(), restoring(&m.cfg), file, restore.Options{AdvanceRevision: true}); err != nil {
 					t.Fatal(err)
@@ -94,7 +94,7 @@ func TestEveryRestoreHasANewHistoryAndHigherRevisions(t *testing.T) {
 				m.cfg.Wall = wall
 				m.open(t)
 			}
-			if err := ms[0].put(t, "k", "v"); err != nil { // before any member is ready
+			if err := ms[0].put(t, "k", "v"); err != nil { // sent before any member is ready
 				t.Fatal(err)
 			}
 			ms[1].ready(t)

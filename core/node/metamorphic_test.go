@@ -76,8 +76,8 @@ func requests(t *testing.T, rng *rand.Rand, n int) []request {
 	return all
 }
 
-// A lone is a single member on an in-memory disk; the test drives it step by step. It also
-// implements Hub, to record the events of each revision.
+// A lone is a single-member cluster on an in-memory disk, which the test drives step by step. It
+// also implements Hub, in order to record the events of each revision.
 type lone struct {
 	t       *testing.T
 	cfg     Config
@@ -137,7 +137,7 @@ func (l *lone) Notify(_ int64, events []mvcc.Event) {
 	}
 }
 
-// settle processes effects until none is left.
+// settle processes the member's pending effects until none are left.
 func (l *lone) settle() {
 	l.t.Helper()
 	for {

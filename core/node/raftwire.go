@@ -30,7 +30,9 @@ const (
 	fieldRejectHint = 11
 	fieldContext    = 12
 	fieldVote       = 13
-	fieldLevel      = 15 // Message.level; not a field of raftpb.Message
+	// fieldLevel is Muster's own addition to the encoding of raftpb.Message. It carries
+	// Message.level.
+	fieldLevel = 15
 
 	fieldEntryType  = 1
 	fieldEntryTerm  = 2
@@ -136,7 +138,7 @@ type receivedEntry struct {
 	term, index uint64
 }
 
-// decodeRaft reads a raft message, whose entries and context alias b.
+// decodeRaft decodes a raft message. The message's entries and context share memory with b.
 func decodeRaft(b []byte) (*Message, error) {
 	r := &received{}
 	r.kind, r.Raft = msgRaft, &r.raft

@@ -10,8 +10,9 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// Members that have started equally often generate the same IDs, and raft before 3.7 dropped one of
-// two ReadIndex requests with the same context.
+// Two members generate the same request IDs if they have been started the same number of times.
+// Before version 3.7, raft dropped a ReadIndex request if another one had the same ID as its
+// context.
 func TestFollowerReadsWithSameIDBothComplete(t *testing.T) {
 	c := newTrio(t)
 	for _, follower := range []uint64{2, 3} {

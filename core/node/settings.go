@@ -19,7 +19,8 @@ func (s *Stepper) proposeSettings(have machine.Settings) {
 			*f.want = *f.have
 		}
 	}
-	want.AutoCompaction = have.AutoCompaction // not set from flags
+	// AutoCompaction has no flag, so keep its current value.
+	want.AutoCompaction = have.AutoCompaction
 	if want != have {
 		s.proposeInternal(machine.SetSettings, s.cfg.Settings.Encode())
 	}

@@ -57,7 +57,8 @@ func (f caDir) open(t *testing.T, name string, change func(*Config)) *Identity {
 	return id
 }
 
-// handshake connects client to server and returns each side's error, with its remedy.
+// handshake performs a TLS handshake between client and server. It returns each side's error after
+// passing it through Explain.
 func handshake(t *testing.T, server, client *Identity) (served, connected error) {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")

@@ -7,22 +7,24 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A Window implements raft.Storage with a contiguous run of durable entries in memory. raft reads
-// entries while it handles a message, so reading from disk would block the raft loop. The Replica
-// owns the Window.
+// A Window implements raft.Storage with a contiguous run of log entries that are already on disk.
+// It keeps them in memory, because raft reads entries while it handles a message, and a disk read
+// would block the raft loop. The Replica owns the Window.
 type Window struct {
-	// first is the position just before ents[0]. raft needs the term of that entry.
+	// The field first is the position of the entry just before ents[0]. Raft needs the term of that
+	// entry.
 	first Position
 	ents  []*raftpb.Entry
-	bytes int // payload bytes in ents
+	bytes int // total size of the entries' payloads
 
 	hard *raftpb.HardState
 	conf *raftpb.ConfState
 	// snapshot returns the metadata of the current state; see Config.Snapshot.
 	snapshot func() (*raftpb.Snapshot, error)
 
-	// pins maps each follower that is receiving a checkpoint to the checkpoint's index. Later
-	// entries are retained, or the follower would need another checkpoint right after this one.
+	// The pins map has an entry for each follower that is receiving a checkpoint. The value is the
+	// checkpoint's index. Log entries after that index are retained; otherwise the follower would
+	// need another checkpoint right after this one.
 	pins     map[uint64]uint64
 	keep     int // bytes of applied entries kept for slow followers
 	maxBytes int // size above which even entries that a follower still needs are dropped
@@ -90,7 +92,8 @@ func (w *Window) Snapshot() (*raftpb.Snapshot, error) { return w.snapshot() }
 
 func (w *Window) last() uint64 { return w.first.Index + uint64(len(w.ents)) }
 
-// append adds durable entries. An existing index is overwritten, along with all later ones.
+// append adds entries that are already on disk. If the window has an entry with the same index as a
+// new one, that entry and all later ones are replaced.
 func (w *Window) append(ents []*raftpb.Entry) {
 	if len(ents) == 0 {
 		return
@@ -121,13 +124,13 @@ func (w *Window) append(ents []*raftpb.Entry) {
 	}
 }
 
-// reset discards everything: the log starts over after p.
+// reset discards all entries. The log continues after position p.
 func (w *Window) reset(p Position, conf *raftpb.ConfState) {
 	w.first, w.ents, w.bytes, w.conf = p, nil, 0, conf
 }
 
-// trim drops the oldest applied entries, keeping about w.keep bytes of them. It waits until that
-// limit is exceeded by 25%, so that a busy log is not copied on every call.
+// trim drops the oldest applied entries, keeping about w.keep bytes of them. It does nothing until
+// that limit is exceeded by 25%, so that a busy log is not copied on every call.
 func (w *Window) trim(applied uint64) {
 	keep := w.keep
 	if len(w.conf.GetVoters())+len(w.conf.GetLearners()) == 1 {
@@ -156,7 +159,9 @@ func (w *Window) trim(applied uint64) {
 }
 
 const (
-	entryOverhead  = 16        // approximate encoding overhead per entry
-	keepAlone      = 256 << 10 // bytes of applied entries kept in a single-member cluster
-	maxPinnedBytes = 256 << 20 // limit on the entries retained for followers that got a checkpoint
+	entryOverhead = 16        // approximate encoding overhead per entry
+	keepAlone     = 256 << 10 // bytes of applied entries kept in a single-member cluster
+	// maxPinnedBytes limits the size of the log entries that are kept for followers catching up
+	// from a checkpoint.
+	maxPinnedBytes = 256 << 20
 )

@@ -59,7 +59,8 @@ func TestRetentionAutoIsAcceptedInEveryMode(t *testing.T) {
 	}
 }
 
-// smallStore opens a member with a quota of 4 MB and further settings from the environment.
+// smallStore opens a member with a quota of 4 MB. The environ argument lists environment variables
+// with further settings.
 func smallStore(t *testing.T, dir string, environ ...string) (s *Server, put func() error) {
 	t.Helper()
 	cfg, _ := testConfig(t)
@@ -170,7 +171,9 @@ func TestAnInitialMemberThatStartsLateLeavesTheRetentionAlone(t *testing.T) {
 		return err == nil
 	})
 	late := start(2, initialAuto)
-	late.recordAutoCompaction(t.Context()) // call it directly, so that the test can wait for it
+	// Call this directly instead of relying on the background call, so that the test knows when it
+	// has finished.
+	late.recordAutoCompaction(t.Context())
 	if got := late.retentionInForce(); got != "0" {
 		t.Errorf("the retention is %s", got)
 	}

@@ -21,21 +21,22 @@ import (
 	"github.com/musterhq/muster/internal/idleticker"
 )
 
-// Config holds all settings of a member. The flags, environment variables and configuration file of
-// `muster server` fill it in, and [Default] returns etcd's defaults. The fields from Services
-// onward are for programs that embed a member and mount their own components.
+// Config holds all settings of a member. For `muster server` they come from flags, environment
+// variables and the configuration file. [Default] returns etcd's defaults. Services and the fields
+// after it are for programs that embed a member and mount their own components.
 type Config struct {
 	Name    string
 	DataDir string // default <name>.muster
 	WALDir  string // default: inside DataDir
-	// SnapshotCount is the number of log entries after which a checkpoint is written. It applies
-	// only while checkpoints are small. If it is 0, only the size of the log triggers checkpoints.
+	// SnapshotCount is the number of log entries after which a checkpoint is written. It is ignored
+	// once checkpoints become large. If it is 0, only the size of the log triggers checkpoints.
 	SnapshotCount uint64
 
 	ListenClientURLs, AdvertiseClientURLs    []string
 	ListenPeerURLs, InitialAdvertisePeerURLs []string
 	ListenMetricsURLs                        []string
-	// ListenClientHTTPURLs, if set, serve HTTP/1, and ListenClientURLs then serve only gRPC.
+	// ListenClientHTTPURLs lists separate URLs for HTTP/1. If it is set, the URLs in
+	// ListenClientURLs serve only gRPC.
 	ListenClientHTTPURLs []string
 	// CORS lists the web origins that may send requests to this member; "*" allows all.
 	CORS                                []string
@@ -54,10 +55,11 @@ type Config struct {
 	AllowInsecure                            bool
 	InitialCluster                           string // name=url,name=url…; default: only this member
 	InitialClusterState, InitialClusterToken string
-	// Join lists peer URLs of the cluster's members. This member uses them to add itself.
+	// Join lists the peer URLs of existing members. This member contacts them to join their
+	// cluster.
 	Join []string
-	// ForceNewCluster turns this member into a new single-member cluster that keeps its data. It
-	// takes effect only once, even if it is still set at later starts.
+	// ForceNewCluster turns this member into a new single-member cluster, keeping the member's
+	// data. It takes effect only once, even if it is still set at later starts.
 	ForceNewCluster bool
 	// JoinTokenFile names a file with a shared secret that members use to authenticate each other.
 	JoinTokenFile string
@@ -71,9 +73,10 @@ type Config struct {
 	MaxTxnOps, MaxRequestBytes, MaxLearners uint
 
 	MaxConcurrentStreams uint32
-	// KeepaliveMinTime is the minimum time between a client's pings. The member pings a client that
-	// has been idle for KeepaliveInterval, and closes the connection if no reply arrives within
-	// KeepaliveTimeout. 0 disables the respective limit.
+	// KeepaliveMinTime is the minimum time that a client must leave between its pings. The member
+	// itself pings a client that has been idle for KeepaliveInterval, and closes the connection if
+	// no reply arrives within KeepaliveTimeout. Setting one of these fields to 0 disables that
+	// limit.
 	KeepaliveMinTime, KeepaliveInterval, KeepaliveTimeout time.Duration
 
 	MaxPendingRequests uint // limit on writes in progress
@@ -83,8 +86,8 @@ type Config struct {
 	WatchProgressNotifyInterval                 time.Duration
 	WarningUnaryRequestDuration                 time.Duration
 	Metrics                                     string // "basic" or "extensive"
-	// InitialAutoCompactionRetention, if "auto", becomes the default retention of a cluster that
-	// this member bootstraps. An existing cluster ignores it.
+	// InitialAutoCompactionRetention applies only if this member bootstraps a new cluster. If the
+	// field is "auto", then "auto" becomes that cluster's default retention.
 	InitialAutoCompactionRetention string
 	// AuthToken is the type of token issued at login: "simple", or "jwt" followed by options.
 	AuthToken  string
@@ -109,8 +112,9 @@ type Config struct {
 
 	ignoredFlagErrs []error // invalid values of ignored flags
 
-	retentionSet bool          // retention was set explicitly, even to 0
-	filling      chan struct{} // signalled while the store is over half full
+	retentionSet bool // retention was set explicitly, even to 0
+	// The channel filling is signalled repeatedly while the store is more than half full.
+	filling chan struct{}
 
 	// Logged holds extra key-value pairs for the startup log line. They describe the etcd settings
 	// that Muster ignores and the settings of mounted components.
@@ -120,8 +124,9 @@ type Config struct {
 	// expire at once. With the zero value, they all expire.
 	Suspects node.SuspectConfig
 
-	// SoughtKey is a key that does not exist but that certain clients read periodically. The member
-	// recognizes those clients by that read and records their addresses; see [InProcess.Seekers].
+	// SoughtKey names a nonexistent key that certain clients read periodically to make themselves
+	// known. The member records the address of each client that reads this key; see
+	// [InProcess.Seekers].
 	SoughtKey string
 
 	// Services registers additional gRPC services. Their methods must be listed in the method table
@@ -134,8 +139,8 @@ type Config struct {
 	// [InProcess.Serving] once it is serving; the member waits for that call before it reports
 	// readiness.
 	Background []func(ctx context.Context, local InProcess) error
-	// BeforeClose runs at the start of Close, while the member still serves. Each function must
-	// return within a few seconds.
+	// BeforeClose lists functions that run at the start of Close, while the member is still
+	// serving. Each must return within a few seconds.
 	BeforeClose []func()
 
 	// OnTick, if set, is called on each raft tick. It must return quickly.
@@ -194,9 +199,9 @@ func Default() Config {
 }
 
 // Founding validates c and returns the settings needed to bootstrap a data directory: its path and
-// the initial members. Code that creates a data directory, for example from a snapshot, must use
-// these settings so that a member started with the same configuration recognizes the directory as
-// its own.
+// the initial members. Use these settings whenever you create a data directory, for example from a
+// snapshot. A member that starts with the same configuration then recognizes the directory as its
+// own.
 func (c *Config) Founding() (restore.Config, error) {
 	if err := c.Validate(); err != nil {
 		return restore.Config{}, err
@@ -214,7 +219,7 @@ func (c *Config) bootstrapConfig() (node.Config, error) {
 }
 
 // applyDefaults derives unset fields from the others. Open calls it after binding the listeners, so
-// that the port assigned for port 0 is advertised.
+// that a listen URL with port 0 is advertised with the port that was actually assigned.
 func (c *Config) applyDefaults() {
 	if c.DataDir == "" {
 		c.DataDir = c.Name + ".muster"

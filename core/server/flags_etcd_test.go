@@ -111,7 +111,7 @@ func TestIgnoredFlagWarnsOnlyForNonDefaultValues(t *testing.T) {
 		{args: []string{"--max-wals", "3"}, want: []string{"--max-wals: this flag has no effect: log entries are kept"}},
 		{args: []string{"--pre-vote=false"}, want: []string{"--pre-vote: this flag has no effect: pre-vote is always enabled"}},
 		{env: []string{"ETCD_BACKEND_BATCH_LIMIT=9"}, want: []string{"--backend-batch-limit: "}},
-		// etcd's tests match this text
+		// Tests from the etcd project look for this text.
 		{args: []string{"--bootstrap-defrag-threshold-megabytes=1"}, want: []string{"Skipping defragmentation"}},
 		{args: []string{"--feature-gates=SetMemberLocalAddr=true"}, want: []string{"--feature-gates: SetMemberLocalAddr is always false"}},
 	} {

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// InProcess gives a mounted component access to its member without a network: it opens connections
-// to the member's services and mounts HTTP routes on the client port.
+// InProcess lets a component that runs inside a member reach that member without a network. It
+// opens connections to the member's services and mounts HTTP routes on the client port.
 type InProcess struct {
 	queue  *connQueue
 	router *access.Router
@@ -65,10 +65,10 @@ func (p InProcess) WaitReady(ctx context.Context) error { return p.ready(ctx) }
 // waits for this signal, up to a time limit.
 func (p InProcess) Serving() { p.serving() }
 
-// Handle serves HTTP requests at a pattern of [http.ServeMux] on the client port. The handler must
-// declare its access level, as in access.Route{Handler: h, Access: access.User}; otherwise Handle
-// returns an error. The request's context carries the caller's identity, which applies to each call
-// made with that context.
+// Handle mounts h on the client port, at a pattern in the syntax of [http.ServeMux]. The handler
+// must declare its access level, as in access.Route{Handler: h, Access: access.User}; otherwise
+// Handle returns an error. A request's context carries the caller's identity, which applies to each
+// call made with that context.
 func (p InProcess) Handle(pattern string, h http.Handler) error { return p.router.Mount(pattern, h) }
 
 // Conn returns a gRPC connection with the identity of the given component. A call made with a

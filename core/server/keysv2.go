@@ -20,7 +20,8 @@ func (s *Server) mountV2() error {
 	if err != nil {
 		return err
 	}
-	// Calls on this connection always run as the v2 component, never as a request's caller.
+	// Calls on this connection always have the identity of the internal "v2" component, never that
+	// of the client whose request is being served.
 	own, err := grpc.NewClient("passthrough:///in-process",
 		grpc.WithContextDialer(s.InProcess().Dial(access.Part{Name: "v2", Reads: "/"})), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

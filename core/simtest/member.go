@@ -28,7 +28,7 @@ import (
 const (
 	tick          = 100 * time.Millisecond
 	electionTicks = 10
-	probeTicks    = 2 // interval between probes for a lost peer; see core/transport
+	probeTicks    = 2 // ticks between probes of a lost peer; see core/transport
 	wallOrigin    = int64(1_700_000_000_000_000_000)
 )
 
@@ -44,7 +44,7 @@ type member struct {
 
 	retired    bool // shut down permanently
 	retiredAt  time.Duration
-	departures int // number of restarts after its removal
+	departures int // how often the member was restarted after its removal
 
 	mem  *vfs.Mem
 	disk disk
@@ -52,26 +52,28 @@ type member struct {
 
 	installed  uint64 // index of the last checkpoint received from a leader
 	savesSince int    // checkpoints written locally since the last one received from a leader
-	needsSpare bool   // a corrupt checkpoint has not been replaced yet
+	needsSpare bool   // the member has yet to replace a corrupt checkpoint
 
 	rate     float64       // speed of its monotonic clock
 	boot     time.Duration // world time at which its monotonic clock started
 	skew     int64         // offset of its wall clock
 	answered uint64        // last term in which this member responded to a leader
-	// late means that the member is allowed to start with the previous release even after the
-	// cluster's feature level was raised. See upgrade.go.
+	// The flag late allows the member to start with the previous release even after the cluster's
+	// feature level was raised. See upgrade.go.
 	late        bool
 	slow        time.Duration // extra disk latency
 	lag         time.Duration // extra time to apply entries
 	pausedUntil time.Duration // paused until this time
 	faulty      bool          // clients avoid this member in mild runs; see mild.go
 
-	incarnation int // incremented by each start and stop, which invalidates pending events
+	// incarnation is incremented at each start and stop. Events that were scheduled in an earlier
+	// incarnation are ignored.
+	incarnation int
 	n           *node.Member
 	hub         *watch.Hub
 	nextID      uint64
 	writes      []*replica.AppendTask
-	spare       []*replica.AppendTask // reusable buffer for writes
+	spare       []*replica.AppendTask // spare slice, reused for the member's pending writes
 	writing     bool
 	writeStart  time.Duration // start time of the current write
 	applies     []*replica.ApplyTask
@@ -84,15 +86,17 @@ type member struct {
 	solo  bool // sole member, so reads need no quorum; see Stepper.Solo
 	named bool // its name has been published
 	ticks int
-	// the incarnation, if any, that is stopping because the member was removed
+	// The field leaving is the number of the incarnation, if any, that is stopping because the
+	// member was removed.
 	leaving int
-	// the incarnation in which a peer told the member of its removal
+	// removalNotified is the number of the incarnation in which a peer told this member that it had
+	// been removed.
 	removalNotified int
 	written         uint64          // highest log index on its disk, checkpoints included
 	seen            listing         // member list at the last check
 	startRev        int64           // highest revision known to any client when the member started
 	withholdName    bool            // do not publish its name
-	tokens          map[string]bool // tokens of the logins that it has applied
+	tokens          map[string]bool // auth tokens from the logins that this member has applied
 }
 
 // An outcome is the result of a request to a member.
@@ -100,7 +104,7 @@ type outcome struct {
 	res     machine.Result
 	applied bool // the command was committed and applied
 	err     error
-	view    *machine.View // the member's state at completion
+	view    *machine.View // the member's state when the request completed
 }
 
 func newMember(w *World, slot int) *member {
@@ -204,19 +208,24 @@ func (m *member) handleStartError(err error) {
 	case m.dead:
 		m.crashDisk(m.w.crashMode())
 	case m.disk.damaged && m.savesSince > 0 && !m.needsSpare && m.w.stats.Faults["misdirected checkpoint write"] == 0 && errors.Is(err, checkpoint.ErrCorrupt):
-		// This check is skipped in runs with misdirected writes, because such a write may damage a
-		// later checkpoint than intended.
+		// A damaged checkpoint must not prevent a start if the other one is intact. Runs with
+		// misdirected writes are exempt, because such a write may damage a later checkpoint than
+		// intended.
 		m.w.fail("%s cannot start, although one of its two checkpoints is intact: %v", m.name, err)
 		return
 	case m.disk.damaged && (errors.Is(err, checkpoint.ErrCorrupt) || errors.Is(err, wal.ErrCorrupt) || m.savesSince == 0 && (errors.Is(err, node.ErrLogGap) || errors.Is(err, node.ErrNoCheckpoint))):
 		// The member correctly rejected the corrupt file, so restore the uncorrupted copy of the
-		// disk, as an operator would. Reporting a gap in the log is also correct. If the log was
-		// reset when a checkpoint arrived from the leader, an older checkpoint cannot replace the
-		// corrupt one.
+		// disk, as an operator would.
+		//
+		// An error about a gap in the log is also correct. It occurs if the corrupt checkpoint came
+		// from the leader: the log was reset at that point, so the member cannot fall back to an
+		// older checkpoint.
 		m.w.stats.Seen["damage refused"]++
 		m.mem, m.disk.damaged, m.disk.flipped = m.disk.mirror, false, bitFlip{}
 		if !m.disk.full {
-			m.mem.SetCapacity(0) // the copy may have been taken while the disk was full
+			// Remove the capacity limit, which the disk's mirror still has if it was copied while
+			// the disk was full.
+			m.mem.SetCapacity(0)
 		}
 	case m.handleJoinError(err):
 		return
@@ -263,7 +272,7 @@ func (m *member) stop() {
 	m.n = nil
 	m.writes, m.applies, m.writing, m.applying, m.held = nil, nil, false, false, nil
 	m.pausedUntil, m.solo = 0, false
-	m.waiting = nil // pending callers time out
+	m.waiting = nil // callers that were waiting get no response and time out
 }
 
 func (m *member) close() {
@@ -285,7 +294,7 @@ func (m *member) die(err error) {
 	}
 	mode := m.w.crashMode()
 	if !m.dead && m.w.chance(0.5) {
-		mode = killed // only the process exits
+		mode = killed // kill the process without cutting the power
 	}
 	m.crash(mode)
 	m.startIn(m.w.between(10*time.Millisecond, 3*time.Second))
@@ -297,8 +306,8 @@ func (m *member) clockAt(at time.Duration) time.Duration {
 	return time.Second + time.Duration(float64(at-m.boot)*m.rate)
 }
 
-// do runs f unless the member has stopped or restarted since the given incarnation. If the member
-// is paused, f runs when the member resumes.
+// The method do runs f, unless the member has stopped or restarted since the incarnation given in
+// life. If the member is paused, f runs when the member resumes.
 func (m *member) do(life int, f func()) {
 	if m.incarnation != life || !m.up() || m.w.failure != nil {
 		return

@@ -20,8 +20,8 @@ func campaign(w *World) {
 	w.after(5*time.Millisecond, func() { w.members[0].step(func(s *node.Stepper) { s.Campaign() }) })
 }
 
-// A frame may be duplicated. The duplicate of an accepted change must neither be applied again nor
-// be reported to the sender as rejected.
+// The network may duplicate a frame that carries a membership change. If the change was accepted,
+// its duplicate must not be applied again, and must not cause a rejection to be sent.
 func TestDuplicateForwardedChangeIsIgnored(t *testing.T) {
 	var asked *request
 	w := prepare(t, Options{
@@ -90,9 +90,10 @@ func TestLastMemberReadsWritesOfRemovedMember(t *testing.T) {
 	}
 }
 
-// raft silently replaces a membership change with an empty entry if the previous change has not
-// been applied yet. It does the same until the first entry of the leader's term is applied. The
-// oracle fails a run that has such an entry, and every caller must get a response.
+// The raft library silently replaces a membership change with an empty entry in two cases: the
+// previous change has not been applied yet, or the first entry of the leader's term has not. The
+// test's oracle fails the run if the log contains such an empty entry. In addition, every caller
+// must get a response.
 func TestChangesThatRaftWouldDropFailOrWait(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 8, Members: 3, Clients: 2, Duration: 6 * time.Second, shape: small(),
@@ -142,12 +143,14 @@ func TestChangesThatRaftWouldDropFailOrWait(t *testing.T) {
 	t.Log(outcomes)
 }
 
-// freedURL starts a new host on a removed member's URL before the host is added to the cluster. The
-// only peer that the host can reach is lagging. In that peer's member list, the removed member
-// still appears as added but never started.
+// freedURL is a scenario in which a new host starts on the URL of a removed member, before the host
+// has been added to the cluster. The host can reach only one peer, and that peer's member list is
+// out of date: it shows the removed member as added but never started.
 func freedURL(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape = 3, 2, 15*time.Second, small()
-	o.shape.lax = true // strict checks would reject the removal while so few members have names
+	// The strict reconfiguration checks would reject the removal, because too few members have
+	// published their names yet.
+	o.shape.lax = true
 	o.script = func(w *World) {
 		leaves, lags, stays := w.members[0], w.members[1], w.members[2]
 		url, name := leaves.urls[0], leaves.cfg.Name
@@ -181,7 +184,8 @@ func mustRun(t *testing.T, kind func(*Options)) *World {
 	return w
 }
 
-// If the new host took the removed member's ID, that ID could vote twice and entries would be lost.
+// A new host starts on the URL of a removed member. It must not take that member's ID. Otherwise
+// the ID could vote twice and entries would be lost.
 func TestAHostOnARemovedMembersURLDoesNotTakeItsID(t *testing.T) {
 	w := mustRun(t, freedURL)
 	if host := w.members[3]; host.id != 7 {
@@ -193,7 +197,7 @@ func TestAHostOnARemovedMembersURLDoesNotTakeItsID(t *testing.T) {
 // soon as it applies the removal, so no peer can confirm that the removal was committed. Found by
 // seed 1795380361950358950.
 func TestLastVoterRemembersRemovalAfterPowerCut(t *testing.T) {
-	for _, stays := range []int{0, 1} { // the member that stays: the leader, or its successor
+	for _, stays := range []int{0, 1} { // the leader stays in one run, the follower in the other
 		w := prepare(t, Options{
 			Seed: 1, Members: 2, Clients: 1, Duration: 3 * time.Second, shape: small(), think: 10 * time.Second,
 			script: func(w *World) {
@@ -216,8 +220,8 @@ func TestLastVoterRemembersRemovalAfterPowerCut(t *testing.T) {
 }
 
 // Found by seed 1797616356441283596. One of two voters is removed. A learner applies the removal
-// and starts rejecting the removed member, while the remaining voter is still persisting the commit
-// index.
+// and starts rejecting the removed member. At that point the remaining voter has not finished
+// writing the commit index to disk.
 func TestRemovalIsNotAnnouncedBeforeCommitIsDurable(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 1, Members: 2, Clients: 1, Duration: 5 * time.Second, shape: small(), think: 10 * time.Second,
@@ -248,8 +252,9 @@ func TestRemovalIsNotAnnouncedBeforeCommitIsDurable(t *testing.T) {
 	}
 }
 
-// overtaken delays a member's state machine just before it applies the addition of a learner.
-// Meanwhile the member receives a checkpoint in which that learner is already a voter.
+// overtaken is a scenario that pauses a member's state machine just before it applies the addition
+// of a learner. Meanwhile the member receives a checkpoint in which that learner is already a
+// voter.
 func overtaken(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape = 3, 3, 10*time.Second, small()
 	o.think = 20 * time.Millisecond
@@ -284,7 +289,7 @@ func overtaken(o *Options) {
 	}
 }
 
-// Found by seed 1795380361950353418.
+// This is a regression test for a bug found by seed 1795380361950353418.
 func TestChangeOlderThanCheckpointIsNotReapplied(t *testing.T) {
 	w := mustRun(t, overtaken)
 	if n := w.stats.Seen["checkpoint installed"]; n < 2 {
@@ -335,7 +340,8 @@ func TestPausedLeaderDoesNotPromoteDeadLearner(t *testing.T) {
 						life := l.incarnation
 						w.after(3*time.Second, func() { l.wake(life) })
 						w.operator.request(l, membership.Change{Op: membership.Promote, Member: membership.Member{ID: id}}, func(q *request) { asked = q })
-						// The learner is gone before the leader reads its messages.
+						// Stop the learner before the paused leader gets to read the learner's
+						// messages.
 						w.after(time.Second, w.memberOf(id).retire)
 					})
 				})
@@ -371,7 +377,8 @@ func TestMemberAcknowledgesCheckpointItAlreadyHas(t *testing.T) {
 					w.net.repair()
 				})
 			})
-			// The process ends between the rename and the sync of the directory.
+			// Make the member exit after it renames the checkpoint file but before it syncs the
+			// directory.
 			lags.failNext(vfs.OpSyncDir, "checkpoints", errEIO)
 			var watch func()
 			watch = func() {
@@ -394,9 +401,9 @@ func TestMemberAcknowledgesCheckpointItAlreadyHas(t *testing.T) {
 	}
 }
 
-// onceListed runs the callback as soon as m's member list contains a matching entry. If the listed
-// argument is false, it waits until the list has no such entry instead. The response to the
-// membership change arrives after the callback, if at all.
+// onceListed polls m's member list and calls then() as soon as an entry satisfies the predicate. If
+// the listed argument is false, it instead waits until no entry does. The callback runs before any
+// response to the membership change arrives.
 func onceListed(w *World, m *member, is func(membership.Member) bool, listed bool, then func()) {
 	if slices.ContainsFunc(m.n.View().Members, is) != listed {
 		w.after(10*time.Microsecond, func() { onceListed(w, m, is, listed, then) })
@@ -405,9 +412,9 @@ func onceListed(w *World, m *member, is func(membership.Member) bool, listed boo
 	then()
 }
 
-// moving is a scenario in which member 1 of three changes its peer URL. The leader, member 0, stops
-// as soon as it applies the change, before it responds to the request. Member 1 no longer listens
-// on its old URL.
+// The type moving describes a scenario with three members, in which member 1 changes its peer URL.
+// The leader, member 0, stops as soon as it applies the change, before it responds to the request.
+// Member 1 no longer listens on its old URL.
 type moving struct {
 	lags    int  // the follower that has not received the change
 	restart bool // both followers also lose power and restart
@@ -443,8 +450,9 @@ func (c moving) play(o *Options) {
 	}
 }
 
-// mustBeLedWithout checks two things at the given time: *done must be true, and a member other than
-// the lost one must be the leader. It then restarts the lost member.
+// mustBeLedWithout schedules a check for the given time. By then *done must be true, and the
+// cluster must have a leader even though the member named lost is down. After the check, that
+// member is restarted.
 func mustBeLedWithout(w *World, lost *member, at time.Duration, done *bool) {
 	w.after(at, func() {
 		if !*done || w.leader() == nil {
@@ -467,8 +475,8 @@ func TestMemberIsReachedAtUncommittedPeerURL(t *testing.T) {
 	}
 }
 
-// The cluster has lost its quorum because a voter without a host was added. A learner's host is
-// lost as well. Found by seed 1795391964691929025.
+// The cluster has lost its quorum, because a voter was added for which no host is running. In
+// addition, a learner's host is lost. Found by seed 1795391964691929025.
 func TestOperatorRestoresQuorumBeforeRemoving(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 1, Members: 1, Clients: 1, Duration: 6 * time.Second, shape: small(),
@@ -499,9 +507,9 @@ func TestOperatorRestoresQuorumBeforeRemoving(t *testing.T) {
 	}
 }
 
-// A membership change takes effect when it is applied, and the surviving members have it only in
-// their logs. Once the change is acknowledged, a majority must be certain to apply it, even if the
-// leader is lost immediately, the others lose power, and the removed member has stopped.
+// A membership change takes effect only when it is applied. In this test the leader is lost right
+// after acknowledging a change, which the other members have logged but not applied. A majority
+// must still apply the change, even if those members lose power and the removed member has stopped.
 func TestAnAcknowledgedChangeCountsAfterAPowerCutWithoutTheLeader(t *testing.T) {
 	for name, c := range map[string]leaderLost{"promotion": {2, promotesLast}, "removal": {4, removesLast}} {
 		t.Run(name, func(t *testing.T) { mustRun(t, c.play) })
@@ -518,13 +526,15 @@ func removesLast(w *World) membership.Change {
 
 // leaderLost is a scenario in which the leader is lost right after it acknowledges a change.
 type leaderLost struct {
-	members int // if 2, a learner is added to the two voters
+	members int // number of voters; if it is 2, the scenario also adds a learner
 	change  func(w *World) membership.Change
 }
 
 func (c leaderLost) play(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = c.members, 1, 16*time.Second, small(), time.Minute
-	o.shape.lax = true // no member has been connected long enough for strict checks
+	// Disable the strict reconfiguration checks, because no member has been connected long enough
+	// to pass them.
+	o.shape.lax = true
 	o.script = func(w *World) {
 		campaign(w)
 		a, accepted := w.members[0], false

@@ -23,7 +23,7 @@ type watcher struct {
 	incarnation int
 	stream      *watch.Stream
 	past        *watch.Stream // previous stream, which must deliver nothing after its cancellation
-	next        int64         // first revision it has not seen
+	next        int64         // first revision that the watcher has not seen
 	slow        bool
 	ranged      bool      // each stream watches a random key range
 	keys        [2][]byte // current key range
@@ -55,8 +55,9 @@ func (x *watcher) poll() {
 		wait = w.between(time.Second, 5*time.Second)
 	}
 	w.after(wait, x.again)
-	// A member that is unaware of its removal has no leader, so its clients eventually move to
-	// another member.
+	// Cancel the stream if its member has restarted, occasionally at random, or if the member was
+	// removed. A member that is unaware of its removal has no leader, so real clients eventually
+	// leave it too.
 	if orphan := w.calm && x.at != nil && w.oracle.roster.lookup(x.at.id) == nil; x.stream != nil && (x.at.incarnation != x.incarnation || w.chance(0.005) || orphan) {
 		x.cancel()
 	}
@@ -193,8 +194,8 @@ func (x *watcher) events(evs []*watch.Encoded) {
 	}
 }
 
-// A watcher whose ranged field is set picks one of these ranges: a single key, some transaction
-// keys, the clients' keys, the leased keys, or all keys.
+// Key ranges for watchers. If watcher.ranged is set, the watcher picks one of: a single key, some
+// of the keys used in transactions, the clients' keys, the leased keys, or all keys.
 var (
 	everything = [2][]byte{{0}, {0}}
 	ranges     = [][2][]byte{{[]byte("t2"), nil}, {[]byte("t0"), []byte("t3")}, {[]byte("k"), []byte("l")}, {[]byte("lease/"), []byte("lease0")}, everything}
@@ -238,8 +239,8 @@ func (x *watcher) firstMissing(end int64) int64 {
 	return 0
 }
 
-// checkPrev reports whether the events carry the correct previous values. An event may omit a
-// previous value that may have been compacted.
+// checkPrev reports whether the events carry the correct previous values. An event is allowed to
+// omit its previous value if a compaction could have removed that value.
 func (x *watcher) checkPrev(got, committed []change) bool {
 	for i, c := range got {
 		want := committed[i].prev

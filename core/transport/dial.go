@@ -68,9 +68,9 @@ func handshake(ctx context.Context, dial func(context.Context, string) (net.Conn
 	return conn, nil
 }
 
-// FetchInfo returns the result of Handler.Info on the member at a peer URL. It requires no
-// membership, so a joiner can use it to learn its cluster and its ID. If dial is nil, DialURL is
-// used.
+// FetchInfo returns the result of Handler.Info on the member at a peer URL. The caller need not be
+// a member, so a joining member can use FetchInfo to learn about its cluster and its own ID. If
+// dial is nil, DialURL is used.
 func FetchInfo(ctx context.Context, raw string, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -88,9 +88,9 @@ func FetchInfo(ctx context.Context, raw string, dial func(context.Context, strin
 	return readFrame(bufio.NewReader(conn), nil)
 }
 
-// RequestJoin sends a join request to the member whose peer URL is given in raw, and returns the
-// result of that member's Handler.Admit. urls are the joiner's peer URLs. Members that run an older
-// release reject the connection.
+// RequestJoin sends a join request to the member at the peer URL raw, and returns the result of
+// that member's Handler.Admit. The urls argument lists the peer URLs of the joining member. Members
+// that run an older release reject the connection.
 func RequestJoin(ctx context.Context, raw string, urls []string, request []byte, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
 	if dial == nil {
 		dial = DialURL
@@ -117,8 +117,8 @@ func RejectConns(listeners []net.Listener) (stop func()) {
 }
 
 // ServeInfo answers FetchInfo requests on the listeners with the bytes in info, and rejects other
-// connections. It runs until the returned function is called, and is meant for a member that has no
-// Transport yet.
+// connections. It is meant for a member that has no Transport yet. It runs until the returned
+// function is called.
 func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, info []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -147,8 +147,8 @@ func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, inf
 	}
 }
 
-// acceptUntilStopped passes each accepted connection to the function serve, until the returned
-// function is called. The listeners stay open.
+// acceptUntilStopped accepts connections and passes each one to the serve callback. Calling the
+// returned function stops the accepting but leaves the listeners open.
 func acceptUntilStopped(listeners []net.Listener, serve func(net.Conn)) (stop func()) {
 	var open []interface{ SetDeadline(time.Time) error }
 	var wg sync.WaitGroup

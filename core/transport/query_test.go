@@ -27,7 +27,9 @@ func TestAMemberAnswersQueriesAndAnOlderOneIsRecognised(t *testing.T) {
 		if _, err := newer.Query(t.Context(), 1, nil); !errors.Is(err, ErrNoQueries) {
 			t.Errorf("query to the older member: %v", err)
 		}
-		la.Close() // the second query must fail from the remembered rejection, without dialing
+		// Close the listener, so that the second query must get its error from the cached
+		// rejection, without dialing.
+		la.Close()
 	}
 	for _, h := range []hello{{cluster: 8, from: 1}, {cluster: 7, from: 99}} {
 		h.kind, h.to, h.urls = queryConn, 2, peers[1]

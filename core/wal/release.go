@@ -54,9 +54,9 @@ func (l *Log) remove(name string) error {
 }
 
 // Reset discards the whole log, including buffered data. It is called after a checkpoint at
-// position p was installed, and the next entry has index p.Index+1. hs replaces the hard state
-// unless hs is nil. The change is durable when Reset returns; a crash during Reset leaves either
-// the old log or the new one.
+// position p was installed, and the next entry has index p.Index+1. If hs is not nil, it replaces
+// the hard state. The change is durable when Reset returns; a crash during Reset leaves either the
+// old log or the new one.
 func (l *Log) Reset(p Position, hs *raftpb.HardState) error {
 	if err := l.checkUsable(); err != nil {
 		return err
@@ -79,8 +79,8 @@ func (l *Log) Reset(p Position, hs *raftpb.HardState) error {
 	}
 	for _, s := range obsolete {
 		if err := l.remove(s.name); err != nil {
-			// The new segment's header already marks the old segments obsolete, and Open retries
-			// the removal.
+			// This failure is harmless: the new segment's header already marks the old segments as
+			// obsolete, and the next Open retries the removal.
 			l.cfg.Logger.Warn("could not remove an obsolete log segment", "file", s.name, "err", err)
 		}
 	}

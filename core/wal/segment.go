@@ -112,9 +112,9 @@ func (c Config) saltFor(h header) uint64 {
 }
 
 // create writes a segment with the given header and batch payloads. It preallocates and syncs the
-// file under a temporary name before giving it its name in the log. It returns the file, the
-// segment and the offset after the payloads. If the disk is full, it calls makeRoom, unless that is
-// nil.
+// file under a temporary name, and then renames it. It returns the file, the segment and the offset
+// after the payloads. If the disk is full and makeRoom is not nil, create calls makeRoom to free
+// some space.
 func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func()) (_ vfs.File, _ segment, end int64, err error) {
 	h.salt = c.saltFor(h)
 	seed := crcSeed(h.salt, h.seq)

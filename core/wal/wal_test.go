@@ -189,7 +189,8 @@ func TestRewrittenReleasedEntriesOnlyMoveStart(t *testing.T) {
 	must(t, err)
 	big := strings.Repeat("x", 1000)
 	must(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, big), entry(2, 1, big), entry(3, 1, big)}), l.Sync())
-	// A new segment begins after entry 3, and its first entries replace 2 and 3.
+	// This append starts a new segment after entry 3. It also overwrites entries 2 and 3, which are
+	// in the old segment.
 	must(t, l.Append(nil, []*raftpb.Entry{entry(2, 2, big), entry(3, 2, "c"), entry(4, 2, "d"), entry(5, 2, "e")}), l.Sync())
 	must(t, l.ReleaseBefore(5), l.Close())
 	l, r := reopen(t, cfg)
@@ -235,7 +236,9 @@ func TestTheFirstFailedWriteOrSyncIsFinal(t *testing.T) {
 	for _, kind := range []vfs.Kind{vfs.OpWrite, vfs.OpSync, vfs.OpPreallocate, vfs.OpRename, vfs.OpSyncDir, vfs.OpOpen} {
 		for _, fault := range []error{syscall.EIO, &vfs.ShortWrite{N: 700, Err: syscall.ENOSPC}} {
 			if kind == vfs.OpPreallocate && errors.Is(fault, syscall.ENOSPC) {
-				continue // the log falls back to a smaller segment instead of failing
+				// Skip this case: if preallocation finds the disk full, the log uses a smaller
+				// segment instead of failing.
+				continue
 			}
 			t.Run(fmt.Sprintf("%v/%v", kind, fault), func(t *testing.T) {
 				mem := vfs.NewMem()
@@ -303,7 +306,7 @@ func TestNoSyncNeverSyncs(t *testing.T) {
 	cfg.NoSync = true
 	l, err := wal.Create(cfg, md, wal.Position{})
 	must(t, err)
-	before := fault.Count(vfs.OpSyncDir) // Create has already synced the directory's parent
+	before := fault.Count(vfs.OpSyncDir) // do not count the sync of the parent directory by Create
 	for i := uint64(1); i <= 20; i++ {
 		must(t, l.Append(nil, []*raftpb.Entry{entry(i, 1, strings.Repeat("a", 1000))}), l.Sync())
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// BenchmarkFanOut measures one event for a thousand watchers on separate streams: Notify alone, and
-// with the responses read by the same goroutine.
+// BenchmarkFanOut measures the delivery of one event to a thousand watchers. It times Notify alone,
+// and also Notify plus reading the responses in the same goroutine.
 func BenchmarkFanOut(b *testing.B) {
 	const watchers = 1000
 	for _, streams := range []int{watchers, 1} {
@@ -120,8 +120,8 @@ func BenchmarkFanOutToGoroutines(b *testing.B) {
 	done.Wait()
 }
 
-// BenchmarkNotifyUnwatched measures an unwatched event with ten thousand watchers of other keys and
-// ranges.
+// BenchmarkNotifyUnwatched measures the cost of an event that no watcher matches, while ten
+// thousand watchers watch other keys and ranges.
 func BenchmarkNotifyUnwatched(b *testing.B) {
 	h := NewHub(1, func() *mvcc.View { panic("fell behind") }, Config{})
 	defer h.Close()

@@ -29,11 +29,12 @@ const (
 	typeDelete = 1
 )
 
-// asSlice returns a slice holding e without allocating. Its capacity is one, so appending copies.
+// asSlice returns a one-element slice that holds e, without allocating. The slice's capacity is
+// one, so appending to it makes a copy.
 func (e *Encoded) asSlice() []*Encoded { return e.self[:] }
 
-// Shared returns how many bytes of Wire are accounted to other watchers. The size is divided
-// equally among all watchers that share the event.
+// Shared returns how many bytes of Wire are charged to other watchers. The event's size is divided
+// equally among all watchers that receive it.
 func (e *Encoded) Shared() int { return len(e.Wire) - len(e.Wire)/max(1, e.watchers) }
 
 // eventOverhead is the memory charged for each queued event in addition to its encoded bytes. It
@@ -85,7 +86,8 @@ func encode(ev *mvcc.Event, prev mvcc.Record) *Encoded {
 	return e
 }
 
-// firstRevision returns the number and cost of the leading events in evs that share a revision.
+// firstRevision returns the number and the total cost of the events in evs that belong to the first
+// revision.
 func firstRevision(evs []*Encoded) (n, cost int) {
 	for n < len(evs) && evs[n].Rev == evs[0].Rev {
 		cost += evs[n].cost()

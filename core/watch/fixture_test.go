@@ -15,13 +15,14 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// store is an applier: it commits, publishes and notifies.
+// A store plays the role of the applier in tests: it commits changes, publishes views and notifies
+// the hub.
 type store struct {
 	kv   *mvcc.Store
 	view atomic.Pointer[mvcc.View]
 	hub  *Hub
 
-	held []mvcc.Event // committed and published, not yet notified
+	held []mvcc.Event // events that are committed but not yet passed to the hub
 
 	// If set, beforeView and afterView are each called once, before and after a stream loads a
 	// view. A test uses afterView to advance the hub past that view.
@@ -73,7 +74,7 @@ func (s *store) commit(ops ...op) []mvcc.Event {
 	return events
 }
 
-// notify passes all events committed since the last call to the hub.
+// notify passes to the hub all events that were committed since the last call.
 func (s *store) notify() {
 	events := s.held
 	s.held = nil

@@ -19,8 +19,8 @@ import (
 type Stream struct {
 	// Client names the client in Hub.Backlogs. It must be set before the first Watch.
 	Client string
-	// Memory, if not nil, accounts for the history that the stream reads. It is set before the
-	// first Next.
+	// Memory, if not nil, tracks the memory of the past events that the stream reads. It must be
+	// set before the first call to Next.
 	Memory Memory
 	// Room, if not nil, is the memory budget for the stream's watchers. It must be set before the
 	// first Watch.
@@ -32,8 +32,10 @@ type Stream struct {
 
 	gathered int // events collected by the current Notify; guarded by Hub.mu
 
-	wake          chan struct{} // signaled when a response may be available
-	controlsFreed chan struct{} // signaled when controls drops below maxControls
+	wake chan struct{} // signaled when a response may be available
+	// controlsFreed is signaled when the number of queued control responses drops below
+	// maxControls.
+	controlsFreed chan struct{}
 
 	mu struct {
 		sync.Mutex
@@ -42,41 +44,42 @@ type Stream struct {
 		closed   bool
 
 		queue    queue
-		barrier  uint64 // entries up to this number accept no more events
-		live     int    // cost of queued live entries
+		barrier  uint64 // queue entries up to this sequence number accept no more events
+		live     int    // total cost of the queue entries that hold live events
 		history  int    // cost of queued history entries
 		controls int    // queued control entries
 
 		behind  int        // watchers that aren't synced
-		fallen  []*watcher // watchers that fell behind and are not yet in lagging
-		dropped []*watcher // watchers that were canceled while behind
+		fallen  []*watcher // watchers that fell behind; later moved to the lagging list
+		dropped []*watcher // watchers that were canceled while catching up
 
-		compacted []int64 // IDs of the last watchers canceled by compaction
+		compacted []int64 // IDs of the watchers that a compaction recently canceled
 
-		waiting bool // the reader is waiting on wake
+		waiting bool // the reader is blocked on the wake channel
 		paused  bool // see Pause
 	}
 
 	// The remaining fields are owned by the goroutine that calls Next.
 	lagging      []*watcher // watchers that are catching up
-	laggingByKey group      // the same watchers, indexed by key
+	laggingByKey group      // the watchers in the lagging slice, indexed by key
 	touched      []*watcher // scratch space for a history batch
 	event        mvcc.Event // scratch space
 	encoder      encoder    // scratch space
-	reserved     bool       // Memory holds a reservation
+	reserved     bool       // the stream holds a reservation in its memory budget
 }
 
 // maxControls is how many control responses may be queued before Admit blocks.
 const maxControls = 256
 
-// maxCompacted is how many IDs of watchers canceled by compaction a stream remembers.
+// maxCompacted limits how many watch IDs a stream remembers after a compaction has canceled those
+// watchers.
 const maxCompacted = 256
 
-// lockBatch is how many watchers a bulk operation handles per acquisition of Hub.mu, so that it
-// does not starve the applier.
+// lockBatch is how many watchers a bulk operation handles each time it locks Hub.mu. The limit
+// keeps the operation from starving the applier.
 const lockBatch = 512
 
-// NewStream opens a stream. On a closed hub it is closed from the start.
+// NewStream opens a stream. If the hub is closed, the returned stream is already closed.
 func (h *Hub) NewStream() *Stream {
 	s := &Stream{hub: h, wake: make(chan struct{}, 1), controlsFreed: make(chan struct{}, 1)}
 	s.mu.watchers = make(map[int64]*watcher)
@@ -164,13 +167,15 @@ func (s *Stream) freeIDLocked() int64 {
 	return s.mu.nextID - 1
 }
 
-// takenLocked reports whether id is in use. An ID canceled by compaction stays in use until the
-// client cancels it too, so that a cancel request in flight cannot affect a new watcher.
+// takenLocked reports whether a watch ID is in use. If a compaction canceled a watcher, its ID
+// stays in use until the client cancels it too. Otherwise a cancel request in flight could hit a
+// new watcher with the same ID.
 func (s *Stream) takenLocked(id int64) bool {
 	return s.mu.watchers[id] != nil || slices.Contains(s.mu.compacted, id)
 }
 
-// Refuse queues a Created and Canceled response with err, for a request that the caller rejected.
+// Refuse answers a watch request that the caller has rejected. It queues a response that has
+// Created and Canceled set and carries err.
 func (s *Stream) Refuse(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,10 +188,12 @@ func (s *Stream) refuseLocked(err error) {
 	s.controlLocked(nil, Response{WatchID: InvalidID, Rev: s.hub.Rev(), Created: true, Canceled: true, Err: err})
 }
 
-// Cancel removes a watcher and queues a Canceled response after its pending events. The events are
-// kept because a queued progress response may tell the client that they were delivered. An unknown
-// ID is ignored. If compaction has already canceled the watcher, Cancel queues a second Canceled
-// response, because etcd's client tracks the watcher until its own cancel request is answered.
+// Cancel removes a watcher and queues a Canceled response after its pending events. An unknown ID
+// is ignored. The pending events must still be delivered, because a progress response in the queue
+// may already promise them to the client.
+//
+// If a compaction has already canceled the watcher, Cancel queues a second Canceled response. The
+// etcd client needs it, because it tracks the watcher until its own cancel request is answered.
 func (s *Stream) Cancel(id int64) {
 	h := s.hub
 	h.mu.Lock()
@@ -206,9 +213,10 @@ func (s *Stream) Cancel(id int64) {
 	s.controlLocked(nil, Response{WatchID: id, Rev: h.Rev(), Canceled: true})
 }
 
-// Revoke calls the given function with each watcher's key range. It cancels the watchers for which
-// the function returns an error, and returns their IDs. Each gets a Canceled response with the
-// error. Their queued events are dropped, because they may be newer than the permission change.
+// Revoke calls the given function with each watcher's key range. If the function returns an error,
+// the watcher is canceled and gets a Canceled response with that error. Its queued events are
+// dropped, because they may be newer than the permission change. Revoke returns the IDs of the
+// canceled watchers.
 func (s *Stream) Revoke(allowed func(interval.Range) error) (ended []int64) {
 	h := s.hub
 	h.mu.Lock()
@@ -253,8 +261,9 @@ func (s *Stream) removeLocked(w *watcher) {
 	s.mu.dropped = append(s.mu.dropped, w)
 }
 
-// RequestProgress queues a progress response with ID -1 for the whole stream. It does nothing
-// unless the stream has watchers and all are synced and past their start revisions.
+// RequestProgress queues a progress response with watch ID -1, which applies to the whole stream.
+// It does so only if the stream has at least one watcher, and every watcher is synced and past its
+// start revision.
 func (s *Stream) RequestProgress() {
 	h := s.hub
 	h.mu.Lock()
@@ -293,8 +302,8 @@ func (s *Stream) Tick() {
 		if !w.progress {
 			continue
 		}
-		// Queue at most one notification per watcher, or a client that does not read would
-		// accumulate one per interval.
+		// Queue at most one notification per watcher. Otherwise, if the client stops reading, the
+		// queue would grow by one notification per interval.
 		if !w.sent && !w.ticked && w.synced && w.start <= rev {
 			w.ticked = true
 			s.controlLocked(w, Response{WatchID: w.id, Rev: rev})
@@ -312,8 +321,9 @@ func (s *Stream) sortedLocked() []*watcher {
 	return ws
 }
 
-// controlLocked queues a response without events. The response comes after all events queued so far
-// and before all later ones. w is set only for Tick's responses.
+// controlLocked queues a control response, which is a response without events. It is delivered
+// after all events queued so far and before all later ones. The argument w is nil unless the
+// response comes from Tick.
 func (s *Stream) controlLocked(w *watcher, r Response) {
 	s.mu.barrier = s.mu.queue.push(entry{kind: kindControl, w: w, ctl: &r})
 	s.mu.controls++
@@ -342,8 +352,8 @@ func (s *Stream) queueLiveLocked(w *watcher, evs []*Encoded, cost int) {
 // default, gRPC clients reject messages over 4 MiB.
 const maxResponse = 1 << 20
 
-// fallBehindLocked marks w as behind, so that the reader goroutine reads past events for it. w must
-// not be in any group.
+// fallBehindLocked marks w as having fallen behind, so that the stream's reader goroutine fetches
+// the missed events for it. The watcher must not be in any group.
 func (s *Stream) fallBehindLocked(w *watcher) {
 	w.synced = false
 	s.mu.fallen = append(s.mu.fallen, w)
@@ -387,8 +397,8 @@ func (s *Stream) Admit(ctx context.Context) error {
 	}
 }
 
-// Next waits for the next response. It returns ErrClosed once the stream or its hub is closed, or
-// ctx's error. It must not be called concurrently.
+// Next waits for the next response. It returns ErrClosed once the stream or its hub is closed, and
+// ctx's error if ctx ends. It must not be called concurrently.
 func (s *Stream) Next(ctx context.Context) (Response, error) {
 	for {
 		r, ok, err := s.poll(ctx, true)

@@ -9,24 +9,26 @@ import (
 )
 
 const (
-	// slowStart is how long a new endpoint takes to reach its full share.
+	// slowStart is how long a new endpoint takes to reach its full share of the traffic.
 	slowStart = 10 * time.Second
 	// latencyDecay is the time constant of the moving average of latencies.
 	latencyDecay = 10 * time.Second
-	// An endpoint is ejected after maxFailures consecutive failures. The ejection time doubles from
-	// minEjection to maxEjection.
+	// An endpoint is ejected after maxFailures consecutive failures. The first ejection lasts for
+	// minEjection, and each further one lasts twice as long, up to maxEjection.
 	maxFailures = 5
 	minEjection = 10 * time.Second
 	maxEjection = 5 * time.Minute
-	// failureCost is the minimum latency recorded for a failure, so that failing fast does not
-	// attract traffic.
+	// failureCost is the minimum latency recorded for a failed request. Without it, an endpoint
+	// that fails quickly would look fast and attract traffic.
 	failureCost = time.Second
 )
 
 // An endpoint is one destination address and its local statistics.
 type endpoint struct {
-	addr  string
-	added time.Time // zero if the endpoint existed at the target's first lookup
+	addr string
+	// added is when the endpoint first appeared. It is zero if the endpoint was already there when
+	// the target was first looked up.
+	added time.Time
 
 	mu           sync.Mutex
 	placement    placement
@@ -89,7 +91,8 @@ func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectabl
 	if e.latency == 0 {
 		old = 0
 	}
-	// Give each new sample at least 10% of the moving average, even if many requests end at once.
+	// Give the new sample a weight of at least 10% in the average, even if many requests end at
+	// once.
 	old = min(old, 0.9)
 	e.latency, e.measured = time.Duration(old*float64(e.latency)+(1-old)*float64(took)), now
 	if !failed {

@@ -22,13 +22,13 @@ type mirror struct {
 	// orphans holds health records without an instance. A listing returns health keys before
 	// instance keys, and a watch may deliver them in either order.
 	orphans map[discovery.Ref]orphan
-	// overrides holds all instance overrides, because they outlive instances, which may register
-	// again.
+	// The overrides map holds the overrides of all instances, including deregistered ones. An
+	// override outlives its instance and applies again if the instance registers again.
 	overrides map[discovery.Ref]override
 	// nodes holds the node overrides, by node name.
 	nodes map[string]override
-	// suspects holds the overdue leases. marks holds the changes to that set in the snapshot being
-	// built.
+	// The suspects map is the set of overdue leases. The marks map holds the changes to that set
+	// that belong to the snapshot being built.
 	suspects map[int64]bool
 	marks    map[int64]suspectMark
 	logged   map[string]bool
@@ -54,7 +54,8 @@ type override struct {
 
 func newMirror(c *Catalog) *mirror { return &mirror{c: c, logged: map[string]bool{}} }
 
-// Begin starts a snapshot, from scratch if resync is set and otherwise from the previous one.
+// Begin starts building a snapshot. If resync is true, the snapshot starts empty. Otherwise it
+// starts as a copy of the previous one.
 func (m *mirror) Begin(resync bool) {
 	m.resync, m.replaced = resync, false
 	if resync {
@@ -96,7 +97,7 @@ func (m *mirror) Commit(rev int64) {
 	m.c.publish(ch)
 }
 
-// Remember publishes the snapshot loaded from Config.File.
+// Remember publishes the snapshot that was loaded from the file named by Config.File.
 func (m *mirror) Remember(rev int64, at time.Time) {
 	m.applyMarks()
 	m.loadRetained(rev)
@@ -104,7 +105,8 @@ func (m *mirror) Remember(rev int64, at time.Time) {
 	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Resync: true})
 }
 
-// applyMarks updates Suspect on the instances whose leases have become, or ceased to be, overdue.
+// applyMarks updates the Suspect field of each instance whose lease has become overdue or is no
+// longer overdue.
 func (m *mirror) applyMarks() {
 	if len(m.marks) > 0 {
 		m.b.markSuspects(m.marks)
@@ -243,7 +245,7 @@ func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 		m.decodeError(ev.KV.Key, err)
 	}
 	if b.snap.retains(ref, false) {
-		return // keep the retained instance: no valid record has replaced it
+		return // an instance that is being retained stays until a valid record replaces it
 	}
 	if h := b.deleteInstance(ref, rev); h != nil {
 		m.orphans[ref] = orphan{*h, rev}
@@ -270,7 +272,8 @@ func (m *mirror) applyHealth(b *builder, ref discovery.Ref, ev sdk.Event, rev in
 	}
 }
 
-// internChecks returns a recent map that equals checks, or checks itself.
+// internChecks returns a recently seen map that is equal to the argument, so that instances can
+// share it. If there is none, it returns the argument.
 func (m *mirror) internChecks(checks map[string]discovery.Status) map[string]discovery.Status {
 	if len(checks) == 0 {
 		return checks

@@ -14,7 +14,7 @@ func TestRouteReportsUnloadedAndStaleCopies(t *testing.T) {
 	current := Link{Name: "eu", Heard: time.Now(), snap: failed}
 	for name, c := range map[string]struct {
 		own            string
-		links          []Link // nil: not loaded
+		links          []Link // nil if the links are not loaded yet
 		pending        bool
 		stale, unheard time.Time
 	}{

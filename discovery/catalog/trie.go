@@ -6,15 +6,16 @@ import (
 	"sort"
 )
 
-// fanout is the number of children of a trie node. Two levels give 4,096 buckets, or about 25
-// entries per bucket for 100,000 services.
+// fanout is the number of children of a trie node. A trie has two levels and thus 4,096 buckets.
+// With 100,000 services, a bucket holds about 25 entries.
 const fanout = 64
 
 // An edit identifies one batch of changes. Nodes created by the same edit are modified in place;
 // all other nodes are copied first.
 type edit struct{ _ byte }
 
-// A trie is a persistent map from string to V. Copying a trie value takes a snapshot of it.
+// A trie is a persistent (copy-on-write) map from string to V. To take a snapshot, copy the trie
+// struct.
 type trie[V any] struct {
 	root *branch[V]
 	n    int
@@ -73,7 +74,8 @@ func (t *trie[V]) get(key string) (v V, ok bool) {
 	return v, false
 }
 
-// bucketFor returns the bucket for key, after copying the nodes on its path that e may not modify.
+// bucketFor returns the bucket for key. It first copies every node on the path to the bucket that
+// the edit e is not allowed to modify in place.
 func (t *trie[V]) bucketFor(e *edit, key string) *bucket[V] {
 	h := hash(key)
 	if t.root == nil {

@@ -77,7 +77,8 @@ func (h *hub) join(services []catalog.ServiceName, client string) (l *listener, 
 	}
 }
 
-// wake signals the listeners of the services, or all listeners if all is set. It does not block.
+// wake signals the listeners of the given services. If the argument all is true, it signals every
+// listener. It does not block.
 func (h *hub) wake(services []catalog.ServiceName, all bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -92,8 +93,8 @@ func (h *hub) wake(services []catalog.ServiceName, all bool) {
 	}
 }
 
-// lagging returns the clients that follow one of the services and have not been sent all changes up
-// to rev.
+// The lagging method returns the clients that watch one of the services and have not yet been sent
+// all changes up to rev.
 func (h *hub) lagging(services []catalog.ServiceName, rev int64) []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()

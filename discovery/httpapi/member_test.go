@@ -64,7 +64,8 @@ func (m *member) set(name, value string) {
 	m.changed()
 }
 
-// changed forwards changes to the API unless the member lags.
+// changed forwards catalog changes to the API. While the "lag" fault is active, it holds them back
+// instead.
 func (m *member) changed(changes ...catalog.Change) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,20 +10,20 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// visibility lists the optional instance fields that a caller may see. Each field is stored under
-// its own keys, and the caller needs read permission for those keys. The serving flag and the
+// A visibility says which optional instance fields a caller may see. Each such field is stored
+// under its own keys, and the caller needs read permission for those keys. The serving flag and the
 // weight are always visible, because DNS exposes them.
 type visibility struct {
-	health    bool // check status and reason
-	overrides bool // instance and node overrides
-	suspects  bool // overdue leases
+	health    bool // the caller may see the checks' status and reason
+	overrides bool // the caller may see instance and node overrides
+	suspects  bool // the caller may see which leases are overdue
 }
 
 var fullVisibility = visibility{true, true, true}
 
-// visibility returns the caller's current visibility of a service, or an error if the caller may
-// not read it. Call it after taking the snapshot, so that a caller never sees changes made after
-// its permission was revoked.
+// The visibility method returns which optional fields of a service the caller may currently see. It
+// returns an error if the caller may not read the service at all. Call it after taking the
+// snapshot, so that a caller never sees changes made after its permission was revoked.
 func (a *API) visibility(ctx context.Context, n catalog.ServiceName) (visibility, error) {
 	err := a.permit(ctx, discovery.Prefix)
 	if err == nil {

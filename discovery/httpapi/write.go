@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// owner is the Owner of all instances registered over HTTP. A later HTTP registration with the
-	// same ID therefore takes the record over, but cannot take over a registrar's instance.
+	// The constant owner is the Owner of all instances registered over HTTP. A later HTTP
+	// registration with the same ID can therefore take over such a record. It cannot take over a
+	// registrar's instance, which has a different owner.
 	owner      = "http"
 	defaultTTL = 30
 	maxTTL     = 24 * 60 * 60
@@ -31,8 +32,8 @@ func notRegistered(ref discovery.Ref) error {
 	return httpx.Errorf(http.StatusNotFound, "instance %s is not registered: register it with PUT", ref)
 }
 
-// registry returns a Registry that writes marker keys (see discovery.RegistryConfig.Held), and the
-// store wrapper that records the revision of the Registry's writes.
+// The registry method returns a Registry with discovery.RegistryConfig.Held set, so that it writes
+// marker keys. The second result is the Registry's store, which records the revision of each write.
 func (a *API) registry() (*discovery.Registry, *discovery.Noted) {
 	store := &discovery.Noted{Store: a.cfg.Client}
 	return discovery.NewRegistry(discovery.RegistryConfig{Store: store, Naming: a.cfg.Naming, Held: true}), store
@@ -81,10 +82,12 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// failWithoutLease handles a registration for which the store is too full to grant a lease. If the
-// registration marks an existing instance as unhealthy, it is stored under the instance's old
-// lease. failWithoutLease always returns an error: the argument refused, or the error of that
-// write.
+// failWithoutLease handles a registration when the store is too full to grant a lease. If the
+// registration marks an existing instance as unhealthy, it is still written, under the instance's
+// old lease.
+//
+// The result is never nil. It is the error of that write if the write fails, and otherwise the
+// error passed in the parameter refused.
 func (a *API) failWithoutLease(ctx context.Context, reg discovery.Registration, refused error) error {
 	if discovery.Effective(&reg.Instance, reg.Health, nil, false).Serving() {
 		return refused
@@ -149,8 +152,9 @@ func (a *API) revoke(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// getOwned reads an instance. It fails if lease is set and the instance is not attached to it, or
-// if lease is empty and the instance was not registered over HTTP.
+// getOwned reads an instance and checks its ownership. If the lease argument is not empty, the
+// instance must be attached to that lease. Otherwise the instance must have been registered over
+// HTTP.
 func (a *API) getOwned(ctx context.Context, r *discovery.Registry, ref discovery.Ref, lease string) (discovery.Record, error) {
 	rec, ok, err := r.Get(ctx, ref)
 	if err != nil {
@@ -209,8 +213,9 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 		if old != nil {
 			h.Transitions = old.Transitions + 1
 		}
-		// ErrRemoved is not a failure here: the full store has deleted the instance, so it gets no
-		// traffic, and the next lease renewal reports the removal.
+		// ErrRemoved is not a failure here. It means that the instance was deleted because the
+		// store is out of space. The instance then gets no traffic, and the next lease renewal
+		// reports the removal.
 		err := registry.SetHealth(q.Context(), rec.Lease, map[discovery.Ref]discovery.Health{ref: *h})
 		if err != nil && !errors.Is(err, discovery.ErrRemoved) {
 			return err
@@ -220,9 +225,9 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// deregister removes an instance. With a lease parameter, it removes the instance only if it is
-// attached to that lease. Without the parameter, it removes the instance regardless of its lease,
-// and the next renewal of the instance's lease reports the loss once.
+// deregister removes an instance. If the request has a lease parameter, the instance is removed
+// only if it is attached to that lease. Otherwise it is removed unconditionally, and the next
+// renewal of its lease reports the instance as lost. Later renewals do not report it again.
 func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
 	ref, err := pathInstance(q)
 	if err != nil {

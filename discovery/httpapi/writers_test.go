@@ -19,11 +19,11 @@ import (
 
 // program is a client that registers instances of the service web under one lease.
 type program struct {
-	lease string          // in the API's format
+	lease string          // lease ID, formatted as in the HTTP API
 	over  bool            // the lease has ended
 	has   map[string]bool // the IDs that it has registered and not deregistered
-	// deleted holds the IDs that a DELETE without a lease removed. One renewal reports them as
-	// lost.
+	// The deleted set holds the IDs that were removed by a DELETE request without a lease
+	// parameter. The next renewal reports them as lost; later renewals do not.
 	deleted map[string]bool
 }
 
@@ -127,7 +127,8 @@ func (m *writersModel) report(t *testing.T, h *modeltest.History, p *program, id
 	return m.send(t, code, http.MethodPut, "/v1/services/web/instances/"+id+"/health", string(body), nil)
 }
 
-// renew checks that a renewal reports the registrations that other programs removed or took over.
+// renew renews p's lease. It checks that the response lists those of p's registrations that other
+// programs removed or took over.
 func (m *writersModel) renew(t *testing.T, h *modeltest.History, p *program) error {
 	h.Logf("%d renews", slices.Index(m.programs, p))
 	var gone, taken []string

@@ -37,7 +37,7 @@ func TestReceivePassesOnWholeRevisionsOnly(t *testing.T) {
 	progress := &pb.WatchResponse{Header: &pb.ResponseHeader{ClusterId: 1, Revision: 9}}
 	for _, c := range []struct {
 		responses []*pb.WatchResponse
-		want      string // revision:events
+		want      string // "revision:event count" for each revision delivered
 		err       any
 	}{
 		{[]*pb.WatchResponse{events(true, 2, 3), progress, events(false, 3, 4), progress}, "[2:1 3:2 4:1 9:0]", io.EOF},

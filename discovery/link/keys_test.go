@@ -69,7 +69,7 @@ func TestReplicaMatchesTheModelAtItsCursor(t *testing.T) {
 	})
 }
 
-// Each replacement source has the same cluster ID as the original.
+// In each case, the source cluster is replaced by one with the same cluster ID.
 func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 	for name, c := range map[string]struct{ noID, sameID, ahead, compacted bool }{
 		"bootstrapped again":              {ahead: true, compacted: true},
@@ -87,7 +87,8 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 					eu.del(linkstate.IdentityPrefix)
 				}
 				eu.put("/config/old", "1")
-				us.link(eu, config, accepting) // accepting before the replacement has no effect
+				// --accept-source has no effect if it is given before the source is replaced.
+				us.link(eu, config, accepting)
 				eu.bootstrapAgain()
 				if c.sameID {
 					eu.put(linkstate.IDKey, id)
@@ -107,7 +108,8 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 				equal(t, us.under("/eu/config/"), "map[new:2 old:1]")
 				contains(t, us.cursor().Holding(), "--accept-source")
 
-				// a standby's acceptance reaches the active replicator
+				// Start a standby replicator with --accept-source. The option must also take effect
+				// in the active replicator.
 				us.link(eu, config, accepting)
 				pass(2 * time.Second)
 				equal(t, us.under("/eu/config/"), "map[new:2]")

@@ -27,14 +27,15 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// readers are DNS, the HTTP API and a balancer in one data centre.
+// The readers type bundles the components that read one data centre's catalog: DNS, the HTTP API
+// and a balancer.
 type readers struct {
 	*catalog.Catalog
 	at     *centre
 	mux    *http.ServeMux
 	web    http.RoundTripper
 	closed string // a prefix that the HTTP caller may not read
-	dead   string // a prefix of the addresses that can't be dialed
+	dead   string // dialing fails for addresses with this prefix
 	dialed map[string]int
 	cached map[answer.Question]*answer.Answer
 }
@@ -111,7 +112,8 @@ func (r *readers) get(path string) *httptest.ResponseRecorder {
 	return w
 }
 
-// stream returns the events that are sent while the given function runs.
+// stream opens the event stream at path and calls the function meanwhile. It returns the events
+// that were sent during that call.
 func (r *readers) stream(path string, meanwhile func()) string {
 	ctx, cancel := context.WithCancel(r.at.t.Context())
 	w, q, done := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodGet, path, nil), make(chan struct{})
@@ -134,7 +136,7 @@ func (c *centre) failover(below float64, dcs ...string) {
 	pass(time.Second)
 }
 
-// pair returns the unlinked data centres us and eu, with one instance each.
+// pair returns two data centres, "us" and "eu", that are not linked yet. Each has one instance.
 func pair(t *testing.T) (us, eu *centre, r *readers) {
 	us, eu = newCentre(t, "us"), newCentre(t, "eu")
 	us.register("u", "10.1.0.1")
@@ -163,7 +165,7 @@ func TestFailoverRequiresLocalPolicy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		us.fail("u")
-		eu.failover(1, "eu", "us") // the remote policy has no effect here
+		eu.failover(1, "eu", "us") // a policy in "eu" must not affect the readers in "us"
 		answers := func() string {
 			return fmt.Sprint(r.a("web.svc"), r.get("/v1/services/web").Body, r.get("/v1/services").Body, r.get("/v1/sd/prometheus").Body, r.send("web.svc", 1), r.lookup("web"))
 		}
@@ -195,7 +197,9 @@ func TestDeadDataCentreLosesTraffic(t *testing.T) {
 		contains(t, r.stream("/v1/watch?service=web", func() { pass(43 * time.Second) }), `"removed":["e"]`)
 		equal(t, []any{r.a("web.svc"), r.lookup("web"), r.get("/v1/services/web").Header().Get("ETag") == tag}, "[10.3.0.1 [10.3.0.1:80] <nil> false]")
 
-		ap.fail("a") // a stale data centre is the last resort, and the response reports its age
+		// When no other instance is healthy, the stale data centre is used, and the response
+		// reports the age of its data.
+		ap.fail("a")
 		pass(time.Second)
 		equal(t, r.a("web.svc"), "10.2.0.1")
 		equal(t, r.get("/v1/services/web").Header().Get("Age"), int(time.Since(r.Snapshot().Links()[1].Heard).Seconds()))
@@ -219,7 +223,8 @@ func TestRemoteInstancesResolveToReachableAddresses(t *testing.T) {
 			equal(t, r.dig(name, dns.TypeSRV), "10 100 80 e.web.default.svc.eu.dc.muster.internal. 192.0.2.7")
 		}
 		for _, name := range []string{"dc", "eu.dc", "svc.eu.dc", "default.svc.eu.dc", "eu", "service.eu", "tag.web.svc"} {
-			// parent names must exist, because resolvers query them first
+			// These parent names must exist, because resolvers query a name's parents before the
+			// name itself.
 			equal(t, name+r.a(name), name+"NOERROR")
 		}
 		contains(t, r.get("/v1/services/web?dc=EU").Body, `"addr":"192.0.2.7"`)

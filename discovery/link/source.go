@@ -21,7 +21,7 @@ const (
 	pageKeys   = 4096
 	maxMessage = 32 << 20
 	pageTime   = time.Minute
-	// maxWitnessKey is the length of the longest key that is stored in the cursor's Witness field.
+	// maxWitnessKey is the maximum length of a key that the cursor stores in its Witness field.
 	maxWitnessKey = 1 << 10
 )
 
@@ -48,11 +48,12 @@ func (s *source) close() {
 }
 
 // identify reads the source's identity and revision from a quorum. It returns an error if the
-// cluster's name shows that it is the wrong cluster. known is the source's previously recorded
-// identity.
+// cluster's name shows that it is the wrong cluster. The parameter known holds the identity that
+// was recorded for the source earlier.
 func (s *source) identify(ctx context.Context, known linkstate.Identity) (linkstate.Identity, error) {
 	id, err := linkstate.Identify(ctx, s.client)
-	// The link's user may have permission for the replicated prefix only.
+	// The link's user may be allowed to read only the replicated prefix. In that case, get the
+	// identity from a read of that prefix.
 	if errors.Is(err, sdk.ErrPermissionDenied) && !s.registry && known.ID == "" {
 		var r sdk.GetResult
 		r, err = s.client.Get(ctx, s.from, sdk.WithCountOnly())
@@ -98,14 +99,15 @@ func (s *source) compare(ctx context.Context, cursor linkstate.Cursor) (id links
 	}
 	same, err := s.endsWith(ctx, cursor.Witness, cursor.Source.Revision)
 	if errors.Is(err, sdk.ErrCompacted) {
-		// the cursor's revision is compacted; the listing that follows compares the keys instead
+		// The source has compacted the cursor's revision, so this check is impossible. The full
+		// listing that follows compares the keys instead.
 		return id, false, nil
 	}
 	return id, !same, s.explain(err)
 }
 
-// endsWith reports whether w is the source's last change under the replicated prefix as of revision
-// rev.
+// endsWith reports whether the change described by w was the last one under the source's replicated
+// prefix, as of revision rev.
 func (s *source) endsWith(ctx context.Context, w linkstate.Witness, rev int64) (bool, error) {
 	later, err := s.client.Get(ctx, s.from, sdk.WithPrefix(), sdk.WithRev(rev), sdk.WithMinModRev(w.Revision+1), sdk.WithLimit(1), sdk.WithKeysOnly())
 	if err != nil || len(later.KVs) > 0 || len(w.Key) == 0 {
@@ -129,8 +131,9 @@ func witnessOf(ev sdk.Event) linkstate.Witness {
 
 func checksum(value []byte) uint16 { return uint16(crc32.ChecksumIEEE(value)) }
 
-// refuseCopies fails if the source itself replicates the requested plain keys, which could form a
-// loop. The check is skipped if permission is denied.
+// refuseCopies returns an error if the requested keys are themselves replicas that the source
+// copies from elsewhere. Replicating them again could form a loop. The check does not apply to
+// registry links, and is skipped if permission is denied.
 func (s *source) refuseCopies(ctx context.Context) error {
 	if s.registry {
 		return nil

@@ -19,7 +19,8 @@ func (b *builder) table() *records.Table {
 	return b.q.Stored
 }
 
-// HoldsStored reports whether the answer would be unchanged if t held the stored records.
+// HoldsStored reports whether the answer is still valid if t is the current table of stored
+// records.
 func (b *Basis) HoldsStored(t *records.Table) bool { return !b.readStored || b.stored == t }
 
 // UsesStored reports whether the answer depends on the stored records, or on their absence.
@@ -81,7 +82,9 @@ func (b *builder) answerStoredInZone(zone, name string) {
 	if t == nil {
 		return
 	}
-	if name == zone { // unlike other names, the apex does not include the records below it
+	// A query for the zone apex does not return the records of subdomains. Queries for other names
+	// do.
+	if name == zone {
 		apex, _ := t.Lookup("apex.dns." + zone)
 		b.fromStored(name, append(apex, t.Owned(name)...))
 	} else if found, exists := t.Lookup(name); exists {
@@ -96,9 +99,9 @@ func servesType(r *records.Record, rrtype string) bool {
 	return r.Host != "" && (r.Type == "" || r.Type == rrtype)
 }
 
-// recordTarget returns a DNS name that resolves to r's host. The record's TargetStrip removes
-// leading labels from that name only inside a zone, because only there does a query for a name also
-// return the records below it.
+// recordTarget returns a DNS name that resolves to r's host. The field r.TargetStrip asks for
+// leading labels to be removed from that name. This is done only inside a zone: elsewhere, a query
+// for the shortened name would not return the records below it.
 func (b *builder) recordTarget(r *records.Record) string {
 	if !hasAddr(r) {
 		return r.Host
@@ -131,7 +134,7 @@ func (b *builder) storedOverAlias(alias string, rev int64) bool {
 		return false
 	}
 	found, _ := t.Lookup(alias + b.z.suffix)
-	// depth of a key directly below the name's key
+	// depth is the number of slashes in a key that is directly below the alias's own key.
 	depth := strings.Count(records.Prefix, "/") + strings.Count(alias+b.z.suffix, ".")
 	return slices.ContainsFunc(found, func(r *records.Record) bool {
 		return r.Host != "" && (r.Type != "" || r.CreateRevision < rev && strings.Count(r.Key, "/") <= depth)
@@ -153,7 +156,9 @@ func (b *builder) fromStored(name string, found []*records.Record) {
 			return
 		}
 	}
-	weights := map[uint16]int{} // SkyDNS reports a weight as a percentage of its priority's total
+	// Sum the weights for each priority. SkyDNS reports a record's weight as a percentage of that
+	// sum.
+	weights := map[uint16]int{}
 	for _, r := range found {
 		if servesType(r, "") && r.Port >= 0 {
 			weights[priority(r)] += cmp.Or(int(r.Weight), 100)
@@ -185,8 +190,8 @@ func priority(r *records.Record) uint16 {
 	return r.Priority
 }
 
-// collect adds the result of convert for each record to the answer. It removes duplicates and gives
-// all records the smallest TTL (RFC 2181 section 5).
+// collect converts each stored record with the given function and adds the results to the answer.
+// It removes duplicates and gives all records the smallest TTL (RFC 2181 section 5).
 func (b *builder) collect(found []*records.Record, convert func(*records.Record, dns.RR_Header) dns.RR) {
 	ttl, seen, glue := uint32(1<<31-1), map[string]bool{}, map[string][]dns.RR{}
 	var targets []string

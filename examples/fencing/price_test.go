@@ -19,7 +19,7 @@ func TestStatementRejectsFormerHolder(t *testing.T) {
 		stale        bool
 	}{
 		{"1", "0.5", false},
-		{"it's 2", "0.5", false}, // the same holder once more
+		{"it's 2", "0.5", false}, // the same holder writes again with the same token
 		{"3", "0.4", true},
 		{"4", "0.10", false},
 		{"5", "0.9", true},

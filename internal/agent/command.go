@@ -45,8 +45,8 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 	return cmd
 }
 
-// recorded wraps a flag value and records the flag's command-line arguments, so that each reload
-// can apply them again.
+// A recorded wraps a flag's value and remembers the arguments given for that flag on the command
+// line, so that each configuration reload can apply them again.
 type recorded struct {
 	pflag.Value
 	name string

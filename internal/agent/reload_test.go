@@ -15,9 +15,11 @@ import (
 	"github.com/musterhq/muster/registrar/source"
 )
 
-// A flag that a reload neither refuses nor applies would be ignored silently.
+// When a flag changes, a reload must either apply the change or report that a restart is needed.
+// Otherwise the change would be ignored silently.
 func TestEveryFlagIsEitherReloadedOrNeedsARestart(t *testing.T) {
-	reloaded := []string{"log-level", "node-addr"} // see TestAReloadAppliesAllOrNothing
+	// TestAReloadAppliesAllOrNothing checks that a reload applies these flags.
+	reloaded := []string{"log-level", "node-addr"}
 	old := newConfig(allParts()...)
 	old.schema.flags.VisitAll(func(f *pflag.Flag) {
 		next := newConfig(allParts()...)
@@ -63,7 +65,7 @@ func TestAReloadAppliesAllOrNothing(t *testing.T) {
 	})
 }
 
-// failingPart is a part whose reload fails while it is applied.
+// failingPart is a part of the agent that fails when a reloaded configuration is applied to it.
 type failingPart struct {
 	recipesPart
 	agent *agent

@@ -36,7 +36,7 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 		// Report a failure, because an undecided result would leave the check at its last status
 		// forever.
 		return probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("cannot look up %s: grant the agent's user read permission on %s", c.Target, discovery.Prefix)}
-	case err != nil: // an outage of the cluster says nothing about the service
+	case err != nil: // the registry is unreachable, so the service's health is unknown
 		return probe.Result{Undecided: true, Output: fmt.Sprintf("cannot look up %s: %v", c.Target, err)}
 	case service == nil:
 		return probe.Result{Status: discovery.StatusCritical, Output: c.Target + " is not registered", NotFound: true}
@@ -52,8 +52,8 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 	return probe.Result{Status: best, Output: fmt.Sprintf("%s is %s", c.Target, best)}
 }
 
-// lookUp reads a service from the cached registry if another part has loaded it, and from the
-// cluster otherwise.
+// lookUp reads a service from the agent's cached copy of the registry, if another part of the agent
+// has loaded that copy. Otherwise it reads the service from the cluster.
 func (p *aliasPart) lookUp(ctx context.Context, ns, svc string) (*catalog.ServiceView, error) {
 	if services := p.agent.cache.catalog.Load(); services != nil && services.Snapshot() != nil {
 		if services.Staleness() > 0 {

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// A recipeLoad is a load that uses the SDK, as an application would. Such a generator uses more CPU
-// than the server, so the results are only compared with those of similar clients.
+// A recipeLoad generates load through the SDK, as an application would. It uses more CPU than the
+// server does, so its results are comparable only with those of similar clients.
 type recipeLoad struct {
 	o       options
 	clients []*sdk.Client
@@ -53,7 +53,7 @@ func (l *recipeLoad) open(ctx context.Context) (closeAll func(), err error) {
 
 func (l *recipeLoad) client(i int) *sdk.Client { return l.clients[i%len(l.clients)] }
 
-// stamped returns a copy of value with the current time in its first bytes.
+// stamped returns a copy of value whose first 8 bytes are overwritten with the time since l.base.
 func (l *recipeLoad) stamped(value []byte) []byte {
 	out := append([]byte(nil), value...)
 	binary.BigEndian.PutUint64(out, uint64(time.Since(l.base)))
@@ -84,8 +84,8 @@ func (l *recipeLoad) fail(ctx context.Context, err error) {
 	l.end()
 }
 
-// measure calls the functions prepare and work, in that order, and returns the result of the
-// operations that were recorded meanwhile. The function work must return when its context is done.
+// measure calls the prepare function and then the work function. It returns the statistics of the
+// operations recorded during that time. The work function must return when its context is done.
 func (l *recipeLoad) measure(ctx context.Context, name string, prepare func(context.Context) error, work func(context.Context)) (*result, error) {
 	m, err := newMeter(&l.o)
 	if err != nil {

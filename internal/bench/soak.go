@@ -21,8 +21,11 @@ import (
 const (
 	compactMethod = "/etcdserverpb.KV/Compact"
 
-	// The limit on resident memory is timesLive*live + headroom, where live is the store's size
-	// in use, in bytes. syncP99Limit limits the latency of log syncs during a checkpoint.
+	// The server's resident memory must stay below timesLive*live + headroom, where live is the
+	// number of bytes in use in the store.
+	//
+	// syncP99Limit is the limit on the 99th percentile of the log's sync latency during a
+	// checkpoint.
 	headroom     = 256 << 20
 	timesLive    = 2
 	syncP99Limit = 10 * time.Millisecond

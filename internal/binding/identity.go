@@ -31,7 +31,7 @@ func (id Identity) Conflicts(other Identity) bool {
 	return id.History.Conflicts(other.History) || id.Cluster != 0 && other.Cluster != 0 && id.Cluster != other.Cluster
 }
 
-// Extends reports whether id has every identifier that is known in the earlier identity.
+// Extends reports whether every field that is known in earlier has the same value in id.
 func (id Identity) Extends(earlier Identity) bool { return earlier.completedBy(id) == id }
 
 // completedBy returns id with its unknown fields taken from other.
@@ -43,8 +43,8 @@ func (id Identity) completedBy(other Identity) Identity {
 	return id
 }
 
-// proves reports whether a member that reports id certainly belongs to the bound cluster. It
-// returns false for a member that has not loaded its history ID yet.
+// proves reports whether id is enough to show that a member belongs to the cluster that the client
+// is bound to. It returns false if the member has not loaded its history ID yet.
 func (id Identity) proves(bound Identity) bool {
 	return id.Known() && !id.Conflicts(bound) && (id.History.Known() || !bound.History.Known())
 }
@@ -59,11 +59,12 @@ func (id Identity) String() string {
 	return fmt.Sprintf("cluster %x (history %s)", id.Cluster, id.History)
 }
 
-// An Epoch is the period during which a binding stays with one cluster. It is immutable: when the
-// binding learns a missing identifier, it makes a new Epoch with the same context.
+// An Epoch is the period during which a binding stays with one cluster. An Epoch is immutable. If
+// the binding later learns the cluster ID or the history ID, it creates a new Epoch that shares the
+// old one's context.
 type Epoch struct {
 	Identity
-	// ID is History as a string.
+	// ID is the string form of the History field.
 	ID string
 
 	ctx context.Context

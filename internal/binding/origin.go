@@ -16,9 +16,10 @@ const (
 
 // Endpoints records where a cluster was last seen.
 type Endpoints struct {
-	// Known are the endpoints that led to the cluster.
+	// Known lists the endpoints at which the cluster was reached.
 	Known []string `json:"known_endpoints"`
-	// Configured lists, sorted, all endpoints that were configured when the cluster was last seen.
+	// Configured is the sorted list of all endpoints that were configured when the cluster was last
+	// seen.
 	Configured []string `json:"endpoints"`
 }
 
@@ -27,10 +28,13 @@ type Endpoints struct {
 type Origin struct {
 	Identity  Identity
 	Endpoints Endpoints
-	// Recognize compares the stored data with the cluster at an endpoint. It is used if the data
-	// does not name its cluster. A Strict binding then chooses, in order of preference, a cluster
-	// that matches the data, a cluster that answers at a majority of all endpoints, or a cluster
-	// for which the result is Plausible.
+	// Recognize compares the stored data with the cluster at an endpoint. It is used only if the
+	// stored data does not record which cluster it came from. A Strict binding then chooses a
+	// cluster in this order of preference:
+	//
+	//   - a cluster that matches the data;
+	//   - a cluster that answers at a majority of all endpoints;
+	//   - a cluster for which Recognize returns Plausible.
 	Recognize func(ctx context.Context, endpoint string) Evidence
 }
 

@@ -7,10 +7,10 @@ import (
 
 const historyLost = "the cluster no longer reports a history ID, so it was restored or bootstrapped again with an earlier Muster release"
 
-// MissesHistory reports whether the identity seen at an endpoint has no history ID although the
-// endpoint has reported one before. A cluster cannot lose its history ID, so the member is still
-// starting, belongs to another cluster, or is behind a proxy that drops the ID. Only a [Strict]
-// binding, whose endpoints are normally members, distinguishes these cases.
+// MissesHistory reports whether an endpoint that reported a history ID earlier now reports none. A
+// cluster cannot lose its history ID, so there are three possible causes: the member is still
+// starting, it belongs to another cluster, or it is behind a proxy that drops the ID. Only a
+// [Strict] binding distinguishes these cases, because its endpoints are normally members.
 func (b *Binding) MissesHistory(endpoint string, seen Identity) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -33,7 +33,8 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 	if a.History.Known() {
 		return b.Check(ctx, c, endpoint, a.Identity)
 	}
-	if a.Proxy { // a proxy may drop the history ID of the cluster behind it
+	// A missing history ID proves nothing here, because a proxy may not pass the ID on.
+	if a.Proxy {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		delete(b.mu.known, endpoint)
@@ -42,7 +43,8 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 		return b.epoch.Load(), nil
 	}
 	if !a.NoHistory {
-		// the member is starting, and checks the history ID of each call itself
+		// The member is still starting. It is safe to use, because it checks the history ID of each
+		// call itself.
 		return b.Current(), nil
 	}
 	select {

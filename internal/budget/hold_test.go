@@ -37,7 +37,8 @@ func TestALoneAccountsStalledClientsStayWithinTheBudget(t *testing.T) {
 		for range 1000 {
 			var h *Hold
 			h = b.Open("a", func() { h.Close() })
-			go func() { _ = h.Acquire(t.Context(), 10) }() // most are refused
+			// Most of these calls fail, because the budget is too small.
+			go func() { _ = h.Acquire(t.Context(), 10) }()
 		}
 		for range time.Minute / time.Second {
 			<-time.After(time.Second)

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/config"
 )
 
-// ctlCommand returns the ctl command and the arguments to pass to it. The command's etcd API
-// version is selected by args or by the environment. If asEtcdctl is true, the command is a
-// standalone etcdctl.
+// ctlCommand returns the ctl command and the arguments to pass to it. The arguments or the
+// environment select the command's etcd API version. If asEtcdctl is true, the command behaves as a
+// standalone etcdctl instead of a subcommand.
 func ctlCommand(asEtcdctl bool, args []string) (*cobra.Command, []string) {
 	switch v2 := apiVersion(args) == "2"; {
 	case v2 && asEtcdctl:
@@ -29,7 +29,7 @@ func ctlCommand(asEtcdctl bool, args []string) (*cobra.Command, []string) {
 // the version from the environment, where etcdctl looks for it.
 func apiVersion(args []string) string {
 	// Merge the flags of both API versions to learn which flags take a value. Parsing modifies the
-	// flags, so they come from command trees that are used only here.
+	// flags, so take them from throwaway command trees.
 	known := pflag.NewFlagSet("", pflag.ContinueOnError)
 	known.SetInterspersed(false)
 	known.Usage = func() {}

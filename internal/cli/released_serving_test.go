@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// A serving value holds a running member, and collects the routes, fields and metrics seen in its
-// responses.
+// The serving type holds a running member, and collects the routes, fields and metrics that appear
+// in the member's responses.
 type serving struct {
 	program       string
 	endpoint      string
@@ -74,8 +74,8 @@ func TestReleasedAnswersStay(t *testing.T) {
 
 	t.Run("HTTP", func(t *testing.T) {
 		var served map[string]bool
-		// While the API of a new release is being recorded, the list of its routes is still
-		// incomplete.
+		// Skip the check against the list of released routes while the API of a new release is
+		// being recorded, because the list is incomplete then.
 		if compat.Recording() == "" {
 			served = compat.Names(t, compat.HTTP, "")
 		}
@@ -112,8 +112,8 @@ func (s *serving) probeAgent(t *testing.T) {
 	s.probe(t, who, api, "GET", "/metrics", "")
 }
 
-// start runs another muster command until the test ends. It returns a function that waits until a
-// request succeeds.
+// start runs another muster command until the test ends. The returned function repeats an HTTP
+// request until it succeeds.
 func (s *serving) start(t *testing.T, args ...string) (await func(method, url string)) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -212,8 +212,8 @@ func (s *serving) probe(t *testing.T, component, server, method, path, body stri
 	}
 }
 
-// addDescribed records the routes, parameters and types of an OpenAPI document. Type names are not
-// part of the API.
+// addDescribed records the routes, parameters and types of an OpenAPI document. It replaces each
+// reference to a named type with the type's definition, because type names are not part of the API.
 func (s *serving) addDescribed(path string, v any, types map[string]any) {
 	switch v := v.(type) {
 	case map[string]any:
@@ -241,7 +241,7 @@ func (s *serving) addFields(path string, v any) {
 	switch v := v.(type) {
 	case map[string]any:
 		for name, field := range v {
-			if name != "memstats" { // defined by the Go runtime
+			if name != "memstats" { // skip memstats, whose fields the Go runtime defines
 				s.addFields(path+"."+name, field)
 			}
 		}

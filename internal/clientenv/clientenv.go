@@ -20,8 +20,9 @@ const (
 	EtcdEndpoints   = "ETCDCTL_ENDPOINTS"
 )
 
-// Lookup returns the variable that sets a flag, and its value. Empty variables count as unset.
-// The carriage return that an environment file saved on Windows leaves behind is dropped.
+// Lookup returns the name and value of the environment variable that sets a flag. Empty variables
+// count as unset. Lookup drops a trailing carriage return, which appears if an environment file was
+// saved on Windows.
 func Lookup(getenv func(string) string, flag string) (name, value string) {
 	for i, prefix := range Prefixes {
 		if list := getenv(MusterEndpoints); i > 0 && flag == "endpoints" && strings.TrimSpace(list) != "" {
@@ -44,7 +45,7 @@ func Endpoints(getenv func(string) string) string {
 	return getenv(EtcdEndpoints)
 }
 
-// A Conflict reports two variables that name different members.
+// A Conflict is the error for two environment variables that specify different endpoints.
 type Conflict struct{ Ours, Etcds string }
 
 func (c *Conflict) Error() string {

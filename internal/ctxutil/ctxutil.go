@@ -11,8 +11,8 @@ import (
 // right afterwards.
 const Grace = time.Second
 
-// Context returns a context that is cancelled once ctx is done and at least the duration d has
-// passed since the call.
+// Context returns a context that is cancelled when ctx is done, but no earlier than d after this
+// call.
 func Context(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	begun := time.Now()

@@ -18,8 +18,9 @@ import (
 	"time"
 )
 
-// idleTicks is the number of ticks without activity before idle mode starts. Leaving idle mode
-// wakes the runtime's monitor thread, which costs about as much as two ticks in idle mode save.
+// idleTicks is the number of ticks without activity before idle mode starts. Short idle periods are
+// not worth it: leaving idle mode wakes the runtime's monitor thread, and that cancels out the
+// savings of about two idle ticks.
 const idleTicks = 4
 
 // A Ticker delivers periodic ticks. The zero value is ready to use. A nil Ticker never enters idle
@@ -33,8 +34,9 @@ type Ticker struct {
 // load while the process is busy.
 func (t *Ticker) Stir() {
 	if t != nil && t.quiet.Load() != 0 && t.quiet.Swap(0) >= idleTicks {
-		// The runtime's monitor thread sleeps until the next runtime timer fires, so start a timer.
-		// By the time it fires, Run is using runtime timers again.
+		// The runtime's monitor thread sleeps until the next runtime timer fires, so start a dummy
+		// timer to limit that sleep to one period. By then, Run has left idle mode and uses runtime
+		// timers again.
 		time.AfterFunc(time.Duration(t.period.Load()), func() {})
 		wakeMonitor()
 	}

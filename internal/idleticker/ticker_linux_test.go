@@ -42,7 +42,9 @@ func TestWorkAfterAStirIsPreemptedForTicks(t *testing.T) {
 	}
 	ticker.Stir()
 	for began := time.Now(); len(ticks) == 0; {
-		if time.Since(began) > 20*time.Second { // without a timer, the monitor sleeps for a minute
+		// The limit is well below one minute, which is how long the runtime's monitor thread sleeps
+		// if no timer wakes it.
+		if time.Since(began) > 20*time.Second {
 			t.Fatal("no tick arrived while a goroutine was busy")
 		}
 	}

@@ -36,7 +36,8 @@ const Path = "/v1/inspect/"
 
 const (
 	timeout = 10 * time.Second
-	// briefWait is how long a request keeps its concurrency slot while it waits for other members.
+	// briefWait is how long a request may wait for other members before it releases its concurrency
+	// slot.
 	briefWait = 50 * time.Millisecond
 )
 
@@ -94,7 +95,7 @@ type route struct {
 	parameters string // space-separated names
 }
 
-// declare returns the route with the rules that the router applies to it.
+// declare converts r to an httpx.Route and sets the access rules and limits for the given path.
 func (r route) declare(path string) httpx.Route {
 	d := httpx.Route{Handler: r, Access: httpx.User, Large: true}
 	switch path {
@@ -128,7 +129,7 @@ func (r route) respond(ctx context.Context, rawQuery string) (any, error) {
 	defer cancel()
 	answer, err := r.serve(limited, q)
 	if err == nil {
-		err = limited.Err() // a scan that timed out has returned partial results
+		err = limited.Err() // a scan that timed out is incomplete, so report the timeout
 	}
 	if _, small := answer.(identity); err == nil && !small {
 		// Reacquire the concurrency slot, which the handler may have released while it waited.
@@ -137,8 +138,8 @@ func (r route) respond(ctx context.Context, rawQuery string) (any, error) {
 	return answer, err
 }
 
-// yieldIfSlow releases the request's concurrency slot unless the returned function is called within
-// briefWait. A hung member thus does not block other requests. The slot is not released
+// yieldIfSlow releases the request's concurrency slot after briefWait, unless the returned function
+// is called first. This keeps a hung member from blocking other requests. The slot is not released
 // immediately, because the slots also limit the number of connections to peers.
 func yieldIfSlow(ctx context.Context) (stop func() bool) {
 	return time.AfterFunc(briefWait, func() { budget.Yield(ctx) }).Stop

@@ -48,8 +48,8 @@ func describe(r mvcc.Record) versionInfo {
 
 func preview(r mvcc.Record) []byte { return r.Value()[:min(len(r.Value()), previewBytes)] }
 
-// permitted calls scan for each part of the key range that the caller may read, and yields the
-// records.
+// permitted calls the scan function for each part of the key range that the caller may read, and
+// yields the records that the scans return.
 func (r *reader) permitted(keys interval.Range, scan func(interval.Range) iter.Seq[mvcc.Record]) iter.Seq[mvcc.Record] {
 	return func(yield func(mvcc.Record) bool) {
 		for _, part := range r.permit.Readable(keys) {
@@ -62,8 +62,8 @@ func (r *reader) permitted(keys interval.Range, scan func(interval.Range) iter.S
 	}
 }
 
-// keys lists the keys under one prefix, treating "/" as a directory separator. It skips over the
-// contents of each subdirectory, so the cost depends on the page size and not on the number of
+// The keys handler lists the keys under one prefix, treating "/" as a directory separator. It skips
+// the contents of each subdirectory, so its cost depends on the page size and not on the number of
 // nested keys.
 func (a *API) keys(ctx context.Context, q *query) (any, error) {
 	folder, search, limit := q.Get("prefix"), []byte(q.Get("search")), q.limit(200)
@@ -99,8 +99,8 @@ func (a *API) keys(ctx context.Context, q *query) (any, error) {
 		list.Count = r.count(prefix(folder))
 		return list, nil
 	}
-	// The page lists everything under the prefix, so add up its entries. That is cheaper than
-	// r.count, which would visit every key again when reading an old revision.
+	// This page lists everything under the prefix, so the total is the sum over its entries. That
+	// is cheaper than calling r.count, which visits every key again when it reads an old revision.
 	for _, e := range list.Entries {
 		list.Count += max(e.Count, 1)
 	}

@@ -33,7 +33,7 @@ func (c *consolePart) mount(cfg *server.Config) error {
 	}
 	cfg.Logged = append(cfg.Logged, "console", c.mode.String())
 	cfg.Background = append(cfg.Background, func(_ context.Context, local server.InProcess) error {
-		// The files are public: the page logs in through the APIs.
+		// The console's static files need no login. The page logs in when it calls the APIs.
 		return errors.Join(
 			local.Handle(console.Path, httpx.Route{Handler: console.Handler(c.mode), Access: httpx.Public}),
 			local.Handle("/{$}", httpx.Route{Handler: http.HandlerFunc(c.serveRoot), Access: httpx.Public}))

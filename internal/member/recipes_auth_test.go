@@ -59,8 +59,9 @@ func TestWaitingLockCalls(t *testing.T) {
 			<-time.After(5 * time.Millisecond)
 		}
 	}
-	// wait makes the user wait for the lock that is named after that user. It returns the key of
-	// the lock's holder.
+	// The wait function makes root acquire the lock that is named after the user, and then makes
+	// the user wait for that lock. It returns root's lock key and a channel for the result of the
+	// user's call.
 	wait := func(user string, withLease bool) (string, <-chan error) {
 		c, request := login(user), &v3lockpb.LockRequest{Name: []byte(user)}
 		held, err := v3lockpb.NewLockClient(root.ActiveConnection()).Lock(ctx, request)
@@ -79,8 +80,8 @@ func TestWaitingLockCalls(t *testing.T) {
 		return string(held.GetKey()), done
 	}
 
-	// A call without a lease uses a short-lived lease while it waits. Once the call holds the lock,
-	// its key is attached to the lease whose ID is in the key's name.
+	// A Lock call that names no lease uses a temporary lease while it waits. Once the call holds
+	// the lock, its key is moved to the lease whose ID is in the key's name.
 	onOwnLease := func(r *clientv3.GetResponse) bool {
 		kv := r.Kvs[len(r.Kvs)-1]
 		return kv.Lease == waitkey.Owner(string(kv.Key))
@@ -91,7 +92,8 @@ func TestWaitingLockCalls(t *testing.T) {
 	check(nil, <-done)
 	await("root/", onOwnLease)
 
-	// Calls that lose their permission leave the wait queue without affecting others.
+	// If a user loses permission while waiting for a lock, that user's call leaves the wait queue.
+	// Other waiters are unaffected.
 	holder, kept := wait("kept", true)
 	_, revoked := wait("revoked", true)
 	_, deleted := wait("deleted", true)
@@ -111,8 +113,8 @@ func TestWaitingLockCalls(t *testing.T) {
 	check(nil, <-kept)
 	check(observer.Recv())
 
-	// Two calls that share a key also leave the queue when the store is too full to update the
-	// key's count of waiters.
+	// Two Lock calls with the same lease share one key in the wait queue. They must be able to
+	// leave the queue even if the store is too full to update that key's count of waiters.
 	_, first := wait("retrying", true)
 	var shared int64
 	await("retrying/", func(r *clientv3.GetResponse) bool { shared = r.Kvs[1].Lease; return true })

@@ -9,23 +9,27 @@ import (
 )
 
 const (
-	busyShare  = 0.9 // fraction of one core
-	idleShare  = 0.05
-	stillShare = 0.01 // a member that only handles ticks and heartbeats stays below this
-	// busyQueue is the number of runnable goroutines that indicates load. It detects load even if
-	// competing programs keep the member from using a whole core.
+	busyShare = 0.9 // CPU usage that counts as busy, as a fraction of one core
+	idleShare = 0.05
+	// stillShare is a fraction of one core. A member that handles only ticks and heartbeats uses
+	// less CPU than this.
+	stillShare = 0.01
+	// busyQueue is the number of runnable goroutines at which the process counts as busy. This
+	// threshold detects load even if competing programs keep the member from using a whole core.
 	busyQueue = 16
-	// busyGarbage is the allocation rate, in bytes per second, of about ten thousand requests per
-	// second. It detects bursts that fall between ticks.
+	// busyGarbage is the allocation rate, in bytes per second, above which the process counts as
+	// busy. About ten thousand requests per second allocate this much. The threshold detects bursts
+	// of load between ticks.
 	busyGarbage = 40 << 20
 	calmTime    = 2 * time.Second
 	urgentTime  = time.Minute // how long a second processor is kept after an urgent request
 )
 
-// policy decides the mode.
+// A policy decides whether the process should run in light mode or in busy mode.
 type policy struct{ calm time.Duration }
 
-// observe takes the usage since the last call and reports whether the mode should be light.
+// observe takes the resource usage since the last call and reports whether the process should run
+// in light mode.
 func (p *policy) observe(elapsed, cpu time.Duration, runnable, allocated uint64) bool {
 	p.calm += elapsed
 	if float64(cpu) > busyShare*float64(elapsed) || runnable >= busyQueue || float64(allocated) > busyGarbage*elapsed.Seconds() {
@@ -37,8 +41,9 @@ func (p *policy) observe(elapsed, cpu time.Duration, runnable, allocated uint64)
 // A quietPeriod is how long CPU use has stayed below a fraction of one core.
 type quietPeriod time.Duration
 
-// reached updates l with the latest CPU usage. The share argument is the fraction of one core above
-// which the period restarts. The result is true only for the call in which l reaches calmTime.
+// reached extends the quiet period by elapsed. It resets the period to zero instead if the CPU
+// usage was above the share argument, a fraction of one core. It returns true only in the call in
+// which the period reaches calmTime.
 func (l *quietPeriod) reached(share float64, elapsed, cpu time.Duration) bool {
 	before := *l
 	if *l += quietPeriod(elapsed); float64(cpu) > share*float64(elapsed) {
@@ -47,14 +52,14 @@ func (l *quietPeriod) reached(share float64, elapsed, cpu time.Duration) bool {
 	return before < quietPeriod(calmTime) && *l >= quietPeriod(calmTime)
 }
 
-// urgency remembers the last urgent request.
+// An urgency tracks how recently an urgent request arrived.
 type urgency struct {
 	count uint64
 	left  time.Duration
 }
 
-// observe takes the total number of urgent requests and reports whether one arrived within
-// urgentTime.
+// observe takes the running total of urgent requests, and reports whether any arrived during the
+// last urgentTime.
 func (u *urgency) observe(elapsed time.Duration, count uint64) bool {
 	if u.left -= elapsed; count != u.count {
 		u.count, u.left = count, urgentTime
@@ -62,10 +67,10 @@ func (u *urgency) observe(elapsed time.Duration, count uint64) bool {
 	return u.left > 0
 }
 
-// A Governor switches between the modes. It starts in busy mode.
+// A Governor switches the process between busy mode and light mode. It starts in busy mode.
 type Governor struct {
-	// Urgent returns the total number of requests so far that must not wait behind other work. It
-	// may be nil. Set it before Start.
+	// Urgent returns a running total of the latency-sensitive requests, which must not wait behind
+	// other work. The field may be nil. Set it before Start.
 	Urgent func() uint64
 
 	ownsProcs bool
@@ -93,7 +98,8 @@ func New() *Governor {
 	return g
 }
 
-// Start enables light mode. Call it after creating everything that is sized by GOMAXPROCS.
+// Start allows the Governor to switch to light mode. Call it after creating everything whose size
+// depends on GOMAXPROCS.
 func (g *Governor) Start() { g.started.Store(true) }
 
 // Tick samples the load and updates the mode. Call it several times a second, from one goroutine.
@@ -119,8 +125,9 @@ func (g *Governor) Tick() {
 		g.light, g.urgent = light, urgent
 		g.apply()
 	}
-	// Under light load, do not return the memory of the normal garbage headroom to the operating
-	// system. Requests would need that memory again, so returning it would only delay them.
+	// Return unused memory to the operating system if the process is doing almost nothing. Under
+	// light load, do so only if much more than the normal headroom can be reclaimed. Requests would
+	// need the headroom again, so returning it would only delay them.
 	idle, still := g.idle.reached(idleShare, elapsed, used), g.still.reached(stillShare, elapsed, used)
 	if g.heap != nil && (still || idle && reclaimable() > 2*lightHeadroom) {
 		g.heap.returnGarbage()

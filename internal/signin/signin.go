@@ -1,8 +1,10 @@
-// Package signin logs a client in so that a wrong password is never mistaken for an outage.
+// Package signin logs a client in, and makes sure that a wrong password is never mistaken for an
+// outage.
 //
-// Members delay a user's logins after a wrong password, and members of earlier releases delay them
-// past the caller's deadline. An [Account] therefore does not send a rejected password again until
-// users or roles have changed, and distinguishes a delayed login from an unreachable cluster.
+// After a wrong password, members delay that user's logins. Members of earlier releases even delay
+// them past the caller's deadline. An [Account] therefore does not send a rejected password again
+// until users or roles have changed. It also distinguishes a delayed login from an unreachable
+// cluster.
 package signin
 
 import (
@@ -22,8 +24,9 @@ const (
 	// maxRejectionAge is how long a rejected login is cached. The cache must expire, because a
 	// restored cluster may reuse an auth revision.
 	maxRejectionAge = 10 * time.Second
-	// minDelay is the shortest wait that counts as throttling by a member. Hashing alone may take
-	// longer than a short deadline.
+	// minDelay is how long a login must have waited before its timeout is attributed to throttling
+	// by a member. A shorter timeout proves nothing, because hashing the password may take that
+	// long.
 	minDelay = 500 * time.Millisecond
 )
 
@@ -55,8 +58,8 @@ type Login struct {
 // Account serializes the logins of one user. It is safe for concurrent use.
 type Account struct {
 	slot chan struct{}
-	// rejected describes the last login if that login was rejected, and is nil otherwise. It is
-	// written only while the slot field is held.
+	// The rejected field describes the last login if the cluster refused it, and is nil otherwise.
+	// Only the goroutine that holds the semaphore in the slot field may write it.
 	rejected atomic.Pointer[rejection]
 }
 
@@ -73,8 +76,9 @@ type authVersion struct{ cluster, revision uint64 }
 // NewAccount returns an Account with no previous logins.
 func NewAccount() *Account { return &Account{slot: make(chan struct{}, 1)} }
 
-// LogIn runs a login unless its result is already known. It returns the error of Authenticate,
-// possibly from an earlier call, or [ErrDelayed], or the error of ctx.
+// LogIn logs in, unless the result is already known from an earlier attempt. On failure it returns
+// [ErrDelayed], the context's error, or the error from Login.Authenticate. The last of these may
+// come from an earlier attempt.
 func (a *Account) LogIn(ctx context.Context, l Login) error {
 	began := time.Now()
 	var reachable atomic.Bool

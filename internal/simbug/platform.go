@@ -9,14 +9,14 @@ const (
 	// one rejected registration stops all of an agent's writes
 	RefusalBlocksHost Bug = "refusal-blocks-host"
 	ValueBlocksLink   Bug = "value-blocks-link" // one oversized value stops a link
-	// health failures and drains are not stored while the quota is exhausted
+	// With this bug, health failures and drains are not stored while the quota is exhausted.
 	FullStoreFreezes Bug = "full-store-freezes"
-	// members report no history ID, so clients do not notice that the cluster was restored or
-	// replaced
+	// With this bug, members report no history ID, so clients do not notice that the cluster was
+	// restored or replaced.
 	HistoryIgnored Bug = "history-ignored"
 	// an agent follows any cluster that answers at one of its endpoints
 	AgentWanders Bug = "agent-wanders"
 )
 
-// Platform lists the bugs above.
+// Platform lists the bugs that the platform test must find.
 var Platform = []Bug{RefusalBlocksHost, ValueBlocksLink, FullStoreFreezes, HistoryIgnored, AgentWanders}

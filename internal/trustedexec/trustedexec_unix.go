@@ -22,7 +22,9 @@ func checkRootOwned(path string) error {
 		if err != nil {
 			return err
 		}
-		path = wd + "/" + path // not cleaned: link/.. is the parent of the link's target
+		// Do not clean the path: if "link" is a symbolic link, "link/.." is the parent of its
+		// target.
+		path = wd + "/" + path
 	}
 	dir, rest, links := "/", strings.Split(path, "/"), 0
 	for len(rest) > 0 {

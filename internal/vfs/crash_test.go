@@ -121,7 +121,8 @@ func TestFilesInUnsyncedDirectoryAreLost(t *testing.T) {
 	}
 }
 
-// The process that created a directory may have been killed before syncing its parent.
+// EnsureDir must sync the parent even if the directory already exists. The process that created the
+// directory may have been killed before it synced the parent.
 func TestEnsureDirSyncsExistingDirectory(t *testing.T) {
 	m := vfs.NewMem()
 	must(t, m.MkdirAll("/d", vfs.DirPerm))

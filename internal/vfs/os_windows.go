@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// openFile opens a file through os.Root, which allows it to be renamed and removed while it is
+// openFile opens a file through os.Root, so that the file can be renamed and removed while it is
 // open, as on Unix.
 func openFile(name string, flag int, perm os.FileMode) (*os.File, error) {
 	dir, err := os.OpenRoot(filepath.Dir(name))

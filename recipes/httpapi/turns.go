@@ -8,13 +8,15 @@ import (
 )
 
 // waitersAtOnce limits how many requests of one account may wait in the store for the same lock,
-// semaphore or queue. Each such request has leases, a watch and about ten goroutines, and makes
-// several calls to the store when it starts and stops waiting. Further requests wait in this
-// server's memory, in order, at almost no cost.
+// semaphore or queue. Such a request is expensive: it has leases, a watch and about ten goroutines,
+// and it makes several calls to the store when it starts and stops waiting. Requests beyond the
+// limit are queued in this server's memory, at almost no cost.
 const waitersAtOnce = 256
 
-// awaitTurn waits for a concurrency slot that lets the request wait in the store. If the request's
-// wait time passes first, it returns without a slot, so that a free resource can still be acquired.
+// awaitTurn waits for a concurrency slot, which a request needs in order to wait in the store. If
+// the request's wait time runs out first, awaitTurn returns without a slot. The request can then
+// still acquire the resource if it is free.
+//
 // The returned function releases the slot, and may be called more than once.
 func (c *call) awaitTurn(ctx context.Context) (end func()) {
 	if deadline, limited := c.waitDeadline(); limited {

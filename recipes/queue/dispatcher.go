@@ -21,7 +21,7 @@ func (q *Queue) runDispatcher(ctx context.Context) error {
 	if err := d.dispatch(ctx); err != nil {
 		return err
 	}
-	// The range covers marks/, present/, ready/ and waiting/.
+	// This key range covers the prefixes "marks/", "present/", "ready/" and "waiting/".
 	for b, err := range q.client.Watch(ctx, q.key(marks), sdk.WithRange(sdk.PrefixEnd(q.key(waiting))), sdk.WithRev(rev+1)) {
 		if err != nil {
 			return err
@@ -47,9 +47,9 @@ func (q *Queue) runDispatcher(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// requeueOrphans scans held/ and requeues the items whose lease marker no longer exists. It
-// considers only the markers that the callback accepts. On success, it has handled every accepted
-// marker that was deleted before the returned revision.
+// requeueOrphans scans the keys under "held/" and requeues the items whose lease marker no longer
+// exists. It considers only the markers for which the callback returns true. On success, it has
+// handled every such marker that was deleted before the returned revision.
 func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string) bool) (rev int64, err error) {
 	all := q.key(held)
 	for from := all; ; {
@@ -79,8 +79,8 @@ func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string)
 }
 
 // returnOrphans requeues the items that had no owner at revision rev, and reports whether there
-// were any. It considers only the markers that the callback accepts. If it fails, it leaves the
-// remaining items to the dispatcher.
+// were any. It considers only items whose owner's lease marker is accepted by the callback. After
+// an error it returns false and leaves the remaining items to the dispatcher.
 func (q *Queue) returnOrphans(ctx context.Context, rev int64, selected func(marker string) bool) bool {
 	owners := map[string]bool{}
 	if q.eachOrphan(ctx, rev, func(kv sdk.KV, _ string, _ state) { owners[q.markerOf(kv.Key)] = true }) != nil {
@@ -101,8 +101,8 @@ func (q *Queue) requeueMarker(ctx context.Context, marker string) error {
 	return q.reclaim(ctx, q.key(held, marker, "/"), q.key(marks, marker))
 }
 
-// withdrawOffers requeues the items that were offered to a consumer, if the consumer's key under
-// present/ is gone.
+// withdrawOffers requeues the items that were offered to a consumer. It does so only if the
+// consumer's key under the prefix "present/" no longer exists.
 func (q *Queue) withdrawOffers(ctx context.Context, marker string) error {
 	return q.reclaim(ctx, q.offers(marker), q.key(present, marker))
 }
@@ -128,22 +128,24 @@ func (q *Queue) reclaim(ctx context.Context, prefix, owner string) error {
 				Then: []sdk.Op{sdk.OpDelete(kv.Key), sdk.OpPut(q.key(place, base(kv.Key)), s.encode())},
 			}))
 		}
-		// If the response is lost, the next read shows the outcome.
+		// If the response to this transaction is lost, the next read of the keys shows whether it
+		// was applied.
 		if _, err := q.client.Txn(ctx, t); err != nil {
 			return err
 		}
 	}
 }
 
-// orphaned returns the prefix to which a held item moves when its owner is gone, and the item's new
-// state.
+// orphaned decides what happens to a held item whose owner is gone. It returns the key prefix to
+// move the item to, and the item's new state.
 func (q *Queue) orphaned(kv sdk.KV) (place string, s state, err error) {
 	s, err = decode(kv)
 	marker := q.markerOf(kv.Key)
 	switch {
 	case err != nil || !strings.HasPrefix(marker, working):
 		return ready, s, err
-	case strings.HasPrefix(kv.Key, q.offers(marker)): // never delivered, so undo the attempt
+	// The item was only offered and never delivered, so do not count the attempt.
+	case strings.HasPrefix(kv.Key, q.offers(marker)):
 		s.attempts--
 		return ready, s, nil
 	}

@@ -7,7 +7,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Stored is like Peek, but omits the items that the dispatcher has yet to move to ready/.
+// Stored is like Peek, but omits the items that the dispatcher has not yet moved to the "ready/"
+// prefix.
 func (q *Queue) Stored(ctx context.Context) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		r, err := q.client.Get(ctx, q.key(ready), sdk.WithPrefix())

@@ -46,22 +46,23 @@ func WithMaxDepth(n int) Option { return Option{func(q *Queue) { q.maxDepth = n 
 // WithStrictOrder delivers items in exact order, at a cost in throughput. See the package comment.
 func WithStrictOrder() Option { return Option{func(q *Queue) { q.strict = true }} }
 
-// WithWorkTime requeues an item that is not acked or extended within d, even if its session is
-// alive. Use it for work that can hang. By default a claim lasts as long as its session.
+// WithWorkTime makes the queue requeue an item that is not acked or extended within d, even if the
+// consumer's session is alive. Use it for work that can hang. By default a claim lasts as long as
+// the session.
 func WithWorkTime(d time.Duration) Option { return Option{func(q *Queue) { q.workTime = d }} }
 
 // A Queue is a named work queue. Producers and operators use it directly; consumers call
-// [Queue.Join]. Goroutines that share a Queue share transactions, which is faster than one Queue
-// each.
+// [Queue.Join]. Sharing one Queue among goroutines is faster than giving each its own, because
+// their operations are then combined into shared transactions.
 type Queue struct {
 	client *sdk.Client
-	prefix string // NAME/
+	prefix string // the queue's name followed by a slash
 	leases *expiry.Leases
 	merger merger
 	member *dispatch.Client
 
 	dispatchHalvings atomic.Int32 // how many times the batch limit was halved after a rejection
-	substituting     atomic.Bool  // a waiter is standing in for the dispatcher
+	substituting     atomic.Bool  // a waiting consumer is acting as the dispatcher
 
 	maxAttempts, maxDepth int
 	hasMaxAttempts        bool // WithMaxAttempts was given
@@ -94,8 +95,8 @@ func (q *Queue) describe(err error) error {
 	return fmt.Errorf("queue %s: %w", strings.TrimSuffix(q.prefix, "/"), err)
 }
 
-// unresolved reports whether a write should be repeated. That is the case if err is transient, or
-// if an attempt had an unknown outcome, which only another attempt can reveal.
+// unresolved reports whether a write should be retried. That is the case if err is transient or the
+// write's outcome is unknown. Only a retry can reveal an unknown outcome.
 func unresolved(err error) bool {
 	return sdk.IsTransient(err) || errors.Is(err, sdk.ErrUnknownOutcome)
 }
@@ -110,8 +111,8 @@ func (q *Queue) observeRevision(rev int64) {
 	q.mu.rev, q.mu.seen = max(q.mu.rev, rev), time.Now()
 }
 
-// lastRevision returns the newest known revision and whether it is recent enough to order a new
-// item.
+// lastRevision returns the newest revision that the queue has seen. It also reports whether that
+// revision was seen recently enough to be used for ordering a new item.
 func (q *Queue) lastRevision() (rev int64, recent bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

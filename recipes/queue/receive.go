@@ -33,7 +33,8 @@ func (c *Consumer) receiveItem(ctx context.Context, claim sdk.KV) (*Item, error)
 	return item, nil
 }
 
-// releaseClaim releases an assigned claim that no goroutine is waiting for.
+// releaseClaim releases a claim that was assigned to this consumer when no goroutine is waiting for
+// it.
 func (c *Consumer) releaseClaim(claim sdk.KV) {
 	if s, err := decode(claim); err == nil {
 		c.releaseAsync(c.newItem(s, claim))
@@ -42,7 +43,8 @@ func (c *Consumer) releaseClaim(claim sdk.KV) {
 
 func (c *Consumer) releaseAsync(item *Item) {
 	item.end(ErrSettled)
-	c.spawn(func() { // if the consumer is already closed, Close releases the item
+	// If the consumer is already closed, spawn does nothing, and Close releases the item.
+	c.spawn(func() {
 		if item.releaseWithRetry(c.ctx) != nil && c.ctx.Err() == nil {
 			c.dropPresence()
 		}
@@ -87,8 +89,8 @@ func (c *Consumer) follow(from string, heard *int64) error {
 	return context.Cause(c.ctx)
 }
 
-// routeClaim delivers a claim to the goroutine that waits at its slot, or releases it if there is
-// none.
+// routeClaim delivers a claim to the goroutine that waits at the claim's slot. If no goroutine
+// waits there, it releases the claim.
 func (c *Consumer) routeClaim(claim sdk.KV) {
 	slot, _, _ := strings.Cut(claim.Key[len(dir(claim.Key))+len(handed):], handed)
 	c.mu.Lock()
@@ -96,7 +98,7 @@ func (c *Consumer) routeClaim(claim sdk.KV) {
 	c.mu.slots.served = time.Now()
 	c.mu.Unlock()
 	if awaited && strings.HasPrefix(slot, standby) {
-		// if the consumer is already closed, Close releases the item
+		// If the consumer is already closed, spawn does nothing, and Close releases the item.
 		c.spawn(func() { c.deliver(slot, c.accept(slot, claim)) })
 	} else {
 		c.deliver(slot, assignment{claim: claim})
@@ -111,7 +113,7 @@ func (c *Consumer) deliver(slot string, h assignment) {
 	}
 }
 
-// accept turns an offer into a claim, unless the dispatcher has withdrawn it.
+// accept turns an offer into a claim, unless the dispatcher has withdrawn the offer.
 //
 //nolint:contextcheck // it lasts as long as the consumer
 func (c *Consumer) accept(slot string, offer sdk.KV) assignment {
@@ -125,8 +127,8 @@ func (c *Consumer) accept(slot string, offer sdk.KV) assignment {
 		Then: []sdk.Op{sdk.OpPut(key, offer.Value), sdk.OpDelete(offer.Key)},
 		Else: []sdk.Op{sdk.OpGet(key)},
 	}
-	// Finish the rename even if the consumer closes, so that Close finds the item under its final
-	// key.
+	// Finish renaming the item's key even if the consumer is closed meanwhile, so that Close finds
+	// the item under its final key.
 	ctx, cancel := ctxutil.Context(c.ctx, ctxutil.Grace)
 	defer cancel()
 	r, err := outcome.Retry(ctx, func() (sdk.TxnResult, error) { return c.q.merger.txn(ctx, t) })
@@ -137,13 +139,14 @@ func (c *Consumer) accept(slot string, offer sdk.KV) assignment {
 	case r.Succeeded:
 		return assignment{claim: sdk.KV{Key: key, Value: offer.Value, ModRevision: r.Header.Revision}}
 	}
-	if claim, ok := r.Results[0].Get.First(); ok { // an earlier attempt was executed
+	if claim, ok := r.Results[0].Get.First(); ok { // an earlier try succeeded
 		return assignment{claim: claim}
 	}
 	return assignment{err: errRetry}
 }
 
-// failWaiters ends all waits with err after the listener has stopped.
+// failWaiters makes every waiting call fail with err. It is called after the goroutine that listens
+// for claims has stopped.
 func (c *Consumer) failWaiters(heard int64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -26,8 +26,8 @@ const (
 	freeing  = `del q/held/\S+ put` // a requeue by the dispatcher, or a release by a consumer
 )
 
-// rig is the queue "q" on a member in a synctest bubble. It has two clients, one of which goes
-// through a fault-injecting proxy.
+// A rig is a test setup with the queue "q" on a member in a synctest bubble. It has two clients,
+// one of which goes through a fault-injecting proxy.
 type rig struct {
 	*testing.T
 	*recipetest.Wire
@@ -96,7 +96,7 @@ func (r *rig) compact() {
 	r.is(r.store.Compact(r.Context(), r.set("x", "")), nil)
 }
 
-// stallDispatcher makes a candidate that never does any work win the dispatcher's election.
+// stallDispatcher stalls the queue by electing a fake dispatcher that never does any work.
 func (r *rig) stallDispatcher() {
 	s := recipetest.Session(r.T, r.store, sdk.WithTTL(time.Hour))
 	_, err := r.store.Put(r.Context(), "q/keepers/stopped", nil, sdk.WithLease(s.Lease()))
@@ -113,8 +113,8 @@ func (r *rig) join(q *queue.Queue) *worker {
 // revoke revokes a worker's lease without notifying its session.
 func (r *rig) revoke(w *worker) { r.is(r.store.Revoke(r.Context(), w.session.Lease()), nil) }
 
-// put puts a message for each letter, bypassing the proxy. An upper-case letter gets a value too
-// long to be stored inline.
+// put adds one message to the queue for each letter, bypassing the proxy. For an upper-case letter,
+// the message's value is too long to be stored inline.
 func (r *rig) put(letters string) []string {
 	var ms []queue.Message
 	for _, c := range letters {
@@ -165,7 +165,7 @@ func (r *rig) lists(entries iter.Seq2[queue.Entry, error], want string) {
 	r.equal(got.String(), want)
 }
 
-// ready waits a moment and checks the ready items.
+// The ready method lets a little time pass and then checks which items are ready to be claimed.
 func (r *rig) ready(want string) {
 	r.Helper()
 	pass(moment)
@@ -191,7 +191,7 @@ func (r *rig) wait(w *worker, n int) *waiter {
 	return call
 }
 
-// ends checks that a wait ends promptly with the given result.
+// ends checks that the waiter w returns promptly with the given items and error.
 func (r *rig) ends(w *waiter, items string, err error) {
 	r.Helper()
 	pass(moment)

@@ -92,7 +92,7 @@ func (s *electionServer) Leader(ctx context.Context, r *v3electionpb.LeaderReque
 		return nil, toGRPCError(err)
 	}
 	if ok {
-		l.Value = nil // free the value; describe reads it again
+		l.Value = nil // free the memory; describe() reads the value again
 		return describe(ctx, c, l)
 	}
 	return nil, errNoLeader
@@ -109,9 +109,10 @@ func (s *electionServer) Observe(r *v3electionpb.LeaderRequest, to grpc.ServerSt
 			return toGRPCError(err)
 		}
 		if e.Leader == nil {
-			continue // etcd does not report that an election has no leader
+			continue // like etcd, send nothing when there is no leader
 		}
-		e.Leader.Value = nil // free the value; describe reads it again within the memory budget
+		// Free the value's memory. The call to describe reads it again, within the memory budget.
+		e.Leader.Value = nil
 		l, err := describe(ctx, c, *e.Leader)
 		if errors.Is(err, errNoLeader) {
 			continue

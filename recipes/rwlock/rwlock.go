@@ -44,7 +44,8 @@ func New(s *sdk.Session, name string, opts ...Option) *Mutex {
 	return m
 }
 
-// The sub-prefixes of the wait queue. A writer waits for older keys under both.
+// Readers and writers create their wait queue keys under these sub-prefixes. A writer waits for all
+// older keys under either sub-prefix.
 const (
 	readers = "read/"
 	writers = "write/"
@@ -91,11 +92,13 @@ func (m *Mutex) enter(
 // A Lock is an acquired read or write lock.
 type Lock struct{ held *waitqueue.Held }
 
-// Context returns a context for the protected work, which ends when the lock can no longer be
-// relied on. Its cause is ErrUnlocked after Unlock, ErrNotHeld if the key is deleted, or
-// sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
-// expires. The context also ends if the client loses permission to read the key, but possibly not
-// until the key next changes.
+// Context returns a context for the work that the lock protects. The context ends when the lock can
+// no longer be relied on. Its cause is ErrUnlocked after Unlock, ErrNotHeld if the key is deleted,
+// or sdk.ErrSessionLost if the session's deadline passes. That deadline comes before the lease
+// expires.
+//
+// The context also ends if the client loses permission to read the key. The client may not notice
+// the loss until the key next changes.
 func (l *Lock) Context() context.Context { return l.held.Context() }
 
 // Token returns a fencing token. A writer's token is greater than those of all earlier holders, and
@@ -105,15 +108,17 @@ func (l *Lock) Token() sdk.Token { return l.held.Token() }
 // Key returns the holder's key.
 func (l *Lock) Key() string { return l.held.Key() }
 
-// Guard returns comparisons for [sdk.Txn.If] that fail once the lock is lost or released.
+// Guard returns comparisons for use in [sdk.Txn.If]. They fail once the lock is lost or released.
 func (l *Lock) Guard() []sdk.Cmp { return l.held.Guard() }
 
 // Verify checks with a linearizable read that the lock is still held. It returns nil if so,
 // ErrNotHeld or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (l *Lock) Verify(ctx context.Context) error { return l.held.Verify(ctx) }
 
-// Unlock ends Context and releases the lock. It waits for the key to be deleted until ctx ends, or
-// for 5 s if ctx has no deadline. Even if ctx has already ended, it waits for up to a second. An
-// unfinished deletion continues in the background until the session ends. Unlock may be called
-// again to get the result.
+// Unlock cancels [Lock.Context] and releases the lock by deleting its key. It waits for the
+// deletion until ctx ends, or for 5 s if ctx has no deadline. If ctx has already ended, Unlock
+// still waits for up to a second.
+//
+// An unfinished deletion continues in the background until the session ends. Call Unlock again to
+// get its result.
 func (l *Lock) Unlock(ctx context.Context) error { return l.held.Leave(ctx) }

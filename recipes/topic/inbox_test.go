@@ -38,7 +38,8 @@ func (r *rig) count(prefix string) int64 {
 func TestCompetingPublishersGetTheNumbersOfTheirMessages(t *testing.T) {
 	for _, kept := range []int64{0, 3} {
 		run(t, fmt.Sprint("keeping ", kept), func(r *rig) {
-			// an entry that stays in the inbox forces all publishers to use the inbox
+			// Leave an unreadable entry in the inbox. It stays there, which forces all publishers
+			// to go through the inbox.
 			r.abandon("unreadable")
 			var publishers sync.WaitGroup
 			want := make([]string, 100)

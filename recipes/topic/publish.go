@@ -17,8 +17,8 @@ import (
 // default.
 const maxBatch = 100
 
-// tail describes the end of the log. Every publication updates it conditionally, which yields a
-// single order.
+// A tail describes the end of the topic's log. Every publisher updates it with a compare-and-swap,
+// which puts all messages in a single order.
 type tail struct {
 	Seq int64 `json:"seq"`
 	// Bytes is the total size of all messages ever published.
@@ -26,8 +26,8 @@ type tail struct {
 	// Cut is the sequence number of the first message that remains after trimming by count and
 	// size.
 	Cut int64 `json:"cut"`
-	// Marks records the cumulative byte offsets of some messages, so that trimming by size needs no
-	// reads.
+	// Marks records the cumulative byte offsets of some messages, so that the topic can be trimmed
+	// by size without reading the messages.
 	Marks []mark `json:"marks,omitempty"`
 }
 
@@ -43,7 +43,8 @@ func parseTail(kv sdk.KV) (l tail, err error) {
 	return l, nil
 }
 
-// marksPerBound is how many byte offsets tail.Marks records per maxBytes of messages.
+// marksPerBound sets how dense tail.Marks is: about this many offsets are recorded for every
+// maxBytes bytes of messages.
 const marksPerBound = 8
 
 // add returns the tail after n more messages with a total of size bytes.
@@ -95,8 +96,8 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 				e.direct, err = true, nil
 			}
 		} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {
-			// The first conflict is no sign of contention: it only shows that another client has
-			// published since the last call.
+			// One conflict does not indicate contention. It only shows that another client has
+			// published since this client's last call.
 			if conflicts++; conflicts > 1 {
 				t.crowded = time.Now()
 			}
@@ -104,7 +105,8 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 		if seq > 0 {
 			return seq, nil
 		}
-		// If the lease has expired meanwhile, retry with a new one.
+		// Return any error, unless the write certainly failed because the lease has expired. In
+		// that case the loop retries with a new lease.
 		if err != nil && (!errors.Is(err, sdk.ErrLeaseNotFound) || errors.Is(err, sdk.ErrUnknownOutcome)) {
 			return 0, t.describe(err)
 		}
@@ -114,7 +116,8 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 
 func (t *Topic) tailUnchanged() []sdk.Cmp {
 	same := []sdk.Cmp{sdk.CmpMod(t.prefix+"tail", "=", t.mod)}
-	if t.raw != nil { // after a restore, a different tail may have the same revision
+	// Compare the value too: after a restore, a different tail may have the same revision.
+	if t.raw != nil {
 		same = append(same, sdk.CmpValue(t.prefix+"tail", "=", t.raw))
 	}
 	return same
@@ -160,7 +163,8 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 			sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithCountOnly()),
 		},
 	}
-	if e.fitsInbox() { // let entries in the inbox go first, or they could starve
+	// Fail if the inbox has entries, so that they are published first and do not starve.
+	if e.fitsInbox() {
 		txn.If = append(txn.If, sdk.CmpCreate(t.inbox(), "=", 0).WithPrefix())
 	}
 	for i, v := range e.Values {
@@ -181,7 +185,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 	first, there := r.Results[1].Get.First()
 	switch {
 	case !doubt:
-	case there && first.Key == t.key(before+1, nonce): // an earlier attempt was executed
+	case there && first.Key == t.key(before+1, nonce): // an earlier try succeeded
 		return next.Seq, nil
 	case !there && t.tail.Seq > before:
 		return 0, fmt.Errorf("%w: cannot check whether the earlier attempt to publish succeeded, because the topic has since been trimmed", sdk.ErrUnknownOutcome)

@@ -47,8 +47,8 @@ func (a *API) localChecks(r *request) error {
 		for _, running := range s.Checks {
 			c, given := e.Check(running.Check.ID, running.State.Status, running.State.Output), reg.definition(running.Check.ID)
 			c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(given.CheckID, c.CheckID), cmp.Or(given.Name, c.Name), given.Notes, running.Check.Kind.String()
-			// Redact the check for other users, because a client may have named it after a URL that
-			// contains credentials.
+			// If another user defined the check, redact its ID, name and notes. They may contain a
+			// URL with credentials.
 			if cmp.Or(reg.Definers[given.CheckID], s.Registrant) != user {
 				c.CheckID, c.Name, c.Notes = redact.Text(c.CheckID), redact.Text(c.Name), redact.Text(c.Notes)
 			}
@@ -66,9 +66,10 @@ func (a *API) localChecks(r *request) error {
 	}
 	out := map[string]consulview.Check{}
 	for _, c := range checks {
-		// If two services use the same check ID, one of the checks is listed under an ID that
-		// includes its service's ID. If the check ID is the default for one of the services, that
-		// service's check keeps the plain ID. Otherwise the first check keeps it.
+		// Two services may use the same check ID, but only one check can be listed under that ID.
+		// The other is listed under an ID that includes its service's ID. If the ID is the default
+		// check ID of one of the services, that service's check keeps it. Otherwise the first check
+		// keeps it.
 		if other, taken := out[c.CheckID]; taken {
 			if isDefaultID(c.ServiceID, c.CheckID) {
 				out[c.CheckID], c = c, other
@@ -80,15 +81,15 @@ func (a *API) localChecks(r *request) error {
 	return r.reply(out)
 }
 
-// A match is a check that a request may refer to.
+// A match is a check whose ID matches the one in a request.
 type match struct {
 	service *registrar.Service
 	check   registrar.ServiceCheck
 	exact   bool // the check was registered with exactly the requested ID
 }
 
-// matches returns the checks that have the ID in the request path. It accepts the ID as registered,
-// and as shown by /v1/health.
+// matches returns the checks whose ID is the one in the request path. The ID may be given either as
+// it was registered or as /v1/health shows it.
 func (a *API) matches(r *request) (found []match) {
 	for _, s := range a.local(r) {
 		id := consulview.ServiceID(&s.Instance)
@@ -102,9 +103,9 @@ func (a *API) matches(r *request) (found []match) {
 	return found
 }
 
-// findCheck returns the check that the path names. It considers only checks whose health the caller
-// may write. It prefers the caller's own checks, and then checks that no user registered, so that
-// another user cannot hijack an ID.
+// findCheck returns the check that the request's path names. It considers only checks whose health
+// the caller may write. If several match, it prefers the caller's own checks, followed by checks
+// that no user registered. This keeps another user from hijacking a check ID.
 func (a *API) findCheck(r *request) (service *registrar.Service, check registrar.ServiceCheck, err error) {
 	found := a.matches(r)
 	if len(found) == 0 {
@@ -136,7 +137,8 @@ func (a *API) findCheck(r *request) (service *registrar.Service, check registrar
 	return found[0].service, found[0].check, nil
 }
 
-// prefer returns the matches that satisfy wanted. If there are none, it returns all matches.
+// prefer returns the elements of the slice for which the function wanted returns true. If there are
+// none, it returns the whole slice.
 func prefer(all []match, wanted func(match) bool) []match {
 	if !slices.ContainsFunc(all, wanted) {
 		return all

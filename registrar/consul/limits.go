@@ -30,7 +30,8 @@ func (u *userRequests) add(user string, n int) int {
 	return u.byUser[user]
 }
 
-// acquireSlot counts a request until leave is called, and reports whether it is within the limits.
+// acquireSlot counts a request as in progress, and reports whether the request is within the
+// limits. Call the returned function when the request ends.
 func (a *API) acquireSlot(ctx context.Context) (leave func(), ok bool) {
 	user := fairshare.User(ctx)
 	free, own := a.freeSlots.Add(-1), a.users.add(user, 1)

@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig runs a real member, a catalog and a renderer with one file under synctest.
+// A rig is a test setup in a synctest bubble: a real member, a catalog, and a renderer with one
+// template file.
 type rig struct {
 	*testing.T
 	member   *membertest.Member
@@ -44,7 +45,8 @@ func inBubble(t *testing.T, contents string, test func(*rig)) {
 	})
 }
 
-// openCatalog replaces the catalog with one that does not follow links yet.
+// openCatalog closes the current catalog, if any, and opens a new one. The new catalog does not
+// follow links yet.
 func (r *rig) openCatalog() {
 	if r.catalog != nil {
 		r.stop()
@@ -83,7 +85,8 @@ func (r *rig) put(key, value string) int64 {
 
 func refOf(id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: id[:len(id)-1], ID: id} }
 
-// register stores an instance such as web1 of the service web.
+// register stores an instance. The service's name is derived from the ID: "web1" belongs to the
+// service "web".
 func (r *rig) register(id string, lease int64, state discovery.State, tags ...string) {
 	key, value := registrytest.Registered(discovery.Instance{
 		NS: "default", Svc: refOf(id).Svc, ID: id, Node: "h1", State: state, Tags: tags, Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 80}},
@@ -95,7 +98,8 @@ func (r *rig) deregister(id string) { must(r.client.Delete(r.Context(), refOf(id
 
 func (r *rig) lease() int64 { return must(r.client.Grant(r.Context(), 10*time.Second)).ID }
 
-// expect waits three seconds and checks the file. status is a prefix of "state: reason".
+// expect waits three seconds and checks the content of the rendered file. It also checks that the
+// renderer's status, formatted as "state: reason", starts with the status argument.
 func (r *rig) expect(content, status string) {
 	r.Helper()
 	<-time.After(3 * time.Second)
@@ -222,7 +226,7 @@ func TestOutputIsCheckedInstalledAndReloadedOnce(t *testing.T) {
 		r.expect("good1", "failed: the output file was installed, but the template's command failed")
 		r.stop()
 		must(0, os.Mkdir(filepath.Dir(log), 0o700))
-		r.start() // the reload is still pending
+		r.start() // the command that failed before the restart must run again
 		r.expect("good1", "current")
 		r.put("a", "bad")
 		r.expect("good1", "failed: the output failed its check and was not installed: grep: exit status 1")

@@ -52,7 +52,7 @@ type Cache struct {
 	// keys is the current state, used only by the feed's goroutine. Each view has a copy-on-write
 	// snapshot of it.
 	keys     *btree.Map[string, sdk.KV]
-	changed  bool             // keys has changed since the last view was published
+	changed  bool             // the keys field has changed since the last view was published
 	identity binding.Identity // the cluster's identity when all keys were last loaded
 
 	mu struct {
@@ -106,13 +106,13 @@ func (c *Cache) state() (*View, <-chan struct{}) {
 // notification. It then repeats the request with backoff.
 const progressDelay = 20 * time.Millisecond
 
-// Wait blocks until there is a view at revision rev or later and returns it, or returns ctx's
-// error. Pass the revision of a write to read that write. With rev 0, any view qualifies, including
-// one from [Config.File].
+// Wait blocks until there is a view at revision rev or later, and returns that view. If ctx ends
+// first, it returns the context's error. To get a view that includes a write, pass the write's
+// revision. With rev 0, any view qualifies, including one from [Config.File].
 //
-// Wait waits through an outage, but fails at once with [sdk.ErrUnauthenticated],
-// [sdk.ErrPermissionDenied] or [sdk.ErrClosed]. The cache keeps trying, so a later call may
-// succeed.
+// Wait keeps waiting during an outage. However, it returns the errors [sdk.ErrUnauthenticated],
+// [sdk.ErrPermissionDenied] and [sdk.ErrClosed] at once. The cache keeps retrying in the
+// background, so a later call may succeed.
 func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
 	var v *View
 	err := c.feed.await(ctx, func() (done bool, next <-chan struct{}) {
@@ -125,8 +125,8 @@ func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
 	return v, nil
 }
 
-// await waits until the function check returns true, the feed fails permanently, or ctx ends. check
-// also returns a channel that is closed when its result may have changed.
+// await blocks until the check callback reports that it is done, the feed fails permanently, or ctx
+// ends. The callback also returns a channel that is closed when its result may have changed.
 func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan struct{})) error {
 	backoff := retry.Backoff{First: progressDelay, Max: time.Second}
 	timer := time.NewTimer(backoff.Next())
@@ -153,9 +153,12 @@ func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan s
 	}
 }
 
-// Views yields the current view as soon as there is one, and then the latest view after each change
-// of the keys, until ctx ends. Views that are replaced while the loop body runs are skipped. It
-// reports no errors: call [Cache.Wait] first to detect a wrong password or a missing permission.
+// Views yields the current view as soon as there is one. It then yields the latest view whenever
+// the keys change, until ctx ends. If several changes occur while the loop body runs, the
+// intermediate views are skipped.
+//
+// Views reports no errors. Call [Cache.Wait] first to detect a wrong password or a missing
+// permission.
 func (c *Cache) Views(ctx context.Context) iter.Seq[*View] {
 	return func(yield func(*View) bool) {
 		var last *View

@@ -14,8 +14,10 @@ type Event struct {
 	Node   *Node  `json:"node,omitempty"`
 	Prev   *Node  `json:"prevNode,omitempty"`
 
-	dirDeleted  bool // a directory was deleted recursively; see resolveDirDelete
-	unconfirmed bool // the directory may still exist: a v3 client deleted its marker key
+	dirDeleted bool // a directory was deleted recursively; see resolveDirDelete
+	// unconfirmed is set if a v3 client deleted the directory's marker key. The directory may then
+	// still exist.
+	unconfirmed bool
 }
 
 // created reports whether the event created the node.
@@ -70,7 +72,8 @@ func translate(events []*mvccpb.Event, now time.Time) []*Event {
 			}
 			out = append(out, ev)
 		case o.PathLen() > 0 && o.PathLen() < len(e.Kv.Key):
-			// Deleting a directory is one event, even if some of its keys are not valid v2 paths.
+			// Report the deletion of a directory as a single event, even if some of the deleted
+			// keys are not valid v2 paths.
 			if p = string(e.Kv.Key[:o.PathLen()]); deletedDirs[p] != rev {
 				deletedDirs[p] = rev
 				out = append(out, &Event{Action: actionOf(o), Node: &Node{Key: p, Dir: true, Modified: rev}, dirDeleted: true})
@@ -79,7 +82,7 @@ func translate(events []*mvccpb.Event, now time.Time) []*Event {
 		case dir:
 			out = append(out, &Event{Action: deleteAction(o), Node: &Node{Key: p, Dir: true, Modified: rev}, dirDeleted: true, unconfirmed: true})
 		case o.Kind() == machine.OriginSet || o.Kind() == machine.OriginCreate:
-			if e.PrevKv != nil { // PrevKv is nil after a compaction
+			if e.PrevKv != nil { // PrevKv is nil if the previous version was compacted
 				replaced[p] = nodeOf(e.PrevKv, now)
 			}
 		case e.PrevKv == nil:

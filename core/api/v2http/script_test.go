@@ -19,12 +19,13 @@ import (
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
-// scripted is a handler on an in-memory member. A test can fail its calls, or act just before them.
+// A scripted is a v2 handler that is backed by an in-memory member. A test can make the handler's
+// calls to the member fail, or run code just before each call.
 type scripted struct {
 	*testing.T
 	*grpc.ClientConn
 	mux    http.ServeMux
-	before func(request any) error // runs before each unary call made as the caller
+	before func(request any) error // hook that runs before each unary call made for an HTTP client
 }
 
 func (s *scripted) Invoke(ctx context.Context, method string, request, reply any, o ...grpc.CallOption) error {
@@ -61,8 +62,8 @@ func (s *scripted) must(_ any, err error) {
 
 func (s *scripted) kv() pb.KVClient { return pb.NewKVClient(s.ClientConn) }
 
-// ask serves "METHOD PATH [BODY]" for at most a second, and returns the status and the body without
-// quotes.
+// ask sends the handler a request given as "METHOD PATH [BODY]", with a timeout of one second. It
+// returns the response's status and body, with quotation marks removed.
 func (s *scripted) ask(request string) string {
 	ctx, cancel := context.WithTimeout(s.Context(), time.Second)
 	defer cancel()

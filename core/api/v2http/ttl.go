@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// A node with a TTL has its own lease, whose ID encodes the expiration: a 15-bit marker, 40 bits of
-// Unix time in 64ths of a second, and 8 random bits. Any member can therefore compute a node's
-// expiration, even after the node is deleted. A listing does not have to ask the leader about each
-// node's lease.
+// Each node with a TTL has its own lease. The lease ID encodes the expiration time: it consists of
+// a 15-bit marker, 40 bits of Unix time in 64ths of a second, and 8 random bits. Any member can
+// therefore compute a node's expiration, even after the node is deleted, and a listing does not
+// have to ask the leader about each lease.
 const (
 	leaseMark  = 0x7632 // "v2"
 	timeBits   = 40

@@ -79,8 +79,8 @@ func newSplitter(r io.Reader) *splitter { return &splitter{r, json.NewDecoder(r)
 func (s *splitter) next() (raw json.RawMessage, err error) {
 	start := s.decoder.InputOffset()
 	if err = s.decoder.Decode(&raw); err == nil && s.decoder.InputOffset()-start > budget.Small {
-		// Replace the decoder after a large value: it never shrinks its buffer, and the stream may
-		// now stay idle.
+		// Replace the decoder after it has read a large value. A decoder never shrinks its buffer,
+		// so an idle stream would otherwise keep that memory.
 		rest, _ := io.ReadAll(s.decoder.Buffered()) // reading from memory does not fail
 		*s = *newSplitter(io.MultiReader(bytes.NewReader(rest), s.r))
 	}
@@ -115,8 +115,9 @@ func newDecoder(r io.Reader, decode func(raw []byte, v any) error) runtime.Decod
 // badBytes appears in protojson's error for a field that is not valid base64.
 const badBytes = "for bytes field"
 
-// explain adds a hint to base64 errors, the most common mistake, and replaces the non-breaking
-// spaces that protojson inserts into its errors at random.
+// explain improves a decoding error. It adds a hint to base64 errors, which are the most common
+// mistake. It also replaces the non-breaking spaces that protojson inserts into its errors at
+// random.
 func explain(err error) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return err

@@ -15,10 +15,11 @@ const (
 	// connAllowance is the memory that each connection may use before it draws on the shared
 	// budget.Ledger.
 	connAllowance = 1 << 20
-	// requestAllowance is like connAllowance, for each in-process stream opened on behalf of a
-	// client.
+	// requestAllowance is the equivalent of connAllowance for an in-process stream that is opened
+	// on behalf of a client. Each such stream has its own allowance.
 	requestAllowance = 16 << 10
-	// ledgerBytes is the size of the shared pool for memory beyond these allowances.
+	// ledgerBytes is the size of the shared memory pool that connections and streams draw on once
+	// they exceed their own allowances.
 	ledgerBytes = 64 << 20
 )
 
@@ -28,7 +29,8 @@ const (
 	// mountedCost is the cost of a call to a mounted service, such as a lock or an election. It
 	// includes the streams that the service opens for the call.
 	mountedCost = 64 << 10
-	// waitingCost is the cost of a call or renewal that waits in its own goroutine.
+	// waitingCost is the memory charged for a call or lease renewal that waits in its own
+	// goroutine.
 	waitingCost = 8 << 10
 )
 
@@ -47,8 +49,8 @@ func (l allowanceListener) Accept() (net.Conn, error) {
 	return conn, err
 }
 
-// bounded returns the budget account to charge. That is the given account, unless the caller has
-// the root role or authentication is disabled. In those cases it is budget.Unbounded.
+// The bounded method returns the budget account to charge. Normally that is the given account. It
+// is budget.Unbounded if the caller has the root role or authentication is disabled.
 func (l *limits) bounded(account string) string {
 	if state := l.guard.node.View().Auth; !state.Enabled || state.CheckAdmin(account) == nil {
 		return budget.Unbounded
@@ -56,9 +58,9 @@ func (l *limits) bounded(account string) string {
 	return account
 }
 
-// openTab opens a budget.Tab, which counts a call's memory, and charges it cost bytes plus the size
-// of the call's headers. An in-process call is not charged, because the client's request was
-// charged when it arrived.
+// openTab opens a budget.Tab, which counts a call's memory. The initial charge is the cost argument
+// plus the size of the call's headers, in bytes. An in-process call is not charged, because the
+// client request that caused it has already been charged.
 func (l *limits) openTab(ctx context.Context, cost int, account func() string) (*budget.Tab, error) {
 	o, ok := originOf(ctx)
 	if !ok {

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// fakeUsers authenticates the ordinary user anne and root by their tokens.
+// fakeUsers authenticates two users by their tokens: root, and the ordinary user "anne".
 type fakeUsers struct{ off atomic.Bool }
 
 func (u *fakeUsers) Enabled() bool { return !u.off.Load() }
@@ -61,7 +61,8 @@ func TestEveryMethodFollowsAccessTable(t *testing.T) {
 		return status.Code(err)
 	}
 	const nobody, denied, badToken = codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated
-	// The codes are for these callers: anonymous, a wrong token, anne, root, and the DNS component.
+	// Each row lists the expected status codes for five callers: an anonymous one, one with a wrong
+	// token, the user anne, root, and the DNS component.
 	for full, want := range map[access.Access][5]codes.Code{
 		access.Public:   {},
 		access.Mounted:  {codes.OK, badToken},
@@ -141,8 +142,8 @@ func (p proposer) Propose(ctx context.Context, kind machine.Kind, body []byte, u
 	return p.fakeNode.Propose(ctx, kind, body, "", 0)
 }
 
-// A mounted service writes with its caller's identity, and a client cannot forge that identity with
-// a header that a gateway forwards.
+// A mounted service must write with its caller's identity. A client must not be able to forge that
+// identity by sending a header through a gateway.
 func TestAMountedServiceActsForItsCaller(t *testing.T) {
 	node := proposer{newFakeNode(t, machine.Config{}), make(chan string, 1)}
 	var kv atomic.Value // an in-process pb.KVClient

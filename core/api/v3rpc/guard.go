@@ -21,9 +21,9 @@ import (
 	"github.com/musterhq/muster/core/reqstats"
 )
 
-// guard applies what is common to all calls: the access table, the rules for learners and for
-// clients that require a leader, and the metrics. Generated services use it through the
-// interceptors. The KV fast paths use it through guard.hot, which does not allocate.
+// A guard applies what is common to all calls: the access table, the rules for learners and for
+// clients that require a leader, and the metrics. Generated services call the guard through gRPC
+// interceptors. The KV fast paths call it through guard.hot, which does not allocate.
 type guard struct {
 	node       Node
 	authorizer *access.Authorizer
@@ -48,7 +48,8 @@ func (g *guard) method(full string) (*method, error) {
 	return nil, status.Errorf(codes.PermissionDenied, "muster: method %s cannot be called, because no access rule is defined for it", full)
 }
 
-// countedFor returns m, or for an internal call the variant of m whose counters are not exported.
+// countedFor returns the method entry in which a call is counted. Normally that is m. Internal
+// calls are counted in a separate entry, whose counters are not exported.
 func (g *guard) countedFor(ctx context.Context, m *method) *method {
 	if g.carrier.isInternal(ctx) {
 		return m.internal
@@ -110,8 +111,9 @@ func (g *guard) checkLeader(ctx context.Context, m *method) (requireLeader bool,
 	return requireLeader, nil
 }
 
-// servedLocally reports whether a member may serve a method from its local state, in which case a
-// restarted member must catch up first. Methods that report on the member itself do not wait.
+// servedLocally reports whether a member may serve a method from its local state. A restarted
+// member must catch up before it serves such a method. The result is false for methods that only
+// report on the member itself.
 func servedLocally(full string) bool {
 	switch full {
 	case pb.KV_Range_FullMethodName, pb.KV_RangeStream_FullMethodName, pb.KV_Txn_FullMethodName, pb.Watch_Watch_FullMethodName,
@@ -124,8 +126,8 @@ func servedLocally(full string) bool {
 // A hotHandler is a fast-path handler that decodes its own request.
 type hotHandler func(ctx context.Context, decode func(any) error) (any, error)
 
-// hot turns the given fast-path handler into a grpc handler. It bypasses grpc's interceptors, which
-// allocate two objects per call, but applies the guard's checks.
+// hot converts a fast-path handler into a gRPC method handler. The result applies the guard's
+// checks directly and bypasses gRPC's interceptors, which allocate two objects per call.
 func (g *guard) hot(full string, serve hotHandler) (grpc.MethodHandler, error) {
 	m, err := g.method(full)
 	if err != nil {
@@ -169,8 +171,8 @@ func (g *guard) finish(ctx context.Context, m *method, start time.Time, err erro
 	}
 }
 
-// logBudget rate-limits log messages that every request could trigger at once, so that logging does
-// not slow an overloaded member further. Metrics still count every occurrence.
+// A logBudget limits the rate of log messages that many requests could trigger at the same time.
+// Otherwise logging would slow an overloaded member further. Metrics still count every occurrence.
 type logBudget struct{ second, spent atomic.Int64 }
 
 const logsPerSecond = 20
@@ -254,17 +256,19 @@ func (g *guard) serveStream(srv any, ss grpc.ServerStream, m *method, handler gr
 // internalKey marks the context of a stream that this process opened for itself.
 type internalKey struct{}
 
-// guardedStream is a server stream that counts its messages. Its context also ends when the server
-// stops, or when a require-leader stream has had no leader for too long. RecvMsg ignores that
-// context, so a handler that blocks in RecvMsg must also watch Context, or be interrupted by a
-// statusWriter.
+// A guardedStream is a server stream that counts its messages. Its context also ends when the
+// server stops, or when the stream requires a leader and there has been none for too long.
+//
+// RecvMsg does not return when that context ends. A handler that blocks in RecvMsg must therefore
+// also watch the context, or be interrupted by a statusWriter.
 type guardedStream struct {
 	grpc.ServerStream
 	ctx    context.Context
 	method *method
 	guard  *guard
 	auth   *streamAuth
-	key    []byte // key of the request, for a metered server-streaming call
+	// key is the key in the request. It is set only for server-streaming calls that are metered.
+	key []byte
 }
 
 func (s *guardedStream) Context() context.Context { return s.ctx }
@@ -306,9 +310,9 @@ func (s *guardedStream) RecvMsg(m any) error {
 	return err
 }
 
-// A causeContext returns its cancellation cause from Err. A handler that returns ctx.Err() then
-// reports "no leader". If it reported "canceled", the client would assume that it had canceled the
-// call itself.
+// A causeContext is a context whose Err method returns the cancellation cause. A handler that
+// returns ctx.Err() then reports "no leader" instead of "canceled". The error "canceled" would make
+// the client assume that it had canceled the call itself.
 type causeContext struct{ context.Context }
 
 func (c causeContext) Err() error {

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// StreamContext returns a context for a long-running HTTP request. With it, MayRead always checks
-// against the latest users and roles, as a watch does. The user in ctx must continue to exist with
-// the same password.
+// StreamContext returns a context for a long-running HTTP request. When MayRead is called with that
+// context, it checks against the latest users and roles, as a watch does. The check fails if the
+// user in ctx has been deleted or has a new password.
 func (s *Server) StreamContext(ctx context.Context) context.Context {
 	return context.WithValue(ctx, streamAuthKey{}, &streamAuth{authenticate: func() (access.Caller, error) { return access.From(ctx), nil }})
 }

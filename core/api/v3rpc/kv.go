@@ -125,8 +125,8 @@ func (r *rangeRequest) check() error {
 	return nil
 }
 
-// viewForRange returns the view to serve a range from, after a read barrier unless the range is
-// serializable. It fails if the caller may not read the range.
+// viewForRange returns the view from which to serve a range request. Unless the request is
+// serializable, it first waits for a read barrier. It fails if the caller may not read the range.
 func (k *kvServer) viewForRange(ctx context.Context, r *rangeRequest) (*machine.View, error) {
 	if !r.serializable {
 		if k.node.IsLearner() {
@@ -175,7 +175,8 @@ func (k *kvServer) executeRange(ctx context.Context, r *rangeRequest) (*encoded,
 		return k.recordsReply(&a, state.KV, nil, false, 0, false) //nolint:contextcheck // the reservation holds ctx
 	}
 	if keys := keysExamined(state.KV, r.options()); keys > fewKeys {
-		// Reload the view after the wait, so that waiting calls do not keep old views in memory.
+		// The view is loaded again after takeTurn, so that a call does not keep an old view in
+		// memory while it waits for its turn.
 		if err := a.takeTurn(keys); err != nil {
 			return nil, err
 		}
@@ -263,9 +264,9 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 	return a.finish(k.id.splice(view.KV.Rev(), k.node.Term(), body)), nil //nolint:contextcheck // the reservation holds ctx
 }
 
-// readsOf counts the range reads in a read-only txn and reports whether all are serializable. If a
-// txn has comparisons but no range reads, callers must treat it as linearizable, although etcd may
-// serve it from stale state.
+// readsOf counts the range reads in a read-only txn and reports whether all of them are
+// serializable. Callers must treat a txn with comparisons but no range reads as linearizable. This
+// is stricter than etcd, which may serve such a txn from stale state.
 func readsOf(r *pb.TxnRequest) (ranges int, serializable bool) {
 	serializable = true
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
@@ -283,8 +284,9 @@ func readsOf(r *pb.TxnRequest) (ranges int, serializable bool) {
 	return ranges, serializable
 }
 
-// serveCompact returns once the compaction is visible to all readers. Memory is freed in the
-// background even if the request sets "physical", because no result depends on it.
+// serveCompact returns once the compaction is visible to all readers. It does not wait for the
+// memory to be freed, even if the request sets "physical", because freeing the memory changes no
+// query result.
 func (k *kvServer) serveCompact(ctx context.Context, decode func(any) error) (any, error) {
 	r := new(pb.CompactionRequest)
 	if err := receive(ctx, decode, r); err != nil {

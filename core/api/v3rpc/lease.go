@@ -24,9 +24,9 @@ type leaseServer struct {
 	limits *limits
 	nextID func() int64
 
-	queries    atomic.Int64 // leader queries in flight or waiting; see beginQuery
+	queries    atomic.Int64 // queries to the leader, in flight or waiting; see beginQuery
 	queryTurns *budget.Turns
-	checkTurns *budget.Turns // see mayRenew
+	checkTurns *budget.Turns // limits concurrent permission checks; see mayRenew
 }
 
 func (l *leaseServer) register(s grpc.ServiceRegistrar) {
@@ -40,9 +40,9 @@ func (l *leaseServer) register(s grpc.ServiceRegistrar) {
 	s.RegisterService(&desc, l)
 }
 
-// LeaseGrant chooses an ID before proposing if the client gave none, because applying the command
-// must be deterministic. If the TTL is too short to survive an election, the state machine raises
-// it to the cluster's minimum.
+// LeaseGrant grants a lease. If the client gave no ID, LeaseGrant chooses one before it proposes
+// the command, because applying a command must be deterministic. If the TTL is too short to survive
+// an election, the state machine raises it to the cluster's minimum.
 func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if r.TTL > lease.MaxTTL {
 		return nil, toStatus(lease.ErrTTLTooLarge)
@@ -100,13 +100,15 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	items := int64(l.node.View().Leases.Len())
 	if l.node.View().Auth.Enabled {
-		// always expensive: permissions are checked for every key of every lease
+		// With authentication, always treat the call as expensive, because permissions are checked
+		// for every key of every lease.
 		items = math.MaxInt64
 	}
 	if err := takeListTurn(ctx, items); err != nil {
 		return nil, err
 	}
-	header := l.header() // the list may be newer than the header, never older
+	// Take the header first, so that the lease list is at least as new as the header.
+	header := l.header()
 	ids, err := l.node.LeasesByExpiry(ctx)
 	if err != nil {
 		return nil, toStatus(err)

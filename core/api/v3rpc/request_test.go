@@ -36,8 +36,8 @@ func agreePut(t *testing.T, body []byte) {
 		got.ignoreValue != want.IgnoreValue || got.ignoreLease != want.IgnoreLease {
 		t.Fatalf("decode(%x) = %+v, protobuf says %v", body, got, &want)
 	}
-	// The proposed body must equal the validated request, with no field that another decoder could
-	// interpret differently.
+	// The proposed body must be the canonical encoding of the validated request. It must not
+	// contain any field that another decoder could interpret differently.
 	clean := proto.Clone(&want)
 	clean.ProtoReflect().SetUnknown(nil)
 	if canonical := mustMarshal(t, clean); !bytes.Equal(got.body, canonical) {
@@ -81,11 +81,12 @@ func unusualEncodings(tb testing.TB) [][]byte {
 		cat(plain, []byte{5<<3 | 0, 0}),      // an explicit default value
 		cat(plain, []byte{4<<3 | 0, 0}),      // prev_kv reset to false
 		cat([]byte{2<<3 | 2, 1, 'x'}, plain), // out of order
-		cat(plain, []byte{1<<3 | 0, 9}),      // key as a varint: unknown
-		cat(plain, []byte{3<<3 | 2, 1, 'l'}), // lease as bytes: unknown
+		cat(plain, []byte{1<<3 | 0, 9}),      // wrong wire type for key: an unknown field
+		cat(plain, []byte{3<<3 | 2, 1, 'l'}), // wrong wire type for lease: an unknown field
 		cat(plain, protowire.AppendFixed64([]byte{9<<3 | 1}, 3)), // unknown fields
 		cat(plain, []byte{10<<3 | 3, 10<<3 | 4}),
-		cat(plain, protowire.AppendVarint([]byte{5<<3 | 0}, 1<<40)), // a bool beyond one bit
+		// A bool encoded as a large varint.
+		cat(plain, protowire.AppendVarint([]byte{5<<3 | 0}, 1<<40)),
 		{1<<3 | 2, 5, 'a'},                   // truncated
 		{0},                                  // invalid field number 0
 		{0x80, 0x82, 0x80, 0x80, 0x30, 0x30}, // a field number too large

@@ -9,17 +9,19 @@ import (
 )
 
 const (
-	// keyWork is the work of examining one key. The unit of work is copying one byte into a reply.
+	// keyWork is the estimated cost of examining one key, in units of work. One unit is the cost of
+	// copying one byte into a reply.
 	keyWork = 128
-	// opWork is the fixed work of one operation or comparison.
+	// opWork is the fixed cost of one operation or comparison, in the same unit as keyWork.
 	opWork = 4 << 10
-	// slowWork is the least work for which a write counts as slow. It equals examining 65,536 keys
-	// or copying 8 MiB, either of which takes a few milliseconds.
+	// slowWork is the amount of estimated work at which a write counts as slow. It corresponds to
+	// examining 65,536 keys or copying 8 MiB, either of which takes a few milliseconds.
 	slowWork = 8 << 20
 	// restFactor is the pause after a slow write, as a multiple of the write's duration.
 	restFactor = 3
-	// workTime caps the time per unit of work when the pause is computed. A write that took longer
-	// was waiting for a quorum or a disk, and such waiting does not block other writes.
+	// workTime is the most time that one unit of work is assumed to take when the pause after a
+	// slow write is computed. Any further time was spent waiting for a quorum or a disk, which does
+	// not block other writes.
 	workTime = 16 * time.Nanosecond
 	// longestRest caps the pause, so that the next slow write can start before it times out.
 	longestRest = budget.MaxWait * 3 / 4
@@ -45,7 +47,7 @@ func newSlowWrites(n Node) *slowWrites {
 	return &slowWrites{node: n, accounts: budget.NewTurns(1), running: make(chan struct{}, 1)}
 }
 
-// queue waits until the account's earlier slow writes have ended.
+// queue makes a slow write wait until the earlier slow writes of the same account have ended.
 func (s *slowWrites) queue(caller context.Context, account string) (leave func(), err error) {
 	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
 	defer cancel()
@@ -55,9 +57,10 @@ func (s *slowWrites) queue(caller context.Context, account string) (leave func()
 	return leave, nil
 }
 
-// enter waits for the member's only slot for slow writes. The caller must have called queue and
-// reserved the write's memory. The caller must then call the returned function begin when it
-// proposes the write, and must always call leave.
+// enter waits for the member's single slot for slow writes. The caller must already have called
+// slowWrites.queue and reserved the write's memory.
+//
+// It returns two functions. Call begin() when proposing the write. Always call leave() at the end.
 func (s *slowWrites) enter(caller context.Context, work int64) (begin, leave func(), err error) {
 	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
 	defer cancel()
@@ -86,9 +89,10 @@ func restAfter(took time.Duration, work int64) time.Duration {
 	return min(restFactor*min(took, time.Duration(work)*workTime), longestRest)
 }
 
-// rest waits until the pause after the last slow write is over. It does not wait if there were no
-// other writes recently. It detects those from the growth of the log index, so writes made through
-// other members count too. It returns false if ctx ends first.
+// rest waits until the pause after the last slow write is over. It returns false if ctx ends first.
+//
+// The pause is skipped if there were no other writes recently. Other writes are detected from the
+// growth of the log index, so writes made through other members count too.
 func (s *slowWrites) rest(ctx context.Context) bool {
 	if s.node.View().Index > s.index+1 {
 		s.lastOtherWrite = s.ended

@@ -25,9 +25,9 @@ import (
 // ErrNotEtcd means that the directory is not an etcd data directory.
 var ErrNotEtcd = errors.New("not an etcd data directory: specify etcd's --data-dir, which contains a directory named member")
 
-// Import initializes cfg.Dir for an initial member of a new cluster. The data comes from dir, the
-// data directory of a stopped etcd, which is not modified. Import preserves and returns the
-// revision. cfg is as for restore.Snapshot.
+// Import initializes cfg.Dir for an initial member of a new cluster. It reads the data from dir,
+// the data directory of a stopped etcd, and does not modify that directory. The store keeps etcd's
+// revision, which Import returns. The cfg argument has the same meaning as for restore.Snapshot.
 func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64, err error) {
 	if cfg.FS == nil {
 		cfg.FS = vfs.OS()
@@ -99,8 +99,9 @@ func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
 func applyEtcd(m *machine.Machine, e *raftpb.Entry, now time.Time) error {
 	r := &pb.InternalRaftRequest{}
 	if e.GetType() != raftpb.EntryType_EntryNormal || len(e.GetData()) == 0 || proto.Unmarshal(e.GetData(), r) != nil {
-		// Skip membership entries, since the new cluster has its own members. Entries that do not
-		// parse belong to etcd 3.5's v2 store, which holds only membership.
+		// Skip membership entries, since the new cluster has its own members. Also skip entries
+		// that do not parse. They belong to the v2 store of etcd 3.5, which holds only membership
+		// data.
 		return nil
 	}
 	kind, request := etcdCommand(r)

@@ -42,8 +42,8 @@ func loadDataDir(t *testing.T, fs vfs.FS) (v *machine.View, clusterID uint64) {
 	return m.Publish(), rec.Metadata.ClusterID
 }
 
-// A member started after an interrupted restore must not bootstrap an empty cluster in its
-// directory.
+// If a restore is interrupted, a member that is then started in the same directory must not
+// bootstrap an empty cluster.
 func TestInterruptedRestoreIsMarkedAndCanBeRerun(t *testing.T) {
 	file := nodetest.Snapshot(t)
 	errCut := errors.New("cut short")

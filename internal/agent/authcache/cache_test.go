@@ -58,7 +58,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// do runs f on the world's state once the cache is idle.
+// do waits until the cache is idle and then calls f with w.state locked.
 func (w *world) do(f func()) {
 	synctest.Wait()
 	w.state.Lock()
@@ -115,8 +115,8 @@ func (w *world) expect(t *testing.T, name, key string, want error) {
 }
 
 // While the cache can reach the cluster, every result must equal the cluster's decision as of the
-// last write. During an outage, the cache must still allow every check that it allowed under the
-// last known roles, and must allow nothing that those roles deny.
+// last write. During an outage the last known roles apply: the cache must keep allowing what it has
+// allowed under those roles, and must allow nothing that they deny.
 func TestVerdictsFollowTheModel(t *testing.T) {
 	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 // jsonCopies is the number of copies of a reply that the JSON gateway holds while converting it.
 const jsonCopies = 4
 
-// Limits on how many large requests and how many feeds (upstream watches) may wait for memory from
-// the budget. The limit for feeds is lower because a feed can be restarted.
+// waitingRequests is how many large requests may wait for memory from the budget. waitingFeeds is
+// the same limit for feeds (upstream watches). It is lower because a feed can be restarted.
 const waitingRequests, waitingFeeds = 256, 32
 
 var errExhausted = status.Errorf(codes.ResourceExhausted, "muster: %v", budget.ErrExhausted)
@@ -30,7 +30,7 @@ type call struct {
 	proxy   *Proxy
 	sender  *grpcbudget.Sender
 	unary   bool
-	request *budget.Hold // charge for a unary call's large request
+	request *budget.Hold // memory charged for a unary call's request, if it is large
 }
 
 func (p *Proxy) newCall(s grpc.ServerStream, unary bool) *call {
@@ -53,7 +53,8 @@ func (p *Proxy) account(ctx context.Context) string {
 	var address string
 	if from, ok := peer.FromContext(ctx); ok {
 		address = from.Addr.String()
-		// the JSON gateway appends its client's address
+		// If the call came through the JSON gateway, the client's address is the last entry in
+		// x-forwarded-for.
 		if _, direct := from.Addr.(clientAddr); !direct {
 			hops := strings.Join(metadata.ValueFromIncomingContext(ctx, "x-forwarded-for"), " ")
 			address = hops[strings.LastIndexByte(hops, ' ')+1:]
@@ -84,9 +85,9 @@ func fromGateway(ctx context.Context) bool {
 // call ends.
 func (c *call) reserve(ctx context.Context, n int) error {
 	if fromGateway(c.Context()) { //nolint:contextcheck // the stream's context names the client
-		// A JSON request that waits for memory holds goroutine stacks. They are as large as the
-		// flow-control window that a waiting gRPC request holds, so both kinds of request count
-		// against the same limit on waiting requests.
+		// A JSON request that waits for memory still occupies its goroutine stacks. That is about
+		// as much memory as the flow-control window of a waiting gRPC request. Both kinds of
+		// request therefore count against the same limit on waiting requests.
 		return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error { //nolint:contextcheck // the stream's context names the client
 			return c.sender.Reserve(ctx, jsonCopies*n)
 		}))
@@ -114,12 +115,16 @@ func (c *call) RecvMsg(m any) error {
 	return err
 }
 
-// wait blocks until the transport has written the queued messages, except for a few small ones.
+// wait blocks until the transport has written the queued messages. A few small messages may remain
+// queued.
 func (c *call) wait() error { return budgetStatus(c.Context(), c.sender.Wait(c.Context())) }
 
-// events is an encoded part of a batch of watch events. SendMsg queues it without waiting for the
-// transport. The sender must therefore call wait before it takes a batch from the feed, because the
-// memory budget does not count the batch from then until it is queued.
+// An events value holds part of a batch of watch events, already encoded. SendMsg queues it without
+// waiting for the transport.
+//
+// The sender must therefore wait for the transport, by calling the wait method, before it takes a
+// batch from the feed. Waiting later would hold the batch in memory that the budget does not count,
+// because a batch is not counted between leaving the feed and being queued.
 type events struct {
 	data   mem.BufferSlice
 	shared int // bytes that are charged to another call

@@ -10,8 +10,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// maxCompacted is how many IDs a stream remembers of watches that were canceled by a compaction.
-// Like a member, the stream does not reuse such an ID until the client cancels the watch.
+// maxCompacted limits how many watch IDs a stream remembers after a compaction has canceled those
+// watches. Like a member, the stream does not reuse such an ID until the client cancels the watch
+// too.
 const maxCompacted = 256
 
 // watchStream serves one client's Watch stream. One goroutine handles the requests and sends all
@@ -21,7 +22,8 @@ type watchStream struct {
 	client   grpc.ServerStream
 	caller   caller
 	identity identity
-	// the value of Proxy.history when the stream's current watchers were created
+	// The history field is a copy of Proxy.history, taken when the stream's current watchers were
+	// created.
 	history   context.Context
 	accepted  bool // whether a member has accepted the caller's token
 	watchers  map[int64]*watcher
@@ -32,18 +34,21 @@ type watchStream struct {
 	wake      chan struct{}
 	stranded  []*watcher // watchers that need a new feed
 
-	woken []*watcher // guarded by watchHub.mu
+	woken []*watcher // watchers that have events to send; guarded by watchHub.mu
 }
 
 // progress is the state of the client's progress requests. The response reports one revision for
 // all watchers of the stream, although they have different feeds. Each watcher must have been sent
 // every event up to that revision, and no later one.
 type progress struct {
-	queued, serving int // how many progress requests are waiting, and how many are being answered
-	// In step 1, one feed requests the current revision from a member.
+	// The field queued counts the progress requests that are waiting, and serving counts those that
+	// are being answered.
+	queued, serving int
+	// In step 1 of answering a progress request, one feed asks a member for the current revision.
 	feed  *feed
 	round int
-	// In step 2, events after that revision are held back until all watchers have reached it.
+	// In step 2 of answering a progress request, rev is the revision to report. Later events are
+	// held back until all watchers have reached rev.
 	rev    int64
 	behind []*watcher
 }
@@ -76,7 +81,7 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 		case r, ok := <-requests:
 			switch {
 			case !ok:
-				requests = nil // existing watches stay open
+				requests = nil // the client sends no more requests, but its watches stay open
 			case r.GetCreateRequest() != nil:
 				err = s.create(ctx, r.GetCreateRequest())
 			case r.GetCancelRequest() != nil:
@@ -129,9 +134,9 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 	return s.end(w, lostHistory(first.Header))
 }
 
-// connect gives a watcher its own feed, unless the member rejects the watch, and returns the
-// member's first response. The response is nil if connect canceled the watcher because the cluster
-// was restored or replaced.
+// connect opens a separate feed for a watcher and returns the member's first response. If the
+// member rejects the watch, the watcher gets no feed. If the cluster was restored or replaced,
+// connect cancels the watcher and returns a nil response.
 func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (first *pb.WatchResponse, err error) {
 	var f *feed
 	w.topic.history = s.history
@@ -233,8 +238,8 @@ func (s *watchStream) deliverWoken() error {
 	return nil
 }
 
-// reconnectOne opens a new feed for the first watcher that needs one. The other such watchers wait
-// until the buffered events have been sent.
+// reconnectOne opens a new feed for the first watcher in s.stranded. The remaining stranded
+// watchers are reconnected by later calls, after the buffered events have been sent.
 func (s *watchStream) reconnectOne(ctx context.Context) error {
 	if len(s.stranded) == 0 {
 		return nil
@@ -297,8 +302,9 @@ func (s *watchStream) end(w *watcher, reason *pb.WatchResponse) error {
 	return s.send(&pb.WatchResponse{Header: reason.Header, WatchId: w.id, Canceled: true, CompactRevision: reason.CompactRevision, CancelReason: reason.CancelReason})
 }
 
-// restartProgress requeues the progress requests that are being answered. It is called when a
-// watcher is added, because the reported revision must be valid for that watcher too.
+// restartProgress puts the progress requests that are being answered back in the queue. It is
+// called when a watcher is added, because the revision in the answer must also be valid for the new
+// watcher.
 func (s *watchStream) restartProgress() {
 	if s.progress.serving > 0 {
 		s.watches.mu.Lock()
@@ -317,8 +323,8 @@ func (s *watchStream) finishProgressLocked() {
 }
 
 // advanceProgress returns how many progress requests can be answered now, and with which revision.
-// Like a member, it drops the requests if the stream has no watchers, or has a watcher that starts
-// in the future.
+// It drops the requests if the stream has no watchers or if a watcher starts at a future revision.
+// A member does the same.
 func (s *watchStream) advanceProgress() (rev int64, answers int) {
 	p := &s.progress
 	if p.queued+p.serving == 0 || len(s.watchers) == 0 {
@@ -341,12 +347,13 @@ func (s *watchStream) advanceProgress() (rev int64, answers int) {
 	return rev, answers
 }
 
-// chooseRevisionLocked sets the revision of the progress response and reports whether it has done
-// so. The revision must be read from a member after the request arrived.
+// chooseRevisionLocked tries to set the revision of the progress response, and reports whether it
+// succeeded. Only a revision that was read from a member after the progress request arrived may be
+// used.
 func (s *watchStream) chooseRevisionLocked() bool {
 	p := &s.progress
-	// Request the revision through a feed (see startRoundLocked) if that has not been done yet, or
-	// if the watcher whose feed was used has moved to another feed.
+	// Ask a member for the revision through one watcher's feed; see startRoundLocked. Ask again if
+	// that watcher has since moved to another feed.
 	if p.feed == nil || p.behind[0].feed != p.feed {
 		for _, w := range s.watchers {
 			*p = progress{serving: p.serving + p.queued, feed: w.feed, round: w.feed.roundsStarted + 1, behind: []*watcher{w}}

@@ -140,7 +140,9 @@ func TestWatchIDsErrorsAndCompactionMatchMember(t *testing.T) {
 		createRequest(&pb.WatchCreateRequest{Key: k, RangeEnd: k}),
 		createRequest(&pb.WatchCreateRequest{Key: k, StartRevision: -1}),
 		createRequest(&pb.WatchCreateRequest{Key: k, StartRevision: 1}),
-		{}, // reads the response that cancels the previous watch as compacted
+		// An empty request. It serves to read the extra response that cancels the previous watch,
+		// whose start revision is compacted.
+		{},
 		createRequest(&pb.WatchCreateRequest{Key: k, WatchId: 2}),
 		cancelRequest(2), cancelRequest(0), createRequest(&pb.WatchCreateRequest{}), progressRequest,
 	} {
@@ -155,7 +157,8 @@ func TestWatchIDsErrorsAndCompactionMatchMember(t *testing.T) {
 func TestOnlyWatchesThatAskForPeriodicProgressGetIt(t *testing.T) {
 	r := newRig(t)
 	rev := r.put("other", "")
-	// a member sends no progress to a watch that starts in the future
+	// This watch starts at a future revision. A member sends no progress notifications to such a
+	// watch.
 	future, _ := r.watch(r.ctx, rev+1)
 	s := must(r.through.Watch(r.ctx))
 	s.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/"), RangeEnd: []byte("app0"), ProgressNotify: true, WatchId: 7}))

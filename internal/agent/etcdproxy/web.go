@@ -91,7 +91,7 @@ func (p *Proxy) basicToToken(q *http.Request) context.Context {
 		q.Header.Set("Authorization", tokenFromLogin(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: c.Name, Password: c.Password})))
 	}
 	token := httpx.CredentialsOf(q).Token
-	// The request's memory is charged to this user's account in the budget.
+	// Record the user, so that the request's memory is charged to that user's budget account.
 	return access.With(q.Context(), access.Caller{User: p.userOf(caller{token: token})})
 }
 

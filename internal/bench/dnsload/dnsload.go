@@ -77,8 +77,9 @@ func (cfg *Config) setDefaults() error {
 	return nil
 }
 
-// maxWindow limits the number of queries in flight on a connection. It leaves at least 64 query IDs
-// for each slot of the window, so that a late reply is not mistaken for the reply to a newer query.
+// maxWindow limits the number of queries in flight on a connection. With this limit, each slot can
+// cycle through at least 64 query IDs, so a late reply is not mistaken for the reply to a newer
+// query.
 const maxWindow = 1024
 
 // Run executes a load and waits for it to finish. Cancelling ctx ends it early without an error.
@@ -154,7 +155,7 @@ func pack(cfg *Config) ([][]byte, error) {
 	return queries, nil
 }
 
-// A slot is one entry of a connection's window.
+// A slot tracks one query that is in flight on a connection.
 type slot struct {
 	id   uint16
 	busy bool
@@ -231,7 +232,7 @@ func (w *worker) run(ctx context.Context) error {
 	}
 }
 
-// send fills a batch with queries from free slots.
+// send sends one batch of queries, using a free slot for each query.
 func (w *worker) send(b *mmsg.Batch, now time.Time) error {
 	n := min(len(w.free), b.Size())
 	if left := w.left.Add(int64(-n)); left < 0 {
@@ -242,8 +243,9 @@ func (w *worker) send(b *mmsg.Batch, now time.Time) error {
 		at := w.free[len(w.free)-1]
 		w.free = w.free[:len(w.free)-1]
 		s := &w.slots[at]
-		// A query ID modulo the number of slots is its slot's index. The addition preserves that,
-		// unless it overflows.
+		// Give the slot a new query ID. The ID modulo the number of slots must equal the slot's
+		// index. Adding the number of slots keeps that true unless the ID overflows; in that case,
+		// start again at the index.
 		s.id += uint16(len(w.slots))
 		if int(s.id)%len(w.slots) != int(at) {
 			s.id = at

@@ -39,19 +39,20 @@ type Config struct {
 	// appends a client's next request to dst. That function is called only from the connection's
 	// goroutine.
 	Next func(conn int) func(client int, dst []byte) []byte
-	// Receive handles the replies. It is called once per connection, and returns a function that
-	// gets each reply and the time since the start of the run. That function must not retain msg,
-	// and an error from it marks the call as failed. If Receive is nil, replies are counted without
+	// Receive is called once per connection to create that connection's reply handler. The handler
+	// gets each reply and the time since the start of the run. It must not retain msg. If it
+	// returns an error, the call counts as failed. If Receive is nil, replies are counted without
 	// being parsed.
 	Receive func(conn int) func(client int, msg []byte, at time.Duration) error
-	// Stream keeps one stream open per client, on which each request gets one reply.
+	// Stream makes each client keep one stream open and send all its requests on it. Each request
+	// gets one reply.
 	Stream bool
-	// Push implies Stream, and is for servers that send messages unasked, as for a watch. Each
-	// client opens a stream, sends its initial messages (see Opening), and receives until the
-	// context is done.
+	// Push is for calls in which the server sends messages without being asked, such as a watch.
+	// Each client opens a stream, sends its initial messages (see Opening), and receives until the
+	// context is done. Setting Push implies Stream.
 	Push bool
-	// Opening returns how many messages are sent at the start of each stream on a connection. If it
-	// is nil, one message is sent.
+	// Opening returns the number of messages to send at the start of each stream of the given
+	// connection. If the field is nil, one message is sent.
 	Opening func(conn int) int
 	// The run ends after Total calls or after Duration, whichever comes first; 0 means no limit.
 	// Run then waits for the calls in flight.

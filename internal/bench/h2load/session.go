@@ -23,8 +23,9 @@ type session struct {
 	next    func(client int, dst []byte) []byte
 	receive func(client int, msg []byte, at time.Duration) error
 
-	// slots holds the calls in flight, indexed by half the stream ID modulo len(slots). There are
-	// at least twice as many slots as clients. A stream ID whose slot is occupied is skipped.
+	// The slots slice holds the calls in flight. A call's index is (stream ID / 2) % len(slots).
+	// There are at least twice as many slots as clients. A new call skips any stream ID whose slot
+	// is occupied.
 	slots  []slot
 	active int
 	nextID uint32
@@ -38,7 +39,8 @@ type session struct {
 	blockStream uint32
 	blockFlags  http2.Flags
 
-	first, again []byte // header blocks of the first and later calls
+	// first is the header block for the first call, and again is the block for all later calls.
+	first, again []byte
 	headers      *headerReader
 
 	gotSettings  bool // the server's settings have arrived
@@ -153,7 +155,8 @@ func (s *session) pump(now time.Duration) (time.Duration, error) {
 	return forever, nil
 }
 
-// waiting reports whether any reply is outstanding. It is always true for open push streams.
+// waiting reports whether any reply is outstanding. It always returns true while a stream is open
+// on which the server pushes messages.
 func (s *session) waiting() bool { return len(s.idle) < len(s.stream) }
 
 // begin starts a client's call.
@@ -204,8 +207,8 @@ func (s *session) slot(id uint32) *slot {
 	return nil
 }
 
-// message sends a client's next message. It encodes the message directly into s.out, and moves it
-// to sl.pending if it exceeds the frame size or a flow-control window.
+// The message method sends a client's next message. It encodes the message directly into s.out. If
+// the message exceeds the frame size or a flow-control window, it is moved to sl.pending instead.
 func (s *session) message(sl *slot) {
 	at := len(s.out)
 	flags := http2.Flags(0)
@@ -232,7 +235,8 @@ func (s *session) message(sl *slot) {
 	s.unblock()
 }
 
-// unblock sends as much of the blocked messages as the windows allow.
+// unblock resumes sending the messages that flow control has blocked, as far as the flow-control
+// windows allow.
 func (s *session) unblock() {
 	still := s.blocked[:0]
 	for _, id := range s.blocked {

@@ -125,8 +125,9 @@ func Listener(port int) (pid int, err error) {
 	return 0, fmt.Errorf("port %d: %w: the listener belongs to another user", port, ErrNoListener)
 }
 
-// listening finds the sockets that listen on the given port in a socket table under /proc/net, and
-// adds them to the map sockets. The map's keys have the form of the link targets in /proc/*/fd.
+// listening scans a socket table under /proc/net for the sockets that listen on the given port, and
+// adds them to the map argument. The map's keys have the same form as the link targets in
+// /proc/*/fd.
 func listening(table string, port int, sockets map[string]bool) error {
 	f, err := os.Open(table)
 	if err != nil {

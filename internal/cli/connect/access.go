@@ -33,8 +33,8 @@ type Access struct {
 	PasswordFile string
 	// Ask, if set, prompts for the password when none is configured.
 	Ask func() (string, error)
-	// Said names the flags or configuration fields from which CA, Cert and Key came. It is the
-	// prefix of error messages about those files.
+	// Said names the flags or configuration fields that supplied CA, Cert and Key. Error messages
+	// about those files start with this text.
 	Said string
 }
 

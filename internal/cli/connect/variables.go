@@ -16,12 +16,12 @@ import (
 // Prefixes are the prefixes of the environment variables that set the flags of `muster ctl`.
 var Prefixes = clientenv.Prefixes
 
-// A Conflict is the error for two environment variables that hold the endpoints of different
-// cluster members.
+// A Conflict is the error returned when two environment variables specify different endpoints for
+// the cluster.
 type Conflict = clientenv.Conflict
 
-// overriddenBy maps a flag to the flags that override it. If one of those is given on the command
-// line, the first flag's environment variable is ignored.
+// overriddenBy maps a flag to the flags that override it. A flag's environment variable is ignored
+// if any of its overriding flags is given on the command line.
 var overriddenBy = map[string][]string{
 	"discovery-srv":  {"endpoints"},
 	"auth-jwt-token": {"user"},
@@ -60,8 +60,8 @@ func SetFlags(flags *pflag.FlagSet, environ []string, warnings io.Writer, others
 	return clientenv.CheckEndpoints(env.Get, slices.ContainsFunc([]string{"cacert", "cert", "key"}, isSet), sdk.ParseEndpoints)
 }
 
-// normalizeNames returns environ with the names of ctl's variables in canonical form. After the
-// prefix, a name may use lower case and "-" instead of "_".
+// normalizeNames returns environ with the names of ctl's variables in canonical form. In the input,
+// the part of a name after the prefix may use lower case, and "-" instead of "_".
 func normalizeNames(environ []string) []string {
 	environ = slices.Clone(environ)
 	for i, kv := range environ {

@@ -167,8 +167,9 @@ exit code is 0 for yes and 1 for no. Use "get" to check watch access, and "put" 
 	return cmd
 }
 
-// explainAccess reports whether the named roles, alone or combined, allow an access, and gives the
-// reason. The function check returns nil if a set of permissions allows that access.
+// explainAccess reports whether the named roles, alone or combined, allow an operation, and gives
+// the reason. The check callback defines the operation: it returns nil if a set of permissions
+// allows it.
 func explainAccess(names []string, roles map[string][]*authpb.Permission, check func(*auth.Access) error) (allowed bool, reason string) {
 	if slices.Contains(names, auth.Root) {
 		return true, "the user has the root role, which allows everything"

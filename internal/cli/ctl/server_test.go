@@ -21,7 +21,7 @@ import (
 // testTimeout limits how long a test waits for an expected event.
 const testTimeout = 20 * time.Second
 
-// A running value is a command that has not exited yet.
+// The running type represents a command that has not exited yet.
 type running struct {
 	t         *testing.T
 	interrupt context.CancelFunc
@@ -58,7 +58,7 @@ func (r *running) awaitOutput(text string) {
 	}
 }
 
-// A screen is an output buffer whose content can be awaited.
+// A screen is an output buffer. A test can wait until it contains a given text.
 type screen struct {
 	mu      sync.Mutex
 	text    strings.Builder
@@ -233,7 +233,8 @@ func TestWithAServer(t *testing.T) {
 		r := start(t, endpoint, in, "watch", "-i")
 		fmt.Fprintln(lines, "watch i/ --prefix --prev-kv")
 		fmt.Fprintln(lines, `watch "j" -- echo seen`)
-		// The second response arrives after the second watch is created.
+		// Request progress twice: the second watch is certain to exist once the second progress
+		// response has arrived.
 		for range 2 {
 			fmt.Fprintln(lines, "progress")
 		}
@@ -291,8 +292,8 @@ func TestWithAServer(t *testing.T) {
 
 	t.Run("lock's command is killed before the lease can end", func(t *testing.T) {
 		pidFile := filepath.Join(t.TempDir(), "pid")
-		// Use a 5 s TTL, because the lock command has only a tenth of the TTL to react, even on a
-		// slow machine.
+		// The lock command has only a tenth of the TTL to react to a lost session. Use a TTL of 5
+		// s, so that this is enough even on a slow machine.
 		r := start(t, endpoint, empty, "lock", "l4", "--ttl", "5", "--", "sh", "-c", "trap '' TERM; sleep 600 & echo $! >"+pidFile+"; echo ready; wait; wait")
 		r.awaitOutput("ready")
 		ttl := grantedTTL(t, client)

@@ -53,7 +53,7 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 				return badArgs("--bump-revision %d is too large", bump)
 			}
 			if cfg.DataDir == "" && strings.HasPrefix(v.cmd.Root().Name(), "etcd") {
-				// the default directory of a member that runs under the name etcd
+				// Use the same default data directory as a member whose binary is named etcd.
 				cfg.DataDir = cfg.Name + ".etcd"
 			}
 			nc, err := cfg.Founding()

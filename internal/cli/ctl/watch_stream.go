@@ -85,8 +85,8 @@ func isRetryable(err error) bool {
 	return false
 }
 
-// runOnce watches on one stream until it breaks. The result named responded is true if the server
-// sent anything.
+// runOnce runs the watches on one stream until the stream breaks. It also reports whether the
+// server sent any response.
 func (s *watchStream) runOnce(ctx context.Context, fn watchHandler) (responded bool, err error) {
 	streaming, cancel := context.WithCancel(ctx)
 	defer cancel()

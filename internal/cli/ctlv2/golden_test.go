@@ -27,13 +27,13 @@ const recordedAt = "http://127.0.0.1:2379"
 
 // differences holds the commands whose output deliberately differs from etcdctl's.
 var differences = map[string]string{
-	// etcdctl continues with an empty password, which the server rejects.
+	// The original etcdctl continues with an empty password, which the server rejects.
 	"user passwd nobody": "New password: Error reading password: EOF\nexit 1\n",
-	// etcdctl prints its whole help to stdout as well.
+	// The original etcdctl also prints its whole help text to stdout.
 	"get --bogus /a": "Incorrect Usage: unknown flag: --bogus; see 'etcdctl get --help'\nexit 1\n",
-	// etcdctl writes the value first and reports the error afterwards.
+	// The original etcdctl writes the value first and reports the error afterwards.
 	"-o bogus set /a 1": "Error:  Unsupported output format: bogus; choose simple, extended, json\nexit 1\n",
-	// etcdctl also prints a link.
+	// The original etcdctl also prints a link to its documentation.
 	"member remove golden": "Found a member named golden; if this is correct, please use its ID, eg:\n\tetcdctl member remove 9e737febb6b99eee\n" +
 		"Couldn't find a member in the cluster with an ID of golden.\nexit 1\n",
 }
@@ -121,9 +121,9 @@ func (b *block) String() string {
 	return s.String() + b.output
 }
 
-// play runs the command against the recorded responses. If a server is given, play records that
-// server's responses instead. A command that waits for more responses than were recorded is
-// interrupted.
+// play runs the command against the recorded responses. If a server is given, play runs the command
+// against that server and records the responses. If the command waits for more responses than were
+// recorded, play interrupts it.
 func (b *block) play(t *testing.T, server string, run func(context.Context, []string, io.Writer) int) string {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -201,8 +201,8 @@ func (b *block) record(t *testing.T, server string, r *http.Request, body, reque
 	if waits {
 		change := strings.Fields(b.changes[len(b.exchanges)])
 		changing.Go(func() {
-			// This delay is used only for recording, because etcd does not signal that a v2 watch
-			// is established.
+			// Give the v2 watch time to start, because etcd does not signal when it is established.
+			// This delay occurs only when the golden files are recorded.
 			<-time.After(300 * time.Millisecond)
 			if _, err := send(change[0], change[1], "application/x-www-form-urlencoded", strings.Join(change[2:], ""), r); err != nil {
 				t.Error(err)

@@ -147,8 +147,8 @@ func (s *site) revision() int64 {
 	return id.Revision
 }
 
-// under returns the keys and values under prefix, with the prefix removed from the keys. It omits
-// the cluster's identity key.
+// The method under returns the keys and values with the given prefix. It strips the prefix from the
+// keys and omits the cluster's identity key.
 func (s *site) under(prefix string) map[string]string {
 	r, err := s.client.Get(s.Context(), prefix, sdk.WithPrefix())
 	s.ok(r, err)

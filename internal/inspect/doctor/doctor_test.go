@@ -17,8 +17,8 @@ const day = 24 * time.Hour
 
 var now = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// healthy returns an exam of healthy members named "a", "b", "c" and so on, with the IDs 0xa, 0xb,
-// 0xc and so on.
+// healthy returns an Exam in which all members are healthy. The members are named "a", "b", "c" and
+// so on, and have the IDs 0xa, 0xb, 0xc and so on.
 func healthy(size int) *Exam {
 	e := &Exam{Now: now}
 	for i := range size {
@@ -38,11 +38,11 @@ func healthy(size int) *Exam {
 	return e
 }
 
-// A fault changes an exam.
+// A fault modifies an Exam to simulate a problem in the cluster.
 type fault func(*Exam)
 
-// on returns a fault that applies change to the named members. Each letter of names is one member's
-// name.
+// on returns a fault that calls the change function for each named member. Member names are single
+// letters, so names lists one member per letter.
 func on(names string, change func(*Member)) fault {
 	return func(e *Exam) {
 		for _, name := range names {
@@ -63,7 +63,7 @@ func inside(e *Exam) { e.Inside = true }
 
 func size(n int) fault { return func(e *Exam) { *e = *healthy(n) } }
 
-// mute makes the named members unreachable for the program that collects the exam.
+// mute returns a fault in which the named members do not answer the program that collects the Exam.
 func mute(names string) fault {
 	return on(names, func(m *Member) { m.Status, m.Vitals, m.Error = nil, nil, "refused" })
 }
@@ -133,8 +133,8 @@ func brief(p phrase.Phrase) string {
 	return kind + "(" + strings.Join(args, "|") + ")"
 }
 
-// rules maps the name of a test case to a fault and the troubles that it causes in a healthy
-// three-member cluster.
+// The rules type is a table of test cases, by name. Each case has a fault and the findings that the
+// fault should cause in an otherwise healthy three-member cluster.
 type rules map[string]struct {
 	fault fault
 	want  string
@@ -215,7 +215,8 @@ func TestAbsentMembersAreDistinguishedFromWrongURLs(t *testing.T) {
 }
 
 func TestSpaceDistinguishesHistoryFromLiveData(t *testing.T) {
-	// The arguments are history, live data, percent, quota and retention.
+	// In the expected findings, the values in parentheses are: history size, live data size,
+	// percentage used, quota and retention.
 	rules{
 		"live data below the limit":    {filled("abc", 799, 0), ""},
 		"live data at the limit":       {filled("abc", 800, 0), "quota_live(0 B|800 B|80|1.0 kB|0)"},

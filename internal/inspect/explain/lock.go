@@ -44,8 +44,9 @@ func Lock(src Source, name string) (Timeline, error) {
 	return s.finish(), nil
 }
 
-// holder returns a name for the client that owns a wait queue entry. If the client's address would
-// not distinguish the client from others on the same host, holder returns the entry's key instead.
+// The holder method returns a name for the client that owns a wait queue entry. If the client's
+// address is not enough to tell it from other clients on the same host, the result is the entry's
+// key.
 func (s *lockBuilder) holder(place mvcc.Record) string {
 	if _, ok := IsWaiterRecord(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
 		return string(place.Key())
@@ -88,7 +89,9 @@ func (s *lockBuilder) replay(changes []change) {
 		case i < holders && !held[string(p.Key())]:
 			e := s.event(rev, good, "lock.acquired", "holder", s.holder(p), "token", p.CreateRevision())
 			if !arrived {
-				e.By = nil // the previous holder wrote this revision
+				// The waiter got the lock through the previous holder's write, so do not show that
+				// write's author.
+				e.By = nil
 			}
 			s.Events = append(s.Events, e)
 		case arrived:
@@ -102,8 +105,8 @@ func (s *lockBuilder) releaseEvent(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
 	etcd, recipe := IsWaiterRecord(c.old)
 	same, other := compareClients(took, ended)
-	// Muster's lock recipes release a lock with a transaction. If one of their keys was removed by
-	// a plain delete, another client removed it.
+	// Muster's lock recipes always release a lock with a transaction. A plain delete of such a
+	// lock's key must therefore have come from another client.
 	foreignDelete := recipe && !etcd && ended.How == journal.Delete && parseAddress(took.Address).Port() != 0
 	switch {
 	case ended.How == journal.Expire:
@@ -118,10 +121,12 @@ func (s *lockBuilder) releaseEvent(c change) Event {
 	return s.event(c.rev(), info, "lock.ended", "holder", holder)
 }
 
-// compareClients reports whether two writes certainly came from the same client, or certainly came
-// from different clients. Both results are false if a write is missing from the journal. They are
-// also false if one user on one host wrote through two members or over HTTP, because a single
-// client may then have several connections.
+// compareClients reports whether two writes certainly came from the same client, and whether they
+// certainly came from different clients. Both results are false if the answer is uncertain.
+//
+// That is the case if a write is missing from the journal. It is also the case if the writes have
+// the same user and host but went through different members or over HTTP, because one client may
+// then use several connections.
 func compareClients(a, b journal.Write) (same, other bool) {
 	if a.User != "" && b.User != "" && a.User != b.User {
 		return false, true

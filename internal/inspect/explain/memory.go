@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
-// Memory is the merged content of the members' journals, as seen by one user.
+// A Memory holds the merged content of all members' journals, as seen by one user.
 type Memory struct {
 	Writes   map[int64]journal.Write // by revision
 	Absences []journal.Absence

@@ -14,12 +14,13 @@ import (
 
 const maxWaiters = 20000
 
-// ErrLongLine is returned if a name has too many keys under it to be read as a lock.
+// ErrLongLine is returned if there are too many keys under a name to interpret them as a lock's
+// wait queue.
 var ErrLongLine = errors.New("it has more than " + strconv.Itoa(maxWaiters) + " keys below it, so it is not read as a lock")
 
-// ParseWaiterKey reports whether key is the key of a lock holder or waiter with the given lease,
-// and returns the lock's name. etcd's clients use NAME/LEASE. Muster's recipes use
-// NAME/LEASE-RANDOM, with read/ or write/ before the lease in a read-write lock.
+// ParseWaiterKey reports whether key belongs to a lock holder or waiter with the given lease, and
+// returns the lock's name. The clients of etcd use keys of the form NAME/LEASE. Muster's recipes
+// use NAME/LEASE-RANDOM; a read-write lock also has "read/" or "write/" before LEASE.
 func ParseWaiterKey(key string, lease int64) (name string, etcd, ok bool) {
 	const random = 16
 	var buf [17]byte
@@ -40,22 +41,22 @@ func ParseWaiterKey(key string, lease int64) (name string, etcd, ok bool) {
 	return name, false, len(rest) == 1+random && rest[0] == '-'
 }
 
-// IsWaiterRecord is like [ParseWaiterKey], for a record that is already known to be in a wait
-// queue. It also recognizes a key that is attached to a different lease than the one in the key's
-// name.
+// IsWaiterRecord is like [ParseWaiterKey], but takes a record that is already known to be in a wait
+// queue. Unlike ParseWaiterKey, it accepts a key even if the key's lease differs from the lease ID
+// in the key's name.
 func IsWaiterRecord(r mvcc.Record) (etcd, ok bool) {
 	key := string(r.Key())
 	_, etcd, ok = ParseWaiterKey(key, waitkey.Owner(key))
 	return etcd && r.Lease() != 0, ok && r.Lease() != 0
 }
 
-// A WaitQueue lists the holders and waiters of a lock, an election or a semaphore. As in the
-// recipes, every key under the name counts as a holder or waiter, so an unrelated key there blocks
-// the lock.
+// A WaitQueue lists the holders and waiters of a lock, an election or a semaphore. Every key under
+// the prefix Name counts as a holder or waiter. The recipes count keys in the same way, so an
+// unrelated key under that prefix blocks the lock.
 type WaitQueue struct {
 	Name   string
 	Places []mvcc.Record // in the order of arrival
-	Limit  int           // a semaphore's limit, which is stored in the key l.Name
+	Limit  int           // a semaphore's limit, read from the key that equals Name
 }
 
 // WaitQueueKeys returns the key range of the named wait queue.

@@ -24,7 +24,8 @@ type store interface {
 	pair(ctx context.Context, a, b, value string) (rev int64, err error)
 	get(ctx context.Context, key string, serializable bool) (rev int64, r reading, err error)
 	del(ctx context.Context, key string) (rev int64, deleted bool, err error)
-	// cas writes value if the key's mod revision is mod, and reads the key otherwise.
+	// cas writes value if the key's mod revision equals the mod argument. Otherwise it reads the
+	// key.
 	cas(ctx context.Context, key string, mod int64, value string) (rev int64, won bool, r reading, err error)
 	// refused reports whether err guarantees that the request will never be applied.
 	refused(err error) bool
@@ -92,9 +93,9 @@ func revision(r *clientv3.TxnResponse) int64 {
 	return r.Header.Revision
 }
 
-// refused returns true only for "no leader", which a member returns before it proposes the request.
-// Unlike the SDK, etcd's client does not report whether other failed requests may have been
-// applied.
+// The refused method returns true only for the error "no leader", which a member returns before it
+// proposes the request. For other errors, etcd's client (unlike the SDK) does not say whether the
+// request may have been applied.
 func (s etcdStore) refused(err error) bool { return errors.Is(err, rpctypes.ErrNoLeader) }
 
 // sdkStore implements store with Muster's SDK.

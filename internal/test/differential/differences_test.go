@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A difference is an intentional deviation from etcd's responses. doc.go lists them.
+// A difference is an intentional deviation from etcd's responses. All differences are listed in
+// doc.go.
 type difference struct {
 	name string
 	// excuses reports whether this difference alone explains the mismatch between the responses.
@@ -43,8 +44,9 @@ func differences() []difference {
 			// etcd returns a hash that it cached before the compaction.
 			cached := strings.HasPrefix(etcd, "{header:") && field(etcd, "compact_revision") < field(etcd, "hash_revision")
 			if s.Method == hashMethod && cached && field(etcd, "hash_revision") == 0 {
-				// The store was compacted at revision 0, and etcd returns the hash that it cached
-				// then. Normally, revision 0 in a request means the current revision.
+				// In a request, revision 0 normally means the current revision. But if the store
+				// was compacted at revision 0, etcd returns the hash that it cached at that
+				// compaction.
 				return field(ours, "compact_revision") >= 0
 			}
 			return s.Method == hashMethod && cached &&
@@ -68,8 +70,9 @@ func field(text, name string) (n int64) {
 	return n
 }
 
-// declared matches Muster's text for the errors that etcd sends with the gRPC code Unknown. Muster
-// sends them with specific codes, such as those that etcd's API declares.
+// The pattern declared matches Muster's version of the errors that etcd sends with the gRPC code
+// Unknown. Muster sends these errors with more specific codes, such as the codes that etcd's API
+// declares for them.
 var declared = regexp.MustCompile(`^(FailedPrecondition|ResourceExhausted|InvalidArgument|NotFound): (etcdserver|election): `)
 
 var unreadable = regexp.MustCompile(`^Internal: grpc: (error unmarshalling request|failed to unmarshal the received message): `)
@@ -99,7 +102,8 @@ func sortsStream(s Step) bool {
 	})
 }
 
-// anyRange reports whether s contains a matching range. A mangled request may contain any range.
+// anyRange reports whether s contains a range request that satisfies the predicate. A deliberately
+// corrupted range or txn request always counts, because it may decode to any range.
 func anyRange(s Step, is func(*pb.RangeRequest) bool) bool {
 	switch r := s.Request.(type) {
 	case *pb.RangeRequest:

@@ -50,8 +50,9 @@ func (g generator) one(n int) bool { return g.IntN(n) == 0 }
 // pick returns a random element of all.
 func pick[T any](g generator, all ...T) T { return all[g.IntN(len(all))] }
 
-// key returns a random key. A store holds at most twelve keys, including those that
-// watchStream.settle writes, because etcd's sort is unstable for thirteen or more.
+// key returns a random key from a small set. A store must never hold more than twelve keys,
+// including those that watchStream.settle writes. With more keys, etcd's sort is unstable and its
+// results cannot be compared.
 func (g generator) key() []byte {
 	if g.one(8) {
 		return []byte(pick(g, "\x00", "a\x00", "ab", "\xff", "b/1"))
@@ -198,7 +199,7 @@ func (g generator) compare() *pb.Compare {
 	case g.one(30):
 		operand = pb.Compare_CompareTarget(g.IntN(5)) // the operand's type may not match the target
 	case g.one(30):
-		return c // no operand
+		return c // leave the comparison without an operand
 	}
 	switch operand {
 	case pb.Compare_VERSION:
@@ -215,8 +216,8 @@ func (g generator) compare() *pb.Compare {
 	return c
 }
 
-// txn returns a nested transaction. It avoids a case that crashes etcd: a delete of all keys from a
-// given key onward, followed by a put that keeps the value or lease of a deleted key.
+// txn returns a nested transaction. It avoids a combination that crashes etcd: an open-ended range
+// delete, followed by a put with IgnoreValue or IgnoreLease on one of the deleted keys.
 func (g generator) txn(depth int) *pb.TxnRequest {
 	r := g.branches(depth)
 	if deletesFromKey(r) {

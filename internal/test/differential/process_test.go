@@ -24,24 +24,24 @@ import (
 // requestTimeout limits each request to a server.
 const requestTimeout = 30 * time.Second
 
-// A server is a single member or a cluster, with the client's view of its state. Requests go to the
-// members in round-robin order.
+// A server represents a single member or a cluster, together with what the test's client knows
+// about its state. Requests go to the members in round-robin order.
 type server struct {
 	name    string
 	members []*member
-	next    int              // index into members
+	next    int              // index of the member that receives the next request
 	conn    *grpc.ClientConn // connection to the current member
 
 	rev, compactRev int64 // as of the last response
 	compacting      bool  // the last compaction may still be running
 	ids             map[uint64]uint64
-	leases          map[int64]int     // index of each server-assigned lease ID
+	leases          map[int64]int     // maps each server-assigned lease ID to its order of creation
 	chosen          []int64           // server-assigned lease IDs of the current program
 	model           *model            // checks the responses; may be nil
 	tokens          map[string]string // tokens of authenticated users
 	unlike          int64             // the two servers' hashes may differ up to this revision
-	// fromKey holds the revisions of transactions that deleted all keys from a given key onward,
-	// since the last compaction.
+	// fromKey holds the revisions of the transactions that made an open-ended delete, which removes
+	// all keys from a given key onward. Only revisions since the last compaction are kept.
 	fromKey []int64
 }
 

@@ -26,8 +26,8 @@ func warmUp() Program {
 func set(key, value string) Step { return put(&pb.PutRequest{Key: []byte(key), Value: []byte(value)}) }
 func get(key string) Step        { return rng(&pb.RangeRequest{Key: []byte(key)}) }
 
-// scripts returns the scripted programs. They cover cases that random programs are unlikely to
-// reach, or that would affect later programs. Each runs on new servers.
+// scripts returns the hand-written programs. They cover cases that random programs are unlikely to
+// reach, and cases that would disturb later programs. Each script runs on new servers.
 func scripts() []Program {
 	return []Program{
 		warmUp(),
@@ -79,8 +79,8 @@ func expiry() Program {
 	}}
 }
 
-// ordering returns a program for the cases in which etcd applies the limit before sorting, or
-// returns leases despite keys_only.
+// ordering returns a program that covers two quirks of etcd: in some cases it applies the limit
+// before sorting, and in some it returns lease IDs even though keys_only is set.
 func ordering() Program {
 	return Program{Name: "ordering", Steps: []Step{
 		set("c", "1"), set("b", "2"), grant(1, 60), put(&pb.PutRequest{Key: []byte("a"), Value: []byte("3"), Lease: 1}),
@@ -110,13 +110,14 @@ func sizes() Program {
 	long := func(n int) []byte { return make([]byte, n) }
 	return Program{Name: "sizes", Steps: []Step{
 		value(limit / 2), get("a"), value(limit - 100), get("a"), value(limit), value(limit + 1), value(2 << 20), value(2<<20 - 20), value(3 << 20),
-		put(&pb.PutRequest{Value: make([]byte, limit+1)}), // tests which error takes precedence
+		// No key and too large: which error wins?.
+		put(&pb.PutRequest{Value: make([]byte, limit+1)}),
 		rng(&pb.RangeRequest{Key: long(limit + 1)}),
 		txn(&pb.TxnRequest{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{Key: long(limit + 1)})}}),
 		txn(&pb.TxnRequest{Success: []*pb.RequestOp{opDelete(&pb.DeleteRangeRequest{Key: long(limit + 1)})}}),
 		del(&pb.DeleteRangeRequest{Key: long(limit + 1)}),
 		value(limit - 8),
-	}, Ruins: true} // only one of the servers stores the last value
+	}, Ruins: true} // the last put succeeds on only one server, so their states diverge
 }
 
 func memberSteps() []Step {
@@ -176,7 +177,8 @@ func alarm(action pb.AlarmRequest_AlarmAction, member uint64, kind pb.AlarmType)
 	return call(maintenanceService+"Alarm", &pb.AlarmRequest{Action: action, MemberID: member, Alarm: kind})
 }
 
-// writes returns reads and writes of every kind, to test which of them an alarm blocks.
+// The writes function returns steps with reads and writes of every kind, to test which of them an
+// alarm blocks.
 func writes() []Step {
 	return []Step{
 		set("a", "2"), get("a"),
@@ -207,8 +209,9 @@ func spaceSteps() []Step {
 		alarm(pb.AlarmRequest_DEACTIVATE, firstMember, pb.AlarmType_NOSPACE), set("a", "4"))
 }
 
-// authSteps returns steps that change users and roles with authentication enabled and disabled, and
-// that send permitted and forbidden requests as three users.
+// authSteps returns steps that test authentication. They change users and roles, both with
+// authentication enabled and with it disabled. They also send permitted and forbidden requests as
+// three users.
 func authSteps() []Step {
 	ask := func(method string, r proto.Message) Step { return call(authService+method, r) }
 	login := func(user, password string) Step {

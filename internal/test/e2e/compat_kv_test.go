@@ -47,8 +47,8 @@ func testRangeExtents(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
 }
 
 func testRangeOrder(t *testing.T, _ *Cluster, cl *clientv3.Client, p string) {
-	// By create revision the keys sort as b, a, c, and by mod revision as c, b, a. Keys a, b and c
-	// have the versions 1, 2 and 3 and the values z, y and x.
+	// The keys end up in this order: by create revision b, a, c; by mod revision c, b, a. Key a has
+	// version 1 and value "z", b has version 2 and value "y", and c has version 3 and value "x".
 	first := put(t, cl, p+"b", "0").Header.Revision
 	put(t, cl, p+"a", "0")
 	put(t, cl, p+"c", "z")

@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// startPatientWaiters runs lock.Do with a TTL that outlasts the test, so that the waiters keep
-// their keys in the wait queue while members and the agent fail. The returned function stops the
-// waiters.
+// startPatientWaiters starts goroutines that call lock.Do. Their TTL is longer than the test, so
+// they keep their places in the wait queue while members and the agent fail. The returned function
+// stops the goroutines.
 func startPatientWaiters(t *testing.T, c *Cluster, agent *clientAgent) func() {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

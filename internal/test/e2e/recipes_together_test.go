@@ -26,7 +26,7 @@ const (
 
 func (w *worker) together() []turn { return []turn{w.adder(), w.meet, w.join, w.job(), w.publish()} }
 
-// adder returns a turn that increments the counter, using one Counter per session.
+// adder returns a worker action that increments the counter. It creates one Counter per session.
 func (w *worker) adder() turn {
 	var own *counter.Counter
 	var of *sdk.Session

@@ -39,8 +39,8 @@ func amount(value []byte) int64 {
 	return n
 }
 
-// transfer makes one transfer with sdk.Update. The store is never compacted, so the update may fail
-// only because ctx has ended.
+// transfer makes one transfer with sdk.Update. The only acceptable cause of failure is that ctx has
+// ended, because this test never compacts the store.
 func (w *worker) transfer(ctx context.Context, who string, _ bool) error {
 	sum := rand.Int64N(100) - 50
 	changes := map[string]int64{accountA: sum, accountB: -sum, ledgerKey: 1, countKey(who): 1}
@@ -65,8 +65,9 @@ func (w *worker) transfer(ctx context.Context, who string, _ bool) error {
 	return err
 }
 
-// followLedger watches the ledger as a typed value whose decoder rejects odd numbers. The value
-// must never be odd or decrease, and must eventually catch up with the store.
+// followLedger watches the ledger key as a typed cached value, with a decoder that rejects odd
+// numbers. The cached value must never be odd, must never decrease, and must eventually catch up
+// with the store.
 func (w *worker) followLedger(ctx context.Context) {
 	cfg := cache.ValueConfig[int64]{
 		Client: w.client, Key: ledgerKey,

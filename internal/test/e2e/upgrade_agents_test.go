@@ -91,7 +91,8 @@ func (u *upgrade) agentLeases(t *testing.T) string {
 	return strings.Join(leases, " ")
 }
 
-// upgradeAgents upgrades the earlier release's agent to the current version and then downgrades it.
+// upgradeAgents takes the agent that runs the earlier release, upgrades it to the current version,
+// and then downgrades it again.
 func (u *upgrade) upgradeAgents(t *testing.T) {
 	t.Helper()
 	for _, a := range u.agents[1:] {

@@ -32,8 +32,8 @@ func TestNodesEtcd3PassesItsOwnSuite(t *testing.T) {
 		if plain {
 			env = append(env, "PLAIN=1")
 		} else {
-			// These tests enable and disable authentication themselves, so they run only in the
-			// plain-text variant.
+			// Skip the tests that enable and disable authentication themselves. They run only in
+			// the plain-text variant.
 			tests = slices.DeleteFunc(tests, func(name string) bool { return name == "roles" || name == "connection-pool" })
 			args = append(args, "--fgrep=#114", "--invert")
 			env = append(env, "PASSWORD="+e.password)

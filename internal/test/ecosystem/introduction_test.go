@@ -36,7 +36,9 @@ func TestTheIntroductionOutputMatches(t *testing.T) {
 			one := mustertest.Start(t, 1, "--data-dir", data)
 			runTutorial(t, command, one.Endpoints()[0], "testdata/introduction.txt")
 			runTutorial(t, command, mustertest.Start(t, 3).Endpoints()[0], "testdata/introduction-members.txt")
-			if who == "muster ctl" { // etcdctl's backup command reads only etcd's own file format
+			// Test backups only with muster ctl. The backup command of etcdctl reads only etcd's
+			// own file format.
+			if who == "muster ctl" {
 				one.Kill(0)
 				runTutorial(t, command, startBackupOf(t, data), "testdata/introduction-backup.txt")
 			}
@@ -73,11 +75,13 @@ func awaitOutput(t *testing.T, p *program.Process, text string) {
 	}
 }
 
-// runTutorial runs the file's commands in a shell in which `etcdctl` is an alias for the command
-// argument. A step marked "eventually" is retried until it succeeds. A "watch" step waits until the
-// member has one more watcher. A "watched" step waits for the watcher to exit and returns its
-// output. If the step has an "until" argument, the watcher is interrupted once it has printed that
-// line.
+// runTutorial runs the steps of a test file in a shell. In that shell, `etcdctl` runs the command
+// argument. Some steps are special:
+//
+//   - A step marked "eventually" is retried until it succeeds.
+//   - A "watch" step starts a watch command and waits until the member has registered the watch.
+//   - A "watched" step waits for that command to exit and returns its output. With an "until"
+//     argument, the step interrupts the command once it has printed the given line.
 func runTutorial(t *testing.T, command, member, file string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -118,8 +122,8 @@ func runTutorial(t *testing.T, command, member, file string) {
 			return watching.Log()
 		}
 		out, code := shell(t, d.Input)
-		// Such steps are retried, because a join is rejected until the members have been connected
-		// for a few seconds.
+		// Retry a step that is marked "eventually". This is needed for joins, which are rejected
+		// until the members have been connected for a few seconds.
 		if d.HasArg("eventually") {
 			eventually(t, d.Input, func() bool {
 				if code != 0 {

@@ -22,9 +22,9 @@ import (
 
 type fields = map[string]any
 
-// podman is a private `podman system service` behind a proxy. Podman creates, lists, inspects and
-// removes the containers. Some build machines cannot start containers, so the proxy simulates
-// running ones. It also drops and repeats events.
+// A podman is a private `podman system service` process behind a proxy. The real Podman creates,
+// lists, inspects and removes the containers. The proxy simulates running containers, because some
+// build machines cannot start any. The proxy also drops and repeats events.
 type podman struct {
 	t      *testing.T
 	direct *http.Transport
@@ -119,7 +119,8 @@ func (p *podman) emit(event fields) {
 	defer p.mu.Unlock()
 	p.past = append(p.past, event)
 	sent := []fields{event}
-	if p.faults != nil { // drop the event, or deliver it together with random earlier events
+	// Inject a fault: drop the event, or deliver it together with random earlier events.
+	if p.faults != nil {
 		sent = []fields{event, p.past[p.faults.IntN(len(p.past))], event}[:p.faults.IntN(4)]
 	}
 	for stream := range p.streams {

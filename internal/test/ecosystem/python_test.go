@@ -74,8 +74,9 @@ func TestDocumentedPythonLogsIn(t *testing.T) {
 	awaitOutput(t, p, `{"header":{"cluster_id"`)
 }
 
-// python-etcd's own tests start three instances of a program named etcd and kill some of them. Its
-// authentication tests are excluded because they expect the responses of etcd before 2.3.
+// This test runs the test suite of python-etcd, which starts three instances of a program named
+// etcd and kills some of them. The suite's authentication tests are excluded, because they expect
+// the responses of etcd versions before 2.3.
 func TestPythonEtcdsOwnTestsPass(t *testing.T) {
 	requireAll(t)
 	requireFile(t, "/usr/lib/python3/dist-packages/etcd/tests/integration/test_simple.py")

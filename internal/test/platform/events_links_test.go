@@ -32,8 +32,8 @@ func linkCut(w *world) {
 	w.link.connect()
 }
 
-// linkStale disconnects the link for so long that every reader of the outdated replica must mark
-// its answers stale.
+// linkStale disconnects the link until the replica counts as stale. Every component that reads the
+// replica must then mark its answers as stale.
 func linkStale(w *world) {
 	w.link.cut()
 	w.during(remoteData, func() {
@@ -78,9 +78,9 @@ func sourceRestored(w *world) {
 	acceptSource(w)
 }
 
-// acceptSource runs after the link's source cluster was restored or replaced, which makes the link
-// postpone deletes. It checks that answers are correct in that state, and then ends the state with
-// --accept-source, as documented.
+// acceptSource is called after the link's source cluster was restored or replaced. In that state
+// the link postpones deletes. The function checks that answers are still correct, and then accepts
+// the new source with --accept-source, as the documentation describes.
 func acceptSource(w *world) {
 	w.during(nobody, w.check)
 	name := "accept" + strconv.Itoa(len(w.processes))
@@ -103,7 +103,8 @@ func sourceReplaced(w *world) {
 	acceptSource(w)
 }
 
-// failover takes all local instances of the service "api" out of traffic, and then puts one back.
+// failover takes all local instances of the service "api" out of traffic, and then returns one of
+// them to traffic.
 func failover(w *world) {
 	api := w.instancesWhere(func(i *instance) bool { return i.service == "api" })
 	w.serve(api...)

@@ -17,16 +17,18 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// An event causes a fault, checks the readers while it lasts, and ends it.
+// An event injects a fault, checks the registry's readers while the fault lasts, and then repairs
+// the fault.
 type event struct {
 	name string
 	run  func(*world)
-	// long means that the event takes too much time or CPU for the short run.
+	// long means that the event takes too much time or CPU to be part of the short test run.
 	long bool
-	// slow means that the event waits 15 s or more for a timer. The short run spreads such events
-	// over its scenarios.
+	// slow means that the event waits 15 s or more for a timer. The short test run distributes slow
+	// events among its scenarios.
 	slow bool
-	// nests means that the event may also happen during another one. See world.meanwhile.
+	// nests means that the event may also run while another event is in progress. See
+	// world.meanwhile.
 	nests bool
 	// upgrade means that the event needs a scenario whose processes started on the previous
 	// release.
@@ -179,7 +181,8 @@ func (w *world) apply(e event) {
 	w.check()
 }
 
-// meanwhile sometimes applies another event while the caller's fault lasts.
+// The method meanwhile applies another random event half of the time. An event calls it while its
+// own fault is active.
 func (w *world) meanwhile() {
 	if w.rng.IntN(2) == 0 {
 		e := pick(w, eventsWhere(func(e event) bool { return e.nests }))
@@ -191,13 +194,14 @@ func (w *world) meanwhile() {
 
 func pick[T any](w *world, from []T) T { return from[w.rng.IntN(len(from))] }
 
-// logf adds a step to the journal that a failure prints.
+// logf adds a line to the scenario's journal, which is printed if the scenario fails.
 func (w *world) logf(format string, args ...any) {
 	w.journal = append(w.journal, time.Now().UTC().Format("15:04:05.0 ")+fmt.Sprintf(format, args...))
 }
 
-// violated ends the scenario because the product violated a guarantee. Like world.must, it unwinds
-// the scenario's goroutine. Other goroutines must cancel w.ctx with a failure instead.
+// violated ends the scenario and reports that the product violated a guarantee. Like world.must, it
+// panics, so only the scenario's goroutine may call it. Other goroutines must cancel w.ctx with a
+// failure as the cause.
 func (w *world) violated(format string, args ...any) {
 	panic(&failure{message: fmt.Sprintf(format, args...), violation: true})
 }
@@ -244,7 +248,7 @@ func (w *world) retry(what string, try func() error) {
 	}
 }
 
-// expect requires that a guarantee holds within settleTime.
+// expect fails the scenario unless the given guarantee holds within settleTime.
 func (w *world) expect(promise string, holds func() error) {
 	if err := w.poll(holds); err != nil {
 		w.violated("not within %v: %s: %v", settleTime, promise, err)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// In this test, a history fails as soon as two of its steps have had an odd first byte.
+// The model in this test fails at the second step whose first byte is odd.
 func TestFailingHistoryIsShrunkToMinimalSteps(t *testing.T) {
 	play := func(_ *testing.T, h *History) error {
 		odd := 0

@@ -143,7 +143,7 @@ func (s *Store) WriteLeased(lease int64, kvs map[string][]byte) {
 func (s *Store) DropHistory() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// The revision may already be compacted.
+	// Ignore the error, which means that the store is already compacted at this revision.
 	_, _ = s.state.Compact(&pb.CompactionRequest{Revision: s.state.Rev()})
 }
 

@@ -14,7 +14,7 @@ import (
 type Cut struct {
 	request atomic.Pointer[string]
 	answer  atomic.Bool
-	off     chan struct{} // receives when the client is cut off
+	off     chan struct{} // signalled when the client is cut off
 	mend    chan struct{}
 	pending atomic.Bool
 }

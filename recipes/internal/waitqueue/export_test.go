@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// DelayCreation simulates a delayed request that creates the waiter's key. The returned function
-// sends the request, and reports whether it created the key.
+// DelayCreation simulates a delay of the request that creates the waiter's key. Calling the
+// returned function delivers the delayed request and reports whether the key was created.
 func (p *Waiter) DelayCreation() func(context.Context) (bool, error) {
 	p.doubts++
 	late := newWaiter(context.Background(), p.cfg)
@@ -31,7 +31,7 @@ func TestStallDetectorRemembersSuspension(t *testing.T) {
 			t.Error("stalled while running")
 		}
 		p.last.Add(-int64(2 * time.Second))
-		for range 2 { // before and after the detector's timer next fires
+		for range 2 { // Check twice: once before the detector's timer fires again, and once after.
 			if !p.stalled() {
 				t.Error("the suspension was not noticed")
 			}

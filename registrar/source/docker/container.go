@@ -61,7 +61,8 @@ func (cfg *Config) describe(in *container.InspectResponse, node string) (running
 		return runningContainer{}, false
 	}
 	c := runningContainer{id: in.ID, name: strings.TrimPrefix(in.Name, "/"), draining: draining, stopSignal: signalName(cmp.Or(in.Config.StopSignal, "TERM"))}
-	// If the start time cannot be parsed, it is zero, so all earlier stop signals count.
+	// If the start time cannot be parsed, it stays zero. Every recorded stop signal then counts as
+	// received after the start.
 	started, _ := time.Parse(time.RFC3339Nano, in.State.StartedAt)
 	c.started = started.UTC()
 	if t := in.Config.StopTimeout; t != nil {
@@ -123,7 +124,8 @@ func setPublishedPorts(ports network.PortMap, w *labels.Workload) {
 	bound := map[registrar.Port]network.PortBinding{}
 	for p, bindings := range ports {
 		if len(bindings) > 0 {
-			// Other hosts can't reach loopback, so any other binding is preferred.
+			// Prefer a binding that is not on a loopback address, because other hosts cannot reach
+			// loopback.
 			bound[portOf(p)] = bindings[max(0, slices.IndexFunc(bindings, func(b network.PortBinding) bool { return !b.HostIP.IsLoopback() }))]
 		}
 	}

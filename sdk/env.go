@@ -41,7 +41,7 @@ func ConfigFromEnv() (Config, error) {
 	return cfg, nil
 }
 
-// variable is an environment variable. Its zero value is unset.
+// variable is an environment variable. The zero value represents a variable that is not set.
 type variable struct{ name, value string }
 
 func lookupEnv(flag string) (v variable) {

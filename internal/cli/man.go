@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/release"
 )
 
 // manCommand returns the command that writes manual pages from the help texts. cobra's generator is
@@ -47,7 +49,7 @@ func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.Command
 // renderPage returns the help of cmd in man(7) format.
 func renderPage(cmd *cobra.Command) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, ".TH %s 1 \"\" \"muster %s\" \"Muster\"\n", strings.ToUpper(roff(pageName(cmd))), roff(version()))
+	fmt.Fprintf(&b, ".TH %s 1 \"\" \"muster %s\" \"Muster\"\n", strings.ToUpper(roff(pageName(cmd))), roff(release.Version()))
 	fmt.Fprintf(&b, ".SH NAME\n%s \\- %s\n", roff(pageName(cmd)), roff(cmd.Short))
 	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n", roff(cmd.UseLine()))
 	if cmd.Long != "" {

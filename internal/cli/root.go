@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"runtime/debug"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/cli/pki"
 	"github.com/musterhq/muster/internal/cli/server"
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/release"
 	"github.com/musterhq/muster/internal/termescape"
 )
 
@@ -121,7 +121,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 	root = &cobra.Command{
 		Use:           "muster",
 		Short:         "An etcd-compatible coordination store, service registry and DNS server",
-		Version:       version(),
+		Version:       release.Version(),
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
@@ -178,14 +178,5 @@ func versionCommand() *cobra.Command {
 // versionText returns the version information that a bug report needs.
 func versionText() string {
 	return fmt.Sprintf("muster Version: %s\netcd Version: %s\nGo Version: %s\nGo OS/Arch: %s/%s\n",
-		version(), core.EtcdVersion, runtime.Version(), runtime.GOOS, runtime.GOARCH)
-}
-
-// version returns the module version of this build: a tag or a pseudo-version.
-func version() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Version == "" {
-		return "unknown"
-	}
-	return info.Main.Version
+		release.Version(), core.EtcdVersion, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }

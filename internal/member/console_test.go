@@ -104,7 +104,6 @@ func TestTheConsoleIsAnnouncedWhereItCanWork(t *testing.T) {
 }
 
 func TestTheConsoleTranslatesEverySentenceOfAMember(t *testing.T) {
-	const translations = "internal/console/ui/src/locales/phrases.zh-CN.json"
 	read := func(path string) (templates map[string]string) {
 		data, err := os.ReadFile(path)
 		if err == nil {
@@ -119,10 +118,14 @@ func TestTheConsoleTranslatesEverySentenceOfAMember(t *testing.T) {
 	arguments := func(template string) []string {
 		return slices.Compact(slices.Sorted(slices.Values(placeholder.FindAllString(template, -1))))
 	}
-	chinese := read("../../" + translations)
-	for kind, english := range read("../inspect/phrase/en.json") {
-		if chinese[kind] == "" || !slices.Equal(arguments(english), arguments(chinese[kind])) {
-			t.Errorf("%s needs %q with the arguments of %q", translations, kind, english)
+	for file, translations := range map[string]string{
+		"en.json": "phrases.zh-CN.json", "hosts.en.json": "hosts.zh-CN.json", "problems.en.json": "problems.zh-CN.json",
+	} {
+		chinese := read("../console/ui/src/locales/" + translations)
+		for kind, english := range read("../inspect/phrase/" + file) {
+			if chinese[kind] == "" || !slices.Equal(arguments(english), arguments(chinese[kind])) {
+				t.Errorf("%s needs %q with the arguments of %q", translations, kind, english)
+			}
 		}
 	}
 }

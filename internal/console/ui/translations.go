@@ -12,7 +12,7 @@ import (
 	"slices"
 )
 
-const chinese = "src/locales/zh-CN.json"
+const locales = "src/locales"
 
 var (
 	translated  = regexp.MustCompile(`\bt\(\s*'([^']+)'`)
@@ -22,13 +22,15 @@ var (
 // checkTranslations returns an error if a text has no translation, if a translation is unused, or
 // if a text and its translation have different placeholders.
 func checkTranslations() error {
-	data, err := os.ReadFile(chinese)
-	if err != nil {
-		return err
-	}
 	var translations map[string]string
-	if err := json.Unmarshal(data, &translations); err != nil {
-		return fmt.Errorf("%s: %w", chinese, err)
+	for _, name := range []string{"zh-CN.json", "actions.zh-CN.json"} {
+		data, err := os.ReadFile(filepath.Join(locales, name))
+		if err != nil {
+			return err
+		}
+		if err := json.Unmarshal(data, &translations); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
 	}
 	used, err := usedTexts()
 	if err != nil {
@@ -37,14 +39,14 @@ func checkTranslations() error {
 	var errs []error
 	for _, text := range slices.Sorted(maps.Keys(used)) {
 		if translations[text] == "" {
-			errs = append(errs, fmt.Errorf("%s: add %q", chinese, text))
+			errs = append(errs, fmt.Errorf("%s: add %q", locales, text))
 		} else if !slices.Equal(placeholders(text), placeholders(translations[text])) {
-			errs = append(errs, fmt.Errorf("%s: the translation of %q has different placeholders", chinese, text))
+			errs = append(errs, fmt.Errorf("%s: the translation of %q has different placeholders", locales, text))
 		}
 		delete(translations, text)
 	}
 	for _, text := range slices.Sorted(maps.Keys(translations)) {
-		errs = append(errs, fmt.Errorf("%s: remove %q, which no page uses", chinese, text))
+		errs = append(errs, fmt.Errorf("%s: remove %q, which no page uses", locales, text))
 	}
 	return errors.Join(errs...)
 }

@@ -1,12 +1,12 @@
 // Package phrase builds messages that programs can recognize and translate. Each has a kind, named
 // arguments and an English text.
 //
-// en.json holds the template of every kind. Kinds and argument names are part of the HTTP API, so
-// they may be added but never renamed.
+// The package's JSON files hold the template of every kind. Kinds and argument names are part of
+// the HTTP API, so they may be added but never renamed.
 package phrase
 
 import (
-	_ "embed"
+	"embed"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -16,12 +16,16 @@ import (
 	"time"
 )
 
-//go:embed en.json
-var english []byte
+//go:embed *.json
+var english embed.FS
 
 var templates = sync.OnceValue(func() (byKind map[string]string) {
-	if err := json.Unmarshal(english, &byKind); err != nil {
-		panic("phrase: en.json: " + err.Error())
+	files, _ := english.ReadDir(".")
+	for _, file := range files {
+		data, _ := english.ReadFile(file.Name())
+		if err := json.Unmarshal(data, &byKind); err != nil {
+			panic("phrase: " + file.Name() + ": " + err.Error())
+		}
 	}
 	return byKind
 })
@@ -43,7 +47,7 @@ func New(kind string, pairs ...any) Phrase {
 	}
 	template, ok := templates()[kind]
 	if !ok {
-		panic("phrase: en.json has no " + kind)
+		panic("phrase: no template for " + kind)
 	}
 	parts := strings.Split(template, "{")
 	for i := 1; i < len(parts); i++ {

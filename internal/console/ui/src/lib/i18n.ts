@@ -1,9 +1,15 @@
 // Texts are written in English where they are used, and the build checks that each has a translation.
-import phrases from '../locales/phrases.zh-CN.json'
-import chinese from '../locales/zh-CN.json'
+import actionTexts from '../locales/actions.zh-CN.json'
+import hostPhrases from '../locales/hosts.zh-CN.json'
+import explainPhrases from '../locales/phrases.zh-CN.json'
+import problemPhrases from '../locales/problems.zh-CN.json'
+import pageTexts from '../locales/zh-CN.json'
 import { number, time } from './format'
 import { language } from './preferences'
 import { visible } from './text'
+
+const chinese = { ...pageTexts, ...actionTexts }
+const phrases = { ...explainPhrases, ...hostPhrases, ...problemPhrases }
 
 type Args = Record<string, string | number>
 

@@ -1,0 +1,144 @@
+// Package hostrecord defines the records that keep a host or service visible after its lease has
+// expired.
+//
+//	/muster/v1/node/<node>        Address    the host's own address
+//	/muster/hosts/<node>          Host       the host's release, services and problems
+//	/muster/vanished/<ns>/<svc>   Vanished   a service whose last instance expired
+//
+// None of the keys has a lease. An agent writes its Address and Host when they change, never as a
+// heartbeat. The leader marks a Host as lost, writes Vanished, and deletes records after
+// [Retention].
+//
+// Only the address is inside the registry's prefix, because DNS needs it and every catalog copies
+// that prefix. Values are JSON objects whose field "v" is the format version. Readers ignore
+// unknown fields and reject other versions.
+package hostrecord
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+)
+
+// The key prefixes.
+const (
+	AddressPrefix  = "/muster/v1/node/"
+	HostPrefix     = "/muster/hosts/"
+	VanishedPrefix = "/muster/vanished/"
+)
+
+// Retention is how long the record of a lost or departed host, or of a vanished service, is kept.
+const Retention = 72 * time.Hour
+
+// formatVersion is the value of the field "v" in all three records.
+const formatVersion = 1
+
+// AddressKey returns the key of a host's Address.
+func AddressKey(node string) string { return AddressPrefix + node }
+
+// HostKey returns the key of a host's Host record.
+func HostKey(node string) string { return HostPrefix + node }
+
+// VanishedKey returns the key of a service's Vanished record.
+func VanishedKey(ns, svc string) string { return VanishedPrefix + ns + "/" + svc }
+
+// An Address is the address of a host itself. The host's services may have other addresses.
+type Address struct {
+	Addr string `json:"addr"` // an IP address or a host name
+}
+
+// A Host describes a host and its agent.
+type Host struct {
+	Addr    string `json:"addr,omitempty"`
+	Release string `json:"release,omitempty"`
+	// Lease is the ID of the lease that the agent renews. The host is up while that lease exists.
+	Lease int64 `json:"lease,omitempty,string"`
+	// Process is a random ID of the agent's process. It reveals two agents that use one node name.
+	Process string    `json:"process,omitempty"`
+	Started time.Time `json:"started,omitzero"`
+	// Services lists the host's services, sorted, as "web" or as "web.shop" for the namespace shop.
+	// MoreServices counts the services that were left out to keep the record small.
+	Services     []string  `json:"services,omitempty"`
+	MoreServices int       `json:"more_services,omitempty"`
+	Problems     []Problem `json:"problems,omitempty"`
+	// Inferred is set if the leader wrote the record for a host that had instances but no record.
+	Inferred bool `json:"inferred,omitempty"`
+	// Stopped is when the agent shut down and left its services registered for its next process.
+	Stopped time.Time `json:"stopped,omitzero"`
+	// Left is when the agent shut down with no services registered.
+	Left time.Time `json:"left,omitzero"`
+	// Lost is when the leader found that the lease was gone although the host had not left.
+	// LastContact is the approximate time of the lease's last renewal, and is set only with Lost.
+	Lost        time.Time `json:"lost,omitzero"`
+	LastContact time.Time `json:"last_contact,omitzero"`
+}
+
+// A Problem is a condition that keeps an agent from doing its work.
+type Problem struct {
+	Part  string    `json:"part"` // the part's name in `muster agent status`
+	Text  string    `json:"text"`
+	Since time.Time `json:"since"`
+}
+
+// A State says whether a host is running.
+type State string
+
+// The states of a host.
+const (
+	Up      State = "up"
+	Suspect State = "suspect" // the lease is overdue, but the cluster has not revoked it yet
+	Lost    State = "lost"
+	Left    State = "left"
+)
+
+// State returns the host's state, given whether h.Lease exists and whether that lease is suspect.
+// A host is lost as soon as its lease is gone, even before the leader has set h.Lost.
+func (h *Host) State(leaseExists, leaseSuspect bool) State {
+	switch {
+	case !h.Left.IsZero():
+		return Left
+	case !h.Lost.IsZero() || !leaseExists:
+		return Lost
+	case leaseSuspect:
+		return Suspect
+	}
+	return Up
+}
+
+// Vanished records that a service lost its last instance without a deregistration.
+type Vanished struct {
+	Since    time.Time `json:"since"`
+	Instance string    `json:"instance"`       // ID of the last instance
+	Node     string    `json:"node,omitempty"` // host of the last instance, if it named one
+	// Revoked is set if a client revoked the instance's lease. Otherwise the lease expired.
+	Revoked bool `json:"revoked,omitempty"`
+}
+
+// A Record is one of the stored types.
+type Record interface{ Address | Host | Vanished }
+
+// Encode returns the stored form of r.
+func Encode[R Record](r R) []byte {
+	fields, _ := json.Marshal(r) // fails only for a time after the year 9999
+	if len(fields) <= len("{}") {
+		return fmt.Appendf(nil, `{"v":%d}`, formatVersion)
+	}
+	return fmt.Appendf(nil, `{"v":%d,%s`, formatVersion, fields[1:])
+}
+
+// Decode parses a stored value.
+func Decode[R Record](value []byte) (r R, err error) {
+	var head struct {
+		Version int `json:"v"`
+	}
+	if err := json.Unmarshal(value, &head); err != nil {
+		return r, fmt.Errorf("malformed record: %w", err)
+	}
+	if head.Version != formatVersion {
+		return r, fmt.Errorf("record has format version %d, but this release reads version %d", head.Version, formatVersion)
+	}
+	if err := json.Unmarshal(value, &r); err != nil {
+		return r, fmt.Errorf("malformed record: %w", err)
+	}
+	return r, nil
+}

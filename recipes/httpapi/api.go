@@ -166,7 +166,7 @@ func (a *API) serve(r *route, w http.ResponseWriter, q *http.Request) {
 
 var (
 	errStopping = httpx.Errorf(http.StatusServiceUnavailable, "this server is stopping: use another server, or try again")
-	errNotHeld  = httpx.Errorf(http.StatusNotFound, "the resource is not held with this lease: it has expired or was released; stop any work that depends on holding it")
+	errNotHeld  = httpx.Errorf(http.StatusNotFound, "the resource is not held with this lease: the lease has expired or the resource was released; stop any work that depends on the resource")
 	errBusy     = httpx.Errorf(http.StatusConflict, "the resource is held by another client: try again, or wait longer with ?wait=30s")
 )
 

@@ -15,7 +15,9 @@ func OpenAPI() []byte {
 	schemas, paths := openapi.Schemas{All: object{}}, map[string]object{}
 	for _, r := range routes() {
 		op := object{"operationId": r.id, "summary": r.summary, "parameters": r.parameters(), "responses": r.responses(schemas)}
-		if r.body != "" {
+		if r.request != nil {
+			op["requestBody"] = object{"description": r.body, "required": true, "content": asJSON(schemas, r.request)}
+		} else if r.body != "" {
 			bytes := object{"schema": object{"type": "string", "format": "binary"}}
 			op["requestBody"] = object{"description": r.body, "content": object{"application/octet-stream": bytes}}
 		}
@@ -50,10 +52,9 @@ func (r *route) parameters() (all []object) {
 }
 
 func (r *route) responses(schemas openapi.Schemas) object {
-	asJSON := func(v any) object { return object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(v))}} }
-	all, content := object{"default": object{"description": "An error. The body describes it.", "content": asJSON(failure{})}}, object{}
+	all, content := object{"default": object{"description": "An error. The body describes it.", "content": asJSON(schemas, failure{})}}, object{}
 	if r.response != nil {
-		content = asJSON(r.response)
+		content = asJSON(schemas, r.response)
 	}
 	if r.events != "" {
 		content["text/event-stream"] = object{"schema": object{"type": "string", "description": r.events}}
@@ -65,4 +66,9 @@ func (r *route) responses(schemas openapi.Schemas) object {
 		all["204"] = object{"description": r.empty}
 	}
 	return all
+}
+
+// asJSON describes JSON content of the same type as v.
+func asJSON(schemas openapi.Schemas, v any) object {
+	return object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(v))}}
 }

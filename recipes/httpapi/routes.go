@@ -16,6 +16,7 @@ type route struct {
 	id, summary  string
 	query        []*param
 	body         string // describes the request body; empty if there is none
+	request      any    // a value of the JSON request's type; nil if the body is not JSON
 	response     any    // a value of the JSON response's type; nil if there is none
 	empty        string // describes the 204 response
 	events       string // describes the event stream; empty if the route never waits or streams
@@ -57,6 +58,9 @@ var (
 		name: "max_attempts", doc: "The number of attempts after which an item becomes a dead letter; 0 means no limit. The default is 10 for a claim; a nack uses the limit of its claim.",
 		kind: number, maximum: math.MaxInt32, fallback: queue.DefaultMaxAttempts,
 	}
+
+	pageLimit = &param{name: "limit", doc: "The maximum number of items in the response; 50 by default.", kind: number, minimum: 1, maximum: 1000, fallback: 50}
+	after     = &param{name: "after", doc: "List only the items whose ID sorts after this one."}
 
 	maxCount = &param{name: "max_count", doc: "The maximum number of messages to keep.", kind: number, maximum: 1 << 50}
 	maxBytes = &param{name: "max_bytes", doc: "The maximum total size of the messages to keep, in bytes.", kind: number, maximum: 1 << 50}
@@ -111,6 +115,14 @@ func routes() []route {
 		{
 			method: post, path: item + "/nack", id: "nackItem", summary: "Requeue an item",
 			query: []*param{lease, delay, reason, maxAttempts}, empty: done, serve: (*call).nack,
+		},
+		{
+			method: get, path: queues + "/dead", id: "listDeadLetters", summary: "List a queue's dead letters",
+			query: []*param{pageLimit, after}, response: deadLetters{}, serve: (*call).listDead,
+		},
+		{
+			method: post, path: queues + "/dead/retry", id: "retryDeadLetters", summary: "Return dead letters to the queue, and reset their attempts",
+			body: "The dead letters to retry.", request: retryRequest{}, response: retryResult{}, serve: (*call).retryDead,
 		},
 
 		{

@@ -23,20 +23,28 @@ type Entry struct {
 
 // Peek yields the ready items in delivery order, without claiming them. It ends after the first
 // error.
-func (q *Queue) Peek(ctx context.Context) iter.Seq2[Entry, error] { return q.list(ctx, ready) }
+func (q *Queue) Peek(ctx context.Context) iter.Seq2[Entry, error] { return q.list(ctx, ready, "") }
 
 // Dead yields the dead letters. It ends after the first error.
-func (q *Queue) Dead(ctx context.Context) iter.Seq2[Entry, error] { return q.list(ctx, dead) }
+func (q *Queue) Dead(ctx context.Context) iter.Seq2[Entry, error] { return q.list(ctx, dead, "") }
+
+// DeadAfter is like Dead, but yields only the dead letters whose ID sorts after id. Dead letters
+// are yielded in the order of their IDs, so DeadAfter continues a listing that stopped at id.
+func (q *Queue) DeadAfter(ctx context.Context, id string) iter.Seq2[Entry, error] {
+	return q.list(ctx, dead, id)
+}
 
 // list yields the items under the given prefix (ready/ or dead/), including items that the
 // dispatcher has yet to move there.
-func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] {
+// It skips the IDs that do not sort after the given ID.
+func (q *Queue) list(ctx context.Context, place, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		var orphans []sdk.KV
-		for from, first := q.key(place), true; ; first = false {
+		for from, first := q.key(place, after, "\x00"), true; ; first = false {
 			r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.key(place))), sdk.WithLimit(batchLen))
 			if err == nil && first {
 				orphans, err = q.pendingFor(ctx, place, r.Header.Revision)
+				orphans = slices.DeleteFunc(orphans, func(kv sdk.KV) bool { return kv.Key < from })
 			}
 			if err != nil {
 				yield(Entry{}, q.describe(err))

@@ -99,6 +99,8 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		{"", "POST", "/v1/queues/{name}/items/{id}/nack?lease=LEASE", "", ""},
 		{"", "POST", "/v1/queues/{name}/claim", "", `"attempt":2`},
 		{"", "POST", "/v1/queues/{name}/items/{id}/ack?lease=LEASE", "", ""},
+		{"", "GET", "/v1/queues/{name}/dead", "", `"items":[]`},
+		{"", "POST", "/v1/queues/{name}/dead/retry", `{"all":true}`, `"retried":0`},
 		{"", "POST", "/v1/topics/{name}", "42", `"seq":1`},
 		{"", "GET", "/v1/topics/{name}?from=oldest", "", `event: subscribed`},
 	} {

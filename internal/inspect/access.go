@@ -18,15 +18,46 @@ type identity struct {
 	Root    bool     `json:"root"`
 	Roles   []string `json:"roles"`
 	Member  string   `json:"member"`
+	Quorum  bool     `json:"quorum"`
+	// Writable is nil if the caller may write every key.
+	Writable []keyRange `json:"writable,omitzero"`
 }
 
+// A keyRange holds the keys from Key up to, but not including, End. An empty End means no limit.
+type keyRange struct {
+	Key []byte `json:"key"`
+	End []byte `json:"end"`
+}
+
+// whoami answers from this member's own state, and so never waits for another member.
 func (a *API) whoami(ctx context.Context, _ *query) (any, error) {
 	v, user := a.node.View(), access.From(ctx).User
 	me := identity{UsersOn: v.Auth.Enabled, User: user, Root: v.Auth.CheckAdmin(user) == nil, Roles: append([]string{}, v.Auth.User(user).GetRoles()...)}
 	if user != "" || !me.UsersOn {
 		me.Member = explain.MemberName(v.Members, a.node.ID())
 	}
+	me.Quorum = a.node.Leader() != 0
+	if !me.Root {
+		me.Writable = writableRanges(v.Auth, user)
+	}
 	return me, nil
+}
+
+// writableRanges returns the ranges that user may write. The result is never nil.
+func writableRanges(state *auth.State, user string) []keyRange {
+	ranges := []keyRange{}
+	granted, err := state.Access(user, state.Revision)
+	if err != nil {
+		return ranges // the caller is anonymous, or its certificate names no user
+	}
+	for _, part := range granted.Writable(prefix("")) {
+		r := keyRange{Key: []byte(part.Begin()), End: []byte{}}
+		if end, bounded := part.End(); bounded {
+			r.End = []byte(end)
+		}
+		ranges = append(ranges, r)
+	}
+	return ranges
 }
 
 type verdict struct {

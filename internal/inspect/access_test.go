@@ -1,0 +1,28 @@
+package inspect
+
+import (
+	"encoding/json"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func TestWhoamiListsTheWritableRanges(t *testing.T) {
+	m := startMember(t)
+	check := func(caller *member, want string) {
+		t.Helper()
+		me := get[map[string]json.RawMessage](caller, "whoami")
+		if got := string(me["writable"]); got != want || string(me["quorum"]) != "true" {
+			t.Errorf("user %q: writable is %s and quorum is %s, want %s and true", caller.user, got, me["quorum"], want)
+		}
+	}
+	check(m, "")
+	root, ann := m.enableUsers("/read/")
+	check(root, "")
+	check(m, "[]")
+	check(ann, "[]")
+	for key, end := range map[string]string{"a": "", "b": "c", "x": "\x00"} {
+		must(root.RoleGrantPermission(t.Context(), "ann", key, end, clientv3.PermissionType(clientv3.PermWrite)))
+	}
+	check(ann, `[{"key":"YQ==","end":"YQA="},{"key":"Yg==","end":"Yw=="},{"key":"eA==","end":""}]`)
+}

@@ -1,0 +1,228 @@
+// Package hosts combines host records, leases and registered instances into a list of hosts.
+//
+// A host is known through its record, through the instances that name it, or through both. Agents
+// of earlier releases, and agents that may not write their record, have only instances. An [Index]
+// caches the decoded records of a member, and a [Source] derives the hosts that one caller may see.
+package hosts
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/interval"
+)
+
+// Unknown is the state of a host whose record is malformed and that has no instances.
+const Unknown hostrecord.State = "unknown"
+
+// A Host is the current state of one host.
+type Host struct {
+	Name  string
+	State hostrecord.State
+	// Record is nil if the host has no record, or one that is unreadable, malformed or outdated. It
+	// is outdated if it says that the host is gone while the host's instances show otherwise.
+	Record *hostrecord.Host
+	Rev    int64 // the mod revision of the stored record, or 0
+	Err    error // why the stored record cannot be decoded
+	// Lease is the lease that State was derived from, or 0.
+	Lease int64
+	// Instances includes the workers. It must not be modified.
+	Instances []*catalog.InstanceView
+}
+
+// A Source holds the inputs from which hosts are derived.
+type Source struct {
+	Records  []*Entry[hostrecord.Host] // sorted by name
+	Registry *catalog.Snapshot         // nil if the registry is not loaded
+	// Lease reports whether a lease exists, and whether it is suspect.
+	Lease func(id int64) (exists, suspect bool)
+	// Readable reports whether the caller may read a key range. If it is nil, all keys are readable.
+	Readable func(interval.Range) bool
+}
+
+// Source returns the Source for a member's view. Both registry and readable may be nil.
+func (x *Index) Source(v *machine.View, registry *catalog.Snapshot, readable func(interval.Range) bool) Source {
+	return Source{Records: x.Hosts(v), Registry: registry, Readable: readable, Lease: func(id int64) (exists, suspect bool) {
+		l, exists := v.Leases.Lookup(id)
+		return exists, l.Suspect != 0
+	}}
+}
+
+// List returns the hosts that the caller may see, sorted by name.
+func (s Source) List() []Host {
+	names := s.registeredNodes()
+	for _, e := range s.Records {
+		names = append(names, e.Name)
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	list, access := make([]Host, 0, len(names)), s.access()
+	for _, name := range names {
+		if h, ok := s.derive(name, access); ok {
+			list = append(list, h)
+		}
+	}
+	return list
+}
+
+// Get returns one host, and reports whether it exists and the caller may see it.
+func (s Source) Get(name string) (Host, bool) { return s.derive(name, s.access()) }
+
+// registeredNodes returns the names of the nodes that have instances or workers, with duplicates.
+func (s Source) registeredNodes() []string {
+	if s.Registry == nil {
+		return nil
+	}
+	names := s.Registry.Nodes()
+	for svc := range s.Registry.Services("") {
+		for _, w := range svc.Workers {
+			if w.Instance.Node != "" {
+				names = append(names, w.Instance.Node)
+			}
+		}
+	}
+	return names
+}
+
+func (s Source) derive(name string, a *access) (Host, bool) {
+	h := Host{Name: name, Instances: s.instances(name, a)}
+	if e := Find(s.Records, name); e != nil && a.mayReadRecord(name) {
+		if h.Rev, h.Err = e.Rev, e.Err; e.Err == nil {
+			h.Record = &e.Record
+		}
+	}
+	switch {
+	case h.Record != nil:
+		h.State, h.Lease = h.Record.State(s.Lease(h.Record.Lease)), h.Record.Lease
+		if h.State == hostrecord.Up || h.State == hostrecord.Suspect {
+			break
+		}
+		// An agent that does not write records may have returned. Only its own instances show that,
+		// because other programs may register instances on a host whose agent is dead.
+		state, lease := s.liveness(h.Instances, func(v *catalog.InstanceView) bool {
+			return h.Record.Inferred || v.Instance.Owner == name && v.Lease != h.Record.Lease
+		})
+		if lease != 0 {
+			h.State, h.Lease, h.Record = state, lease, nil
+		}
+	case len(h.Instances) > 0:
+		h.State, h.Lease = s.liveness(h.Instances, func(*catalog.InstanceView) bool { return true })
+	case h.Err != nil:
+		h.State = Unknown
+	default:
+		return Host{}, false
+	}
+	return h, true
+}
+
+// liveness returns the state that the leases of the matching instances imply, and the lease that
+// decided it. A host is suspect if all of those leases are. The lease is 0 if none exists.
+func (s Source) liveness(instances []*catalog.InstanceView, match func(*catalog.InstanceView) bool) (state hostrecord.State, lease int64) {
+	state = hostrecord.Up
+	for _, v := range instances {
+		if v.Lease == 0 || !match(v) {
+			continue
+		}
+		if exists, suspect := s.Lease(v.Lease); suspect {
+			state, lease = hostrecord.Suspect, v.Lease
+		} else if exists {
+			return hostrecord.Up, v.Lease
+		}
+	}
+	return state, lease
+}
+
+func (s Source) instances(node string, a *access) []*catalog.InstanceView {
+	if s.Registry == nil || node == "" {
+		return nil
+	}
+	all := s.Registry.Node(node)
+	if workers := s.Registry.NodeWorkers(node); len(workers) > 0 {
+		all = slices.Concat(all, workers)
+	}
+	if a.allInstances {
+		return all
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(v *catalog.InstanceView) bool { return !a.mayReadService(v.Instance.NS, v.Instance.Svc) })
+}
+
+// ServiceName returns "web" for a service in the default namespace, and "web.shop" otherwise.
+func ServiceName(ns, svc string) string {
+	if ns == discovery.DefaultNamespace {
+		return svc
+	}
+	return svc + "." + ns
+}
+
+// Services returns the sorted names of the services that h has instances of or that its record
+// lists.
+func (h *Host) Services() []string {
+	names := []string{}
+	if h.Record != nil {
+		names = append(names, h.Record.Services...)
+	}
+	for _, v := range h.Instances {
+		names = append(names, ServiceName(v.Instance.NS, v.Instance.Svc))
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Address returns the address in h's record or, without one, the address of its first instance.
+func (h *Host) Address() string {
+	if h.Record != nil && h.Record.Addr != "" {
+		return h.Record.Addr
+	}
+	for _, v := range h.Instances {
+		if in := &v.Instance; len(in.Endpoints) > 0 {
+			return in.Endpoints[0].Addr
+		} else if in.Addr != "" {
+			return in.Addr
+		}
+	}
+	return ""
+}
+
+// Matches reports whether h's name, address, release or one of its services contains text, which
+// must be in lower case.
+func (h *Host) Matches(text string) bool {
+	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
+	if has(h.Name) || has(h.Address()) || h.Record != nil && (has(h.Record.Release) || slices.ContainsFunc(h.Record.Services, has)) {
+		return true
+	}
+	return slices.ContainsFunc(h.Instances, func(v *catalog.InstanceView) bool {
+		return has(ServiceName(v.Instance.NS, v.Instance.Svc)) || has(v.Instance.OriginalName)
+	})
+}
+
+// An access answers permission checks for one call of List or Get. It checks whole prefixes first,
+// so that most callers need no check for each key.
+type access struct {
+	readable                 func(interval.Range) bool
+	allRecords, allInstances bool
+	services                 map[catalog.ServiceName]bool
+}
+
+func (s Source) access() *access {
+	all := func(prefix string) bool { return s.Readable == nil || s.Readable(interval.Prefix([]byte(prefix))) }
+	return &access{s.Readable, all(hostrecord.HostPrefix), all(discovery.Leased()[0]), map[catalog.ServiceName]bool{}}
+}
+
+func (a *access) mayReadRecord(node string) bool {
+	return a.allRecords || a.readable(interval.Point([]byte(hostrecord.HostKey(node))))
+}
+
+// mayReadService reports whether the caller may read all instances of a service.
+func (a *access) mayReadService(ns, svc string) bool {
+	name := catalog.ServiceName{NS: ns, Name: svc}
+	may, known := a.services[name]
+	if !known {
+		may = a.readable(interval.Prefix([]byte(discovery.Ref{NS: ns, Svc: svc}.InstanceKey())))
+		a.services[name] = may
+	}
+	return may
+}

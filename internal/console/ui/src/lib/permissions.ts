@@ -1,0 +1,41 @@
+// What the user's roles allow. The member decides; the console only avoids offering what the member would refuse.
+import { session } from '../api/session'
+import { type Key, keyBytes } from './text'
+
+/** What an action writes: one key, every key with a prefix, or at least one key with a prefix. */
+export type Target = { key: Key } | { prefix: Key } | { within: Key }
+
+/** A range of keys, with one character for each byte, so that strings compare as keys do. */
+type Range = { start: string; end: string }
+
+/** Sorts after every key, because no byte is this large. */
+const noEnd = '\u0100'
+
+const binary = (key: Key) => Array.from(keyBytes(key), (byte) => String.fromCharCode(byte)).join('')
+
+function rangeOf(target: Target): Range {
+  if ('key' in target) return { start: binary(target.key), end: `${binary(target.key)}\0` }
+  const start = binary('prefix' in target ? target.prefix : target.within)
+  const stem = start.replace(/\xff+$/, '')
+  // The first key is a zero byte, because a key cannot be empty.
+  return { start: start || '\0', end: stem ? stem.slice(0, -1) + String.fromCharCode(stem.charCodeAt(stem.length - 1) + 1) : noEnd }
+}
+
+/** Reports whether the ranges together include all of the wanted range. */
+function cover(ranges: Range[], wanted: Range) {
+  let reached = wanted.start
+  for (const { start, end } of ranges.toSorted((a, b) => (a.start < b.start ? -1 : 1))) {
+    if (start <= reached && end > reached) reached = end
+  }
+  return reached >= wanted.end
+}
+
+/** Reports whether the user may write the target. */
+export function mayWrite(target: Target) {
+  const identity: { root?: boolean; writable?: { key?: string; end?: string }[] } = session.value ?? {}
+  // The member lists no ranges for the root role or when authentication is disabled.
+  if (!identity.writable) return true
+  const ranges = identity.writable.map(({ key = '', end }) => ({ start: atob(key), end: end ? atob(end) : noEnd }))
+  const wanted = rangeOf(target)
+  return 'within' in target ? ranges.some(({ start, end }) => start < wanted.end && end > wanted.start) : cover(ranges, wanted)
+}

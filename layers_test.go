@@ -29,7 +29,7 @@ const utilities = `
 	internal/waitkey internal/yamlfile`
 
 // clientLibraries are the packages that users import.
-const clientLibraries = " sdk sdk/cache recipes/... discovery/... dnsserver/... registrar/... internal/linkstate internal/httpx/httpstatus "
+const clientLibraries = " sdk sdk/cache recipes/... discovery/... dnsserver/... registrar/... internal/forget internal/linkstate internal/httpx/httpstatus "
 
 // layers holds the import rules, from the lowest layer up. The first rule that matches a package
 // applies. Tests may import anything.
@@ -80,7 +80,8 @@ var layers = []rule{
 	{"recipes/...", "sdk recipes/internal/... internal/dispatch", "recipes need only the SDK"},
 	{"discovery", "sdk", "the registry needs only the SDK"},
 	{"internal/linkstate", "sdk discovery", "links, readers and commands share how links are stored"},
-	{"discovery/httpapi", "sdk discovery discovery/catalog internal/linkstate internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
+	{"internal/forget", "sdk discovery/catalog", "commands and the HTTP API share how records are forgotten"},
+	{"discovery/httpapi", "sdk discovery discovery/catalog internal/forget internal/linkstate internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
 	{"discovery/balance", "sdk discovery discovery/catalog", "a balancer chooses from the catalog"},
 	{"discovery/link", "sdk discovery internal/linkstate recipes/lock", "a link is a client of two clusters"},
 	{"discovery/...", "sdk sdk/cache discovery internal/linkstate internal/trustedexec", "the registry is a client of the core"},

@@ -101,16 +101,11 @@ func (s Source) derive(name string, a *access) (Host, bool) {
 		if h.State == hostrecord.Up || h.State == hostrecord.Suspect {
 			break
 		}
-		// An agent that does not write records may have returned. Only its own instances show that,
-		// because other programs may register instances on a host whose agent is dead.
-		state, lease := s.liveness(h.Instances, func(v *catalog.InstanceView) bool {
-			return h.Record.Inferred || v.Instance.Owner == name && v.Lease != h.Record.Lease
-		})
-		if lease != 0 {
+		if state, lease := s.liveness(&h); lease != 0 && lease != h.Record.Lease {
 			h.State, h.Lease, h.Record = state, lease, nil
 		}
 	case len(h.Instances) > 0:
-		h.State, h.Lease = s.liveness(h.Instances, func(*catalog.InstanceView) bool { return true })
+		h.State, h.Lease = s.liveness(&h)
 	case h.Err != nil:
 		h.State = Unknown
 	default:
@@ -119,12 +114,12 @@ func (s Source) derive(name string, a *access) (Host, bool) {
 	return h, true
 }
 
-// liveness returns the state that the leases of the matching instances imply, and the lease that
+// liveness returns the state that the leases of h's instances imply, and the lease that
 // decided it. A host is suspect if all of those leases are. The lease is 0 if none exists.
-func (s Source) liveness(instances []*catalog.InstanceView, match func(*catalog.InstanceView) bool) (state hostrecord.State, lease int64) {
+func (s Source) liveness(h *Host) (state hostrecord.State, lease int64) {
 	state = hostrecord.Up
-	for _, v := range instances {
-		if v.Lease == 0 || !match(v) {
+	for _, v := range h.Instances {
+		if v.Lease == 0 || !h.Record.ShowsRunning(h.Name, v.Instance.Owner) {
 			continue
 		}
 		if exists, suspect := s.Lease(v.Lease); suspect {

@@ -2,10 +2,8 @@
 import { signal } from '@preact/signals'
 import { say, t } from '../lib/i18n'
 import { type Bytes, encode, hex } from '../lib/text'
-
-/** The token lives in this variable alone: never in a cookie, in storage or in a URL. */
-let token = ''
-export const setToken = (next: string) => void (token = next)
+import { limitedLogin } from './connection'
+import { getToken, setToken } from './token'
 
 /** The member wants a new login. */
 export const expired = signal(false)
@@ -36,6 +34,7 @@ export const noAnswer = () => new Refusal(t('The member does not answer. Check t
 export function refusal(said: string, status: number) {
   if (said.includes('etcdserver: authentication failed')) return new Refusal(t('The user name or the password is wrong.'), 400)
   if (status === 401 || /etcdserver: (invalid auth token|user name is empty|revision of auth store is old)/.test(said)) {
+    setToken('')
     expired.value = true
     return new Refusal(t('Log in to continue.'), 401)
   }
@@ -48,19 +47,28 @@ export function refusal(said: string, status: number) {
 function reasonIn(body: string): string {
   try {
     const { error, message, kind, args } = JSON.parse(body)
+    if (kind === 'refused.password') return 'etcdserver: authentication failed'
     return kind ? say({ kind, args, text: error }) : (message ?? error.message ?? error)
   } catch {
     return body.trim()
   }
 }
 
+/** The routes that accept the token of a limited login. The others would answer as if the login had expired. */
+const limitedRoutes = /^GET \/(console|v1\/(inspect|services|nodes|datacenters))\b/
+
 export async function send(method: string, path: string, body: unknown, signal: AbortSignal) {
+  const token = getToken()
+  if (token && limitedLogin.value && !limitedRoutes.test(`${method} ${path}`))
+    throw new Refusal(t('This is not available, because you logged in while the member had no quorum.'), 403)
   const headers = new Headers(token ? { Authorization: token } : {})
   if (body) headers.set('Content-Type', 'application/json')
   // The URL is relative, for proxies that serve the member below a path.
   const answer = await fetch('..' + path, { method, headers, body: JSON.stringify(body), signal, cache: 'no-store' }).catch(() => {
     throw noAnswer()
   })
+  // A refusal of an earlier token must not end the present login.
+  if (!answer.ok && token !== getToken()) throw new Refusal(t('Log in to continue.'), 401)
   if (!answer.ok) throw refusal(reasonIn(await answer.text()), answer.status)
   return answer
 }

@@ -17,6 +17,7 @@ export type Member = {
   peer_urls: string[]
   client_urls: string[]
   version?: string
+  release?: string
   started?: string
   term: number
   applied: number
@@ -25,6 +26,56 @@ export type Member = {
   watchers: number
   sync_ms: number
 }
+
+export type ProblemKind =
+  | 'service_down'
+  | 'service_degraded'
+  | 'service_vanished'
+  | 'service_failed_over'
+  | 'host_lost'
+  | 'agent_stuck'
+  | 'link_stale'
+  | 'dead_letters'
+  | 'quota'
+  | 'cluster'
+
+export type Problem = {
+  id: string
+  kind: ProblemKind
+  severity: 'critical' | 'warning'
+  since?: string
+  since_at_least?: boolean
+  problem: Phrase
+  cause?: Phrase
+  remedy?: Phrase
+  service?: string
+  services?: string[]
+  node?: string
+  member?: string
+  dc?: string
+  queue?: string
+  prefix?: string
+}
+
+export type HostState = 'up' | 'suspect' | 'lost' | 'left'
+
+export type Host = {
+  name: string
+  state: HostState
+  recorded: boolean
+  address?: string
+  release?: string
+  since?: string
+  last_contact?: string
+  stopped?: string
+  services?: string[]
+  instances: number
+  serving: number
+  problems?: { part: string; text: string; since?: string }[]
+  override?: { admin?: string; reason?: string; until?: string }
+}
+
+export type HostInstance = { service: string; id: string; status: string; serving: boolean; output?: string }
 
 export type Cluster = {
   summary: Phrase
@@ -73,17 +124,29 @@ export type Registration = {
   by?: Write
 }
 type Answer = { name: string; type: string; rcode: string; truncated?: boolean; records: string[]; additional: string[] }
-export type Event = Phrase & { rev?: number; time?: string; level: 'info' | 'good' | 'warn' | 'bad'; by?: Write; notes: Phrase[] }
+export type DiffLine = { op: ' ' | '+' | '-' | '@'; text: string }
+export type Event = Phrase & {
+  rev?: number
+  time?: string
+  level: 'info' | 'good' | 'warn' | 'bad'
+  by?: Write
+  notes: Phrase[]
+  diff?: DiffLine[]
+  diff_truncated?: boolean
+}
 type Explanation = Head & { summary: (Phrase & { cause?: Event })[]; events: Event[]; bounds: Phrase[] }
 export type Usage = { name: string; other?: boolean } & Record<
   'requests' | 'writes' | 'bytes_in' | 'bytes_out' | 'keep_alives' | 'watches',
   number
 >
 
-export type Subject = 'service' | 'key' | 'lock'
+export type Subject = 'service' | 'node' | 'key' | 'lock'
 
 type Answers = Record<`explain/${Subject}`, Explanation> & {
   overview: Cluster
+  problems: Paged & { summary: Phrase; problems: Problem[] }
+  hosts: Paged & { counts: Record<HostState, number>; hosts: Host[] }
+  host: Head & { host: Host; instances: HostInstance[] }
   samples: Samples
   revision: Head & { time?: string }
   keys: Paged & { entries: { key: string; folder?: boolean; count?: number; size?: number }[] }

@@ -1,5 +1,6 @@
 // Keys, through etcd's API as JSON. Bytes are base64 there, and numbers of 64 bits are strings.
 import { type Bytes, fromBase64, type Key, keyBytes, keyToBase64, toBase64 } from '../lib/text'
+import { quorum } from './connection'
 import { call } from './http'
 import { write } from './write'
 
@@ -32,7 +33,9 @@ export function prefixRange(prefix: Key) {
   return { key: toBase64(start) || unbounded, range_end: toBase64(end) || unbounded }
 }
 
-const range = (request: object, signal?: AbortSignal) => call<Range>('POST', '/v3/kv/range', request, signal)
+/** Without a quorum, only a serializable read gets an answer. */
+const range = (request: object, signal?: AbortSignal) =>
+  call<Range>('POST', '/v3/kv/range', { ...request, serializable: !quorum.value }, signal)
 
 /** Reads a key as of a revision, or now if that is 0. Null means that the key doesn't exist. */
 export const read = async (key: Key, revision: number, signal?: AbortSignal) =>

@@ -1,4 +1,5 @@
 // The registry's routes below /v1.
+import { quorum } from './connection'
 import { get, type Query, withQuery, writes } from './http'
 import { inspect } from './inspect'
 import { session } from './session'
@@ -7,7 +8,16 @@ import { write } from './write'
 export const registryPrefix = '/muster/v1/'
 
 export type Counts = { instances: number; serving: number }
-type Summary = Counts & { service: string; namespace: string }
+export type Summary = Counts & {
+  service: string
+  namespace: string
+  workers?: number
+  passing?: number
+  warning?: number
+  critical?: number
+  protected?: boolean
+  original_name?: string
+}
 export type Datacenter = { name: string; state: 'current' | 'stale' | 'expired' | 'new'; age?: number; error?: string }
 export type Instance = {
   id: string
@@ -26,22 +36,23 @@ export type Instance = {
   override?: { until?: number; by?: string; reason?: string }
 }
 
-export const nameOf = ({ service, namespace }: Summary) => (namespace === 'default' ? service : `${service}.${namespace}`)
+export const nameOf = ({ service, namespace }: Pick<Summary, 'service' | 'namespace'>) =>
+  namespace === 'default' ? service : `${service}.${namespace}`
 
 /** The registry answers from a copy that may lag. After a write, reads ask for a revision that includes the write. */
 let floor = { writes: 0, rev: 0 }
 
 async function read<T>(path: string, query: Query, signal: AbortSignal) {
   if (floor.writes !== writes.value) floor = { writes: writes.value, rev: (await inspect('revision', {}, signal)).newest_rev }
-  return get<T>(path, { ...query, min_rev: !query.dc && floor.rev }, signal)
+  return get<T>(path, { ...query, min_rev: !query.dc && quorum.value && floor.rev }, signal)
 }
 
-export async function listServices(dc: string | undefined, signal: AbortSignal) {
-  return (await read<{ services: Summary[] }>('/v1/services', { dc, workers: true }, signal)).services
+export async function listServices(dc: string | undefined, signal: AbortSignal, search = '') {
+  return (await read<{ services: Summary[] }>('/v1/services', { dc, workers: true, search }, signal)).services
 }
 
 export async function listNodes(dc: string | undefined, signal: AbortSignal) {
-  return (await read<{ nodes: (Counts & { node: string })[] }>('/v1/nodes', { dc }, signal)).nodes
+  return (await read<{ nodes: (Counts & { node: string; address?: string })[] }>('/v1/nodes', { dc }, signal)).nodes
 }
 
 export async function listInstances(service: string, dc: string | undefined, signal: AbortSignal) {
@@ -52,16 +63,33 @@ export async function listInstances(service: string, dc: string | undefined, sig
 
 export const listDatacenters = (signal: AbortSignal) => get<{ name: string; datacenters: Datacenter[] }>('/v1/datacenters', {}, signal)
 
-/** What can be drained: an instance or a node. Kind and name are as `muster ctl` takes them. */
-export type Target = { kind: 'service' | 'node'; name: string; path: string }
+/** Returns the part of a key that names a service, such as "shop/web" for "web.shop". */
+export function servicePath(service: string) {
+  const [name, namespace = 'default'] = service.toLowerCase().split('.')
+  return `${namespace}/${name}`
+}
 
-export const nodeTarget = (node: string): Target => ({ kind: 'node', name: node, path: `/v1/nodes/${encodeURIComponent(node)}/override` })
+/**
+ * What can be drained: an instance or a node. Kind and name are as `muster ctl` takes them.
+ * A drain writes overrideKey, and resuming also writes noteKey.
+ */
+export type Target = { kind: 'service' | 'node'; name: string; path: string; overrideKey: string; noteKey: string }
+
+export const nodeTarget = (node: string): Target => ({
+  kind: 'node',
+  name: node,
+  path: `/v1/nodes/${encodeURIComponent(node)}/override`,
+  overrideKey: `${registryPrefix}ovr-node/${node}`,
+  noteKey: `${registryPrefix}note-node/${node}`,
+})
 
 export function instanceTarget(service: string, id: string): Target {
   return {
     kind: 'service',
     name: `${service}/${id}`,
     path: `/v1/services/${encodeURIComponent(service)}/instances/${encodeURIComponent(id)}/override`,
+    overrideKey: `${registryPrefix}ovr/${servicePath(service)}/${id}`,
+    noteKey: `${registryPrefix}note/${servicePath(service)}/${id}`,
   }
 }
 

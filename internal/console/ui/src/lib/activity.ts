@@ -2,7 +2,7 @@
 import { computed, signal } from '@preact/signals'
 import { expired } from '../api/http'
 
-const hidden = signal(document.hidden)
+export const hidden = signal(document.hidden)
 document.addEventListener('visibilitychange', () => (hidden.value = document.hidden))
 
 /** The user has stopped automatic updates. */

@@ -3,9 +3,14 @@ import { signal } from '@preact/signals'
 
 export type Params = Record<string, string | number | undefined>
 
-function current() {
+function current(): { page: string; params: Record<string, string | undefined> } {
   const [, page, query] = /^#?\/?([^?]*)(.*)$/s.exec(location.hash)!
   const params: Record<string, string | undefined> = Object.fromEntries(new URLSearchParams(query))
+  if (page === 'services' && params.view === 'nodes' && !params.service) {
+    // Earlier releases listed the hosts at this address.
+    history.replaceState(null, '', link('hosts', { dc: params.dc, q: params.q }))
+    return current()
+  }
   return { page: page || 'overview', params }
 }
 

@@ -1,5 +1,6 @@
 import { signal } from '@preact/signals'
 import { useLayoutEffect, useState } from 'preact/hooks'
+import { limitedLogin, quorum } from '../api/connection'
 import { isPassing, writes } from '../api/http'
 import { active, pause } from './activity'
 
@@ -12,6 +13,8 @@ type Options = {
   keep?: boolean
   /** Loads again only after a write: for what the user is asked to confirm. */
   still?: boolean
+  /** Counts `every` from the start of a request, and takes no rest after a slow answer. */
+  urgent?: boolean
 }
 
 const retryAfter = 2000
@@ -28,10 +31,16 @@ export const refresh = () => void refreshes.value++
  * Loads data, and again when an input changes, after a write, on refresh() and when the tab is shown again.
  * A write aborts the requests under way, so that no answer from before the write is shown after it.
  */
-export function useLoad<T>(load: (signal: AbortSignal) => Promise<T>, inputs: unknown[], { every, keep, still }: Options = {}): Load<T> {
+export function useLoad<T>(
+  load: (signal: AbortSignal) => Promise<T>,
+  inputs: unknown[],
+  { every, keep, still, urgent }: Options = {},
+): Load<T> {
   const [last, setLast] = useState<{ id?: string; written?: number; data?: T; error?: Error }>({})
   const id = JSON.stringify(inputs)
   const written = writes.value
+  // A request may hang or be refused because of these, so it is repeated when they change.
+  const access = still ? '' : `${quorum.value} ${limitedLogin.value}`
 
   useLayoutEffect(() => {
     const abort = new AbortController()
@@ -52,10 +61,11 @@ export function useLoad<T>(load: (signal: AbortSignal) => Promise<T>, inputs: un
       if (abort.signal.aborted) return
       const retry = error && isPassing(error)
       setLast((old) => ({ id, written, error, data: retry && old.id === id && old.written === written ? old.data : data }))
-      await pause(restAfter(performance.now() - start), abort.signal)
+      const took = performance.now() - start
+      await pause(urgent ? 0 : restAfter(took), abort.signal)
       if (abort.signal.aborted) return
       running = false
-      const wait = again ? 0 : retry ? retryAfter : every
+      const wait = again ? 0 : retry ? retryAfter : urgent && every ? Math.max(every - took, every / 4) : every
       if (wait !== undefined) timer = setTimeout(() => active.value && run(), wait)
     }
 
@@ -69,7 +79,7 @@ export function useLoad<T>(load: (signal: AbortSignal) => Promise<T>, inputs: un
       clearTimeout(timer)
       stops.forEach((stop) => stop())
     }
-  }, [id, written, every])
+  }, [id, written, every, access])
 
   if (last.id !== id) return { data: keep ? last.data : undefined, busy: true }
   return { data: last.data, error: last.error, busy: last.written !== written }

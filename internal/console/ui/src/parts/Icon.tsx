@@ -1,6 +1,7 @@
 const paths = {
   overview: 'M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z',
   services: 'M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9',
+  hosts: 'M3 5h18v11H3zM8 20h8M12 16v4',
   keys: 'M12 16a4 4 0 1 1-8 0 4 4 0 0 1 8 0M11 13l9-9M17 7l3 3M14 10l2 2',
   live: 'M3 12h4l3-7 4 14 3-7h4',
   leases: 'M20 13a8 8 0 1 1-16 0 8 8 0 0 1 16 0M12 9v4l3 2M10 2h4',

@@ -3,14 +3,17 @@ import { expired } from '../api/http'
 import { identify, session } from '../api/session'
 import { t } from '../lib/i18n'
 import { Failure } from '../parts/Failure'
+import { Banner } from './Banner'
 import { Brand } from './Brand'
 import { LoginForm } from './LoginForm'
 import { Preferences } from './Preferences'
 import { Shell } from './Shell'
+import { useHeartbeat } from './useHeartbeat'
 
 /** Finds out who the user is, and asks for a login if the member wants one. */
 export function App() {
   const [error, setError] = useState<Error>()
+  useHeartbeat()
   useEffect(() => {
     if (expired.value) return
     const timer = setTimeout(() => identify().catch(setError), error ? 2000 : 0)
@@ -22,6 +25,7 @@ export function App() {
   return (
     <main class="login stack">
       <Brand />
+      <Banner />
       <div class="card stack">
         <h1>{expired.value ? t('Log in') : t('Waiting for the member')}</h1>
         {expired.value ? <LoginForm /> : <Failure error={error} />}

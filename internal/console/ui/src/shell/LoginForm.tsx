@@ -20,7 +20,7 @@ export function LoginForm() {
       <button class="primary" aria-disabled={busy}>
         {t('Log in')}
       </button>
-      <p class="muted">{t('Your login stays in this tab. Reloading the page ends it.')}</p>
+      <p class="muted">{t('Your login stays in this tab until you log out or close the tab.')}</p>
     </form>
   )
 }

@@ -1,4 +1,5 @@
 import { useLayoutEffect, useRef } from 'preact/hooks'
+import { quorum, reachable } from '../api/connection'
 import { expired } from '../api/http'
 import { logOut, readOnly } from '../api/session'
 import { paused } from '../lib/activity'
@@ -7,6 +8,7 @@ import { dialog, toast } from '../lib/overlays'
 import { route } from '../lib/route'
 import { Dialog } from '../parts/Dialog'
 import { Notice } from '../parts/Notice'
+import { Banner } from './Banner'
 import { LoginForm } from './LoginForm'
 import { NotFound } from './NotFound'
 import { pages } from './pages'
@@ -22,7 +24,7 @@ export function Shell() {
   useLayoutEffect(() => {
     main.current!.focus()
     scrollTo(0, 0)
-  }, [page, params.service])
+  }, [page, params.service, params.host])
 
   return (
     <div class="shell">
@@ -32,6 +34,7 @@ export function Shell() {
       <Sidebar />
       <Topbar />
       <main ref={main} class="stack" tabIndex={-1}>
+        <Banner />
         {readOnly.value && <Notice>{readOnly.value}</Notice>}
         {paused.value && <Notice tone="warn">{t('Updates are paused: this page may be out of date.')}</Notice>}
         <View />
@@ -40,7 +43,10 @@ export function Shell() {
       {/* The page stays in place below this dialog, so that an unsaved edit survives the end of a login. */}
       {expired.value && (
         <Dialog title={t('Log in to continue.')} onClose={logOut}>
-          <LoginForm />
+          <div class="stack">
+            {(!reachable.value || !quorum.value) && <Banner />}
+            <LoginForm />
+          </div>
         </Dialog>
       )}
       <div class="toast" role="status">

@@ -5,6 +5,7 @@ import { Elections } from '../pages/coordination/Elections'
 import { Locks } from '../pages/coordination/Locks'
 import { Queues } from '../pages/coordination/Queues'
 import { Explain } from '../pages/explain/Explain'
+import { Hosts } from '../pages/hosts/Hosts'
 import { Keys } from '../pages/keys/Keys'
 import { Leases } from '../pages/leases/Leases'
 import { Live } from '../pages/live/Live'
@@ -30,6 +31,7 @@ export const groups = (): { title: string; pages: Entry[] }[] => [
     title: t('Data'),
     pages: [
       { name: 'services', title: t('Services'), key: 's', View: Services },
+      { name: 'hosts', title: t('Hosts'), key: 'h', View: Hosts },
       { name: 'keys', title: t('Keys'), key: 'k', View: Keys },
       { name: 'leases', title: t('Leases'), key: 'a', View: Leases },
     ],

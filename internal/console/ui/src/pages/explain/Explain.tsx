@@ -10,7 +10,7 @@ import { Page } from '../../parts/Page'
 import { Select } from '../../parts/Select'
 import { Explanation } from './Explanation'
 
-const examples = { service: 'web, web.shop, web/web-1', key: '/app/config', lock: 'nightly' }
+const examples = { service: 'web, web.shop, web/web-1', node: 'h12', key: '/app/config', lock: 'nightly' }
 
 /** The member would read a time without a zone in its own zone. The user means the browser's. */
 function withZone(at: string) {
@@ -24,14 +24,14 @@ function withZone(at: string) {
 export function Explain() {
   const { params } = route.value
   const { name = '', rev } = params
-  const kind = params.kind === 'key' || params.kind === 'lock' ? params.kind : 'service'
+  const kind = params.kind === 'node' || params.kind === 'key' || params.kind === 'lock' ? params.kind : 'service'
   const at = withZone(params.at ?? '')
   const draft = { kind: useDraft<typeof kind>(kind), name: useDraft(name), at: useDraft(params.at ?? '') }
   const { submit } = useSubmit(() => go(link('explain', { kind: draft.kind.value, name: draft.name.value, at: draft.at.value.trim() })))
   return (
     <Page
       title={t('Explain')}
-      about={t('Why a service, a key or a lock is as it is, and who made it so.')}
+      about={t('Why a service, a host, a key or a lock is as it is, and who made it so.')}
       command={name && ctl(`explain ${kind}`, [keyBytes(name)], { at, rev })}
     >
       <form class="card padded fields" onSubmit={submit}>
@@ -40,6 +40,7 @@ export function Explain() {
           value={draft.kind}
           options={[
             ['service', t('Service')],
+            ['node', t('Host')],
             ['key', t('Key')],
             ['lock', t('Lock')],
           ]}

@@ -4,6 +4,7 @@ import { say, t } from '../../lib/i18n'
 import { writer } from '../../lib/writer'
 import { Empty } from '../../parts/Empty'
 import { Icon } from '../../parts/Icon'
+import { EventDiff } from './EventDiff'
 
 const icons = { info: 'info', good: 'check', warn: 'alert', bad: 'close' } as const
 
@@ -25,6 +26,7 @@ export function Timeline({ events }: { events: Event[] }) {
             {event.notes.map((note) => (
               <p class="muted">{say(note)}</p>
             ))}
+            {!!event.diff?.length && <EventDiff lines={event.diff} truncated={event.diff_truncated} />}
           </div>
           <small>{writer(event.by)}</small>
         </li>

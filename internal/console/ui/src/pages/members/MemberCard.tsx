@@ -29,6 +29,7 @@ export function MemberCard({ member, own }: { member: Member; own: boolean }) {
         {member.reachable && (
           <Facts
             of={[
+              [t('Release'), visible(member.release)],
               [t('etcd API version'), visible(member.version)],
               [t('Started'), time(member.started)],
               [t('Term'), member.term],

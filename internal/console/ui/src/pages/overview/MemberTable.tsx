@@ -15,6 +15,7 @@ export function MemberTable({ members }: { members: Member[] }) {
       columns={[
         { title: t('Name'), cell: (m) => <a href={link('members')}>{visible(m.name) || m.id}</a> },
         { title: t('Status'), cell: (m) => <MemberRole member={m} /> },
+        { title: t('Release'), cell: (m) => visible(m.release) || '–' },
         { title: t('Client URLs'), kind: 'mono', cell: (m) => visible(m.client_urls.join(' ')) },
         { title: t('Entries behind'), kind: 'number', cell: (m) => (m.reachable ? number(m.lag) : '–') },
         { title: t('Disk sync'), kind: 'number', cell: (m) => (m.reachable ? t('{n} ms', { n: m.sync_ms }) : '–') },

@@ -8,13 +8,14 @@ import { Page } from '../../parts/Page'
 import { Charts } from './Charts'
 import { Health } from './Health'
 import { MemberTable } from './MemberTable'
+import { Problems } from './Problems'
 
 export function Overview() {
   const cluster = useLoad((signal) => inspect('overview', {}, signal), [], { every: 2000 })
-  const outdated = Boolean(cluster.error)
   return (
-    <Page title={t('Overview')} about={t('How the cluster is, and what to do if something is wrong.')} command={ctl('doctor')}>
-      <Loaded from={cluster}>{(cluster) => <Health cluster={cluster} outdated={outdated} />}</Loaded>
+    <Page title={t('Overview')} about={t('What is broken, why, and what to do about it.')} command={ctl('doctor')}>
+      <Problems />
+      <Loaded from={cluster}>{(cluster) => <Health cluster={cluster} />}</Loaded>
       <Charts />
       {cluster.data && (
         <Card title={t('Members')}>

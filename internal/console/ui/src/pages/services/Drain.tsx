@@ -2,23 +2,55 @@ import { useSignal } from '@preact/signals'
 import { drain, type Target } from '../../api/registry'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
+import { useLoad } from '../../lib/useLoad'
 import { Confirm } from '../../parts/Confirm'
 import { Field } from '../../parts/Field'
+import { Notice } from '../../parts/Notice'
 import { Select } from '../../parts/Select'
+import { lastServing } from './lastServing'
 
 export function Drain({ target }: { target: Target }) {
   const reason = useSignal('')
   const lasts = useSignal('1h')
   const state = useSignal('drain')
   const decision = { for: lasts.value, reason: reason.value }
+  const last = useLoad((signal) => lastServing(target, signal), [target.path], { every: 2000 })
+  const stranded = last.data ?? []
+
+  async function confirm() {
+    if (last.busy) throw new Error(t('The console is still checking for other instances. Try again in a moment.'))
+    await drain(target, { ...decision, state: state.value })
+  }
+
   return (
     <Confirm
       title={t('Drain {name}', { name: target.name })}
       verb={t('Drain')}
       command={ctl(`${target.kind} drain`, [target.name], { ...decision, maintenance: state.value === 'maintenance' })}
-      action={() => drain(target, { ...decision, state: state.value })}
+      danger={stranded.length > 0}
+      action={confirm}
     >
-      <p>{t('It keeps running, but gets no traffic until the time is over or you resume it.')}</p>
+      <div class="stack" aria-busy={last.busy}>
+        <p>{t('It keeps running, but gets no traffic until the time is over or you resume it.')}</p>
+        {stranded.length > 0 && (
+          <div role="alert" data-warning="last-instance">
+            <Notice tone="warn">
+              {target.kind === 'service'
+                ? t('This is the last serving instance of {service}. After the drain, the service has no instance that gets traffic.', {
+                    service: stranded[0],
+                  })
+                : t('This host runs the last serving instances of these services, which the drain takes out of traffic: {services}', {
+                    services: stranded.join(', '),
+                  })}
+            </Notice>
+          </div>
+        )}
+        {last.error && (
+          <Notice tone="warn">
+            {t('The console could not check for other serving instances: {error}', { error: last.error.message })}
+          </Notice>
+        )}
+      </div>
       <Field label={t('Reason')} value={reason} optional />
       <div class="fields">
         <Field label={t('Duration, such as 30m or 2h')} value={lasts} />

@@ -6,6 +6,7 @@ import { visible } from '../../lib/text'
 import { useLoad } from '../../lib/useLoad'
 import { writer } from '../../lib/writer'
 import { Card } from '../../parts/Card'
+import { CheckOutput } from '../../parts/CheckOutput'
 import { ExplainLink } from '../../parts/ExplainLink'
 import { Facts } from '../../parts/Facts'
 import { Failure } from '../../parts/Failure'
@@ -23,6 +24,7 @@ export function InstanceCard({ service, instance, local }: { service: string; in
     { every: 1000 },
   )
   const more = load.data?.instances.find((found) => found.id === id)
+  const output = local ? more?.output : !override && instance.reason
   return (
     <Card
       title={
@@ -40,6 +42,12 @@ export function InstanceCard({ service, instance, local }: { service: string; in
             {t('Set by {who} until {time}.', { who: override.by ?? '', time: time(1000 * (override.until ?? 0)) })}{' '}
             {visible(override.reason)}
           </Notice>
+        )}
+        {output && (
+          <div>
+            <h3 class="caption">{t('Check output')}</h3>
+            <CheckOutput text={output} />
+          </div>
         )}
         <Facts
           of={[
@@ -61,7 +69,6 @@ export function InstanceCard({ service, instance, local }: { service: string; in
             ],
           ]}
         />
-        {more?.output && <pre class="code">{visible(more.output)}</pre>}
       </div>
     </Card>
   )

@@ -3,13 +3,12 @@ import { readOnly } from '../../api/session'
 import { t } from '../../lib/i18n'
 import { here } from '../../lib/route'
 import { visible } from '../../lib/text'
-import { Action } from '../../parts/Action'
 import { Badge } from '../../parts/Badge'
 import { Empty } from '../../parts/Empty'
+import { HostLink } from '../../parts/SubjectLinks'
 import { Table } from '../../parts/Table'
-import { Drain } from './Drain'
-import { Resume } from './Resume'
 import { Status } from './Status'
+import { DrainAction, ResumeAction } from './TrafficActions'
 
 type Props = { service: string; instances: Instance[]; chosen?: string; local: boolean }
 
@@ -22,8 +21,8 @@ export function InstanceTable({ service, instances, chosen, local }: Props) {
     const target = instanceTarget(service, id)
     return (
       <>
-        {override && <Action opens={<Resume target={target} />}>{t('Resume')}</Action>}
-        <Action opens={<Drain target={target} />}>{t('Drain')}</Action>
+        {override && <ResumeAction target={target} />}
+        <DrainAction target={target} />
       </>
     )
   }
@@ -49,12 +48,12 @@ export function InstanceTable({ service, instances, chosen, local }: Props) {
           cell: ({ status, reason }) => (
             <div class="row">
               <Status of={status} />
-              <span class="muted">{visible(reason)}</span>
+              <span class="muted excerpt">{visible(reason?.replace(/\s+/g, ' '))}</span>
             </div>
           ),
         },
         { title: t('Address'), kind: 'mono', cell: addresses },
-        { title: t('Node'), cell: ({ node }) => visible(node) },
+        { title: t('Host'), cell: ({ node }) => (node && local ? <HostLink name={node} /> : visible(node)) },
         {
           title: t('Tags'),
           cell: ({ tags }) => (

@@ -11,7 +11,7 @@ export function Resume({ target }: { target: Target }) {
       command={ctl(`${target.kind} resume`, [target.name])}
       action={() => resume(target)}
     >
-      <p>{t('This ends the drain, maintenance or weight that was set for it. A node and its instances are resumed separately.')}</p>
+      <p>{t('This ends the drain, maintenance or weight that was set for it. A host and its instances are resumed separately.')}</p>
     </Confirm>
   )
 }

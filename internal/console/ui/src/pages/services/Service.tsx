@@ -7,19 +7,29 @@ import { useLoad } from '../../lib/useLoad'
 import { Card } from '../../parts/Card'
 import { ExplainLink } from '../../parts/ExplainLink'
 import { Loaded } from '../../parts/Loaded'
+import { Notice } from '../../parts/Notice'
 import { Page } from '../../parts/Page'
 import { Search } from '../../parts/Search'
 import { Datacenters } from './Datacenters'
 import { DnsAnswers } from './DnsAnswers'
 import { InstanceCard } from './InstanceCard'
 import { InstanceTable } from './InstanceTable'
+import { VanishedNotice } from './VanishedNotice'
 
 export function Service({ name, dc }: { name: string; dc?: string }) {
   const instances = useLoad((signal) => listInstances(name, dc, signal), [name, dc], { every: dc ? 3000 : undefined })
   const { instance, q = '' } = route.value.params
   const all = instances.data ?? []
-  const shown = all.filter(({ id, node = '', tags = [] }) => [id, node, ...tags].some((text) => text.includes(q)))
-  const chosen = all.find(({ id }) => id === instance) ?? shown.find(({ status }) => status !== 'PASSING') ?? shown[0]
+  const shown = all.filter(({ id, original_id = '', node = '', tags = [], endpoints = [] }) =>
+    [id, original_id, node, ...tags, ...endpoints.map(({ addr }) => addr)].some((text) =>
+      text.toLowerCase().includes(q.trim().toLowerCase()),
+    ),
+  )
+  const chosen =
+    all.find(({ id }) => id === instance) ??
+    shown.find(({ status }) => status === 'CRITICAL') ??
+    shown.find(({ status }) => status !== 'PASSING') ??
+    shown[0]
   const counts = { serving: all.filter(({ serving }) => serving).length, all: all.length }
   return (
     <Page
@@ -29,11 +39,17 @@ export function Service({ name, dc }: { name: string; dc?: string }) {
       actions={!dc && <ExplainLink kind="service" name={name} />}
     >
       <Datacenters chosen={dc} />
+      {!dc && instances.data?.length === 0 && <VanishedNotice service={name} />}
+      {all.some(({ status, serving }) => serving && status === 'CRITICAL') && (
+        <Notice tone="warn">
+          {t('So few instances are healthy that the protection threshold sends traffic to critical instances too.')}
+        </Notice>
+      )}
       <Loaded from={instances}>
         {() => (
           <Card
             title={t('Instances with traffic: {serving} of {all}', counts)}
-            actions={<Search param="q" label={t('Filter by ID, node or tag')} />}
+            actions={<Search param="q" label={t('Filter by ID, host, address or tag')} />}
           >
             <InstanceTable service={name} instances={shown} chosen={chosen?.id} local={!dc} />
           </Card>

@@ -1,5 +1,7 @@
+import { useMemo } from 'preact/hooks'
 import { hasStatus } from '../../api/http'
-import { listServices, nameOf } from '../../api/registry'
+import { listVanished } from '../../api/records'
+import { listServices, nameOf, type Summary } from '../../api/registry'
 import { number } from '../../lib/format'
 import { t } from '../../lib/i18n'
 import { link } from '../../lib/route'
@@ -8,12 +10,26 @@ import { useLoad } from '../../lib/useLoad'
 import { Empty } from '../../parts/Empty'
 import { Facts } from '../../parts/Facts'
 import { Loaded } from '../../parts/Loaded'
+import { Meter } from '../../parts/Meter'
 import { Notice } from '../../parts/Notice'
 import { Table } from '../../parts/Table'
-import { toneOf, trafficColumns } from './trafficColumns'
+import { bySeverity, Count, ServiceBadge, type ServiceRow, serviceTone } from './serviceHealth'
+
+/** Adds the vanished services, which the registry no longer lists, and sorts the result. */
+function toRows(listed: Summary[], vanished: Pick<Summary, 'service' | 'namespace'>[], filter: string) {
+  const rows = new Map<string, ServiceRow>(listed.map((row) => [nameOf(row), row]))
+  for (const gone of vanished) {
+    const row = rows.get(nameOf(gone))
+    if (row ? !row.instances && !row.workers : nameOf(gone).includes(filter))
+      rows.set(nameOf(gone), { ...gone, instances: 0, serving: 0, vanished: true })
+  }
+  return [...rows.values()].sort(bySeverity)
+}
 
 export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter: string; onlyTroubled: boolean }) {
-  const services = useLoad((signal) => listServices(dc, signal), [dc], { every: dc ? 3000 : undefined })
+  const services = useLoad((signal) => listServices(dc, signal, filter), [dc, filter], { every: dc ? 3000 : undefined, keep: true })
+  const vanished = useLoad(async (signal) => (dc ? [] : listVanished(signal)), [dc], { every: 3000 })
+  const all = useMemo(() => toRows(services.data ?? [], vanished.data ?? [], filter), [services.data, vanished.data, filter])
   if (hasStatus(services.error, 403)) {
     return (
       <Notice>
@@ -28,31 +44,50 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
   }
   return (
     <Loaded from={services}>
-      {(all) => (
+      {() => (
         <>
           <div class="card totals">
             <Facts
               of={[
                 [t('Services'), number(all.length)],
                 [t('Instances'), number(all.reduce((sum, s) => sum + s.instances, 0))],
-                [t('Partly serving'), number(all.filter((s) => toneOf(s) === 'warn').length)],
-                [t('Not serving'), number(all.filter((s) => toneOf(s) === 'bad').length)],
+                [t('Degraded'), number(all.filter((s) => serviceTone(s) === 'warn').length)],
+                [t('Down'), number(all.filter((s) => serviceTone(s) === 'bad').length)],
               ]}
             />
           </div>
-          <div class="card">
+          <div class="card" aria-busy={vanished.busy}>
             <Table
               key={filter}
               label={t('Services')}
-              rows={all.filter((s) => nameOf(s).includes(filter) && !(onlyTroubled && toneOf(s) === 'good'))}
+              rows={onlyTroubled ? all.filter((s) => ['bad', 'warn'].includes(serviceTone(s))) : all}
               id={nameOf}
               columns={[
-                { title: t('Service'), cell: (s) => <a href={link('services', { service: nameOf(s), dc })}>{visible(nameOf(s))}</a> },
+                {
+                  title: t('Service'),
+                  cell: (s) => (
+                    <>
+                      <a href={link('services', { service: nameOf(s), dc })}>{visible(nameOf(s))}</a>
+                      {s.original_name && <small class="aside">{visible(s.original_name)}</small>}
+                    </>
+                  ),
+                },
+                { title: t('Status'), cell: (s) => <ServiceBadge row={s} /> },
+                {
+                  title: t('Instances with traffic'),
+                  cell: (s) => (
+                    <Meter part={s.serving} of={s.instances} tone={serviceTone(s)}>
+                      {t('{part} of {whole}', { part: s.serving, whole: s.instances })}
+                    </Meter>
+                  ),
+                },
+                { title: t('Passing'), kind: 'number', cell: (s) => <Count n={s.passing} tone="good" /> },
+                { title: t('Warning'), kind: 'number', cell: (s) => <Count n={s.warning} tone="warn" /> },
+                { title: t('Critical'), kind: 'number', cell: (s) => <Count n={s.critical} tone="bad" /> },
                 { title: t('Namespace'), cell: (s) => visible(s.namespace) },
-                ...trafficColumns(),
               ]}
               empty={
-                all.length ? (
+                all.length || filter ? (
                   <Empty>{t('Nothing matches.')}</Empty>
                 ) : (
                   <Empty icon="services" example="muster registrar run --name web --port http=8080">

@@ -7,7 +7,6 @@ import { Choice } from '../../parts/Choice'
 import { Page } from '../../parts/Page'
 import { Search } from '../../parts/Search'
 import { Datacenters } from './Datacenters'
-import { NodeList } from './NodeList'
 import { Service } from './Service'
 import { ServiceList } from './ServiceList'
 
@@ -20,11 +19,11 @@ export function Services() {
     <Page
       title={t('Services')}
       about={t('What is registered, and which instances get traffic.')}
-      command={view === 'nodes' && !dc ? ctl('node list') : ctl('service list', [], { dc, workers: true })}
+      command={ctl('service list', [], { dc, workers: true })}
     >
       <Datacenters chosen={dc} />
       <div class="row">
-        <Search param="q" label={t('Filter by name')} />
+        <Search param="q" label={t('Search by name, host, address or tag')} />
         <Choice
           label={t('View')}
           value={view}
@@ -32,11 +31,10 @@ export function Services() {
           options={[
             ['', t('All services')],
             ['troubled', t('Only with problems')],
-            ['nodes', t('Nodes')],
           ]}
         />
       </div>
-      {view === 'nodes' ? <NodeList dc={dc} filter={filter} /> : <ServiceList dc={dc} filter={filter} onlyTroubled={view === 'troubled'} />}
+      <ServiceList key={dc} dc={dc} filter={filter} onlyTroubled={view === 'troubled'} />
     </Page>
   )
 }

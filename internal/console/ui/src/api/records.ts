@@ -1,0 +1,46 @@
+// The records that keep a lost host or a vanished service visible.
+import { decode, keyFromBase64 } from '../lib/text'
+import { listKeys } from './inspect'
+import { read } from './kv'
+import { registryPrefix, servicePath } from './registry'
+import { write } from './write'
+
+const vanishedPrefix = '/muster/vanished/'
+
+/** Returns the keys that forgetting a host deletes. */
+export const hostKeys = (node: string) => [`/muster/hosts/${node}`, `${registryPrefix}node/${node}`]
+
+export const vanishedKey = (service: string) => vanishedPrefix + servicePath(service)
+
+export const forgetHost = (node: string) => write('DELETE', `/v1/nodes/${encodeURIComponent(node)}`)
+
+export const forgetService = (service: string) => write('DELETE', `/v1/services/${encodeURIComponent(service)}/vanished`)
+
+/** Returns the vanished services that the user may see. */
+export async function listVanished(signal: AbortSignal) {
+  const found: { service: string; namespace: string }[] = []
+  let from: string | undefined
+  do {
+    const page = await listKeys('keys', { prefix: vanishedPrefix, flat: true, limit: 1000 }, from, signal)
+    for (const { key } of page.entries) {
+      const names = /^([a-z0-9-]+)\/([a-z0-9-]+)$/.exec(keyFromBase64(key).slice(vanishedPrefix.length))
+      if (names) found.push({ namespace: names[1], service: names[2] })
+    }
+    from = page.next
+  } while (from)
+  return found
+}
+
+export type Vanished = { since?: string; node?: string }
+
+/** Returns the record of a vanished service, or null if there is none. Malformed fields are omitted. */
+export async function readVanished(service: string, signal: AbortSignal): Promise<Vanished | null> {
+  const entry = await read(vanishedKey(service), 0, signal)
+  if (!entry) return null
+  try {
+    const { since, node } = JSON.parse(decode(entry.value) ?? '') as Record<string, unknown>
+    return { since: typeof since === 'string' ? since : undefined, node: typeof node === 'string' ? node : undefined }
+  } catch {
+    return {}
+  }
+}

@@ -1,0 +1,46 @@
+import type { Host, HostInstance } from '../../api/inspect'
+import { t } from '../../lib/i18n'
+import { link } from '../../lib/route'
+import { visible } from '../../lib/text'
+import { Card } from '../../parts/Card'
+import { CheckOutput } from '../../parts/CheckOutput'
+import { Empty } from '../../parts/Empty'
+import { ServiceLink } from '../../parts/SubjectLinks'
+import { Table } from '../../parts/Table'
+import { Status } from '../services/Status'
+
+/** Lists a host's instances, failing ones first. If they have expired, it lists the services in the host's record instead. */
+export function HostInstances({ host: { services = [], serving }, instances }: { host: Host; instances: HostInstance[] }) {
+  if (instances.length === 0 && services.length > 0) {
+    return (
+      <Card title={t('Services that this host last ran')}>
+        <ul class="padded subjects">
+          {services.map((name) => (
+            <li key={name}>
+              <ServiceLink name={name} />
+            </li>
+          ))}
+        </ul>
+      </Card>
+    )
+  }
+  return (
+    <Card title={t('Instances with traffic: {serving} of {all}', { serving, all: instances.length })}>
+      <Table
+        label={t('Instances')}
+        rows={instances.toSorted((a, b) => Number(a.status === 'PASSING') - Number(b.status === 'PASSING'))}
+        id={({ service, id }) => `${service}/${id}`}
+        empty={<Empty icon="services">{t('No instances.')}</Empty>}
+        columns={[
+          { title: t('Service'), cell: ({ service }) => <ServiceLink name={service} /> },
+          { title: t('Instance'), cell: ({ service, id }) => <a href={link('services', { service, instance: id })}>{visible(id)}</a> },
+          { title: t('Status'), cell: ({ status }) => <Status of={status} /> },
+          instances.some(({ output }) => output) && {
+            title: t('Check output'),
+            cell: ({ output }) => output && <CheckOutput text={output} />,
+          },
+        ]}
+      />
+    </Card>
+  )
+}

@@ -1,0 +1,32 @@
+import type { Host, HostState } from '../../api/inspect'
+import type { Counts } from '../../api/registry'
+import { t } from '../../lib/i18n'
+import { Badge, type Tone } from '../../parts/Badge'
+import { Meter } from '../../parts/Meter'
+
+const tones: Record<HostState, Tone> = { up: 'good', suspect: 'warn', lost: 'bad', left: 'plain' }
+
+export const stateNames = (): Record<HostState, string> => ({ up: t('Up'), suspect: t('Suspect'), lost: t('Lost'), left: t('Left') })
+
+/** Shows a host's state, an operator's override, and whether the agent has stopped or reports problems. */
+export function HostStatus({ host: { state, override, problems = [], stopped } }: { host: Host }) {
+  const running = state === 'up' || state === 'suspect'
+  return (
+    <span class="row">
+      <Badge tone={tones[state]}>{stateNames()[state]}</Badge>
+      {override?.admin && <Badge tone="info">{override.admin === 'maintenance' ? t('Maintenance') : t('Draining')}</Badge>}
+      {running && stopped && <Badge tone="warn">{t('Agent stopped')}</Badge>}
+      {running && problems.length > 0 && <Badge tone="warn">{t('Agent problems')}</Badge>}
+    </span>
+  )
+}
+
+/** Shows how many of a host's instances get traffic. */
+export function Traffic({ of: { serving, instances } }: { of: Counts }) {
+  if (instances === 0) return <span class="muted">{t('No instances')}</span>
+  return (
+    <Meter part={serving} of={instances} tone={serving === 0 ? 'bad' : serving < instances ? 'warn' : 'good'}>
+      {t('{part} of {whole}', { part: serving, whole: instances })}
+    </Meter>
+  )
+}

@@ -1,0 +1,28 @@
+import type { Problem } from '../../api/inspect'
+import { nodeTarget } from '../../api/registry'
+import { t } from '../../lib/i18n'
+import { link } from '../../lib/route'
+import { keyFromBase64 } from '../../lib/text'
+import { ExplainLink } from '../../parts/ExplainLink'
+import { ForgetHostAction } from '../hosts/ForgetHost'
+import { ForgetServiceAction } from '../services/ForgetService'
+import { DrainAction } from '../services/TrafficActions'
+
+/** Offers the actions that fit a problem. */
+export function ProblemActions({ problem: { kind, service, node, queue } }: { problem: Problem }) {
+  return (
+    <div class="row">
+      {node && (kind === 'agent_stuck' || kind === 'service_degraded') && (
+        <DrainAction target={nodeTarget(node)}>{t('Drain host')}</DrainAction>
+      )}
+      {node && kind === 'host_lost' && <ForgetHostAction name={node} />}
+      {service && kind === 'service_vanished' && <ForgetServiceAction name={service} />}
+      {queue && kind === 'dead_letters' && (
+        <a class="button" href={link('queues', { queue: keyFromBase64(queue), view: 'dead' })}>
+          {t('View dead letters')}
+        </a>
+      )}
+      {service ? <ExplainLink kind="service" name={service} /> : node && <ExplainLink kind="node" name={node} />}
+    </div>
+  )
+}

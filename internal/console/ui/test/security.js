@@ -39,14 +39,20 @@ test('a user with few rights, on another host', async (t) => {
     }
   })
 
-  await t.test('has a token that is in no cookie, storage or URL', async () => {
+  await t.test('has a token that is stored only for its tab, and is in no cookie or URL', async () => {
     const token = tab.requests.map((request) => request.headers().authorization).findLast(Boolean)
     assert(token)
     assert.deepEqual(await tab.page.context().cookies(), [])
-    assert.equal(await tab.page.evaluate(() => localStorage.length + sessionStorage.length), 0)
+    assert.equal(await tab.page.evaluate(() => localStorage.length), 0)
+    assert.deepEqual(await tab.page.evaluate(() => Object.values(sessionStorage)), [token])
     for (const url of [tab.page.url(), ...tab.requests.map((request) => request.url())]) {
       assert(url.startsWith(`${cluster.url}/`) && !decodeURIComponent(url).includes(token), url)
     }
+  })
+
+  await t.test('stays logged in after a reload', async () => {
+    await tab.page.reload()
+    await tab.sees('Log out ann', tab.page)
   })
 
   await t.test('keeps an unsaved edit when the login ends', async () => {
@@ -66,6 +72,7 @@ test('a user with few rights, on another host', async (t) => {
   await t.test('logs out', async () => {
     await tab.press('Log out ann', tab.page)
     await tab.sees('User name')
+    assert.equal(await tab.page.evaluate(() => sessionStorage.length), 0)
   })
 
   await t.test('is protected from inline scripts, and these tests notice a violation', async () => {

@@ -57,12 +57,15 @@ export type Problem = {
   prefix?: string
 }
 
-export type HostState = 'up' | 'suspect' | 'lost' | 'left'
+export type HostState = 'up' | 'suspect' | 'lost' | 'left' | 'unknown'
 
 export type Host = {
   name: string
   state: HostState
   recorded: boolean
+  malformed?: string
+  started?: string
+  more_services?: number
   address?: string
   release?: string
   since?: string

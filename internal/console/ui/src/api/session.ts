@@ -88,6 +88,7 @@ export function logOut() {
 export const readOnly = computed(() => {
   const { mode, local, users_on } = session.value ?? {}
   if (mode === 'read-only') return t('This console is read-only: the member runs with --console=read-only.')
+  if (limitedLogin.value) return t('This console is read-only, because you logged in while the member had no quorum.')
   if (mode === 'full' || local || users_on) return ''
   return t(
     'This console is read-only because authentication is off and you are on another host. Enable authentication, or start the member with --console=full.',

@@ -1,4 +1,4 @@
-// The user's preferences are all that the console stores in the browser.
+// The user's preferences are all that the console keeps after its tab is closed.
 import { signal } from '@preact/signals'
 
 /** A stored choice, whose default is the first. */

@@ -1,7 +1,7 @@
 // What the command palette offers.
-import { readOnly } from '../api/session'
 import { t } from '../lib/i18n'
 import { openDialog } from '../lib/overlays'
+import { mayWrite } from '../lib/permissions'
 import { language, theme } from '../lib/preferences'
 import { go, link } from '../lib/route'
 import { EditKey } from '../pages/keys/EditKey'
@@ -23,7 +23,7 @@ export function commandsFor(typed: string, services: string[]): Command[] {
     { icon: 'chevron', title: 'English', run: () => (language.value = 'en') },
     { icon: 'chevron', title: '简体中文 (Chinese)', run: () => (language.value = 'zh-CN') },
   ]
-  if (!readOnly.value) actions.push({ icon: 'plus', title: t('New key'), run: () => openDialog(<EditKey name="" seen={null} />) })
+  if (mayWrite({ within: '' })) actions.push({ icon: 'plus', title: t('New key'), run: () => openDialog(<EditKey name="" seen={null} />) })
   const found = [
     ...visits.filter(({ title, icon }) => fits(title) || fits(icon)),
     ...actions.filter(({ title }) => fits(title)),

@@ -1,4 +1,4 @@
-import { forgetHost } from '../../api/records'
+import { forgetHost, hostKeys } from '../../api/records'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { go, link, route } from '../../lib/route'
@@ -16,5 +16,9 @@ export function ForgetHostAction({ name, children = t('Forget host') }: { name: 
       <p>{t('The host is no longer listed or reported as lost. It appears again if its agent returns.')}</p>
     </Confirm>
   )
-  return <Action opens={dialog}>{children}</Action>
+  return (
+    <Action opens={dialog} writes={hostKeys(name).map((key) => ({ key }))}>
+      {children}
+    </Action>
+  )
 }

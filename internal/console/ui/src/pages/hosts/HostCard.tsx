@@ -23,6 +23,7 @@ export function HostCard({ host }: { host: Host }) {
         {state === 'suspect' && (
           <Notice tone="warn">{t('The lease of this host is overdue. Its instances keep their traffic for now.')}</Notice>
         )}
+        {host.malformed && <Notice tone="warn">{t('The record of this host cannot be read: {error}', { error: host.malformed })}</Notice>}
         {override && (
           <Notice>
             {override.admin
@@ -40,7 +41,7 @@ export function HostCard({ host }: { host: Host }) {
             [t('Agent stopped'), stopped && <Since when={stopped} />],
           ]}
         />
-        {!host.recorded && (
+        {!host.recorded && !host.malformed && (
           <p class="muted">{t('This host is known only through its instances: it has no record, or you may not read the record.')}</p>
         )}
       </div>

@@ -10,7 +10,7 @@ import { Table } from '../../parts/Table'
 import { Status } from '../services/Status'
 
 /** Lists a host's instances, failing ones first. If they have expired, it lists the services in the host's record instead. */
-export function HostInstances({ host: { services = [], serving }, instances }: { host: Host; instances: HostInstance[] }) {
+export function HostInstances({ host: { services = [], more_services, serving }, instances }: { host: Host; instances: HostInstance[] }) {
   if (instances.length === 0 && services.length > 0) {
     return (
       <Card title={t('Services that this host last ran')}>
@@ -20,6 +20,7 @@ export function HostInstances({ host: { services = [], serving }, instances }: {
               <ServiceLink name={name} />
             </li>
           ))}
+          {!!more_services && <li class="muted">{t('{n} more are not shown.', { n: more_services })}</li>}
         </ul>
       </Card>
     )

@@ -1,7 +1,7 @@
 import { type HostState, inspect } from '../../api/inspect'
-import { readOnly } from '../../api/session'
 import { number, time } from '../../lib/format'
 import { t } from '../../lib/i18n'
+import { mayWrite } from '../../lib/permissions'
 import { adjust, route } from '../../lib/route'
 import { visible } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
@@ -17,7 +17,7 @@ import { pageSize, Table } from '../../parts/Table'
 import { HostActions } from './HostActions'
 import { HostStatus, stateNames, Traffic } from './HostStatus'
 
-const states: HostState[] = ['up', 'suspect', 'lost', 'left']
+const states: HostState[] = ['up', 'suspect', 'lost', 'left', 'unknown']
 
 export function HostList({ search }: { search: string }) {
   const state = states.find((known) => known === route.value.params.state) ?? ''
@@ -25,6 +25,7 @@ export function HostList({ search }: { search: string }) {
   const query = { search, state, from: cursor.at, limit: pageSize }
   const hosts = useLoad((signal) => inspect('hosts', query, signal), [query], { every: 2000, keep: true })
   const counts = hosts.data?.counts
+  const offered = states.filter((of) => of !== 'unknown' || of === state || counts?.unknown)
   const label = (of: HostState) => (counts ? `${stateNames()[of]} ${number(counts[of])}` : stateNames()[of])
   const empty =
     search || state || cursor.at ? (
@@ -42,7 +43,7 @@ export function HostList({ search }: { search: string }) {
           label={t('Status')}
           value={state}
           onChange={(chosen) => adjust({ state: chosen })}
-          options={[['', t('All hosts')], ...states.map((of): [string, string] => [of, label(of)])]}
+          options={[['', t('All hosts')], ...offered.map((of): [string, string] => [of, label(of)])]}
         />
       </div>
       <Loaded from={hosts}>
@@ -62,7 +63,7 @@ export function HostList({ search }: { search: string }) {
                   { title: t('Address'), kind: 'mono', cell: ({ address }) => visible(address) || '–' },
                   { title: t('Release'), cell: ({ release }) => visible(release) || '–' },
                   { title: t('Instances with traffic'), cell: (host) => <Traffic of={host} /> },
-                  !readOnly.value && { title: t('Actions'), kind: 'actions', cell: (host) => <HostActions host={host} /> },
+                  mayWrite({ within: '/muster/' }) && { title: t('Actions'), kind: 'actions', cell: (host) => <HostActions host={host} /> },
                 ]}
               />
               <Pager {...cursor.steps(page.next)}>{t('{n} in all', { n: page.count })}</Pager>

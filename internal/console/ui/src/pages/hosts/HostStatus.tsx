@@ -4,9 +4,15 @@ import { t } from '../../lib/i18n'
 import { Badge, type Tone } from '../../parts/Badge'
 import { Meter } from '../../parts/Meter'
 
-const tones: Record<HostState, Tone> = { up: 'good', suspect: 'warn', lost: 'bad', left: 'plain' }
+const tones: Record<HostState, Tone> = { up: 'good', suspect: 'warn', lost: 'bad', left: 'plain', unknown: 'warn' }
 
-export const stateNames = (): Record<HostState, string> => ({ up: t('Up'), suspect: t('Suspect'), lost: t('Lost'), left: t('Left') })
+export const stateNames = (): Record<HostState, string> => ({
+  up: t('Up'),
+  suspect: t('Suspect'),
+  lost: t('Lost'),
+  left: t('Left'),
+  unknown: t('Unknown'),
+})
 
 /** Shows a host's state, an operator's override, and whether the agent has stopped or reports problems. */
 export function HostStatus({ host: { state, override, problems = [], stopped } }: { host: Host }) {

@@ -1,4 +1,4 @@
-import { forgetService } from '../../api/records'
+import { forgetService, vanishedKey } from '../../api/records'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { Action } from '../../parts/Action'
@@ -16,5 +16,9 @@ export function ForgetServiceAction({ name }: { name: string }) {
       <p>{t('The service is no longer reported as vanished. It appears again when an instance registers.')}</p>
     </Confirm>
   )
-  return <Action opens={dialog}>{t('Forget service')}</Action>
+  return (
+    <Action opens={dialog} writes={{ key: vanishedKey(name) }}>
+      {t('Forget service')}
+    </Action>
+  )
 }

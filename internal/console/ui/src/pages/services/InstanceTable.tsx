@@ -1,6 +1,6 @@
-import { type Instance, instanceTarget } from '../../api/registry'
-import { readOnly } from '../../api/session'
+import { type Instance, instanceTarget, registryPrefix, servicePath } from '../../api/registry'
 import { t } from '../../lib/i18n'
+import { mayWrite } from '../../lib/permissions'
 import { here } from '../../lib/route'
 import { visible } from '../../lib/text'
 import { Badge } from '../../parts/Badge'
@@ -64,7 +64,8 @@ export function InstanceTable({ service, instances, chosen, local }: Props) {
             </div>
           ),
         },
-        local && !readOnly.value && { title: t('Actions'), kind: 'actions', cell: actions },
+        local &&
+          mayWrite({ within: `${registryPrefix}ovr/${servicePath(service)}/` }) && { title: t('Actions'), kind: 'actions', cell: actions },
       ]}
     />
   )

@@ -22,6 +22,19 @@ type Credentials struct {
 	// CommonName is the common name in the verified client certificate of this connection. It is
 	// never taken from a proxy's certificate or from the server's own certificate.
 	CommonName string
+	// Password is set if the call carries HTTP basic credentials. Only a [Fallback] checks it.
+	Password *Password
+}
+
+// A Password is a user's name and password, and the address of the client that sent them.
+type Password struct{ Name, Password, From string }
+
+// A Fallback authenticates callers without a quorum, against the users that the member last knew.
+type Fallback interface {
+	// Authenticate returns the caller that c identifies, which is anonymous if c is empty.
+	Authenticate(ctx context.Context, c Credentials) (Caller, error)
+	// ByReadOnlyToken returns the user of a read-only token, and reports whether the token is valid.
+	ByReadOnlyToken(token string) (Caller, bool)
 }
 
 // Users authenticates callers.
@@ -35,10 +48,18 @@ type Users interface {
 }
 
 // An Authorizer authenticates calls and checks their access level.
-type Authorizer struct{ users Users }
+type Authorizer struct {
+	users    Users
+	fallback Fallback // may be nil
+}
 
 // New returns an Authorizer. If users is nil, it allows every call.
 func New(users Users) *Authorizer { return &Authorizer{users: users} }
+
+// WithFallback returns a copy of d that uses f for the calls that must work without a quorum.
+func (d *Authorizer) WithFallback(f Fallback) *Authorizer {
+	return &Authorizer{users: d.users, fallback: f}
+}
 
 // NeedsCaller reports whether a call with the given access level must be authenticated. If not,
 // there is no need to collect its credentials.
@@ -53,6 +74,19 @@ func (d *Authorizer) Authorize(ctx context.Context, a Access, creds Credentials)
 		return ctx, nil
 	}
 	c, err := d.users.Authenticate(ctx, creds)
+	if err != nil {
+		return ctx, err
+	}
+	return d.AuthorizeAs(ctx, a, c)
+}
+
+// AuthorizeLastKnown is like Authorize, but uses the [Fallback] if there is one. It must be used only
+// for calls that change nothing.
+func (d *Authorizer) AuthorizeLastKnown(ctx context.Context, a Access, creds Credentials) (context.Context, error) {
+	if d.fallback == nil || !d.NeedsCaller(a) {
+		return d.Authorize(ctx, a, creds)
+	}
+	c, err := d.fallback.Authenticate(ctx, creds)
 	if err != nil {
 		return ctx, err
 	}

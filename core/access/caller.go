@@ -13,6 +13,9 @@ type Caller struct {
 	// Reads is set instead of User if the caller is an internal component. The component may only
 	// read keys with this prefix.
 	Reads string
+	// ReadOnly is set if the caller presented a read-only token. Only the routes and methods that
+	// change nothing accept such a token.
+	ReadOnly bool
 }
 
 // IsAnonymous reports whether the caller is unauthenticated.

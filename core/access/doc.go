@@ -8,6 +8,7 @@
 //     and [From].
 //   - [Authorizer] admits calls: [Authorizer.Authorize] authenticates [Credentials] through
 //     [Users].
+//   - [Fallback] authenticates the callers of diagnostic calls while there is no quorum.
 //   - [Methods] is the access table. A method that it does not list is never served.
 //   - [Router] holds all HTTP routes. [Routes] has the rules for etcd's routes. Other routes
 //     declare their rules when they are mounted.

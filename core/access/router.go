@@ -114,7 +114,12 @@ func (r *Router) Mount(pattern string, h http.Handler) error {
 		r.gates[m.Path] = r.cfg.Budget.NewGate()
 	}
 	r.mounts[pattern], m.gate = m, r.gates[m.Path]
-	r.mux.HandleFunc(pattern, func(w http.ResponseWriter, q *http.Request) { r.dispatch(w, q, m) })
+	r.mux.HandleFunc(pattern, func(w http.ResponseWriter, q *http.Request) {
+		if wrapped, ok := w.(*relativeRedirects); ok {
+			w = wrapped.ResponseWriter
+		}
+		r.dispatch(w, q, m)
+	})
 	return nil
 }
 
@@ -177,7 +182,7 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 			return
 		}
 	}
-	r.mux.ServeHTTP(w, q)
+	r.mux.ServeHTTP(&relativeRedirects{w, q.URL.EscapedPath()}, q)
 }
 
 // acceptsHost reports whether the request's host name is allowed, or its route accepts any host.
@@ -279,16 +284,32 @@ func (r *Router) MaxJSONBytes() int64 { return r.cfg.Message/3*4 + 64<<10 }
 // authorize authenticates a request and checks its access to the route.
 func (r *Router) authorize(q *http.Request, row *mount, c *Conn) (context.Context, error) {
 	given := httpx.CredentialsOf(q)
+	creds := Credentials{Token: given.Token}
+	if c != nil {
+		creds.CommonName = c.CommonName
+	}
+	outage, fallback := row.Outage, r.cfg.Authorizer.fallback
+	// A WebSocket begins with a GET request, but may then carry writes.
+	if fallback == nil || q.Method != http.MethodGet || httpx.IsWebSocket(q) {
+		outage = httpx.NeedsQuorum
+	}
+	if outage == httpx.LastKnownUsers {
+		if given.Basic {
+			creds.Password = &Password{given.Name, given.Password, Remote(q.Context())}
+		}
+		return r.cfg.Authorizer.AuthorizeLastKnown(q.Context(), row.Access, creds)
+	}
+	if outage == httpx.ReadOnlyTokens {
+		if caller, ok := fallback.ByReadOnlyToken(given.Token); ok {
+			return r.cfg.Authorizer.AuthorizeAs(q.Context(), row.Access, caller)
+		}
+	}
 	if given.Basic && r.cfg.Basic != nil {
 		caller, err := r.cfg.Basic(q.Context(), given.Name, given.Password)
 		if err != nil {
 			return nil, err
 		}
 		return r.cfg.Authorizer.AuthorizeAs(q.Context(), row.Access, caller)
-	}
-	creds := Credentials{Token: given.Token}
-	if c != nil {
-		creds.CommonName = c.CommonName
 	}
 	return r.cfg.Authorizer.Authorize(q.Context(), row.Access, creds)
 }

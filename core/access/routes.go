@@ -27,6 +27,8 @@ type Route struct {
 	Writes bool
 	// Cost determines when requests wait for a concurrency slot.
 	Cost Cost
+	// Outage says which further credentials the route accepts in a GET request.
+	Outage httpx.Outage
 }
 
 const (
@@ -78,7 +80,7 @@ func routeFor(path string, h http.Handler) (route Route) {
 		declared.Path = cmp.Or(declared.Path, path)
 		return declared
 	case httpx.Route:
-		route = Route{Handler: declared.Handler, Path: path, Access: declaredAccess[declared.Access], Body: declared.Body, Writes: declared.Writes}
+		route = Route{Handler: declared.Handler, Path: path, Access: declaredAccess[declared.Access], Body: declared.Body, Writes: declared.Writes, Outage: declared.Outage}
 		if !declared.Large {
 			route.Cost = Varied
 		}

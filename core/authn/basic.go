@@ -36,14 +36,18 @@ func NewBasic(users *Users, guard *Guard) *Basic {
 
 // Authenticate returns the caller for a user name and password.
 func (b *Basic) Authenticate(ctx context.Context, name, password string) (access.Caller, error) {
-	digest := b.digest(name, password)
+	return b.authenticate(ctx, Attempt{name, password, access.Remote(ctx)}, b.users.catchUp)
+}
+
+func (b *Basic) authenticate(ctx context.Context, a Attempt, catchUp func(context.Context) error) (access.Caller, error) {
+	name, digest := a.Name, b.digest(a.Name, a.Password)
 	state := b.users.cfg.State()
 	if user := state.User(name); user == nil || !b.isCached(digest, string(user.Password)) {
-		if err := b.users.catchUp(ctx); err != nil {
+		if err := catchUp(ctx); err != nil {
 			return access.Caller{}, err
 		}
 		state = b.users.cfg.State()
-		if err := b.guard.Check(ctx, state, Attempt{name, password, access.Remote(ctx)}); err != nil {
+		if err := b.guard.Check(ctx, state, a); err != nil {
 			return access.Caller{}, err
 		}
 		b.addToCache(digest, string(state.User(name).Password))

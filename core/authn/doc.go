@@ -6,6 +6,7 @@
 //   - [Users] identifies the caller of a request, for core/access.
 //   - [Guard] verifies passwords, hashes new ones, and throttles failed attempts.
 //   - [Basic] authenticates callers that send their password with each request.
+//   - [LastKnown] authenticates callers without a quorum, for calls that change nothing.
 //
 // There are two kinds of token, as with etcd's --auth-token: "simple" tokens are random and known
 // to the members, and "jwt" tokens are signed.

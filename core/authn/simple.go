@@ -42,6 +42,7 @@ type session struct {
 	// password is the user's password hash at login. The session ends when the hash changes or the
 	// user is deleted.
 	password string
+	revision uint64       // an auth revision at which the user had that password
 	used     atomic.Int64 // time of the last use, in Unix nanoseconds
 }
 
@@ -64,12 +65,15 @@ const minSweep = 1024
 
 // add records a login made at the given time. It ignores a login that has already expired, as
 // happens when the log is replayed.
-func (s *sessions) add(digest []byte, user, password string, at time.Time) {
-	if s.now().Sub(at) > s.ttl {
-		return
+func (s *sessions) add(digest []byte, n *session, at time.Time) {
+	if s.now().Sub(at) <= s.ttl {
+		s.put(digest, n, s.now())
 	}
-	n := &session{user: user, password: password}
-	n.used.Store(s.now().UnixNano())
+}
+
+// put records a session that was last used at the given time.
+func (s *sessions) put(digest []byte, n *session, used time.Time) {
+	n.used.Store(used.UnixNano())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.known) >= s.sweepAt {
@@ -77,6 +81,15 @@ func (s *sessions) add(digest []byte, user, password string, at time.Time) {
 		s.sweepAt = max(minSweep, 2*len(s.known))
 	}
 	s.known[string(digest)] = n
+}
+
+// unexpired returns the sessions that have not expired, by digest.
+func (s *sessions) unexpired() map[string]*session {
+	s.mu.RLock()
+	all := maps.Clone(s.known)
+	s.mu.RUnlock()
+	maps.DeleteFunc(all, func(_ string, n *session) bool { return s.expired(n) })
+	return all
 }
 
 func (s *sessions) expired(n *session) bool {

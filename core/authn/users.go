@@ -85,7 +85,7 @@ func (u *Users) Enabled() bool { return u.cfg.State().Enabled }
 // Authenticate returns the caller that c identifies. As in etcd, a token overrides a certificate.
 func (u *Users) Authenticate(ctx context.Context, c access.Credentials) (access.Caller, error) {
 	if c.Token != "" {
-		return u.byToken(ctx, c.Token)
+		return u.byToken(ctx, c.Token, u.catchUp)
 	}
 	if c.CommonName != "" {
 		return access.Caller{User: c.CommonName, Revision: u.cfg.State().Revision}, nil
@@ -105,7 +105,7 @@ func (u *Users) CheckAdmin(c access.Caller) error {
 
 // byToken returns a token's user. It rejects a signed token issued before the last change to users
 // or roles, because the user's password may have changed.
-func (u *Users) byToken(ctx context.Context, token string) (access.Caller, error) {
+func (u *Users) byToken(ctx context.Context, token string, catchUp func(context.Context) error) (access.Caller, error) {
 	if u.signer != nil {
 		name, revision, ok := u.signer.parse(token)
 		switch {
@@ -122,7 +122,7 @@ func (u *Users) byToken(ctx context.Context, token string) (access.Caller, error
 	}
 	s := u.sessions.find(random)
 	if s == nil && index > u.cfg.Index() {
-		if err := u.catchUp(ctx); err != nil {
+		if err := catchUp(ctx); err != nil {
 			return access.Caller{}, err
 		}
 		s = u.sessions.find(random)
@@ -169,6 +169,6 @@ func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (in
 // is the auth state after the login's log entry.
 func (u *Users) Learn(s *auth.State, name string, digest []byte, at time.Time) {
 	if user := s.User(name); user != nil {
-		u.sessions.add(digest, name, string(user.Password), at)
+		u.sessions.add(digest, &session{user: name, password: string(user.Password), revision: s.Revision}, at)
 	}
 }

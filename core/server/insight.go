@@ -10,6 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
@@ -55,6 +57,12 @@ func (in *Insight) Node() Node { return in.server.node }
 // against the same permissions.
 func (in *Insight) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	return in.server.rpc.Permit(ctx, v)
+}
+
+// LogInReadOnly checks a password against the users that the member last knew, for the client of
+// the HTTP request in ctx. It returns a token that only this member accepts, and only for reading.
+func (in *Insight) LogInReadOnly(ctx context.Context, name, password string) (string, error) {
+	return in.server.lastKnown.LogIn(ctx, authn.Attempt{Name: name, Password: password, From: access.Remote(ctx)})
 }
 
 // Load returns the member's request statistics; see [v3rpc.Server.Load].

@@ -51,6 +51,7 @@ type Server struct {
 	users         *authn.Users
 	passwords     *authn.Guard
 	basic         *authn.Basic
+	lastKnown     *authn.LastKnown
 	listeners     *listeners
 	ids           identities
 	machine       *machineName
@@ -74,6 +75,7 @@ type Server struct {
 
 	clientsServed chan struct{} // closed once clients are served
 	ready         chan struct{} // closed once the member has logged that it is ready
+	loginsSaved   chan struct{} // closed once keepLogins has returned
 	failed        chan struct{} // closed after err is set
 	failOnce      sync.Once
 	err           error
@@ -186,7 +188,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	// Create the services for clients and operators.
 	s.passwords = authn.NewGuard(s.cfg.BcryptCost, s.log)
 	s.basic = authn.NewBasic(s.users, s.passwords)
-	s.accessControl = access.New(s.users)
+	s.lastKnown = authn.NewLastKnown(s.basic, func() bool { return s.node.Leader() != 0 })
+	s.loadLogins()
+	s.accessControl = access.New(s.users).WithFallback(s.lastKnown)
 	if s.cfg.EnableDistributedTracing {
 		s.cfg.Traces.Logger = s.log
 		if s.traces, err = ops.NewTraces(ctx, s.cfg.Traces); err != nil {
@@ -245,6 +249,8 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}
 	s.serveMetrics(operators)
 	s.startBackground()
+	s.loginsSaved = make(chan struct{})
+	s.wg.Go(s.keepLogins)
 	s.wg.Go(s.watchNode)
 	s.wg.Go(s.announceReady)
 	return s, nil
@@ -439,6 +445,7 @@ func (s *Server) Close(ctx context.Context) error {
 		s.closeHTTP(drain)
 		s.closeInternalConns()
 		s.closeTraces(ctx)
+		<-s.loginsSaved // the node holds the lock on the data directory
 		s.closeErr = s.node.Close(ctx)
 		s.wg.Wait()
 		s.log.Info("closed the member", "name", s.cfg.Name)

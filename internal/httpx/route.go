@@ -21,6 +21,20 @@ const (
 	Admin
 )
 
+// Outage determines which credentials a route accepts in a GET request, besides those that all
+// routes accept. It lets users diagnose a cluster that has no quorum, and so cannot record a login.
+type Outage uint8
+
+const (
+	// NeedsQuorum routes accept no further credentials.
+	NeedsQuorum Outage = iota
+	// ReadOnlyTokens routes accept the tokens that a member issues without a quorum.
+	ReadOnlyTokens
+	// LastKnownUsers routes accept those tokens too. If the member cannot catch up quickly, they
+	// check all credentials against the users that the member last knew.
+	LastKnownUsers
+)
+
 // Values for [Route.Body].
 const (
 	// MessageBody allows a body as large as the JSON encoding of the largest gRPC message that the
@@ -36,6 +50,8 @@ const (
 type Route struct {
 	http.Handler
 	Access Access
+	// Outage may be set only if GET requests for the route change nothing.
+	Outage Outage
 	// Body is the maximum size of a request body in bytes, or the special value MessageBody.
 	Body int64
 	// Writes marks a route that modifies data. While the member is overloaded, the router rejects

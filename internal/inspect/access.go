@@ -13,12 +13,13 @@ import (
 )
 
 type identity struct {
-	UsersOn bool     `json:"users_on"`
-	User    string   `json:"user"`
-	Root    bool     `json:"root"`
-	Roles   []string `json:"roles"`
-	Member  string   `json:"member"`
-	Quorum  bool     `json:"quorum"`
+	UsersOn  bool     `json:"users_on"`
+	User     string   `json:"user"`
+	Root     bool     `json:"root"`
+	Roles    []string `json:"roles"`
+	Member   string   `json:"member"`
+	Quorum   bool     `json:"quorum"`
+	ReadOnly bool     `json:"read_only,omitempty"` // the caller presented a read-only token
 	// Writable is nil if the caller may write every key.
 	Writable []keyRange `json:"writable,omitzero"`
 }
@@ -37,7 +38,9 @@ func (a *API) whoami(ctx context.Context, _ *query) (any, error) {
 		me.Member = explain.MemberName(v.Members, a.node.ID())
 	}
 	me.Quorum = a.node.Leader() != 0
-	if !me.Root {
+	if me.ReadOnly = access.From(ctx).ReadOnly; me.ReadOnly {
+		me.Writable = []keyRange{}
+	} else if !me.Root {
 		me.Writable = writableRanges(v.Auth, user)
 	}
 	return me, nil

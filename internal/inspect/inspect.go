@@ -21,6 +21,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/core/server"
@@ -48,8 +49,10 @@ type API struct {
 	dns      func() *dnsserver.Server
 	started  time.Time
 	startRev int64 // the store's revision when the API started
-	samples  sampler
-	queues   queueIndex
+	// unconfirmed is set if the latest read barrier failed.
+	unconfirmed atomic.Bool
+	samples     sampler
+	queues      queueIndex
 }
 
 // Serve mounts the routes and samples the member's counters until ctx is done. The dns function
@@ -84,6 +87,9 @@ func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Se
 			return err
 		}
 	}
+	if err := local.Handle("POST "+Path+"login", a.loginRoute()); err != nil {
+		return err
+	}
 	member.AnswerWith(a.handlePeerQuery)
 	local.Serving()
 	a.takeSamples(ctx)
@@ -97,7 +103,7 @@ type route struct {
 
 // declare converts r to an httpx.Route and sets the access rules and limits for the given path.
 func (r route) declare(path string) httpx.Route {
-	d := httpx.Route{Handler: r, Access: httpx.User, Large: true}
+	d := httpx.Route{Handler: r, Access: httpx.User, Outage: httpx.LastKnownUsers, Large: true}
 	switch path {
 	case "whoami":
 		d.Access, d.Large = httpx.Delegated, false

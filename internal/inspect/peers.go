@@ -95,7 +95,7 @@ func (a *API) queryMember(ctx context.Context, member uint64, q peerQuery) (r re
 
 // queryAll queries members concurrently, and returns their replies in the same order.
 func (a *API) queryAll(ctx context.Context, members []membership.Member, q peerQuery) (replies []reply, missing []phrase.Phrase) {
-	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, a.peerWait())
 	defer cancel()
 	defer yieldIfSlow(ctx)()
 	replies, missing = make([]reply, len(members)), []phrase.Phrase{}

@@ -16,10 +16,16 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// peerTimeout limits how long a request waits for the quorum or for another member. After that
+// These constants limit how long a request waits for the quorum or for other members. After that
 // time, the request returns partial results, marked as such, instead of failing. This is because
 // the inspection API is needed most during an outage.
-const peerTimeout = 2 * time.Second
+const (
+	quorumTimeout = time.Second
+	peerTimeout   = 2 * time.Second
+	// outagePeerTimeout replaces peerTimeout while there is no quorum. Some members are then known
+	// not to answer, and one request may query them several times.
+	outagePeerTimeout = 600 * time.Millisecond
+)
 
 // Wait is the maximum time that one request waits for unresponsive members.
 const Wait = 4 * peerTimeout
@@ -59,11 +65,7 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	if q.err != nil {
 		return nil, q.err
 	}
-	barrier, cancel := context.WithTimeout(ctx, peerTimeout)
-	defer cancel()
-	stop := yieldIfSlow(ctx)
-	stale := a.node.Leader() == 0 || a.node.ReadBarrier(barrier) != nil
-	stop()
+	stale := !a.catchUp(ctx)
 	if err := budget.Build(ctx); err != nil {
 		return nil, err
 	}
@@ -88,6 +90,30 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	}
 	r.Rev = r.at.Rev()
 	return r, nil
+}
+
+// catchUp waits until the member's state includes all acknowledged writes. It reports whether a
+// quorum confirmed that in time.
+func (a *API) catchUp(ctx context.Context) bool {
+	if a.node.Leader() == 0 {
+		return false
+	}
+	barrier, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	defer yieldIfSlow(ctx)()
+	err := a.node.ReadBarrier(barrier)
+	if ctx.Err() == nil {
+		a.unconfirmed.Store(err != nil)
+	}
+	return err == nil
+}
+
+// peerWait returns how long one round of queries may wait for the other members.
+func (a *API) peerWait() time.Duration {
+	if a.node.Leader() == 0 || a.unconfirmed.Load() {
+		return outagePeerTimeout
+	}
+	return peerTimeout
 }
 
 // readAll is like read, but fails unless the caller may read the whole key range.

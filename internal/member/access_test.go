@@ -64,6 +64,7 @@ func routes() map[string]route {
 		"/v3/auth/authenticate": {"oooo", "/v3/auth/authenticate", `{"name": "root", "password": "secret"}`},
 
 		"GET /v1/inspect/whoami":          {"oooo", "/v1/inspect/whoami", ""},
+		"POST /v1/inspect/login":          {"oooo", "/v1/inspect/login", `{"name": "root", "password": "secret"}`},
 		"GET /v1/inspect/may":             {"-xoo", "/v1/inspect/may?user=alice&key=k", ""},
 		"GET /v1/inspect/top":             {"-xxo", "/v1/inspect/top", ""},
 		"GET /v1/inspect/history":         {"-xoo", "/v1/inspect/history?key=/app/k", ""},

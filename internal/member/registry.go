@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"net/http"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/linkstate"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
@@ -44,12 +46,24 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 		if err := api.Include(recipeapi.OpenAPI()); err != nil {
 			return err
 		}
-		if err := api.Mount(local.Handle); err != nil {
+		if err := api.Mount(acceptReadOnlyTokens(local.Handle)); err != nil {
 			return err
 		}
 		return index.follow(ctx, local, catalog.Config{Client: client, Logger: log, OnChange: api.Changed})
 	})
 	return index
+}
+
+// acceptReadOnlyTokens wraps a function that mounts routes, so that their GET requests accept
+// read-only tokens. The console can then show the services while there is no quorum.
+func acceptReadOnlyTokens(handle func(string, http.Handler) error) func(string, http.Handler) error {
+	return func(pattern string, h http.Handler) error {
+		if route, ok := h.(httpx.Route); ok {
+			route.Outage = httpx.ReadOnlyTokens
+			h = route
+		}
+		return handle(pattern, h)
+	}
 }
 
 // suspectConfig returns the policy for leases that expire in large numbers. The leases are kept

@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"net"
+	"net/http"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -24,14 +26,26 @@ import (
 // authorize authenticates the caller and checks its access to m. It does nothing while
 // authentication is disabled.
 func (g *guard) authorize(ctx context.Context, m *method) (context.Context, error) {
-	ctx, err := g.authorizeFor(ctx, m.Access)
+	ctx, err := g.authorizeWith(ctx, m.Access, acceptsPassword(m.full))
 	if err != nil && m.Access == access.Admin && g.logged.spend(time.Now()) {
 		g.log.Warn("refused a call that requires the root role", "call", m.full, "by", access.From(ctx).User, "from", g.carrier.remote(ctx), "error", err)
 	}
 	return ctx, err
 }
 
+// acceptsPassword reports whether a method accepts a password in place of a token. These methods
+// only describe the cluster, and "muster ctl doctor" needs them while logins are impossible.
+func acceptsPassword(full string) bool {
+	return full == pb.Cluster_MemberList_FullMethodName || full == pb.Maintenance_Status_FullMethodName
+}
+
 func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Context, error) {
+	return g.authorizeWith(ctx, a, false)
+}
+
+// authorizeWith authenticates the caller and checks its access level. If byPassword is true, the
+// call's token may also be HTTP basic credentials.
+func (g *guard) authorizeWith(ctx context.Context, a access.Access, byPassword bool) (context.Context, error) {
 	if !g.authorizer.NeedsCaller(a) {
 		return ctx, nil
 	}
@@ -40,6 +54,14 @@ func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Cont
 		remote = p.Addr
 	}
 	creds := access.Credentials{Token: token(ctx)}
+	authorize := (*access.Authorizer).Authorize
+	if byPassword {
+		header := http.Request{Header: http.Header{"Authorization": {creds.Token}}}
+		if name, password, ok := header.BasicAuth(); ok {
+			authorize = (*access.Authorizer).AuthorizeLastKnown
+			creds.Password = &access.Password{Name: name, Password: password, From: g.carrier.remote(ctx)}
+		}
+	}
 	var err error
 	switch from := remote.(type) {
 	case access.Part:
@@ -50,9 +72,9 @@ func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Cont
 		ctx, err = g.authorizer.AuthorizeAs(ctx, a, caller)
 	case origin:
 		creds.CommonName = from.Conn.CommonName
-		ctx, err = g.authorizer.Authorize(ctx, a, creds)
+		ctx, err = authorize(g.authorizer, ctx, a, creds)
 	default:
-		ctx, err = g.authorizer.Authorize(ctx, a, creds)
+		ctx, err = authorize(g.authorizer, ctx, a, creds)
 	}
 	if err != nil {
 		return ctx, toStatus(err)

@@ -23,6 +23,7 @@ import (
 
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/sdk"
 )
 
 func doctorCommand(g *globals) *cobra.Command {
@@ -59,14 +60,12 @@ exit code is 1 if it finds a problem.`,
 const scrapeInterval = 1500 * time.Millisecond
 
 func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
-	client, err := v.open(ctx)
+	client, list, err := v.openForDiagnosis(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// Use a serializable read, because there may be no quorum.
-	list, err := call(ctx, v, pb.NewClusterClient(client.Conn()).MemberList, &pb.MemberListRequest{})
-	if err != nil {
-		return nil, err
+	if client != v.client {
+		defer client.Close()
 	}
 	slices.SortFunc(list.GetMembers(), func(a, b *pb.Member) int { return strings.Compare(a.GetName(), b.GetName()) })
 	e := &doctor.Exam{Now: time.Now()}
@@ -76,11 +75,11 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	}
 	writing, stop := context.WithCancel(ctx)
 	var wg, writer sync.WaitGroup
-	writer.Go(func() { generateLogWrites(writing, pb.NewLeaseClient(client.Conn())) })
+	writer.Go(func() { generateLogWrites(writing, pb.NewLeaseClient(v.client.Conn())) })
 	for _, m := range list.GetMembers() {
 		p := &doctor.Member{Member: m}
 		e.Members = append(e.Members, p)
-		wg.Go(func() { v.examineMember(ctx, web, p) })
+		wg.Go(func() { v.examineMember(ctx, client, web, p) })
 	}
 	strays := make([]doctor.Stray, len(v.g.endpoints))
 	for i, endpoint := range v.g.endpoints {
@@ -113,11 +112,14 @@ func generateLogWrites(ctx context.Context, leases pb.LeaseClient) {
 }
 
 // examineMember fills in p by querying the member's client URLs.
-func (v *invocation) examineMember(ctx context.Context, web *http.Client, p *doctor.Member) {
+func (v *invocation) examineMember(ctx context.Context, client *sdk.Client, web *http.Client, p *doctor.Member) {
 	p.Error = "the member has not published a client URL"
 	for _, u := range p.ClientURLs {
-		st, err := v.status(ctx, v.client, u)
+		st, err := v.status(ctx, client, u)
 		switch {
+		case client != v.client && isInvalidToken(err):
+			p.Error, p.Older = "the member's release requires a login, which needs a quorum", true
+			continue
 		case err != nil:
 			p.Error, p.Waits = rootCause(err), v.g.startupStatus(ctx, u)
 			continue

@@ -24,6 +24,7 @@ type invocation struct {
 	in       io.Reader
 	out, err io.Writer
 	client   *sdk.Client
+	cfg      sdk.Config // the configuration of client
 	// user and password are the client's credentials.
 	user, password string
 }
@@ -93,7 +94,7 @@ func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.user, v.password = cfg.Username, cfg.Password
+	v.cfg, v.user, v.password = cfg, cfg.Username, cfg.Password
 	if v.client, err = sdk.Open(ctx, cfg); err != nil {
 		return nil, wrapFailure(exitArgs, "", err)
 	}

@@ -1,0 +1,63 @@
+package server
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/retry"
+)
+
+// A member keeps simple tokens in memory, and their users cannot get new ones without a quorum. The
+// member therefore saves the tokens when it closes, and at intervals while it has no leader. After
+// a restart it accepts them as read-only tokens.
+
+const (
+	loginsFile = "logins"
+	// leaderCheckInterval is how often the member checks whether it must save the tokens.
+	leaderCheckInterval = 2 * time.Second
+	// loginSaveInterval is how often the tokens are saved again while there is no leader.
+	loginSaveInterval = 30 * time.Second
+)
+
+func (s *Server) loginsPath() string { return filepath.Join(s.cfg.DataDir, loginsFile) }
+
+func (s *Server) loadLogins() {
+	data, err := os.ReadFile(s.loginsPath())
+	if err == nil {
+		err = s.lastKnown.Load(data)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.log.Warn("cannot read the saved logins; their users must log in again", "file", s.loginsPath(), "error", err)
+	}
+}
+
+func (s *Server) saveLogins() {
+	data, err := s.lastKnown.Save()
+	if data != nil {
+		err = atomicfile.WriteFile(s.loginsPath(), atomicfile.Options{}, data)
+	} else if err == nil {
+		err = os.Remove(s.loginsPath())
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.log.Warn("cannot save the logins; their users must log in again after a restart", "file", s.loginsPath(), "error", err)
+	}
+}
+
+// keepLogins saves the tokens while the member has no leader, and once more when it closes.
+func (s *Server) keepLogins() {
+	defer close(s.loginsSaved)
+	defer s.saveLogins()
+	var saved time.Time
+	for retry.Sleep(s.ctx, leaderCheckInterval) {
+		if s.node.Leader() != 0 {
+			saved = time.Time{}
+		} else if time.Since(saved) >= loginSaveInterval {
+			s.saveLogins()
+			saved = time.Now()
+		}
+	}
+}

@@ -207,7 +207,7 @@ func TestDoctorInspectsUntrustedCertificates(t *testing.T) {
 	s := httptest.NewTLSServer(http.NotFoundHandler())
 	defer s.Close()
 	m := &doctor.Member{Member: &pb.Member{PeerURLs: []string{"http://" + s.Listener.Addr().String(), "%", s.URL}}}
-	new(invocation).examineMember(t.Context(), nil, m)
+	new(invocation).examineMember(t.Context(), nil, nil, m)
 	want := []doctor.Certificate{{URL: s.URL, NotBefore: s.Certificate().NotBefore, NotAfter: s.Certificate().NotAfter}}
 	if !reflect.DeepEqual(m.Certificates, want) {
 		t.Errorf("got %+v, want %+v", m.Certificates, want)

@@ -152,6 +152,12 @@ type Summary struct {
 	Instances int    `json:"instances"`
 	Serving   int    `json:"serving" doc:"The number of instances that get traffic."`
 	Workers   int    `json:"workers,omitempty" doc:"The number of additional instances without endpoints."`
+
+	Passing      int    `json:"passing" doc:"The number of instances with the status PASSING."`
+	Warning      int    `json:"warning" doc:"The number of instances with the status WARNING."`
+	Critical     int    `json:"critical" doc:"The number of instances with the status CRITICAL, even if they get traffic."`
+	Protected    bool   `json:"protected" doc:"Whether the service's protection threshold keeps critical instances in traffic."`
+	OriginalName string `json:"original_name,omitempty" doc:"The service name that the user specified, if that name is not a DNS label."`
 }
 
 // Services is the list of all services.

@@ -1,0 +1,104 @@
+package httpapi
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
+)
+
+func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
+	s, _, err := a.readService(q, catalog.ServiceName{})
+	if err != nil {
+		return err
+	}
+	out := Services{Rev: s.Rev(), Services: []Summary{}}
+	workers, err := boolParam(q, "workers")
+	if err != nil {
+		return err
+	}
+	wanted, err := newSearch(s, q.URL.Query().Get("search"), workers)
+	if err != nil {
+		return err
+	}
+	spaces := lowerNonEmpty(q.URL.Query()["namespace"])
+	ctx := q.Context()
+	for v := range s.Services("") {
+		if len(spaces) > 0 && !slices.Contains(spaces, v.NS) || !workers && !v.HasPolicy && len(v.Instances) == 0 || !wanted.matches(v) {
+			continue
+		}
+		if len(out.Services) == manyServices {
+			if err := awaitBudget(ctx); err != nil {
+				return err
+			}
+		}
+		out.Services = append(out.Services, summarize(v))
+	}
+	if err := a.setAge(w, dcOf(q.Context()), allRetained(s)); err != nil {
+		return err
+	}
+	httpx.WriteJSON(w, http.StatusOK, out)
+	return nil
+}
+
+func summarize(v *catalog.ServiceView) Summary {
+	out := Summary{
+		Service: v.Name, Namespace: v.NS, Instances: len(v.Instances), Serving: v.Serving, Workers: len(v.Workers),
+		Protected: v.Protected, OriginalName: originalName(v),
+	}
+	for _, i := range v.Instances {
+		switch i.Status {
+		case discovery.StatusPassing:
+			out.Passing++
+		case discovery.StatusWarning:
+			out.Warning++
+		case discovery.StatusCritical:
+			out.Critical++
+		}
+	}
+	return out
+}
+
+// originalName returns the free-text name under which a service was registered, or "" if there is
+// none.
+func originalName(v *catalog.ServiceView) string {
+	checked := ""
+	for _, instances := range [][]*catalog.InstanceView{v.Instances, v.Workers} {
+		for _, i := range instances {
+			// GivenName computes a hash, so do not check the same name for every instance.
+			if in := &i.Instance; in.OriginalName != "" && in.OriginalName != checked {
+				if checked = in.OriginalName; in.GivenName() != v.Name {
+					return checked
+				}
+			}
+		}
+	}
+	return ""
+}
+
+func (a *API) listNodes(w http.ResponseWriter, q *http.Request) error {
+	s, _, err := a.readService(q, catalog.ServiceName{})
+	if err != nil {
+		return err
+	}
+	if err := awaitBudget(q.Context()); err != nil {
+		return err
+	}
+	out := Nodes{Rev: s.Rev(), Nodes: []Node{}}
+	for _, name := range s.Nodes() {
+		n := Node{Node: name}
+		for _, i := range s.Node(name) {
+			if n.Instances++; i.Serving {
+				n.Serving++
+			}
+		}
+		out.Nodes = append(out.Nodes, n)
+	}
+	if err := a.setAge(w, dcOf(q.Context()), allRetained(s)); err != nil {
+		return err
+	}
+	httpx.WriteJSON(w, http.StatusOK, out)
+	return nil
+}

@@ -1,0 +1,94 @@
+package httpapi
+
+import (
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
+)
+
+// maxSearch limits the length of a search text in bytes. No field that is searched is longer.
+const maxSearch = 2 * discovery.MaxText
+
+// A search selects the services in whose names, hosts, addresses or tags a text occurs.
+type search struct {
+	snap    *catalog.Snapshot
+	text    string // folded; empty selects all services
+	workers bool   // instances without endpoints are searched too
+	// If the text has the form HOST:PORT, the fields host and port hold its parts.
+	host string
+	port uint32
+	// atIP holds the services that listen on the text's IP address. An IPv6 address has many
+	// spellings, so comparing text would miss some.
+	atIP map[catalog.ServiceName]bool
+}
+
+func newSearch(snap *catalog.Snapshot, text string, workers bool) (*search, error) {
+	if len(text) > maxSearch || !utf8.ValidString(text) {
+		return nil, httpx.Errorf(http.StatusBadRequest, "search is invalid: use at most %d bytes of UTF-8 text", maxSearch)
+	}
+	s := &search{snap: snap, text: fold(strings.TrimSpace(text)), workers: workers, atIP: map[catalog.ServiceName]bool{}}
+	if host, port, err := net.SplitHostPort(s.text); err == nil {
+		if n, err := strconv.ParseUint(port, 10, 16); err == nil {
+			s.host, s.port = host, uint32(n)
+		}
+	}
+	if ip, err := netip.ParseAddr(s.text); err == nil {
+		for ref := range snap.At(ip).All() {
+			s.atIP[catalog.ServiceName{NS: ref.NS, Name: ref.Svc}] = true
+		}
+	}
+	return s, nil
+}
+
+// fold returns the form in which texts are compared. It does not allocate for lower-case ASCII.
+func fold(text string) string {
+	for i := range len(text) {
+		if text[i] >= utf8.RuneSelf {
+			// Convert to upper case first, so that letters with two lower-case forms match.
+			return strings.ToLower(strings.ToUpper(norm.NFC.String(text)))
+		}
+	}
+	return strings.ToLower(text)
+}
+
+func (s *search) occursIn(field string) bool { return strings.Contains(fold(field), s.text) }
+
+func (s *search) matches(v *catalog.ServiceView) bool {
+	name := v.Name
+	// Leave out the default namespace unless the text may name it. Otherwise a text such as "a"
+	// would select every service.
+	if v.NS != discovery.DefaultNamespace || strings.Contains(s.text, ".") {
+		name += "." + v.NS
+	}
+	return s.occursIn(name) || s.occursIn(originalName(v)) || s.atIP[catalog.ServiceName{NS: v.NS, Name: v.Name}] ||
+		slices.ContainsFunc(v.Instances, s.matchesInstance) || s.workers && slices.ContainsFunc(v.Workers, s.matchesInstance)
+}
+
+func (s *search) matchesInstance(v *catalog.InstanceView) bool {
+	in := &v.Instance
+	if s.occursIn(in.Node) || s.occursIn(in.Hostname) || s.occursIn(in.Addr) || slices.ContainsFunc(in.Tags, s.occursIn) {
+		return true
+	}
+	for k := range in.Endpoints {
+		e := &in.Endpoints[k]
+		if s.occursIn(e.Addr) || s.port != 0 && e.Port == s.port && (s.host == "" || strings.EqualFold(e.Addr, s.host)) {
+			return true
+		}
+	}
+	for _, addr := range in.TaggedAddrs {
+		if s.occursIn(addr) {
+			return true
+		}
+	}
+	return false
+}

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +21,26 @@ type serviceLine struct {
 	// Original is the name that the service was registered with, if that name is not a valid DNS
 	// label.
 	Original string `json:"original_name,omitempty"`
+	// Passing, Warning and Critical count the instances that have these statuses.
+	Passing  int `json:"passing"`
+	Warning  int `json:"warning"`
+	Critical int `json:"critical"`
+	// Protected is set while the service's protection threshold keeps its critical instances in
+	// traffic. Serving does not count those instances.
+	Protected bool `json:"protected"`
+}
+
+// healthNote describes the conditions that the fields Serving and Instances do not reveal, or
+// returns "" if there are none.
+func (s serviceLine) healthNote() string {
+	var notes []string
+	if s.Warning > 0 {
+		notes = append(notes, fmt.Sprintf("%d warning", s.Warning))
+	}
+	if s.Protected {
+		notes = append(notes, fmt.Sprintf("%d critical but kept in traffic by the protection threshold", s.Critical))
+	}
+	return strings.Join(notes, "; ")
 }
 
 type servicesResult struct {
@@ -42,6 +63,9 @@ func (r servicesResult) simple(t *text) {
 		if s.Waiting != "" {
 			t.printf(", %s", s.Waiting)
 		}
+		if note := s.healthNote(); note != "" {
+			t.printf(", %s", note)
+		}
 		t.printf("\n")
 	}
 }
@@ -52,6 +76,9 @@ func (r servicesResult) fields(t *text) {
 		t.printf("\"Namespace\" : %q\n\"Name\" : %q\n\"Serving\" : %d\n\"Instances\" : %d\n", s.Namespace, s.Name, s.Serving, s.Instances)
 		if s.Waiting != "" {
 			t.printf("\"Waiting\" : %q\n", s.Waiting)
+		}
+		if note := s.healthNote(); note != "" {
+			t.printf("\"Health\" : %q\n", note)
 		}
 		t.printf("\n")
 	}
@@ -64,10 +91,17 @@ func (r servicesResult) table() (header []string, rows [][]string) {
 	if waiting {
 		header = append(header, "waiting")
 	}
+	noted := slices.ContainsFunc(r.Services, func(s serviceLine) bool { return s.healthNote() != "" })
+	if noted {
+		header = append(header, "health")
+	}
 	for _, s := range r.Services {
 		row := []string{s.Namespace, s.Name, strconv.Itoa(s.Serving), strconv.Itoa(s.Instances)}
 		if waiting {
 			row = append(row, s.Waiting)
+		}
+		if noted {
+			row = append(row, s.healthNote())
 		}
 		rows = append(rows, row)
 	}
@@ -120,6 +154,8 @@ type serviceResult struct {
 	// Notes holds a note for each instance that an operator has deregistered or resumed. It is
 	// keyed by instance ID.
 	Notes map[string]discovery.Note `json:"notes,omitempty"`
+	// Protected has the same meaning as in serviceLine.
+	Protected bool `json:"protected,omitempty"`
 }
 
 func (r serviceResult) simple(t *text) { t.rows(r) }

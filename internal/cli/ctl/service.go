@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -32,7 +33,9 @@ func serviceListCommand(g *globals) *cobra.Command {
 		Use:   "list",
 		Short: "List the services in all namespaces or in one namespace",
 		Long: `List the services: namespace, name, number of serving instances and total number of instances. If an
-instance has never served, the reason is shown too.`,
+instance has never served, the reason is shown too. So are the number of instances with a warning, and
+the number of critical instances that the service's protection threshold keeps in traffic. Critical
+instances never count as serving.`,
 		Example: `  muster ctl service list
   muster ctl service list --namespace shop -w table`,
 		Args: noArgs(g),
@@ -61,6 +64,14 @@ func (s *serviceLine) count(l instanceLine) {
 	if l.Record != nil && l.Record.GivenName() != l.Record.Svc {
 		s.Original = cmp.Or(s.Original, l.Record.GivenName())
 	}
+	switch l.Status {
+	case discovery.StatusPassing.String():
+		s.Passing++
+	case discovery.StatusWarning.String():
+		s.Warning++
+	case discovery.StatusCritical.String():
+		s.Critical++
+	}
 	if l.Serving {
 		s.Serving++
 	} else if l.Status == discovery.StatusStarting.String() && s.Waiting == "" {
@@ -84,20 +95,28 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 		}
 		return counts[k]
 	}
-	for _, rec := range records {
-		count(rec.Ref.NS, rec.Ref.Svc).count(newInstanceLine(rec))
+	byService := make(map[*serviceLine][]discovery.Record)
+	for start, i := 0, 0; i < len(records); i++ {
+		line := count(records[i].Ref.NS, records[i].Ref.Svc)
+		if line.Instances == 0 {
+			start = i // the records of a service are adjacent
+		}
+		line.count(newInstanceLine(records[i]))
+		byService[line] = records[start : i+1]
 	}
 	prefix := discovery.ServiceKey(namespace, "")
 	if namespace == "" {
 		prefix = strings.TrimSuffix(prefix, "/") // all namespaces
 	}
-	policies, err := client.Get(ctx, prefix, sdk.WithPrefix(), sdk.WithKeysOnly())
+	policies, err := client.Get(ctx, prefix, sdk.WithPrefix())
 	if err != nil {
 		return servicesResult{}, err
 	}
 	for _, kv := range policies.KVs {
 		if kind, ref, err := discovery.ParseKey(kv.Key); err == nil && kind == discovery.KindService {
-			count(ref.NS, ref.Svc)
+			line := count(ref.NS, ref.Svc)
+			policy, err := discovery.DecodeService(ref.NS, ref.Svc, kv.Value)
+			line.Protected = err == nil && line.Critical > 0 && isProtected(policy, byService[line])
 		}
 	}
 	for _, s := range counts {
@@ -105,6 +124,12 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 	}
 	r.sort()
 	return r, nil
+}
+
+// isProtected reports whether a service's protection threshold keeps its critical instances in
+// traffic.
+func isProtected(policy discovery.Service, records []discovery.Record) bool {
+	return policy.ProtectThreshold > 0 && catalog.FromRecords(0, records).WithPolicy(policy).Service(policy.NS, policy.Name).Protected
 }
 
 func serviceShowCommand(g *globals) *cobra.Command {
@@ -136,6 +161,9 @@ time. -w json also shows who deregistered or resumed instances, and why.`,
 			r, err := v.showServiceIn(ctx, dc, ns, name, workers)
 			if err != nil {
 				return err
+			}
+			if r.Protected {
+				fmt.Fprintln(v.err, "Note: too few instances are healthy, so the service's protection threshold keeps the critical instances in traffic")
 			}
 			return p.Print(r)
 		}),
@@ -177,7 +205,7 @@ func showService(ctx context.Context, client *sdk.Client, namespace, name string
 		return serviceResult{}, err
 	}
 	if ok {
-		r.Policy = &policy
+		r.Policy, r.Protected = &policy, isProtected(policy, records)
 	}
 	if !ok && len(records) == 0 {
 		return serviceResult{}, &failure{

@@ -59,7 +59,7 @@ func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, w
 	}
 	r := servicesResult{Revision: remote.Rev(), Services: []serviceLine{}}
 	for s := range remote.Services(namespace) {
-		line := serviceLine{Namespace: s.NS, Name: s.Name}
+		line := serviceLine{Namespace: s.NS, Name: s.Name, Protected: s.Protected}
 		for _, i := range remoteInstances(s, workers) {
 			line.count(i)
 		}
@@ -90,7 +90,7 @@ func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name stri
 			hint: fmt.Sprintf("'service list --dc %s' shows the services of that data centre", remote.DC()),
 		}
 	}
-	r := serviceResult{Revision: remote.Rev(), Namespace: namespace, Name: name, Instances: remoteInstances(s, workers)}
+	r := serviceResult{Revision: remote.Rev(), Namespace: namespace, Name: name, Instances: remoteInstances(s, workers), Protected: s.Protected}
 	if s.HasPolicy {
 		r.Policy = &s.Policy
 	}

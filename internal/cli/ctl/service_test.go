@@ -1,0 +1,42 @@
+package ctl
+
+import (
+	"io"
+	"testing"
+	"testing/synctest"
+
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
+)
+
+func TestServiceListAndShowRevealWarningsAndProtection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := membertest.Open(t).Client(t)
+		golden.Write(t, client, "key dc/name us")
+		golden.Write(t, client, "heard eu 0s")
+		for dc, prefix := range map[string]string{"": "", "eu": "eu:"} {
+			for name, status := range map[string]string{"a": "PASSING", "b": "WARNING", "c": "CRITICAL", "d": "CRITICAL"} {
+				golden.Write(t, client, "inst "+prefix+name+"/i 10.0.0.1:80")
+				golden.Write(t, client, "health "+prefix+name+"/i "+status)
+				if name != "d" {
+					golden.Write(t, client, "svc "+prefix+name+` {"protect_threshold":0.5}`)
+				}
+			}
+			golden.Write(t, client, "svc "+prefix+`e {"protect_threshold":0.5}`)
+			v := &invocation{client: client, err: io.Discard}
+			list, err := v.listServicesIn(t.Context(), dc, "", false)
+			if err != nil || len(list.Services) != 5 {
+				t.Fatalf("dc %q: %+v, %v", dc, list, err)
+			}
+			for i, want := range []string{"", "1 warning", "1 critical but kept in traffic by the protection threshold", "", ""} {
+				line := list.Services[i]
+				if got := line.healthNote(); got != want || line.Serving != line.Passing+line.Warning || line.Instances != line.Serving+line.Critical {
+					t.Errorf("dc %q: %+v has the note %q, want %q", dc, line, got, want)
+				}
+				if shown, err := v.showServiceIn(t.Context(), dc, "default", line.Name, false); err != nil || shown.Protected != (line.Name == "c") {
+					t.Errorf("dc %q: %+v, %v", dc, shown, err)
+				}
+			}
+		}
+	})
+}

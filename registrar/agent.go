@@ -51,6 +51,10 @@ type agent struct {
 	saveErr  error // result of the last write of the lease file
 	rejected map[discovery.Ref]*rejection
 
+	keepLease bool // hold a lease even without services; see host.go
+	spare     bool // the lease, if there is one, has never had keys
+	renewals  int  // counts grants and renewals
+
 	lease      int64
 	grantedTTL time.Duration // the TTL that the store granted
 	renewAt    time.Time
@@ -124,14 +128,11 @@ func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desir
 	if a.file.unverified != nil && len(desired()) == 0 {
 		_ = a.reclaim(ctx, nil) // on failure, the next call of step tries again
 	}
-	if a.lease == 0 && len(desired()) == 0 { // a host without services needs no lease
-		a.failures, a.lastErr = 0, nil
-		clear(a.stored)
-		clear(a.rejected)
-		if a.saveErr != nil {
-			a.save()
+	if a.lease == 0 || a.spare {
+		wanted := len(desired()) > 0
+		if a.updateSpare(wanted); !wanted {
+			return a.stepWithoutServices(ctx, now), true
 		}
-		return now().Add(resyncEvery), true
 	}
 	if t := now(); a.retryAt.After(t) {
 		return a.retryAt, false
@@ -165,6 +166,22 @@ func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desir
 		return minTime(next, now().Add(strandedPoll)), false
 	}
 	return next, len(a.rejected) == 0 || len(a.misleading(desired())) == 0
+}
+
+// stepWithoutServices is step for a host that has neither services nor a lease with keys. Such a
+// host needs no lease, unless keepLease is set.
+func (a *agent) stepWithoutServices(ctx context.Context, now func() time.Time) (next time.Time) {
+	a.lastErr = nil
+	clear(a.stored)
+	clear(a.rejected)
+	if a.saveErr != nil {
+		a.save()
+	}
+	if a.spare {
+		return a.holdSpare(ctx, now)
+	}
+	a.failures = 0
+	return now().Add(resyncEvery)
 }
 
 func errorText(err error) string {

@@ -35,8 +35,12 @@ func (r *Registrar) Drain(ctx context.Context) error {
 	}
 	r.mu.draining = true
 	drained, hadInstances := r.mu.drained, len(r.mu.status.Registered) > 0
+	idle := r.mu.spare && len(r.mu.defs) == 0
 	r.mu.Unlock()
 	r.wakeAgent()
+	if idle {
+		return nil // do not wait for a renewal of the spare lease, which an outage would delay
+	}
 	if err := r.awaitDrained(ctx, drained, timeout); err != nil {
 		return err
 	}

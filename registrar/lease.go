@@ -36,6 +36,7 @@ type formerLease struct {
 func (a *agent) adoptLease(m leaseState) {
 	if id := m.id(); id != 0 {
 		a.lease, a.grantedTTL, a.history, a.inherited = id, a.ttl, m.History, true
+		a.spare, a.renewAt = false, time.Time{}
 		for lease := range strings.FieldsSeq(m.Stranded) {
 			if id := (leaseState{Lease: lease}).id(); id != 0 {
 				a.stranded = append(a.stranded, id)
@@ -99,8 +100,12 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 		return err
 	}
 	a.lease, a.grantedTTL, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
-	a.stored, a.synced, a.file.unverified = map[discovery.Ref]storedRecord{}, false, nil
+	a.stored, a.synced = map[discovery.Ref]storedRecord{}, false
+	if !a.spare { // otherwise the previous process's lease may still be reclaimed
+		a.file.unverified = nil
+	}
 	a.renewAt = sent.Add(renewAfter(l.TTL, a.random()))
+	a.renewals++
 	for _, r := range a.rejected {
 		r.retryAt = time.Time{}
 	}
@@ -124,6 +129,7 @@ func (a *agent) renew(ctx context.Context, now func() time.Time) error {
 	}
 	if err == nil {
 		a.renewAt = sent.Add(renewAfter(a.grantedTTL, a.random()))
+		a.renewals++
 	}
 	return err
 }
@@ -225,6 +231,13 @@ func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desi
 	if a.former = (formerLease{}); former.id == 0 || former.id == a.lease {
 		return
 	}
+	if former.revoke {
+		// Deregister first, because a revocation alone would look like a crash.
+		removed := slices.DeleteFunc(slices.Clone(former.refs), func(ref discovery.Ref) bool { _, wanted := desired[ref]; return wanted })
+		if len(removed) > 0 {
+			_ = a.callBatch(ctx, len(removed), func(ctx context.Context) error { return a.store.Deregister(ctx, former.id, removed...) })
+		}
+	}
 	if former.revoke && a.call(ctx, func(ctx context.Context) error { return a.store.Revoke(ctx, former.id) }) == nil {
 		return
 	}
@@ -249,7 +262,7 @@ func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desi
 // leave deregisters all instances and revokes the lease. If it fails, the lease is left to expire.
 func (a *agent) leave(ctx context.Context) error {
 	a.draining = false
-	if a.lease == 0 || a.historyChanged() {
+	if a.lease == 0 || a.spare || a.historyChanged() {
 		a.dropLease()
 		a.save()
 		return nil
@@ -271,7 +284,9 @@ func (a *agent) leave(ctx context.Context) error {
 // registration.
 func (a *agent) save() {
 	m := leaseState{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Inode: a.file.inode, Draining: a.draining}
-	if a.lease != 0 {
+	if a.lease != 0 && a.spare {
+		m.Spare = hex(a.lease)
+	} else if a.lease != 0 {
 		m.Lease, m.History = hex(a.lease), a.history
 		for _, id := range a.stranded {
 			m.Stranded = strings.TrimSpace(m.Stranded + " " + hex(id))

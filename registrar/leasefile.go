@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,8 @@ type leaseState struct {
 	Version int `json:"version,omitempty"`
 	// Lease is the ID in hexadecimal, as etcdctl prints it. It is empty after a clean shutdown.
 	Lease string `json:"lease,omitempty"`
+	// Spare is set instead of Lease if the lease has never had keys; see host.go.
+	Spare string `json:"spare,omitempty"`
 	// Epoch and Owner identify the registrar that wrote the file.
 	Epoch uint64 `json:"epoch"`
 	Owner string `json:"owner"`
@@ -64,6 +67,9 @@ type leaseFile struct {
 	// leaseState if the file was damaged. In both cases the agent may try to take over the previous
 	// process's lease; see agent.reclaim.
 	unverified *leaseState
+	// former holds the owner and the lease that this host's previous process recorded, if that
+	// process had another node name.
+	former leaseState
 }
 
 // openLeaseFile locks the file, so that no second registrar can use it, and reads it. The returned
@@ -90,6 +96,9 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		statefile.SetAside(path, err, log)
 		f.unverified = &leaseState{}
+	}
+	if err == nil && m.Owner != owner && m.Inode == f.inode {
+		f.former = leaseState{Owner: m.Owner, Lease: cmp.Or(m.Lease, m.Spare)}
 	}
 	if err != nil || m.Owner != owner {
 		return f, leaseState{}, nil

@@ -21,7 +21,7 @@ const strandedPoll = time.Second
 // instance at this host's address.
 func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRecord) error {
 	m := a.file.unverified
-	if m == nil || a.lease != 0 {
+	if m == nil || a.lease != 0 && !a.spare {
 		return nil
 	}
 	addr, err := a.nodeAddr()

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/hostrecord"
 )
 
 // Options holds a Registrar's dependencies and optional settings. Only Store is required.
@@ -64,6 +65,12 @@ type Registrar struct {
 	resolved   map[string]string
 	resolvedAt time.Time
 
+	// observe is nil except in `muster agent`; see host.go. The other fields hold the host's
+	// address, the setting that it was resolved from, and when.
+	observe            func(hostrecord.Lease)
+	hostAddr, hostSpec string
+	hostAddrAt         time.Time
+
 	closing sync.Mutex // serializes Close and Abandon; taken before mu
 
 	// Its mutex serializes changes to definitions and their checks. Lock it before mu.
@@ -91,6 +98,7 @@ type Registrar struct {
 		provided    map[discovery.CheckKind]probeFunc
 		draining    bool
 		away        bool // set if Drain timed out because the store did not respond
+		spare       bool // the value of agent.spare when the status was published
 		closed      bool
 		drained     chan struct{} // closed once the drain has been written to the store
 		status      Status
@@ -118,7 +126,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return nil, err
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
-	r.mayFollow = opts.MayFollow
+	r.mayFollow, r.observe = opts.MayFollow, hostrecord.LeaseObserver(ctx)
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}
@@ -132,7 +140,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		stored: map[discovery.Ref]storedRecord{}, conflicts: map[discovery.Ref]discovery.State{}, logged: map[discovery.Ref]string{},
 		adopted: map[discovery.Ref]bool{}, trackers: map[discovery.Ref]*healthTracker{}, rejected: map[discovery.Ref]*rejection{},
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr,
-		awaits: r.Awaits,
+		awaits: r.Awaits, keepLease: r.observe != nil,
 	}
 	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)
@@ -195,6 +203,7 @@ func (r *Registrar) run(ctx context.Context) {
 			next = minTime(next, time.Now().Add(time.Second))
 		}
 		r.publish(draining && done, resolveErr)
+		r.publishLease()
 		r.wait(ctx, next)
 	}
 }

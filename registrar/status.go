@@ -50,6 +50,9 @@ func (r *Registrar) Status() Status {
 func (r *Registrar) publish(drained bool, resolveErr error) {
 	a := r.agent
 	s := Status{Lease: a.lease, Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(resolveErr, a.lastErr))}
+	if a.spare {
+		s.Lease = 0
+	}
 	for ref, h := range a.stored {
 		if h.state != discovery.StateStarting {
 			s.Registered = append(s.Registered, ref.String())
@@ -93,7 +96,7 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 		slices.Sort(names)
 	}
 	s.Ready = ready && !r.mu.draining
-	r.mu.status = s
+	r.mu.status, r.mu.spare = s, a.spare
 	if drained && r.mu.drained != nil {
 		close(r.mu.drained)
 		r.mu.drained = nil

@@ -158,7 +158,7 @@ func (a *agent) accessStatus() partStatus {
 		s.addProblem(cluster.ConfirmErr != nil, "%s", problem)
 	}
 	if cluster.ConfirmErr != nil {
-		s.addProblem(false, "the cluster does not answer: %v", cluster.ConfirmErr)
+		s.addProblemFrom(causeConnection, false, "the cluster does not answer: %v", cluster.ConfirmErr)
 	}
 	return s
 }
@@ -169,10 +169,10 @@ func (a *agent) permissionStatus() partStatus {
 	switch {
 	case !cache.Usable:
 		s.Summary = "unknown"
-		s.addProblem(true, "cannot verify users and roles with the cluster: HTTP lookups fail until the cluster responds")
+		s.addProblemFrom(causeConnection, true, "cannot verify users and roles with the cluster: HTTP lookups fail until the cluster responds")
 	case cache.ConfirmErr != nil:
 		s.Summary = "stale"
-		s.addProblem(false, "cannot verify users and roles with the cluster: cached permissions apply, and callers without cached permissions get HTTP 503")
+		s.addProblemFrom(causeConnection, false, "cannot verify users and roles with the cluster: cached permissions apply, and callers without cached permissions get HTTP 503")
 	}
 	if cache.DefaultRefused {
 		s.addProblem(true, "the cluster refuses the login of --default-user %q: write the current password to %s", a.cfg.callers.user, a.cfg.callers.passwordFile)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/systemd"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -35,6 +36,8 @@ type agent struct {
 	// registrarPart has started.
 	registrarOptions registrar.Options
 	registrar        *registrar.Registrar
+	// observeLease, if set by a prepare method, receives the state of the registrar's lease.
+	observeLease func(hostrecord.Lease)
 	// router serves --http-listen. It is nil without that flag.
 	router *access.Router
 	// control serves the control socket in the data directory. Only root and the system account
@@ -53,6 +56,7 @@ type agent struct {
 	// unapplied collects the errors of the reload in progress. It is guarded by the mutex
 	// a.reloading.
 	unapplied error
+	reloads   atomic.Int64               // number of reloads attempted
 	reloaded  atomic.Pointer[partStatus] // nil unless the last reload failed
 }
 

@@ -108,11 +108,11 @@ func (c *registryCache) status() partStatus {
 	}
 	switch {
 	case snapshot == nil:
-		s.addProblem(false, "the registry has not been read: check --endpoints and --user%s", cause)
+		s.addProblemFrom(causeConnection, false, "the registry has not been read: check --endpoints and --user%s", cause)
 	case age > c.maxStale:
-		s.addProblem(false, "the cached registry is %v old, more than --max-stale: lookups fail%s", age.Round(time.Second), cause)
+		s.addProblemFrom(causeConnection, false, "the cached registry is %v old, more than --max-stale: lookups fail%s", age.Round(time.Second), cause)
 	case age > 0:
-		s.addProblem(false, "cannot read from the cluster: lookups return cached data that is %v old%s", age.Round(time.Second), cause)
+		s.addProblemFrom(causeConnection, false, "cannot read from the cluster: lookups return cached data that is %v old%s", age.Round(time.Second), cause)
 	}
 	if err := services.FileError(); err != nil {
 		s.Problems = append(s.Problems, strings.Split(err.Error(), "\n")...)
@@ -123,6 +123,7 @@ func (c *registryCache) status() partStatus {
 	d := copyStatus{Revision: snapshot.Rev(), History: snapshot.History(), AgeSeconds: age.Seconds()}
 	d.Services, d.Instances = snapshot.Len()
 	s.Summary, s.Details = fmt.Sprintf("revision %d, services: %d, instances: %d", d.Revision, d.Services, d.Instances), d
+	own := len(s.Problems)
 	if names := retainedServices(snapshot); len(names) > 0 {
 		s.addProblem(false, "the cluster was restored or replaced, and these services have not been registered again: %s; "+
 			"their earlier instances are served as stale for up to ten minutes", abbreviate(names))
@@ -130,6 +131,7 @@ func (c *registryCache) status() partStatus {
 	if keys := snapshot.Undecodable(); len(keys) > 0 {
 		s.addProblem(false, "these registry values cannot be decoded: %s; correct or delete them", abbreviate(keys))
 	}
+	s.attribute(own, causeOther)
 	addLinkProblems(&s, snapshot, age > 0)
 	return s
 }
@@ -148,6 +150,7 @@ func retainedServices(snapshot *catalog.Snapshot) (names []string) {
 // addLinkProblems reports the replicas of other data centres that are not current.
 func addLinkProblems(s *partStatus, snapshot *catalog.Snapshot, unreachable bool) {
 	const remedy = "see 'muster ctl dc list'"
+	first := len(s.Problems)
 	for _, l := range snapshot.Links() {
 		switch age := time.Since(l.Heard).Round(time.Second); {
 		case l.Heard.IsZero():
@@ -166,8 +169,9 @@ func addLinkProblems(s *partStatus, snapshot *catalog.Snapshot, unreachable bool
 			}
 		}
 	}
+	s.attribute(first, causeOther)
 	if !snapshot.LinksKnown() && !unreachable {
-		s.addProblem(false, "the replicas of other data centres have not been read, so lookups cannot fail over: the agent's user needs read permission for %s", linkstate.Prefix)
+		s.addProblemFrom(causeConnection, false, "the replicas of other data centres have not been read, so lookups cannot fail over: the agent's user needs read permission for %s", linkstate.Prefix)
 	}
 }
 

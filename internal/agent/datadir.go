@@ -65,6 +65,9 @@ func (a *agent) setAsideUnless(want fs.FileMode, name string) {
 	a.log.Warn("renamed a state file that had the wrong file type", "file", path, "now", aside)
 }
 
+// dataDirPart names the status entry of the data directory.
+const dataDirPart = "data-dir"
+
 // diskProbe tests whether the data directory accepts writes. State files are written only when they
 // change, so a full disk could otherwise go unnoticed for a long time.
 type diskProbe struct {
@@ -75,7 +78,7 @@ type diskProbe struct {
 func (p *diskProbe) status() partStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := partStatus{Name: "data-dir", Summary: p.dir}
+	s := partStatus{Name: dataDirPart, Summary: p.dir}
 	path := filepath.Join(p.dir, "probe.tmp")
 	err := os.WriteFile(path, make([]byte, 4<<10), 0o600)
 	_ = os.Remove(path) // if this fails, the next probe overwrites the file

@@ -49,6 +49,9 @@ func (s storedRecords) status() partStatus {
 	}
 	if problem != "" {
 		status.Problems = []string{problem}
+		if !s.follower.Denied() {
+			status.attribute(0, causeConnection)
+		}
 	}
 	return status
 }

@@ -218,13 +218,13 @@ func etcdStatus(s etcdproxy.Status, maxStale time.Duration) partStatus {
 		case c.Forbidden:
 			out.addProblem(false, "the agent's user may not read prefix %q, so its cache is not updated: grant read permission, or remove it from --etcd-prefixes", c.Prefix)
 		case c.Revision == 0:
-			out.addProblem(false, "prefix %q has not been read yet%s", c.Prefix, cause)
+			out.addProblemFrom(causeConnection, false, "prefix %q has not been read yet%s", c.Prefix, cause)
 		case c.Obsolete:
-			out.addProblem(false, "the cache of prefix %q is from before the cluster was restored or replaced, and is not used until the prefix has been reloaded", c.Prefix)
+			out.addProblemFrom(causeConnection, false, "the cache of prefix %q is from before the cluster was restored or replaced, and is not used until the prefix has been reloaded", c.Prefix)
 		case c.AgeSeconds > maxStale.Seconds():
-			out.addProblem(true, "the cache of prefix %q is %.0fs old, more than --max-stale: reads fail while the cluster is unreachable", c.Prefix, c.AgeSeconds)
+			out.addProblemFrom(causeConnection, true, "the cache of prefix %q is %.0fs old, more than --max-stale: reads fail while the cluster is unreachable", c.Prefix, c.AgeSeconds)
 		case c.AgeSeconds > 0:
-			out.addProblem(false, "the cache of prefix %q is %.0fs old%s", c.Prefix, c.AgeSeconds, cause)
+			out.addProblemFrom(causeConnection, false, "the cache of prefix %q is %.0fs old%s", c.Prefix, c.AgeSeconds, cause)
 		}
 		if c.SaveError != "" {
 			out.addProblem(false, "problem with the cache file of prefix %q: %s", c.Prefix, c.SaveError)

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registrar"
 )
@@ -91,7 +93,7 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	// Resume an earlier drain only if there is a data directory. Without one there is no control
 	// socket through which to cancel the drain.
 	options.ResumeDrain = a.cfg.dataDir != ""
-	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
+	if a.registrar, err = registrar.Open(hostrecord.WithLeaseObserver(ctx, a.observeLease), p.cfg, options); err != nil {
 		return err
 	}
 	// Postpone removals until all parts have started, because a service may have moved to another
@@ -155,9 +157,6 @@ func (p *registrarPart) status() partStatus {
 	for _, name := range s.Pending {
 		out.Problems = append(out.Problems, name+" is not registered yet: it is waiting for the cluster, for an address or for its first passing check")
 	}
-	for _, name := range s.Blocked {
-		out.Problems = append(out.Problems, name+" is registered by another program or host: stop the duplicate, or use a different node name or instance id")
-	}
 	for key, check := range r.Checks() {
 		if check.Decided && !check.Status.Serving() {
 			out.Problems = append(out.Problems, key.String()+" is failing: see 'muster agent checks'")
@@ -170,12 +169,22 @@ func (p *registrarPart) status() partStatus {
 			}
 		}
 	}
+	out.attribute(0, causeOther)
+	for _, name := range s.Blocked {
+		out.Problems = append(out.Problems, name+" is registered by another program or host: stop the duplicate, or use a different node name or instance id")
+	}
+	if s.Draining { // a successor may already have taken over
+		out.attribute(0, causeOther)
+	}
 	if clash := p.clash.problem.Load(); clash != nil && *clash != "" {
 		out.Problems = append(out.Problems, *clash)
 	}
 	out.Problems = append(out.Problems, s.Problems...)
 	if slices.Sort(out.Problems); s.Error != "" {
 		out.Problems = append(out.Problems, s.Error)
+		if !strings.Contains(s.Error, registrar.ErrNoAddress.Error()) || strings.Contains(s.Error, discovery.ErrUntold.Error()) {
+			out.attribute(len(out.Problems)-1, causeConnection)
+		}
 	}
 	return out
 }

@@ -19,6 +19,7 @@ func (a *agent) reloadAndLog() error {
 	a.reloading.Lock()
 	defer a.reloading.Unlock()
 	a.unapplied = nil
+	a.reloads.Add(1)
 	next, err := loadAndValidate(a.cfg.load)
 	if err == nil {
 		err = a.reload(next)

@@ -17,6 +17,39 @@ type partStatus struct {
 	Unready string `json:"unready,omitempty"`
 	// Details is shown only in the JSON output.
 	Details any `json:"details,omitempty"`
+
+	// causes holds the cause of each problem that is not the agent's own.
+	causes map[string]cause
+}
+
+// A cause says where a problem comes from. It decides whether the host record lists the problem.
+type cause uint8
+
+const (
+	// causeAgent marks a problem that keeps this agent from doing its work.
+	causeAgent cause = iota
+	// causeConnection marks a problem that is normal during a start or an outage. It is the agent's
+	// own only if it lasts while the cluster responds.
+	causeConnection
+	// causeOther marks the state of a service, an operator's decision, or a problem of the cluster
+	// that all agents see.
+	causeOther
+)
+
+// attribute sets the cause of the problems from s.Problems[first] on.
+func (s *partStatus) attribute(first int, c cause) {
+	for _, problem := range s.Problems[first:] {
+		if s.causes == nil {
+			s.causes = map[string]cause{}
+		}
+		s.causes[problem] = c
+	}
+}
+
+// addProblemFrom is like addProblem, for a problem that has the given cause.
+func (s *partStatus) addProblemFrom(c cause, unready bool, format string, args ...any) {
+	s.addProblem(unready, format, args...)
+	s.attribute(len(s.Problems)-1, c)
 }
 
 // addProblem adds a problem. If unready is true, the problem also makes the agent unready.

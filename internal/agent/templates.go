@@ -81,6 +81,12 @@ func templateStatus(files []template.Status) partStatus {
 	for _, f := range files {
 		if f.Reason != "" {
 			s.Problems = append(s.Problems, fmt.Sprintf("%s: %s: %s", f.Dest, f.State, f.Reason))
+			switch f.State {
+			case "waiting":
+				s.attribute(len(s.Problems)-1, causeConnection)
+			case "stale", "kept":
+				s.attribute(len(s.Problems)-1, causeOther)
+			}
 		}
 	}
 	s.Summary = fmt.Sprintf("%d of %d files current", len(files)-len(s.Problems), len(files))

@@ -51,6 +51,7 @@ func (p *Parts) Mount(cfg *server.Config) error {
 	mountRecipes(cfg)
 	index := mountRegistry(cfg, p.dns.zone)
 	mountInspect(cfg, index)
+	mountSweep(cfg, index, p.suspectTime)
 	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index))
 }
 

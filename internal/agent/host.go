@@ -1,0 +1,161 @@
+package agent
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/release"
+)
+
+const (
+	// surveyEvery is how often the agent compares its services and problems with its host record.
+	surveyEvery = 2 * time.Second
+	// probeDiskEvery is how often a survey includes the status that writes to the disk.
+	probeDiskEvery = 10 * time.Second
+	// recordTimeout limits one round of reading and writing the records.
+	recordTimeout = 5 * time.Second
+	// lastWriteTimeout limits how long the last write of the records delays a shutdown.
+	lastWriteTimeout = time.Second
+)
+
+// hostPart keeps the host's records in the cluster up to date; see package hostrecord. It is the
+// last part, so it stops first, while the registrar still holds the lease.
+type hostPart struct {
+	on     bool
+	agent  *agent
+	lease  atomic.Pointer[hostrecord.Lease]
+	wake   chan struct{}
+	writer *hostWriter
+
+	// Only the goroutine of run uses these, and stop after that goroutine has ended.
+	record   hostrecord.Host
+	problems problemTracker
+	statuses []partStatus // the latest result of each of the agent's reporters
+	probedAt time.Time
+}
+
+func (p *hostPart) declare(s *schema) {
+	s.flags.BoolVar(&p.on, "host-record", true, "store this host's address, release, services and problems in the cluster, so that the loss of the host is reported")
+}
+
+func (p *hostPart) prepare(_ context.Context, a *agent) error {
+	if !p.on {
+		return nil
+	}
+	p.wake = make(chan struct{}, 1)
+	p.lease.Store(&hostrecord.Lease{})
+	a.observeLease = func(l hostrecord.Lease) {
+		if *p.lease.Swap(&l) != l {
+			select {
+			case p.wake <- struct{}{}:
+			default:
+			}
+		}
+	}
+	return nil
+}
+
+func (p *hostPart) start(ctx context.Context, a *agent) error {
+	if !p.on {
+		return nil
+	}
+	p.agent = a
+	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: recordTime(time.Now())}
+	p.writer = newHostWriter(a.client, a.log, a.registrar.Config().Node.Name, a.registrar.Config().Lease.TTL)
+	a.report(p.writer.status)
+	a.serving = append(a.serving, func() {
+		a.onStop(func() error { p.stop(ctx); return nil })
+		a.spawn(ctx, p.run)
+	})
+	return nil
+}
+
+// recordTime returns t in the form that records store.
+func recordTime(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
+
+func (p *hostPart) run(ctx context.Context) error {
+	timer := time.NewTimer(surveyEvery)
+	defer timer.Stop()
+	for reloads := int64(0); ; {
+		now, lease := time.Now(), *p.lease.Load()
+		if n := p.agent.reloads.Load(); n != reloads {
+			reloads, p.writer.retryAt = n, time.Time{}
+		}
+		if unconfirmed := p.survey(lease, now); unconfirmed {
+			timer.Reset(confirmAfter)
+		} else {
+			timer.Reset(surveyEvery)
+		}
+		if lease.ID != 0 && !lease.Failing {
+			round, cancel := context.WithTimeout(ctx, recordTimeout)
+			p.writer.sync(round, p.record, lease, p.agent.registrar.Status().Draining, now)
+			cancel()
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-p.wake:
+		case <-timer.C:
+		}
+	}
+}
+
+// survey updates p.record. It reports whether it saw a problem that is too new to be recorded.
+func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bool) {
+	a := p.agent
+	if p.statuses == nil {
+		p.statuses = make([]partStatus, len(a.reporters)+1)
+	}
+	for i, report := range a.reporters {
+		if p.statuses[i].Name == dataDirPart {
+			if now.Sub(p.probedAt) < probeDiskEvery {
+				continue
+			}
+			p.probedAt = now
+		}
+		p.statuses[i] = report()
+	}
+	p.statuses[len(a.reporters)] = partStatus{}
+	if failed := a.reloaded.Load(); failed != nil {
+		p.statuses[len(a.reporters)] = *failed
+	}
+	var services []string
+	for _, s := range a.registrar.Services() {
+		services = append(services, hostrecord.ServiceName(s.Instance.NS, s.Instance.Svc))
+	}
+	slices.Sort(services)
+	h := &p.record
+	h.Addr, h.Lease, h.Services = lease.Addr, lease.ID, slices.Compact(services)
+	h.Problems, unconfirmed = p.problems.update(p.statuses, lease.ID != 0 && !lease.Failing, now)
+	return unconfirmed
+}
+
+// stop records that the host has left, or that the agent has stopped and left its services
+// registered. It does nothing if the cluster is known to be unreachable.
+func (p *hostPart) stop(ctx context.Context) {
+	lease, r := *p.lease.Load(), p.agent.registrar
+	if lease.ID == 0 || lease.Failing {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, lastWriteTimeout)
+	defer cancel()
+	now := time.Now()
+	p.survey(lease, now)
+	last, status := p.record, r.Status()
+	left := status.Draining || isSidecar(p.agent.cfg) || status.Lease == 0 && len(last.Services) == 0
+	if !left && len(last.Services) == 0 {
+		// The lease may hold instances of a source that has not listed its services yet.
+		info, err := p.agent.client.TimeToLive(ctx, lease.ID, true)
+		left = err == nil && len(info.Keys) == 0
+	}
+	if last.Problems = nil; left {
+		last.Left = recordTime(now)
+	} else {
+		last.Stopped = recordTime(now)
+	}
+	p.writer.finish(ctx, last)
+}

@@ -1,0 +1,29 @@
+package hostrecord
+
+import "context"
+
+// A Lease is what a registrar knows that its host's record needs.
+type Lease struct {
+	ID       int64 // 0 if the registrar holds no lease
+	Renewals int   // increases each time a lease is granted or renewed
+	Failing  bool  // the registrar's last call to the cluster failed
+	Addr     string
+	// FormerNode is set if the host's previous process had another node name. FormerID is the lease
+	// of that process.
+	FormerNode string
+	FormerID   int64
+}
+
+type observerKey struct{}
+
+// WithLeaseObserver returns a context for registrar.Open. That registrar holds a lease even while
+// it has no services, and calls observe after each round of its work. observe must not block.
+func WithLeaseObserver(ctx context.Context, observe func(Lease)) context.Context {
+	return context.WithValue(ctx, observerKey{}, observe)
+}
+
+// LeaseObserver returns the function that was passed to [WithLeaseObserver], or nil.
+func LeaseObserver(ctx context.Context) func(Lease) {
+	observe, _ := ctx.Value(observerKey{}).(func(Lease))
+	return observe
+}

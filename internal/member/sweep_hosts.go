@@ -1,0 +1,211 @@
+package member
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/core/lease"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/hostrecord"
+)
+
+// outdatedGrace is how long a returned agent has to rewrite its record before the leader deletes
+// it. The agent may have been downgraded, or may have lost its permission.
+const outdatedGrace = 10 * time.Second
+
+// hostSweep maintains the host records and address keys. Its maps are keyed by node name.
+type hostSweep struct {
+	limits      sweepLimits
+	suspectTime time.Duration
+	records     map[string]*sweptHost
+	// orphans holds the address keys without a host record, and when each was first seen.
+	orphans map[string]time.Time
+	// losses holds a record to infer for each host whose latest change was an expiry.
+	losses map[string]*hostrecord.Host
+}
+
+type sweptHost struct {
+	hostrecord.Host
+	rev int64
+	// lease is the host's lease as last seen. It is zero if this leader has not seen the lease, or
+	// if the lease was revoked.
+	lease lease.Lease
+	// ended is when the host left or was found to be lost, even if that could not be written.
+	ended time.Time
+	// outdated is since when the host's instances have contradicted the record.
+	outdated time.Time
+}
+
+// reload reads a host's keys. A record that cannot be decoded may be from a later release, and is
+// left alone.
+func (s *hostSweep) reload(v *machine.View, node string, now time.Time) {
+	r, recorded := v.KV.Get([]byte(hostrecord.HostKey(node)))
+	if _, addressed := v.KV.Get([]byte(hostrecord.AddressKey(node))); addressed && !recorded {
+		s.orphans[node] = now
+	} else {
+		delete(s.orphans, node)
+	}
+	if old := s.records[node]; recorded && old != nil && old.rev == r.ModRevision() {
+		return
+	}
+	if delete(s.records, node); !recorded {
+		return
+	}
+	if h, err := hostrecord.Decode[hostrecord.Host](r.Value()); err == nil {
+		h.Problems = nil // save the memory
+		l, _ := v.Leases.Lookup(h.Lease)
+		s.records[node] = &sweptHost{Host: h, rev: r.ModRevision(), lease: l, ended: notAfter(cmp.Or(h.Left, h.Lost), now)}
+	}
+}
+
+// lastContact estimates the last renewal of a lease that expired at the given time. It returns zero
+// if l is zero.
+func (s *hostSweep) lastContact(l lease.Lease, expired time.Time) time.Time {
+	if l.ID == 0 {
+		return time.Time{}
+	}
+	if l.Suspect != 0 {
+		expired = notAfter(time.Unix(l.Suspect, 0).Add(-s.suspectTime), expired)
+	}
+	return recordTime(expired.Add(-time.Duration(l.TTL) * time.Second))
+}
+
+// noteExpiry records that an instance expired with the lease l, which is zero if it is unknown.
+func (s *hostSweep) noteExpiry(in *discovery.Instance, l lease.Lease, at time.Time) {
+	if _, _, err := discovery.ParseKey(discovery.NodeOverrideKey(in.Node)); err != nil {
+		return // the instance has no valid node name
+	}
+	h := cmp.Or(s.losses[in.Node], &hostrecord.Host{Inferred: true})
+	h.Lost, h.LastContact = at, s.lastContact(l, at)
+	h.Services = append(h.Services, hostrecord.ServiceName(in.NS, in.Svc))
+	s.losses[in.Node] = h
+}
+
+// noteRevocation records that a lease was revoked, so its TTL says nothing about its last renewal.
+func (s *hostSweep) noteRevocation(node string, id int64) {
+	if h := s.records[node]; h != nil && h.Lease == id {
+		h.lease = lease.Lease{}
+	}
+}
+
+func (s *hostSweep) leftWith(node string, id int64) bool {
+	h := s.records[node]
+	return h != nil && !h.Left.IsZero() && h.Lease == id
+}
+
+// hasInstance reports whether a host has an instance that matches. It ignores the instances that
+// the registry retains from before a restore.
+func hasInstance(v *machine.View, registry *catalog.Snapshot, node string, matches func(*catalog.InstanceView) bool) bool {
+	stored := func(i *catalog.InstanceView) bool {
+		if matches != nil && !matches(i) {
+			return false
+		}
+		_, ok := v.KV.Get([]byte(i.Instance.Ref().InstanceKey()))
+		return ok
+	}
+	return slices.ContainsFunc(registry.Node(node), stored) || slices.ContainsFunc(registry.NodeWorkers(node), stored)
+}
+
+// isContradictedBy reports whether an instance shows that a host which is lost or has left is
+// running. Another program's instance says nothing about a lost agent.
+func (h *sweptHost) isContradictedBy(i *catalog.InstanceView) bool {
+	switch {
+	case h.Inferred:
+		return true
+	case i.Lease == h.Lease || i.Lease == 0:
+		return false
+	}
+	return !h.Left.IsZero() || slices.Contains(h.Services, hostrecord.ServiceName(i.Instance.NS, i.Instance.Svc))
+}
+
+// plan adds the changes of the hosts' keys to p. It reports whether a change is waiting for
+// outdatedGrace to pass.
+func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapshot, now time.Time) (waiting bool) {
+	s.planInferred(p, v, registry, now)
+	var lost, left []agedRecord
+	for node, h := range s.records {
+		l, leased := v.Leases.Lookup(h.Lease)
+		if leased {
+			h.lease = l
+		}
+		state := h.State(leased, false)
+		if state == hostrecord.Up {
+			continue
+		}
+		h.ended = cmp.Or(h.ended, recordTime(now))
+		if hasInstance(v, registry, node, h.isContradictedBy) {
+			if h.outdated = cmp.Or(h.outdated, now); h.Inferred {
+				p.add(deletes, sweepChange{key: hostrecord.HostKey(node), rev: h.rev})
+			} else if now.Sub(h.outdated) >= outdatedGrace {
+				s.planRemoval(p, v, node)
+			}
+			waiting = true
+			continue
+		}
+		h.outdated = time.Time{}
+		switch {
+		case state == hostrecord.Lost:
+			lost = append(lost, agedRecord{node, h.ended})
+			if h.Lost.IsZero() && p.hasRoom(hostPuts) {
+				s.planStamp(p, v, node, h)
+			}
+		case !leased: // until its lease ends, the record explains why the host's instances expire
+			left = append(left, agedRecord{node, h.ended})
+		}
+	}
+	for _, r := range slices.Concat(overdue(lost, s.limits.lost, now), overdue(left, s.limits.left, now)) {
+		s.planRemoval(p, v, r.name)
+	}
+	var orphans []agedRecord
+	for node, since := range s.orphans {
+		if hasInstance(v, registry, node, nil) {
+			s.orphans[node] = now
+		} else {
+			orphans = append(orphans, agedRecord{node, since})
+		}
+	}
+	for _, r := range overdue(orphans, s.limits.lost, now) {
+		p.add(deletes, changeOf(v, hostrecord.AddressKey(r.name)))
+	}
+	return waiting
+}
+
+func (s *hostSweep) planInferred(p *sweepPlan, v *machine.View, registry *catalog.Snapshot, now time.Time) {
+	for node, h := range s.losses {
+		c := changeOf(v, hostrecord.HostKey(node))
+		if c.rev != 0 || hasInstance(v, registry, node, nil) || now.Sub(h.Lost) >= hostrecord.Retention {
+			delete(s.losses, node)
+			continue
+		}
+		if !p.hasRoom(hostPuts) {
+			continue
+		}
+		slices.Sort(h.Services)
+		h.Services = slices.Compact(h.Services)
+		if r, ok := v.KV.Get([]byte(hostrecord.AddressKey(node))); ok {
+			if a, err := hostrecord.Decode[hostrecord.Address](r.Value()); err == nil && len(a.Addr) <= 253 {
+				h.Addr = a.Addr
+			}
+		}
+		h.Fit()
+		c.value = hostrecord.Encode(*h)
+		p.add(hostPuts, c)
+	}
+}
+
+func (s *hostSweep) planStamp(p *sweepPlan, v *machine.View, node string, h *sweptHost) {
+	r, _ := v.KV.Get([]byte(hostrecord.HostKey(node)))
+	contact := cmp.Or(h.Stopped, s.lastContact(h.lease, h.ended))
+	if value, err := hostrecord.StampLost(r.Value(), h.ended, notAfter(contact, h.ended)); err == nil {
+		p.add(hostPuts, sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
+	}
+}
+
+// planRemoval deletes a host's record together with its address key.
+func (s *hostSweep) planRemoval(p *sweepPlan, v *machine.View, node string) {
+	address := changeOf(v, hostrecord.AddressKey(node))
+	p.add(deletes, sweepChange{key: hostrecord.HostKey(node), rev: s.records[node].rev, with: &address})
+}

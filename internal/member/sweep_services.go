@@ -1,0 +1,82 @@
+package member
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/interval"
+)
+
+// serviceSweep maintains the records of vanished services. Its maps are keyed by "ns/svc".
+type serviceSweep struct {
+	limit   int
+	records map[string]*sweptService
+	// losses holds the services whose latest change was the end of an instance's lease.
+	losses map[string]serviceLoss
+}
+
+type sweptService struct {
+	rev      int64
+	since    time.Time
+	returned bool // the service has had an instance since the record was written
+}
+
+type serviceLoss struct {
+	hostrecord.Vanished
+	lease int64
+}
+
+// reload reads a service's record. A record that cannot be decoded may be from a later release, and
+// is left alone.
+func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {
+	r, ok := v.KV.Get([]byte(hostrecord.VanishedPrefix + name))
+	if old := s.records[name]; ok && old != nil && old.rev == r.ModRevision() {
+		return
+	}
+	if delete(s.records, name); !ok {
+		return
+	}
+	if record, err := hostrecord.Decode[hostrecord.Vanished](r.Value()); err == nil {
+		s.records[name] = &sweptService{rev: r.ModRevision(), since: notAfter(record.Since, now), returned: hasInstances(v, name)}
+	}
+}
+
+func instancesOf(name string) (key, end []byte) {
+	prefix := instancePrefix + name + "/"
+	last, _ := interval.Prefix([]byte(prefix)).End()
+	return []byte(prefix), []byte(last)
+}
+
+func hasInstances(v *machine.View, name string) bool {
+	live, _ := v.KV.Entries(instancesOf(name))
+	return live > 0
+}
+
+// plan adds the changes of the records to p. The function leftWith reports whether a host left
+// cleanly while it held the given lease.
+func (s *serviceSweep) plan(p *sweepPlan, v *machine.View, leftWith func(node string, lease int64) bool, now time.Time) {
+	for name, loss := range s.losses {
+		if hasInstances(v, name) || leftWith(loss.Node, loss.lease) || now.Sub(loss.Since) >= hostrecord.Retention {
+			delete(s.losses, name)
+		} else if p.hasRoom(vanishedPuts) {
+			c := changeOf(v, hostrecord.VanishedPrefix+name)
+			c.value, c.withoutInstances = hostrecord.Encode(loss.Vanished), name
+			p.add(vanishedPuts, c)
+		}
+	}
+	aged := make([]agedRecord, 0, len(s.records))
+	for name, r := range s.records {
+		if _, again := s.losses[name]; again {
+			continue
+		}
+		if r.returned {
+			p.add(deletes, sweepChange{key: hostrecord.VanishedPrefix + name, rev: r.rev})
+		} else {
+			aged = append(aged, agedRecord{name, r.since})
+		}
+	}
+	for _, r := range overdue(aged, s.limit, now) {
+		p.add(deletes, sweepChange{key: hostrecord.VanishedPrefix + r.name, rev: s.records[r.name].rev})
+	}
+}

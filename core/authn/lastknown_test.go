@@ -2,13 +2,14 @@ package authn
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
@@ -60,7 +61,16 @@ func TestReadOnlyTokenEndsWithItsPasswordUserOrTTL(t *testing.T) {
 		"new password": func(m *member) { m.state = stateWith(t, 8, "other") },
 		"deleted user": func(m *member) { m.state = auth.Restore(true, 8, nil, nil) },
 		"user added again with the same hash": func(m *member) {
-			m.state = auth.Restore(true, 20, []*authpb.User{m.state.User("ann")}, nil)
+			hash := base64.StdEncoding.EncodeToString(m.state.User("ann").Password)
+			for _, r := range []*pb.InternalRaftRequest{
+				{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "ann"}},
+				{AuthUserAdd: &pb.AuthUserAddRequest{Name: "ann", HashedPassword: hash}},
+			} {
+				var err error
+				if m.state, err = m.state.Apply(r); err != nil {
+					t.Fatal(err)
+				}
+			}
 		},
 		"unused": func(m *member) { m.now = m.now.Add(time.Minute + 1) },
 	} {

@@ -26,16 +26,16 @@ import (
 // authorize authenticates the caller and checks its access to m. It does nothing while
 // authentication is disabled.
 func (g *guard) authorize(ctx context.Context, m *method) (context.Context, error) {
-	ctx, err := g.authorizeWith(ctx, m.Access, acceptsPassword(m.full))
+	ctx, err := g.authorizeWith(ctx, m.Access, usesLastKnown(m.full))
 	if err != nil && m.Access == access.Admin && g.logged.spend(time.Now()) {
 		g.log.Warn("refused a call that requires the root role", "call", m.full, "by", access.From(ctx).User, "from", g.carrier.remote(ctx), "error", err)
 	}
 	return ctx, err
 }
 
-// acceptsPassword reports whether a method accepts a password in place of a token. These methods
+// usesLastKnown reports whether a method authenticates against the last known users. These methods
 // only describe the cluster, and "muster ctl doctor" needs them while logins are impossible.
-func acceptsPassword(full string) bool {
+func usesLastKnown(full string) bool {
 	return full == pb.Cluster_MemberList_FullMethodName || full == pb.Maintenance_Status_FullMethodName
 }
 
@@ -43,9 +43,9 @@ func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Cont
 	return g.authorizeWith(ctx, a, false)
 }
 
-// authorizeWith authenticates the caller and checks its access level. If byPassword is true, the
-// call's token may also be HTTP basic credentials.
-func (g *guard) authorizeWith(ctx context.Context, a access.Access, byPassword bool) (context.Context, error) {
+// authorizeWith authenticates the caller and checks its access level. If lastKnown is true, the
+// call's token may also be HTTP basic credentials, or a read-only token.
+func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bool) (context.Context, error) {
 	if !g.authorizer.NeedsCaller(a) {
 		return ctx, nil
 	}
@@ -55,10 +55,10 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, byPassword b
 	}
 	creds := access.Credentials{Token: token(ctx)}
 	authorize := (*access.Authorizer).Authorize
-	if byPassword {
+	if lastKnown {
+		authorize = (*access.Authorizer).AuthorizeLastKnown
 		header := http.Request{Header: http.Header{"Authorization": {creds.Token}}}
 		if name, password, ok := header.BasicAuth(); ok {
-			authorize = (*access.Authorizer).AuthorizeLastKnown
 			creds.Password = &access.Password{Name: name, Password: password, From: g.carrier.remote(ctx)}
 		}
 	}

@@ -98,6 +98,7 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	wg.Wait()
 	stop()
 	writer.Wait()
+	disregardStalled(e.Members)
 	e.Strays = slices.DeleteFunc(strays, func(s doctor.Stray) bool { return s.Endpoint == "" })
 	return e, nil
 }
@@ -121,7 +122,12 @@ func (v *invocation) examineMember(ctx context.Context, client *sdk.Client, web 
 			p.Error, p.Older = "the member's release requires a login, which needs a quorum", true
 			continue
 		case err != nil:
-			p.Error, p.Waits = rootCause(err), v.g.startupStatus(ctx, u)
+			var probe sync.WaitGroup
+			probe.Go(func() { p.Waits = v.g.startupStatus(ctx, u) })
+			if p.Error = rootCause(err); isStalled(ctx, web, u) {
+				p.Error = stalled
+			}
+			probe.Wait()
 			continue
 		case st.GetHeader().GetMemberId() != p.ID:
 			p.Error, p.Elsewhere = "a different member responds at this member's client URL", st.GetHeader().GetMemberId()

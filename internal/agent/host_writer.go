@@ -157,6 +157,7 @@ func (w *hostWriter) syncRecord(ctx context.Context, want hostrecord.Host, rerea
 	if w.heldByRival() && (draining || reportsClone(&w.stored)) {
 		return nil
 	}
+	want.Joined = w.joined(want.Lease, now)
 	want.Fit()
 	if !w.isDue(&want, now) {
 		return nil
@@ -172,6 +173,14 @@ func (w *hostWriter) syncRecord(ctx context.Context, want hostrecord.Host, rerea
 		w.problems.spend(now)
 	}
 	return nil
+}
+
+// joined returns since when the host has been up with the given lease, or now if it was not.
+func (w *hostWriter) joined(lease int64, now time.Time) time.Time {
+	if h := &w.stored; h.Lease == lease && !h.Joined.IsZero() && h.State(true, false) == hostrecord.Up {
+		return h.Joined
+	}
+	return recordTime(now)
 }
 
 // isDue reports whether want differs from the stored record, and the rate limits allow the write.
@@ -295,8 +304,9 @@ func (w *hostWriter) syncAddress(ctx context.Context, addr string, reread, recor
 
 // finish writes the process's last record. Errors are only logged, because the agent is stopping.
 func (w *hostWriter) finish(ctx context.Context, last hostrecord.Host) {
-	last.Fit()
 	err := w.readRecord(ctx, last)
+	last.Joined = w.joined(last.Lease, last.Started)
+	last.Fit()
 	if err == nil && w.heldByRival() {
 		return
 	}

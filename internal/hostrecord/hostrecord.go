@@ -56,6 +56,9 @@ type Host struct {
 	// Process is a random ID of the agent's process. It reveals two agents that use one node name.
 	Process string    `json:"process,omitempty"`
 	Started time.Time `json:"started,omitzero"`
+	// Joined is when the host last came up. A restart of the agent that keeps the lease does not
+	// change it.
+	Joined time.Time `json:"joined,omitzero"`
 	// Services lists the host's services, sorted, as "web" or as "web.shop" for the namespace shop.
 	// MoreServices counts the services that were left out to keep the record small.
 	Services     []string  `json:"services,omitempty"`

@@ -24,7 +24,7 @@ const utilities = `
 	internal/atomicfile internal/binding internal/budget/... internal/clientenv internal/clientinfo
 	internal/ctxutil internal/dialopt internal/fairshare internal/historyid internal/hostrecord internal/httpx
 	internal/idleticker internal/interval internal/openapi internal/parse internal/pbwire
-	internal/redact internal/relaylimit internal/release internal/reserve internal/retry internal/signin
+	internal/redact internal/relayed internal/relaylimit internal/release internal/reserve internal/retry internal/signin
 	internal/simbug internal/socket internal/termescape internal/textfile internal/vfs
 	internal/waitkey internal/yamlfile`
 

@@ -16,9 +16,9 @@ import (
 func explainCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain",
-		Short: "Explain the state and history of a service, a key or a lock",
-		Long: `Explain the state and history of a service, a key or a lock. The output shows the state and its
-cause, then a timeline of changes and their authors. It ends with any gaps, which are caused by
+		Short: "Explain the state and history of a service, a host, a key or a lock",
+		Long: `Explain the state and history of a service, a host, a key or a lock. The output shows the state and
+its cause, then a timeline of changes and their authors. It ends with any gaps, which are caused by
 compaction, by the limited size of the members' write journals, or by a member that did not respond.`,
 		Example: `  muster ctl explain service web
   muster ctl explain key /app/config --at 14:05
@@ -26,7 +26,8 @@ compaction, by the limited size of the members' write journals, or by a member t
 	}
 	cmd.AddCommand(
 		explainSubject(g, "service", "SERVICE[/INSTANCE]", "web.shop/web-1", "Explain why a service's instances do or do not receive traffic"),
-		explainSubject(g, "key", "KEY", "/app/config", "Show which clients wrote or deleted a key"),
+		explainSubject(g, "node", "NODE", "h12", "Show when a host started, changed, was drained, stopped or was lost"),
+		explainSubject(g, "key", "KEY", "/app/config", "Show how a key changed, and which clients wrote or deleted it"),
 		explainSubject(g, "lock", "NAME", "nightly", "Show which clients have held a lock, election or semaphore, and why each stopped holding it"),
 	)
 	return cmd

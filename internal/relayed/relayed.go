@@ -1,0 +1,38 @@
+// Package relayed marks the gRPC calls that an agent makes for its clients. All of those clients
+// share the agent's connection, so a member must not take that connection for one client.
+//
+// Any client can send the mark. It therefore only ever withholds a conclusion, and grants nothing.
+package relayed
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+)
+
+// Key is the metadata key of the mark. Its value is ignored.
+const Key = "muster-relayed"
+
+// NoToken is the token that an agent sends for a caller that has none. A member ignores this token
+// while authentication is disabled, and rejects it otherwise. If the agent sent no token at all,
+// the member would authenticate the caller as the user in the agent's client certificate.
+const NoToken = "anonymous"
+
+// Is reports whether an incoming call was relayed. Agents of release 0.3.0 send no mark, but their
+// calls for anonymous clients are recognized by the token.
+func Is(ctx context.Context) bool {
+	if len(metadata.ValueFromIncomingContext(ctx, Key)) > 0 {
+		return true
+	}
+	token := metadata.ValueFromIncomingContext(ctx, "token")
+	return len(token) > 0 && token[0] == NoToken
+}
+
+// DialOption returns an option that marks every unary call on a connection.
+func DialOption() grpc.DialOption {
+	return grpc.WithChainUnaryInterceptor(
+		func(ctx context.Context, method string, request, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			return invoke(metadata.AppendToOutgoingContext(ctx, Key, "1"), method, request, reply, cc, opts...)
+		})
+}

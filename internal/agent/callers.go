@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"unicode/utf8"
@@ -22,8 +23,10 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/dialopt"
 	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/relayed"
 	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/sdk"
 )
@@ -31,7 +34,7 @@ import (
 const (
 	// noToken is a placeholder token that the agent sends for an anonymous caller. If a call had no
 	// token at all, a member would authenticate it as the user of the agent's client certificate.
-	noToken   = "anonymous"
+	noToken   = relayed.NoToken
 	maxLogins = 256
 	// maxCredentials limits the size of a caller's credentials, in bytes. The limit is larger than
 	// any real token or password, and smaller than the limit that members apply.
@@ -121,6 +124,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
 	c.gate = signin.NewGate(fallback.matches)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
+	ctx = dialopt.With(ctx, append(slices.Clone(dialopt.From(ctx)), relayed.DialOption())...)
 	if c.client, err = sdk.Open(ctx, store); err != nil {
 		return nil, err
 	}

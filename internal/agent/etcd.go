@@ -12,6 +12,8 @@ import (
 
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/agent/etcdproxy"
+	"github.com/musterhq/muster/internal/agent/inspectproxy"
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/cli/connect"
 )
 
@@ -108,6 +110,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 		Client: a.client, Prefixes: p.prefixes, Dir: a.cfg.dataDir, MaxStale: a.cfg.maxStale, AdvertiseURL: p.advertise,
 		MaxRequestBytes: p.maxRequestBytes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Logger: a.log, Metrics: a.metrics,
 		Budget: a.budget, Logins: a.callers.gate,
+		Inspect: inspectproxy.New(inspectproxy.Config{Cluster: a.client.Conn().(binding.Conn), TLS: a.cfg.access.TLSConfig, Logins: a.callers.gate}),
 	})
 	if err != nil {
 		return err

@@ -17,13 +17,12 @@ import (
 
 	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/historyid"
+	relaymark "github.com/musterhq/muster/internal/relayed"
 	"github.com/musterhq/muster/internal/signin"
 )
 
-// noToken is the token that the proxy sends for a caller that has none. A member ignores this token
-// while authentication is disabled, and rejects it otherwise. If the proxy sent no token at all,
-// the member would authenticate the caller as the user in the agent's client certificate.
-const noToken = "anonymous"
+// noToken is the token that the proxy sends for a caller that has none.
+const noToken = relaymark.NoToken
 
 // throttledToken replaces the token of an HTTP request whose login was throttled. A member rejects
 // it, and translateError then reports the real cause.
@@ -85,6 +84,7 @@ func callerOf(ctx context.Context) (c caller) {
 func (c caller) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(c.metadata...)
 	md.Set(rpctypes.TokenFieldNameGRPC, cmp.Or(c.token, noToken))
+	md.Set(relaymark.Key, "1")
 	if c.expectedHistory.Known() {
 		md.Set(historyid.Key, c.expectedHistory.String())
 	}

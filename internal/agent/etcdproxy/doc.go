@@ -11,6 +11,7 @@
 //     share one stream per user (keepalive.go).
 //   - Serializable reads under the configured prefixes are served from a local cache (copy.go,
 //     read.go), using the permissions that the cluster last confirmed (access.go, accounts.go).
+//   - Requests for /v1/inspect are forwarded over HTTP by package inspectproxy.
 //
 // # Memory
 //

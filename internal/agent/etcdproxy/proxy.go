@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/agent/inspectproxy"
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
@@ -48,6 +49,8 @@ type Config struct {
 	// Logins throttles the logins that are forwarded to the cluster. If it is nil, the proxy
 	// creates its own signin.Gate.
 	Logins *signin.Gate
+	// Inspect, if set, serves the members' /v1/inspect routes.
+	Inspect *inspectproxy.Proxy
 }
 
 // Proxy is an etcd endpoint. See the package comment.

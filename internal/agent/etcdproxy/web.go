@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v3json"
+	"github.com/musterhq/muster/internal/agent/inspectproxy"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/httpx"
@@ -49,7 +51,7 @@ func openWeb(p *Proxy) (*web, error) {
 		return nil, err
 	}
 	router := access.NewRouter(access.RouterConfig{
-		Authorizer: access.New(nil), Hosts: p.cfg.Hosts, Origins: p.cfg.Origins, Message: int64(p.cfg.MaxRequestBytes), Identify: p.basicToToken,
+		Authorizer: access.New(nil), Hosts: p.cfg.Hosts, Origins: p.cfg.Origins, Message: int64(p.cfg.MaxRequestBytes), Identify: p.identify,
 		Budget: p.cfg.Budget,
 	})
 	g, err := v3json.New(v3json.Config{
@@ -62,6 +64,9 @@ func openWeb(p *Proxy) (*web, error) {
 	g.Register(router)
 	for _, path := range []string{"/version", "/health", "/metrics"} {
 		router.Handle(path, p.Monitoring())
+	}
+	if p.cfg.Inspect != nil {
+		router.Handle("GET "+inspectproxy.Path, httpx.Route{Handler: p.cfg.Inspect, Access: httpx.Delegated})
 	}
 	router.Handle("/v2/keys/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "the agent does not serve etcd's v2 API: connect to a member", http.StatusNotImplemented)
@@ -84,10 +89,11 @@ func openWeb(p *Proxy) (*web, error) {
 	}}, router.Err()
 }
 
-// basicToToken exchanges a request's basic authentication for a token. If the login fails, the
-// request continues with a token that members reject.
-func (p *Proxy) basicToToken(q *http.Request) context.Context {
-	if c := httpx.CredentialsOf(q); c.Basic {
+// identify exchanges a request's basic authentication for a token. If the login fails, the request
+// continues with a token that members reject. Requests for /v1/inspect keep their password, because
+// they must work while there is no quorum to issue a token.
+func (p *Proxy) identify(q *http.Request) context.Context {
+	if c := httpx.CredentialsOf(q); c.Basic && !strings.HasPrefix(q.URL.Path, inspectproxy.Path) {
 		q.Header.Set("Authorization", tokenFromLogin(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: c.Name, Password: c.Password})))
 	}
 	token := httpx.CredentialsOf(q).Token

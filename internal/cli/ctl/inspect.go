@@ -6,16 +6,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
 
+	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/inspect"
 	"github.com/musterhq/muster/sdk"
 )
 
-// inspector calls the members' /v1/inspect routes.
+// inspector calls the members' /v1/inspect routes, directly or through an agent.
 type inspector struct {
 	g    *globals
 	cfg  sdk.Config
@@ -32,17 +32,31 @@ func (v *invocation) inspector(ctx context.Context) (*inspector, error) {
 	return &inspector{g: v.g, cfg: cfg, tls: security}, err
 }
 
-// get tries the endpoints in turn until one succeeds or returns a permanent error.
+// errNoRoute means that the servers that responded do not have a route.
+var errNoRoute = errors.New("the server does not have this route")
+
+// get requests a route below /v1/inspect/, and decodes the response into answer. It tries the
+// endpoints in turn until one succeeds or returns a permanent error.
 func (in *inspector) get(ctx context.Context, route string, query url.Values, answer any) error {
-	var problems []string
+	var problems, outdated []string
 	for range in.g.endpoints {
 		endpoint := in.g.endpoints[in.next]
 		err := in.getFrom(ctx, endpoint, inspect.Path+route+"?"+query.Encode(), answer)
 		if refused := (*failure)(nil); err == nil || errors.As(err, &refused) {
 			return err
 		}
-		problems = append(problems, endpoint+": "+err.Error())
+		if problems = append(problems, endpoint+": "+err.Error()); errors.Is(err, errNoRoute) {
+			outdated = append(outdated, endpoint)
+		}
 		in.next = (in.next + 1) % len(in.g.endpoints)
+	}
+	if len(outdated) > 0 {
+		return &failure{
+			code: exitConnection, cause: errNoRoute,
+			text: fmt.Sprintf("%s%s is not served at %s: the server is etcd, or a member or agent of an earlier Muster release",
+				inspect.Path, route, strings.Join(outdated, ", ")),
+			hint: "upgrade the members and the agent; if only the agent is old, set --endpoints to a member",
+		}
 	}
 	return &failure{
 		code: exitConnection, text: "no member responded: " + strings.Join(problems, "; "),
@@ -50,25 +64,12 @@ func (in *inspector) get(ctx context.Context, route string, query url.Values, an
 	}
 }
 
-// route returns the base URL and the transport for an endpoint.
-func (in *inspector) route(endpoint string) (string, *http.Transport) {
-	t := &http.Transport{TLSClientConfig: in.tls, DisableKeepAlives: true}
-	dialer := &net.Dialer{Timeout: in.g.dialTimeout}
-	t.DialContext = dialer.DialContext
-	endpoint = withScheme(endpoint, in.tls != nil)
-	if scheme, path, _ := strings.Cut(endpoint, "://"); strings.HasPrefix(scheme, "unix") {
-		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return dialer.DialContext(ctx, "unix", path) }
-		endpoint = strings.Replace(scheme, "unix", "http", 1) + "://localhost"
-	}
-	return strings.TrimSuffix(endpoint, "/"), t
-}
-
 // getFrom queries one endpoint. It returns a *failure for a permanent error, which every other
 // member would return too.
 func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, in.g.commandTimeout+inspect.Wait)
 	defer cancel()
-	base, transport := in.route(endpoint)
+	base, transport := connect.HTTP(endpoint, in.tls, in.g.dialTimeout)
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, base+path, http.NoBody)
 	if err != nil {
 		return err
@@ -91,9 +92,11 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 	_ = json.NewDecoder(r.Body).Decode(refusal)
 	switch {
 	case r.StatusCode == http.StatusNotFound && refusal.Kind == "":
-		return fmt.Errorf("the server does not support %s; it is probably etcd or an older Muster release", inspect.Path)
+		return errNoRoute
 	case refusal.Kind == "" || r.StatusCode >= http.StatusInternalServerError:
 		return refusal
+	case r.StatusCode == http.StatusUnauthorized && strings.Contains(r.Header.Get("Via"), "muster-agent"):
+		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password; a client certificate does not authenticate a user through an agent"}
 	case r.StatusCode == http.StatusUnauthorized:
 		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password, or a client certificate with --cert and --key"}
 	case r.StatusCode == http.StatusBadRequest:

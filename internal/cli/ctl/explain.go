@@ -87,6 +87,7 @@ func (e explanation) simple(t *text) {
 	}
 	for i := range e.Events {
 		printEvent(t, &e.Events[i])
+		printDiff(t, &e.Events[i])
 	}
 	if len(e.Bounds) > 0 {
 		t.printf("\nLimits of this explanation:\n")
@@ -110,6 +111,15 @@ func printEvent(t *text, e *explain.Event) {
 	}
 }
 
+func printDiff(t *text, e *explain.Event) {
+	for _, line := range e.Diff {
+		t.printf("  %-19s  %s %s\n", "", line.Op, line.Text)
+	}
+	if e.DiffTruncated {
+		t.printf("  %-19s  (the diff is incomplete; 'muster ctl get KEY --rev %d' prints the new value)\n", "", e.Rev)
+	}
+}
+
 func (e explanation) fields(t *text) {
 	for _, f := range e.Summary {
 		t.printf("\"Summary\" : %q\n", f.Text)
@@ -124,6 +134,12 @@ func (e explanation) fields(t *text) {
 		}
 		for _, n := range ev.Notes {
 			t.printf("\"Note\" : %q\n", n.Text)
+		}
+		for _, line := range ev.Diff {
+			t.printf("\"Diff\" : %q\n", line.Op+line.Text)
+		}
+		if ev.DiffTruncated {
+			t.printf("\"DiffTruncated\" : true\n")
 		}
 	}
 }

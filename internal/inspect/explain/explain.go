@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/inspect/valuediff"
 	"github.com/musterhq/muster/internal/interval"
 )
 
@@ -53,6 +54,11 @@ type Event struct {
 	Level string          `json:"level"`
 	By    *Writer         `json:"by,omitempty"`
 	Notes []phrase.Phrase `json:"notes"`
+	// Diff shows how a value changed. DiffTruncated is set if it omits some or all of the change.
+	Diff          []valuediff.Line `json:"diff,omitempty"`
+	DiffTruncated bool             `json:"diff_truncated,omitempty"`
+
+	comparison *comparison
 }
 
 // The levels of events.
@@ -148,13 +154,14 @@ func (s *builder) expiry(c change, kind string, args ...any) Event {
 	return e
 }
 
-// finish adds the member outages and the notes about gaps, and returns the timeline.
+// finish adds the diffs, the member outages and the notes about gaps, and returns the timeline.
 func (s *builder) finish() Timeline {
 	// The number of events needs its own limit, because one revision can change any number of keys.
 	const maxEvents = 2000
 	if over := len(s.Events) - maxEvents; over > 0 {
 		s.floor, s.cut, s.Events = s.Events[over].Rev-1, true, s.Events[over:]
 	}
+	s.addDiffs()
 	s.addAbsences()
 	if s.cut {
 		s.addBound("bound.limit", "rev", s.floor)

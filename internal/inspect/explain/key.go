@@ -5,6 +5,7 @@ import (
 	"cmp"
 
 	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/internal/inspect/valuediff"
 	"github.com/musterhq/muster/internal/interval"
 )
 
@@ -22,6 +23,8 @@ func Key(src Source, key string) Timeline {
 		e := s.keyEvent(c)
 		if lease := c.now.Lease(); lease != 0 && lease != c.old.Lease() {
 			e.note("note.leased", "lease", LeaseID(lease))
+		} else if lease == 0 && !c.deleted() && c.old.Lease() != 0 {
+			e.note("note.unleased", "lease", LeaseID(c.old.Lease()))
 		}
 		s.Events, last = append(s.Events, e), &e
 	}
@@ -49,7 +52,8 @@ func (s *builder) keyEvent(c change) Event {
 	case bytes.Equal(c.old.Value(), value):
 		return s.event(rev, info, "key.rewritten")
 	}
-	return s.event(rev, info, "key.overwritten", "old", c.old.Value(), "value", value)
+	before, after := valuediff.Excerpts(c.old.Value(), value)
+	return s.event(rev, info, "key.overwritten", "old", before, "value", after).withDiff(c.old.Value(), value)
 }
 
 func (s *builder) keyDeletion(c change) Event {

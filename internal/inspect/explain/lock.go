@@ -70,11 +70,12 @@ func (s *lockBuilder) replay(changes []change) {
 			e := s.releaseEvent(c)
 			s.Events, s.loss = append(s.Events, e), &e
 		case c.deleted():
-			s.Events = append(s.Events, s.event(rev, info, "lock.gave_up", "holder", s.holder(c.old)))
+			s.Events = append(s.Events, s.departure(c))
 		case c.old == nil:
 			l.Places = append(l.Places, c.now)
 		case !bytes.Equal(c.old.Value(), c.now.Value()):
-			s.Events = append(s.Events, s.event(rev, info, "lock.proclaimed", "holder", s.holder(c.now), "value", c.now.Value()))
+			e := s.event(rev, info, "lock.proclaimed", "holder", s.holder(c.now), "value", c.now.Value())
+			s.Events = append(s.Events, e.withDiff(c.old.Value(), c.now.Value()))
 		}
 	}
 	for i, p := range l.Places {
@@ -100,47 +101,89 @@ func (s *lockBuilder) replay(changes []change) {
 	}
 }
 
+// departure returns the event for the deletion of a waiter's key.
+func (s *lockBuilder) departure(c change) Event {
+	if s.how(c) == journal.Expire {
+		e := s.expiry(c, "lock.wait_expired", "holder", s.holder(c.old))
+		e.Level = warn
+		return e
+	}
+	return s.event(c.rev(), info, "lock.gave_up", "holder", s.holder(c.old))
+}
+
 // releaseEvent returns the event for the deletion of a holder's key.
 func (s *lockBuilder) releaseEvent(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
-	etcd, recipe := IsWaiterRecord(c.old)
-	same, other := compareClients(took, ended)
-	// Muster's lock recipes always release a lock with a transaction. A plain delete of such a
-	// lock's key must therefore have come from another client.
-	foreignDelete := recipe && !etcd && ended.How == journal.Delete && parseAddress(took.Address).Port() != 0
-	switch {
-	case ended.How == journal.Expire:
+	if ended.How == journal.Expire {
 		return s.expiry(c, "lock.expired", "holder", holder)
-	case same:
-		return s.event(c.rev(), info, "lock.released", "holder", holder)
-	case other && ended.How == journal.Revoke:
-		return s.event(c.rev(), bad, "lock.revoked", "holder", holder)
-	case other || foreignDelete:
-		return s.event(c.rev(), bad, "lock.stolen", "holder", holder)
 	}
-	return s.event(c.rev(), info, "lock.ended", "holder", holder)
+	level, kind, note := judgeRelease(took, ended)
+	e := s.event(c.rev(), level, kind, "holder", holder)
+	if note != "" {
+		e.note(note)
+	}
+	return e
 }
 
-// compareClients reports whether two writes certainly came from the same client, and whether they
-// certainly came from different clients. Both results are false if the answer is uncertain.
-//
-// That is the case if a write is missing from the journal. It is also the case if the writes have
-// the same user and host but went through different members or over HTTP, because one client may
-// then use several connections.
-func compareClients(a, b journal.Write) (same, other bool) {
-	if a.User != "" && b.User != "" && a.User != b.User {
-		return false, true
+// judgeRelease describes how a holder's turn ended, given the writes that created and deleted its
+// key. The note, if any, says what the writes leave open.
+func judgeRelease(took, ended journal.Write) (level, kind, note string) {
+	switch compareClients(took, ended) {
+	case unknownClient:
+		return info, "lock.ended", ""
+	case sameConnection:
+		return info, "lock.released", "note.same_connection"
+	case otherPort:
+		if ended.How == journal.Txn {
+			// Operators delete or revoke. A transaction from the holder's host and user is as likely
+			// to be a release after a reconnection.
+			return info, "lock.ended", ""
+		}
+		note = "note.reconnected"
+	case otherHost:
+		note = "note.reconnected"
+	case otherUser:
 	}
+	if ended.How == journal.Revoke {
+		return bad, "lock.revoked", note
+	}
+	return bad, "lock.stolen", note
+}
+
+// A relation is what the journal shows about the clients that made two writes.
+type relation int
+
+const (
+	// unknownClient means that the writes may or may not have come from one client. That is so if a
+	// write is missing from the journal. It is also so for writes from one user and host that went
+	// through different members, through an agent or over HTTP.
+	unknownClient relation = iota
+	sameConnection
+	otherPort // another connection from the same host to the same member
+	otherHost
+	otherUser
+)
+
+func compareClients(a, b journal.Write) relation {
 	x, y := parseAddress(a.Address), parseAddress(b.Address)
-	if !x.IsValid() || !y.IsValid() {
-		return false, false
+	switch {
+	case a.User != "" && b.User != "" && a.User != b.User:
+		return otherUser
+	case !x.IsValid() || !y.IsValid():
+		return unknownClient
+	case x.Addr() != y.Addr():
+		return otherHost
+	case a.Member != b.Member || x.Port() == 0 || y.Port() == 0:
+		return unknownClient
+	case x != y:
+		return otherPort
 	}
-	oneMember := a.Member == b.Member && x.Port() != 0 && y.Port() != 0
-	return oneMember && x == y, x.Addr() != y.Addr() || oneMember && x != y
+	return sameConnection
 }
 
-// parseAddress parses a client address from the journal. The port is 0 for an HTTP client. The
-// result is invalid for a client on a Unix socket or inside the member's process.
+// parseAddress parses a client address from the journal. The port is 0 for an HTTP client and for a
+// client of an agent. The result is invalid for a client on a Unix socket or inside the member's
+// process.
 func parseAddress(s string) netip.AddrPort {
 	if host, err := netip.ParseAddr(s); err == nil {
 		return netip.AddrPortFrom(host, 0)
@@ -155,7 +198,7 @@ func (s *lockBuilder) summarise() {
 		s.addFinding(nil, "lock.held", "name", l.Name, "holder", s.holder(p), "token", p.CreateRevision(), "waiters", len(l.Places)-holders)
 	}
 	switch {
-	case holders == 0 && len(s.Events) == 0:
+	case holders == 0 && len(s.Events) == 0 && !s.cut:
 		s.addFinding(nil, "lock.unknown", "name", l.Name)
 	case holders == 0:
 		s.addFinding(s.loss, "lock.free", "name", l.Name)

@@ -107,7 +107,7 @@ func (s *serviceBuilder) removal(c change, ref discovery.Ref) Event {
 	if n, ok := s.noteWith(c, ref.NoteKey()); ok {
 		return s.event(c.rev(), warn, "instance.removed_by_hand", "instance", ref.ID, "who", s.operator(c, n.By)).because(n.Reason)
 	}
-	byOwner, _ := compareClients(s.memory.Writes[c.old.ModRevision()], s.memory.Writes[c.rev()])
+	byOwner := compareClients(s.memory.Writes[c.old.ModRevision()], s.memory.Writes[c.rev()]) == sameConnection
 	switch how := s.how(c); {
 	case how == journal.Expire:
 		return s.expiry(c, "instance.expired", "instance", ref.ID)

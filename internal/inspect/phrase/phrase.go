@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 )
 
 //go:embed *.json
@@ -69,7 +70,11 @@ func format(value any) string {
 		return v.UTC().Format(time.RFC3339)
 	case []byte:
 		if len(v) > longestValue {
-			return strconv.Quote(strings.ToValidUTF8(string(v[:longestValue]), "")) + "…"
+			end := longestValue
+			for end > longestValue-utf8.UTFMax && !utf8.RuneStart(v[end]) {
+				end--
+			}
+			return strconv.Quote(string(v[:end])) + "…"
 		}
 		return strconv.Quote(string(v))
 	case []string:

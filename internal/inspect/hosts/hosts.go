@@ -16,6 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
+// InstancePrefix is the prefix of the keys of all instances.
+const InstancePrefix = discovery.Prefix + "inst/"
+
 // Unknown is the state of a host whose record is malformed and that has no instances.
 const Unknown hostrecord.State = "unknown"
 
@@ -204,7 +207,7 @@ type access struct {
 
 func (s Source) access() *access {
 	all := func(prefix string) bool { return s.Readable == nil || s.Readable(interval.Prefix([]byte(prefix))) }
-	return &access{s.Readable, all(hostrecord.HostPrefix), all(discovery.Leased()[0]), map[catalog.ServiceName]bool{}}
+	return &access{s.Readable, all(hostrecord.HostPrefix), all(InstancePrefix), map[catalog.ServiceName]bool{}}
 }
 
 func (a *access) mayReadRecord(node string) bool {

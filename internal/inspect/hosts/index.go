@@ -22,12 +22,13 @@ type Entry[R hostrecord.Record] struct {
 	Rev    int64 // the key's mod revision
 }
 
-// NewEntry decodes a stored value.
+// NewEntry decodes a stored value. It shortens oversized texts and lists.
 func NewEntry[R hostrecord.Record](name string, value []byte, rev int64) *Entry[R] {
 	e := &Entry[R]{Name: name, Rev: rev}
 	if r, err := hostrecord.Decode[R](value); err != nil {
 		e.Err = err
 	} else {
+		sanitize(&r)
 		e.Record = r
 	}
 	return e

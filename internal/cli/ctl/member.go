@@ -19,7 +19,7 @@ func memberCommand(g *globals) *cobra.Command {
 		Example: `  muster ctl member list -w table`,
 	}
 	cmd.AddCommand(memberListCommand(g), memberAddCommand(g), memberRemoveCommand(g), memberUpdateCommand(g), memberPromoteCommand(g),
-		memberReplaceCommand(g))
+		memberReplaceCommand(g), memberReleasesCommand(g))
 	return cmd
 }
 

@@ -3,7 +3,6 @@ package ctl
 import (
 	"context"
 	"errors"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -14,35 +13,13 @@ import (
 func nodeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "node",
-		Short: "List, drain and resume the hosts that run service instances",
+		Short: "List, show, drain, resume and forget hosts",
 		Example: `  muster ctl node list
+  muster ctl node show h12
   muster ctl node drain h12 --for 2h --reason "new kernel" --wait`,
 	}
-	cmd.AddCommand(nodeListCommand(g), nodeDrainCommand(g), nodeResumeCommand(g))
+	cmd.AddCommand(nodeListCommand(g), nodeShowCommand(g), nodeDrainCommand(g), nodeResumeCommand(g), nodeForgetCommand(g))
 	return cmd
-}
-
-func nodeListCommand(g *globals) *cobra.Command {
-	return &cobra.Command{
-		Use:     "list",
-		Short:   "List the hosts that have registered service instances",
-		Long:    `List the hosts: name, number of serving instances and total number of instances.`,
-		Example: `  muster ctl node list -w table`,
-		Args:    noArgs(g),
-		RunE: g.runWithPrinter(nodesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			client, err := v.open(ctx)
-			if err != nil {
-				return err
-			}
-			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
-			records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client}).List(ctx, "", "")
-			if err != nil {
-				return err
-			}
-			return p.Print(newNodesResult(records, rev))
-		}),
-	}
 }
 
 // nodeChange sets up cmd to change a node by calling the given callback. With --wait, the command
@@ -127,52 +104,4 @@ func nodeResumeCommand(g *globals) *cobra.Command {
 	})
 	d.addAuthorFlags(cmd.Flags())
 	return cmd
-}
-
-type nodeLine struct {
-	Name      string `json:"name"`
-	Serving   int    `json:"serving"`
-	Instances int    `json:"instances"`
-}
-
-type nodesResult struct {
-	Revision int64      `json:"revision"`
-	Nodes    []nodeLine `json:"nodes"`
-}
-
-func newNodesResult(records []discovery.Record, rev int64) nodesResult {
-	r := nodesResult{Revision: rev, Nodes: []nodeLine{}}
-	at := map[string]int{}
-	for _, rec := range records {
-		name := rec.Instance.Node
-		if name == "" {
-			continue
-		}
-		i, ok := at[name]
-		if !ok {
-			i = len(r.Nodes)
-			at[name], r.Nodes = i, append(r.Nodes, nodeLine{Name: name})
-		}
-		if r.Nodes[i].Instances++; newInstanceLine(rec).Serving {
-			r.Nodes[i].Serving++
-		}
-	}
-	return r
-}
-
-func (r nodesResult) simple(t *text) { t.rows(r) }
-
-func (r nodesResult) fields(t *text) {
-	t.printf("\"Revision\" : %d\n", r.Revision)
-	for _, n := range r.Nodes {
-		t.printf("\"Name\" : %q\n\"Serving\" : %d\n\"Instances\" : %d\n\n", n.Name, n.Serving, n.Instances)
-	}
-}
-func (r nodesResult) json(bool) any { return r }
-
-func (r nodesResult) table() (header []string, rows [][]string) {
-	for _, n := range r.Nodes {
-		rows = append(rows, []string{n.Name, strconv.Itoa(n.Serving), strconv.Itoa(n.Instances)})
-	}
-	return []string{"node", "serving", "instances"}, rows
 }

@@ -31,7 +31,7 @@ func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
 	defer names.Close()
 	m := startMember(t, func(cfg *server.Config) {
 		cfg.Background[len(cfg.Background)-1] = func(ctx context.Context, local server.InProcess) error {
-			return Serve(ctx, local, func() *dnsserver.Server { return names })
+			return serveWithCatalog(ctx, local, Config{DNS: func() *dnsserver.Server { return names }})
 		}
 	})
 	for _, in := range instances {

@@ -25,10 +25,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/httpx/httpstatus"
+	"github.com/musterhq/muster/internal/inspect/hosts"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
@@ -47,20 +49,33 @@ type API struct {
 	member   *server.Insight
 	node     server.Node
 	dns      func() *dnsserver.Server
+	registry Registry
 	started  time.Time
 	startRev int64 // the store's revision when the API started
 	// unconfirmed is set if the latest read barrier failed.
 	unconfirmed atomic.Bool
 	samples     sampler
 	queues      queueIndex
+	hosts       hosts.Index
 }
 
-// Serve mounts the routes and samples the member's counters until ctx is done. The dns function
-// returns the member's DNS server, or nil if there is none.
-func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Server) error {
+// A Registry is the member's in-memory copy of the service registry.
+type Registry interface {
+	// Snapshot returns nil until the registry is loaded.
+	Snapshot() *catalog.Snapshot
+}
+
+// Config holds the other parts of the member that the routes use.
+type Config struct {
+	DNS      func() *dnsserver.Server // returns nil if the member serves no DNS
+	Registry Registry
+}
+
+// Serve mounts the routes and samples the member's counters until ctx is done.
+func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 	member := local.Insight()
 	a := &API{
-		member: member, node: member.Node(), dns: dns,
+		member: member, node: member.Node(), dns: cfg.DNS, registry: cfg.Registry,
 		startRev: member.Node().View().KV.Rev(), started: time.Now().UTC(),
 	}
 	const page, moment = " from limit", " rev at"

@@ -8,8 +8,12 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/sdk"
 )
 
 // A member is a real member that serves the routes, together with an etcd client.
@@ -25,7 +29,7 @@ func startMember(tb testing.TB, changes ...func(*server.Config)) *member {
 	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost = tb.TempDir(), true, 4
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
-		return Serve(ctx, local, func() *dnsserver.Server { return nil })
+		return serveWithCatalog(ctx, local, Config{DNS: func() *dnsserver.Server { return nil }})
 	})
 	for _, change := range changes {
 		change(&cfg)
@@ -35,6 +39,26 @@ func startMember(tb testing.TB, changes ...func(*server.Config)) *member {
 	<-s.Ready()
 	m := &member{tb: tb, url: s.ClientURLs()[0]}
 	return m.as("")
+}
+
+// serveWithCatalog serves the routes together with a catalog that follows the member's registry.
+// The catalog applies a write shortly after the write is acknowledged.
+func serveWithCatalog(ctx context.Context, local server.InProcess, cfg Config) error {
+	if err := local.WaitReady(ctx); err != nil {
+		return err
+	}
+	client := must(sdk.Open(ctx, sdk.Config{
+		Endpoints: []string{"http://in-process:0"}, Dial: local.Dial(access.Part{Name: "registry", Reads: linkstate.Reserved}),
+	}))
+	defer client.Close()
+	services := must(catalog.Open(ctx, catalog.Config{Client: client}))
+	defer services.Close()
+	services.FollowLinks()
+	if _, err := services.WaitSynced(ctx); err != nil {
+		return err
+	}
+	cfg.Registry = services
+	return Serve(ctx, local, cfg)
 }
 
 // as returns a new connection for user.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/release"
 )
 
 type overview struct {
@@ -52,6 +54,7 @@ type memberEntry struct {
 // overview.
 type progress struct {
 	Version  string    `json:"version,omitempty"`
+	Release  string    `json:"release,omitempty"`
 	Started  time.Time `json:"started,omitzero"`
 	Term     uint64    `json:"term"`
 	Applied  uint64    `json:"applied"`
@@ -72,17 +75,19 @@ type health struct {
 	Certificates []doctor.Certificate `json:"certificates"`
 }
 
+var ownRelease = sync.OnceValue(release.Version)
+
 func (a *API) localHealth() *health {
 	st, v, samples := a.node.Status(), a.node.View(), a.sample()
 	last := samples[len(samples)-1]
-	sync := meanSync(samples[max(0, len(samples)-2)], last)
+	syncTime := meanSync(samples[max(0, len(samples)-2)], last)
 	h := &health{
 		progress: progress{
-			Version: server.EtcdVersion, Started: a.started, Term: st.Term, Applied: st.AppliedIndex, Rev: st.Revision, Used: st.InUse,
-			Watchers: last.watchers, SyncMS: milliseconds(sync),
+			Version: server.EtcdVersion, Release: ownRelease(), Started: a.started, Term: st.Term, Applied: st.AppliedIndex, Rev: st.Revision, Used: st.InUse,
+			Watchers: last.watchers, SyncMS: milliseconds(syncTime),
 		},
 		Now: time.Now(), Leader: st.Leader, Quota: st.Quota, Errors: slices.Concat(st.Errors, alarms(v)),
-		Vitals: doctor.Vitals{Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: sync, Level: int(machine.Latest), Suspects: v.Suspects},
+		Vitals: doctor.Vitals{Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: syncTime, Level: int(machine.Latest), Suspects: v.Suspects},
 	}
 	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()

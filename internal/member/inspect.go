@@ -11,6 +11,6 @@ import (
 // ctl top` use.
 func mountInspect(cfg *server.Config, index *lazyCatalog) {
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
-		return inspect.Serve(ctx, local, index.dns.Load)
+		return inspect.Serve(ctx, local, inspect.Config{DNS: index.dns.Load, Registry: index})
 	})
 }

@@ -93,9 +93,12 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 		"locks":           {a.locks, "prefix elections" + page},
 		"queues":          {a.listQueues, "prefix" + page},
 		"service":         {a.service, "name" + page},
+		"hosts":           {a.listHosts, "search state" + page},
+		"host":            {a.showHost, "name"},
 		"dns":             {a.resolve, "service"},
 		"explain/key":     {a.explainKey, "name limit" + moment},
 		"explain/lock":    {a.explainLock, "name limit" + moment},
+		"explain/node":    {a.explainNode, "name limit" + moment},
 		"explain/service": {a.explainService, "name limit" + moment},
 	} {
 		if err := local.Handle("GET "+Path+path, r.declare(path)); err != nil {

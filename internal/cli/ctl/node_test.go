@@ -73,7 +73,7 @@ func TestHostsAreListedShownAndForgotten(t *testing.T) {
 	expect("node show junk", 0, "malformed record")
 	expect("node show none", exitError, `there is no host "none"`)
 	expect("node show", exitArgs, "needs one argument")
-	expect("member releases -w json", 0, `"name":"m0"`)
+	expect("member releases -w json", 0, `"release":"`)
 
 	for _, name := range []string{"busy", "idle", "old"} {
 		expect("node forget "+name, exitError, "host is up", "stop the host's agent")

@@ -3,8 +3,10 @@ package console
 import (
 	"bytes"
 	"compress/gzip"
-	_ "embed"
+	"embed"
+	"io/fs"
 	"net/http"
+	"path"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,18 +22,22 @@ const Path = "/console/"
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-var (
-	//go:embed dist/index.html
-	page []byte
-	//go:embed dist/console.js
-	script []byte
-	//go:embed dist/console.css
-	styles []byte
-	//go:embed dist/icon.svg
-	icon []byte
-	//go:embed dist/licenses.txt
-	licenses []byte
-)
+//go:embed dist
+var dist embed.FS
+
+// contentTypes is used instead of the mime package, whose results depend on the host's settings.
+var contentTypes = map[string]string{
+	".html": "text/html; charset=utf-8",
+	".js":   "text/javascript; charset=utf-8",
+	".css":  "text/css; charset=utf-8",
+	".svg":  "image/svg+xml",
+	".txt":  "text/plain; charset=utf-8",
+}
+
+// chunkPrefix starts the names of the scripts that the page loads on demand. Such a name includes
+// a hash of the contents. Browsers may therefore cache a chunk forever, and a page that was opened
+// before an upgrade gets either the chunk that it was built with or a 404.
+const chunkPrefix = "chunk-"
 
 // settings is the body of settings.json, which the page loads first.
 type settings struct {
@@ -42,11 +48,14 @@ type settings struct {
 // Handler returns a handler that serves the console's files under [Path].
 func Handler(mode Mode) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET "+Path+"{$}", serveFile(page, "text/html; charset=utf-8"))
-	mux.Handle("GET "+Path+"console.js", serveFile(script, "text/javascript; charset=utf-8"))
-	mux.Handle("GET "+Path+"console.css", serveFile(styles, "text/css; charset=utf-8"))
-	mux.Handle("GET "+Path+"icon.svg", serveFile(icon, "image/svg+xml"))
-	mux.Handle("GET "+Path+"licenses.txt", serveFile(licenses, "text/plain; charset=utf-8"))
+	files, _ := fs.ReadDir(dist, "dist") // the directory is embedded, so it exists
+	for _, f := range files {
+		pattern := f.Name()
+		if pattern == "index.html" {
+			pattern = "{$}"
+		}
+		mux.Handle("GET "+Path+pattern, serveFile(f.Name()))
+	}
 	mux.HandleFunc("GET "+Path+"settings.json", func(w http.ResponseWriter, q *http.Request) {
 		httpx.WriteJSON(w, http.StatusOK, settings{Mode: mode, Local: isLocal(q)})
 	})
@@ -65,24 +74,31 @@ func Handler(mode Mode) http.Handler {
 	})
 }
 
-// serveFile returns a handler for content. It compresses the content on first use, so an unused
-// console costs nothing.
-func serveFile(content []byte, contentType string) http.HandlerFunc {
+// serveFile returns a handler for an embedded file. It reads and compresses the file on first use,
+// so an unused console costs nothing.
+func serveFile(name string) http.HandlerFunc {
+	content := sync.OnceValue(func() []byte {
+		data, _ := dist.ReadFile("dist/" + name) // the name comes from the embedded directory
+		return data
+	})
 	compressed := sync.OnceValue(func() []byte {
 		var b bytes.Buffer
 		z := gzip.NewWriter(&b)
-		_, _ = z.Write(content) // a bytes.Buffer doesn't fail
+		_, _ = z.Write(content()) // a bytes.Buffer doesn't fail
 		_ = z.Close()
 		return b.Bytes()
 	})
 	return func(w http.ResponseWriter, q *http.Request) {
-		h, body := w.Header(), content
+		h, body := w.Header(), content()
 		if acceptsGzip(q) {
 			body = compressed()
 			h.Set("Content-Encoding", "gzip")
 		}
 		h.Add("Vary", "Accept-Encoding")
-		h.Set("Content-Type", contentType)
+		if strings.HasPrefix(name, chunkPrefix) {
+			h.Set("Cache-Control", "max-age=31536000, immutable")
+		}
+		h.Set("Content-Type", contentTypes[path.Ext(name)])
 		h.Set("Content-Length", strconv.Itoa(len(body)))
 		_, _ = w.Write(body) // fails only if the browser has disconnected
 	}

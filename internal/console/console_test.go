@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -34,6 +35,9 @@ func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
 	if err != nil || len(built) == 0 {
 		t.Fatalf("nothing was built: %v", err)
 	}
+	if embedded, err := dist.ReadDir("dist"); err != nil || len(embedded) != len(built) {
+		t.Fatalf("dist has %d files, want %d: run go generate ./internal/console (%v)", len(embedded), len(built), err)
+	}
 	total := 0
 	for _, f := range built {
 		want, err := os.ReadFile(filepath.Join(dir, f.Name()))
@@ -46,7 +50,10 @@ func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
 		}
 		q.Header.Set("Accept-Encoding", "br, gzip")
 		body := serve(Auto, q).Body
-		total += body.Len()
+		// A browser test checks that the first page loads no chunk.
+		if !strings.HasPrefix(f.Name(), chunkPrefix) {
+			total += body.Len()
+		}
 		z, err := gzip.NewReader(body)
 		if err != nil {
 			t.Fatal(err)
@@ -57,7 +64,7 @@ func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
 	}
 	t.Logf("%d bytes gzipped", total)
 	if total > 150_000 {
-		t.Error("the gzipped bundle exceeds its budget of 150,000 bytes")
+		t.Error("the gzipped first page exceeds its budget of 150,000 bytes")
 	}
 }
 
@@ -73,6 +80,7 @@ func TestResponsesHaveContentTypeAndSecurityHeaders(t *testing.T) {
 		{Auto, "HEAD", "console.css", 200, "text/css"},
 		{Auto, "GET", "settings.json", 200, "application/json"},
 		{Auto, "GET", "nothing", 404, "text/plain"},
+		{Auto, "GET", "chunk-editor-OLDER000.js", 404, "text/plain"},
 		{Auto, "POST", "", 405, "text/plain"},
 		{Off, "GET", "", 404, "text/plain"},
 		{Off, "GET", "console.js", 404, "text/plain"},
@@ -90,6 +98,24 @@ func TestResponsesHaveContentTypeAndSecurityHeaders(t *testing.T) {
 				t.Errorf("%v: %s is %q, want %q", c, name, got, want)
 			}
 		}
+	}
+}
+
+func TestTheEditorIsAChunkThatBrowsersMayCache(t *testing.T) {
+	script := serve(Auto, httptest.NewRequest(http.MethodGet, Path+"console.js", nil)).Body.String()
+	// The path is relative, so that it works behind a proxy that adds a path prefix.
+	found := regexp.MustCompile(`import\("\./(chunk-editor-\w{8}\.js)"\)`).FindStringSubmatch(script)
+	if found == nil {
+		t.Fatal("console.js does not load the editor on demand")
+	}
+	q := httptest.NewRequest(http.MethodGet, Path+found[1], nil)
+	w := serve(Auto, q)
+	if h := w.Header(); w.Code != http.StatusOK || !strings.HasPrefix(h.Get("Content-Type"), "text/javascript") ||
+		h.Get("Cache-Control") != "max-age=31536000, immutable" {
+		t.Errorf("got %d, %v", w.Code, h)
+	}
+	if w := serve(Off, q); w.Code != http.StatusNotFound || w.Header().Get("Cache-Control") != "no-store" {
+		t.Errorf("with the console disabled: got %d, %v", w.Code, w.Header())
 	}
 }
 

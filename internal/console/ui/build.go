@@ -16,14 +16,34 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: go run . DIR")
 		os.Exit(2)
 	}
-	out := os.Args[1]
-	if err := errors.Join(checkTranslations(), bundle(out), writeLicenses(out)); err != nil {
+	if err := build(os.Args[1]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func bundle(out string) error {
+func build(out string) error {
+	libraries, err := readLibraries()
+	if err != nil {
+		return err
+	}
+	if err := removeChunks(out); err != nil {
+		return err
+	}
+	return errors.Join(checkTranslations(), bundle(out, libraries), writeLicenses(out, libraries))
+}
+
+// removeChunks removes the chunks of an earlier build. A chunk is a script that is loaded on demand.
+// Its name includes a hash of its contents, so a new build would not overwrite it.
+func removeChunks(out string) error {
+	chunks, err := filepath.Glob(filepath.Join(out, "chunk-*.js"))
+	for _, chunk := range chunks {
+		err = errors.Join(err, os.Remove(chunk))
+	}
+	return err
+}
+
+func bundle(out string, libraries []library) error {
 	result := api.Build(api.BuildOptions{
 		EntryPointsAdvanced: []api.EntryPoint{
 			{InputPath: "src/main.tsx", OutputPath: "console"},
@@ -31,15 +51,11 @@ func bundle(out string) error {
 			{InputPath: "src/index.html", OutputPath: "index"},
 			{InputPath: "src/icon.svg", OutputPath: "icon"},
 		},
-		Loader: map[string]api.Loader{".html": api.LoaderCopy, ".svg": api.LoaderCopy},
-		Alias: map[string]string{
-			"preact":               "./third_party/preact/preact.mjs",
-			"preact/hooks":         "./third_party/preact/hooks.mjs",
-			"preact/jsx-runtime":   "./third_party/preact/jsxRuntime.mjs",
-			"@preact/signals":      "./third_party/signals/signals.mjs",
-			"@preact/signals-core": "./third_party/signals/signals-core.mjs",
-		},
-		Banner:            map[string]string{"js": "// Code generated from core/console/ui. DO NOT EDIT. Includes Preact: see licenses.txt."},
+		Loader:            map[string]api.Loader{".html": api.LoaderCopy, ".svg": api.LoaderCopy},
+		Alias:             aliases(libraries),
+		Banner:            map[string]string{"js": "// Code generated from internal/console/ui. DO NOT EDIT. Includes libraries: see licenses.txt."},
+		Splitting:         true,
+		ChunkNames:        "chunk-[name]-[hash]",
 		Bundle:            true,
 		Format:            api.FormatESModule,
 		Target:            api.ES2023,
@@ -55,16 +71,4 @@ func bundle(out string) error {
 		return errors.New("bundling failed with the errors or warnings listed above")
 	}
 	return nil
-}
-
-func writeLicenses(out string) error {
-	var all []byte
-	for _, library := range []string{"preact", "signals"} {
-		text, err := os.ReadFile(filepath.Join("third_party", library, "LICENSE"))
-		if err != nil {
-			return err
-		}
-		all = fmt.Appendf(all, "https://github.com/preactjs/%s\n\n%s\n", library, text)
-	}
-	return os.WriteFile(filepath.Join(out, "licenses.txt"), all, 0o644)
 }

@@ -23,6 +23,8 @@ type leaseEntry struct {
 	Suspect   bool     `json:"suspect,omitempty"`
 	KeyCount  int      `json:"key_count"`
 	Keys      [][]byte `json:"keys"`
+	// Writable reports whether the caller may write all of the keys, which revoking requires.
+	Writable bool `json:"writable"`
 }
 
 func (a *API) leases(ctx context.Context, q *query) (any, error) {
@@ -38,6 +40,7 @@ func (a *API) leases(ctx context.Context, q *query) (any, error) {
 		ids, list.Leases = append(ids, l.ID), append(list.Leases, leaseEntry{
 			ID: explain.LeaseID(l.ID), TTL: l.TTL, Suspect: l.Suspect != 0,
 			KeyCount: len(keys), Keys: append([][]byte{}, keys[:min(len(keys), maxKeys)]...),
+			Writable: r.root || r.permit.WriteLease(l.ID) == nil,
 		})
 	}
 	switch l, found := table.Lookup(id); {

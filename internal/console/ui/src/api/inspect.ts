@@ -100,7 +100,7 @@ export type Cluster = {
 type Samples = { member: string } & Record<'time' | 'requests' | 'writes' | 'sync_ms' | 'keys' | 'used_bytes' | 'watchers', number[]>
 
 export type Version = { rev: number; deleted?: boolean; version?: number; size?: number; by?: Write }
-export type Lease = { id: string; ttl: number; remaining?: number; suspect?: boolean; key_count: number; keys: string[] }
+export type Lease = { id: string; ttl: number; remaining?: number; suspect?: boolean; key_count: number; keys: string[]; writable: boolean }
 export type Place = { key: string; lease: string; token: number; item?: string; value?: string; mode?: 'read' | 'write'; by?: Write }
 export type Lock = {
   name: string

@@ -38,13 +38,24 @@ function indent(json: string) {
   })
 }
 
+/** An emoji that is made of several: either joined pictographs, or the flag of a region. */
+const composedEmoji =
+  /(\p{Extended_Pictographic}(?:[\p{Emoji_Modifier}\ufe0f]?\u200d\p{Extended_Pictographic})+|\u{1f3f4}[\u{e0061}-\u{e007a}]{5}\u{e007f})/u
+
+/** Escapes invisible characters, except those that hold an emoji together. */
+const readable = (text: string, keep: string) =>
+  text
+    .split(composedEmoji)
+    .map((part, i) => (i % 2 ? part : visible(part, keep)))
+    .join('')
+
 export function show(value: Bytes, format: Format) {
   switch (format) {
     case 'text':
     case 'yaml':
-      return visible(decode(value), '\n\t')
+      return readable(decode(value)!, '\n\t')
     case 'json':
-      return visible(indent(decode(value)!), '\n')
+      return readable(indent(decode(value)!), '\n')
     case 'hex':
       return Array.from(value, (byte, i) => hex(byte) + (i % 16 === 15 ? '\n' : ' '))
         .join('')
@@ -54,8 +65,19 @@ export function show(value: Bytes, format: Format) {
   }
 }
 
-/** Whether a text field keeps the value as it is. It would change carriage returns and hide control characters. */
-export const isPlainText = (value: Bytes) => decode(value) === show(value, 'text')
+/** Whether the value can be edited as text: it is UTF-8, and its only control characters are tabs and line endings. */
+export function isPlainText(value: Bytes) {
+  const text = decode(value)
+  return text !== undefined && !/(?![\t\n\r])[\p{Cc}\ufffe\uffff]/u.test(text)
+}
+
+/** The syntax that a text is meant to have, even if the text has a mistake. */
+export function guessSyntax(key: Key, text: string) {
+  if (/\.json$/i.test(key)) return 'json'
+  if (/\.ya?ml$/i.test(key)) return 'yaml'
+  if (/^\s*(\{\s*["}]|\[\s*["{])/.test(text) || isJSON(text)) return 'json'
+  return /^(#.*\n|\n)*(---|[\w-]+:)\s/.test(text.slice(0, 4096)) ? 'yaml' : 'text'
+}
 
 export function parse(text: string, format: Format): Bytes {
   if (format === 'hex') {

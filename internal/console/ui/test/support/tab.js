@@ -6,7 +6,7 @@ import { chromium } from 'playwright-core'
 import { Cluster, password, patience, until } from './cluster.js'
 
 const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8')
-const chinese = JSON.parse(read('../../src/locales/zh-CN.json'))
+const chinese = { ...JSON.parse(read('../../src/locales/zh-CN.json')), ...JSON.parse(read('../../src/locales/actions.zh-CN.json')) }
 const axe = read('../../node_modules/axe-core/axe.min.js')
 
 const executablePath =
@@ -24,6 +24,7 @@ export const browser = await chromium.launch({
 
 /** Runs in the page: the key that moves the focus towards an element, or nothing once it is there. */
 function keyTowards(element) {
+  element = element.getRootNode().host ?? element // the editor is in a shadow root
   if (element === document.activeElement) return
   return document.activeElement.compareDocumentPosition(element) & Node.DOCUMENT_POSITION_FOLLOWING ? 'Tab' : 'Shift+Tab'
 }
@@ -94,7 +95,7 @@ export class Tab {
   }
 
   async type(label, text) {
-    await this.tabTo(this.front.getByLabel(this.t(label)).and(this.page.locator('input, textarea')))
+    await this.tabTo(this.front.getByLabel(this.t(label)).and(this.page.locator('input, textarea, [contenteditable]')))
     await this.keys('ControlOrMeta+a')
     await this.page.keyboard.insertText(text)
   }

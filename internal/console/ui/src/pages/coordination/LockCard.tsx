@@ -1,13 +1,17 @@
 import type { Lock, Place } from '../../api/inspect'
+import { readOnly } from '../../api/session'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
+import { mayWrite } from '../../lib/permissions'
 import { fromBase64, keyFromBase64, preview } from '../../lib/text'
+import { Action } from '../../parts/Action'
 import { Badge } from '../../parts/Badge'
 import { Card } from '../../parts/Card'
 import { CopyCommand } from '../../parts/CopyCommand'
 import { ExplainLink } from '../../parts/ExplainLink'
 import type { Column } from '../../parts/Table'
 import { Places } from './Places'
+import { Release } from './Release'
 
 export function LockCard({ lock }: { lock: Lock }) {
   const name = keyFromBase64(lock.name)
@@ -18,6 +22,14 @@ export function LockCard({ lock }: { lock: Lock }) {
     semaphore: [t('Semaphore, permits: {n}', { n: lock.limit ?? 0 })],
   }
   const [kind, detail] = kinds[lock.kind]
+  const election = lock.kind === 'election'
+  const releasable = readOnly.value ? [] : lock.holders.filter(({ key }) => mayWrite({ key: keyFromBase64(key) }))
+  const release = (place: Place) =>
+    releasable.includes(place) && (
+      <Action kind="danger" opens={<Release name={name} holder={place} election={election} />}>
+        {election ? t('End leadership') : t('Release lock')}
+      </Action>
+    )
   return (
     <Card
       title={
@@ -37,8 +49,9 @@ export function LockCard({ lock }: { lock: Lock }) {
         name={name}
         of={lock}
         total={lock.holder_count + lock.waiter_count}
-        holderIs={lock.kind === 'election' ? t('Leader') : t('Holder')}
+        holderIs={election ? t('Leader') : t('Holder')}
         detail={detail}
+        actions={releasable.length > 0 && { title: t('Actions'), kind: 'actions', cell: release }}
       />
     </Card>
   )

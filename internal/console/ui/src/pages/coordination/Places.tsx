@@ -6,10 +6,17 @@ import { Badge } from '../../parts/Badge'
 import { LeaseLink } from '../../parts/LeaseLink'
 import { type Column, Table } from '../../parts/Table'
 
-type Props = { name: string; of: { holders: Place[]; waiters: Place[] }; total: number; holderIs: string; detail?: Column<Place> }
+type Props = {
+  name: string
+  of: { holders: Place[]; waiters: Place[] }
+  total: number
+  holderIs: string
+  detail?: Column<Place>
+  actions?: Column<Place> | false
+}
 
 /** The holders of a lock, an election or a queue's items, and then the waiters in order. */
-export function Places({ name, of: { holders, waiters }, total, holderIs, detail }: Props) {
+export function Places({ name, of: { holders, waiters }, total, holderIs, detail, actions = false }: Props) {
   const places = [...holders, ...waiters]
 
   function standing(place: Place) {
@@ -31,6 +38,7 @@ export function Places({ name, of: { holders, waiters }, total, holderIs, detail
           { title: t('Lease'), cell: ({ lease }) => lease && <LeaseLink id={lease} /> },
           { title: t('Fencing token'), kind: 'number', cell: ({ token }) => token || '–' },
           { title: t('Age'), kind: 'number', cell: ({ by }) => (by ? duration((Date.now() - Date.parse(by.time)) / 1000) : '–') },
+          actions,
         ]}
       />
       {total > places.length && <p class="pager muted">{t('{n} more are not shown.', { n: total - places.length })}</p>}

@@ -14,6 +14,11 @@ export function QueueCard({ queue }: { queue: Queue }) {
   const actions = (
     <>
       <CopyCommand command={ctl('queue stats', [fromBase64(queue.name)])} />
+      {queue.dead > 0 && (
+        <a class="button" href={link('queues', { queue: name, view: 'dead' })}>
+          {t('View dead letters')}
+        </a>
+      )}
       <a class="button" href={link('keys', { prefix: `${name}/`, view: 'flat' })}>
         {t('Keys')}
       </a>

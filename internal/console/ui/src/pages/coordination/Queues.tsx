@@ -1,7 +1,7 @@
 import { inspect } from '../../api/inspect'
 import { t } from '../../lib/i18n'
 import { route } from '../../lib/route'
-import { fromBase64, keyBytes } from '../../lib/text'
+import { fromBase64, keyBytes, typedKey } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
 import { Empty } from '../../parts/Empty'
@@ -10,9 +10,15 @@ import { Loaded } from '../../parts/Loaded'
 import { Page } from '../../parts/Page'
 import { Pager } from '../../parts/Pager'
 import { Search } from '../../parts/Search'
+import { DeadLetters } from './DeadLetters'
 import { QueueCard } from './QueueCard'
 
 export function Queues() {
+  const { queue, view } = route.value.params
+  return queue && view === 'dead' ? <DeadLetters key={queue} queue={typedKey(queue)} /> : <QueueList />
+}
+
+function QueueList() {
   const { prefix = '' } = route.value.params
   const cursor = useCursor<string>([prefix])
   const query = { prefix: keyBytes(prefix), from: fromBase64(cursor.at), limit: 20 }

@@ -5,6 +5,7 @@ import { type Key, keyBytes } from '../../lib/text'
 import { useLoad } from '../../lib/useLoad'
 import { Confirm } from '../../parts/Confirm'
 import { Loaded } from '../../parts/Loaded'
+import { ReservedWarning } from '../../parts/ReservedWarning'
 
 export function DeleteFolder({ folder }: { folder: Key }) {
   const counted = useLoad((signal) => count(folder, signal), [folder], { still: true })
@@ -25,6 +26,7 @@ export function DeleteFolder({ folder }: { folder: Key }) {
     >
       <pre class="code">{folder}</pre>
       <Loaded from={counted}>{({ keys }) => <strong>{t('Keys with this prefix that will be deleted: {keys}', { keys })}</strong>}</Loaded>
+      <ReservedWarning prefix={folder} />
       <p>{t('A deleted key can be restored until the history is compacted.')}</p>
     </Confirm>
   )

@@ -3,6 +3,7 @@ import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { type Key, keyBytes } from '../../lib/text'
 import { Confirm } from '../../parts/Confirm'
+import { ReservedWarning } from '../../parts/ReservedWarning'
 
 export function DeleteKey({ name, seen }: { name: Key; seen: Entry }) {
   async function action() {
@@ -13,6 +14,7 @@ export function DeleteKey({ name, seen }: { name: Key; seen: Entry }) {
   return (
     <Confirm title={t('Delete key')} verb={t('Delete')} danger command={ctl('del', [keyBytes(name)])} action={action}>
       <pre class="code">{name}</pre>
+      <ReservedWarning keys={[name]} />
       <p>{t('A deleted key can be restored until the history is compacted.')}</p>
     </Confirm>
   )

@@ -32,7 +32,9 @@ export function History({ name, rev }: { name: Key; rev: number }) {
   const actions = (version: Version, head: Head) => (
     <>
       {!version.deleted && version !== current && (
-        <Action opens={<Restore name={name} rev={readableAt(version, head)} />}>{t('Restore')}</Action>
+        <Action writes={{ key: name }} opens={<Restore name={name} rev={readableAt(version, head)} />}>
+          {t('Restore')}
+        </Action>
       )}
       {version.rev > head.oldest_rev && (
         <button onClick={() => openDialog(<VersionDiff name={name} rev={version.rev} />)}>{t('Diff')}</button>

@@ -20,9 +20,13 @@ export function KeyCard({ name, rev }: { name: Key; rev: number }) {
   const actions = (
     <>
       <ExplainLink kind="key" name={name} rev={rev} />
-      {current && <Action opens={<EditKey name={name} seen={current} />}>{t('Edit')}</Action>}
       {current && (
-        <Action kind="danger" opens={<DeleteKey name={name} seen={current} />}>
+        <Action writes={{ key: name }} opens={<EditKey name={name} seen={current} />}>
+          {t('Edit')}
+        </Action>
+      )}
+      {current && (
+        <Action writes={{ key: name }} kind="danger" opens={<DeleteKey name={name} seen={current} />}>
           {t('Delete')}
         </Action>
       )}

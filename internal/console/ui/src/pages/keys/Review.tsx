@@ -1,5 +1,6 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { type Entry, save } from '../../api/kv'
+import type { Mistake } from '../../editor/syntax'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { announce, closeDialog } from '../../lib/overlays'
@@ -10,12 +11,14 @@ import { formatsOf } from '../../lib/value'
 import { CopyCommand } from '../../parts/CopyCommand'
 import { Failure } from '../../parts/Failure'
 import { Notice } from '../../parts/Notice'
+import { ReservedWarning } from '../../parts/ReservedWarning'
 import { Diff } from './Diff'
+import { MistakeNotice } from './MistakeNotice'
 
-type Props = { name: Key; value: Bytes; seen: Entry | null; onBack: () => void }
+type Props = { name: Key; value: Bytes; mistake?: Mistake; seen: Entry | null; onBack: () => void }
 
 /** Shows what a save will change, and saves only if the key still is what the difference starts from. */
-export function Review({ name, value, seen, onBack }: Props) {
+export function Review({ name, value, mistake, seen, onBack }: Props) {
   const [conflict, setConflict] = useState<{ current: Entry | null }>()
   const base = conflict ? conflict.current : seen
   const breaksJSON = base && formatsOf(name, base.value).includes('json') && !formatsOf(name, value).includes('json')
@@ -45,7 +48,9 @@ export function Review({ name, value, seen, onBack }: Props) {
       )}
       <h3>{t('What saving will change in {key}', { key: name })}</h3>
       <Diff before={base?.value} after={value} />
-      {breaksJSON && <Notice tone="warn">{t('The stored value is valid JSON, and the new one is not.')}</Notice>}
+      {mistake && <MistakeNotice mistake={mistake} />}
+      {breaksJSON && !mistake && <Notice tone="warn">{t('The stored value is valid JSON, and the new one is not.')}</Notice>}
+      <ReservedWarning keys={[name]} />
       <Failure error={error} />
       <div class="buttons">
         <CopyCommand command={ctl('put', [keyBytes(name), value], { 'ignore-lease': Boolean(base?.lease) })} />

@@ -73,15 +73,17 @@ export function Leases() {
                     cell: (lease) => (lease.suspect ? <Badge tone="warn">{t('Suspect')}</Badge> : <TimeLeft {...lease} />),
                   },
                   { title: t('Keys'), cell: keysOf },
-                  !readOnly.value && {
-                    title: t('Actions'),
-                    kind: 'actions',
-                    cell: (lease) => (
-                      <Action kind="danger" opens={<Revoke lease={lease} />}>
-                        {t('Revoke')}
-                      </Action>
-                    ),
-                  },
+                  !readOnly.value &&
+                    page.leases.some((lease) => lease.writable) && {
+                      title: t('Actions'),
+                      kind: 'actions',
+                      cell: (lease) =>
+                        lease.writable && (
+                          <Action kind="danger" opens={<Revoke lease={lease} />}>
+                            {t('Revoke')}
+                          </Action>
+                        ),
+                    },
                 ]}
               />
               <Pager {...cursor.steps(page.next)}>{t('{n} in all', { n: page.count })}</Pager>

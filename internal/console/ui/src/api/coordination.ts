@@ -1,0 +1,44 @@
+// Changes to locks and work queues.
+import { type Bytes, encode, fromBase64, hex, type Key, keyBytes } from '../lib/text'
+import { get } from './http'
+import type { Place } from './inspect'
+import { write } from './write'
+
+/** A dead letter. Its value may be only the beginning of the stored value, whose length is the size. */
+export type DeadLetter = { id: string; attempts: number; reason: string; put: string; size: number; value: Bytes }
+
+type Listed = Omit<DeadLetter, 'value'> & { value?: string; value_base64?: string }
+
+/** The name is one segment of the path, although it may contain slashes and bytes that are not UTF-8. */
+function deadLettersPath(queue: Key) {
+  const segment = Array.from(keyBytes(queue), (byte) =>
+    /[\w-]/.test(String.fromCharCode(byte)) ? String.fromCharCode(byte) : `%${hex(byte)}`,
+  )
+  return `/v1/queues/${segment.join('')}/dead`
+}
+
+export async function listDeadLetters(queue: Key, query: { after?: string; limit: number }, signal: AbortSignal) {
+  const { items, next } = await get<{ items: Listed[]; next?: string }>(deadLettersPath(queue), query, signal)
+  const letters = items.map((item): DeadLetter => ({ ...item, value: item.value ? encode(item.value) : fromBase64(item.value_base64) }))
+  return { letters, next }
+}
+
+const retry = (queue: Key, body: object) => write<{ retried: number; more?: boolean }>('POST', `${deadLettersPath(queue)}/retry`, body)
+
+/** Retries one dead letter, and reports whether it still existed. */
+export const retryDeadLetter = async (queue: Key, id: string) => (await retry(queue, { ids: [id] })).retried > 0
+
+/** Retries all dead letters. It sends no further request once the expected number is reached, because retried items may fail again. */
+export async function retryDeadLetters(queue: Key, expected: number): Promise<void> {
+  const { retried, more } = await retry(queue, { all: true })
+  if (more && retried < expected) await retryDeadLetters(queue, expected - retried)
+}
+
+/** Deletes a holder's key, and reports whether it did. A key with the same name but another token belongs to a later holder, and stays. */
+export async function releaseHolder({ key, token }: Place) {
+  const { succeeded } = await write<{ succeeded?: boolean }>('POST', '/v3/kv/txn', {
+    compare: [{ key, target: 'CREATE', result: 'EQUAL', create_revision: token }],
+    success: [{ request_delete_range: { key } }],
+  })
+  return Boolean(succeeded)
+}

@@ -1,0 +1,101 @@
+import { type DeadLetter, listDeadLetters } from '../../api/coordination'
+import { inspect } from '../../api/inspect'
+import { ctl } from '../../lib/ctl'
+import { number, size, time } from '../../lib/format'
+import { t } from '../../lib/i18n'
+import { openDialog } from '../../lib/overlays'
+import { link } from '../../lib/route'
+import { decode, type Key, keyBytes, keyFromBase64, toKey, visible } from '../../lib/text'
+import { useCursor } from '../../lib/useCursor'
+import { useLoad } from '../../lib/useLoad'
+import { Action } from '../../parts/Action'
+import { Card } from '../../parts/Card'
+import { Empty } from '../../parts/Empty'
+import { Loaded } from '../../parts/Loaded'
+import { Page } from '../../parts/Page'
+import { Pager } from '../../parts/Pager'
+import { type Column, Table } from '../../parts/Table'
+import { DeadLetterDetails } from './DeadLetterDetails'
+import { RetryAll, RetryOne } from './Retry'
+
+const perPage = 20
+const longestCell = 100
+
+function shorten(text: string) {
+  const characters = Array.from(text)
+  return visible(characters.slice(0, longestCell).join('')) + (characters.length > longestCell ? '…' : '')
+}
+
+async function loadPage(queue: Key, after: string | undefined, signal: AbortSignal) {
+  const [page, { queues }] = await Promise.all([
+    listDeadLetters(queue, { after, limit: perPage }, signal),
+    inspect('queues', { prefix: keyBytes(queue), limit: 1 }, signal),
+  ])
+  const counted = queues.find(({ name }) => keyFromBase64(name) === queue)?.dead ?? 0
+  return { ...page, count: Math.max(counted, page.letters.length) }
+}
+
+function columnsFor(queue: Key): Column<DeadLetter>[] {
+  return [
+    { title: t('Reason'), cell: ({ reason }) => shorten(reason) || '–' },
+    { title: t('Value'), kind: 'mono', cell: ({ value }) => shorten(decode(value) ?? toKey(value)) },
+    { title: t('Size'), kind: 'number', cell: (letter) => size(letter.size) },
+    { title: t('Attempts'), kind: 'number', cell: ({ attempts }) => number(attempts) },
+    { title: t('Added'), kind: 'number', cell: ({ put }) => time(put) },
+    {
+      title: t('Actions'),
+      kind: 'actions',
+      cell: (letter) => (
+        <>
+          <button aria-haspopup="dialog" onClick={() => openDialog(<DeadLetterDetails queue={queue} letter={letter} />)}>
+            {t('Details')}
+          </button>
+          <Action writes={{ prefix: `${queue}/` }} opens={<RetryOne queue={queue} id={letter.id} />}>
+            {t('Retry')}
+          </Action>
+        </>
+      ),
+    },
+  ]
+}
+
+/** The items of one queue that have failed too often. */
+export function DeadLetters({ queue }: { queue: Key }) {
+  const cursor = useCursor<string>([queue])
+  const page = useLoad((signal) => loadPage(queue, cursor.at, signal), [queue, cursor.at], { every: 2000, keep: true })
+  const total = page.data?.count ?? 0
+  const retryAll = total > 0 && (
+    <Action writes={{ prefix: `${queue}/` }} opens={<RetryAll queue={queue} count={total} />}>
+      {t('Retry all')}
+    </Action>
+  )
+  return (
+    <Page
+      title={t('Dead letters')}
+      about={t('Items that failed too often. No consumer gets them until you retry them.')}
+      command={ctl('queue dead', [keyBytes(queue)])}
+      actions={
+        <a class="button" href={link('queues')}>
+          {t('All queues')}
+        </a>
+      }
+    >
+      <Card title={<code>{queue}</code>} actions={retryAll}>
+        <Loaded from={page}>
+          {({ letters, next, count }) => (
+            <div class="dead-letters">
+              <Table
+                label={t('Dead letters')}
+                rows={letters}
+                id={({ id }) => id}
+                columns={columnsFor(queue)}
+                empty={<Empty icon="queues">{count > 0 ? t('No more dead letters.') : t('This queue has no dead letters.')}</Empty>}
+              />
+              <Pager {...cursor.steps(next)}>{t('{n} in all', { n: count })}</Pager>
+            </div>
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  )
+}

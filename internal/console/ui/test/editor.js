@@ -1,0 +1,169 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer, request } from 'node:http'
+import { test } from 'node:test'
+import { setUp, Tab } from './support/tab.js'
+
+const isChunk = (sent) => sent.url().includes('/chunk-')
+const family = '👨‍👩‍👧 ❤️ 1️⃣'
+
+async function openEditor(tab, key) {
+  await tab.visit('keys', { key, prefix: key })
+  await tab.press('Edit')
+  await tab.sees('Review')
+  await tab.settled()
+}
+
+async function save(tab) {
+  await tab.press('Review')
+  await tab.press('Save')
+  await tab.gone('dialog')
+}
+
+/** Stores a value, edits it with the keys, saves it, and returns what is stored then. */
+async function edited(cluster, tab, key, value, keys) {
+  await cluster.put(key, value)
+  await openEditor(tab, key)
+  await tab.keys(...keys)
+  await save(tab)
+  return (await cluster.get(key)).text
+}
+
+/** Serves a member below the path /ops. */
+async function startProxy(t, cluster, refuses) {
+  const proxy = createServer((incoming, outgoing) => {
+    if (!incoming.url.startsWith('/ops/') || refuses(incoming.url)) return void outgoing.writeHead(404).end()
+    const forwarded = request(cluster.url + incoming.url.slice('/ops'.length), { method: incoming.method, headers: incoming.headers })
+    forwarded.on('response', (answer) => answer.pipe(outgoing.writeHead(answer.statusCode, answer.headers)))
+    forwarded.on('error', () => outgoing.destroy())
+    outgoing.on('close', () => forwarded.destroy())
+    incoming.pipe(forwarded)
+  })
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => proxy.close().closeAllConnections())
+  return { url: `http://127.0.0.1:${proxy.address().port}/ops` }
+}
+
+test('the editor', async (t) => {
+  const { cluster, tab } = await setUp(t, { at: 'keys', flags: ['--console=full'] })
+
+  await t.test('is loaded on demand, shows line numbers and lets Tab leave', async () => {
+    await cluster.put('lines', 'a\nb\nc')
+    await tab.visit('keys', { key: 'lines' })
+    assert(!tab.requests.some(isChunk))
+    await openEditor(tab, 'lines')
+    assert.equal(tab.requests.filter(isChunk).length, 1)
+    assert.deepEqual(await tab.front.locator('.cm-gutterElement:visible').allInnerTexts(), ['1', '2', '3'])
+    await tab.keys('Tab')
+    assert.equal(await tab.page.evaluate(() => document.activeElement.textContent), 'Text')
+    await tab.keys('Shift+Tab', 'Escape')
+    await tab.gone('dialog')
+  })
+
+  for (const [name, before, keys, after] of [
+    [
+      'CRLF, a byte order mark, emoji and tabs',
+      `\ufeffa\r\n\t${family} `,
+      ['x', 'Control+End', 'Enter', 'y'],
+      `\ufeffxa\r\n\t${family} \r\n\ty`,
+    ],
+    ['lone CR', 'a\r b\r', ['ArrowDown', 'Enter'], 'a\r\r b\r'],
+    [
+      'mixed endings',
+      'a\r\nb\nc\rd\r\n\ne\r\n',
+      ['ArrowDown', 'End', 'Enter', 'x', 'ArrowDown', 'ArrowDown', 'Delete'],
+      'a\r\nb\r\nx\nc\rd\ne\r\n',
+    ],
+    ['undo and redo', 'a\nb\r\nc\rd\n', ['Control+a', 'x', 'Control+z', 'Control+y', 'Control+z', 'Control+Home', 'y'], 'ya\nb\r\nc\rd\n'],
+    ['invisible characters', 'a\u00a0\u2028\u202e\ufeff\u200b\n', ['x'], 'xa\u00a0\u2028\u202e\ufeff\u200b\n'],
+  ]) {
+    await t.test(`changes only the edited bytes: ${name}`, async () => assert.equal(await edited(cluster, tab, name, before, keys), after))
+  }
+
+  await t.test('converts to hex and back without a change, and keeps control characters out of text', async () => {
+    const value = `\ufeff${family}\r\nb\n`
+    await cluster.put('convert', value)
+    await openEditor(tab, 'convert')
+    await tab.sees(family, tab.page.locator('main'))
+    await tab.press('Hex')
+    await tab.sees('ef bb bf')
+    await tab.press('Text')
+    await tab.sees('Byte order mark · Mixed line endings')
+    await tab.press('Hex')
+    await tab.type('Value', '61 00')
+    await tab.press('Text')
+    await tab.sees('Edit it as hex or Base64')
+    await save(tab)
+    assert.equal((await cluster.get('convert')).text, 'a\0')
+  })
+
+  await t.test('names the line of a JSON error, goes there, and still saves', async () => {
+    await cluster.put('config', '\ufeff{\r\n  "a": 1,\r\n  "b": oops\r\n}')
+    await openEditor(tab, 'config')
+    await tab.sees('Invalid JSON at line 3, column 8')
+    assert.deepEqual(await tab.violations(), [])
+    await tab.press('Go to the error')
+    await tab.keys('Shift+End', '2')
+    await tab.sees('Valid JSON')
+    await tab.keys(',')
+    await tab.press('Review')
+    await tab.sees('Invalid JSON at line 4, column 1')
+    await tab.press('Save')
+    await tab.gone('dialog')
+    assert.equal((await cluster.get('config')).text, '\ufeff{\r\n  "a": 1,\r\n  "b": 2,\r\n}')
+  })
+
+  await t.test('accepts text from an input method in place of a selection', async () => {
+    await cluster.put('greeting.json', '{\r\n"a": "hello"\r\n}')
+    await openEditor(tab, 'greeting.json')
+    await tab.keys('ArrowDown', 'Shift+End')
+    const devTools = await tab.page.context().newCDPSession(tab.page)
+    await devTools.send('Input.imeSetComposition', { text: 'ni', selectionStart: 2, selectionEnd: 2 })
+    await devTools.send('Input.insertText', { text: '你好' })
+    await save(tab)
+    assert.equal((await cluster.get('greeting.json')).text, '{\r\n你好\r\n}')
+  })
+
+  await t.test('checks the YAML of a new key', async () => {
+    await tab.press('New key')
+    await tab.type('Key', 'new.yaml')
+    await tab.type('Value', 'a: 1\nb: 2\na: 3\n')
+    await tab.sees('Invalid YAML at line 3')
+    await tab.type('Value', 'a: &x !Ref b\nc: !If [*x, !Sub {d: 1}]\n<<: {e: 1}\n---\n? [f]\n: !!binary aGk=\n')
+    await tab.sees('Valid YAML', tab.front.locator('.verdict:not(:has(.notice))'))
+    await tab.type('Value', 'a:\n  b: 1\n\tc: 2\n')
+    await tab.sees('Invalid YAML at line 3')
+    await save(tab)
+  })
+
+  await t.test('finds and edits a line in a value of 1 MB', async () => {
+    const value = JSON.stringify(
+      Array.from({ length: 50_000 }, (_, i) => `item number ${i}`),
+      null,
+      1,
+    ).replaceAll('\n', '\r\n')
+    await cluster.put('large', value)
+    await openEditor(tab, 'large')
+    assert((await tab.front.locator('.cm-line').count()) < 500, 'only the lines near the view are rendered')
+    await tab.keys('Control+f', ...'45678', 'Enter', 'Escape', '"')
+    await tab.sees('Invalid JSON at line 45680')
+    await save(tab)
+    assert((await cluster.get('large')).text === value.replace('45678', '"'))
+  })
+
+  await t.test('loads below the path of a proxy', async (sub) => {
+    const proxied = await Tab.open(await startProxy(sub, cluster, () => false))
+    await openEditor(proxied, 'config')
+    await proxied.sees('Invalid JSON')
+    await proxied.close()
+  })
+
+  await t.test('is replaced by a plain field if the member no longer has its file', async (sub) => {
+    const old = await Tab.open(await startProxy(sub, cluster, (url) => url.includes('/chunk-')))
+    const keys = ['Control+Home', 'End', 'Delete', 'Control+End', 'Enter', 'x']
+    assert.equal(await edited(cluster, old, 'plain', '\ufeffa\r\n\nb\r\nc\r', keys), '\ufeffa\nb\r\nc\r\r\nx')
+    await openEditor(old, 'plain')
+    await old.sees('The editor did not load')
+    await old.close()
+  })
+})

@@ -220,7 +220,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	expect(t, "[/a/lock lock 1+1 true]", locks(ann, ""))
 	leases := get[leaseList](ann, "leases")
 	expect(t, "1 true 7", leases.Count, *leases.Leases[0].Remaining > 0, get[leaseList](root, "leases").Count)
-	expect(t, "true", leases.Leases[0].Writable)
+	expect(t, "false true", leases.Leases[0].Writable, get[leaseList](root, "leases").Leases[0].Writable) // ann may only read
 	expect(t, "1", get[queueList](ann, "queues").Count)
 	must(root.Delete(ctx, "/a/idle/", clientv3.WithPrefix()))
 	expect(t, "0", get[queueList](ann, "queues").Count)

@@ -16,6 +16,8 @@ type builder struct {
 	snap    Snapshot
 	touched map[*ServiceView]bool // service views that this builder created and may modify in place
 	changed map[ServiceName]bool
+	// touchedHosts holds the nodes for which the result of Snapshot.Host may have changed.
+	touchedHosts map[string]bool
 }
 
 func newBuilder(from *Snapshot) *builder {
@@ -329,6 +331,9 @@ func (b *builder) mutableNode(nodes *trie[*nodeList], node string) *nodeList {
 	l, ok := nodes.get(node)
 	if ok && l.owner == b.e {
 		return l
+	}
+	if h, known := b.snap.hosts.get(node); known && (h.Lost || b.snap.replica) {
+		b.touchHost(node)
 	}
 	n := &nodeList{owner: b.e}
 	if ok {

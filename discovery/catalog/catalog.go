@@ -54,6 +54,9 @@ type Change struct {
 	// Far lists the services that changed in a linked data centre. It also lists all services of a
 	// data centre whose link changed state. See [Catalog.FollowLinks].
 	Far []ServiceName
+	// Hosts lists each host for which the result of [Snapshot.Host] has changed, in this data
+	// centre or a linked one. The services on those hosts do not count as changed.
+	Hosts []HostName
 }
 
 // Stats holds counters since Open.

@@ -11,12 +11,18 @@
 // the last snapshot and [Catalog.Staleness] grows. With Config.File, the snapshot also survives
 // restarts. An undecodable value is skipped, counted, and logged once per key.
 //
+// # Hosts
+//
+// An agent records its host's own address under /muster/v1/node/, and [Snapshot.Host] returns it. A
+// change of such an address is reported in Change.Hosts, and changes no service.
+//
 // # Restored or replaced clusters
 //
 // After a restore or a new bootstrap, the catalog reloads the whole registry. A service that would
 // lose all of its instances retains them until one is registered again, for ten minutes at most,
 // and has ServiceView.RetainedSince set. Drained instances, overrides and policies are not
-// retained. When the retention ends, the catalog publishes a new Snapshot with the same Rev.
+// retained. The address of a host is retained in the same way, unless the host is lost. When the
+// retention ends, the catalog publishes a new Snapshot with the same Rev.
 //
 // # Other data centres
 //

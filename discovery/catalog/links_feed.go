@@ -55,7 +55,7 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 	ageing := time.NewTimer(time.Hour)
 	ageing.Stop()
 	defer ageing.Stop()
-	feed, err := cache.Follow(ctx, cfg, newLinksMirror(c.logger, func(links []Link, changed []ServiceName) {
+	feed, err := cache.Follow(ctx, cfg, newLinksMirror(c.logger, func(links []Link, changed Change) {
 		c.publishing.Lock()
 		defer c.publishing.Unlock()
 		c.publishLinksLocked(links, changed, ageing)
@@ -69,7 +69,7 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 		select {
 		case <-ageing.C:
 			c.publishing.Lock()
-			c.publishLinksLocked(c.Snapshot().Links(), nil, ageing)
+			c.publishLinksLocked(c.Snapshot().Links(), Change{}, ageing)
 			c.publishing.Unlock()
 		case <-ctx.Done():
 			return ctx.Err()
@@ -79,7 +79,7 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 
 // publishLinksLocked publishes a snapshot with the given links. It resets the ageing timer to fire
 // when the next link becomes stale or expires.
-func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing *time.Timer) {
+func (c *Catalog) publishLinksLocked(links []Link, changed Change, ageing *time.Timer) {
 	set, next := ageLinks(links, time.Now(), cmp.Or(max(c.cfg.MaxAge, 0), cache.DefaultMaxAge))
 	if !next.IsZero() {
 		ageing.Reset(time.Until(next))
@@ -87,10 +87,15 @@ func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing
 	ch := Change{Old: c.Snapshot()}
 	ch.New = ch.Old.withLinks(set)
 	names := map[ServiceName]bool{}
-	for _, n := range changed {
+	for _, n := range changed.Far {
 		names[n] = true
 	}
-	// All services of a data centre count as changed when it is added, removed or changes state.
+	hosts := map[HostName]bool{}
+	for _, n := range changed.Hosts {
+		hosts[n] = true
+	}
+	// All services and hosts of a data centre count as changed when it is added, removed or changes
+	// state.
 	for _, l := range slices.Concat(ch.Old.Links(), set.all) {
 		before, _ := ch.Old.Link(l.Name)
 		after, _ := ch.New.Link(l.Name)
@@ -98,9 +103,12 @@ func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing
 			for _, v := range l.snap.services.all() {
 				names[ServiceName{v.NS, v.Name}] = true
 			}
+			for node := range l.snap.hosts.all() {
+				hosts[HostName{l.Name, node}] = true
+			}
 		}
 	}
-	ch.Far = slices.Collect(maps.Keys(names))
+	ch.Far, ch.Hosts = slices.Collect(maps.Keys(names)), slices.Collect(maps.Keys(hosts))
 	c.publishLocked(ch)
 }
 
@@ -112,7 +120,7 @@ func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName
 	if err != nil {
 		return nil, err
 	}
-	m := newLinksMirror(slog.New(slog.DiscardHandler), func(links []Link, _ []ServiceName) {
+	m := newLinksMirror(slog.New(slog.DiscardHandler), func(links []Link, _ Change) {
 		set, _ := ageLinks(links, time.Now(), cache.DefaultMaxAge)
 		s = s.withLinks(set)
 		s.dc = local.Name

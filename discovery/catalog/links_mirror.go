@@ -19,12 +19,12 @@ import (
 // feed's goroutine uses it.
 type linksMirror struct {
 	logger *slog.Logger
-	// publish is called after each commit. It receives all links, and the names of the services
-	// that changed in any linked data centre.
-	publish func(links []Link, changed []ServiceName)
+	// publish is called after each commit. It receives all links, and a Change whose fields Far and
+	// Hosts list what has changed in any linked data centre.
+	publish func(links []Link, changed Change)
 
 	copies  map[string]*replica
-	changed []ServiceName
+	changed Change
 }
 
 // A replica holds the state of one linked data centre.
@@ -36,7 +36,7 @@ type replica struct {
 	stated, heard time.Time
 }
 
-func newLinksMirror(logger *slog.Logger, publish func([]Link, []ServiceName)) *linksMirror {
+func newLinksMirror(logger *slog.Logger, publish func([]Link, Change)) *linksMirror {
 	return &linksMirror{logger: logger, publish: publish, copies: map[string]*replica{}}
 }
 
@@ -58,7 +58,12 @@ func (m *linksMirror) Apply(ev sdk.Event) {
 	}
 	c := m.copies[dc]
 	if c == nil {
-		collect := func(ch Change) { m.changed = append(m.changed, ch.Services...) }
+		collect := func(ch Change) {
+			m.changed.Far = append(m.changed.Far, ch.Services...)
+			for _, h := range ch.Hosts {
+				m.changed.Hosts = append(m.changed.Hosts, HostName{dc, h.Node})
+			}
+		}
 		c = &replica{mirror: newMirror(newCatalog(Config{Logger: m.logger.With("dc", dc), OnChange: collect}))}
 		c.dc = dc
 		c.Begin(true)
@@ -105,12 +110,12 @@ func (m *linksMirror) finish(commit func(*replica)) {
 		snap := c.c.Snapshot()
 		if c.cursor != nil {
 			links = append(links, Link{Name: dc, Heard: c.heard, SourceRev: c.cursor.Source.Revision, Error: c.cursor.Error, snap: snap, cursor: c.cursor})
-		} else if services, _ := snap.Len(); services == 0 {
+		} else if services, _ := snap.Len(); services+snap.hosts.n == 0 {
 			delete(m.copies, dc)
 		}
 	}
 	m.publish(links, m.changed)
-	m.changed = nil
+	m.changed = Change{}
 }
 
 var hostName = regexp.MustCompile(`^([A-Za-z0-9_-]{1,63}\.)*[A-Za-z][A-Za-z0-9-]{0,62}\.?$`)

@@ -105,8 +105,8 @@ func TestLinksTranscript(t *testing.T) {
 
 func TestLinksRelistDropsMissingCopies(t *testing.T) {
 	var got string
-	m := newLinksMirror(quiet(), func(links []Link, changed []ServiceName) {
-		got = fmt.Sprint(changed)
+	m := newLinksMirror(quiet(), func(links []Link, changed Change) {
+		got = fmt.Sprint(changed.Far)
 		for _, l := range links {
 			got += fmt.Sprint(" ", l.Name, l.snap.instances)
 		}

@@ -3,9 +3,11 @@ package catalog
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
@@ -61,7 +63,7 @@ func (m *mirror) Begin(resync bool) {
 	if resync {
 		m.b, m.orphans, m.overrides = newBuilder(nil), map[discovery.Ref]orphan{}, map[discovery.Ref]override{}
 		m.suspects, m.nodes = map[int64]bool{}, map[string]override{}
-		m.b.snap.dc = m.dc
+		m.b.snap.dc, m.b.snap.replica = m.dc, m.dc != ""
 	} else {
 		m.b = newBuilder(m.c.snap.Load())
 	}
@@ -94,6 +96,7 @@ func (m *mirror) Commit(rev int64) {
 		ch.Services = m.b.changedServices()
 		ch.New = m.b.publish(rev, old.syncedAt)
 	}
+	ch.Hosts = m.b.changedHosts(old, m.resync)
 	m.c.publish(ch)
 }
 
@@ -102,7 +105,7 @@ func (m *mirror) Remember(rev int64, at time.Time) {
 	m.applyMarks()
 	m.loadRetained(rev)
 	m.b.snap.first, m.b.snap.fromFile = rev, true
-	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Resync: true})
+	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Hosts: m.b.changedHosts(nil, true), Resync: true})
 }
 
 // applyMarks updates the Suspect field of each instance whose lease has become overdue or is no
@@ -146,7 +149,7 @@ func (c *Catalog) publishLocked(ch Change) {
 		close(c.synced)
 	}
 	relinked := ch.Old != nil && (ch.Old.dc != ch.New.dc || ch.Old.LinksKnown() != ch.New.LinksKnown())
-	if c.cfg.OnChange != nil && (ch.Resync || len(ch.Services)+len(ch.Far) > 0 || relinked) {
+	if c.cfg.OnChange != nil && (ch.Resync || len(ch.Services)+len(ch.Far)+len(ch.Hosts) > 0 || relinked) {
 		c.cfg.OnChange(ch)
 	}
 	signal(c.updates)
@@ -167,6 +170,10 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	}
 	if ev.KV.Key == linkstate.NameKey {
 		b.snap.dc = string(ev.KV.Value)
+		return true
+	}
+	if node, ok := strings.CutPrefix(ev.KV.Key, hostrecord.AddressPrefix); ok {
+		m.applyHost(b, node, ev)
 		return true
 	}
 	kind, ref, err := discovery.ParseKey(ev.KV.Key)

@@ -9,7 +9,8 @@ import (
 )
 
 // A restored or replaced cluster lacks recently registered services until their owners register
-// them again. Until then, the catalog retains and serves the instances that it knew before.
+// them again. Until then, the catalog retains and serves the instances and the addresses of
+// hosts that it knew before.
 
 const (
 	// maxRetention is the longest time for which instances from before a restore are served.
@@ -34,7 +35,8 @@ func (m *mirror) ObserveHistory(id string, replaced bool) {
 // retainFrom copies instances from the previous snapshot, "old", into the snapshot being built from
 // a new listing. It does so only for services that would otherwise have no instances. If the
 // cluster was restored or replaced, it considers all services. Otherwise it considers only the
-// services that already had retained instances.
+// services that already had retained instances. It treats the addresses of hosts in the same way,
+// but drops those of lost hosts.
 func (m *mirror) retainFrom(old *Snapshot, rev int64) {
 	if old == nil || !m.replaced && old.firstRetained.IsZero() {
 		return
@@ -46,6 +48,21 @@ func (m *mirror) retainFrom(old *Snapshot, rev int64) {
 		} else if m.replaced {
 			m.retain(v, now, rev)
 		}
+	}
+	for node, h := range old.hosts.all() {
+		if h.RetainedSince.IsZero() && m.replaced && !h.Lost {
+			h.RetainedSince = now
+		}
+		m.retainHost(node, h)
+	}
+}
+
+// retainHost adds a retained host to the snapshot being built, unless that snapshot has an address
+// for the node.
+func (m *mirror) retainHost(node string, h Host) {
+	if _, listed := m.b.snap.hosts.get(node); !listed && !h.RetainedSince.IsZero() {
+		m.b.putHost(node, h)
+		m.b.snap.noteRetained(h.RetainedSince)
 	}
 }
 
@@ -99,7 +116,7 @@ func (b *builder) release(ns, name string, rev int64) {
 	b.finishService(v, rev)
 }
 
-// expireRetained removes from ch.New the instances whose retention has ended.
+// expireRetained removes from ch.New the instances and hosts whose retention has ended.
 func (c *Catalog) expireRetained(ch *Change) {
 	s, limit := ch.New, time.Now().Add(-c.retention())
 	if s.firstRetained.IsZero() || s.firstRetained.After(limit) {
@@ -116,12 +133,25 @@ func (c *Catalog) expireRetained(ch *Change) {
 			b.release(v.NS, v.Name, s.rev)
 		}
 	}
+	for node, h := range s.hosts.all() {
+		switch {
+		case h.RetainedSince.IsZero():
+		case h.RetainedSince.After(limit):
+			b.snap.noteRetained(h.RetainedSince)
+		default:
+			b.deleteHost(node)
+		}
+	}
 	if len(b.changed) > 0 {
 		c.logger.Warn("dropping the instances retained since the cluster was restored, because their services were not registered again in time", "services", len(b.changed))
 	}
 	for _, name := range ch.Services {
 		b.changed[name] = true
 	}
+	for _, name := range ch.Hosts {
+		b.touchHost(name.Node)
+	}
+	ch.Hosts = b.changedHosts(ch.Old, false)
 	ch.Services, ch.New = b.changedServices(), b.publish(s.rev, s.syncedAt)
 }
 

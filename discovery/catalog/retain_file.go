@@ -23,6 +23,13 @@ const (
 type retainedRecord struct {
 	Version  int               `json:"retained"`
 	Services []retainedService `json:"services"`
+	// Hosts is keyed by node name. Release 0.3.0 ignores it.
+	Hosts map[string]retainedHost `json:"hosts,omitempty"`
+}
+
+type retainedHost struct {
+	Addr  string    `json:"addr"`
+	Since time.Time `json:"since"`
 }
 
 type retainedService struct {
@@ -42,15 +49,15 @@ type retainedInstance struct {
 // retainedFile writes the file of retained instances.
 type retainedFile struct {
 	catalog *Catalog
-	// The field saved is set once the file has been written. The fields services and history then
-	// hold the number of services and the history ID at the last write.
-	saved    bool
-	services int
-	history  string
+	// The field saved is set once the file has been written. The fields count and history then hold
+	// the number of services and hosts, and the history ID, at the last write.
+	saved   bool
+	count   int
+	history string
 }
 
-// save writes the file if the set of retained services has changed. It removes the file if no
-// services are retained.
+// save writes the file if the set of retained services and hosts has changed. It removes the file
+// if nothing is retained.
 func (f *retainedFile) save() {
 	c, s := f.catalog, f.catalog.Snapshot()
 	if c.cfg.File == "" || s == nil {
@@ -62,17 +69,24 @@ func (f *retainedFile) save() {
 			retained = append(retained, v)
 		}
 	}
-	if f.saved && f.services == len(retained) && f.history == s.history {
+	hosts := map[string]retainedHost{}
+	for node, h := range s.hosts.all() {
+		if !h.RetainedSince.IsZero() {
+			hosts[node] = retainedHost{h.Addr, h.RetainedSince.UTC()}
+		}
+	}
+	count := len(retained) + len(hosts)
+	if f.saved && f.count == count && f.history == s.history {
 		return
 	}
 	path := c.cfg.File + retainedSuffix
 	var err error
-	if len(retained) > 0 {
-		err = atomicfile.Replace(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(encodeRetained(retained)) })
+	if count > 0 {
+		err = atomicfile.Replace(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(encodeRetained(retained, hosts)) })
 	} else if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
-	f.saved, f.services, f.history = err == nil, len(retained), s.history
+	f.saved, f.count, f.history = err == nil, count, s.history
 	if err == nil {
 		c.retainErr.Store(nil)
 		return
@@ -83,8 +97,8 @@ func (f *retainedFile) save() {
 	}
 }
 
-func encodeRetained(views []*ServiceView) retainedRecord {
-	r := retainedRecord{Version: retainedVersion}
+func encodeRetained(views []*ServiceView, hosts map[string]retainedHost) retainedRecord {
+	r := retainedRecord{Version: retainedVersion, Hosts: hosts}
 	for _, v := range views {
 		service := retainedService{NS: v.NS, Name: v.Name, Since: v.RetainedSince.UTC()}
 		for _, i := range v.Instances {
@@ -106,7 +120,11 @@ func (m *mirror) loadRetained(rev int64) {
 		return
 	}
 	path := m.c.cfg.File + retainedSuffix
-	views, err := readRetained(path)
+	var views []*ServiceView
+	r, err := readRetained(path)
+	if err == nil {
+		views, err = r.decodeServices()
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.c.logger.Warn("cannot read the file of retained instances; ignoring it", "file", path, "error", err)
 	}
@@ -117,21 +135,31 @@ func (m *mirror) loadRetained(rev int64) {
 		}
 		m.retain(v, v.RetainedSince, rev)
 	}
+	for node, h := range r.Hosts {
+		if h.Since.After(now) {
+			h.Since = now
+		}
+		if err == nil && validateHost(node, h.Addr) == nil {
+			m.retainHost(node, Host{Addr: h.Addr, RetainedSince: h.Since})
+		}
+	}
 }
 
-func readRetained(path string) ([]*ServiceView, error) {
+func readRetained(path string) (r retainedRecord, err error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
-		return nil, err
+		return r, err
 	}
-	var r retainedRecord
 	if err := json.Unmarshal(data, &r); err != nil {
-		return nil, err
+		return r, err
 	}
 	if r.Version != retainedVersion {
-		return nil, fmt.Errorf("unknown version %d", r.Version)
+		return r, fmt.Errorf("unknown version %d", r.Version)
 	}
-	var views []*ServiceView
+	return r, nil
+}
+
+func (r retainedRecord) decodeServices() (views []*ServiceView, err error) {
 	for _, service := range r.Services {
 		if service.Since.IsZero() || service.NS == "" {
 			return nil, fmt.Errorf("the entry of service %q is incomplete", service.Name)

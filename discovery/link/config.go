@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -104,8 +105,16 @@ func (l layout) includes(kv sdk.KV) bool {
 	if !l.registry {
 		return l.leased || kv.Lease == 0
 	}
+	if node, ok := strings.CutPrefix(kv.Key, hostrecord.AddressPrefix); ok {
+		return node != "" && discovery.Label(node) == node
+	}
 	kind, _, err := discovery.ParseKey(kv.Key)
 	return kind != discovery.KindOther && err == nil
+}
+
+// isAddress reports whether a key of the replica holds the address of a host.
+func (l layout) isAddress(key string) bool {
+	return l.registry && strings.HasPrefix(l.sourceKey(key), hostrecord.AddressPrefix)
 }
 
 // sourceKey is the inverse of localKey.

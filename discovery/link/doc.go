@@ -18,6 +18,9 @@
 // reach it. Only this heartbeat marks the replica as current. If the connection stays open but
 // delivers nothing, the replica becomes stale and the replicator reconnects.
 //
+// The replica of a registry includes the addresses of hosts. Release 0.3.0 leaves them out, so a
+// replicator that takes over from that release reads all keys again.
+//
 // # Rejected keys
 //
 // A key that the local cluster rejects, for its size or for lack of permission, is skipped and

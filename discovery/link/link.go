@@ -222,7 +222,7 @@ func (c *replicator) copyFromSource(ctx context.Context) error {
 		// source must be listed again to rebuild them.
 		c.skipped, c.retained = map[string]skippedKey{}, map[string]bool{}
 		gaps := c.cursor.Skipped > 0 || !c.cursor.Replaced.IsZero()
-		relist := compacted || gaps || c.full || c.cursor.Relist || c.cursor.Leased != c.leased
+		relist := compacted || gaps || c.full || c.cursor.Relist || c.cursor.Leased != c.leased || c.cursor.Addresses != c.registry
 		if !relist {
 			relist, err = c.load(ctx, func(sdk.KV) {})
 		}

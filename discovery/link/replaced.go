@@ -34,7 +34,7 @@ func (l layout) retainable(extra batch) map[string]bool {
 	keep := map[string]bool{}
 	for key, record := range extra {
 		switch kind, ref := l.parse(key); {
-		case !l.registry, kind == discovery.KindService:
+		case !l.registry, kind == discovery.KindService, l.isAddress(key):
 			keep[key] = true
 		case kind == discovery.KindInstance:
 			if in, err := discovery.DecodeInstance(ref, record.value); err != nil || l.drained(extra, &in) {

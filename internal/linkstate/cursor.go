@@ -75,6 +75,9 @@ type Cursor struct {
 	Endpoints binding.Endpoints `json:"endpoints,omitzero"`
 	// Warnings lists faults that do not affect replication yet.
 	Warnings []string `json:"warnings,omitempty"`
+	// Addresses is set if the replica of a registry includes the addresses of hosts. A replicator
+	// that does not copy them drops this field when it rewrites the cursor.
+	Addresses bool `json:"addresses,omitempty"`
 }
 
 // A Witness describes one past change in the source cluster. If that change is missing from the

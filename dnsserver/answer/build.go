@@ -317,24 +317,6 @@ func proto(e *discovery.Endpoint) string {
 	return cmp.Or(e.Proto, discovery.DefaultProto)
 }
 
-// answerNode answers with the addresses of all instances on a node, healthy or not.
-func (b *builder) answerNode(name, id string) {
-	views := b.lookupNode(id)
-	if len(views) == 0 {
-		b.a.Rcode = dns.RcodeNameError
-		return
-	}
-	if b.answerANY(name) {
-		return
-	}
-	for _, ip := range addrsOf(views) {
-		if rr := address(name, b.q.Type, b.z.cfg.TTL, ip); rr != nil {
-			b.a.Records = append(b.a.Records, rr)
-		}
-	}
-	b.a.Max = b.z.cfg.MaxAnswers
-}
-
 func (b *builder) ttl(v *catalog.ServiceView) uint32 {
 	return cmp.Or(v.Policy.DNSTTL, b.z.cfg.TTL)
 }

@@ -75,9 +75,9 @@ func IsReverse(name string) bool {
 	return ok
 }
 
-// BuildReverse answers a reverse lookup. If one instance has the address, the answer is that
-// instance's name. If several instances on one node have it, the answer is the node's name. If they
-// are on different nodes, the answer lists all their names.
+// BuildReverse answers a reverse lookup. If the address is a host's own, the answer is the node's
+// name. Otherwise it lists the names of the instances that have the address. If several instances
+// have it, and all are on one node whose own address is unknown, the answer is that node's name.
 //
 // An unregistered private address (RFC 6303) gets a negative answer. BuildReverse returns nil for
 // an unregistered public address, and for a name that is not a reverse name.
@@ -90,17 +90,20 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	// Mark the answer as depending on the stored records, because a stored PTR record would
 	// override it.
 	b.table()
-	var refs []discovery.Ref
+	var names []string
 	if r.whole {
-		refs = b.refsAt(r)
+		refs := b.refsAt(r)
+		if names = b.hostsAt(r.addr, len(refs) > 0); len(names) == 0 {
+			names = b.namesOf(refs)
+		}
 	}
 	private := r.addr.IsPrivate() || r.addr.IsLoopback() || r.addr.IsLinkLocalUnicast()
 	switch {
-	case len(refs) == 0 && !private:
+	case len(names) == 0 && !private:
 		return nil
-	case len(refs) > 0:
+	case len(names) > 0:
 		if !b.answerANY(q.Name) && q.Type == dns.TypePTR {
-			for _, target := range b.namesOf(refs) {
+			for _, target := range names {
 				b.addPTR(q.Name, z.cfg.TTL, target)
 			}
 			b.a.Max = maxPointers
@@ -142,8 +145,11 @@ func (b *builder) namesOf(refs []discovery.Ref) []string {
 			node = ""
 		}
 	}
-	if node != "" {
-		return []string{node + ".node" + b.z.suffix}
+	if node == "" {
+		return names
 	}
-	return names
+	if _, known := b.lookupHost(node); known {
+		return names // the node's name resolves to another address
+	}
+	return []string{b.nodeName(node)}
 }

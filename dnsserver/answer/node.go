@@ -1,0 +1,84 @@
+package answer
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/discovery/catalog"
+)
+
+// answerNode answers with a host's own address, even if the host is lost. If that address is
+// unknown, it answers with the addresses of all instances on the node, healthy or not.
+func (b *builder) answerNode(name, id string) {
+	var ips []netip.Addr
+	host, known := b.lookupHost(id)
+	if known {
+		b.noteRetainedHost(host)
+	} else {
+		views := b.lookupNode(id)
+		if len(views) == 0 {
+			b.a.Rcode = dns.RcodeNameError
+			return
+		}
+		ips = addrsOf(views)
+	}
+	if b.answerANY(name) {
+		return
+	}
+	if ip, err := netip.ParseAddr(host.Addr); err == nil {
+		ips = []netip.Addr{ip.Unmap()}
+	} else if known {
+		if slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}, b.q.Type) {
+			b.followCNAME(name, host.Addr, b.z.cfg.TTL)
+		}
+		return
+	}
+	for _, ip := range ips {
+		if rr := address(name, b.q.Type, b.z.cfg.TTL, ip); rr != nil {
+			b.a.Records = append(b.a.Records, rr)
+		}
+	}
+	b.a.Max = b.z.cfg.MaxAnswers
+}
+
+// lookupHost returns a host, and records that the answer depends on it.
+func (b *builder) lookupHost(node string) (catalog.Host, bool) {
+	host, known := b.snap.Host(node)
+	b.depend(func(s *catalog.Snapshot) bool {
+		now, _ := s.Host(node)
+		return now == host
+	})
+	return host, known
+}
+
+// noteRetainedHost marks the answer as stale if the host's address was kept from before the cluster
+// was restored.
+func (b *builder) noteRetainedHost(h catalog.Host) {
+	if !h.RetainedSince.IsZero() && (b.a.RetainedSince.IsZero() || h.RetainedSince.Before(b.a.RetainedSince)) {
+		b.a.RetainedSince = h.RetainedSince
+	}
+}
+
+// hostsAt returns the names of the hosts that own the address ip. The address of a lost host may
+// have been reassigned, so lost hosts count only if no other host has the address and inUse is
+// false.
+func (b *builder) hostsAt(ip netip.Addr, inUse bool) (names []string) {
+	nodes := b.snap.HostsAt(ip)
+	b.depend(func(s *catalog.Snapshot) bool { return slices.Equal(s.HostsAt(ip), nodes) })
+	hosts := make([]catalog.Host, len(nodes))
+	for i, node := range nodes {
+		hosts[i], _ = b.lookupHost(node)
+		inUse = inUse || !hosts[i].Lost
+	}
+	for i, h := range hosts {
+		if !h.Lost || !inUse {
+			b.noteRetainedHost(h)
+			names = append(names, b.nodeName(nodes[i]))
+		}
+	}
+	return names
+}
+
+func (b *builder) nodeName(node string) string { return node + ".node" + b.z.suffix }

@@ -20,7 +20,8 @@ type topicKind uint8
 const (
 	oneService topicKind = iota
 	allRecords           // all instances, but not their health
-	allHealth            // all instances, including their health
+	allNodes             // as allRecords, and the addresses of hosts
+	allHealth            // all instances and hosts, including their health
 	linked               // the replicas of other data centres
 	// one service, in this data centre and in those that the service fails over to
 	routed
@@ -170,21 +171,50 @@ func (x *indexes) applyLocked(ch catalog.Change) {
 		was, is := ch.Old.Service(n.NS, n.Name), ch.New.Service(n.NS, n.Name)
 		if !slices.EqualFunc(consulview.Instances(was), consulview.Instances(is), sameRecord) {
 			note(topic{kind: allRecords})
+			note(topic{kind: allNodes})
 		}
 	}
-	for _, n := range ch.Far {
+	far, remoteHosts := slices.Clip(ch.Far), false
+	readdressed := map[catalog.ServiceName]bool{}
+	for _, host := range ch.Hosts {
+		if host.DC != "" {
+			far, remoteHosts = append(far, consulview.Readdressed(ch, host)...), true
+			continue
+		}
+		for _, n := range consulview.Readdressed(ch, host) {
+			readdressed[n] = true
+			note(topic{oneService, n})
+			note(topic{routed, n})
+		}
+		was, existed := ch.Old.Host(host.Node)
+		is, exists := ch.New.Host(host.Node)
+		// A retained address that is recorded again makes the result current.
+		confirmed := !was.RetainedSince.Equal(is.RetainedSince)
+		if was.Addr != is.Addr || confirmed {
+			note(topic{kind: allNodes})
+		}
+		// A host with instances has the same checks whether or not its address is known.
+		if existed != exists && !consulview.HasInstances(ch.New, host.Node) || was.Lost != is.Lost || confirmed {
+			note(topic{kind: allHealth})
+		}
+	}
+	for _, n := range far {
 		if v := ch.New.Service(n.NS, n.Name); v != nil && len(v.Policy.Failover) > 0 {
 			note(topic{routed, n})
 		}
 	}
-	if len(ch.Far) > 0 || relinked {
+	if len(far) > 0 || remoteHosts || relinked {
 		note(topic{kind: linked})
 	}
 	x.snap = ch.New
 	x.numbers.observe(ch.New.History(), ch.New.Rev())
 	rev, replicas := ch.New.Rev()+x.offset, x.replicaIndexLocked()
 	for t, old := range before {
-		x.raiseLocked(t, old+1, rev, replicas)
+		minIndex := old + 1
+		if readdressed[t.service] {
+			minIndex = max(minIndex, rev) // the service's own revision does not cover its hosts
+		}
+		x.raiseLocked(t, minIndex, rev, replicas)
 		x.numbers.reserve(x.indexLocked(t))
 		x.wakeLocked(t)
 	}
@@ -198,7 +228,7 @@ func (x *indexes) raiseLocked(t topic, minIndex, rev, replicas int64) {
 	switch {
 	case t.kind == linked:
 		x.last[linked] = max(minIndex, replicas)
-	case t.kind == allRecords, t.kind == allHealth, x.snap.Service(t.service.NS, t.service.Name) == nil:
+	case t.kind == allRecords, t.kind == allNodes, t.kind == allHealth, x.snap.Service(t.service.NS, t.service.Name) == nil:
 		kind := t.kind
 		if kind == routed {
 			kind = oneService

@@ -25,6 +25,11 @@ func (s selection) narrow(entries []consulview.Entry) []consulview.Entry {
 
 func (s selection) all() []consulview.Entry { return s.narrow(s.All(s.request.namespace())) }
 
+// allWithHosts is like all, but adds an entry without a service for each host without instances.
+func (s selection) allWithHosts() []consulview.Entry {
+	return s.narrow(s.WithHosts(s.All(s.request.namespace())))
+}
+
 // lookupService serves a lookup of the service in the path. kind is oneService or routed.
 func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.Entry) (any, error)) error {
 	name := consulview.Name(r.namespace(), r.name)
@@ -95,7 +100,7 @@ func (a *API) checksOfService(r *request) error {
 
 func (a *API) checksOfNode(r *request) error {
 	return a.lookup(r, topic{kind: allHealth}, func(s selection) (any, error) {
-		return filtered(r, checksOf(s.all(), func(c consulview.Check) bool { return strings.EqualFold(c.Node, r.name) }))
+		return filtered(r, checksOf(s.allWithHosts(), func(c consulview.Check) bool { return strings.EqualFold(c.Node, r.name) }))
 	})
 }
 
@@ -104,7 +109,7 @@ func (a *API) checksInState(r *request) error {
 		return badRequest("%q is not a valid check state: use any, passing, warning or critical", r.name)
 	}
 	return a.lookup(r, topic{kind: allHealth}, func(s selection) (any, error) {
-		return filtered(r, checksOf(s.all(), func(c consulview.Check) bool { return r.name == "any" || c.Status == r.name }))
+		return filtered(r, checksOf(s.allWithHosts(), func(c consulview.Check) bool { return r.name == "any" || c.Status == r.name }))
 	})
 }
 
@@ -144,7 +149,11 @@ func (a *API) service(r *request) error {
 }
 
 func (a *API) services(r *request) error {
-	return a.lookup(r, topic{kind: allRecords}, func(s selection) (any, error) {
+	kind := allRecords
+	if r.query.Get("filter") != "" {
+		kind = allNodes // the filter may refer to a node's address
+	}
+	return a.lookup(r, topic{kind: kind}, func(s selection) (any, error) {
 		entries, err := filtered(r, flatten(s.all()))
 		tags := consulview.Tags{}
 		for _, e := range entries {
@@ -155,11 +164,13 @@ func (a *API) services(r *request) error {
 }
 
 func (a *API) nodes(r *request) error {
-	return a.lookup(r, topic{kind: allRecords}, func(s selection) (any, error) { return filtered(r, consulview.Nodes(s.narrow(s.All("")))) })
+	return a.lookup(r, topic{kind: allNodes}, func(s selection) (any, error) {
+		return filtered(r, consulview.Nodes(s.narrow(s.WithHosts(s.All("")))))
+	})
 }
 
 func (a *API) node(r *request) error {
-	return a.lookup(r, topic{kind: allRecords}, func(s selection) (any, error) {
+	return a.lookup(r, topic{kind: allNodes}, func(s selection) (any, error) {
 		node, services := s.Node(r.namespace(), r.name)
 		if node == nil {
 			return node, nil

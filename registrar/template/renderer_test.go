@@ -290,3 +290,23 @@ func TestAFileGetsItsOwnerAndKeepsIt(t *testing.T) {
 		}
 	}
 }
+
+func TestNodesHaveTheirOwnAddresses(t *testing.T) {
+	const listNodes = `{{range nodes}}{{.Node}}={{.Address}} {{end}}{{with node}}self={{.Node.Address}}{{end}}`
+	for contents, want := range map[string][3]string{
+		`{{range service "web"}}{{.NodeAddress}} {{.Address}}{{end}}`: {"10.0.0.7 10.0.0.7", "10.0.0.1 10.0.0.7", "10.0.0.1 10.0.0.7"},
+		listNodes: {"h1=10.0.0.7 self=10.0.0.7", "h1=10.0.0.1 self=10.0.0.1", "h1=10.0.0.1 h2=10.0.0.2 self=10.0.0.1"},
+	} {
+		t.Run("", func(t *testing.T) {
+			inBubble(t, contents, func(r *rig) {
+				r.register("web1", 0, up)
+				r.start()
+				r.expect(want[0], "current")
+				r.put(discovery.Prefix+"node/h1", `{"v":1,"addr":"10.0.0.1"}`)
+				r.expect(want[1], "current")
+				r.put(discovery.Prefix+"node/h2", `{"v":1,"addr":"10.0.0.2"}`)
+				r.expect(want[2], "current")
+			})
+		})
+	}
+}

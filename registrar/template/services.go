@@ -47,7 +47,7 @@ func instanceOf(v consulview.View, i *catalog.InstanceView) instance {
 	n, s := e.Node, e.Service
 	out := instance{
 		Node: n.Node, NodeID: n.ID, NodeAddress: n.Address, NodeTaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta, ServiceMeta: s.Meta,
-		Address: s.Address, ServiceTaggedAddresses: s.TaggedAddresses, ID: s.ID, Name: s.Service, Tags: append([]string{}, s.Tags...), Checks: e.Checks,
+		Address: cmp.Or(s.Address, n.Address), ServiceTaggedAddresses: s.TaggedAddresses, ID: s.ID, Name: s.Service, Tags: append([]string{}, s.Tags...), Checks: e.Checks,
 		Status: e.Status(), Port: s.Port, Weights: s.Weights, Instance: i.Instance.ID, Version: i.Instance.Version, Ports: map[string]int{},
 	}
 	slices.Sort(out.Tags)
@@ -131,8 +131,7 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 			func(i *catalog.InstanceView) bool { return q.tagged(&i.Instance) },
 			func(i *catalog.InstanceView) bool { return q.wants(instanceOf(q.view, i).Status) })
 	}
-	site, view, list := route.Whole, q.view, []instance{}
-	view.DC = cmp.Or(site.DC, view.DC)
+	site, view, list := route.Whole, q.view.Of(route.Whole), []instance{}
 	p.noteLink(site.DC)
 	p.noteRetained(site.Service)
 	if !route.UnheardSince.IsZero() {
@@ -159,6 +158,14 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 func (p *pass) noteRetained(s *catalog.ServiceView) {
 	if s != nil && !s.RetainedSince.IsZero() {
 		p.noteStale("the cluster was restored or bootstrapped again, and the instances of %s have not registered again yet", s.Name)
+	}
+}
+
+// noteRetainedHost is like noteRetained for the address of a host.
+func (p *pass) noteRetainedHost(h catalog.Host) {
+	const note = "the cluster was restored or bootstrapped again, and some hosts have not recorded their addresses again yet"
+	if !h.RetainedSince.IsZero() && !slices.Contains(p.stale, note) {
+		p.noteStale(note)
 	}
 }
 
@@ -223,6 +230,10 @@ func (p *pass) node(args ...string) (host, error) {
 		if h.Node, h.Services = q.view.Node(q.ns, cmp.Or(q.name, p.w.cfg.Node)); h.Node == nil && q.name == "" {
 			h.Node = &consulview.Node{ID: consulview.NodeID(p.w.cfg.Node), Node: p.w.cfg.Node, Datacenter: q.view.DC}
 		}
+		if h.Node != nil {
+			recorded, _ := q.view.Snapshot.Host(h.Node.Node)
+			p.noteRetainedHost(recorded)
+		}
 		return h
 	})
 }
@@ -237,7 +248,10 @@ func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
 		for s := range q.view.Snapshot.Services("") {
 			p.noteRetained(s)
 		}
-		return consulview.Nodes(q.view.All(""))
+		for _, h := range q.view.Snapshot.Hosts() {
+			p.noteRetainedHost(h)
+		}
+		return consulview.Nodes(q.view.WithHosts(q.view.All("")))
 	})
 }
 

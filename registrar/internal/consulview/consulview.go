@@ -17,8 +17,8 @@ import (
 type View struct {
 	Snapshot *catalog.Snapshot
 	DC       string
-	// Redacted hides the reason why an instance gets no traffic. It is set for callers that may not
-	// read the instance's health.
+	// Redacted hides the reason why an instance gets no traffic, and the own address of its host. It
+	// is set for callers that may not read the whole registry.
 	Redacted bool
 }
 
@@ -84,11 +84,18 @@ func (v View) Route(n catalog.ServiceName, match, accept func(*catalog.InstanceV
 	return v.Snapshot.Route(n.NS, n.Name, listed)
 }
 
-// At lists the instances of a site.
-func (v View) At(site catalog.Site) []Entry {
-	v.DC = cmp.Or(site.DC, v.DC)
-	return v.append(nil, site.Service)
+// Of returns the view of the data centre that a site is in. Two data centres may have hosts with
+// the same name, so a site's instances must be translated in that view.
+func (v View) Of(site catalog.Site) View {
+	if site.DC != "" {
+		v.DC = site.DC
+		v.Snapshot, _ = v.Snapshot.In(site.DC) // cannot fail: Route returns only usable data centres
+	}
+	return v
 }
+
+// At lists the instances of a site.
+func (v View) At(site catalog.Site) []Entry { return v.Of(site).append(nil, site.Service) }
 
 // All lists the instances of a namespace, or of all namespaces if ns is empty.
 func (v View) All(ns string) (entries []Entry) {
@@ -96,28 +103,6 @@ func (v View) All(ns string) (entries []Entry) {
 		entries = v.append(entries, s)
 	}
 	return entries
-}
-
-// Node returns the node with the given name or ID, and its services in the namespace ns. The node
-// is nil if there is no match.
-func (v View) Node(ns, name string) (node *Node, services []Service) {
-	for _, e := range v.All("") {
-		if strings.EqualFold(e.Node.Node, name) || e.Node.ID == name {
-			if node = cmp.Or(node, &e.Node); cmp.Or(e.Service.Namespace, discovery.DefaultNamespace) == ns {
-				services = append(services, e.Service)
-			}
-		}
-	}
-	return node, services
-}
-
-// Nodes lists each node once, sorted by name.
-func Nodes(entries []Entry) (nodes []Node) {
-	for _, e := range entries {
-		nodes = append(nodes, e.Node)
-	}
-	slices.SortStableFunc(nodes, func(a, b Node) int { return strings.Compare(a.Node, b.Node) })
-	return slices.CompactFunc(nodes, func(a, b Node) bool { return a.Node == b.Node })
 }
 
 // HasTag reports whether tags contains tag. It ignores case, as Consul does.

@@ -28,8 +28,8 @@ type Entry struct {
 	Checks  []Check
 }
 
-// Node is the host of an instance. Muster keeps no records of nodes, so the node's address is taken
-// from the instance.
+// Node is the host of an instance. If the host's own address is unknown, it is taken from the
+// instance.
 type Node struct {
 	ID, Node, Address, Datacenter string
 	TaggedAddresses, Meta         map[string]string
@@ -118,21 +118,8 @@ func ServiceID(in *discovery.Instance) string { return cmp.Or(in.OriginalID, in.
 func (v View) Entry(i *catalog.InstanceView) Entry {
 	i = SingleLine(i)
 	in, service := &i.Instance, serviceOf(i)
-	name := in.Node
-	if name == "" {
-		name = "ip-" + strings.NewReplacer(".", "-", ":", "-").Replace(cmp.Or(service.Address, "unknown"))
-	}
-	meta := map[string]string{"region": in.Locality.Region, "zone": in.Locality.Zone, "host": in.Locality.Host}
-	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
-	maps.Copy(meta, in.Locality.Labels)
-	e := Entry{Service: service, Node: Node{
-		ID: NodeID(name), Node: name, Address: service.Address, Datacenter: v.DC, Meta: meta, CreateIndex: 1, ModifyIndex: 1,
-		TaggedAddresses: map[string]string{"lan": service.Address, "wan": cmp.Or(in.TaggedAddrs["wan"], service.Address)},
-	}}
-	e.Checks = []Check{{
-		Node: name, CheckID: "serfHealth", Name: "Serf Health Status", Status: Passing, Output: "Agent alive and reachable",
-		ServiceTags: []string{}, CreateIndex: 1, ModifyIndex: 1,
-	}}
+	e := Entry{Service: service, Node: v.nodeOf(in, service.Address)}
+	e.Checks = []Check{nodeCheck(e.Node.Node, false)}
 	if !v.Redacted {
 		e.addChecks(i)
 	}

@@ -1,0 +1,115 @@
+package consulview
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+)
+
+// host returns the host with the given node name, if its address is known and the caller may see
+// it.
+func (v View) host(name string) (catalog.Host, bool) {
+	if v.Snapshot == nil || v.Redacted {
+		return catalog.Host{}, false
+	}
+	return v.Snapshot.Host(name)
+}
+
+// nodeOf returns the node of an instance. The node has the address fallback unless its own address
+// is known.
+func (v View) nodeOf(in *discovery.Instance, fallback string) Node {
+	name, address := in.Node, fallback
+	if name == "" {
+		name = "ip-" + strings.NewReplacer(".", "-", ":", "-").Replace(cmp.Or(fallback, "unknown"))
+	} else if h, ok := v.host(name); ok {
+		address = h.Addr
+	}
+	meta := map[string]string{"region": in.Locality.Region, "zone": in.Locality.Zone, "host": in.Locality.Host}
+	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
+	maps.Copy(meta, in.Locality.Labels)
+	return Node{
+		ID: NodeID(name), Node: name, Address: address, Datacenter: v.DC, Meta: meta, CreateIndex: 1, ModifyIndex: 1,
+		TaggedAddresses: map[string]string{"lan": address, "wan": cmp.Or(in.TaggedAddrs["wan"], address)},
+	}
+}
+
+// nodeCheck returns the check by which Consul reports whether a node's agent is running.
+func nodeCheck(node string, lost bool) Check {
+	c := Check{
+		Node: node, CheckID: "serfHealth", Name: "Serf Health Status", Status: Passing, Output: "Agent alive and reachable",
+		ServiceTags: []string{}, CreateIndex: 1, ModifyIndex: 1,
+	}
+	if lost {
+		c.Status, c.Output = Critical, "Agent not live or unreachable"
+	}
+	return c
+}
+
+// HasInstances reports whether a node has instances, with or without ports.
+func HasInstances(s *catalog.Snapshot, node string) bool {
+	return len(s.Node(node))+len(s.NodeWorkers(node)) > 0
+}
+
+// WithHosts appends an entry without a service for each host that has a known address but no
+// instances.
+func (v View) WithHosts(entries []Entry) []Entry {
+	listed := map[string]bool{}
+	for i := range entries {
+		listed[entries[i].Node.Node] = true // a name such as ip-10-0-0-7 may be a host's too
+	}
+	start := len(entries)
+	for name, h := range v.Snapshot.Hosts() {
+		if !listed[name] && !HasInstances(v.Snapshot, name) {
+			entries = append(entries, Entry{Node: v.nodeOf(&discovery.Instance{Node: name}, h.Addr), Checks: []Check{nodeCheck(name, h.Lost)}})
+		}
+	}
+	slices.SortFunc(entries[start:], func(a, b Entry) int { return strings.Compare(a.Node.Node, b.Node.Node) })
+	return entries
+}
+
+// Node returns the node with the given name or ID, and its services in the namespace ns. The node
+// is nil if there is no match.
+func (v View) Node(ns, name string) (node *Node, services []Service) {
+	for _, e := range v.WithHosts(v.All("")) {
+		if strings.EqualFold(e.Node.Node, name) || e.Node.ID == name {
+			if node = cmp.Or(node, &e.Node); e.Service.ID != "" && cmp.Or(e.Service.Namespace, discovery.DefaultNamespace) == ns {
+				services = append(services, e.Service)
+			}
+		}
+	}
+	return node, services
+}
+
+// Nodes lists each node once, sorted by name.
+func Nodes(entries []Entry) (nodes []Node) {
+	for _, e := range entries {
+		nodes = append(nodes, e.Node)
+	}
+	slices.SortStableFunc(nodes, func(a, b Node) int { return strings.Compare(a.Node, b.Node) })
+	return slices.CompactFunc(nodes, func(a, b Node) bool { return a.Node == b.Node })
+}
+
+// Readdressed returns the services in whose entries the change ch has altered the address of the
+// given host. A service may be listed more than once.
+func Readdressed(ch catalog.Change, host catalog.HostName) (services []catalog.ServiceName) {
+	if ch.Old == nil {
+		return nil
+	}
+	before, oldErr := ch.Old.In(host.DC)
+	after, newErr := ch.New.In(host.DC)
+	if oldErr != nil || newErr != nil {
+		return nil // the replica was added or removed, so ch.Far lists all of its services
+	}
+	was, _ := before.Host(host.Node)
+	is, _ := after.Host(host.Node)
+	for _, i := range slices.Concat(after.Node(host.Node), after.NodeWorkers(host.Node)) {
+		if own := serviceOf(i).Address; cmp.Or(was.Addr, own) != cmp.Or(is.Addr, own) {
+			services = append(services, catalog.ServiceName{NS: i.Instance.NS, Name: i.Instance.Svc})
+		}
+	}
+	return services
+}

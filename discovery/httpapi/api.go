@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/forget"
 	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/sdk"
@@ -194,6 +195,8 @@ var statuses = []httpstatus.Rule{
 	{Err: discovery.ErrConflict, Status: http.StatusConflict},
 	{Err: discovery.ErrNotHeld, Status: http.StatusNotFound},
 	{Err: discovery.ErrNotRegistered, Status: http.StatusNotFound},
+	{Err: forget.ErrUp, Status: http.StatusConflict},
+	{Err: forget.ErrNoRecord, Status: http.StatusNotFound},
 	{Err: catalog.ErrUnknownDC, Status: http.StatusNotFound},
 	// Registry writes are idempotent, so a write with an unknown outcome can simply be retried.
 	{Err: sdk.ErrUnknownOutcome, Status: http.StatusServiceUnavailable},

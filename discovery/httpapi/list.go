@@ -87,8 +87,14 @@ func (a *API) listNodes(w http.ResponseWriter, q *http.Request) error {
 		return err
 	}
 	out := Nodes{Rev: s.Rev(), Nodes: []Node{}}
-	for _, name := range s.Nodes() {
-		n := Node{Node: name}
+	names, fresh := s.Nodes(), allRetained(s)
+	for name, h := range s.Hosts() {
+		names, fresh.age = append(names, name), max(fresh.age, since(h.RetainedSince))
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		host, _ := s.Host(name)
+		n := Node{Node: name, Address: host.Addr}
 		for _, i := range s.Node(name) {
 			if n.Instances++; i.Serving {
 				n.Serving++
@@ -96,7 +102,7 @@ func (a *API) listNodes(w http.ResponseWriter, q *http.Request) error {
 		}
 		out.Nodes = append(out.Nodes, n)
 	}
-	if err := a.setAge(w, dcOf(q.Context()), allRetained(s)); err != nil {
+	if err := a.setAge(w, dcOf(q.Context()), fresh); err != nil {
 		return err
 	}
 	httpx.WriteJSON(w, http.StatusOK, out)

@@ -98,7 +98,9 @@ func routes() []route {
 		{method: http.MethodPut, path: one + "/drain", id: "drain", summary: "Take an instance out of traffic; the body is optional", body: Decision{}, optionalBody: true, response: Override{}, serve: (*API).drain},
 		{method: http.MethodPut, path: one + "/override", id: "override", summary: "Override an instance's state (drain or maintenance) or weight", body: Override{}, response: Override{}, serve: (*API).override},
 		{method: http.MethodDelete, path: one + "/override", id: "endOverride", summary: "Remove an instance's override", query: audit, serve: (*API).resume},
-		{method: http.MethodGet, path: "/v1/nodes", id: "listNodes", summary: "List the hosts that have instances", query: []param{minRev, dc}, response: Nodes{}, serve: (*API).listNodes},
+		{method: http.MethodDelete, path: services + "/{service}/vanished", id: "forgetService", summary: "Forget that a service has vanished", serve: (*API).forgetVanished},
+		{method: http.MethodGet, path: "/v1/nodes", id: "listNodes", summary: "List the hosts that have instances or a recorded address", query: []param{minRev, dc}, response: Nodes{}, serve: (*API).listNodes},
+		{method: http.MethodDelete, path: "/v1/nodes/{node}", id: "forgetNode", summary: "Forget a host that is lost or has left, and the services that vanished with it", serve: (*API).forgetNode},
 		{method: http.MethodPut, path: "/v1/nodes/{node}/override", id: "overrideNode", summary: "Take all instances on a host out of traffic: drain or maintenance", body: Override{}, response: Override{}, serve: (*API).overrideNode},
 		{method: http.MethodDelete, path: "/v1/nodes/{node}/override", id: "endNodeOverride", summary: "Remove a host's override", query: audit, serve: (*API).resumeNode},
 		{

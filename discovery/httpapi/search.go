@@ -30,13 +30,23 @@ type search struct {
 	// atIP holds the services that listen on the text's IP address. An IPv6 address has many
 	// spellings, so comparing text would miss some.
 	atIP map[catalog.ServiceName]bool
+	// atHost holds the nodes whose own address matches.
+	atHost map[string]bool
 }
 
 func newSearch(snap *catalog.Snapshot, text string, workers bool) (*search, error) {
 	if len(text) > maxSearch || !utf8.ValidString(text) {
 		return nil, httpx.Errorf(http.StatusBadRequest, "search is invalid: use at most %d bytes of UTF-8 text", maxSearch)
 	}
-	s := &search{snap: snap, text: fold(strings.TrimSpace(text)), workers: workers, atIP: map[catalog.ServiceName]bool{}}
+	s := &search{snap: snap, text: fold(strings.TrimSpace(text)), workers: workers, atIP: map[catalog.ServiceName]bool{}, atHost: map[string]bool{}}
+	if s.text == "" {
+		return s, nil
+	}
+	for node, h := range snap.Hosts() {
+		if s.occursIn(h.Addr) {
+			s.atHost[node] = true
+		}
+	}
 	if host, port, err := net.SplitHostPort(s.text); err == nil {
 		if n, err := strconv.ParseUint(port, 10, 16); err == nil {
 			s.host, s.port = host, uint32(n)
@@ -45,6 +55,9 @@ func newSearch(snap *catalog.Snapshot, text string, workers bool) (*search, erro
 	if ip, err := netip.ParseAddr(s.text); err == nil {
 		for ref := range snap.At(ip).All() {
 			s.atIP[catalog.ServiceName{NS: ref.NS, Name: ref.Svc}] = true
+		}
+		for _, node := range snap.HostsAt(ip) {
+			s.atHost[node] = true
 		}
 	}
 	return s, nil
@@ -64,6 +77,9 @@ func fold(text string) string {
 func (s *search) occursIn(field string) bool { return strings.Contains(fold(field), s.text) }
 
 func (s *search) matches(v *catalog.ServiceView) bool {
+	if s.text == "" {
+		return true
+	}
 	name := v.Name
 	// Leave out the default namespace unless the text may name it. Otherwise a text such as "a"
 	// would select every service.
@@ -76,7 +92,7 @@ func (s *search) matches(v *catalog.ServiceView) bool {
 
 func (s *search) matchesInstance(v *catalog.InstanceView) bool {
 	in := &v.Instance
-	if s.occursIn(in.Node) || s.occursIn(in.Hostname) || s.occursIn(in.Addr) || slices.ContainsFunc(in.Tags, s.occursIn) {
+	if s.atHost[in.Node] || s.occursIn(in.Node) || s.occursIn(in.Hostname) || s.occursIn(in.Addr) || slices.ContainsFunc(in.Tags, s.occursIn) {
 		return true
 	}
 	for k := range in.Endpoints {

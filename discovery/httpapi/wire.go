@@ -81,11 +81,12 @@ type Heard struct {
 	TTL  uint32   `json:"ttl" doc:"How many seconds resolvers may keep earlier DNS answers cached."`
 }
 
-// Node is a host with instances.
+// Node is a host that has instances or a recorded address.
 type Node struct {
 	Node      string `json:"node"`
 	Instances int    `json:"instances"`
 	Serving   int    `json:"serving" doc:"The number of instances that get traffic."`
+	Address   string `json:"address,omitempty" doc:"The host's own IP address or host name, if its agent has recorded one."`
 }
 
 // Nodes is the list of all nodes.

@@ -108,6 +108,8 @@ func routes() map[string]route {
 		"GET /v1/services/{service}":                            {"-xoo", "/v1/services/web", ""},
 		"GET /v1/datacenters":                                   {"-xoo", "/v1/datacenters", ""},
 		"GET /v1/nodes":                                         {"-xoo", "/v1/nodes", ""},
+		"DELETE /v1/nodes/{node}":                               {"-xxo", "/v1/nodes/NAME", ""},
+		"DELETE /v1/services/{service}/vanished":                {"-xxo", "/v1/services/NAME/vanished", ""},
 		"PUT /v1/nodes/{node}/override":                         {"-xoo", "/v1/nodes/NAME/override", `{"state":"drain"}`},
 		"DELETE /v1/nodes/{node}/override":                      {"-xoo", "/v1/nodes/NAME/override", ""},
 		"GET /v1/heard":                                         {"-xoo", "/v1/heard?service=web&rev=1", ""},

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
@@ -59,6 +60,16 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	var lease, rev, id string
 	const one = "/v1/services/web/instances/web-1"
+	// Store a lost host and a vanished service to forget.
+	for key, value := range map[string][]byte{
+		hostrecord.HostKey("h2"):                hostrecord.Encode(hostrecord.Host{Lost: time.Now()}),
+		hostrecord.VanishedKey("default", "db"): hostrecord.Encode(hostrecord.Vanished{Since: time.Now()}),
+	} {
+		body, _ := json.Marshal(map[string][]byte{"key": []byte(key), "value": value})
+		if out, err := exec.CommandContext(t.Context(), curl, "--silent", "--fail-with-body", "-d", string(body), member+"/v3/kv/put").CombinedOutput(); err != nil {
+			t.Fatalf("put %s: %v, %s", key, err, out)
+		}
+	}
 	tried := map[string]bool{}
 	for _, c := range []struct{ route, method, path, body, want string }{
 		{"", "PUT", one, `{"endpoints":[{"name":"http","addr":"10.0.0.7","port":8080}],"node":"h1","ttl":60}`, `"renew_every":20`},
@@ -72,6 +83,8 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		{"/v1/nodes", "GET", "/v1/nodes", "", `{"node":"h1","instances":1`},
 		{"/v1/nodes/{node}/override", "PUT", "/v1/nodes/h1/override", `{"state":"maintenance"}`, `"state":"maintenance"`},
 		{"/v1/nodes/{node}/override", "DELETE", "/v1/nodes/h1/override", "", ""},
+		{"/v1/nodes/{node}", "DELETE", "/v1/nodes/h2", "", ""},
+		{"/v1/services/{service}/vanished", "DELETE", "/v1/services/db/vanished", "", ""},
 		{"/v1/heard", "GET", "/v1/heard?service=web&rev=REV", "", `"late":[]`},
 		{"/v1/watch", "GET", "/v1/watch?service=web", "", "event: snapshot"},
 		{"/v1/sd/prometheus", "GET", "/v1/sd/prometheus?service=web", "", `"targets":["10.0.0.7:8080"]`},

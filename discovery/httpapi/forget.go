@@ -1,0 +1,77 @@
+package httpapi
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/forget"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/sdk"
+)
+
+// forgetStore returns Config.Client if it has the methods that forgetting needs.
+func (a *API) forgetStore() (forget.Store, error) {
+	store, ok := a.cfg.Client.(forget.Store)
+	if !ok {
+		return nil, httpx.Errorf(http.StatusNotImplemented, "this server cannot inspect leases: send the request to a member or an agent")
+	}
+	return store, nil
+}
+
+// forgetNode deletes the records of a host that is lost or has left.
+func (a *API) forgetNode(w http.ResponseWriter, q *http.Request) error {
+	node := pathNode(q)
+	if node == "" || discovery.Label(node) != node {
+		return httpx.Errorf(http.StatusBadRequest, "%.80q is not a node name: GET /v1/nodes lists the names", node)
+	}
+	store, err := a.forgetStore()
+	if err != nil {
+		return err
+	}
+	// The host's instances reveal a running agent that writes no host record.
+	var instances []*catalog.InstanceView
+	a.syncSource(q.Context())
+	if s := a.cfg.Source.Snapshot(); s != nil {
+		instances = slices.Concat(s.Node(node), s.NodeWorkers(node))
+	}
+	if _, err := forget.Host(q.Context(), store, node, instances...); err != nil {
+		return explainDenial(err, hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix)
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// forgetVanished deletes the record that a service has vanished.
+func (a *API) forgetVanished(w http.ResponseWriter, q *http.Request) error {
+	name, err := pathService(q)
+	if err != nil {
+		return err
+	}
+	store, err := a.forgetStore()
+	if err != nil {
+		return err
+	}
+	if _, err := forget.Service(q.Context(), store, name.NS, name.Name); err != nil {
+		return explainDenial(err, hostrecord.VanishedPrefix)
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// explainDenial replaces a permission error with one that names the prefixes to grant. The usual
+// remedy names the registry's prefix, which does not include these records.
+func explainDenial(err error, prefixes ...string) error {
+	if !errors.Is(err, sdk.ErrPermissionDenied) {
+		return err
+	}
+	grants := make([]string, len(prefixes))
+	for i, prefix := range prefixes {
+		grants[i] = "muster ctl role grant-permission ROLE readwrite " + prefix + " --prefix"
+	}
+	return httpx.Errorf(http.StatusForbidden, "permission denied: grant it with %s", strings.Join(grants, "; "))
+}

@@ -110,15 +110,10 @@ func hasInstance(v *machine.View, registry *catalog.Snapshot, node string, match
 }
 
 // isContradictedBy reports whether an instance shows that a host which is lost or has left is
-// running. Another program's instance says nothing about a lost agent.
+// running. The instances that a host leaves behind do not.
 func (h *sweptHost) isContradictedBy(i *catalog.InstanceView) bool {
-	switch {
-	case h.Inferred:
-		return true
-	case i.Lease == h.Lease || i.Lease == 0:
-		return false
-	}
-	return !h.Left.IsZero() || slices.Contains(h.Services, hostrecord.ServiceName(i.Instance.NS, i.Instance.Svc))
+	leftBehind := !h.Left.IsZero() && (i.Lease == h.Lease || i.Rev < h.rev)
+	return !leftBehind && h.ShowsRunning(i.Instance.Node, i.Instance.Owner)
 }
 
 // plan adds the changes of the hosts' keys to p. It reports whether a change is waiting for

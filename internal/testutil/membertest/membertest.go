@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/nodetest"
@@ -30,6 +31,7 @@ import (
 // A Member is an in-memory, single-member cluster.
 type Member struct {
 	*node.Node
+	Journal  *journal.Journal
 	listener atomic.Pointer[bufconn.Listener]
 	stop     func()
 	services []func(grpc.ServiceRegistrar)
@@ -73,6 +75,8 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	t.Helper()
 	var users *authn.Users // set before the first client can log in
 	cfg := config(disk)
+	m.Journal = &journal.Journal{}
+	cfg.Journal = m.Journal
 	cfg.Machine.LoggedIn = func(l machine.Login) { users.Learn(l.Auth, l.User, l.Digest, time.Unix(0, l.Time)) }
 	n, err := node.Open(t.Context(), cfg)
 	if err != nil {

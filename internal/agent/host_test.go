@@ -1,0 +1,135 @@
+package agent
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+
+	"github.com/musterhq/muster/internal/hostrecord"
+)
+
+// hostRecord returns a node's record, which is zero if there is none.
+func (f *fixture) hostRecord(node string) (h hostrecord.Host) {
+	r, err := f.root.Get(f.ctx, hostrecord.HostKey(node))
+	if f.ok(err); len(r.KVs) > 0 {
+		h, err = hostrecord.Decode[hostrecord.Host](r.KVs[0].Value)
+		f.ok(err)
+	}
+	return h
+}
+
+func (f *fixture) awaitRecorded() hostrecord.Host {
+	f.Helper()
+	f.await("the host is recorded", func() bool {
+		return slices.ContainsFunc(f.agent.partStatuses(), func(s partStatus) bool { return s.Name == hostPartName && s.Summary == "recorded" })
+	})
+	return f.hostRecord(f.agent.registrar.Config().Node.Name)
+}
+
+func (f *fixture) hasAddressKey() bool {
+	return strings.Contains(f.registry(), hostrecord.AddressPrefix)
+}
+
+func TestHostRecordFollowsStopsAndRestarts(t *testing.T) {
+	f := newFixture(t)
+	f.start(withService)
+	f.awaitReady()
+	first := f.awaitRecorded()
+	if first.Addr != "10.0.0.1" || first.Lease != f.agent.registrar.Status().Lease || !slices.Equal(first.Services, []string{"web"}) {
+		t.Errorf("running: %+v", first)
+	}
+	if f.stop(); f.hostRecord("h1").Stopped.IsZero() || !f.hasAddressKey() {
+		t.Errorf("stopped:\n%s", f.registry())
+	}
+	f.start(withService)
+	if h := f.awaitRecorded(); !h.Stopped.IsZero() || h.Lease != first.Lease || !h.Joined.Equal(first.Joined) || h.Process == first.Process {
+		t.Errorf("restarted: %+v, first %+v", h, first)
+	}
+	f.done(f.command("drain"))
+	if f.stop(); f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
+		t.Errorf("drained and stopped:\n%s", f.registry())
+	}
+}
+
+func TestHostWithoutServicesIsRecordedAndLeaves(t *testing.T) {
+	f := newFixture(t)
+	f.start("")
+	h := f.awaitRecorded()
+	if info, err := f.root.TimeToLive(f.ctx, h.Lease, true); err != nil || len(info.Keys) > 0 || h.Addr != "127.0.0.1" {
+		t.Errorf("record %+v, lease %+v, %v", h, info, err)
+	}
+	if f.stop(); f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
+		t.Errorf("stopped:\n%s", f.registry())
+	}
+}
+
+func TestHostRecordCanBeSwitchedOff(t *testing.T) {
+	f := newFixture(t)
+	f.start(withService + "host-record: false\n")
+	f.awaitReady()
+	if f.stop(); f.hostRecord("h1").Process != "" || f.hasAddressKey() {
+		t.Error(f.registry())
+	}
+}
+
+func TestHostRecordListsOnlyTheAgentsOwnProblems(t *testing.T) {
+	f := newFixture(t)
+	const failing = "node-addr: 10.0.0.1\nservices: [{name: web, ports: {http: 80}, checks: [{ttl: 1h}]}]\n"
+	f.start(failing)
+	f.awaitProblem("services", "web")
+	f.configure(failing + "drain: {delay: s3cret}\n")
+	f.wantFailure("delay", "reload")
+	f.await("the problem is recorded", func() bool { return len(f.hostRecord("h1").Problems) > 0 })
+	if got := f.hostRecord("h1").Problems; len(got) != 1 || got[0].Part != reloadPart || strings.Contains(got[0].Text, "s3cret") {
+		t.Errorf("got %+v", got)
+	}
+	f.configure(failing)
+	f.done(f.command("reload"))
+	f.await("the problem is cleared", func() bool { return len(f.hostRecord("h1").Problems) == 0 })
+}
+
+func TestDeniedHostRecordIsANoteAndIsRetriedAtAReload(t *testing.T) {
+	f := newFixture(t)
+	f.enableAuth()
+	f.grant("guest", authpb.Permission_READWRITE, "/muster/v1/")
+	f.start(withService + "user: guest\npassword-file: $DIR/guest.pw\n")
+	f.await("the status names the grant", func() bool {
+		return strings.Contains(f.status(), "'muster ctl role grant-permission ROLE readwrite /muster/hosts/h1'")
+	})
+	if f.awaitReady(); f.problems(hostPartName) != "" || !f.hasAddressKey() {
+		t.Errorf("status:\n%s\nregistry:\n%s", f.status(), f.registry())
+	}
+	f.grant("guest", authpb.Permission_READWRITE, hostrecord.HostKey("h1"))
+	f.done(f.command("reload"))
+	f.awaitRecorded()
+}
+
+func TestRenamedHostMarksItsFormerNameAsLeft(t *testing.T) {
+	f := newFixture(t)
+	f.start(withService)
+	f.awaitRecorded()
+	f.stop()
+	settings, err := os.ReadFile(f.path("agent.yaml"))
+	f.ok(err)
+	f.write("agent.yaml", strings.Replace(string(settings), "node-name: h1", "node-name: h2", 1))
+	f.agent, err = f.open()
+	f.ok(err)
+	if f.awaitRecorded(); f.hostRecord("h1").Left.IsZero() || strings.Contains(f.registry(), hostrecord.AddressKey("h1")) {
+		t.Error(f.registry())
+	}
+}
+
+func TestHostRecordDelaysAShutdownInAnOutageOnlyBriefly(t *testing.T) {
+	f := newFixture(t)
+	f.start(withService)
+	f.awaitRecorded()
+	f.stopMember()
+	began := time.Now()
+	if f.stop(); time.Since(began) > lastWriteTimeout+time.Second {
+		t.Errorf("the shutdown took %v", time.Since(began))
+	}
+}

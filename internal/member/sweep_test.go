@@ -1,0 +1,295 @@
+package member
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/sdk"
+)
+
+func TestSweepLeavesAnUnusedStoreAlone(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.lease()
+		if f.expire(); f.rev() != 1 || f.sweeper.state != nil {
+			f.Errorf("revision %d, state %v", f.rev(), f.sweeper.state)
+		}
+	})
+}
+
+func TestSweepMarksALostHostOnce(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		began, stopped := time.Now(), recordTime(time.Now().Add(-time.Second))
+		f.record("crashed", hostrecord.Host{Lease: f.lease()})
+		f.record("stopped", hostrecord.Host{Lease: f.lease(), Stopped: stopped})
+		f.record("left", hostrecord.Host{Lease: f.lease(), Left: stopped})
+		f.record("up", hostrecord.Host{Lease: f.keptLease()})
+		for _, value := range []string{"{", `{"v":2}`} {
+			f.done(f.client.Put(f.Context(), hostrecord.HostKey(fmt.Sprint("unreadable", len(value))), []byte(value)))
+		}
+		f.expire()
+		if h := f.host("crashed"); h.Lost.Sub(began.Add(sweepTTL)).Abs() > time.Second || h.LastContact.Sub(began).Abs() > time.Second {
+			f.Errorf("a host that was last heard at %v: %+v", began, h)
+		}
+		if h := f.host("stopped"); h.Lost.IsZero() || !h.LastContact.Equal(stopped) {
+			f.Errorf("a stopped host: %+v", h)
+		}
+		if !f.host("left").Lost.IsZero() || !f.host("up").Lost.IsZero() {
+			f.Error("a host that has left or is up was marked as lost")
+		}
+		f.wantIdle()
+		f.newLeader()
+		f.wantIdle()
+	})
+}
+
+func TestSweepDoesNotOverwriteANewerRecord(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		lease := f.lease()
+		f.record("h1", hostrecord.Host{Lease: lease})
+		f.register("web", "h1", lease)
+		f.run(time.Second)
+		f.wait(sweepTTL)
+		v, state := f.member.View(), f.sweeper.state
+		state.follow(v, f.member.Journal.Lookup, time.Now())
+		registry, err := f.sweeper.registry(f.Context(), v.KV.Rev())
+		f.ok(err)
+		plan := state.plan(v, registry, time.Now())
+		if len(plan[hostPuts]) != 1 || len(plan[vanishedPuts]) != 1 {
+			f.Fatalf("plan: %+v", plan)
+		}
+		lease = f.keptLease()
+		f.record("h1", hostrecord.Host{Lease: lease})
+		f.register("web", "h1", lease)
+		before := f.rev()
+		if f.sweeper.write(f.Context(), v, plan, time.Now()); f.rev() != before {
+			f.Error("an outdated plan changed the store")
+		}
+	})
+}
+
+func TestSweepRecordsOnlyServicesThatWentUnannounced(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		owner := func(name string) func(*discovery.Instance) {
+			return func(in *discovery.Instance) { in.Owner, in.Node = name, "" }
+		}
+		f.register("expired", "h1", f.lease())
+		f.register("worker", "h2", f.lease(), func(in *discovery.Instance) { in.Worker, in.Endpoints = true, nil })
+		f.register("expired-http", "h3", f.lease(), owner("http"))
+		f.register("survives", "h4", f.lease())
+		f.register("survives", "h5", f.keptLease())
+		f.register("draining", "h6", f.lease(), func(in *discovery.Instance) { in.State = discovery.StateDraining })
+		f.remove(f.register("deregistered", "h7", f.lease()))
+		pod, revoked := f.lease(), f.lease()
+		f.register("pod", "h8", pod)
+		f.record("h8", hostrecord.Host{Lease: pod, Left: time.Now()})
+		f.register("revoked", "h9", revoked)
+		f.register("closed-http", "h10", revoked, owner("http"))
+		f.register("closed-sdk", "h11", revoked, owner("sdk"))
+		f.ok(f.client.Revoke(f.Context(), revoked))
+		f.expire()
+		f.wantKeys(hostrecord.VanishedPrefix, "expired expired-http revoked worker")
+		f.wantKeys(hostrecord.HostPrefix, "h1 h2 h4 h8")
+		got := readRecord[hostrecord.Vanished](f, hostrecord.VanishedKey("default", "revoked"))
+		if !got.Revoked || got.Instance != "h9" || got.Node != "h9" {
+			f.Errorf("got %+v", got)
+		}
+		f.newLeader()
+		f.wantIdle()
+
+		f.register("expired", "h1", f.keptLease())
+		f.remove(f.register("revoked", "h9", f.lease())) // comes and goes between two rounds
+		f.run(sweepEvery)
+		f.wantKeys(hostrecord.VanishedPrefix, "expired-http worker")
+		f.wantKeys(hostrecord.HostPrefix, "h2 h4 h8")
+	})
+}
+
+func TestSweepInfersAHostOnlyWhenAllItsInstancesHaveExpired(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		lease := f.lease()
+		f.register("web", "old", lease)
+		f.register("db", "old", lease, func(in *discovery.Instance) { in.NS = "shop" })
+		f.register("web", "busy", f.lease())
+		other := f.register("db", "busy", f.keptLease())
+		f.expire()
+		if h := f.host("old"); !h.Inferred || !slices.Equal(h.Services, []string{"db.shop", "web"}) || h.Lost.Sub(h.LastContact) != sweepTTL {
+			f.Errorf("got %+v", h)
+		}
+		f.remove(other)
+		f.newLeader()
+		f.run(time.Second)
+		f.wantKeys(hostrecord.HostPrefix, "old")
+	})
+}
+
+func TestSweepOfANewLeaderFinishesTheWorkButRevivesNothing(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.register("forgotten", "h1", f.lease())
+		f.expire()
+		f.remove(hostrecord.VanishedKey("default", "forgotten"))
+		f.remove(hostrecord.HostKey("h1"))
+		f.register("missed", "h2", f.lease())
+		f.record("h3", hostrecord.Host{Lease: f.lease()})
+		f.wait(2 * sweepTTL)
+		f.newLeader()
+		f.run(sweepEvery)
+		f.wantKeys(hostrecord.VanishedPrefix, "missed")
+		f.wantKeys(hostrecord.HostPrefix, "h2 h3")
+		if h := f.host("h3"); h.Lost.IsZero() || !h.LastContact.IsZero() {
+			f.Errorf("a host whose lease this leader never saw: %+v", h)
+		}
+	})
+}
+
+func TestSweepContinuesAfterACompaction(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.register("web", "h1", f.lease())
+		f.expire()
+		f.register("web", "h1", f.keptLease())
+		f.record("h2", hostrecord.Host{Lease: 1})
+		f.record("h3", hostrecord.Host{Lease: 1})
+		f.ok(f.client.Compact(f.Context(), f.rev()))
+		f.run(sweepEvery)
+		f.wantKeys(hostrecord.VanishedPrefix, "")
+		if f.wantKeys(hostrecord.HostPrefix, "h2 h3"); f.host("h2").Lost.IsZero() {
+			f.Error("h2 is not marked as lost")
+		}
+	})
+}
+
+func TestSweepDeletesARecordThatARunningAgentNoLongerWrites(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.record("downgraded", hostrecord.Host{Lease: 1})
+		f.record("dead", hostrecord.Host{Lease: 1})
+		f.record("reused", hostrecord.Host{Lease: 1, Left: time.Now()})
+		f.register("web", "downgraded", f.keptLease())
+		f.register("web", "reused", f.keptLease())
+		f.register("web", "dead", f.keptLease(), func(in *discovery.Instance) { in.Owner = "sdk" })
+		f.run(outdatedGrace / 2)
+		f.wantKeys(hostrecord.HostPrefix, "dead downgraded reused")
+		f.run(outdatedGrace)
+		f.wantKeys(hostrecord.HostPrefix, "dead")
+		f.wantKeys(hostrecord.AddressPrefix, "dead")
+	})
+}
+
+func TestSweepDeletesOldRecords(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.record("up", hostrecord.Host{Lease: f.keptLease()})
+		f.record("lost", hostrecord.Host{Lease: f.lease()})
+		f.record("left", hostrecord.Host{Lease: f.lease(), Left: time.Now().AddDate(1, 0, 0)}) // a wrong clock
+		for _, node := range []string{"orphan", "restricted"} {
+			f.record(node, hostrecord.Host{})
+			f.remove(hostrecord.HostKey(node))
+		}
+		f.register("db", "restricted", f.keptLease())
+		f.register("web", "inferred", f.lease())
+		f.expire()
+		f.skew = hostrecord.Retention - time.Hour
+		f.wantIdle()
+		f.skew += 2 * time.Hour
+		f.run(time.Second)
+		f.wantKeys(hostrecord.HostPrefix, "up")
+		f.wantKeys(hostrecord.AddressPrefix, "restricted up")
+		f.wantKeys(hostrecord.VanishedPrefix, "")
+	})
+}
+
+func TestSweepBoundsTheNumberOfRecords(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.limits = sweepLimits{lost: 2, left: 1, vanished: 2}
+		f.newLeader()
+		for i := range 4 {
+			f.record(fmt.Sprint("pod", i), hostrecord.Host{Lease: 1, Left: time.Now()})
+			f.register(fmt.Sprint("job", i), fmt.Sprint("crashed", i), f.lease())
+			f.run(time.Second)
+		}
+		f.expire()
+		f.wantKeys(hostrecord.HostPrefix, "crashed2 crashed3 pod3")
+		f.wantKeys(hostrecord.AddressPrefix, "pod3")
+		f.wantKeys(hostrecord.VanishedPrefix, "job2 job3")
+	})
+}
+
+func TestSweepBatchesAMassLoss(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		const hosts = maxSweepChanges + 300
+		for first := 0; first < hosts; first += 100 {
+			var txn sdk.Txn
+			for i := range 100 {
+				txn.Then = append(txn.Then, sdk.OpPut(hostrecord.HostKey(fmt.Sprint("h", first+i)), hostrecord.Encode(hostrecord.Host{Lease: 1})))
+			}
+			f.done(f.client.Txn(f.Context(), txn))
+		}
+		before := f.rev()
+		for _, want := range []int64{maxSweepChanges / maxSweepBatch, hosts / maxSweepBatch, hosts / maxSweepBatch} {
+			if f.run(sweepEvery); f.rev()-before != want {
+				f.Fatalf("%d transactions, want %d", f.rev()-before, want)
+			}
+		}
+	})
+}
+
+func TestSweepPostponesPutsWhileTheStoreIsFull(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		alarm := func(action pb.AlarmRequest_AlarmAction) {
+			f.done(pb.NewMaintenanceClient(f.client.Conn()).Alarm(f.Context(), &pb.AlarmRequest{Action: action, MemberID: f.member.ID(), Alarm: pb.AlarmType_NOSPACE}))
+		}
+		lease := f.lease()
+		f.record("h1", hostrecord.Host{Lease: lease})
+		f.register("web", "h1", lease)
+		f.record("ancient", hostrecord.Host{Left: time.Now().Add(-2 * hostrecord.Retention)})
+		alarm(pb.AlarmRequest_ACTIVATE)
+		f.expire()
+		expired := time.Now()
+		f.run(10 * time.Second)
+		f.wantKeys(hostrecord.HostPrefix, "h1")
+		f.wantKeys(hostrecord.VanishedPrefix, "")
+		alarm(pb.AlarmRequest_DEACTIVATE)
+		f.run(sweepEvery)
+		if f.wantKeys(hostrecord.VanishedPrefix, "web"); expired.Sub(f.host("h1").Lost).Abs() > 2*time.Second {
+			f.Errorf("lost at %v, want about %v", f.host("h1").Lost, expired)
+		}
+	})
+}
+
+func TestSweepWorksWithAuthenticationAndOnlyUnderItsPrefixes(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.client = f.member.EnableAuth(f.T)
+		f.newLeader()
+		f.register("web", "h1", f.lease())
+		f.expire()
+		f.wantKeys(hostrecord.VanishedPrefix, "web")
+		if write, _ := f.member.Journal.Lookup(f.rev()); write.Address != "in-process:sweep" {
+			f.Errorf("the journal has %+v", write)
+		}
+		outside := sweepChange{key: "/app/k", value: []byte("v")}
+		for _, c := range []sweepChange{outside, {key: hostrecord.HostKey("h2"), with: &outside}} {
+			if err := f.sweeper.commit(f.Context(), []sweepChange{c}); err == nil {
+				f.Errorf("%+v was committed", c)
+			}
+		}
+	})
+}
+
+func TestSweepClearsALossWhenTheHostReturnsAfterARestore(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.register("web", "h1", f.lease())
+		f.member.Replace(f.T, f.member.View(), restore.Options{})
+		f.client = f.member.Client(f.T)
+		f.newLeader()
+		f.run(2 * sweepTTL)
+		f.wantKeys(hostrecord.HostPrefix, "h1")
+		f.register("web", "h1", f.keptLease())
+		f.run(sweepEvery)
+		f.wantKeys(hostrecord.HostPrefix, "")
+		f.wantKeys(hostrecord.VanishedPrefix, "")
+	})
+}

@@ -1,0 +1,67 @@
+package registrar
+
+import (
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/hostrecord"
+)
+
+// startForHost starts a registrar as the agent does, and returns a function that returns its lease.
+func startForHost(t *testing.T, f *fake, cfg Config) (*Registrar, func() hostrecord.Lease) {
+	var lease atomic.Pointer[hostrecord.Lease]
+	r, err := Open(hostrecord.WithLeaseObserver(t.Context(), func(l hostrecord.Lease) { lease.Store(&l) }), cfg, Options{Store: f})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(r.Abandon)
+	synctest.Wait()
+	return r, func() hostrecord.Lease { return *lease.Load() }
+}
+
+func TestSpareLeaseIsHeldAndTakesTheFirstService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, cfg := newFake(), config(t, "node: {name: h1, addr: 10.0.0.1}\nservices: []")
+		cfg.Lease.File = filepath.Join(t.TempDir(), "lease.json")
+		r, lease := startForHost(t, f, cfg)
+		spare := lease().ID
+		if pass(5 * time.Minute); spare == 0 || lease().ID != spare || lease().Addr != "10.0.0.1" || r.Status().Lease != 0 {
+			t.Fatalf("lease %x, then %+v; status %+v", spare, lease(), r.Status())
+		}
+		cfg.Services = config(t, "services: [{name: web, ports: {http: 80}}]").Services
+		if err := r.Reload(cfg); err != nil {
+			t.Fatal(err)
+		}
+		if pass(time.Second); r.Status().Lease != spare || len(r.Status().Registered) != 1 {
+			t.Fatalf("status %+v", r.Status())
+		}
+		r.Abandon()
+		if _, lease = startForHost(t, f, cfg); lease().ID != spare {
+			t.Errorf("the next process has the lease %x, want %x", lease().ID, spare)
+		}
+	})
+}
+
+func TestSpareLeaseDoesNotMakeAnOutageAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		r, lease := startForHost(t, f, config(t, "node: {name: h1, addr: 10.0.0.1}\nservices: []"))
+		first := lease().ID
+		f.set(func(f *fake) { f.down = true })
+		if pass(time.Minute); !lease().Failing || !r.Status().Ready {
+			t.Errorf("lease %+v, status %+v", lease(), r.Status())
+		}
+		f.set(func(f *fake) { f.down = false })
+		if pass(15 * time.Second); lease().Failing || lease().ID == first || lease().ID == 0 {
+			t.Errorf("lease %+v after the outage", lease())
+		}
+		f.set(func(f *fake) { f.down = true })
+		began := time.Now()
+		if drainErr, closeErr := r.Drain(t.Context()), r.Close(t.Context()); drainErr != nil || closeErr != nil || time.Since(began) > 0 {
+			t.Errorf("Drain: %v; Close: %v; after %v", drainErr, closeErr, time.Since(began))
+		}
+	})
+}

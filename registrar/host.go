@@ -23,7 +23,8 @@ func (a *agent) updateSpare(wanted bool) {
 		if a.file.unverified != nil {
 			a.dropLease() // try to reclaim the previous process's lease first
 		} else if a.lease != 0 {
-			a.save() // before the first key is written, so that a restarted registrar finds every key
+			// before the first key is written, so that a restarted registrar finds every key
+			a.save()
 		}
 	case a.keepLease && a.lease == 0 && !wanted:
 		a.spare = true

@@ -21,6 +21,9 @@
 // Each part reports its problems (status.go). `muster agent status`, /readyz and the metric
 // muster_agent_problems all use those reports.
 //
+// The host record in the cluster lists the problems that are the agent's own (host_problems.go). A
+// part marks any other problem with its cause.
+//
 // # Identities
 //
 // agent.client acts as the agent's own user: it fills the cache and writes the host's services. A

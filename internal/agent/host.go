@@ -18,8 +18,11 @@ const (
 	probeDiskEvery = 10 * time.Second
 	// recordTimeout limits one round of reading and writing the records.
 	recordTimeout = 5 * time.Second
-	// lastWriteTimeout limits how long the last write of the records delays a shutdown.
-	lastWriteTimeout = time.Second
+	// leftTimeout and stoppedTimeout limit how long the last write of the records delays a shutdown
+	// during an outage that the agent has not noticed yet. A host that cannot record that it has
+	// left is reported as lost, so that write gets more time.
+	leftTimeout    = time.Second
+	stoppedTimeout = 250 * time.Millisecond
 )
 
 // hostPart keeps the host's records in the cluster up to date; see package hostrecord. It is the
@@ -138,15 +141,19 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 // registered. It does nothing if the cluster is known to be unreachable.
 func (p *hostPart) stop(ctx context.Context) {
 	lease, r := *p.lease.Load(), p.agent.registrar
-	if lease.ID == 0 || lease.Failing {
+	if lease.ID == 0 && p.writer.ownLease == 0 || p.agent.callers.authCache.Status().ConfirmErr != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, lastWriteTimeout)
-	defer cancel()
 	now := time.Now()
 	p.survey(lease, now)
 	last, status := p.record, r.Status()
 	left := status.Draining || isSidecar(p.agent.cfg) || status.Lease == 0 && len(last.Services) == 0
+	timeout := stoppedTimeout
+	if left || len(last.Services) == 0 {
+		timeout = leftTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	if !left && len(last.Services) == 0 {
 		// The lease may hold instances of a source that has not listed its services yet.
 		info, err := p.agent.client.TimeToLive(ctx, lease.ID, true)

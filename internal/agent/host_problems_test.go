@@ -10,7 +10,7 @@ func TestPublicTextOmitsSecrets(t *testing.T) {
 	for text, want := range map[string]string{
 		`web.yaml:4: headers: expected key-value pairs, got "Authorization: Bearer s3cret"`: `web.yaml:4: headers: expected key-value pairs, got "…"`,
 		`service "web": unknown field "prot"`:                                               `service "web": unknown field "prot"`,
-		"engine at tcp://u:s3cret@10.0.0.1:2375/?key=s3cret is down":                        "engine at tcp://10.0.0.1:2375/ is down",
+		"engine at tcp://u:s3cret@10.0.0.1:2375/?key=s3cret is down":                        "engine at tcp://…@10.0.0.1:2375/?… is down",
 		"a\nb\tc": "a b c",
 		"cannot read from the cluster: lookups return cached data that is 1m5s old":                             "cannot read from the cluster: lookups return cached data that is out of date",
 		"out: failed: the output failed its check and was not installed: nginx: exit status 1: password s3cret": "out: failed: the output failed its check and was not installed: nginx: exit status 1: see 'muster agent status' on the host",

@@ -129,7 +129,7 @@ func TestHostRecordDelaysAShutdownInAnOutageOnlyBriefly(t *testing.T) {
 	f.awaitRecorded()
 	f.stopMember()
 	began := time.Now()
-	if f.stop(); time.Since(began) > lastWriteTimeout+time.Second {
+	if f.stop(); time.Since(began) > stoppedTimeout+time.Second {
 		t.Errorf("the shutdown took %v", time.Since(began))
 	}
 }

@@ -38,9 +38,13 @@ type hostWriter struct {
 	node   string
 	ttl    time.Duration
 
-	retryAt  time.Time // no calls are made before this time
-	renewals int       // the value of Lease.Renewals at the last complete read; 0 forces a read
-	history  string    // the cluster's history ID at the last read
+	// After a refusal, no calls are made before retryAt, unless the lease or the address differs
+	// from those in tried.
+	retryAt time.Time
+	tried   hostrecord.Lease
+
+	renewals int    // the value of Lease.Renewals at the last complete read; 0 forces a read
+	history  string // the cluster's history ID at the last read
 
 	stored    hostrecord.Host // zero if the key is missing or unreadable
 	storedRev int64
@@ -91,10 +95,10 @@ func (l *changeLimiter) spend(now time.Time) {
 
 // sync does the reads and writes that are due. A refusal of one key does not affect the other.
 func (w *hostWriter) sync(ctx context.Context, want hostrecord.Host, lease hostrecord.Lease, draining bool, now time.Time) {
-	moved := want.Addr != w.ownAddr && w.ownAddr != ""
-	if now.Before(w.retryAt) && !moved && w.client.History() == w.history {
+	if now.Before(w.retryAt) && want.Addr == w.tried.Addr && lease.ID == w.tried.ID && w.client.History() == w.history {
 		return
 	}
+	w.tried = lease
 	reread := lease.Renewals != w.renewals || w.client.History() != w.history
 	err := w.syncRecord(ctx, want, reread, draining, now)
 	if err == nil || isRefusal(err) {
@@ -122,9 +126,6 @@ func (w *hostWriter) sync(ctx context.Context, want hostrecord.Host, lease hostr
 	default:
 		w.log.Debug("cannot update the host record; retrying", "error", err)
 		return
-	}
-	if isRefusal(err) && w.ownAddr != want.Addr {
-		w.ownAddr = "" // the new address has had its attempt
 	}
 	if old := w.note.Swap(&note); err != nil && *old != note {
 		w.log.Warn("cannot write the host record; services are not affected", "reason", note)
@@ -292,7 +293,7 @@ func (w *hostWriter) syncAddress(ctx context.Context, addr string, reread, recor
 			w.addrKey = r.KVs[0].Value
 		}
 	}
-	if !bytes.Equal(w.addrKey, value) && (recorded || w.addrKey == nil || w.ownAddr != addr) {
+	if !bytes.Equal(w.addrKey, value) && (recorded || w.addrKey == nil || w.ownAddr != addr || bytes.Equal(w.addrKey, lostAddress(addr))) {
 		if _, err := w.client.Put(ctx, key, value); err != nil {
 			return err
 		}
@@ -300,6 +301,10 @@ func (w *hostWriter) syncAddress(ctx context.Context, addr string, reread, recor
 	}
 	w.ownAddr = addr
 	return nil
+}
+
+func lostAddress(addr string) []byte {
+	return hostrecord.Encode(hostrecord.Address{Addr: addr, Lost: true})
 }
 
 // finish writes the process's last record. Errors are only logged, because the agent is stopping.
@@ -331,9 +336,10 @@ func (w *hostWriter) removeAfterLeaving(ctx context.Context, node string, rev in
 		}
 	}
 	key := hostrecord.AddressKey(node)
-	_, err := w.client.Txn(ctx, sdk.Txn{
-		If: []sdk.Cmp{sdk.CmpValue(key, "=", hostrecord.Encode(hostrecord.Address{Addr: addr}))}, Then: []sdk.Op{sdk.OpDelete(key)},
-	})
+	deleteIf := func(value []byte, otherwise ...sdk.Op) sdk.Txn {
+		return sdk.Txn{If: []sdk.Cmp{sdk.CmpValue(key, "=", value)}, Then: []sdk.Op{sdk.OpDelete(key)}, Else: otherwise}
+	}
+	_, err := w.client.Txn(ctx, deleteIf(hostrecord.Encode(hostrecord.Address{Addr: addr}), sdk.OpTxn(deleteIf(lostAddress(addr)))))
 	return err
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/node/restore"
@@ -171,10 +172,26 @@ func TestHostWriterRetiresItsFormerNameButNotACopiedOne(t *testing.T) {
 		p.lease.FormerNode, p.lease.FormerID = "old", old.lease.ID
 		p.wantWrites("while the former agent may be running", 2)
 		old.ok(nil, old.client.Revoke(t.Context(), old.lease.ID))
+		old.ok(old.client.Put(t.Context(), hostrecord.AddressKey("old"), lostAddress("10.0.0.1")))
 		p.renew()
 		if h, addr := p.read("old"); h.Left.IsZero() || addr != "" {
 			t.Errorf("the former name: %+v, %s", h, addr)
 		}
+	})
+}
+
+func TestRestrictedHostWriterClearsTheLossFromItsAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		p := startWriter(t, m, "h1", "10.0.0.1")
+		root := m.EnableAuth(t, "host")
+		membertest.Grant(t, root, "host", authpb.Permission_READWRITE, "/muster/v1/")
+		p.client = m.Login(t, "host")
+		p.wantWrites("at the start", 1)
+		p.ok(root.Put(t.Context(), hostrecord.AddressKey("h1"), lostAddress("10.0.0.1")))
+		p.wantWrites("before the retry is due", 0)
+		p.newLease()
+		p.wantWrites("after its return", 1)
 	})
 }
 

@@ -45,6 +45,8 @@ func VanishedKey(ns, svc string) string { return VanishedPrefix + ns + "/" + svc
 // An Address is the address of a host itself. The host's services may have other addresses.
 type Address struct {
 	Addr string `json:"addr"` // an IP address or a host name
+	// Lost is set by the leader after Host.Lost, for the catalogs, which do not read Host records.
+	Lost bool `json:"lost,omitempty"`
 }
 
 // A Host describes a host and its agent.

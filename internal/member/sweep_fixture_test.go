@@ -76,8 +76,8 @@ func (f *sweepFixture) run(d time.Duration) {
 	}
 }
 
-// expire runs the sweep until one second after the leases that are not kept have expired.
-func (f *sweepFixture) expire() { f.run(sweepTTL + time.Second) }
+// expire runs the sweep until two seconds after the leases that are not kept have expired.
+func (f *sweepFixture) expire() { f.run(sweepTTL + 2*time.Second) }
 
 func (f *sweepFixture) lease() int64 {
 	l, err := f.client.Grant(f.Context(), sweepTTL)

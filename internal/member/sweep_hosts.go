@@ -37,6 +37,8 @@ type sweptHost struct {
 	ended time.Time
 	// outdated is since when the host's instances have contradicted the record.
 	outdated time.Time
+	// marked is set once the host's address key is known to need no mark of the loss.
+	marked bool
 }
 
 // reload reads a host's keys. A record that cannot be decoded may be from a later release, and is
@@ -49,6 +51,7 @@ func (s *hostSweep) reload(v *machine.View, node string, now time.Time) {
 		delete(s.orphans, node)
 	}
 	if old := s.records[node]; recorded && old != nil && old.rev == r.ModRevision() {
+		old.marked = false
 		return
 	}
 	if delete(s.records, node); !recorded {
@@ -146,6 +149,8 @@ func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapsh
 			lost = append(lost, agedRecord{node, h.ended})
 			if h.Lost.IsZero() && p.hasRoom(hostPuts) {
 				s.planStamp(p, v, node, h)
+			} else if !h.Lost.IsZero() && !h.marked && p.hasRoom(addressPuts) {
+				s.planMark(p, v, node, h)
 			}
 		case !leased: // until its lease ends, the record explains why the host's instances expire
 			left = append(left, agedRecord{node, h.ended})
@@ -180,10 +185,8 @@ func (s *hostSweep) planInferred(p *sweepPlan, v *machine.View, registry *catalo
 		}
 		slices.Sort(h.Services)
 		h.Services = slices.Compact(h.Services)
-		if r, ok := v.KV.Get([]byte(hostrecord.AddressKey(node))); ok {
-			if a, err := hostrecord.Decode[hostrecord.Address](r.Value()); err == nil && len(a.Addr) <= 253 {
-				h.Addr = a.Addr
-			}
+		if a, ok := addressOf(v, node); ok {
+			h.Addr = a.Addr
 		}
 		h.Fit()
 		c.value = hostrecord.Encode(*h)
@@ -197,6 +200,32 @@ func (s *hostSweep) planStamp(p *sweepPlan, v *machine.View, node string, h *swe
 	if value, err := hostrecord.StampLost(r.Value(), h.ended, notAfter(contact, h.ended)); err == nil {
 		p.add(hostPuts, sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
 	}
+}
+
+// planMark marks the address key of a lost host. The key has its own transaction, because a quota
+// on the registry must not keep the host record from being written.
+func (s *hostSweep) planMark(p *sweepPlan, v *machine.View, node string, h *sweptHost) {
+	a, ok := addressOf(v, node)
+	if h.marked = !ok || a.Lost; h.marked {
+		return
+	}
+	a.Lost = true
+	c := changeOf(v, hostrecord.AddressKey(node))
+	c.value, c.with = hostrecord.Encode(a), &sweepChange{key: hostrecord.HostKey(node), rev: h.rev, keep: true}
+	p.add(addressPuts, c)
+}
+
+// maxAddress is the length of the longest host name.
+const maxAddress = 253
+
+// addressOf returns a host's address, and reports whether the host has a valid address key.
+func addressOf(v *machine.View, node string) (hostrecord.Address, bool) {
+	r, ok := v.KV.Get([]byte(hostrecord.AddressKey(node)))
+	if !ok {
+		return hostrecord.Address{}, false
+	}
+	a, err := hostrecord.Decode[hostrecord.Address](r.Value())
+	return a, err == nil && len(a.Addr) <= maxAddress
 }
 
 // planRemoval deletes a host's record together with its address key.

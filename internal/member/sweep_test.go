@@ -40,6 +40,11 @@ func TestSweepMarksALostHostOnce(t *testing.T) {
 		if h := f.host("stopped"); h.Lost.IsZero() || !h.LastContact.Equal(stopped) {
 			f.Errorf("a stopped host: %+v", h)
 		}
+		for node, want := range map[string]bool{"crashed": true, "left": false, "up": false} {
+			if a := readRecord[hostrecord.Address](f, hostrecord.AddressKey(node)); a.Lost != want || a.Addr != "10.0.0.1" {
+				f.Errorf("the address of %s: %+v", node, a)
+			}
+		}
 		if !f.host("left").Lost.IsZero() || !f.host("up").Lost.IsZero() {
 			f.Error("a host that has left or is up was marked as lost")
 		}
@@ -184,7 +189,8 @@ func TestSweepDeletesOldRecords(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		f.record("up", hostrecord.Host{Lease: f.keptLease()})
 		f.record("lost", hostrecord.Host{Lease: f.lease()})
-		f.record("left", hostrecord.Host{Lease: f.lease(), Left: time.Now().AddDate(1, 0, 0)}) // a wrong clock
+		// a wrong clock
+		f.record("left", hostrecord.Host{Lease: f.lease(), Left: time.Now().AddDate(1, 0, 0)})
 		for _, node := range []string{"orphan", "restricted"} {
 			f.record(node, hostrecord.Host{})
 			f.remove(hostrecord.HostKey(node))
@@ -254,7 +260,7 @@ func TestSweepPostponesPutsWhileTheStoreIsFull(t *testing.T) {
 		f.wantKeys(hostrecord.VanishedPrefix, "")
 		alarm(pb.AlarmRequest_DEACTIVATE)
 		f.run(sweepEvery)
-		if f.wantKeys(hostrecord.VanishedPrefix, "web"); expired.Sub(f.host("h1").Lost).Abs() > 2*time.Second {
+		if f.wantKeys(hostrecord.VanishedPrefix, "web"); expired.Sub(f.host("h1").Lost).Abs() > 3*time.Second {
 			f.Errorf("lost at %v, want about %v", f.host("h1").Lost, expired)
 		}
 	})

@@ -34,6 +34,7 @@ const (
 	deletes changeKind = iota
 	vanishedPuts
 	hostPuts
+	addressPuts
 	changeKinds
 )
 
@@ -42,6 +43,7 @@ type sweepChange struct {
 	key   string
 	rev   int64  // 0 if the key must not exist
 	value []byte // nil deletes the key
+	keep  bool   // only check the revision
 	// with is another change that is made together with this one, or not at all.
 	with *sweepChange
 	// withoutInstances, if set, names a service as "ns/svc" that must have no instances.
@@ -140,7 +142,9 @@ func (c *sweepChange) txn() (*pb.TxnRequest, error) {
 			op.Request = &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: c.value}}
 		}
 		txn.Compare = append(txn.Compare, &pb.Compare{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: c.rev}})
-		txn.Success = append(txn.Success, op)
+		if !c.keep {
+			txn.Success = append(txn.Success, op)
+		}
 	}
 	return txn, nil
 }

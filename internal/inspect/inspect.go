@@ -24,6 +24,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
@@ -32,6 +34,7 @@ import (
 	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/internal/inspect/hosts"
 	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/inspect/problem"
 )
 
 // Path is the prefix of all routes.
@@ -57,6 +60,9 @@ type API struct {
 	samples     sampler
 	queues      queueIndex
 	hosts       hosts.Index
+	unwell      problem.Index
+	surveys     surveyor
+	sightings   sightings
 }
 
 // A Registry is the member's in-memory copy of the service registry.
@@ -69,6 +75,7 @@ type Registry interface {
 type Config struct {
 	DNS      func() *dnsserver.Server // returns nil if the member serves no DNS
 	Registry Registry
+	Metrics  prometheus.Registerer // may be nil
 }
 
 // Serve mounts the routes and samples the member's counters until ctx is done.
@@ -83,6 +90,7 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 		"whoami":          {a.whoami, ""},
 		"may":             {a.may, "user action key prefix"},
 		"overview":        {a.overview, ""},
+		"problems":        {a.problems, "kind" + page},
 		"samples":         {a.charts, ""},
 		"top":             {a.top, "limit depth sort"},
 		"revision":        {a.revision, moment},
@@ -108,6 +116,12 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 	if err := local.Handle("POST "+Path+"login", a.loginRoute()); err != nil {
 		return err
 	}
+	if cfg.Metrics != nil {
+		if err := cfg.Metrics.Register(collector{a}); err != nil {
+			return err
+		}
+		defer cfg.Metrics.Unregister(collector{a})
+	}
 	member.AnswerWith(a.handlePeerQuery)
 	local.Serving()
 	a.takeSamples(ctx)
@@ -125,8 +139,8 @@ func (r route) declare(path string) httpx.Route {
 	switch path {
 	case "whoami":
 		d.Access, d.Large = httpx.Delegated, false
-	case "overview":
-		// Give this route its own concurrency slots, so that a request to diagnose the cluster does
+	case "overview", "problems":
+		// Give these routes their own concurrency slots, so that a request to diagnose the cluster does
 		// not wait behind key searches.
 		d.OwnTurns = true
 	case "top":

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -14,28 +15,33 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/inspect/problem"
 	"github.com/musterhq/muster/internal/release"
 )
 
 type overview struct {
-	Summary   phrase.Phrase    `json:"summary"`
-	Troubles  []doctor.Trouble `json:"troubles"`
-	ClusterID string           `json:"cluster_id"`
-	Member    string           `json:"member"`
-	Leader    string           `json:"leader"`
-	Term      uint64           `json:"term"`
-	Rev       int64            `json:"rev"`
-	OldestRev int64            `json:"oldest_rev"`
-	Keys      int64            `json:"keys"`
-	Leases    int              `json:"leases"`
-	Used      int64            `json:"used_bytes"`
-	Quota     int64            `json:"quota_bytes"`
-	Alarms    []string         `json:"alarms"`
-	Members   []memberEntry    `json:"members"`
-	Missing   []phrase.Phrase  `json:"missing"`
+	Summary      phrase.Phrase     `json:"summary"`
+	Troubles     []doctor.Trouble  `json:"troubles"`
+	ProblemCount int               `json:"problem_count"`
+	Problems     []problem.Problem `json:"problems"`
+	Stale        bool              `json:"stale,omitempty"`
+	ClusterID    string            `json:"cluster_id"`
+	Member       string            `json:"member"`
+	Leader       string            `json:"leader"`
+	Term         uint64            `json:"term"`
+	Rev          int64             `json:"rev"`
+	OldestRev    int64             `json:"oldest_rev"`
+	Keys         int64             `json:"keys"`
+	Leases       int               `json:"leases"`
+	Used         int64             `json:"used_bytes"`
+	Quota        int64             `json:"quota_bytes"`
+	Alarms       []string          `json:"alarms"`
+	Members      []memberEntry     `json:"members"`
+	Missing      []phrase.Phrase   `json:"missing"`
 }
 
 type memberEntry struct {
@@ -110,36 +116,44 @@ func alarms(v *machine.View) []string {
 	return slices.Compact(names)
 }
 
-// overview serves the cluster overview, which works without a quorum. It reveals only what
-// MemberList, Status and /metrics also reveal.
+// overviewProblems is the maximum number of problems in the overview.
+const overviewProblems = 50
+
+// overview serves the cluster overview, which works without a quorum. Apart from the problems that
+// the caller may see, it reveals only what MemberList, Status and /metrics also reveal.
 func (a *API) overview(ctx context.Context, _ *query) (any, error) {
+	s := a.takeSurvey(ctx)
+	if err := budget.Build(ctx); err != nil {
+		return nil, err
+	}
 	v, st := a.node.View(), a.node.Status()
-	members := slices.SortedFunc(slices.Values(v.Members), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })
-	replies, missing := a.queryAll(ctx, members, peerQuery{Health: true})
+	permit, err := a.member.Permit(ctx, v)
+	if err != nil {
+		return nil, newError(http.StatusUnauthorized, "login")
+	}
+	list := a.listProblems(a.diagnose(v, permit, s), "", overviewProblems)
 	o := overview{
-		ClusterID: membership.FormatID(st.ClusterID), Member: explain.MemberName(members, st.ID), Leader: explain.MemberName(members, st.Leader),
+		Summary: list.Summary, Troubles: s.troubles, ProblemCount: list.Count, Problems: list.Problems, Stale: list.Stale, Missing: list.Missing,
+		ClusterID: membership.FormatID(st.ClusterID), Member: explain.MemberName(s.members, st.ID), Leader: explain.MemberName(s.members, st.Leader),
 		Term: st.Term, Rev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Keys: v.KV.Keys(), Leases: v.Leases.Len(),
-		Used: st.InUse, Quota: st.Quota, Alarms: alarms(v), Members: []memberEntry{}, Missing: missing,
+		Used: st.InUse, Quota: st.Quota, Alarms: alarms(v), Members: []memberEntry{},
 	}
 	var furthest uint64
-	for _, r := range replies {
+	for _, r := range s.replies {
 		if r.Health != nil {
 			furthest = max(furthest, r.Health.Applied)
 		}
 	}
-	exam := doctor.Exam{Now: time.Now(), Inside: true}
-	for i, m := range members {
-		examined := toDoctorMember(m, replies[i])
+	for i, m := range s.members {
 		entry := memberEntry{
-			ID: membership.FormatID(m.ID), Name: explain.MemberName(members, m.ID), Leader: m.ID == st.Leader, Learner: m.IsLearner,
-			Reachable: examined.Older, PeerURLs: m.PeerURLs, ClientURLs: append([]string{}, m.ClientURLs...),
+			ID: membership.FormatID(m.ID), Name: explain.MemberName(s.members, m.ID), Leader: m.ID == st.Leader, Learner: m.IsLearner,
+			Reachable: errors.Is(s.replies[i].err, transport.ErrNoQueries), PeerURLs: m.PeerURLs, ClientURLs: append([]string{}, m.ClientURLs...),
 		}
-		if h := replies[i].Health; h != nil {
+		if h := s.replies[i].Health; h != nil {
 			entry.Reachable, entry.progress, entry.Lag = true, h.progress, furthest-h.Applied
 		}
-		o.Members, exam.Members = append(o.Members, entry), append(exam.Members, examined)
+		o.Members = append(o.Members, entry)
 	}
-	o.Summary, o.Troubles = exam.Diagnose()
 	return o, nil
 }
 

@@ -50,6 +50,9 @@ func (a *API) localReply(q peerQuery) (r reply) {
 	}
 	if len(q.Revs) > 0 {
 		r.Absences = j.Absences()
+	} else if q.Health {
+		// The leader extends a current absence at every tick.
+		r.Absences = slices.DeleteFunc(j.Absences(), func(a journal.Absence) bool { return time.Since(a.To) > time.Second })
 	}
 	if !q.Before.IsZero() {
 		r.Rev = j.Before(q.Before)

@@ -24,6 +24,7 @@ type sample struct {
 	requests, syncSeconds             float64
 	syncs                             uint64
 	rev, keys, used, watchers, leases int64
+	hasLeader                         bool
 }
 
 // meanSync returns the mean duration of the log syncs between two samples.
@@ -64,7 +65,7 @@ func (a *API) sample() []sample {
 	}
 	next := sample{
 		time: now, requests: a.member.Requests(), rev: v.KV.Rev(), keys: v.KV.Keys(), used: v.Used,
-		watchers: a.node.Hub().Stats().Watchers, leases: int64(v.Leases.Len()),
+		watchers: a.node.Hub().Stats().Watchers, leases: int64(v.Leases.Len()), hasLeader: a.node.Leader() != 0,
 	}
 	next.syncs, next.syncSeconds = a.member.Syncs()
 	s.kept = append(s.kept, next)

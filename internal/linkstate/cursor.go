@@ -143,12 +143,9 @@ func Copies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, err
 		if !found {
 			break
 		}
-		from = kv.Key + "\x00"
-		if dc, _, ok := Split(kv.Key); ok && kv.Key >= CursorKey(dc) {
-			from = sdk.PrefixEnd(Root(dc))
-			cursor, _ := DecodeCursor(kv.Value) // on error, cursor.Error is set
-			cursor.To = ""
-			copies = append(copies, Copy{dc, cursor})
+		var replica Copy
+		if replica, from, found = RegistryCopy(kv.Key, kv.Value); found {
+			copies = append(copies, replica)
 		}
 	}
 	slices.SortFunc(copies, func(a, b Copy) int { return cmp.Or(strings.Compare(a.DC, b.DC), strings.Compare(a.To, b.To)) })
@@ -161,15 +158,37 @@ func KeyCopies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, 
 	r, err := c.Get(ctx, StatePrefix, append([]sdk.Option{sdk.WithPrefix()}, opts...)...)
 	var copies []Copy
 	for _, kv := range r.KVs {
-		path := strings.Split(strings.TrimPrefix(kv.Key, StatePrefix), "/")
-		if len(path) != 4 || path[1] != "keys" || path[3] != "cursor" {
-			continue
-		}
-		if to, err := url.PathUnescape(path[2]); err == nil && to != "" && kv.Key == KeysState(path[0], to)+"cursor" {
-			cursor, _ := DecodeCursor(kv.Value) // on error, cursor.Error is set
-			cursor.To = to
-			copies = append(copies, Copy{path[0], cursor})
+		if replica, ok := KeyCopy(kv.Key, kv.Value); ok {
+			copies = append(copies, replica)
 		}
 	}
 	return copies, r.Header.Revision, err
+}
+
+// RegistryCopy is one step of a scan of Prefix for the replicas of registries. It reports whether
+// the key is the first of a replica, and returns the key from which the scan continues.
+func RegistryCopy(key string, value []byte) (c Copy, next string, ok bool) {
+	dc, _, ok := Split(key)
+	if !ok || key < CursorKey(dc) {
+		return Copy{}, key + "\x00", false
+	}
+	cursor, _ := DecodeCursor(value) // on error, cursor.Error is set
+	cursor.To = ""
+	return Copy{dc, cursor}, sdk.PrefixEnd(Root(dc)), true
+}
+
+// KeyCopy reports whether a key under StatePrefix is the cursor of a replicated key prefix, and
+// returns that replica.
+func KeyCopy(key string, value []byte) (Copy, bool) {
+	path := strings.Split(strings.TrimPrefix(key, StatePrefix), "/")
+	if len(path) != 4 || path[1] != "keys" || path[3] != "cursor" {
+		return Copy{}, false
+	}
+	to, err := url.PathUnescape(path[2])
+	if err != nil || to == "" || key != KeysState(path[0], to)+"cursor" {
+		return Copy{}, false
+	}
+	cursor, _ := DecodeCursor(value) // on error, cursor.Error is set
+	cursor.To = to
+	return Copy{path[0], cursor}, true
 }

@@ -34,16 +34,24 @@ func (e *Exam) measured() []*Member {
 	return slices.DeleteFunc(slices.Clone(e.Members), func(m *Member) bool { return m.Vitals == nil })
 }
 
-// isConnected reports whether another member has a connection to m.
+// hasLeader reports whether any member knows of a leader.
+func (e *Exam) hasLeader() bool {
+	return slices.ContainsFunc(e.Members, func(m *Member) bool { return m.Status.GetLeader() != 0 })
+}
+
+// isConnected reports whether another member has a connection to m. A hung member keeps its
+// connections open. They therefore do not count if m ignored a peer's query and there is no leader.
 func (e *Exam) isConnected(m *Member) bool {
+	if e.Inside && m.Status == nil && !m.Older && !e.hasLeader() {
+		return false
+	}
 	return slices.ContainsFunc(e.measured(), func(o *Member) bool { return o != m && slices.Contains(o.Vitals.Connected, m.ID) })
 }
 
 func (e *Exam) checkQuorum(add report) {
-	voters, hasLeader := 0, false
+	voters := 0
 	var missing []string
 	for _, m := range e.Members {
-		hasLeader = hasLeader || m.Status.GetLeader() != 0
 		if m.IsLearner {
 			continue
 		}
@@ -57,7 +65,7 @@ func (e *Exam) checkQuorum(add report) {
 	}
 	if need := voters/2 + 1; voters-len(missing) < need {
 		add("no_quorum", "need", need, "voters", voters, "members", e.joinNames(missing))
-	} else if !hasLeader {
+	} else if !e.hasLeader() {
 		add("no_leader")
 	}
 }

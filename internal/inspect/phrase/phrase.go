@@ -102,3 +102,14 @@ func Bytes(n int64) string {
 	}
 	return fmt.Sprintf("%.0f %s", size, units[unit])
 }
+
+// BinaryBytes formats a size in binary units such as MiB, which are the usual units of a quota.
+func BinaryBytes(n int64) string {
+	size, unit := float64(n), "B"
+	for _, next := range [...]string{"KiB", "MiB", "GiB", "TiB"} {
+		if size >= 1024 {
+			size, unit = size/1024, next
+		}
+	}
+	return fmt.Sprintf("%.4g %s", size, unit)
+}

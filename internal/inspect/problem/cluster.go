@@ -1,0 +1,61 @@
+package problem
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/inspect/phrase"
+)
+
+// The troubles, as named by package doctor, that are not warnings about the cluster.
+var (
+	criticalTroubles = []string{"no_quorum", "no_leader", "corrupt", "diverged", "two_clusters", "no_space", "no_space_auto", "full_disk", "certificate_expired"}
+	quotaTroubles    = []string{"no_space", "no_space_auto", "quota", "quota_live", "quota_history"}
+)
+
+func (t *Trouble) name() string { return strings.TrimPrefix(t.Problem.Kind, "trouble.") }
+
+func (e *evaluation) checkCluster() {
+	has := func(names ...string) bool {
+		return slices.ContainsFunc(e.Troubles, func(t Trouble) bool { return slices.Contains(names, t.name()) })
+	}
+	noQuorum, full := has("no_quorum"), has("no_space", "no_space_auto")
+	for _, t := range e.Troubles {
+		name, args := t.name(), t.Problem.Args
+		if noQuorum && name == "down" || full && strings.HasPrefix(name, "quota") {
+			continue // the lost quorum names the members, and the alarm covers the store's size
+		}
+		kind, severity, subject := Cluster, Warning, name
+		if slices.Contains(quotaTroubles, name) {
+			kind, subject = Quota, "store"
+		}
+		if slices.Contains(criticalTroubles, name) {
+			severity = Critical
+		}
+		for _, part := range []string{args["member"], cmp.Or(args["url"], args["endpoint"])} {
+			if part != "" {
+				subject += "/" + url.PathEscape(part)
+			}
+		}
+		e.add(kind, severity, subject, func() Problem {
+			return Problem{Start: t.Start, Member: args["member"], Problem: t.Problem, Cause: troubleCause(name), Remedy: t.Remedy}
+		})
+	}
+}
+
+// troubleCause returns the observation from which a trouble was concluded.
+func troubleCause(name string) phrase.Phrase {
+	switch name {
+	case "no_quorum", "no_leader", "down", "never_started", "suspects", "versions":
+		return phrase.New("cause." + name)
+	case "corrupt", "diverged":
+		return phrase.New("cause.hashes")
+	case "silent", "peer_url":
+		return phrase.New("cause.connections")
+	case "quota", "quota_live", "quota_history", "no_space", "no_space_auto":
+		return phrase.New("cause.store_size")
+	}
+	return phrase.New("cause.member_report")
+}

@@ -23,6 +23,8 @@ type CheckOptions struct {
 	Status []string
 	// Body is a regular expression that the first 64 KiB of an http or udp response must match.
 	Body string
+	// HideBody keeps the response body out of an http check's output.
+	HideBody bool
 	// TLS configures an https check, and turns TLS on for a tcp or grpc check.
 	TLS *CheckTLS
 	// Command is the program of an exec check, with its arguments.
@@ -48,6 +50,7 @@ func (p *problems) checkOptions(kind CheckKind, o *CheckOptions) {
 		{"method", o.Method != "", isHTTP},
 		{"headers", len(o.Headers) > 0, isHTTP},
 		{"redirects", o.Redirects, isHTTP},
+		{"hide_body", o.HideBody, isHTTP},
 		{"expect.status", len(o.Status) > 0, isHTTP},
 		{"send", o.Send != "", hasPayload},
 		{"expect.body", o.Body != "", hasPayload},

@@ -65,8 +65,8 @@ func Worst(statuses ...Status) Status {
 	return worst
 }
 
-// Health holds the results of an instance's checks. It has its own key and is written only when a
-// status changes.
+// Health holds the results of an instance's checks. It has its own key. It is written when a status
+// changes, and at a limited rate when only Reason changes.
 type Health struct {
 	// Status is the worst of Checks.
 	Status Status
@@ -76,8 +76,8 @@ type Health struct {
 	Transitions uint32
 	// Checks holds each check's status by its id.
 	Checks map[string]Status
-	// Reason explains, in at most 120 bytes, why Status is not passing. The registrar keeps the
-	// full check output.
+	// Reason explains why Status is not passing. It has at most [MaxReason] bytes, or 512 if it
+	// includes an HTTP response body. The registrar keeps the full check output.
 	Reason string
 
 	unknown string
@@ -88,11 +88,11 @@ func (h *Health) KeepUnknown(old *Health) {
 	h.unknown = cmp.Or(h.unknown, old.unknown)
 }
 
-// MaxReason bounds Health.Reason.
+// MaxReason bounds a Health.Reason that includes no HTTP response body.
 const MaxReason = 120
 
-// SameStatus reports whether h and o have the same Status and Checks. A health record needs to be
-// written only if they differ.
+// SameStatus reports whether h and o have the same Status and Checks. Only a difference in those
+// can affect traffic.
 func (h *Health) SameStatus(o *Health) bool {
 	if h == nil || o == nil {
 		return h == o

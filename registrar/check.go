@@ -57,6 +57,7 @@ type CheckConfig struct {
 	Headers   *map[string]string  `yaml:"headers"`
 	Send      string              `yaml:"send"`
 	Redirects bool                `yaml:"redirects"`
+	HideBody  bool                `yaml:"hide_body" json:",omitempty"`
 	Expect    *ExpectConfig       `yaml:"expect"`
 	TLS       *discovery.CheckTLS `yaml:"tls"`
 
@@ -124,7 +125,7 @@ func validateCheck(ch discovery.Check) error {
 
 // options returns the check's options, or nil if none is set.
 func (c *CheckConfig) options() *discovery.CheckOptions {
-	o := discovery.CheckOptions{Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, TLS: c.TLS}
+	o := discovery.CheckOptions{Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, HideBody: c.HideBody, TLS: c.TLS}
 	if c.Headers != nil {
 		o.Headers = *c.Headers
 	}

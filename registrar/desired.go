@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -30,6 +29,8 @@ type desiredRecord struct {
 	// unreported is set while a TTL check has not received enough reports to determine its status.
 	// probing is set while a check of any other kind has too few results to determine its status.
 	unreported, probing bool
+	// reasonDue is when the rate limit allows a newer health reason, or zero if there is none.
+	reasonDue time.Time
 }
 
 // same reports whether w and other have the same record and the same statuses.
@@ -49,6 +50,7 @@ type healthTracker struct {
 	status      discovery.Status
 	since       time.Time
 	transitions uint32
+	reason      reasonLimiter
 }
 
 // computeDesired computes the desired records from the definitions and the check states. It reads
@@ -99,7 +101,11 @@ func computeDesired(
 // A checkSummary is the combined result of an instance's checks.
 type checkSummary struct {
 	health          discovery.Health
-	failing, output string // the first non-passing check and the first line of its output
+	failing, output string // the first check with the worst status, and its output on one line
+	maxReason       int    // the size limit for a reason that includes output
+	// unsettled is set if the failing check's last result differs from its status, so that output
+	// does not explain the status.
+	unsettled bool
 	// Whether the health is known: either all checks have enough results, or one has failed.
 	decided    bool
 	lapsed     bool
@@ -117,6 +123,9 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 			st.Status = cmp.Or(t.status, discovery.StatusPassing)
 		}
 		st.Status = cmp.Or(st.Status, discovery.StatusCritical)
+		if discovery.Worst(v.health.Status, st.Status) != v.health.Status {
+			v.describeFailure(id, d.checks[id], st)
+		}
 		v.health.Checks[id], v.health.Status = st.Status, discovery.Worst(v.health.Status, st.Status)
 		all, failed = all && st.Decided, failed || st.Decided && !st.Status.Serving()
 		if d.checks[id].Kind == discovery.CheckTTL {
@@ -125,10 +134,6 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 			v.probing = v.probing || !st.Decided
 		}
 		v.lapsed = v.lapsed || d.lapsed(st, now)
-		if st.Status != discovery.StatusPassing && v.failing == "" {
-			v.failing = id
-			v.output, _, _ = strings.Cut(st.Output, "\n")
-		}
 	}
 	v.decided = all || failed
 	return v
@@ -159,7 +164,8 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 		}
 		t.status, t.since = h.Status, now
 	}
-	h.Reason, h.SinceUnixMS, h.Transitions = probe.Clip(reason, discovery.MaxReason), t.since.UnixMilli(), t.transitions
+	h.Reason, h.SinceUnixMS, h.Transitions = probe.Clip(reason, v.maxReason), t.since.UnixMilli(), t.transitions
+	h.Reason, w.reasonDue = t.reason.limit(h, !open, v.unsettled, now)
 	w.health = &h
 }
 

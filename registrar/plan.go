@@ -60,6 +60,13 @@ type plan struct {
 	healthDue time.Time
 }
 
+// postpone records that a health write becomes due at the given time.
+func (p *plan) postpone(at time.Time) {
+	if p.healthDue.IsZero() || at.Before(p.healthDue) {
+		p.healthDue = at
+	}
+}
+
 // healthGap is the minimum time between health writes for one instance.
 const healthGap = time.Second
 
@@ -72,15 +79,16 @@ func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]stor
 		w := desired[ref]
 		h, ok := stored[ref]
 		offered, conflict := conflicts[ref]
+		if !w.reasonDue.IsZero() {
+			p.postpone(w.reasonDue)
+		}
 		switch {
 		case w.pending || conflict && offered == w.instance.State:
 		case !ok || h.encoded != string(w.instance.Encode()) || (w.health == nil) != (h.health == nil):
 			p.register = append(p.register, ref)
-		case !w.health.SameStatus(h.health) || h.state == discovery.StateStarting && w.health != nil && w.health.Reason != h.health.Reason:
+		case !w.health.SameStatus(h.health) || w.health != nil && w.health.Reason != h.health.Reason:
 			if at := h.wrote.Add(healthGap); at.After(now) {
-				if p.healthDue.IsZero() || at.Before(p.healthDue) {
-					p.healthDue = at
-				}
+				p.postpone(at)
 				continue
 			}
 			p.health = append(p.health, ref)

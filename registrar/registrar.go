@@ -154,7 +154,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	})
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.withLocalProbes(opts.Probe), Random: opts.Random,
-		OnChange: r.checkChanged, Resume: r.reports.resume, Owner: r.registrantOf,
+		OnChange: r.checkChanged, OnOutput: func(probe.Key) { r.wakeAgent() }, Resume: r.reports.resume, Owner: r.registrantOf,
 	})
 	if err == nil {
 		err = r.rebuildDefinitions()

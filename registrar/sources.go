@@ -263,10 +263,19 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 	defer r.defining.Unlock()
 	a, defs, states := r.agent, r.withLeaving(r.definitions()), r.runner.States()
 	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { return a.stored[ref].outdated(defs[ref], states) })
+	for ref, refusal := range a.rejected {
+		if t := a.trackers[ref]; t != nil && (refusal.noSpace || refusal.overQuota) {
+			t.reason.short = true
+		}
+	}
 	out := computeDesired(defs, states, a.adopted, a.trackers, draining, a.epoch, time.Now())
 	for ref, h := range a.stored {
 		if w := out[ref]; w.undecided {
 			out[ref] = w.overAdopted(h, a.rebooted)
+		}
+		if w := out[ref]; w.health != nil {
+			w.health = keepSince(*w.health, h.health)
+			out[ref] = w
 		}
 		if _, defined := defs[ref]; defined || !r.awaits(h.source) && r.defining.batches == 0 {
 			continue

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"log/slog"
 	"net"
+	"reflect"
 	"slices"
 	"strconv"
 	"sync"
@@ -76,10 +77,20 @@ func (b *Balancer) onChange(c catalog.Change) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, t := range b.mu.targets {
-		if all || services[catalog.ServiceName{NS: t.NS, Name: t.Service}] {
+		name := catalog.ServiceName{NS: t.NS, Name: t.Service}
+		if all || services[name] && (c.Resync || slices.Contains(c.Far, name) || !sameTraffic(c.Old.Service(t.NS, t.Service), c.New.Service(t.NS, t.Service))) {
 			b.updateLocked(t, c.New)
 		}
 	}
+}
+
+// sameTraffic reports whether two views of a service certainly send traffic to the same places. That
+// is so if only the output of a failing check has changed.
+func sameTraffic(a, b *catalog.ServiceView) bool {
+	return a != nil && b != nil && a.HasPolicy == b.HasPolicy && a.RetainedSince.Equal(b.RetainedSince) && reflect.DeepEqual(&a.Policy, &b.Policy) &&
+		slices.EqualFunc(a.Instances, b.Instances, func(x, y *catalog.InstanceView) bool {
+			return x == y || x.Status == y.Status && x.Serving == y.Serving && x.Override == y.Override && reflect.DeepEqual(&x.Instance, &y.Instance)
+		})
 }
 
 // target returns the state of a target, creating it if needed. If the target has no instances, its

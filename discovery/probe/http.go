@@ -90,24 +90,8 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	case len(want) > 0:
 		out += ", expected " + strings.Join(want, " or ")
 	}
-	if len(body) > 0 && !a.Confined {
-		out += "\n" + a.conceal(redact.Text(string(body)), resp.Request.URL)
+	if len(body) > 0 && !a.Confined && !a.Options.HideBody {
+		out += "\n" + redact.Text(a.conceal(string(body[:min(len(body), MaxOutput)]), resp.Request.URL))
 	}
 	return Result{Status: status, Output: Clip(out, MaxOutput)}
-}
-
-// conceal removes the request's secrets from text. The text comes from the service, which may echo
-// those secrets. last is the URL of the last request.
-func (a *attempt) conceal(text string, last *url.URL) string {
-	secrets := redact.Secrets(last)
-	if first, err := url.Parse(a.Target); err == nil {
-		secrets = append(secrets, redact.Secrets(first)...)
-	}
-	for name, value := range a.Options.Headers {
-		if !strings.EqualFold(name, "Host") {
-			// Also conceal the part of the value that follows a scheme such as "Bearer".
-			secrets = append(secrets, value, value[strings.IndexByte(value, ' ')+1:])
-		}
-	}
-	return redact.Values(text, secrets)
 }

@@ -69,6 +69,9 @@ type Config struct {
 	// the check's first good result, OnChange is also called when State.Output changes. This lets
 	// users see why an instance is still starting.
 	OnChange func(Key, State)
+	// OnOutput is called when the output of a check that is not passing changes, and OnChange is not
+	// called. The same restrictions apply to it as to OnChange.
+	OnOutput func(Key)
 	// Probe, if set, replaces Prober.Probe.
 	Probe func(context.Context, discovery.Check) Result
 	// Random returns numbers in [0,1) for jitter. The default is math/rand. It must be safe for
@@ -307,7 +310,7 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 		s.Deadline = now.Add(run.check.TTL)
 	}
 	changed := status != s.Status
-	outputChanged := !run.tracker.Served() && s.Output != res.Output
+	outputChanged := s.Output != res.Output
 	s.Output, s.Served = res.Output, run.tracker.Served()
 	decided := !s.Decided && (s.Served || run.tracker.Failing())
 	s.Decided = s.Decided || decided
@@ -319,8 +322,10 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	if changed {
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", Clip(state.Output, discovery.MaxReason))
 	}
-	if r.cfg.OnChange != nil && (changed || decided || outputChanged) {
+	if r.cfg.OnChange != nil && (changed || decided || outputChanged && !state.Served) {
 		r.cfg.OnChange(run.key, state)
+	} else if r.cfg.OnOutput != nil && outputChanged && state.Status != discovery.StatusPassing {
+		r.cfg.OnOutput(run.key)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/termescape"
 )
 
@@ -92,6 +93,9 @@ func (s *agentStatus) table(w io.Writer) {
 	}
 }
 
+// maxOutputLine is how many bytes of a check's output its table row shows. JSON output has them all.
+const maxOutputLine = 512
+
 func checksCommand() *cobra.Command {
 	var r controlClient
 	var out format
@@ -107,7 +111,7 @@ func checksCommand() *cobra.Command {
 			}
 			return out.print(cmd.OutOrStdout(), checks, func(w io.Writer) {
 				for _, c := range checks {
-					line, _, _ := strings.Cut(c.Output, "\n")
+					line := probe.Clip(strings.Join(strings.Fields(c.Output), " "), maxOutputLine)
 					termescape.Fprintf(w, "%s\t%s\tfor %v\t%s\n", c.Check, c.Status, time.Since(c.Since).Round(time.Second), line)
 				}
 			})

@@ -1,0 +1,66 @@
+package redact
+
+import (
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"html"
+	"net/url"
+	"strings"
+	"testing"
+)
+
+func TestEchoesRemovesEverySpellingOfASecret(t *testing.T) {
+	const secret = `Op3n/s"es&me +é%41<`
+	inJSON := func(s string) string {
+		b, _ := json.Marshal(s)
+		return string(b[1 : len(b)-1])
+	}
+	for _, echo := range []string{
+		secret, strings.Replace(secret, "Op3n", "OP3N", 1), url.QueryEscape(secret), url.PathEscape(secret), strings.ToLower(url.QueryEscape(secret)),
+		url.QueryEscape(url.QueryEscape(secret)), inJSON(secret), inJSON(inJSON(secret)), html.EscapeString(secret),
+		strings.NewReplacer("/", `\/`, "é", `\u00e9`).Replace(secret), hex.EncodeToString([]byte(secret)), secret[:7] + "\n" + secret[7:], secret[:13],
+	} {
+		if got := Echoes("bad token ["+echo+"] sent", []string{secret}); got != "bad token […] sent" {
+			t.Errorf("%q: got %q", echo, got)
+		}
+	}
+	for _, before := range []string{"", "a", "ab"} {
+		encoded := base64.StdEncoding.EncodeToString([]byte(before + secret))
+		if got := Echoes(encoded, []string{secret}); len(got) > len(mark)+6 {
+			t.Errorf("%q: got %q", encoded, got)
+		}
+	}
+	escaped := url.QueryEscape(secret)
+	for n := minCut; n < len(escaped); n++ {
+		for _, end := range []string{"", "... and more"} {
+			if got := Echoes("sent "+escaped[:n]+end, []string{secret}); !strings.HasPrefix(got, "sent …") || len(got) > len("sent …%2"+end) {
+				t.Errorf("%q: got %q", escaped[:n]+end, got)
+			}
+		}
+	}
+}
+
+func TestEchoesLeavesOtherText(t *testing.T) {
+	secrets := []string{"", "1", "true", "4711", "database_ready"}
+	for text, want := range map[string]string{
+		"database is locked":     "database is locked",
+		`{"ok": true, "try": 1}`: `{"ok": true, "try": 1}`,
+		"pin 4711 on port 47110": "pin … on port 47110",
+		"pin\n4711\nwrong":       "pin\n…\nwrong",
+	} {
+		if got := Echoes(text, secrets); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func FuzzEchoes(f *testing.F) {
+	f.Add(`a \ud83d\ude00 &#x41; %zz`, "sesame")
+	f.Fuzz(func(t *testing.T, around, secret string) {
+		secret = "k" + hex.EncodeToString([]byte(secret)) + "-key-"
+		if got := Echoes(around+" "+secret+" "+around, []string{secret, around}); strings.Contains(got, secret) {
+			t.Errorf("%q remains in %q", secret, got)
+		}
+	})
+}

@@ -1,0 +1,104 @@
+package registrar
+
+import (
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/termescape"
+)
+
+// maxBodyReason is the size limit of a health reason that includes an HTTP response body.
+const maxBodyReason = 512
+
+// describeFailure makes the check with the given ID the one that explains the instance's health.
+func (v *checkSummary) describeFailure(id string, c discovery.Check, st probe.State) {
+	output, body, _ := strings.Cut(st.Output, "\n")
+	v.failing, v.maxReason = id, discovery.MaxReason
+	// The body of a passing response is not stored: it explains no failure.
+	if c.Kind == discovery.CheckHTTP && !c.Confined && st.Last != discovery.StatusPassing && strings.TrimSpace(body) != "" {
+		output, v.maxReason = output+": "+body, maxBodyReason
+	}
+	v.output = strings.Join(strings.Fields(termescape.Strip(output)), " ")
+	v.unsettled = st.Last != st.Status
+	if st.At.IsZero() { // the check has no result yet, but its output may say why
+		v.unsettled = st.Output == ""
+	}
+}
+
+// The gap between two changes of a reason starts at firstReasonGap and grows to a maximum. The
+// maximum is higher for changes that affect only numbers, which are mostly times and counters.
+const (
+	firstReasonGap = 2 * time.Second
+	maxWordingGap  = 5 * time.Minute
+	maxNumbersGap  = time.Hour
+)
+
+// A reasonLimiter limits how often an instance's health reason changes while its statuses stay the
+// same. Each change costs a write, and an event for every reader of the registry.
+type reasonLimiter struct {
+	current          *discovery.Health
+	starting         bool
+	wording, numbers pace
+	// short is set once a full store has rejected the instance. A long reason must not keep a new
+	// status from being stored.
+	short bool
+}
+
+// limit returns the reason to store for the health h. If it withholds h.Reason because of the rate
+// limit, it also returns the time at which to call it again.
+func (l *reasonLimiter) limit(h discovery.Health, starting, unsettled bool, now time.Time) (reason string, due time.Time) {
+	if !h.SameStatus(l.current) || starting != l.starting {
+		*l = reasonLimiter{current: &h, starting: starting}
+	}
+	if l.short {
+		h.Reason, l.current.Reason = probe.Clip(h.Reason, discovery.MaxReason), probe.Clip(l.current.Reason, discovery.MaxReason)
+	}
+	if h.Reason == l.current.Reason || unsettled {
+		return l.current.Reason, time.Time{}
+	}
+	p, growth, maxGap := &l.wording, time.Duration(2), maxWordingGap
+	if wordingOf(h.Reason) == wordingOf(l.current.Reason) {
+		p, growth, maxGap = &l.numbers, 4, maxNumbersGap
+	}
+	if now.Before(p.next) {
+		return l.current.Reason, p.next
+	}
+	if now.Sub(p.next) > maxWordingGap { // the reason has been stable, so start over
+		p.gap = 0
+	}
+	p.gap = min(max(growth*p.gap, firstReasonGap), maxGap)
+	p.next, l.current = now.Add(p.gap), &h
+	return h.Reason, time.Time{}
+}
+
+// A pace holds the earliest time of the next change, and the gap from which that time resulted.
+type pace struct {
+	next time.Time
+	gap  time.Duration
+}
+
+var (
+	// number matches a word that contains a digit, such as a time or a request ID.
+	number     = regexp.MustCompile(`[\w.:+-]*\d[\w.:+-]*`)
+	httpStatus = regexp.MustCompile(`\b\d{3} from `)
+)
+
+// wordingOf returns a reason without its numbers, except for the HTTP status. It ignores the end of a
+// long reason, because a longer number moves the point at which the reason is cut.
+func wordingOf(reason string) string {
+	const compared = maxBodyReason / 2
+	return httpStatus.FindString(reason) + probe.Clip(number.ReplaceAllString(reason, ""), compared)
+}
+
+// keepSince returns h with the start time and the count of the stored health, if both have the same
+// statuses. An earlier process may have written the stored health, and a new reason must not make an
+// old failure look recent.
+func keepSince(h discovery.Health, stored *discovery.Health) *discovery.Health {
+	if h.SameStatus(stored) {
+		h.SinceUnixMS, h.Transitions = stored.SinceUnixMS, stored.Transitions
+	}
+	return &h
+}

@@ -1,0 +1,105 @@
+package registrar
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+)
+
+func TestStoredOutputFollowsAFailingCheckAtALimitedRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var body atomic.Value
+		body.Store("")
+		f := newFake()
+		cfg := config(t, strings.Replace(checkedConfig, "tcp: http", "http: /", 1))
+		r, err := Open(t.Context(), cfg, Options{Store: f, Probe: func(context.Context, discovery.Check) probe.Result {
+			if body.Load() == "" {
+				return probe.Result{Status: discovery.StatusPassing, Output: "200 from web\nconfidential"}
+			}
+			return probe.Result{Status: discovery.StatusCritical, Output: "503 from web\n" + strings.ReplaceAll(fmt.Sprint(body.Load()), "NOW", time.Now().Format(time.RFC3339))}
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = r.Close(context.WithoutCancel(t.Context())) }()
+		var since int64
+		// respond sets the body, and checks the stored output and the number of writes after d.
+		respond := func(with string, d time.Duration, want string, maxWrites int) {
+			t.Helper()
+			f.set(func(f *fake) { f.writes = 0 })
+			body.Store(with)
+			pass(d)
+			h := f.snapshot()[discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}].Health
+			if since == 0 {
+				since = h.SinceUnixMS
+			}
+			if !strings.HasPrefix(h.Reason, "http: 503 from web: "+want) || len(h.Reason) > maxBodyReason || f.writes > maxWrites || h.SinceUnixMS != since || h.Transitions != 1 {
+				t.Fatalf("after %v of %.40q: %d writes, %+v; want at most %d writes, %q, since %d", d, with, f.writes, h, maxWrites, want, since)
+			}
+		}
+		pass(5 * time.Second)
+		respond("{\n  \"db\": \"locked\"\n}\n", time.Minute, `{ "db": "locked" }`, 1)
+		respond("disk is full", 1100*time.Millisecond, "disk is full", 1)
+		respond(strings.Repeat("long ", 500), 3*time.Second, "long long", 1)
+		respond("failed at NOW", time.Hour, "failed at 2000", 9)
+		respond("failed at NOW", 3*time.Hour, "failed at 2000", 3)
+		respond("no certificate", 1100*time.Millisecond, "no certificate", 1)
+		respond("no certificate", time.Hour, "no certificate", 0)
+		respond("", time.Second, "no certificate", 0) // one good result does not change the status
+	})
+}
+
+func TestReasonThatKeepsChangingIsStoredEveryFiveMinutes(t *testing.T) {
+	var l reasonLimiter
+	began, last, changes := time.Unix(1e9, 0), "", []int{}
+	for second := range 1200 {
+		h := discovery.Health{Status: discovery.StatusCritical, Reason: string([]byte{'a' + byte(second%26), 'a' + byte(second/26%26)})}
+		if reason, _ := l.limit(h, false, false, began.Add(time.Duration(second)*time.Second)); reason != last {
+			last, changes = reason, append(changes, second)
+		}
+	}
+	if got, want := fmt.Sprint(changes), "[0 1 3 7 15 31 63 127 255 511 811 1111]"; got != want {
+		t.Errorf("the reason changed at %s, want %s", got, want)
+	}
+}
+
+func TestReasonIsShortenedForAFullStoreUntilTheStatusChanges(t *testing.T) {
+	var l reasonLimiter
+	h := discovery.Health{Status: discovery.StatusCritical, Reason: strings.Repeat("x", maxBodyReason)}
+	check := func(want int) {
+		t.Helper()
+		if reason, due := l.limit(h, false, false, time.Unix(1e9, 0)); len(reason) != want || !due.IsZero() {
+			t.Errorf("got %d bytes and a retry at %v, want %d bytes and no retry", len(reason), due, want)
+		}
+	}
+	check(maxBodyReason)
+	l.short = true
+	check(discovery.MaxReason)
+	h.Status = discovery.StatusWarning
+	check(maxBodyReason)
+}
+
+func TestOnlyTrustedHTTPChecksStoreMoreThanOneLine(t *testing.T) {
+	failed := probe.State{Status: discovery.StatusCritical, Last: discovery.StatusCritical, At: time.Unix(1e9, 0), Output: "fir\x07st\nsecond"}
+	for _, c := range []struct {
+		check discovery.Check
+		want  string
+	}{
+		{discovery.Check{Kind: discovery.CheckHTTP}, "first: second"},
+		{discovery.Check{Kind: discovery.CheckHTTP, Confined: true}, "first"},
+		{discovery.Check{Kind: discovery.CheckExec}, "first"},
+		{discovery.Check{Kind: discovery.CheckTTL}, "first"},
+	} {
+		var v checkSummary
+		if v.describeFailure("id", c.check, failed); v.output != c.want {
+			t.Errorf("%+v: got %q, want %q", c.check, v.output, c.want)
+		}
+	}
+}

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/relayed"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -221,15 +222,17 @@ func (c carrier) remote(ctx context.Context) string {
 }
 
 // journalAddress is like remote, but omits the port of an HTTP client, which may use a new
-// connection for each request.
+// connection for each request. It also omits the port of an agent, whose clients all share one
+// connection.
 func (c carrier) journalAddress(ctx context.Context) string {
-	if p, ok := peer.FromContext(ctx); ok {
+	throughAgent := relayed.Is(ctx)
+	if p, ok := peer.FromContext(ctx); ok && !throughAgent {
 		if o, direct := p.Addr.(origin); direct {
 			return displayAddress(o.text)
 		}
 	}
 	address := c.remote(ctx)
-	if host, _, err := net.SplitHostPort(address); err == nil && !c.isInternal(ctx) {
+	if host, _, err := net.SplitHostPort(address); err == nil && (throughAgent || !c.isInternal(ctx)) {
 		return host
 	}
 	return displayAddress(address)

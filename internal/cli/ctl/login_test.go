@@ -14,7 +14,7 @@ import (
 func TestDoctorAndExplainWorkWithUsersAndWithoutAQuorum(t *testing.T) {
 	t.Parallel()
 	c := cluster.Start(t, 2, append([]string{"--bcrypt-cost", "4"}, cluster.FastElections...)...)
-	endpoint := c.Members[0].ClientURL()
+	endpoint := c.Members[0].URL(c.Members[0].Client)
 	run := func(args string) (int, string) {
 		out := newScreen()
 		return execute(t.Context(), append([]string{"--endpoints", endpoint}, strings.Fields(args)...), strings.NewReader(""), out, out), out.String()

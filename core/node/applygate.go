@@ -5,21 +5,23 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/replica"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// applyGate delays applying a membership change until the commit index that includes the change is
-// on disk. Later apply tasks wait behind the change.
+// applyGate delays applying a change of the members or the users until the commit index that includes
+// the change is on disk. Later apply tasks wait behind the change.
 type applyGate struct {
 	*base
-	waiting []*replica.ApplyTask // the first task contains a membership change
+	waiting []*replica.ApplyTask // the first task contains such a change
 }
 
-// apply schedules the task t. A task that contains a membership change is delayed until a commit
+// apply schedules the task t. A task that contains such a change is delayed until a commit
 // index that covers the change is durable. Without the delay, the remaining member of a two-member
 // cluster could forget a removal in a crash, and then wait forever for the removed member's vote.
+// And a member that restarts without a quorum could accept a password that it knew to be replaced.
 func (g *applyGate) apply(t *replica.ApplyTask) {
 	change := hasChange(t)
 	if simbug.On(simbug.ForgetCommit) {
@@ -35,9 +37,8 @@ func (g *applyGate) apply(t *replica.ApplyTask) {
 	g.eff.Apply = append(g.eff.Apply, t)
 }
 
-// applyDurable is called once the commit of the membership change in the first waiting task is
-// durable. It schedules that task and the following ones, but stops before the next task that
-// contains a membership change.
+// applyDurable is called once the commit of the change in the first waiting task is durable. It
+// schedules that task and the following ones, but stops before the next task that contains a change.
 func (g *applyGate) applyDurable() {
 	waited := g.waiting
 	n := 1
@@ -83,6 +84,18 @@ func removedMember(e *raftpb.Entry) uint64 {
 	return cc.GetChanges()[0].GetNodeId()
 }
 
+// hasChange reports whether t changes the members, the users or the roles.
 func hasChange(t *replica.ApplyTask) bool {
-	return slices.ContainsFunc(t.Entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryType_EntryNormal })
+	for _, e := range t.Entries {
+		if e.GetType() != raftpb.EntryType_EntryNormal {
+			return true
+		}
+		// The applier reports a malformed entry.
+		for c := range machine.Commands(e.GetData()) {
+			if c.Kind == machine.AuthChange {
+				return true
+			}
+		}
+	}
+	return false
 }

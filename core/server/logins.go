@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -22,6 +23,18 @@ const (
 	// loginSaveInterval is how often the tokens are saved again while there is no leader.
 	loginSaveInterval = 30 * time.Second
 )
+
+// awaitReplay waits until the member has replayed its log, or has stopped. Before that, the member's
+// last known users may be the outdated ones from its checkpoint.
+func (s *Server) awaitReplay(ctx context.Context) error {
+	n, ok := s.node.(interface{ Replayed() bool })
+	for ok && !n.Replayed() && s.node.Err() == nil {
+		if !retry.Sleep(ctx, 2*time.Millisecond) {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
 
 func (s *Server) loginsPath() string { return filepath.Join(s.cfg.DataDir, loginsFile) }
 

@@ -184,6 +184,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if s.node, err = s.cfg.OpenNode(ctx, nc); err != nil {
 		return nil, err
 	}
+	if err := s.awaitReplay(ctx); err != nil {
+		return nil, err
+	}
 
 	// Create the services for clients and operators.
 	s.passwords = authn.NewGuard(s.cfg.BcryptCost, s.log)

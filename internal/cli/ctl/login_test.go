@@ -19,7 +19,7 @@ func TestDoctorAndExplainWorkWithUsersAndWithoutAQuorum(t *testing.T) {
 		out := newScreen()
 		return execute(t.Context(), append([]string{"--endpoints", endpoint}, strings.Fields(args)...), strings.NewReader(""), out, out), out.String()
 	}
-	for _, args := range []string{"put k v", "user add root:secret", "user grant-role root root", "user add ann:pw", "auth enable"} {
+	for _, args := range []string{"put k v", "user add root:secret", "user grant-role root root", "user add ann:pw", "user add bob:pw", "auth enable"} {
 		if code, said := run(args); code != 0 {
 			t.Fatalf("%s: %s", args, said)
 		}
@@ -38,6 +38,11 @@ func TestDoctorAndExplainWorkWithUsersAndWithoutAQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// The last write before the crash must not be forgotten.
+	if code, said := run("--user root:secret user delete bob"); code != 0 {
+		t.Fatal(said)
+	}
+
 	// The second member is suspended, and the first restarts during the outage.
 	c.Pause(1)
 	c.Kill(0)
@@ -50,6 +55,7 @@ func TestDoctorAndExplainWorkWithUsersAndWithoutAQuorum(t *testing.T) {
 	for args, want := range map[string]string{
 		"--user ann:pw doctor":             "Not running: " + c.Members[1].Name,
 		"--user ann:wrong doctor":          "authentication failed",
+		"--user bob:pw doctor":             "authentication failed",
 		"--user root:secret explain key k": `k holds "v"`,
 		"--user ann:pw explain key k":      "Permission denied",
 		"--user root:wrong explain key k":  "log in",

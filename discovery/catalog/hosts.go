@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -93,13 +92,7 @@ func decodeHost(node string, value []byte) (Host, error) {
 	if err != nil {
 		return Host{}, err
 	}
-	var mark struct {
-		Lost bool `json:"lost"`
-	}
-	if err := json.Unmarshal(value, &mark); err != nil {
-		return Host{}, fmt.Errorf("malformed record: %w", err)
-	}
-	return Host{Addr: a.Addr, Lost: mark.Lost}, validateHost(node, a.Addr)
+	return Host{Addr: a.Addr, Lost: a.Lost}, validateHost(node, a.Addr)
 }
 
 // validateHost applies the rules for an instance's node name and address to a host.

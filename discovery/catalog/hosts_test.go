@@ -115,7 +115,7 @@ func TestAddressesSurviveARestartAndAReplacedCluster(t *testing.T) {
 		}
 		record("h1", hostrecord.Address{Addr: "10.0.0.1"})
 		record("h2", hostrecord.Address{Addr: "10.0.0.2"})
-		h.put(hostrecord.AddressKey("h3"), `{"v":1,"addr":"10.0.0.3","lost":true}`)
+		record("h3", hostrecord.Address{Addr: "10.0.0.3", Lost: true})
 		h.network.Set("a:1", nil)
 		h.restart()
 		want("from the file", "h1=10.0.0.1 h2=10.0.0.2 h3=10.0.0.3!")

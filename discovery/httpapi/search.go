@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"net"
 	"net/http"
 	"net/netip"
@@ -32,6 +33,10 @@ type search struct {
 	atIP map[catalog.ServiceName]bool
 	// atHost holds the nodes whose own address matches.
 	atHost map[string]bool
+
+	// The method occursIn uses the fields below.
+	textBytes, buf []byte
+	results        map[string]bool
 }
 
 func newSearch(snap *catalog.Snapshot, text string, workers bool) (*search, error) {
@@ -42,6 +47,7 @@ func newSearch(snap *catalog.Snapshot, text string, workers bool) (*search, erro
 	if s.text == "" {
 		return s, nil
 	}
+	s.textBytes, s.results = []byte(s.text), map[string]bool{}
 	for node, h := range snap.Hosts() {
 		if s.occursIn(h.Addr) {
 			s.atHost[node] = true
@@ -63,18 +69,37 @@ func newSearch(snap *catalog.Snapshot, text string, workers bool) (*search, erro
 	return s, nil
 }
 
-// fold returns the form in which texts are compared. It does not allocate for lower-case ASCII.
-func fold(text string) string {
-	for i := range len(text) {
-		if text[i] >= utf8.RuneSelf {
-			// Convert to upper case first, so that letters with two lower-case forms match.
-			return strings.ToLower(strings.ToUpper(norm.NFC.String(text)))
+// fold returns the form in which texts are compared. It converts to upper case first, so that
+// letters with two lower-case forms match.
+func fold(text string) string { return strings.ToLower(strings.ToUpper(norm.NFC.String(text))) }
+
+// occursIn reports whether the text occurs in a field. It runs for several fields of every
+// instance, so it folds ASCII in a reused buffer, and folds any other field only once.
+func (s *search) occursIn(field string) bool {
+	var upper bool
+	for i := range len(field) {
+		c := field[i]
+		if c >= utf8.RuneSelf {
+			found, known := s.results[field]
+			if !known {
+				found = strings.Contains(fold(field), s.text)
+				s.results[field] = found
+			}
+			return found
+		}
+		upper = upper || 'A' <= c && c <= 'Z'
+	}
+	if !upper || len(field) < len(s.text) {
+		return strings.Contains(field, s.text)
+	}
+	s.buf = append(s.buf[:0], field...)
+	for i, c := range s.buf {
+		if 'A' <= c && c <= 'Z' {
+			s.buf[i] += 'a' - 'A'
 		}
 	}
-	return strings.ToLower(text)
+	return bytes.Contains(s.buf, s.textBytes)
 }
-
-func (s *search) occursIn(field string) bool { return strings.Contains(fold(field), s.text) }
 
 func (s *search) matches(v *catalog.ServiceView) bool {
 	if s.text == "" {

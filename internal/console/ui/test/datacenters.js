@@ -6,7 +6,7 @@ import { setUp } from './support/tab.js'
 test('the services of a linked data centre are shown and cannot be changed', async (t) => {
   const eu = await Cluster.start()
   t.after(() => eu.stop())
-  await eu.register('billing', 'billing-1')
+  await eu.register('billing', 'billing-1', { node: 'eu-host' })
 
   async function prepare(us) {
     await Promise.all([eu.ctl('dc', 'admit', 'us'), us.ctl('dc', 'name', 'us')])
@@ -21,4 +21,6 @@ test('the services of a linked data centre are shown and cannot be changed', asy
   await tab.sees('192.0.2.1:8080')
   assert.equal(await tab.front.getByRole('button', { name: 'Drain' }).count(), 0)
   assert.deepEqual(await tab.violations(), [])
+  await tab.visit('services', { view: 'nodes', dc: 'eu' })
+  await tab.sees('eu-host')
 })

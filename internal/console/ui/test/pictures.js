@@ -9,6 +9,9 @@ const folder = join(bin, 'console-pictures')
 const looks = {
   light: {},
   'dark-zh': { locale: 'zh-CN', colorScheme: 'dark' },
+  dark: { colorScheme: 'dark' },
+  'light-zh': { locale: 'zh-CN' },
+  'phone-dark-zh': { locale: 'zh-CN', colorScheme: 'dark', viewport: { width: 375, height: 800 } },
   phone: { viewport: { width: 375, height: 800 } },
 }
 
@@ -37,10 +40,17 @@ for (const [look, options] of Object.entries(looks)) {
 }
 clearInterval(load)
 
-const tab = await Tab.open(cluster, { user: 'root' })
-cluster.members[2].process.kill('SIGKILL')
-await tab.sees('No answer')
-await shoot(tab, 'light', 'overview-trouble')
+for (const member of cluster.members.slice(1)) member.process.kill('SIGKILL')
+for (const [look, options] of Object.entries(looks)) {
+  const tab = await Tab.open(cluster, options)
+  await tab.sees('This member has no quorum.')
+  await shoot(tab, look, 'login-no-quorum')
+  await tab.logIn('root')
+  await tab.sees('No answer')
+  await tab.settled()
+  await shoot(tab, look, 'overview-no-quorum')
+  await tab.close()
+}
 
 await browser.close()
 cluster.stop()

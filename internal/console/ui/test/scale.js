@@ -1,13 +1,14 @@
-// Times each page on a member with a million keys and 10,000 services: from the change of the URL to the frame that shows all data.
+// Times each page on a member with a million keys, 10,000 services and 10,000 hosts: from the change of the URL to the frame that shows all data.
 import { base64, Cluster } from './support/cluster.js'
 import { fillShop } from './support/shop.js'
 import { browser, Tab } from './support/tab.js'
 
-const [keys, services, batch, rounds, limit] = [1_000_000, 10_000, 125, 5, 200]
+const [keys, services, hosts, batch, rounds, limit] = [1_000_000, 10_000, 10_000, 125, 5, 200]
 
 const views = [
   ...['overview', 'members', 'access', 'leases', 'locks', 'elections', 'queues', 'live', 'top'],
-  ...['services', 'services?view=nodes', 'services?service=svc-5000', 'explain?name=svc-5000', 'explain?kind=key&name=/flat/500000'],
+  ...['services', 'services?q=h5000', 'services?service=svc-5000', 'explain?name=svc-5000', 'explain?kind=key&name=/flat/500000'],
+  ...['overview?kind=host_lost', 'hosts', 'hosts?state=lost', 'hosts?q=h999', 'hosts?host=h5000', 'explain?kind=node&name=h5000'],
   ...['keys', 'keys?key=/flat/500000', 'keys?folder=/tree/', 'keys?view=flat', 'keys?view=deleted', 'keys?rev=4000', 'keys?q=999999'],
 ]
 
@@ -36,7 +37,19 @@ const cluster = await Cluster.start({ flags: ['--unsafe-no-fsync'] })
 // Half of the keys are in one folder, and the others in 500.
 const put = (n) => ({ request_put: { key: base64(n % 2 ? `/tree/${n % 1000}/${n}` : `/flat/${n}`), value: base64('value') } })
 await inParallel(keys / batch, (i) => cluster.call('/v3/kv/txn', { success: Array.from({ length: batch }, (_, j) => put(i * batch + j)) }))
-await inParallel(services, (i) => cluster.register(`svc-${i}`, 'one', { node: `h${i % 1000}` }))
+// Each host has a record as an agent writes it. Every tenth host is lost, and another tenth runs a failing service.
+await inParallel(hosts, async (i) => {
+  const [node, addr, service] = [`h${i}`, `10.0.${i >> 8}.${i & 255}`, `svc-${i % services}`]
+  const lease = await cluster.lease()
+  const health = i % 10 === 2 ? { status: 'critical', reason: 'connection refused' } : {}
+  await cluster.register(service, node, { node, addr, lease: BigInt(lease).toString(16).padStart(16, '0'), ...health })
+  await cluster.put(`/muster/v1/node/${node}`, JSON.stringify({ v: 1, addr }))
+  await cluster.put(
+    `/muster/hosts/${node}`,
+    JSON.stringify({ v: 1, addr, release: '0.4.0', lease, started: new Date(), services: [service] }),
+  )
+  if (i % 10 === 1) await cluster.call('/v3/lease/revoke', { ID: lease })
+})
 await fillShop(cluster, false)
 
 const tab = await Tab.open(cluster)

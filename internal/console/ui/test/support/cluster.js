@@ -138,6 +138,27 @@ export class Cluster {
     return this.call(`/v1/services/${service}/instances/${id}`, registration, 'PUT')
   }
 
+  /** Runs an agent until its host is up. Each service is an entry of the list `services` in an agent's configuration. */
+  async startAgent(node, services = [], addr = '127.0.0.1') {
+    const login = this.#token ? ['--user=root', `--password-file=${passwordFile}`] : []
+    const host = [`--node-name=${node}`, `--node-addr=${addr}`, `--data-dir=${mkdtempSync(join(folder, 'agent-'))}`]
+    const flags = [...login, ...host, '--lease-ttl=2m', ...services.map((service) => `--service=${JSON.stringify(service)}`)]
+    const agent = this.spawn('agent', `--endpoints=${this.url}`, ...flags)
+    await until(async () => {
+      if (agent.exitCode !== null) throw new Error(agent.output)
+      const found = (await this.call(`/v1/inspect/host?name=${node}`).catch(() => ({}))).host
+      return found?.recorded && found.state === 'up' && found.instances === services.length && found.services.length === services.length
+    })
+    return agent
+  }
+
+  /** Kills an agent and ends its lease, so that a test need not wait for the lease to expire. */
+  async loseHost(node, agent) {
+    agent.kill('SIGKILL')
+    await once(agent, 'exit')
+    await this.call('/v3/lease/revoke', { ID: JSON.parse((await this.get(`/muster/hosts/${node}`)).text).lease })
+  }
+
   /** Runs a registrar whose check passes and then fails with this output. */
   async registerFailing(service, id, output, ...flags) {
     const api = await freeAddress()

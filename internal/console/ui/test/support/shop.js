@@ -1,5 +1,6 @@
 // The data of a small shop, so that every page has something to show.
 import { base64, until } from './cluster.js'
+import { stageIncident } from './incident.js'
 
 async function keys(cluster) {
   const config = { currency: 'EUR', timeout_ms: 800, retries: 2, providers: ['card', 'invoice'] }
@@ -51,6 +52,6 @@ export async function fillShop(cluster, usersOn) {
   await cluster.addUser('registrar', 'registry', '/muster/v1/')
   if (usersOn) await cluster.turnUsersOn()
   await services(cluster)
-  await coordination(cluster)
+  await Promise.all([stageIncident(cluster), coordination(cluster)])
   await keys(cluster)
 }

@@ -1,0 +1,133 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { base64, until } from './support/cluster.js'
+import { setHealth } from './support/incident.js'
+import { setUp } from './support/tab.js'
+
+test('hosts and services', async (t) => {
+  const { cluster, tab } = await setUp(t, { user: 'root', prepare: (started) => started.turnUsersOn() })
+  const [shipping] = await Promise.all([
+    cluster.startAgent('h1', [{ name: 'Shipping_API', ports: { http: 8080 } }], '192.0.2.11'),
+    cluster.startAgent('idle', [], '192.0.2.12'),
+    cluster.register('web', 'web-2', { node: 'h2', addr: '192.0.2.22', tags: ['canary'] }),
+    cluster.register('web', 'web-3', { node: 'h3' }),
+    cluster.register('db', 'db-2', { node: 'h2' }),
+  ])
+  const names = () => tab.page.locator('td:first-child a').allInnerTexts()
+  const lists = (...expected) => until(async () => String(await names()) === String(expected))
+  const row = (name) => tab.page.getByRole('row').filter({ has: tab.page.getByRole('link', { name, exact: true }) })
+  const warning = tab.page.locator('[data-warning=last-instance]')
+  const service = (await cluster.call('/v1/inspect/host?name=h1')).instances[0].service
+
+  await t.test('the address of the old node list leads to the hosts, including one without services', async () => {
+    await tab.visit('services', { view: 'nodes', q: 'idl' })
+    assert.match(tab.page.url(), /#\/hosts\?q=idl$/)
+    await lists('idle')
+    await tab.press('idle')
+    await tab.sees('192.0.2.12')
+    await tab.sees((await cluster.call('/v1/inspect/host?name=idle')).host.release)
+  })
+
+  await t.test('services are found by original name, host, address and tag', async () => {
+    await tab.visit('services')
+    for (const [text, found] of Object.entries({
+      Shipping_API: [service],
+      h2: ['db', 'web'],
+      '192.0.2.22': ['web'],
+      none: [],
+      canary: ['web'],
+    })) {
+      await tab.type('Search by name', text)
+      await lists(...found)
+    }
+  })
+
+  await t.test('a drain warns only about the last serving instance', async () => {
+    for (const [page, params, expected] of [
+      ['services', { service: 'web' }],
+      ['services', { service: 'db' }, /last serving instance of db/],
+      ['hosts', { host: 'h3' }],
+      ['hosts', { host: 'h2' }, /: db$/],
+    ]) {
+      await tab.visit(page, params)
+      await tab.press('Drain')
+      await tab.sees('Reason')
+      await tab.settled()
+      assert.match(String(await warning.allInnerTexts()), expected ?? /^$/)
+      await tab.keys('Escape')
+    }
+  })
+
+  await t.test('a host is drained, explained and resumed', async () => {
+    await tab.visit('hosts', { host: 'h3' })
+    await tab.press('Drain')
+    await tab.type('Reason', 'new kernel')
+    await tab.press('Drain')
+    await tab.sees(/out of traffic until .*\d.* new kernel/)
+    await tab.press('Explain')
+    await tab.sees('new kernel', tab.page.locator('.timeline'))
+    await tab.visit('hosts', { host: 'h3' })
+    await tab.press('Resume')
+    await tab.press('Resume', tab.page.getByRole('dialog'))
+    await tab.sees('Passing')
+  })
+
+  await t.test('warning, protected and vanished services do not look healthy', async () => {
+    await cluster.ctl('service', 'set', 'db', '--protect-threshold=0.5')
+    await setHealth(cluster, 'db', 'db-2', 'critical', 'disk full')
+    await setHealth(cluster, 'web', 'web-2', 'warning', 'slow')
+    await cluster.loseHost('h1', shipping)
+    await tab.visit('services')
+    for (const [name, status] of Object.entries({ db: 'Protected', web: 'Warning', [service]: 'Vanished' }))
+      await tab.sees(status, row(name))
+    await lists(service, 'db', 'web')
+  })
+
+  await t.test('a lost host is found by its state, and keeps its services', async () => {
+    await tab.visit('hosts')
+    await tab.press('Lost 1')
+    await lists('h1')
+    await tab.press('h1')
+    await tab.sees(service)
+    assert.deepEqual(await tab.violations(), [])
+  })
+
+  await t.test('a malformed record does not break the list, which has pages', async () => {
+    await cluster.put('/muster/hosts/broken', '{')
+    await Promise.all(Array.from({ length: 50 }, (_, i) => cluster.register('many', `i${i}`, { node: `n${100 + i}` })))
+    await tab.visit('hosts')
+    await tab.sees('Unknown', row('broken'))
+    await tab.press('Next')
+    await lists('n145', 'n146', 'n147', 'n148', 'n149')
+  })
+
+  await t.test('explain shows what a write changed', async () => {
+    await cluster.put('config', 'a: 1\nb: 2\n')
+    await cluster.put('config', 'a: 1\nb: 3\n')
+    await tab.visit('explain', { kind: 'key', name: 'config' })
+    assert.deepEqual(await tab.page.locator('.diff').first().locator('.good, .bad').allInnerTexts(), ['- b: 2', '+ b: 3'])
+  })
+
+  await t.test('actions appear only when a role allows them', async () => {
+    await cluster.addUser('ann', 'viewer')
+    const grant = (permType, key, end) =>
+      cluster.call('/v3/auth/role/grant', { name: 'viewer', perm: { permType, key: base64(key), range_end: base64(end) } })
+    await grant('READ', '/muster/', '/muster0')
+    await tab.press('Log out root', tab.page)
+    await tab.logIn('ann')
+    const actions = tab.front.getByRole('button', { name: /^(Drain|Resume|Forget)/ })
+    for (const [page, params] of [
+      ['overview'],
+      ['hosts'],
+      ['services', { service: 'web' }],
+      ['services', { service }],
+      ['hosts', { host: 'h1' }],
+    ]) {
+      await tab.visit(page, params)
+      assert.equal(await actions.count(), 0, page)
+    }
+    await grant('READWRITE', '/muster/v1/ovr-node/', '/muster/v1/ovr-node0')
+    await actions.waitFor()
+    assert.deepEqual(await actions.allInnerTexts(), ['Drain'])
+  })
+})

@@ -1,0 +1,78 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { until } from './support/cluster.js'
+import { entry, problemsOf, setHealth, startApp } from './support/incident.js'
+import { setUp } from './support/tab.js'
+
+test('the front page', async (t) => {
+  const { cluster, tab } = await setUp(t)
+  const verdict = (state) => tab.page.locator(`[data-problems=${state}]`).waitFor()
+
+  await t.test('says that all is well only while it knows', async () => {
+    await tab.sees('All is well')
+    await tab.keys('p')
+    await verdict('unknown')
+    await tab.keys('p')
+    await verdict('well')
+    await tab.page.route('**/v1/inspect/problems*', (route) => route.abort())
+    await verdict('unknown')
+    assert.doesNotMatch(await tab.front.innerText(), /All is well/)
+    await tab.page.unrouteAll()
+    await verdict('well')
+  })
+
+  const app = await startApp()
+  const agent = await cluster.startAgent('h1', [app.service('pay')])
+
+  await t.test('names a failing service, and is one click away from the output of its check', async () => {
+    await until(async () => (await cluster.call('/v1/services/pay')).instances.length === 1)
+    app.fail('database is locked\n<b>retry</b> later')
+    const problem = await until(async () => (await problemsOf(cluster)).find(({ kind }) => kind === 'service_down'))
+    const item = entry(tab, 'service_down', { service: 'pay' })
+    await item.and(tab.page.getByRole('listitem', { name: problem.problem.text })).waitFor()
+    assert.equal(await item.getAttribute('data-problem'), problem.id)
+    assert.equal(await item.locator('[data-field=since] time').count(), 1)
+    assert.match(await item.locator('[data-field=cause]').innerText(), /database is locked/)
+    assert.equal(await item.locator('[data-field=remedy]').innerText(), problem.remedy.text.replaceAll('`', ''))
+    assert.deepEqual(await tab.violations(), [])
+    await tab.press('pay', item)
+    await tab.sees(/database is locked\s<b>retry<\/b> later/, tab.page.locator('.output'))
+    await tab.visit('overview')
+    app.fail('')
+    await verdict('well')
+  })
+
+  await t.test('forgets a lost host', async () => {
+    await cluster.loseHost('h1', agent)
+    await tab.press('Forget host', entry(tab, 'host_lost', { node: 'h1' }))
+    await tab.press('Forget')
+    await tab.gone('[data-kind=host_lost]')
+    assert.equal(await cluster.get('/muster/hosts/h1'), undefined)
+  })
+
+  await t.test('forgets a vanished service', async () => {
+    await cluster.register('old', 'old-1', { ttl: 2 })
+    await tab.press('Forget service', entry(tab, 'service_vanished', { service: 'old' }))
+    await tab.press('Forget')
+    await tab.gone('[data-service=old]')
+    assert.equal(await cluster.get('/muster/vanished/default/old'), undefined)
+  })
+
+  await t.test('pages through a long list, most severe first, and filters it by kind', async () => {
+    await cluster.register('a-degraded', 'one')
+    await cluster.register('a-degraded', 'two')
+    await setHealth(cluster, 'a-degraded', 'two', 'critical', 'disk full')
+    await Promise.all(
+      Array.from({ length: 25 }, (_, i) => cluster.register(`down-${i}`, 'one', { status: 'critical', reason: `error ${i}` })),
+    )
+    await tab.sees('26 in all')
+    assert.equal(await tab.page.locator('[data-severity=critical]').count(), 20)
+    await tab.press('Next')
+    await entry(tab, 'service_degraded').waitFor()
+    assert.equal(await tab.page.locator('[data-problem]').last().getAttribute('data-service'), 'a-degraded')
+    await tab.visit('overview', { kind: 'service_degraded' })
+    assert.equal(await tab.page.locator('[data-problem]').count(), 1)
+    await tab.visit('overview', { kind: 'link_stale' })
+    await tab.sees('Problems of this kind: 0.')
+  })
+})

@@ -276,7 +276,7 @@ console-matrix: ## Run console-test in both languages and themes, with and witho
 console-pictures: build $(CONSOLE_TOOLS) ## Save a screenshot of each page in bin/console-pictures
 	$(CONSOLE) run pictures
 
-console-scale: build $(CONSOLE_TOOLS) ## Check that each page loads in 200 ms with a million keys and 10,000 services
+console-scale: build $(CONSOLE_TOOLS) ## Check that each page loads in 200 ms with a million keys and 10,000 hosts
 	$(CONSOLE) run scale
 
 ##@ Release

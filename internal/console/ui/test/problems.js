@@ -42,6 +42,16 @@ test('the front page', async (t) => {
     await verdict('well')
   })
 
+  await t.test('resumes the drained host or instance that keeps a service down', async () => {
+    for (const [path, action] of Object.entries({ '/v1/nodes/h2': 'Resume host', '/v1/services/db/instances/db-1': 'Resume instance' })) {
+      await cluster.register('db', 'db-1', { node: 'h2' })
+      await cluster.call(`${path}/override`, { state: 'maintenance' }, 'PUT')
+      await tab.press(action, entry(tab, 'service_down', { service: 'db' }))
+      await tab.press('Resume')
+      await verdict('well')
+    }
+  })
+
   await t.test('forgets a lost host', async () => {
     await cluster.loseHost('h1', agent)
     await tab.press('Forget host', entry(tab, 'host_lost', { node: 'h1' }))

@@ -51,6 +51,7 @@ export type Problem = {
   service?: string
   services?: string[]
   node?: string
+  nodes?: string[]
   member?: string
   dc?: string
   queue?: string
@@ -75,10 +76,10 @@ export type Host = {
   instances: number
   serving: number
   problems?: { part: string; text: string; since?: string }[]
-  override?: { admin?: string; reason?: string; until?: string }
+  override?: { admin?: string; by?: string; reason?: string; until?: string }
 }
 
-export type HostInstance = { service: string; id: string; status: string; serving: boolean; output?: string }
+export type HostInstance = { service: string; id: string; status: string; serving: boolean; worker?: boolean; output?: string }
 
 export type Cluster = {
   summary: Phrase
@@ -147,7 +148,7 @@ export type Subject = 'service' | 'node' | 'key' | 'lock'
 
 type Answers = Record<`explain/${Subject}`, Explanation> & {
   overview: Cluster
-  problems: Paged & { summary: Phrase; problems: Problem[] }
+  problems: Paged & { summary: Phrase; problems: Problem[]; restricted?: boolean }
   hosts: Paged & { counts: Record<HostState, number>; hosts: Host[] }
   host: Head & { host: Host; instances: HostInstance[] }
   samples: Samples

@@ -14,12 +14,13 @@ const withCommands = (text: string) => text.split('`').map((part, i) => (i % 2 ?
 type Subject = { icon: IconName; name: string; href: string }
 
 /** Returns links to the pages that show the details of a problem. */
-function subjectsOf({ kind, service, services = [], node, member, dc, queue, prefix }: Problem) {
+function subjectsOf({ kind, service, services = [], node, nodes = [], member, dc, queue, prefix, cause }: Problem) {
   const subjects: Subject[] = []
   const add = (icon: IconName, name: string, params = {}) => subjects.push({ icon, name, href: link(icon, params) })
-  if (service) add('services', visible(service), { service })
-  if (node) add('hosts', visible(node), { host: node })
-  for (const name of services) if (name !== service) add('services', visible(name), { service: name })
+  if (service) add('services', visible(service), { service, instance: cause?.args?.instance })
+  for (const name of new Set(node ? [node, ...nodes] : nodes)) add('hosts', visible(name), { host: name })
+  for (const name of services)
+    if (name !== service) add('services', visible(name), { service: name, dc: kind === 'link_stale' ? dc : undefined })
   if (dc) add('services', t('Data centre {name}', { name: dc }), { dc, service })
   if (queue) add('queues', keyFromBase64(queue), { prefix: keyFromBase64(queue) })
   if (prefix) add('keys', keyFromBase64(prefix), { folder: keyFromBase64(prefix) })

@@ -38,6 +38,7 @@ function judge({ load: { data, error }, outdated, stale }: ReturnType<typeof use
     return { state: 'problems', tone, headline: data.kind ? t('Problems of this kind: {n}.', { n: data.count }) : say(data.summary) }
   }
   if (stale || data.missing?.length) return { ...unknown, headline: t('No problem was found, but the check was incomplete.') }
+  if (data.restricted) return { ...unknown, headline: t('No problem was found in what your roles allow you to read.') }
   if (data.kind) return { ...unknown, headline: t('Problems of this kind: {n}.', { n: 0 }) }
   return { state: 'well', tone: 'good', headline: say(data.summary) }
 }

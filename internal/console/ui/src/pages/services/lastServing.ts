@@ -2,6 +2,10 @@ import { hasStatus } from '../../api/http'
 import { inspect } from '../../api/inspect'
 import { listInstances, listServices, nameOf, type Target } from '../../api/registry'
 
+/** Returns the instances of a service that get traffic. Workers have no endpoints, so they get none. */
+const listServing = async (service: string, signal: AbortSignal) =>
+  (await listInstances(service, undefined, signal)).filter(({ serving, endpoints }) => serving && endpoints?.length)
+
 /** Returns the number of serving instances of each given service of a host. */
 async function countServing(services: string[], node: string, signal: AbortSignal) {
   try {
@@ -11,7 +15,7 @@ async function countServing(services: string[], node: string, signal: AbortSigna
   }
   // The user may read only some services.
   const counts = new Map<string, number>()
-  for (const service of services) counts.set(service, (await listInstances(service, undefined, signal)).filter((i) => i.serving).length)
+  for (const service of services) counts.set(service, (await listServing(service, signal)).length)
   return counts
 }
 
@@ -19,12 +23,12 @@ async function countServing(services: string[], node: string, signal: AbortSigna
 export async function lastServing({ kind, name }: Target, signal: AbortSignal) {
   if (kind === 'service') {
     const [service, id] = name.split('/')
-    const serving = (await listInstances(service, undefined, signal)).filter((instance) => instance.serving)
+    const serving = await listServing(service, signal)
     return serving.length === 1 && serving[0].id === id ? [service] : []
   }
   const onHost = new Map<string, number>()
-  for (const { service, serving } of (await inspect('host', { name }, signal)).instances) {
-    if (serving) onHost.set(service, (onHost.get(service) ?? 0) + 1)
+  for (const { service, serving, worker } of (await inspect('host', { name }, signal)).instances) {
+    if (serving && !worker) onHost.set(service, (onHost.get(service) ?? 0) + 1)
   }
   const total = await countServing([...onHost.keys()], name, signal)
   return [...onHost].filter(([service, count]) => total.get(service) === count).map(([service]) => service)

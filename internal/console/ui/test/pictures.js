@@ -15,6 +15,9 @@ const looks = {
   phone: { viewport: { width: 375, height: 800 } },
 }
 
+// The arguments, if any, select some of the looks.
+const chosen = Object.entries(looks).filter(([look]) => process.argv.length === 2 || process.argv.includes(look))
+
 const cluster = await Cluster.start({ size: 3 })
 await fillShop(cluster, true)
 cluster.ctlInBackground('watch', '--prefix', '/gateway/')
@@ -30,7 +33,7 @@ async function shoot(tab, look, name) {
   await tab.page.screenshot({ path: join(folder, look, `${name}.png`), fullPage: !name.startsWith('dialog') })
 }
 
-for (const [look, options] of Object.entries(looks)) {
+for (const [look, options] of chosen) {
   await until(async () => (await cluster.call('/v1/inspect/samples')).time.length > 5)
   const tab = await Tab.open(cluster, options)
   await shoot(tab, look, 'login')
@@ -41,7 +44,7 @@ for (const [look, options] of Object.entries(looks)) {
 clearInterval(load)
 
 for (const member of cluster.members.slice(1)) member.process.kill('SIGKILL')
-for (const [look, options] of Object.entries(looks)) {
+for (const [look, options] of chosen) {
   const tab = await Tab.open(cluster, options)
   await tab.sees('This member has no quorum.')
   await shoot(tab, look, 'login-no-quorum')

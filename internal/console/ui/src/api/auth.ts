@@ -1,11 +1,17 @@
 // Users and roles, through etcd's API as JSON.
-import { call } from './http'
+import { t } from '../lib/i18n'
+import { quorum } from './connection'
+import { call, Refusal } from './http'
 import { session } from './session'
 import { write } from './write'
 
 export type Permission = { permType?: 'READ' | 'WRITE' | 'READWRITE'; key: string; range_end?: string }
 
-const ask = <T>(path: string, body: object, signal: AbortSignal) => call<Partial<T>>('POST', `/v3/auth/${path}`, body, signal)
+async function ask<T>(path: string, body: object, signal: AbortSignal) {
+  // Without a quorum, the member would make the request wait until it times out.
+  if (!quorum.value) throw new Refusal(t('Users and roles cannot be read while the member has no quorum.'), 503)
+  return call<Partial<T>>('POST', `/v3/auth/${path}`, body, signal)
+}
 
 export const changeAccess = (path: string, body: object) => write('POST', `/v3/auth/${path}`, body)
 

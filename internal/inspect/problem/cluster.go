@@ -15,6 +15,9 @@ var (
 	quotaTroubles    = []string{"no_space", "no_space_auto", "quota", "quota_live", "quota_history"}
 )
 
+// StoreQuotaID is the ID of the problem that the whole store is full or nearly full.
+const StoreQuotaID = string(Quota) + "/store"
+
 func (t *Trouble) name() string { return strings.TrimPrefix(t.Problem.Kind, "trouble.") }
 
 func (e *evaluation) checkCluster() {

@@ -119,7 +119,11 @@ func (e *evaluation) firstFailure(c *census) (first Start) {
 // lastLoss returns when the service last lost a healthy instance, or the zero Start if the time is
 // unknown for some instance.
 func (e *evaluation) lastLoss(c *census) (last Start) {
-	for _, cond := range []condition{failing, withdrawn, changing, concealed} {
+	decisive := []condition{failing, withdrawn, concealed}
+	if c.count[failing]+c.count[withdrawn]+c.count[concealed] == 0 {
+		decisive = []condition{changing}
+	}
+	for _, cond := range decisive {
 		for _, i := range c.in(cond) {
 			began := e.began(i, cond)
 			if began.Since.IsZero() {
@@ -128,7 +132,12 @@ func (e *evaluation) lastLoss(c *census) (last Start) {
 			last = last.later(began)
 		}
 	}
-	// A removed instance may have been unhealthy before, so its removal gives only a bound.
+	// A draining or removed instance may have been unhealthy before, so it gives only a bound.
+	for _, i := range c.in(changing) {
+		if i.Instance.State == discovery.StateDraining {
+			last = last.later(Start{e.began(i, changing).Since, true})
+		}
+	}
 	removed := e.History.Deleted(discovery.Ref{NS: c.NS, Svc: c.Name}.InstanceKey())
 	return last.later(Start{removed.Since, true})
 }

@@ -1,0 +1,77 @@
+package problem
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/inspect/hosts"
+)
+
+func TestLostHostIsOneProblem(t *testing.T) {
+	lose := func(w *world) {
+		w.host("h7", hostrecord.Host{Lost: ago(5), LastContact: ago(6), Services: []string{"db", "mail.shop", "web"}})
+		w.add("db/a", pass, 9)
+		w.vanish("default/web", "h7", 5)
+		w.vanish("shop/mail", "h7", 5)
+	}
+	run(t, map[string]scenario{
+		"with last instances": {
+			stage: lose, ids: "!host_lost/h7",
+			has: []string{since(5), `"services":["mail.shop","web","db"]`, "no instance: mail.shop, web.", "at about 2026-03-01T11:54:00Z", "node forget h7"},
+		},
+		"service beyond the record's list": {stage: func(w *world) { lose(w); w.vanish("default/zoo", "h7", 5) }, ids: "!host_lost/h7", has: []string{"web, zoo."}},
+		"service that vanished later": {stage: func(w *world) {
+			w.host("h7", hostrecord.Host{Lost: ago(50), Services: []string{"web"}})
+			w.vanish("default/web", "h8", 5)
+		}, ids: "!service_vanished/web host_lost/h7"},
+		"reader of one service": {
+			stage: func(w *world) { lose(w); w.grants = []string{web.InstanceKey()} },
+			ids:   "!service_vanished/web", has: []string{since(5)}, lacks: "mail",
+		},
+		"reader of hosts":  {stage: func(w *world) { lose(w); w.grants = []string{hostrecord.HostPrefix} }, ids: "host_lost/h7", lacks: "no instance"},
+		"before the sweep": {stage: func(w *world) { w.host("h7", hostrecord.Host{Lease: 99}) }, ids: "host_lost/h7", lacks: `"since":`},
+		"stopped":          {stage: func(w *world) { w.host("h7", hostrecord.Host{Lost: ago(1), Stopped: ago(2)}) }, ids: "host_lost/h7", has: []string{"agent stopped"}},
+		"up, suspect, left and malformed": {stage: func(w *world) {
+			w.host("a", hostrecord.Host{Lease: liveLease})
+			w.host("b", hostrecord.Host{Lease: suspectLease})
+			w.host("c", hostrecord.Host{Left: ago(1)})
+			w.host("d; rm", hostrecord.Host{Lost: ago(1)})
+			w.Hosts.Records = append(w.Hosts.Records, hosts.NewEntry[hostrecord.Host]("e", []byte("{"), 1))
+		}},
+		"old agent has returned": {stage: func(w *world) { w.host("h1", hostrecord.Host{Lost: ago(1), Inferred: true}); w.add("web/a", pass, 0) }},
+		"many together": {stage: func(w *world) {
+			w.host("alone", hostrecord.Host{Lost: ago(500)})
+			for i := range 100 {
+				name := fmt.Sprintf("h%03d", i)
+				w.host(name, hostrecord.Host{Lost: ago(3 - i/50), Services: []string{"s" + name}})
+				w.vanish("default/s"+name, name, 3-i/50)
+			}
+		}, ids: "!host_lost/h000+ host_lost/alone", has: []string{since(3), "100 hosts were lost together", `"h019"]`}, lacks: "h020"},
+	})
+}
+
+func TestAgentsWithProblemsAreStuck(t *testing.T) {
+	problems := []hostrecord.Problem{{Part: "dns", Text: "address in use", Since: ago(2)}, {Part: "templates", Text: "bad", Since: ago(4)}}
+	run(t, map[string]scenario{
+		"up": {
+			stage: func(w *world) { w.host("a", hostrecord.Host{Lease: liveLease, Problems: problems}) },
+			ids:   "agent_stuck/a", has: []string{since(4), "dns, templates", "address in use"},
+		},
+		"not up": {stage: func(w *world) {
+			w.host("a", hostrecord.Host{Lost: ago(1), Problems: problems})
+			w.host("b", hostrecord.Host{Lease: suspectLease, Problems: problems})
+			w.host("c", hostrecord.Host{Left: ago(1), Problems: problems})
+		}, ids: "host_lost/a"},
+		"unreadable": {stage: func(w *world) {
+			w.grants = []string{}
+			w.host("a", hostrecord.Host{Lease: liveLease, Problems: problems})
+		}},
+		"many alike": {stage: func(w *world) {
+			for i := range manyHosts {
+				w.host(fmt.Sprint("h", i), hostrecord.Host{Lease: liveLease, Problems: problems})
+			}
+			w.host("other", hostrecord.Host{Lease: liveLease, Problems: problems[1:]})
+		}, ids: "agent_stuck/+cc2ca8a8 agent_stuck/other", has: []string{"on 5 hosts"}},
+	})
+}

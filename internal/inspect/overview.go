@@ -95,6 +95,7 @@ func (a *API) localHealth() *health {
 		Now: time.Now(), Leader: st.Leader, Quota: st.Quota, Errors: slices.Concat(st.Errors, alarms(v)),
 		Vitals: doctor.Vitals{Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: syncTime, Level: int(machine.Latest), Suspects: v.Suspects},
 	}
+	h.Vitals.Release = h.Release
 	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
 	for url, c := range a.member.Certificates() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -18,43 +17,12 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
-	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
-
-func doctorCommand(g *globals) *cobra.Command {
-	return &cobra.Command{
-		Use:   "doctor",
-		Short: "Diagnose cluster problems and suggest remedies",
-		Long: `Diagnose cluster problems and suggest remedies. The command queries every member of the cluster,
-reads its metrics twice, 1.5 seconds apart, and checks its certificates. It changes no data. The
-exit code is 1 if it finds a problem.`,
-		Example: `  muster ctl doctor
-  muster ctl --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key doctor -w json`,
-		Args: noArgs(g),
-		RunE: g.runWithPrinter(diagnosis{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			e, err := v.examine(ctx)
-			if err != nil {
-				return err
-			}
-			found := diagnose(e)
-			found.Findings = append(found.Findings, v.linkFindings(ctx)...)
-			found.Quotas = v.quotaNotes(ctx)
-			found.QuotaHistory = quotaHistory(found.Quotas, found.Retention)
-			if err := p.Print(found); err != nil {
-				return err
-			}
-			if len(found.Findings) > 0 {
-				return reported{errors.New("the cluster has problems"), exitError}
-			}
-			return nil
-		}),
-	}
-}
 
 // scrapeInterval is the time between the two scrapes of a member's metrics.
 const scrapeInterval = 1500 * time.Millisecond
@@ -262,5 +230,6 @@ func computeVitals(before, after metrics) *doctor.Vitals {
 		Suspects:  int(after.value("muster_leases_suspect")),
 		History:   int64(after.value("muster_mvcc_history_bytes")),
 		Retention: after.label("muster_server_auto_compaction", "retention"),
+		Release:   after.label("muster_server_release", "release"),
 	}
 }

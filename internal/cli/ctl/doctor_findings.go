@@ -2,14 +2,17 @@ package ctl
 
 import (
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/inspect/doctor"
+	"github.com/musterhq/muster/internal/inspect/problem"
 )
 
 // A finding is a problem and its remedy.
 type finding struct {
 	Problem string `json:"problem"`
 	Remedy  string `json:"remedy"`
+	id      string // the ID of the same problem in a member's list; empty for the cluster's problems
 }
 
 // A diagnosis is the result of the doctor command. Its findings are ordered by decreasing severity.
@@ -20,14 +23,23 @@ type diagnosis struct {
 	Quotas    []quotaNote `json:"quotas,omitempty"`
 	// QuotaHistory, if set, warns that old revisions can fill the store despite the prefix quotas.
 	QuotaHistory *finding `json:"quota_history,omitempty"`
-	summary      string
+	// Problems holds the members' list of problems, without those in Findings. It is nil if no member
+	// supplied the list.
+	Problems []problem.Problem `json:"problems,omitzero"`
+	// ProblemsStale is set if the list comes from a member without a quorum.
+	ProblemsStale bool `json:"problems_stale,omitempty"`
+
+	summary  string
+	releases string   // set if the members run different releases
+	gaps     []string // sentences that say what could not be checked
+	complete bool     // the services were checked against the cluster's current state
 }
 
 func diagnose(e *doctor.Exam) diagnosis {
 	summary, troubles := e.Diagnose()
-	d := diagnosis{Findings: []finding{}, Retention: e.Retentions(), summary: summary.Text}
+	d := diagnosis{Findings: []finding{}, Retention: e.Retentions(), summary: summary.Text, releases: e.MixedReleases()}
 	for _, t := range troubles {
-		d.Findings = append(d.Findings, finding{t.Problem.Text, t.Remedy.Text})
+		d.Findings = append(d.Findings, finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text})
 	}
 	return d
 }
@@ -37,7 +49,20 @@ func (d diagnosis) simple(t *text) {
 		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
 	}
 	if len(d.Findings) == 0 {
-		t.printf("%s\n", d.summary)
+		if n := d.otherProblems(); n > 0 {
+			t.printf("The cluster itself is working. Problems that need attention: %d.\n", n)
+		} else {
+			t.printf("%s\n", d.summary)
+		}
+	}
+	printProblems(t, d.unprinted())
+	for _, gap := range d.gaps {
+		t.printf("%s\n", gap)
+	}
+	if len(d.Findings) == 0 {
+		if d.releases != "" {
+			t.printf("The members run different releases with the same feature level: %s.\n", d.releases)
+		}
 		switch retention := strings.Join(d.Retention, ", "); retention {
 		case "":
 		case "0":
@@ -60,11 +85,16 @@ func (d diagnosis) fields(t *text) {
 		t.printf("\"Problem\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
 	}
 	for _, n := range d.Quotas {
-		if f, warn := n.finding(); warn {
+		if f := n.warning; f != nil {
 			t.printf("\"Warning\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
 		}
 	}
+	for _, p := range d.unprinted() {
+		t.printf("\"Warning\" : %q\n\"Kind\" : %q\n\"Severity\" : %q\n\"Since\" : %q\n\"Cause\" : %q\n\"Remedy\" : %q\n\n",
+			p.Problem.Text, p.Kind, p.Severity, p.Since.Format(time.RFC3339), p.Cause.Text, p.Remedy.Text)
+	}
 }
+
 func (d diagnosis) json(bool) any { return d }
 
 // rootCause returns the dial error within err if there is one, and otherwise the whole message.

@@ -2,12 +2,10 @@ package ctl
 
 import (
 	"context"
-	"fmt"
-	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/inspect/problem"
 	"github.com/musterhq/muster/internal/linkstate"
-	"github.com/musterhq/muster/internal/termescape"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -24,26 +22,16 @@ func (v *invocation) linkFindings(ctx context.Context) []finding {
 // copyFindings returns the most serious problem of each linked data centre or replicated prefix.
 func copyFindings(copies []linkstate.Copy, now time.Time) (found []finding) {
 	for _, c := range copies {
-		what := termescape.Text("The replica of data centre " + c.DC)
-		if c.To != "" {
-			what += " in " + termescape.Text(c.To)
+		f, ok := problem.Link(c, now, nil)
+		if !ok {
+			continue
 		}
-		remedy := termescape.Text(fmt.Sprintf("Check that 'muster link %s' is running. If that data centre is permanently gone, run: muster ctl dc forget %[1]s", c.DC))
-		if c.Error != "" {
-			remedy = "The link reports: " + termescape.Text(c.Error) + ". " + remedy
+		p := f.Describe()
+		remedy := p.Remedy.Text
+		if p.Cause.Kind == "cause.link_reports" { // a finding has no field for the cause
+			remedy = p.Cause.Text + " " + remedy
 		}
-		switch {
-		case c.Heard.IsZero():
-			found = append(found, finding{what + " has not finished its initial sync.", remedy})
-		case c.Stale(now):
-			found = append(found, finding{fmt.Sprintf("%s is stale: there has been no contact with the source for %s.", what, now.Sub(c.Heard).Truncate(time.Second)), remedy})
-		case c.Error != "" || c.Skipped > 0 || len(c.Warnings) > 0:
-			found = append(found, finding{what + " has problems.", termescape.Text("The link reports: " + strings.Join(c.Problems(), "; "))})
-		case c.Holding() != "":
-			found = append(found, finding{
-				what + " may contain obsolete entries: " + c.Holding() + ".", "When the source cluster has all its data again, restart 'muster link' once with --accept-source to delete the obsolete entries.",
-			})
-		}
+		found = append(found, finding{Problem: p.Problem.Text, Remedy: remedy, id: p.ID})
 	}
 	return found
 }

@@ -2,25 +2,18 @@ package ctl
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster/core/machine"
-)
-
-// A prefix counts as nearly full, or as full, once it uses these fractions of its quota.
-// fullPrefixQuota is below 1 because writes of ordinary size are rejected before the quota's last
-// byte is used.
-const (
-	nearPrefixQuota = 0.8
-	fullPrefixQuota = 0.99
+	"github.com/musterhq/muster/internal/inspect/problem"
 )
 
 // A quotaNote is a prefix quota and its state. A full quota affects only the users of that prefix,
 // so it does not count as a cluster problem.
 type quotaNote struct {
 	quotaRow
-	State string `json:"state"` // "ok", "near" or "full"
+	State   string   `json:"state"` // "ok", "near" or "full"
+	warning *finding // nil in the state "ok"
 }
 
 // quotaNotes returns the quotas that the user may see. It returns none if the quotas cannot be
@@ -29,35 +22,18 @@ func (v *invocation) quotaNotes(ctx context.Context) (notes []quotaNote) {
 	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
 	defer cancel()
 	quotas, _ := v.callQuota(ctx, "QuotaList", machine.PrefixQuota{})
-	for _, q := range newQuotasResult(quotas).Quotas {
-		notes = append(notes, quotaNote{q, q.state()})
+	for i, row := range newQuotasResult(quotas).Quotas {
+		n := quotaNote{quotaRow: row, State: "ok"}
+		if f, ok := problem.PrefixQuota(quotas[i]); ok {
+			p := f.Describe()
+			n.State, n.warning = "near", &finding{Problem: p.Problem.Text, Remedy: p.Remedy.Text, id: p.ID}
+			if p.Severity == problem.Critical {
+				n.State = "full"
+			}
+		}
+		notes = append(notes, n)
 	}
 	return notes
-}
-
-func (q quotaRow) state() string {
-	reaches := func(share float64) bool {
-		return q.LimitBytes != nil && float64(q.UsedBytes) >= share*float64(*q.LimitBytes) ||
-			q.LimitKeys != nil && float64(q.UsedKeys) >= share*float64(*q.LimitKeys)
-	}
-	switch {
-	case reaches(fullPrefixQuota):
-		return "full"
-	case reaches(nearPrefixQuota):
-		return "near"
-	}
-	return "ok"
-}
-
-// finding returns the warning for a quota that is near its limit or at it.
-func (n quotaNote) finding() (f finding, warn bool) {
-	f.Remedy = "Delete keys under that prefix, or raise the limit with `muster ctl quota set`. Other prefixes are not affected."
-	if n.State == "full" {
-		f.Problem = fmt.Sprintf("The quota on %q is full (%s): writes that increase its usage are rejected.", n.Prefix, n.use())
-	} else {
-		f.Problem = fmt.Sprintf("The quota on %q is nearly full (%s).", n.Prefix, n.use())
-	}
-	return f, n.State != "ok"
 }
 
 // quotaHistory returns a warning if quotas are set and some member has automatic compaction
@@ -82,7 +58,7 @@ const maxQuotaLines = 10
 func printQuotas(t *text, notes []quotaNote) {
 	var others []quotaNote
 	for _, n := range notes {
-		if f, warn := n.finding(); warn {
+		if f := n.warning; f != nil {
 			t.printf("%s\n  %s\n", f.Problem, f.Remedy)
 		} else {
 			others = append(others, n)

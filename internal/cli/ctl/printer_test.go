@@ -219,7 +219,7 @@ func TestAllFormatsEscapeUserText(t *testing.T) {
 			entriesResult{[]itemLine{{ID: s, Value: []byte(s), Reason: s}}},
 			queuedResult{[]string{s}},
 			nodesResult{Nodes: []nodeLine{{Name: s}}},
-			diagnosis{Findings: []finding{{s, s}}},
+			diagnosis{Findings: []finding{{Problem: s, Remedy: s}}},
 			roleResult{&pb.AuthRoleGetResponse{Perm: []*authpb.Permission{{Key: []byte(s), RangeEnd: []byte(s + "x")}}}, s},
 			nameList("Users", (*pb.AuthUserListResponse).GetUsers)(&pb.AuthUserListResponse{Users: []string{s, s}}),
 			confirmation[*pb.AuthUserAddResponse](s)(&pb.AuthUserAddResponse{}),

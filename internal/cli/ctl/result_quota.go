@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
 const unlimited = "unlimited"
@@ -46,20 +47,9 @@ func limitText(limit *int64, format func(int64) string) string {
 
 func decimal(n int64) string { return strconv.FormatInt(n, 10) }
 
-// binarySize formats n bytes in binary units such as MiB, which are the usual units of --bytes.
-func binarySize(n int64) string {
-	size, unit := float64(n), "B"
-	for _, next := range [...]string{"KiB", "MiB", "GiB", "TiB"} {
-		if size >= 1024 {
-			size, unit = size/1024, next
-		}
-	}
-	return fmt.Sprintf("%.4g %s", size, unit)
-}
-
 // use formats a quota's current usage together with its limits.
 func (q quotaRow) use() string {
-	return fmt.Sprintf("%s of %s, %d of %s keys", binarySize(q.UsedBytes), limitText(q.LimitBytes, binarySize), q.UsedKeys, limitText(q.LimitKeys, decimal))
+	return fmt.Sprintf("%s of %s, %d of %s keys", phrase.BinaryBytes(q.UsedBytes), limitText(q.LimitBytes, phrase.BinaryBytes), q.UsedKeys, limitText(q.LimitKeys, decimal))
 }
 
 func (r quotasResult) simple(t *text) {
@@ -84,7 +74,7 @@ func (r quotasResult) json(bool) any { return r }
 func (r quotasResult) table() (header []string, rows [][]string) {
 	for _, q := range r.Quotas {
 		rows = append(rows, []string{
-			q.Prefix, binarySize(q.UsedBytes), limitText(q.LimitBytes, binarySize), decimal(q.UsedKeys), limitText(q.LimitKeys, decimal),
+			q.Prefix, phrase.BinaryBytes(q.UsedBytes), limitText(q.LimitBytes, phrase.BinaryBytes), decimal(q.UsedKeys), limitText(q.LimitKeys, decimal),
 		})
 	}
 	return []string{"prefix", "size", "size limit", "keys", "key limit"}, rows

@@ -58,6 +58,8 @@ type Vitals struct {
 	// reports neither field.
 	History   int64  `json:"history,omitempty"`
 	Retention string `json:"retention,omitempty"`
+	// Release is the member's release of Muster. Releases up to 0.3.0 and etcd do not report it.
+	Release string `json:"release,omitempty"`
 }
 
 // A Certificate is the validity period of the certificate served at a URL.

@@ -210,3 +210,18 @@ func (e *Exam) checkVersions(add report) {
 		add("versions", "members", e.joinNames(running[oldest]))
 	}
 }
+
+// MixedReleases returns the release of each member whose vitals are known, or "" if all run the
+// same one. Different releases are a trouble only if they also differ in their features, which
+// checkVersions tests. Otherwise they work together without restriction.
+func (e *Exam) MixedReleases() string {
+	members := e.measured()
+	if !slices.ContainsFunc(members, func(m *Member) bool { return m.Vitals.Release != members[0].Vitals.Release }) {
+		return ""
+	}
+	var list []string
+	for _, m := range members {
+		list = append(list, m.name()+" runs "+cmp.Or(m.Vitals.Release, "0.3.0 or earlier"))
+	}
+	return strings.Join(list, ", ")
+}

@@ -3,7 +3,6 @@ package ctl
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,7 +10,6 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/forget"
 	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/inspect/hosts"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -52,7 +50,7 @@ func forgetNode(ctx context.Context, c *sdk.Client, name string) (changesResult,
 	r := changesResult{Changes: []changeLine{{name, "forgotten"}}}
 	for _, service := range done.Vanished {
 		ns, svc, _ := strings.Cut(service, "/")
-		r.Changes = append(r.Changes, changeLine{hosts.ServiceName(ns, svc), "vanished service forgotten"})
+		r.Changes = append(r.Changes, changeLine{hostrecord.ServiceName(ns, svc), "vanished service forgotten"})
 	}
 	return r, err
 }
@@ -83,7 +81,7 @@ deregistered but ended with its lease. The service's policy is not affected.`,
 			if _, err := forget.Service(ctx, client, ns, name); err != nil {
 				return withWriteHint(err, hostrecord.VanishedKey(ns, name))
 			}
-			return p.Print(changesResult{Changes: []changeLine{{hosts.ServiceName(ns, name), "vanished service forgotten"}}})
+			return p.Print(changesResult{Changes: []changeLine{{hostrecord.ServiceName(ns, name), "vanished service forgotten"}}})
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")
@@ -95,5 +93,5 @@ func withWriteHint(err error, keys ...string) error {
 	if !errors.Is(err, sdk.ErrPermissionDenied) {
 		return err
 	}
-	return &failure{code: exitError, text: message(err), cause: err, hint: fmt.Sprintf("ask root for a role that may read and write %s", strings.Join(keys, ", "))}
+	return &failure{code: exitError, text: message(err), cause: err, hint: "ask root for a role that may read and write " + strings.Join(keys, ", ")}
 }

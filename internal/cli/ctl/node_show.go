@@ -102,7 +102,7 @@ func (r nodeResult) table() (header []string, rows [][]string) {
 	add("Agent stopped", localTime("", h.Stopped))
 	add("Last contact", localTime("", h.LastContact))
 	if !h.Recorded {
-		add("Record", cmp.Or(h.Malformed, "none; the host is known only through its instances"))
+		add("Record", cmp.Or(h.Malformed, "not available; the host is known only through its instances"))
 	}
 	if o := h.Override; o != nil {
 		add("Override", o.Admin+localTime(" until ", o.Until)+prefixed(" by ", o.By)+prefixed(": ", o.Reason))

@@ -110,7 +110,7 @@ func (s *nodeBuilder) summarizePresent(now *hosts.Source) {
 	switch {
 	case found && h.Record != nil:
 		s.summarizeRecord(h.Record, h.State)
-	case found && h.State != hosts.Unknown:
+	case len(h.Instances) > 0:
 		s.addFinding(nil, "node.instances_only", "node", s.name, "services", h.Services())
 	case found:
 	case !seesInstances || !s.Readable(interval.Point([]byte(hostrecord.HostKey(s.name)))):

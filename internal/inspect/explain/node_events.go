@@ -3,7 +3,9 @@ package explain
 import (
 	"cmp"
 	"slices"
+	"strings"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/hosts"
 	"github.com/musterhq/muster/internal/inspect/phrase"
@@ -27,10 +29,11 @@ func (s *nodeBuilder) recordEvents(c change) (events []Event) {
 	return events
 }
 
-// recordDeletion returns the event for the deletion of a record. The journal names no client for
-// the leader's own deletions, but it may also fail to name the client of another deletion.
+// recordDeletion returns the event for the deletion of a record. The leader deletes records that
+// are old, outdated or too many, so only a deletion by a client means that the host was forgotten.
 func (s *nodeBuilder) recordDeletion(c change, old *hostrecord.Host) Event {
-	if who := s.memory.Writer(c.rev()).Client(); who != "" {
+	byMember := strings.HasPrefix(s.memory.Writes[c.rev()].Address, access.Part{}.String())
+	if who := s.memory.Writer(c.rev()).Client(); who != "" && !byMember {
 		return s.event(c.rev(), warn, "node.forgotten", "who", who)
 	}
 	if old != nil {

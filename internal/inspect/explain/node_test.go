@@ -70,7 +70,8 @@ func TestDeletionOfAHostIsAttributedOnlyIfTheJournalShowsItsCause(t *testing.T) 
 	}{
 		{nil, "node.record_deleted"},
 		{map[int64]journal.Write{rev: {Time: lost.Add(time.Hour)}}, "node.record_deleted"},
-		{map[int64]journal.Write{rev: {Time: lost.Add(hostrecord.Retention)}}, "node.aged_out"},
+		{map[int64]journal.Write{rev: {Time: lost.Add(time.Hour), Address: "in-process:sweep"}}, "node.record_deleted"},
+		{map[int64]journal.Write{rev: {Time: lost.Add(hostrecord.Retention), Address: "in-process:sweep"}}, "node.aged_out"},
 		{map[int64]journal.Write{rev: {Time: lost.Add(time.Hour), User: "ann"}}, "node.forgotten"},
 	} {
 		got := Node(Source{

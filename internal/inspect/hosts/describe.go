@@ -111,7 +111,7 @@ func (s Source) Describe(h *Host) []Instance {
 		if status.Serving() && !v.Status.Serving() {
 			status = discovery.StatusUnknown
 		}
-		in := Instance{Service: ServiceName(ref.NS, ref.Svc), ID: ref.ID, Status: status.String(), Serving: isServing(v), Worker: v.Instance.Worker}
+		in := Instance{Service: hostrecord.ServiceName(ref.NS, ref.Svc), ID: ref.ID, Status: status.String(), Serving: isServing(v), Worker: v.Instance.Worker}
 		if health != nil {
 			in.Output = health.Reason
 		}

@@ -19,7 +19,8 @@ import (
 // InstancePrefix is the prefix of the keys of all instances.
 const InstancePrefix = discovery.Prefix + "inst/"
 
-// Unknown is the state of a host whose record is malformed and that has no instances.
+// Unknown is the state of a host about which neither a record nor an instance says anything. Its
+// record is malformed, or the catalog retains its instances from before a restore.
 const Unknown hostrecord.State = "unknown"
 
 // A Host is the current state of one host.
@@ -120,15 +121,18 @@ func (s Source) derive(name string, a *access) (Host, bool) {
 // liveness returns the state that the leases of h's instances imply, and the lease that
 // decided it. A host is suspect if all of those leases are. The lease is 0 if none exists.
 func (s Source) liveness(h *Host) (state hostrecord.State, lease int64) {
-	state = hostrecord.Up
+	state = Unknown
 	for _, v := range h.Instances {
-		if v.Lease == 0 || !h.Record.ShowsRunning(h.Name, v.Instance.Owner) {
+		if !h.Record.ShowsRunning(h.Name, v.Instance.Owner) {
 			continue
 		}
-		if exists, suspect := s.Lease(v.Lease); suspect {
+		switch exists, suspect := s.Lease(v.Lease); {
+		case suspect:
 			state, lease = hostrecord.Suspect, v.Lease
-		} else if exists {
+		case exists:
 			return hostrecord.Up, v.Lease
+		case v.Lease == 0 && state == Unknown: // a permanent registration counts as running
+			state = hostrecord.Up
 		}
 	}
 	return state, lease
@@ -148,14 +152,6 @@ func (s Source) instances(node string, a *access) []*catalog.InstanceView {
 	return slices.DeleteFunc(slices.Clone(all), func(v *catalog.InstanceView) bool { return !a.mayReadService(v.Instance.NS, v.Instance.Svc) })
 }
 
-// ServiceName returns "web" for a service in the default namespace, and "web.shop" otherwise.
-func ServiceName(ns, svc string) string {
-	if ns == discovery.DefaultNamespace {
-		return svc
-	}
-	return svc + "." + ns
-}
-
 // Services returns the sorted names of the services that h has instances of or that its record
 // lists.
 func (h *Host) Services() []string {
@@ -164,7 +160,7 @@ func (h *Host) Services() []string {
 		names = append(names, h.Record.Services...)
 	}
 	for _, v := range h.Instances {
-		names = append(names, ServiceName(v.Instance.NS, v.Instance.Svc))
+		names = append(names, hostrecord.ServiceName(v.Instance.NS, v.Instance.Svc))
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -193,7 +189,7 @@ func (h *Host) Matches(text string) bool {
 		return true
 	}
 	return slices.ContainsFunc(h.Instances, func(v *catalog.InstanceView) bool {
-		return has(ServiceName(v.Instance.NS, v.Instance.Svc)) || has(v.Instance.OriginalName)
+		return has(hostrecord.ServiceName(v.Instance.NS, v.Instance.Svc)) || has(v.Instance.OriginalName)
 	})
 }
 

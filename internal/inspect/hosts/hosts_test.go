@@ -55,6 +55,8 @@ func TestStateCombinesRecordAndInstances(t *testing.T) {
 		"inferred and returned": {entry("a", hostrecord.Host{Inferred: true, Lost: then}), []discovery.Record{instance("a", "web", "sdk", liveLease)}, hostrecord.Up, false},
 		"old agent":             {nil, []discovery.Record{instance("a", "db", "", suspectLease), instance("a", "web", "a", liveLease)}, hostrecord.Up, false},
 		"old agent, overdue":    {nil, []discovery.Record{instance("a", "db", "", 0), instance("a", "web", "a", suspectLease)}, hostrecord.Suspect, false},
+		"permanent":             {nil, []discovery.Record{instance("a", "db", "", 0)}, hostrecord.Up, false},
+		"before a restore":      {nil, []discovery.Record{instance("a", "db", "a", goneLease)}, Unknown, false},
 		"malformed":             {malformed, nil, Unknown, false},
 		"malformed, running":    {malformed, []discovery.Record{instance("a", "web", "a", liveLease)}, hostrecord.Up, false},
 	} {

@@ -19,6 +19,9 @@ import (
 type dnsAnswers struct {
 	Server  string      `json:"server"`
 	Answers []dnsAnswer `json:"answers"`
+	// Filtered is set if the caller's permissions may have removed records. It does not tell whether
+	// they did.
+	Filtered bool `json:"filtered,omitempty"`
 }
 
 type dnsAnswer struct {
@@ -34,8 +37,7 @@ type dnsAnswer struct {
 // get. The caller chooses only the service, and cannot make the member query an arbitrary name or
 // server.
 func (a *API) resolve(ctx context.Context, q *query) (any, error) {
-	ref := q.service("service")
-	r, err := a.readAll(ctx, q, prefix(ref.InstanceKey()))
+	r, ref, _, err := a.readService(ctx, q, "service", q.required("service"))
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +49,7 @@ func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 	if addr.Addr().IsUnspecified() {
 		addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), addr.Port())
 	}
-	all, name := dnsAnswers{Server: server.Addr().String()}, ref.Svc+"."+ref.NS+".svc."+server.Zone()
+	all, name := dnsAnswers{Server: server.Addr().String(), Filtered: !r.readsAllNames()}, ref.Svc+"."+ref.NS+".svc."+server.Zone()
 	visible := r.visibleRecords(ref, name, server.Zone())
 	for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeSRV} {
 		const usualPayload = 1232

@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/inspect/valuediff"
 	"github.com/musterhq/muster/internal/interval"
@@ -31,6 +32,11 @@ type Source struct {
 	Readable func(interval.Range) bool
 	// Recall looks up revisions in the members' journals. It is called once.
 	Recall func(revs []int64) *Memory
+	// Catalog is the member's catalog, which provides the replicas of other data centres and the
+	// holders of aliases. It is nil if it is not loaded, or if At is in the past. It holds data that
+	// the user may not read.
+	Catalog *catalog.Snapshot
+	Zone    string // the DNS zone, or "" for the default
 }
 
 // A Timeline is a summary of the subject's state and the events that led to it.

@@ -23,25 +23,26 @@ type serviceBuilder struct {
 // ctx is done.
 func Service(ctx context.Context, src Source, ref discovery.Ref) (Timeline, error) {
 	s := &serviceBuilder{builder: newBuilder(src), subject: ref, complete: true}
-	now := s.view(s.At, nil)
+	s.ignore = isRefresh
+	snap := s.snapshot(s.At, nil)
+	now := snap.Service(ref.NS, ref.Svc)
 	s.gather(now)
-	var unhealthy []*catalog.InstanceView
-	var causes []change
-	var revs []int64
-	for _, v := range now.Instances {
-		if s.concerns(v.Instance.ID) && v.Status != discovery.StatusPassing && len(unhealthy) < s.Limit {
-			c := s.cause(v)
-			unhealthy, causes, revs = append(unhealthy, v), append(causes, c), append(revs, c.rev())
-		}
+	unhealthy := s.findUnhealthy(now)
+	revs := []int64{s.get(s.At, discovery.ServiceKey(ref.NS, ref.Svc)).ModRevision()}
+	for _, u := range unhealthy {
+		revs = append(revs, u.cause.rev(), u.onset)
 	}
-	s.readJournals(revs...)
+	for _, c := range s.invalidInstances(now) {
+		revs = append(revs, c.rev())
+	}
+	s.readJournals(slices.DeleteFunc(revs, func(rev int64) bool { return rev == 0 })...)
 	for _, changes := range s.revisions() {
 		if err := ctx.Err(); err != nil {
 			return Timeline{}, err
 		}
 		s.replay(changes)
 	}
-	s.summarise(now, unhealthy, causes)
+	s.summarise(snap, unhealthy)
 	return s.finish(), nil
 }
 
@@ -79,7 +80,7 @@ func (s *serviceBuilder) gather(now *catalog.ServiceView) {
 	collect(interval.Point([]byte(discovery.ServiceKey(all.NS, all.Svc))), nil)
 
 	nodes, leases := map[string]bool{}, map[int64]bool{}
-	for _, v := range now.Instances {
+	for _, v := range now.WithWorkers() {
 		if s.concerns(v.Instance.ID) {
 			nodes[discovery.NodeOverrideKey(v.Instance.Node)], leases[v.Lease] = true, true
 		}
@@ -98,9 +99,13 @@ func (s *serviceBuilder) gather(now *catalog.ServiceView) {
 	})
 }
 
-// view returns the service as the DNS catalog saw it at the given moment, built from the keys that
-// the user may read. If ids is not nil, the view includes only those instances.
 func (s *serviceBuilder) view(at *mvcc.Moment, ids []string) *catalog.ServiceView {
+	return s.snapshot(at, ids).Service(s.subject.NS, s.subject.Svc)
+}
+
+// snapshot returns a catalog that holds only the service, as it was at the given moment. It is built
+// from the keys that the user may read. If ids is not nil, it includes only those instances.
+func (s *serviceBuilder) snapshot(at *mvcc.Moment, ids []string) *catalog.Snapshot {
 	policy := s.policy(at)
 	if ids == nil {
 		below := s.ref("").InstanceKey()
@@ -114,7 +119,7 @@ func (s *serviceBuilder) view(at *mvcc.Moment, ids []string) *catalog.ServiceVie
 			records = append(records, r)
 		}
 	}
-	return catalog.FromRecords(at.Rev(), records).WithPolicy(policy).Service(policy.NS, policy.Name)
+	return catalog.FromRecords(at.Rev(), records).WithPolicy(policy)
 }
 
 func (s *serviceBuilder) policy(at *mvcc.Moment) discovery.Service {
@@ -127,11 +132,14 @@ func (s *serviceBuilder) policy(at *mvcc.Moment) discovery.Service {
 
 func (s *serviceBuilder) record(at *mvcc.Moment, ref discovery.Ref) (discovery.Record, bool) {
 	stored := s.get(at, ref.InstanceKey())
-	in, err := discovery.DecodeInstance(ref, stored.Value())
-	if _, _, badKey := discovery.ParseKey(ref.InstanceKey()); err != nil || badKey != nil {
+	if stored == nil {
 		return discovery.Record{}, false
 	}
-	r := discovery.Record{Ref: ref, Instance: in, Lease: stored.Lease(), Suspect: s.get(at, suspectKey(stored.Lease())) != nil}
+	in, err := decodeInstance(stored)
+	if err != nil {
+		return discovery.Record{}, false
+	}
+	r := discovery.Record{Ref: ref, Instance: in, Lease: stored.Lease(), Suspect: stored.Lease() != 0 && s.get(at, suspectKey(stored.Lease())) != nil}
 	if stored := s.get(at, ref.HealthKey()); stored != nil {
 		r.Health = &discovery.Health{Status: discovery.StatusUnknown}
 		if h, err := discovery.DecodeHealth(ref, stored.Value()); err == nil {
@@ -142,33 +150,28 @@ func (s *serviceBuilder) record(at *mvcc.Moment, ref discovery.Ref) (discovery.R
 	return r, true
 }
 
+// decodeInstance decodes an instance's record. Like the catalog, it also rejects an invalid key.
+func decodeInstance(r mvcc.Record) (discovery.Instance, error) {
+	_, ref, err := discovery.ParseKey(string(r.Key()))
+	if err != nil {
+		return discovery.Instance{}, err
+	}
+	return discovery.DecodeInstance(ref, r.Value())
+}
+
 func suspectKey(lease int64) string { return discovery.SuspectMark + LeaseID(lease) }
 
 func (s *serviceBuilder) override(at *mvcc.Moment, key string) *discovery.Override {
-	if stored := s.get(at, key); stored != nil {
-		if o, err := discovery.DecodeOverride(s.subject, stored.Value()); err == nil {
-			return &o
-		}
+	stored := s.get(at, key)
+	if stored == nil {
+		return nil
 	}
-	return nil
-}
-
-// cause returns the write that determined an instance's status, even if that write is older than
-// the timeline.
-func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
-	ref := v.Instance.Ref()
-	key := ref.InstanceKey()
-	switch own := s.override(s.At, ref.OverrideKey()); {
-	case v.Override != nil && v.Override.Admin != "":
-		if key = ref.OverrideKey(); own == nil || own.Admin != v.Override.Admin {
-			key = discovery.NodeOverrideKey(v.Instance.Node)
-		}
-	case v.Status == discovery.StatusSuspect:
-		key = suspectKey(v.Lease)
-	case v.Status != discovery.StatusDraining && v.Health != nil && v.Health.Status != discovery.StatusPassing:
-		key = ref.HealthKey()
+	if _, _, err := discovery.ParseKey(key); err != nil {
+		return nil
 	}
-	return change{now: s.get(s.At, key)}
+	// An override that cannot be decoded takes the instance out of traffic, as in the catalog.
+	o, _ := discovery.DecodeOverride(s.subject, stored.Value())
+	return &o
 }
 
 // replay adds the events of one revision to the timeline. It annotates the last of these events
@@ -176,69 +179,22 @@ func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
 func (s *serviceBuilder) replay(changes []change) {
 	earlier, at := s.moment(changes[0].rev()-1), s.moment(changes[0].rev())
 	var ids []string
+	policy := s.policy(at)
 	for _, c := range changes {
 		kind, ref, _ := discovery.ParseKey(c.key())
-		if ids = append(ids, ref.ID); ref.ID == "" || kind == discovery.KindNodeOverride || s.policy(at).ProtectThreshold > 0 {
+		if ids = append(ids, ref.ID); ref.ID == "" || kind == discovery.KindNodeOverride || policy.ProtectThreshold > 0 || len(policy.Failover) > 0 {
 			ids = nil // any instance may be affected
 			break
 		}
 	}
 	before, after, first := s.view(earlier, ids), s.view(at, ids), len(s.Events)
 	for _, c := range changes {
-		if e, ok := s.describe(c, after); ok {
+		// Report a check without a result only if it took an instance out of DNS.
+		if e, ok := s.describe(c, after); ok && (e.Kind != "instance.unchecked" || len(s.inDNSOnlyIn(before, after)) > 0) {
 			s.Events = append(s.Events, e)
 		}
 	}
-	if len(s.Events) == first || !s.complete {
-		return
-	}
-	last := &s.Events[len(s.Events)-1]
-	if out := s.servingOnlyIn(before, after); len(out) > 0 {
-		last.note("note.dns_out", "instances", out)
-	}
-	if in := s.servingOnlyIn(after, before); len(in) > 0 {
-		last.note("note.dns_in", "instances", in)
-	}
-	if after.Protected && !before.Protected {
-		last.note("note.protected")
-	}
-}
-
-func (s *serviceBuilder) servingOnlyIn(a, b *catalog.ServiceView) (ids []string) {
-	for _, v := range a.Instances {
-		if other := b.Instance(v.Instance.ID); v.Serving && s.concerns(v.Instance.ID) && (other == nil || !other.Serving) {
-			ids = append(ids, v.Instance.ID)
-		}
-	}
-	return ids
-}
-
-func (s *serviceBuilder) summarise(now *catalog.ServiceView, unhealthy []*catalog.InstanceView, causes []change) {
-	name := strings.TrimSuffix(now.Name+"."+now.NS, "."+discovery.DefaultNamespace)
-	switch {
-	case len(now.Instances) == 0 && len(s.Events) == 0:
-		s.addFinding(nil, "service.unknown", "service", name)
-	case s.subject.ID != "" && now.Instance(s.subject.ID) == nil && len(s.removals) == 0:
-		s.addFinding(nil, "key.unknown", "key", name+"/"+s.subject.ID)
-	case s.complete:
-		s.addFinding(nil, "service.serving", "service", name, "serving", now.Serving, "instances", len(now.Instances))
-	default:
-		s.addFinding(nil, "service.registered", "service", name, "instances", len(now.Instances))
-	}
-	for i, v := range unhealthy {
-		kind := "instance.out"
-		if v.Serving {
-			kind = "instance.impaired"
-		}
-		cause, _ := s.describe(causes[i], now)
-		s.addFinding(&cause, kind, "instance", v.Instance.ID, "status", v.Status)
-	}
-	const maxGone = 5
-	reported := map[string]bool{}
-	for _, e := range slices.Backward(s.removals) {
-		if id := e.Args["instance"]; !reported[id] && now.Instance(id) == nil && len(reported) < maxGone {
-			reported[id] = true
-			s.addFinding(&e, "instance.gone", "instance", id)
-		}
+	if len(s.Events) > first && s.complete {
+		s.noteTraffic(&s.Events[len(s.Events)-1], before, after)
 	}
 }

@@ -29,10 +29,7 @@ func (s *serviceBuilder) describe(c change, after *catalog.ServiceView) (Event, 
 	case kind == discovery.KindInstance:
 		return s.registration(c, ref), true
 	case kind == discovery.KindHealth:
-		e := s.health(c, ref)
-		// A registrar stores a check that has not run yet as critical. That is not a failure, and
-		// the "instance.starting" event already covers it.
-		return e, after.Instance(ref.ID) != nil && !strings.HasSuffix(e.Args["output"], ": no result yet")
+		return s.health(c, ref), after.Instance(ref.ID) != nil
 	case kind == discovery.KindOverride:
 		return s.decision(c, "instance", ref.ID, ref.NoteKey()), true
 	case kind == discovery.KindNodeOverride:
@@ -40,13 +37,29 @@ func (s *serviceBuilder) describe(c change, after *catalog.ServiceView) (Event, 
 	case c.deleted():
 		return s.event(c.rev(), info, "service.policy_removed"), true
 	}
+	return s.policyChange(c, ref), true
+}
+
+func (s *serviceBuilder) policyChange(c change, ref discovery.Ref) Event {
+	const maxShown = 400
 	policy, err := discovery.DecodeService(ref.NS, ref.Svc, c.now.Value())
 	if err != nil {
-		return s.unreadable(c, err), true
+		return s.unreadable(c, err)
 	}
-	reason := policy.Reason
-	policy.Reason, policy.AtUnixMS = "", 0
-	return s.event(c.rev(), info, "service.policy", "value", string(policy.Encode())).because(reason), true
+	encode := func(p discovery.Service) []byte {
+		p.Reason, p.AtUnixMS = "", 0
+		return p.Encode()
+	}
+	value := string(encode(policy))
+	if len(value) > maxShown {
+		value = strings.ToValidUTF8(value[:maxShown], "") + "…"
+	}
+	e := s.event(c.rev(), info, "service.policy", "value", value).because(policy.Reason)
+	if old, err := discovery.DecodeService(ref.NS, ref.Svc, c.old.Value()); err == nil {
+		old.By = policy.By // a different author is not a different policy
+		e = e.withDiff(encode(old), encode(policy))
+	}
+	return e
 }
 
 func (e Event) because(reason string) Event {
@@ -64,6 +77,15 @@ func (s *serviceBuilder) unreadable(c change, err error) Event {
 // or, if it is empty, the client recorded in the journal.
 func (s *serviceBuilder) operator(c change, given string) string {
 	return cmp.Or(given, s.memory.Writer(c.rev()).Client(), "?")
+}
+
+// attributed returns e with a note if the client named an operator other than its own user. The
+// cluster does not verify that name.
+func (e Event) attributed(given string) Event {
+	if given != "" && e.By != nil && e.By.User != "" && e.By.User != given {
+		e.note("note.unverified", "who", given, "user", e.By.User)
+	}
+	return e
 }
 
 // noteWith returns the note that was written to key in the same revision as the deletion c.
@@ -87,10 +109,12 @@ func (s *serviceBuilder) registration(c change, ref discovery.Ref) Event {
 	switch {
 	case err == nil && c.old.Lease() != c.now.Lease():
 		level, kind = warn, "instance.taken_over"
+	case err == nil && old.State == in.State, in.State > discovery.StateDraining:
 	case in.State == discovery.StateDraining:
 		kind = "instance.stopping"
 	case in.State == discovery.StateStarting:
 		kind = "instance.starting"
+	case c.old == nil && c.now.Version() > 1: // the previous version is compacted
 	case err != nil:
 		level, kind = good, "instance.registered"
 	case old.State == discovery.StateStarting || old.State == discovery.StateDraining:
@@ -100,12 +124,24 @@ func (s *serviceBuilder) registration(c change, ref discovery.Ref) Event {
 	for i := range in.Endpoints {
 		endpoints = append(endpoints, in.Endpoints[i].String())
 	}
-	return s.event(c.rev(), level, kind, "instance", ref.ID, "endpoints", endpoints, "node", in.Node, "owner", in.Owner)
+	if len(endpoints) == 0 && kind == "instance.registered" {
+		kind = "instance.registered_bare"
+	} else if len(endpoints) == 0 {
+		endpoints = []string{"-"}
+	}
+	e := s.event(c.rev(), level, kind, "instance", ref.ID, "endpoints", endpoints, "node", in.Node, "owner", in.Owner)
+	if err == nil {
+		if kind != "instance.updated" {
+			old.State = in.State // the event's text already says how the state changed
+		}
+		e = e.withDiff(old.Encode(), in.Encode())
+	}
+	return e
 }
 
 func (s *serviceBuilder) removal(c change, ref discovery.Ref) Event {
 	if n, ok := s.noteWith(c, ref.NoteKey()); ok {
-		return s.event(c.rev(), warn, "instance.removed_by_hand", "instance", ref.ID, "who", s.operator(c, n.By)).because(n.Reason)
+		return s.event(c.rev(), warn, "instance.removed_by_hand", "instance", ref.ID, "who", s.operator(c, n.By)).because(n.Reason).attributed(n.By)
 	}
 	byOwner := compareClients(s.memory.Writes[c.old.ModRevision()], s.memory.Writes[c.rev()]) == sameConnection
 	switch how := s.how(c); {
@@ -119,13 +155,33 @@ func (s *serviceBuilder) removal(c change, ref discovery.Ref) Event {
 	return s.event(c.rev(), info, "instance.deregistered", "instance", ref.ID)
 }
 
+// isPending reports whether a health record stands for a check that has not run yet. A registrar
+// stores such a check as critical, although it has not failed.
+func isPending(h *discovery.Health) bool { return strings.HasSuffix(h.Reason, ": no result yet") }
+
+// isRefresh reports whether c only updates the output in a health record. A registrar does that
+// repeatedly while a check keeps failing.
+func isRefresh(c change) bool {
+	kind, ref, err := discovery.ParseKey(c.key())
+	if err != nil || kind != discovery.KindHealth || c.deleted() {
+		return false
+	}
+	old, oldErr := discovery.DecodeHealth(ref, c.old.Value())
+	now, nowErr := discovery.DecodeHealth(ref, c.now.Value())
+	return oldErr == nil && nowErr == nil && now.SameStatus(&old) && isPending(&now) == isPending(&old)
+}
+
 func (s *serviceBuilder) health(c change, ref discovery.Ref) Event {
 	h, err := discovery.DecodeHealth(ref, c.now.Value())
-	if c.deleted() || err == nil && h.Status == discovery.StatusPassing {
-		return s.event(c.rev(), good, "instance.healthy", "instance", ref.ID)
-	}
-	if err != nil {
+	switch {
+	case c.deleted():
+		return s.event(c.rev(), info, "instance.health_removed", "instance", ref.ID)
+	case err != nil:
 		return s.unreadable(c, err)
+	case h.Status == discovery.StatusPassing:
+		return s.event(c.rev(), good, "instance.healthy", "instance", ref.ID)
+	case isPending(&h):
+		return s.event(c.rev(), info, "instance.unchecked", "instance", ref.ID)
 	}
 	level, kind := bad, "instance.check_failed"
 	if h.Status == discovery.StatusWarning {
@@ -160,22 +216,36 @@ func (s *serviceBuilder) decision(c change, scope, name, noteKey string) Event {
 	if err != nil {
 		return s.unreadable(c, err)
 	}
-	level, kind := warn, ".drained"
-	switch o.Admin {
-	case "":
-		level, kind = info, ".weighted"
-	case discovery.AdminMaintenance:
-		kind = ".maintenance"
+	var level, kind string
+	switch {
+	case o.Admin == discovery.AdminDrain:
+		level, kind = warn, scope+".drained"
+	case o.Admin == discovery.AdminMaintenance:
+		level, kind = warn, scope+".maintenance"
+	case o.Admin != "":
+		level, kind = warn, "service.override_unknown"
+	case o.Weight == 0 || scope == "node": // the catalog ignores the weight of a node
+		level, kind = info, "service.override_empty"
+	default:
+		level, kind = info, scope+".weighted"
 	}
-	return s.event(c.rev(), level, scope+kind, scope, name, "who", s.operator(c, o.By), "until", time.Unix(o.UntilUnix, 0), "weight", o.Weight).because(o.Reason)
+	var until any = "?"
+	if o.UntilUnix > 0 {
+		until = time.Unix(o.UntilUnix, 0)
+	}
+	e := s.event(c.rev(), level, kind, scope, name, "name", name, "who", s.operator(c, o.By), "until", until, "weight", o.Weight)
+	return e.because(o.Reason).attributed(o.By)
 }
 
 func (s *serviceBuilder) suspicion(c change, lease int64, after *catalog.ServiceView) (Event, bool) {
 	var ids []string
-	for _, v := range after.Instances {
+	for _, v := range after.WithWorkers() {
 		if v.Lease == lease && s.concerns(v.Instance.ID) {
 			ids = append(ids, v.Instance.ID)
 		}
+	}
+	if c.deleted() && s.how(c) != journal.Suspect {
+		return s.event(c.rev(), info, "instance.unsuspected", "instance", ids), len(ids) > 0
 	}
 	if c.deleted() {
 		return s.event(c.rev(), good, "instance.heard", "instance", ids), len(ids) > 0

@@ -21,13 +21,15 @@ func (c change) deleted() bool { return c.now.Version() == 0 }
 
 // A window collects the most recent changes to a set of keys.
 //
-// Invariant: it holds every change to those keys at revisions above floor.
+// Invariant: it holds every change to those keys at revisions above floor, except ignored ones.
 type window struct {
 	changes []change // oldest first after a call to trim
 	size    int      // maximum number of revisions
 	floor   int64
 	cut     bool // whether old changes were dropped to fit the window's size limit
 	trimmed int  // len(changes) after the last trim
+	// ignore, if set, selects changes that are left out and do not count against the size.
+	ignore func(change) bool
 }
 
 // collect adds the changes to the keys in a range, but only for keys that the function "wanted"
@@ -47,7 +49,10 @@ func (w *window) collectKey(at *mvcc.Moment, key []byte) {
 	taken := 0
 	for r := range at.Versions(key) {
 		if taken > 0 && r.Version() != 0 {
-			w.changes[len(w.changes)-1].old = r
+			last := len(w.changes) - 1
+			if w.changes[last].old = r; w.ignore != nil && w.ignore(w.changes[last]) {
+				w.changes, taken = w.changes[:last], taken-1
+			}
 		}
 		if r.ModRevision() <= w.floor || taken > w.size {
 			break

@@ -145,6 +145,20 @@ var incidents = map[string]func(incident){
 		i.ctl("lock", "tidy", "--ttl=60", "--", "true")
 		i.says("explain lock tidy", "tidy is free.…released the lock…Timeline")
 	},
+	"a lock deleted through the proxy that holds it": func(i incident) {
+		socket := "unix://" + filepath.Join(i.TempDir(), "s")
+		i.background("grpc-proxy", "start", "--listen-addr="+socket, "--endpoints="+i.through.Client)
+		proxied := incident{i.T, &Member{}, &Member{}}
+		proxied.through.Client, proxied.asked.Client = socket, socket
+		i.await("OK", func() string {
+			return runProgram(i.T, nil, "", muster, "ctl", "--endpoints="+socket, "put", "proxied", "v").stdout
+		})
+		proxied.background("ctl", "lock", "shared", "--ttl=60")
+		proxied.says("explain lock shared", "shared is held")
+		proxied.ctl("del", "shared/", "--prefix")
+		proxied.says("explain lock shared", "no longer holds the lock…cannot tell…Timeline")
+		proxied.says("top --interval=1s", "CLIENT…127.0.0.1")
+	},
 	"a frozen holder": func(i incident) {
 		i.hold("cron", "4").signal(i.T, syscall.SIGSTOP)
 		i.says("explain lock cron", "cron is free.…its lease expired: the process died, hung…Timeline")
@@ -166,7 +180,7 @@ var incidents = map[string]func(incident){
 		i.ctl("put", "/app/mode", "safe")
 		between := time.Now().Format(time.RFC3339Nano)
 		i.ctl("put", "/app/mode", "fast\x1b[2J")
-		i.says("explain key /app/mode", `overwritten: "safe" became "fast\x1b[2J".…by 127.0.0.1:…Timeline`)
+		i.says("explain key /app/mode", `overwritten: "safe" became "fast\x1b[2J".…by 127.0.0.1:…Timeline…- safe…+ fast\x1b[2J`)
 		i.says("explain key /app/mode --at "+between, `As of revision…holds "safe"`)
 	},
 	"an expired lease": func(i incident) {

@@ -1,0 +1,104 @@
+package inspect
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+func TestKeyTimelineSaysWhatChanged(t *testing.T) {
+	t.Parallel()
+	m, same := startMember(t), strings.Repeat("option: on\n", 20)
+	m.put("k", same+"mode: careful\n")
+	m.put("k", same+"mode: reckless\n")
+	m.put("k", same+"mode: reckless\r\n")
+	m.put("k", same+"mode:  reckless\r\n")
+	m.put("k", same+"mode:  reckless\r\n", clientv3.WithLease(must(m.Grant(t.Context(), 600)).ID))
+	m.put("k", same+"mode:  reckless\r\n")
+	e := get[Explanation](m, "explain/key?name=k")
+	expect(t, "key.exists(key.rewritten) | key.created key.overwritten key.overwritten+line_endings key.overwritten+white_space "+
+		"key.rewritten+leased key.rewritten+unleased |", kinds(e))
+	expect(t, "[{@ -19,3 +19,3} {  option: on} {  option: on} {- mode: careful} {+ mode: reckless}]", e.Events[1].Diff)
+	expect(t, "true true", strings.Contains(e.Events[1].Args["old"], "careful"), strings.Contains(e.Events[1].Args["value"], "reckless"))
+}
+
+func TestDiffsOfOneTimelineAreBounded(t *testing.T) {
+	t.Parallel()
+	m := startMember(t)
+	for i := range 12 {
+		m.put("k", strings.Repeat("x", 1<<20)+fmt.Sprint(i))
+	}
+	e := get[Explanation](m, "explain/key?name=k")
+	oldest, newest := e.Events[1], e.Events[11]
+	expect(t, "0 true 3 false 3", len(oldest.Diff), oldest.DiffTruncated, len(newest.Diff), newest.DiffTruncated, len(e.Summary[0].Cause.Diff))
+}
+
+func TestRefreshedOutputIsNoNewFailure(t *testing.T) {
+	t.Parallel()
+	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "a"}
+	fail := func(output string) int64 {
+		return m.put(a.HealthKey(), `{"status":"CRITICAL","since_unix_ms":1000,"checks":{"db":"CRITICAL"},"reason":"`+output+`"}`)
+	}
+	m.put(a.InstanceKey(), record)
+	fail("waiting: no result yet")
+	first, last := fail("first"), int64(0)
+	for i := range 30 {
+		last = fail(fmt.Sprint("refresh ", i))
+	}
+	e := get[Explanation](m, "explain/service?name=web&limit=3")
+	expect(t, "service.serving instance.out(instance.check_failed) | instance.registered+dns_in instance.unchecked+dns_out instance.check_failed |", kinds(e))
+	cause := e.Summary[1].Cause
+	expect(t, "first refresh 29 true true", e.Events[2].Args["output"], cause.Args["output"], cause.Rev == first, cause.Time.Equal(e.Events[2].Time))
+
+	must(m.Compact(t.Context(), last))
+	cause = get[Explanation](m, "explain/service?name=web").Summary[1].Cause
+	expect(t, "refresh 29 0 1000", cause.Args["output"], cause.Rev, cause.Time.UnixMilli())
+}
+
+func TestServiceTimelineShowsChangesOfRecords(t *testing.T) {
+	t.Parallel()
+	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "a"}
+	m.put(a.InstanceKey(), record)
+	m.put(a.InstanceKey(), strings.Replace(record, "h1", "h2", 1))
+	m.put(discovery.ServiceKey(a.NS, a.Svc), `{"dns_ttl":5,"by":"ann"}`)
+	m.put(discovery.ServiceKey(a.NS, a.Svc), `{"dns_ttl":9,"by":"bob"}`)
+	var changed []string
+	for _, e := range get[Explanation](m, "explain/service?name=web").Events {
+		for _, l := range e.Diff {
+			if l.Op == "-" || l.Op == "+" {
+				changed = append(changed, l.Op+strings.TrimSpace(l.Text))
+			}
+		}
+	}
+	expect(t, `[-"node": "h1", +"node": "h2", -"dns_ttl": 5, +"dns_ttl": 9,]`, changed)
+}
+
+func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
+	t.Parallel()
+	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "a"}
+	explain := func(who *member, q string) string { return kinds(get[Explanation](who, "explain/service?name="+q)) }
+	m.put(a.InstanceKey(), record)
+	must(m.Delete(t.Context(), a.InstanceKey()))
+	m.put(discovery.ServiceKey(a.NS, a.Svc), `{"dns_ttl":5}`)
+	expect(t, "service.serving instance.absent | service.policy | bound.limit", explain(m, "web/a&limit=1"))
+
+	m.put(discovery.Ref{NS: "default", Svc: "bad", ID: "a"}.InstanceKey(), "not JSON")
+	m.put(discovery.Ref{NS: "default", Svc: "job", ID: "a"}.InstanceKey(), `{"endpoints":"none"}`)
+	m.put(a.InstanceKey(), record)
+	must(m.Compact(t.Context(), m.put(a.HealthKey(), `{"status":"WARNING"}`)))
+	expect(t, "service.serving instance.invalid(service.unreadable) | | bound.compacted", explain(m, "bad"))
+	expect(t, "service.serving service.workers | | bound.compacted", explain(m, "job"))
+
+	all := discovery.Ref{NS: a.NS, Svc: a.Svc}
+	root, ann := m.enableUsers(all.InstanceKey(), all.HealthKey())
+	root.put(a.OverrideKey(), `{"admin":"drain","by":"eve"}`)
+	summary, _, _ := strings.Cut(explain(ann, "web"), " |")
+	expect(t, "service.registered instance.status(instance.reported)", summary)
+	expect(t, "service.serving instance.out(instance.drained) | instance.drained+unverified+dns_out | bound.compacted", explain(root, "web"))
+	expect(t, "false", strings.Contains(string(get[json.RawMessage](root, "explain/service?name=web")), "1970"))
+}

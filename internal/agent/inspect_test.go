@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/internal/inspect"
 	"github.com/musterhq/muster/sdk"
 )
@@ -21,7 +22,7 @@ const withEtcd = "etcd-listen: 127.0.0.1:0\n"
 func inspectingMember() server.Config {
 	cfg := server.Default()
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
-		return inspect.Serve(ctx, local, inspect.Config{})
+		return inspect.Serve(ctx, local, inspect.Config{DNS: func() *dnsserver.Server { return nil }})
 	})
 	return cfg
 }

@@ -41,7 +41,7 @@ func explainCases() map[string]explainCase {
 	one, two := []string{a, at("10.0.0.1", "")}, []string{a, at("10.0.0.1", ""), b, at("10.0.0.2", "")}
 	with := func(base []string, more ...string) []string { return slices.Concat(base, more) }
 	failing := func(dc, more string) []string {
-		return []string{healthA, critical, policy, `{` + more + `"failover":["` + dc + `"]}`, "far/" + dc + "/" + a, at("10.9.0.1", "")}
+		return []string{healthA, critical, policy, `{` + more + `"failover_dcs":["` + dc + `"]}`, "far/" + dc + "/" + a, at("10.9.0.1", "")}
 	}
 	override := strings.TrimPrefix(discovery.Ref{NS: "default", Svc: "$", ID: "a"}.OverrideKey(), linkstate.Reserved)
 	node := strings.TrimPrefix(discovery.NodeOverrideKey("h-$"), linkstate.Reserved)
@@ -67,7 +67,7 @@ func explainCases() map[string]explainCase {
 		"stale-link":   {with(one, failing("stale", "")...), "failed_over=1 healthy replica_stale instance.out", "NOERROR 10.9.0.1"},
 		"expired-link": {with(one, failing("expired", "")...), "serving=0 failover_unusable instance.out", "NOERROR"},
 		"new-link":     {with(one, failing("new", "")...), "serving=0 failover_unusable instance.out dns_failing", "SERVFAIL"},
-		"empty-link":   {[]string{policy, `{"failover":["eu"]}`}, "serving=0 failover_empty", "NOERROR"},
+		"empty-link":   {[]string{policy, `{"failover_dcs":["eu"]}`}, "serving=0 failover_empty", "NOERROR"},
 		"alias-taken":  {with(one, "v1/svc/default/older", `{"aliases":["db"]}`, policy, `{"aliases":["db"]}`), "serving=1 alias_taken", "NOERROR 10.0.0.1"},
 	}
 }
@@ -157,8 +157,7 @@ func (r explainRig) await(what, want string, look func() string) {
 	defer cancel()
 	for got := look(); got != want; got = look() {
 		if !retry.Sleep(ctx, 10*time.Millisecond) {
-			r.Errorf("%s: got %q, want %q", what, got, want)
-			return
+			r.Fatalf("%s: got %q, want %q", what, got, want)
 		}
 	}
 }

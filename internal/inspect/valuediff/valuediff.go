@@ -21,7 +21,7 @@ const (
 	contextLines = 2       // unchanged lines on each side of a change
 	maxCompared  = 1 << 16 // lines of each value, counted from the first difference
 	maxJSON      = 256 << 10
-	maxIndent    = 8
+	maxDepth     = 12
 )
 
 // A Line is one line of a diff.
@@ -66,28 +66,37 @@ func Of(old, now []byte) (d Diff) {
 
 func isBinary(v []byte) bool { return bytes.IndexByte(v, 0) >= 0 || !utf8.Valid(v) }
 
-// isFlatJSON reports whether v is a JSON object or array on one line.
+// isFlatJSON reports whether v is a JSON object or array on one line, and can be indented cheaply.
 func isFlatJSON(v []byte) bool {
 	v = bytes.TrimSpace(v)
-	return len(v) > 0 && len(v) <= maxJSON && (v[0] == '{' || v[0] == '[') && bytes.IndexByte(v, '\n') < 0 && json.Valid(v)
+	return len(v) > 0 && len(v) <= maxJSON && (v[0] == '{' || v[0] == '[') && bytes.IndexByte(v, '\n') < 0 && isShallow(v) && json.Valid(v)
 }
 
-// indent puts each element of valid JSON on its own line. It limits the indentation, which would
-// otherwise make the size of a deeply nested value grow quadratically.
-func indent(v []byte) (out []byte) {
-	var flat bytes.Buffer
-	_ = json.Indent(&flat, bytes.TrimSpace(v), "", "") // the value is valid
-	depth := 0
-	for line := range bytes.SplitSeq(flat.Bytes(), []byte("\n")) {
-		if line[0] == '}' || line[0] == ']' {
+// isShallow reports whether JSON is nested at most maxDepth deep. The cost of indenting it grows
+// with the product of its size and depth.
+func isShallow(v []byte) bool {
+	depth, quoted := 0, false
+	for i := 0; i < len(v) && depth <= maxDepth; i++ {
+		switch c := v[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case quoted:
+		case c == '{' || c == '[':
+			depth++
+		case c == '}' || c == ']':
 			depth--
 		}
-		out = append(append(append(out, strings.Repeat("  ", min(depth, maxIndent))...), line...), '\n')
-		if last := line[len(line)-1]; last == '{' || last == '[' {
-			depth++
-		}
 	}
-	return out
+	return depth <= maxDepth
+}
+
+// indent puts each element of valid JSON on its own line.
+func indent(v []byte) []byte {
+	var out bytes.Buffer
+	_ = json.Indent(&out, bytes.TrimSpace(v), "", "  ") // the value is valid
+	return append(out.Bytes(), '\n')
 }
 
 // commonEnds returns the lengths of the common prefix and suffix of a and b, which do not overlap.

@@ -181,6 +181,14 @@ func TestExplainAgreesWithDNS(t *testing.T) {
 		r.await(name+" explained", c.summary, func() string { return r.summary(name) })
 	}
 
+	lease, err := r.client.Grant(t.Context(), time.Hour)
+	r.ok(err)
+	_, err = r.client.Put(t.Context(), discovery.Ref{NS: "default", Svc: "suspect", ID: "a"}.InstanceKey(), []byte(explainCases()["healthy"].keys[1]), sdk.WithLease(lease.ID))
+	r.ok(err)
+	r.put(fmt.Sprintf("%s%016x", discovery.SuspectMark, lease.ID), "{}")
+	r.await("suspect in DNS", "NOERROR 10.0.0.1", func() string { return r.resolve("suspect") })
+	r.await("suspect explained", "serving=1 instance.impaired", func() string { return r.summary("suspect") })
+
 	const instance = `{"endpoints":[{"addr":"10.0.0.%d","port":80}]}`
 	for i, id := range []string{"a", "b"} {
 		r.put(discovery.Ref{NS: "shop", Svc: discovery.Label("Cart_API"), ID: id}.InstanceKey(), fmt.Sprintf(instance, i))

@@ -14,7 +14,9 @@ import (
 )
 
 func TestSearchSelectsServices(t *testing.T) {
-	at := func(addr string, port uint32) []discovery.Endpoint { return []discovery.Endpoint{{Addr: addr, Port: port}} }
+	at := func(addr string, port uint32) []discovery.Endpoint {
+		return []discovery.Endpoint{{Addr: addr, Port: port}}
+	}
 	free := discovery.Label("Café_ΟΔΟΣ")
 	cfg := Config{Source: fixed{catalog.NewSnapshot(7,
 		discovery.Instance{ID: "a", NS: "default", Svc: "web", Node: "h1", Tags: []string{"Blue"}, Endpoints: at("10.0.0.7", 80)},

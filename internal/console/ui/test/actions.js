@@ -33,7 +33,7 @@ async function copiedCommand(tab) {
 }
 
 const run = (command, input) =>
-  execFileSync('bash', ['--norc', '-c', command], { input, env: { PATH: `${bin}:${process.env.PATH}` } }).toString()
+  execFileSync('bash', ['--norc', '-c', command], { input, stdio: 'pipe', env: { PATH: `${bin}:${process.env.PATH}` } }).toString()
 
 /** Reports whether a button's dialog warns about Muster's own keys. */
 async function warns(tab, page, params, button) {

@@ -130,7 +130,7 @@ test('the editor', async (t) => {
     await tab.type('Value', 'a: 1\nb: 2\na: 3\n')
     await tab.sees('Invalid YAML at line 3')
     await tab.type('Value', 'a: &x !Ref b\nc: !If [*x, !Sub {d: 1}]\n<<: {e: 1}\n---\n? [f]\n: !!binary aGk=\n')
-    await tab.sees('Valid YAML', tab.front.locator('.verdict:not(:has(.notice))'))
+    await tab.sees('Valid YAML', tab.front.locator('.syntax-check:not(:has(.notice))'))
     await tab.type('Value', 'a:\n  b: 1\n\tc: 2\n')
     await tab.sees('Invalid YAML at line 3')
     await save(tab)

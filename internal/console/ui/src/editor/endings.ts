@@ -7,10 +7,7 @@ import type { Break } from '../lib/draft'
 const follow = (changes: ChangeDesc, at: number) => changes.mapPos(at, 1, MapMode.TrackAfter)
 
 function move(breaks: Break[], changes: ChangeDesc) {
-  return breaks.flatMap(({ at, ending }) => {
-    const moved = follow(changes, at)
-    return moved === null ? [] : [{ at: moved, ending }]
-  })
+  return breaks.map(({ at, ending }) => ({ at: follow(changes, at), ending })).filter((moved): moved is Break => moved.at !== null)
 }
 
 /** Gives the line breaks that an undo or a redo inserts their former endings. */
@@ -21,7 +18,8 @@ export const exceptions = StateField.define<Break[]>({
   update(breaks, { changes, effects }) {
     if (changes.empty) return breaks
     const restored = effects.flatMap((effect) => (effect.is(restore) ? effect.value : []))
-    return [...move(breaks, changes), ...restored].toSorted((a, b) => a.at - b.at)
+    const moved = move(breaks, changes)
+    return restored.length > 0 ? [...moved, ...restored].toSorted((a, b) => a.at - b.at) : moved
   },
   provide: (field) =>
     invertedEffects.of(({ startState, changes }) => {

@@ -38,7 +38,7 @@ async function loadPage(queue: Key, after: string | undefined, signal: AbortSign
 function columnsFor(queue: Key): Column<DeadLetter>[] {
   return [
     { title: t('Reason'), cell: ({ reason }) => shorten(reason) || '–' },
-    { title: t('Value'), kind: 'mono', cell: ({ value }) => shorten(decode(value) ?? toKey(value)) },
+    { title: t('Value'), kind: 'mono', cell: ({ value }) => shorten(decode(value) ?? toKey(value.subarray(0, longestCell))) },
     { title: t('Size'), kind: 'number', cell: (letter) => size(letter.size) },
     { title: t('Attempts'), kind: 'number', cell: ({ attempts }) => number(attempts) },
     { title: t('Added'), kind: 'number', cell: ({ put }) => time(put) },

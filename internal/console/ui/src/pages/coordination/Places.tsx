@@ -25,7 +25,7 @@ export function Places({ name, of: { holders, waiters }, total, holderIs, detail
   }
 
   return (
-    <div class="even">
+    <div class="even places">
       <Table
         label={name}
         rows={places}

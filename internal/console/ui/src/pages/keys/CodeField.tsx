@@ -10,7 +10,7 @@ import type { EditorModule } from './useEditorModule'
 type Props = { module: EditorModule; draft: Signal<Draft>; syntax?: Syntax }
 
 /** The syntax is checked when the user has stopped typing for this many milliseconds. */
-const checkAfter = 400
+const checkAfter = 250
 
 const phrases = () => ({
   Find: t('Find'),
@@ -59,7 +59,7 @@ export function CodeField({ module, draft, syntax }: Props) {
   return (
     <>
       <div class="editor" ref={host} />
-      <div class="verdict" role="status">
+      <div class="syntax-check" role="status">
         {result && !mistake && <p class="muted">{t('Valid {syntax}', { syntax: result.syntax.toUpperCase() })}</p>}
         {mistake && (
           <MistakeNotice mistake={mistake}>

@@ -1,4 +1,4 @@
-import { useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { type Entry, save } from '../../api/kv'
 import type { Mistake } from '../../editor/syntax'
 import { ctl } from '../../lib/ctl'
@@ -17,11 +17,21 @@ import { MistakeNotice } from './MistakeNotice'
 
 type Props = { name: Key; value: Bytes; mistake?: Mistake; seen: Entry | null; onBack: () => void }
 
+/** Linux refuses a longer argument, so no command is offered for a larger value. */
+const longestArgument = (128 << 10) - 1
+
 /** Shows what a save will change, and saves only if the key still is what the difference starts from. */
 export function Review({ name, value, mistake, seen, onBack }: Props) {
   const [conflict, setConflict] = useState<{ current: Entry | null }>()
   const base = conflict ? conflict.current : seen
-  const breaksJSON = base && formatsOf(name, base.value).includes('json') && !formatsOf(name, value).includes('json')
+  const breaksJSON = useMemo(
+    () => base && formatsOf(name, base.value).includes('json') && !formatsOf(name, value).includes('json'),
+    [name, value, base],
+  )
+  const command = useMemo(
+    () => (value.length > longestArgument ? undefined : ctl('put', [keyBytes(name), value], { 'ignore-lease': Boolean(base?.lease) })),
+    [name, value, base],
+  )
 
   const { submit, busy, error } = useSubmit(async () => {
     const conflict = await save(name, value, base)
@@ -53,7 +63,7 @@ export function Review({ name, value, mistake, seen, onBack }: Props) {
       <ReservedWarning keys={[name]} />
       <Failure error={error} />
       <div class="buttons">
-        <CopyCommand command={ctl('put', [keyBytes(name), value], { 'ignore-lease': Boolean(base?.lease) })} />
+        <CopyCommand command={command} />
         <button type="button" ref={back} onClick={onBack}>
           {t('Back')}
         </button>

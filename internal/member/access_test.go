@@ -77,11 +77,17 @@ func routes() map[string]route {
 		"GET /v1/inspect/overview":        {"-ooo", "/v1/inspect/overview", ""},
 		"GET /v1/inspect/samples":         {"-ooo", "/v1/inspect/samples", ""},
 		"GET /v1/inspect/revision":        {"-ooo", "/v1/inspect/revision", ""},
+		"GET /v1/inspect/problems":        {"-ooo", "/v1/inspect/problems", ""},
 		// These routes succeed for any authenticated caller, but omit what the caller may not read.
 		"GET /v1/inspect/keys":    {"-ooo", "/v1/inspect/keys", ""},
 		"GET /v1/inspect/deleted": {"-ooo", "/v1/inspect/deleted", ""},
 		"GET /v1/inspect/locks":   {"-ooo", "/v1/inspect/locks", ""},
 		"GET /v1/inspect/queues":  {"-ooo", "/v1/inspect/queues", ""},
+		"GET /v1/inspect/hosts":   {"-ooo", "/v1/inspect/hosts", ""},
+
+		// These routes also accept a caller who may read only some instances of the host.
+		"GET /v1/inspect/host":         {"-xxo", "/v1/inspect/host?name=h1", ""},
+		"GET /v1/inspect/explain/node": {"-ooo", "/v1/inspect/explain/node?name=h1", ""},
 
 		"/v1/locks/":      {"-xoo", "/v1/locks/%2Fapp%2Fl-NAME", "{}"},
 		"/v1/semaphores/": {"-xoo", "/v1/semaphores/%2Fapp%2Fs-NAME?limit=1", "{}"},

@@ -74,7 +74,7 @@ func (r *Registrar) publishLease() {
 		}
 	}
 	r.observe(hostrecord.Lease{
-		ID: a.lease, Renewals: a.renewals, Failing: a.failures > 0, Addr: r.hostAddr,
+		ID: a.lease, Renewals: a.renewals, Failing: a.failures > 0 && !time.Now().Before(a.renewAt), Addr: r.hostAddr,
 		FormerNode: r.file.former.Owner, FormerID: r.file.former.id(),
 	})
 }

@@ -107,6 +107,10 @@ func (p *hostPart) run(ctx context.Context) error {
 	}
 }
 
+func (p *hostPart) clusterResponds() bool {
+	return p.agent.callers.authCache.Status().ConfirmErr == nil
+}
+
 // survey updates p.record. It reports whether it saw a problem that is too new to be recorded.
 func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bool) {
 	a := p.agent
@@ -133,7 +137,7 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 	slices.Sort(services)
 	h := &p.record
 	h.Addr, h.Lease, h.Services = lease.Addr, lease.ID, slices.Compact(services)
-	h.Problems, unconfirmed = p.problems.update(p.statuses, lease.ID != 0 && !lease.Failing, now)
+	h.Problems, unconfirmed = p.problems.update(p.statuses, !lease.Failing && p.clusterResponds(), now)
 	return unconfirmed
 }
 
@@ -141,7 +145,7 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 // registered. It does nothing if the cluster is known to be unreachable.
 func (p *hostPart) stop(ctx context.Context) {
 	lease, r := *p.lease.Load(), p.agent.registrar
-	if lease.ID == 0 && p.writer.ownLease == 0 || p.agent.callers.authCache.Status().ConfirmErr != nil {
+	if lease.ID == 0 && p.writer.ownLease == 0 || !p.clusterResponds() {
 		return
 	}
 	now := time.Now()

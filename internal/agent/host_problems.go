@@ -81,7 +81,7 @@ var (
 	changingFigure = regexp.MustCompile(`\b(\d[\d.]*(h|m|s|ms|µs|ns))+\b|\b\d[\d.,]* ?([KMGT]i?B|kB|B|bytes?|keys?|of)\b|\d{4,}`)
 	cacheAge       = regexp.MustCompile(`\b\d[\d.hms]* old\b`)
 	// quoted matches a quoted string, with the word before it if that word introduces a name.
-	quoted = regexp.MustCompile(`((?:service|field|setting|user|prefix|name|read) )?"(?:[^"\\]|\\.)*"`)
+	quoted = regexp.MustCompile(`((?:service|field|function|setting|user|prefix|name|read) )?"(?:[^"\\]|\\.)*"`)
 	// commandOutput matches the output of a template's check or command, and what precedes it.
 	commandOutput = regexp.MustCompile(`(?s)((?:was not installed|command failed and will be retried)(?:: [^:]*: exit status \d+)?).*`)
 )

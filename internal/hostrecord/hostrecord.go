@@ -74,6 +74,7 @@ type Host struct {
 	Left time.Time `json:"left,omitzero"`
 	// Lost is when the leader found that the lease was gone although the host had not left.
 	// LastContact is the approximate time of the lease's last renewal, and is set only with Lost.
+	// It is zero if the lease was revoked, or was not renewed after an election.
 	Lost        time.Time `json:"lost,omitzero"`
 	LastContact time.Time `json:"last_contact,omitzero"`
 }

@@ -6,7 +6,7 @@ import "context"
 type Lease struct {
 	ID       int64 // 0 if the registrar holds no lease
 	Renewals int   // increases each time a lease is granted or renewed
-	Failing  bool  // the registrar's last call to the cluster failed
+	Failing  bool  // the lease's renewal is overdue, because calls to the cluster fail
 	Addr     string
 	// FormerNode is set if the host's previous process had another node name. FormerID is the lease
 	// of that process.

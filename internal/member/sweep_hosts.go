@@ -16,10 +16,15 @@ import (
 // it. The agent may have been downgraded, or may have lost its permission.
 const outdatedGrace = 10 * time.Second
 
+// electionSlack covers the election timeout, which a new leader adds to each lease, and the
+// intervals at which expiries are noticed.
+const electionSlack = 2500 * time.Millisecond
+
 // hostSweep maintains the host records and address keys. Its maps are keyed by node name.
 type hostSweep struct {
 	limits      sweepLimits
 	suspectTime time.Duration
+	elected     time.Time // when this leader began to sweep
 	records     map[string]*sweptHost
 	// orphans holds the address keys without a host record, and when each was first seen.
 	orphans map[string]time.Time
@@ -64,16 +69,21 @@ func (s *hostSweep) reload(v *machine.View, node string, now time.Time) {
 	}
 }
 
-// lastContact estimates the last renewal of a lease that expired at the given time. It returns zero
-// if l is zero.
-func (s *hostSweep) lastContact(l lease.Lease, expired time.Time) time.Time {
+// lastContact estimates the last renewal of a lease that expired at the given time. The host has
+// been up since joined, which may be zero. The result is zero if there is no sound estimate.
+func (s *hostSweep) lastContact(l lease.Lease, joined, expired time.Time) time.Time {
 	if l.ID == 0 {
 		return time.Time{}
 	}
 	if l.Suspect != 0 {
 		expired = notAfter(time.Unix(l.Suspect, 0).Add(-s.suspectTime), expired)
 	}
-	return recordTime(expired.Add(-time.Duration(l.TTL) * time.Second))
+	contact := expired.Add(-time.Duration(l.TTL) * time.Second)
+	// An election restarts the TTL of each lease, which looks like a renewal.
+	if !joined.IsZero() && joined.Before(s.elected.Add(-electionSlack)) && contact.Before(s.elected.Add(electionSlack)) {
+		return time.Time{}
+	}
+	return recordTime(contact)
 }
 
 // noteExpiry records that an instance expired with the lease l, which is zero if it is unknown.
@@ -81,8 +91,12 @@ func (s *hostSweep) noteExpiry(in *discovery.Instance, l lease.Lease, at time.Ti
 	if _, _, err := discovery.ParseKey(discovery.NodeOverrideKey(in.Node)); err != nil {
 		return // the instance has no valid node name
 	}
+	var joined time.Time
+	if in.StartUnixMS != 0 {
+		joined = time.UnixMilli(in.StartUnixMS)
+	}
 	h := cmp.Or(s.losses[in.Node], &hostrecord.Host{Inferred: true})
-	h.Lost, h.LastContact = at, s.lastContact(l, at)
+	h.Lost, h.LastContact = at, s.lastContact(l, joined, at)
 	h.Services = append(h.Services, hostrecord.ServiceName(in.NS, in.Svc))
 	s.losses[in.Node] = h
 }
@@ -196,7 +210,7 @@ func (s *hostSweep) planInferred(p *sweepPlan, v *machine.View, registry *catalo
 
 func (s *hostSweep) planStamp(p *sweepPlan, v *machine.View, node string, h *sweptHost) {
 	r, _ := v.KV.Get([]byte(hostrecord.HostKey(node)))
-	contact := cmp.Or(h.Stopped, s.lastContact(h.lease, h.ended))
+	contact := cmp.Or(h.Stopped, s.lastContact(h.lease, h.Joined, h.ended))
 	if value, err := hostrecord.StampLost(r.Value(), h.ended, notAfter(contact, h.ended)); err == nil {
 		p.add(hostPuts, sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
 	}

@@ -35,7 +35,7 @@ type sweepState struct {
 // revision from.
 func newSweepState(v *machine.View, from int64, limits sweepLimits, suspectTime time.Duration, now time.Time) *sweepState {
 	s := &sweepState{rev: max(from, 1), leases: v.Leases}
-	s.hosts = hostSweep{limits: limits, suspectTime: suspectTime, losses: map[string]*hostrecord.Host{}}
+	s.hosts = hostSweep{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
 	s.services = serviceSweep{limit: limits.vanished, losses: map[string]serviceLoss{}}
 	s.load(v, now)
 	return s

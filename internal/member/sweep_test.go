@@ -54,6 +54,20 @@ func TestSweepMarksALostHostOnce(t *testing.T) {
 	})
 }
 
+func TestSweepDoesNotTakeAnElectionForAContact(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		joined := time.Now().Add(-time.Hour)
+		f.record("silent", hostrecord.Host{Lease: f.lease(), Joined: joined})
+		f.record("heard", hostrecord.Host{Lease: f.keptLease(), Joined: joined})
+		f.run(2 * electionSlack)
+		f.kept = nil
+		f.expire()
+		if silent, heard := f.host("silent"), f.host("heard"); silent.Lost.IsZero() || !silent.LastContact.IsZero() || heard.LastContact.IsZero() {
+			f.Errorf("got %+v and %+v", silent, heard)
+		}
+	})
+}
+
 func TestSweepDoesNotOverwriteANewerRecord(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		lease := f.lease()

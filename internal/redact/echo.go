@@ -59,7 +59,12 @@ func formsOf(secrets []string) (forms [][]byte) {
 		if len(s) < minWord || s == "true" || s == "false" {
 			continue
 		}
-		spellings := []string{s}
+		// Many servers decode the bytes of a header as Latin-1.
+		latin1 := make([]rune, len(s))
+		for i := range len(s) {
+			latin1[i] = rune(s[i])
+		}
+		spellings := []string{s, string(latin1)}
 		if len(s) >= minSecret {
 			spellings = append(spellings, hex.EncodeToString([]byte(s)))
 			// The secret may begin at any offset of a longer encoded text. Keep the characters that

@@ -20,6 +20,7 @@ func TestEchoesRemovesEverySpellingOfASecret(t *testing.T) {
 		secret, strings.Replace(secret, "Op3n", "OP3N", 1), url.QueryEscape(secret), url.PathEscape(secret), strings.ToLower(url.QueryEscape(secret)),
 		url.QueryEscape(url.QueryEscape(secret)), inJSON(secret), inJSON(inJSON(secret)), html.EscapeString(secret),
 		strings.NewReplacer("/", `\/`, "é", `\u00e9`).Replace(secret), hex.EncodeToString([]byte(secret)), secret[:7] + "\n" + secret[7:], secret[:13],
+		strings.Replace(secret, "é", `\u00c3\u00a9`, 1),
 	} {
 		if got := Echoes("bad token ["+echo+"] sent", []string{secret}); got != "bad token […] sent" {
 			t.Errorf("%q: got %q", echo, got)

@@ -86,16 +86,16 @@ var (
 	httpStatus = regexp.MustCompile(`\b\d{3} from `)
 )
 
-// wordingOf returns a reason without its numbers, except for the HTTP status. It ignores the end of a
-// long reason, because a longer number moves the point at which the reason is cut.
+// wordingOf returns a reason without its numbers, except for the HTTP status. It ignores the end of
+// a long reason, because a longer number moves the point at which the reason is cut.
 func wordingOf(reason string) string {
 	const compared = maxBodyReason / 2
 	return httpStatus.FindString(reason) + probe.Clip(number.ReplaceAllString(reason, ""), compared)
 }
 
 // keepSince returns h with the start time and the count of the stored health, if both have the same
-// statuses. An earlier process may have written the stored health, and a new reason must not make an
-// old failure look recent.
+// statuses. An earlier process may have written the stored health, and a new reason must not make
+// an old failure look recent.
 func keepSince(h discovery.Health, stored *discovery.Health) *discovery.Health {
 	if h.SameStatus(stored) {
 		h.SinceUnixMS, h.Transitions = stored.SinceUnixMS, stored.Transitions

@@ -33,7 +33,8 @@ type Password struct{ Name, Password, From string }
 type Fallback interface {
 	// Authenticate returns the caller that c identifies, which is anonymous if c is empty.
 	Authenticate(ctx context.Context, c Credentials) (Caller, error)
-	// ByReadOnlyToken returns the user of a read-only token, and reports whether the token is valid.
+	// ByReadOnlyToken returns the user of a read-only token, and reports whether the token is
+	// valid.
 	ByReadOnlyToken(token string) (Caller, bool)
 }
 
@@ -80,8 +81,8 @@ func (d *Authorizer) Authorize(ctx context.Context, a Access, creds Credentials)
 	return d.AuthorizeAs(ctx, a, c)
 }
 
-// AuthorizeLastKnown is like Authorize, but uses the [Fallback] if there is one. It must be used only
-// for calls that change nothing.
+// AuthorizeLastKnown is like Authorize, but uses the [Fallback] if there is one. It must be used
+// only for calls that change nothing.
 func (d *Authorizer) AuthorizeLastKnown(ctx context.Context, a Access, creds Credentials) (context.Context, error) {
 	if d.fallback == nil || !d.NeedsCaller(a) {
 		return d.Authorize(ctx, a, creds)

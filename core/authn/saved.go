@@ -23,8 +23,8 @@ type savedLogin struct {
 	Used     time.Time `json:"used"`
 }
 
-// Save encodes the simple tokens that are valid now, including the read-only ones. It returns nil if
-// there are none.
+// Save encodes the simple tokens that are valid now, including the read-only ones. It returns nil
+// if there are none.
 func (k *LastKnown) Save() ([]byte, error) {
 	state := k.users.cfg.State()
 	saved := savedLogins{Version: savedVersion, Revision: state.Revision}

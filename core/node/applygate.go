@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// applyGate delays applying a change of the members or the users until the commit index that includes
-// the change is on disk. Later apply tasks wait behind the change.
+// applyGate delays applying a change of the members or the users until the commit index that
+// includes the change is on disk. Later apply tasks wait behind the change.
 type applyGate struct {
 	*base
 	waiting []*replica.ApplyTask // the first task contains such a change
@@ -38,7 +38,8 @@ func (g *applyGate) apply(t *replica.ApplyTask) {
 }
 
 // applyDurable is called once the commit of the change in the first waiting task is durable. It
-// schedules that task and the following ones, but stops before the next task that contains a change.
+// schedules that task and the following ones, but stops before the next task that contains a
+// change.
 func (g *applyGate) applyDurable() {
 	waited := g.waiting
 	n := 1

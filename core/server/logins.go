@@ -24,8 +24,8 @@ const (
 	loginSaveInterval = 30 * time.Second
 )
 
-// awaitReplay waits until the member has replayed its log, or has stopped. Before that, the member's
-// last known users may be the outdated ones from its checkpoint.
+// awaitReplay waits until the member has replayed its log, or has stopped. Before that, the
+// member's last known users may be the outdated ones from its checkpoint.
 func (s *Server) awaitReplay(ctx context.Context) error {
 	n, ok := s.node.(interface{ Replayed() bool })
 	for ok && !n.Replayed() && s.node.Err() == nil {

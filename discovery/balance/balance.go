@@ -8,7 +8,6 @@ import (
 	"iter"
 	"log/slog"
 	"net"
-	"reflect"
 	"slices"
 	"strconv"
 	"sync"
@@ -70,27 +69,17 @@ func (b *Balancer) Close() { _ = b.catalog.Close() }
 // onChange updates the targets affected by a catalog change.
 func (b *Balancer) onChange(c catalog.Change) {
 	services := make(map[catalog.ServiceName]bool, len(c.Services))
-	for _, s := range slices.Concat(c.Services, c.Far) {
+	for _, s := range slices.Concat(slices.DeleteFunc(slices.Clone(c.Services), c.OutputOnly), c.Far) {
 		services[s] = true
 	}
 	all := c.Old == nil || c.Old.DC() != c.New.DC() || c.Old.LinksKnown() != c.New.LinksKnown()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, t := range b.mu.targets {
-		name := catalog.ServiceName{NS: t.NS, Name: t.Service}
-		if all || services[name] && (c.Resync || slices.Contains(c.Far, name) || !sameTraffic(c.Old.Service(t.NS, t.Service), c.New.Service(t.NS, t.Service))) {
+		if all || services[catalog.ServiceName{NS: t.NS, Name: t.Service}] {
 			b.updateLocked(t, c.New)
 		}
 	}
-}
-
-// sameTraffic reports whether two views of a service certainly send traffic to the same places. That
-// is so if only the output of a failing check has changed.
-func sameTraffic(a, b *catalog.ServiceView) bool {
-	return a != nil && b != nil && a.HasPolicy == b.HasPolicy && a.RetainedSince.Equal(b.RetainedSince) && reflect.DeepEqual(&a.Policy, &b.Policy) &&
-		slices.EqualFunc(a.Instances, b.Instances, func(x, y *catalog.InstanceView) bool {
-			return x == y || x.Status == y.Status && x.Serving == y.Serving && x.Override == y.Override && reflect.DeepEqual(&x.Instance, &y.Instance)
-		})
 }
 
 // target returns the state of a target, creating it if needed. If the target has no instances, its

@@ -69,8 +69,8 @@ type Config struct {
 	// the check's first good result, OnChange is also called when State.Output changes. This lets
 	// users see why an instance is still starting.
 	OnChange func(Key, State)
-	// OnOutput is called when the output of a check that is not passing changes, and OnChange is not
-	// called. The same restrictions apply to it as to OnChange.
+	// OnOutput is called when the output of a check that is not passing changes, and OnChange is
+	// not called. The same restrictions apply to it as to OnChange.
 	OnOutput func(Key)
 	// Probe, if set, replaces Prober.Probe.
 	Probe func(context.Context, discovery.Check) Result

@@ -15,8 +15,8 @@ import (
 const (
 	// minWord is the minimum length of a secret that Echoes removes where it is a whole word.
 	minWord = 3
-	// The beginning of a secret is removed if it has minCut bytes and the text is cut after them, or
-	// if it has minPart bytes.
+	// The beginning of a secret is removed if it has minCut bytes and the text is cut after them,
+	// or if it has minPart bytes.
 	minCut, minPart = 4, 12
 	// maxEscapeDepth is how many layers of escaping Echoes undoes, such as a URL inside JSON.
 	maxEscapeDepth = 3

@@ -163,8 +163,15 @@ func (x *indexes) advance(ch catalog.Change) {
 func (x *indexes) applyLocked(ch catalog.Change) {
 	relinked := ch.Old.LinksKnown() != ch.New.LinksKnown()
 	before := map[topic]int64{}
-	note := func(t topic) { before[t] = x.indexLocked(t) }
+	wakes := map[topic]bool{}
+	note := func(t topic) { before[t], wakes[t] = x.indexLocked(t), true }
 	for _, n := range ch.Services {
+		if ch.OutputOnly(n) { // new check output changes the results, but ends no blocking query
+			for _, t := range [...]topic{{oneService, n}, {routed, n}, {kind: allHealth}} {
+				before[t] = x.indexLocked(t)
+			}
+			continue
+		}
 		note(topic{oneService, n})
 		note(topic{routed, n})
 		note(topic{kind: allHealth})
@@ -216,7 +223,9 @@ func (x *indexes) applyLocked(ch catalog.Change) {
 		}
 		x.raiseLocked(t, minIndex, rev, replicas)
 		x.numbers.reserve(x.indexLocked(t))
-		x.wakeLocked(t)
+		if wakes[t] {
+			x.wakeLocked(t)
+		}
 	}
 }
 

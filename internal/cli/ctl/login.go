@@ -56,8 +56,8 @@ func (v *invocation) openForDiagnosis(ctx context.Context) (*sdk.Client, *pb.Mem
 	return client, list, err
 }
 
-// isInvalidToken reports whether a member rejected the call's token. etcd and earlier releases do so
-// for a basicToken.
+// isInvalidToken reports whether a member rejected the call's token. etcd and earlier releases do
+// so for a basicToken.
 func isInvalidToken(err error) bool {
 	if e, ok := errors.AsType[*sdk.Error](err); ok && e.Status != nil {
 		err = e.Status.Err()

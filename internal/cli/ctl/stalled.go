@@ -15,8 +15,8 @@ import (
 // stalled is the doctor.Member.Error of a member whose process is stopped or hangs.
 const stalled = "it accepts connections but never responds, so its process may be suspended"
 
-// isStalled reports whether endpoint accepts a connection and then sends nothing. The kernel accepts
-// connections for a process that does not run.
+// isStalled reports whether endpoint accepts a connection and then sends nothing. The kernel
+// accepts connections for a process that does not run.
 func isStalled(ctx context.Context, web *http.Client, endpoint string) bool {
 	var connected atomic.Bool
 	limited, cancel := context.WithTimeout(ctx, time.Second)

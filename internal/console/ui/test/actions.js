@@ -200,3 +200,11 @@ test('no action is offered that the roles forbid', async (t) => {
   assert.equal(await offered('keys', { key: '/shop/key' }), '')
   assert.equal((await cluster.call(queuePath('/shop/queue'))).ready, 1)
 })
+
+test('the command palette of a read-only console offers no new key', async (t) => {
+  const { tab } = await setUp(t, { flags: ['--console=read-only'] })
+  await tab.keys('Control+k')
+  await tab.page.keyboard.insertText('new k')
+  await tab.sees('Find keys that contain new k')
+  assert.doesNotMatch(await tab.front.innerText(), /New key/)
+})

@@ -1,5 +1,5 @@
 // What the user's roles allow. The member decides; the console only avoids offering what the member would refuse.
-import { session } from '../api/session'
+import { readOnly, session } from '../api/session'
 import { type Key, keyBytes } from './text'
 
 /** What an action writes: one key, every key with a prefix, or at least one key with a prefix. */
@@ -30,12 +30,13 @@ function cover(ranges: Range[], wanted: Range) {
   return reached >= wanted.end
 }
 
-/** Reports whether the user may write the target. */
+/** Reports whether the user may write the target through this console. */
 export function mayWrite(target: Target) {
-  const identity: { root?: boolean; writable?: { key?: string; end?: string }[] } = session.value ?? {}
+  if (readOnly.value) return false
+  const writable = session.value?.writable
   // The member lists no ranges for the root role or when authentication is disabled.
-  if (!identity.writable) return true
-  const ranges = identity.writable.map(({ key = '', end }) => ({ start: atob(key), end: end ? atob(end) : noEnd }))
+  if (!writable) return true
+  const ranges = writable.map(({ key, end }) => ({ start: atob(key), end: end ? atob(end) : noEnd }))
   const wanted = rangeOf(target)
   return 'within' in target ? ranges.some(({ start, end }) => start < wanted.end && end > wanted.start) : cover(ranges, wanted)
 }

@@ -1,5 +1,4 @@
 import type { Lock, Place } from '../../api/inspect'
-import { readOnly } from '../../api/session'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { mayWrite } from '../../lib/permissions'
@@ -23,7 +22,7 @@ export function LockCard({ lock }: { lock: Lock }) {
   }
   const [kind, detail] = kinds[lock.kind]
   const election = lock.kind === 'election'
-  const releasable = readOnly.value ? [] : lock.holders.filter(({ key }) => mayWrite({ key: keyFromBase64(key) }))
+  const releasable = lock.holders.filter(({ key }) => mayWrite({ key: keyFromBase64(key) }))
   const release = (place: Place) =>
     releasable.includes(place) && (
       <Action kind="danger" opens={<Release name={name} holder={place} election={election} />}>

@@ -144,7 +144,7 @@ func (p *Proxy) forward(ctx context.Context, q *http.Request) (*http.Response, e
 	}
 	var failed *http.Response
 	var problems []string
-	for endpoint, err := range p.members(ctx) {
+	for endpoint, err := range p.members(ctx, security) {
 		var r *http.Response
 		if err == nil {
 			r, err = send(ctx, endpoint, security, q)

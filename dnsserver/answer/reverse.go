@@ -75,9 +75,10 @@ func IsReverse(name string) bool {
 	return ok
 }
 
-// BuildReverse answers a reverse lookup. If the address is a host's own, the answer is the node's
-// name. Otherwise it lists the names of the instances that have the address. If several instances
-// have it, and all are on one node whose own address is unknown, the answer is that node's name.
+// BuildReverse answers a reverse lookup. If exactly one instance has the address, the answer is
+// that instance's name. Otherwise, if the address is a host's own, the answer is the node's name.
+// If not, the answer lists the names of the instances that have the address, unless all of them are
+// on one node whose own address is unknown. In that case the answer is that node's name.
 //
 // An unregistered private address (RFC 6303) gets a negative answer. BuildReverse returns nil for
 // an unregistered public address, and for a name that is not a reverse name.
@@ -93,7 +94,10 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	var names []string
 	if r.whole {
 		refs := b.refsAt(r)
-		if names = b.hostsAt(r.addr, len(refs) > 0); len(names) == 0 {
+		if len(refs) != 1 {
+			names = b.hostsAt(r.addr, len(refs) > 0)
+		}
+		if len(names) == 0 {
 			names = b.namesOf(refs)
 		}
 	}

@@ -18,8 +18,8 @@ func nodeListCommand(g *globals) *cobra.Command {
 		Short: "List the hosts, including lost ones and those without services",
 		Long: `List the hosts: name, number of serving instances, total number of instances, state, address and
 release. The state is up, suspect, lost or left, or unknown if the host's record is malformed. The
-simple format omits the last three columns for a host that is up and known only through its
-instances. Instances without a port are not counted.`,
+simple format omits the last three columns for a host that has instances; -w table shows them.
+Instances without a port are not counted.`,
 		Example: `  muster ctl node list -w table
   muster ctl node list --all`,
 		Args: noArgs(g),
@@ -91,7 +91,9 @@ func newNodesResult(in hostReading, withLeft bool) nodesResult {
 func (r nodesResult) simple(t *text) {
 	_, rows := r.table()
 	for i, row := range rows {
-		if n := r.Nodes[i]; !n.Recorded && n.State == hostrecord.Up {
+		// Earlier releases listed exactly the hosts with instances, and scripts may match whole
+		// lines.
+		if r.Nodes[i].Instances > 0 {
 			row = row[:3]
 		}
 		t.printf("%s\n", strings.Join(row, ", "))

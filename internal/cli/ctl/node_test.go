@@ -54,7 +54,7 @@ func TestHostsAreListedShownAndForgotten(t *testing.T) {
 	put(hostrecord.VanishedKey("shop", "mail"), hostrecord.Encode(hostrecord.Vanished{Since: then, Node: "dead"}))
 	put(hostrecord.VanishedKey("shop", "cart"), hostrecord.Encode(hostrecord.Vanished{Since: then}))
 
-	const list = "old, 1, 1\nbusy, 1, 1, up, 127.0.0.1, v1\ndead, 0, 0, lost, 127.0.0.3, v3\nidle, 0, 0, up, 127.0.0.2, v2\njunk, 0, 0, unknown, , \n"
+	const list = "old, 1, 1\nbusy, 1, 1\ndead, 0, 0, lost, 127.0.0.3, v3\nidle, 0, 0, up, 127.0.0.2, v2\njunk, 0, 0, unknown, , \n"
 	if got := expect("node list", 0); got != list {
 		t.Errorf("node list: got %q, want %q", got, list)
 	}

@@ -185,3 +185,32 @@ groups:
           summary: "The agent at {{ $labels.instance }} has a problem in the component {{ $labels.part }}"
           description: "Run muster agent status on that host to see the problem and the fix."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musteragentproblem
+      # The next two alerts ignore members without a leader, whose view is out of date. They omit the
+      # kinds cluster, quota and link_stale, which have alerts of their own.
+      - alert: MusterServiceDown
+        expr: |
+          max by (job) (
+            sum by (job, instance) (muster_problems{kind=~"service_down|service_vanished|host_lost", severity="critical"})
+              and on (job, instance) etcd_server_has_leader == 1
+          ) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has services without a healthy instance (problems: {{ $value }})"
+          description: "Run muster ctl doctor to see the services, the causes and the fixes."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterservicedown
+      - alert: MusterProblemPersists
+        # If Prometheus scrapes the agents, MusterAgentProblem covers the kind agent_stuck.
+        expr: |
+          max by (job, kind) (
+            (
+              muster_problems{kind=~"service_degraded|service_failed_over|host_lost|dead_letters", severity="warning"}
+                or (muster_problems{kind="agent_stuck"} unless on () muster_agent_problems)
+            ) and on (job, instance) etcd_server_has_leader == 1
+          ) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has problems of the kind {{ $labels.kind }}: {{ $value }}"
+          description: "Run muster ctl doctor to see the problems, the causes and the fixes."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterproblempersists

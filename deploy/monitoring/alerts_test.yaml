@@ -267,3 +267,42 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MusterAgentProblem"}', value: 1}]
+  - name: MusterServiceDown fires once for all members and kinds
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x40}
+      - {series: 'etcd_server_has_leader{job="muster",instance="m2"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="service_down",severity="critical"}', values: 2x40}
+      - {series: 'muster_problems{job="muster",instance="m2",kind="service_down",severity="critical"}', values: 2x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="host_lost",severity="critical"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterServiceDown"}', value: 1}]
+  - name: problems that other alerts cover
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x40}
+      - {series: 'etcd_server_has_leader{job="muster",instance="m2"}', values: 0x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="cluster",severity="critical"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="quota",severity="critical"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="link_stale",severity="warning"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="agent_stuck",severity="warning"}', values: 1x40}
+      - {series: 'muster_agent_problems{job="agents",instance="h1",part="dns"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m2",kind="service_down",severity="critical"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterNoLeader"}', value: 1}, {labels: '{alertname="MusterAgentProblem"}', value: 1}]
+  - name: MusterProblemPersists
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="host_lost",severity="warning"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="agent_stuck",severity="warning"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="dead_letters",severity="warning"}', values: 0x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="service_degraded",severity="warning"}', values: 0x25 1x15}
+    promql_expr_test:
+      - expr: count by (alertname, kind) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterProblemPersists",kind="host_lost"}', value: 1}, {labels: '{alertname="MusterProblemPersists",kind="agent_stuck"}', value: 1}]

@@ -23,6 +23,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -202,6 +203,18 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		watch(&Member{Member: cluster.Member{Client: addr}})
 		c.Members[0].Kill()
 		return []string{"MusterAgentProblem"}
+	},
+	"failing services": func(t *testing.T, watch func(...*Member)) []string {
+		c := startStableCluster(t, 1)
+		watch(c.Members...)
+		client := connect(t, c.Endpoints()...)
+		for svc, status := range map[string]discovery.Status{"web": discovery.StatusCritical, "mail": discovery.StatusWarning} {
+			in := discovery.Instance{NS: "default", Svc: svc, ID: "a", Endpoints: []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}}}
+			health := discovery.Health{Status: status}
+			put(t, client, in.Ref().InstanceKey(), string(in.Encode()))
+			put(t, client, in.Ref().HealthKey(), string(health.Encode()))
+		}
+		return []string{"MusterServiceDown", "MusterProblemPersists"}
 	},
 	"a firewall": func(t *testing.T, watch func(...*Member)) []string {
 		c := newCluster(t, 3)

@@ -24,10 +24,7 @@ func (a *API) problemState(r *reader, s *survey) (*problem.State, []phrase.Phras
 	h := history{a, r.at, a.sample()}
 	state, notes := &problem.State{Now: time.Now(), Readable: r.readable, History: h}, []phrase.Phrase{}
 	if a.lacksQuorum(s) {
-		state.Now, _ = h.quorumLost()
-		if written := time.Unix(0, r.view.MaxTime); written.After(state.Now) {
-			state.Now = written
-		}
+		state.Now = h.lastCurrent(time.Unix(0, r.view.MaxTime))
 	}
 	if s != nil {
 		for _, t := range s.troubles {
@@ -154,24 +151,33 @@ func (h history) sampleDeadLetters(keys interval.Range) (oldest problem.Start, r
 	return oldest, reason
 }
 
-// quorumLost returns the last time at which this member is known to have had a leader, and the
-// first time after that at which it is known to have had none. Either is zero if it is unknown.
-func (h history) quorumLost() (after, before time.Time) {
+// lastCurrent returns the last time at which the member's state is known to have been current,
+// given the time of the last entry that it applied.
+func (h history) lastCurrent(applied time.Time) time.Time {
+	for _, s := range slices.Backward(h.samples) {
+		if s.hasLeader && s.time.After(applied) {
+			return s.time
+		}
+	}
+	return applied
+}
+
+// leaderlessSince returns the time since which every sample has found no leader, or the zero time.
+func (h history) leaderlessSince() (since time.Time) {
 	for _, s := range slices.Backward(h.samples) {
 		if s.hasLeader {
-			return s.time, before
+			break
 		}
-		before = s.time.UTC()
+		since = s.time.UTC()
 	}
-	return time.Time{}, before
+	return since
 }
 
 // troubleStart returns when a trouble of the cluster began, if a record shows that.
 func (h history) troubleStart(t doctor.Trouble, s *survey) problem.Start {
 	switch t.Problem.Kind {
 	case "trouble.no_quorum", "trouble.no_leader":
-		_, before := h.quorumLost()
-		return problem.Start{Since: before, AtLeast: true}
+		return problem.Start{Since: h.leaderlessSince(), AtLeast: true}
 	case "trouble.down":
 		// The leader counts an absence from its own election at the earliest.
 		return problem.Start{Since: s.absentSince[t.Problem.Args["member"]], AtLeast: true}

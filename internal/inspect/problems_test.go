@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
@@ -153,6 +154,26 @@ func TestSightingsForgetProblemsThatMayHaveCleared(t *testing.T) {
 		if got := s.first("a"); got.IsZero() != (step.want < 0) || step.want >= 0 && got.Sub(start) != time.Duration(step.want)*time.Second {
 			t.Errorf("at %d s: first seen at %v, want %d s", step.at, got, step.want)
 		}
+	}
+}
+
+func TestSamplesDateWhatTheJournalHasForgotten(t *testing.T) {
+	at := func(seconds int64) time.Time { return time.Unix(1800000000+seconds, 0).UTC() }
+	h := history{api: &API{member: new(server.Insight), started: at(0), startRev: 5}, samples: []sample{
+		{time: at(10), rev: 7}, {time: at(20), rev: 9, hasLeader: true}, {time: at(30), rev: 9}, {time: at(40), rev: 9},
+	}}
+	h.api.member.Journal.Note(9, at(15).UnixNano(), journal.Put, 1, 1, nil)
+	for rev, want := range map[int64]problem.Start{
+		0: {}, 5: {Since: at(0), AtLeast: true}, 6: {Since: at(10), AtLeast: true}, 8: {Since: at(20), AtLeast: true}, 9: {Since: at(15)}, 10: {},
+	} {
+		if got := h.when(rev); got != want {
+			t.Errorf("revision %d: got %v, want %v", rev, got, want)
+		}
+	}
+	// Without a quorum the rules' clock stops, so that links do not go stale.
+	got := []time.Time{h.lastCurrent(at(15)), h.lastCurrent(at(25)), h.leaderlessSince()}
+	if want := []time.Time{at(20), at(25), at(30)}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

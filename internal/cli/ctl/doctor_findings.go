@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -49,9 +50,12 @@ func (d diagnosis) simple(t *text) {
 		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
 	}
 	if len(d.Findings) == 0 {
-		if n := d.otherProblems(); n > 0 {
+		switch n := d.otherProblems(); {
+		case slices.ContainsFunc(d.Problems, concernsCluster):
+			t.printf("Problems that need attention: %d.\n", n)
+		case n > 0:
 			t.printf("The cluster itself is working. Problems that need attention: %d.\n", n)
-		} else {
+		default:
 			t.printf("%s\n", d.summary)
 		}
 	}

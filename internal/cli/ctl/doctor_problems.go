@@ -27,7 +27,7 @@ func (v *invocation) fetchProblems(ctx context.Context, e *doctor.Exam) (all ins
 		if err := in.get(ctx, "problems", query, &page); err != nil {
 			return all, err
 		}
-		page.Problems = append(all.Problems, page.Problems...)
+		page.Problems = slices.Concat(all.Problems, page.Problems)
 		if all = page; page.Next <= query.Get("from") {
 			return all, nil
 		}
@@ -67,8 +67,7 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 	troubled := slices.ContainsFunc(d.Findings, func(f finding) bool { return f.id == "" })
 	d.Problems, d.ProblemsStale, d.complete = []problem.Problem{}, list.Stale, !list.Stale
 	for _, p := range list.Problems {
-		ofCluster := p.Kind == problem.Cluster || p.ID == problem.StoreQuotaID
-		if (!troubled || !ofCluster) && !slices.ContainsFunc(d.Findings, func(f finding) bool { return f.id == p.ID }) {
+		if (!troubled || !concernsCluster(p)) && !slices.ContainsFunc(d.Findings, func(f finding) bool { return f.id == p.ID }) {
 			d.Problems = append(d.Problems, p)
 		}
 	}
@@ -83,6 +82,10 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 			d.gaps, d.complete = append(d.gaps, note.Text), d.complete && note.Kind != "missing.registry"
 		}
 	}
+}
+
+func concernsCluster(p problem.Problem) bool {
+	return p.Kind == problem.Cluster || p.ID == problem.StoreQuotaID
 }
 
 // unprinted returns the problems that are not printed as warnings about quotas.

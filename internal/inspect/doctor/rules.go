@@ -221,7 +221,7 @@ func (e *Exam) MixedReleases() string {
 	}
 	var list []string
 	for _, m := range members {
-		list = append(list, m.name()+" runs "+cmp.Or(m.Vitals.Release, "0.3.0 or earlier"))
+		list = append(list, m.name()+" runs "+cmp.Or(m.Vitals.Release, "an earlier release"))
 	}
 	return strings.Join(list, ", ")
 }

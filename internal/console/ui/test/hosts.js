@@ -112,9 +112,12 @@ test('hosts and services', async (t) => {
     await cluster.addUser('ann', 'viewer')
     const grant = (permType, key, end) =>
       cluster.call('/v3/auth/role/grant', { name: 'viewer', perm: { permType, key: base64(key), range_end: base64(end) } })
-    await grant('READ', '/muster/', '/muster0')
+    await tab.visit('overview')
     await tab.press('Log out root', tab.page)
     await tab.logIn('ann')
+    await tab.sees('No problem was found in what your roles allow you to read.')
+    await grant('READ', '/muster/', '/muster0')
+    await tab.sees('The host h1 is lost')
     const actions = tab.front.getByRole('button', { name: /^(Drain|Resume|Forget)/ })
     for (const [page, params] of [
       ['overview'],

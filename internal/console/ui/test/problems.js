@@ -52,6 +52,17 @@ test('the front page', async (t) => {
     }
   })
 
+  await t.test('leads to the dead letters of a queue', async () => {
+    await cluster.ctl('queue', 'put', 'mail', 'to ann')
+    const { id, lease } = await cluster.call('/v1/queues/mail/claim', {})
+    await cluster.call(`/v1/queues/mail/items/${id}/nack?lease=${lease}&max_attempts=1`, {})
+    await tab.press('View dead letters', entry(tab, 'dead_letters'))
+    await tab.sees('to ann')
+    await cluster.ctl('queue', 'replay', 'mail', '--drop')
+    await tab.visit('overview')
+    await verdict('well')
+  })
+
   await t.test('forgets a lost host', async () => {
     await cluster.loseHost('h1', agent)
     await tab.press('Forget host', entry(tab, 'host_lost', { node: 'h1' }))

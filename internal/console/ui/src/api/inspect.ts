@@ -160,7 +160,7 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
   locks: Paged & { locks: Lock[] }
   queues: Paged & { queues: Queue[] }
   service: Head & { instances: Registration[] }
-  dns: { server: string; answers: Answer[] }
+  dns: { server: string; answers: Answer[]; filtered?: boolean }
   may: { allowed: boolean; why: Phrase }
   top: { seconds: number; total: Usage; users: Usage[]; clients: Usage[]; prefixes: Usage[]; missing: Phrase[] }
 }

@@ -1,5 +1,5 @@
 import { useLayoutEffect, useRef } from 'preact/hooks'
-import { quorum, reachable } from '../api/connection'
+import { limitedLogin, quorum, reachable } from '../api/connection'
 import { expired } from '../api/http'
 import { logOut, readOnly } from '../api/session'
 import { paused } from '../lib/activity'
@@ -35,7 +35,7 @@ export function Shell() {
       <Topbar />
       <main ref={main} class="stack" tabIndex={-1}>
         <Banner />
-        {readOnly.value && <Notice>{readOnly.value}</Notice>}
+        {readOnly.value && !limitedLogin.value && <Notice>{readOnly.value}</Notice>}
         {paused.value && <Notice tone="warn">{t('Updates are paused: this page may be out of date.')}</Notice>}
         <View />
       </main>

@@ -139,17 +139,22 @@ export class Cluster {
   }
 
   /** Runs an agent until its host is up. Each service is an entry of the list `services` in an agent's configuration. */
-  async startAgent(node, services = [], addr = '127.0.0.1') {
+  async startAgent(node, services = [], addr = '127.0.0.1', ...more) {
     const login = this.#token ? ['--user=root', `--password-file=${passwordFile}`] : []
-    const host = [`--node-name=${node}`, `--node-addr=${addr}`, `--data-dir=${mkdtempSync(join(folder, 'agent-'))}`]
+    const host = [`--node-name=${node}`, `--node-addr=${addr}`, `--data-dir=${this.directory()}`]
     const flags = [...login, ...host, '--lease-ttl=2m', ...services.map((service) => `--service=${JSON.stringify(service)}`)]
-    const agent = this.spawn('agent', `--endpoints=${this.url}`, ...flags)
+    const agent = this.spawn('agent', `--endpoints=${this.url}`, ...flags, ...more)
     await until(async () => {
       if (agent.exitCode !== null) throw new Error(agent.output)
       const found = (await this.call(`/v1/inspect/host?name=${node}`).catch(() => ({}))).host
       return found?.recorded && found.state === 'up' && found.instances === services.length && found.services.length === services.length
     })
     return agent
+  }
+
+  /** Returns a new directory that is deleted when the tests end. */
+  directory() {
+    return mkdtempSync(join(folder, 'dir-'))
   }
 
   /** Kills an agent and ends its lease, so that a test need not wait for the lease to expire. */

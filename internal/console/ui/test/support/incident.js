@@ -1,6 +1,8 @@
 // Incidents in the shop, staged with real agents.
 import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
+import { join } from 'node:path'
 import { until } from './cluster.js'
 
 /** Starts an application whose health endpoint passes until fail() gives it an error message. */
@@ -28,12 +30,19 @@ export const entry = (tab, kind, subject = {}) =>
       .join('')}`,
   )
 
-/** Adds a lost host, a failing check, a protected service and a warning to the shop. */
+/** Adds a lost host, a failing check, a stuck agent, a protected service and a warning to the shop. */
 export async function stageIncident(cluster) {
   const app = await startApp()
+  const services = cluster.directory()
+  writeFileSync(join(services, 'billing.yaml'), 'name: [')
   const [lost] = await Promise.all([
     cluster.startAgent('h7', [{ name: 'shipping', ports: { http: 8080 } }], '192.0.2.17'),
-    cluster.startAgent('h8', [app.service('search')]),
+    cluster.startAgent(
+      'h8',
+      [app.service('search'), { name: 'indexer', ports: { http: 8080 } }],
+      '127.0.0.1',
+      `--services-dir=${services}`,
+    ),
     cluster.startAgent('h9', [], '192.0.2.19'),
   ])
   await until(async () => (await cluster.call('/v1/services/search')).instances.length === 1)
@@ -44,7 +53,8 @@ export async function stageIncident(cluster) {
   await setHealth(cluster, 'api', 'api-2', 'warning', 'slow responses')
   await until(async () => {
     const problems = await problemsOf(cluster)
-    return problems.some(({ node }) => node === 'h7') && problems.some(({ service }) => service === 'search')
+    const has = (kind, node) => problems.some((problem) => problem.kind === kind && problem.node === node)
+    return has('host_lost', 'h7') && has('service_down', 'h8') && has('agent_stuck', 'h8')
   })
   await until(() => cluster.get('/muster/vanished/default/shipping'))
 }

@@ -26,7 +26,7 @@ export function Timeline({ events }: { events: Event[] }) {
             {event.notes.map((note) => (
               <p class="muted">{say(note)}</p>
             ))}
-            {!!event.diff?.length && <EventDiff lines={event.diff} truncated={event.diff_truncated} />}
+            <EventDiff lines={event.diff} truncated={event.diff_truncated} />
           </div>
           <small>{writer(event.by)}</small>
         </li>

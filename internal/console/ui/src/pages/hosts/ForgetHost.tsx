@@ -13,7 +13,7 @@ export function ForgetHostAction({ name, children = t('Forget host') }: { name: 
 
   const dialog = (
     <Confirm title={t('Forget {name}', { name })} verb={t('Forget')} danger command={ctl('node forget', [name])} action={forget}>
-      <p>{t('The host is no longer listed or reported as lost. It appears again if its agent returns.')}</p>
+      <p>{t('The host will no longer be listed or reported as lost. It appears again if its agent returns.')}</p>
     </Confirm>
   )
   return (

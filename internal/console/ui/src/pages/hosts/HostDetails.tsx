@@ -9,7 +9,7 @@ import { Gaps } from '../../parts/Gaps'
 import { Loaded } from '../../parts/Loaded'
 import { Page } from '../../parts/Page'
 import { AgentProblems, HostCard } from './HostCard'
-import { HostInstances } from './HostInstances'
+import { CheckOutputs, HostInstances } from './HostInstances'
 
 export function HostDetails({ name }: { name: string }) {
   const details = useLoad((signal) => inspect('host', { name }, signal), [name], { every: 2000 })
@@ -26,6 +26,7 @@ export function HostDetails({ name }: { name: string }) {
             <Gaps of={found} />
             <HostCard host={found.host} />
             <AgentProblems host={found.host} />
+            <CheckOutputs instances={found.instances} />
             <HostInstances host={found.host} instances={found.instances} />
           </>
         )}

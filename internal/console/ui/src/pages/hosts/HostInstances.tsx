@@ -9,6 +9,27 @@ import { ServiceLink } from '../../parts/SubjectLinks'
 import { Table } from '../../parts/Table'
 import { Status } from '../services/Status'
 
+const maxOutputs = 20
+
+/** Shows what the checks of a host's instances report. */
+export function CheckOutputs({ instances }: { instances: HostInstance[] }) {
+  const failing = instances.filter(({ output }) => output)
+  if (failing.length === 0) return null
+  return (
+    <Card title={t('Check output')}>
+      <ul class="padded stack">
+        {failing.slice(0, maxOutputs).map(({ service, id, output = '' }) => (
+          <li key={`${service}/${id}`}>
+            <h3 class="caption">{visible(`${service}/${id}`)}</h3>
+            <CheckOutput text={output} />
+          </li>
+        ))}
+        {failing.length > maxOutputs && <li class="muted">{t('{n} more are not shown.', { n: failing.length - maxOutputs })}</li>}
+      </ul>
+    </Card>
+  )
+}
+
 /** Lists a host's instances, failing ones first. If they have expired, it lists the services in the host's record instead. */
 export function HostInstances({ host: { services = [], more_services, serving }, instances }: { host: Host; instances: HostInstance[] }) {
   if (instances.length === 0 && services.length > 0) {
@@ -36,10 +57,6 @@ export function HostInstances({ host: { services = [], more_services, serving },
           { title: t('Service'), cell: ({ service }) => <ServiceLink name={service} /> },
           { title: t('Instance'), cell: ({ service, id }) => <a href={link('services', { service, instance: id })}>{visible(id)}</a> },
           { title: t('Status'), cell: ({ status }) => <Status of={status} /> },
-          instances.some(({ output }) => output) && {
-            title: t('Check output'),
-            cell: ({ output }) => output && <CheckOutput text={output} />,
-          },
         ]}
       />
     </Card>

@@ -47,7 +47,9 @@ export function ProblemItem({ problem }: { problem: Problem }) {
       data-dc={problem.dc}
     >
       <div class="problem-head">
-        <Badge tone={tone}>{severity === 'critical' ? t('Critical') : t('Warning')}</Badge>
+        <span class="severity">
+          <Badge tone={tone}>{severity === 'critical' ? t('Critical') : t('Warning')}</Badge>
+        </span>
         <h3 id={heading}>{say(problem.problem)}</h3>
         <ProblemActions problem={problem} />
       </div>

@@ -16,7 +16,7 @@ export function DnsAnswers({ service, serving }: { service: string; serving: num
         <Empty icon="info">{dns.error!.message}</Empty>
       ) : (
         <Loaded from={dns}>
-          {({ answers }) => (
+          {({ answers, filtered }) => (
             <div class="padded">
               <pre class="code dns" tabIndex={0}>
                 {answers.map(({ name, type, rcode, truncated, records, additional }) => (
@@ -29,6 +29,7 @@ export function DnsAnswers({ service, serving }: { service: string; serving: num
                   </div>
                 ))}
               </pre>
+              {filtered && <p class="muted">{t('Records that your roles do not allow you to read are omitted.')}</p>}
             </div>
           )}
         </Loaded>

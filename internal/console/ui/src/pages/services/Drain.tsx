@@ -33,7 +33,7 @@ export function Drain({ target }: { target: Target }) {
       <div class="stack" aria-busy={last.busy}>
         <p>{t('It keeps running, but gets no traffic until the time is over or you resume it.')}</p>
         {stranded.length > 0 && (
-          <div role="alert" data-warning="last-instance">
+          <div role="status" data-warning="last-instance">
             <Notice tone="warn">
               {target.kind === 'service'
                 ? t('This is the last serving instance of {service}. After the drain, the service has no instance that gets traffic.', {

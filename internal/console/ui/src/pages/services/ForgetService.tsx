@@ -13,7 +13,7 @@ export function ForgetServiceAction({ name }: { name: string }) {
       command={ctl('service forget', [name])}
       action={() => forgetService(name)}
     >
-      <p>{t('The service is no longer reported as vanished. It appears again when an instance registers.')}</p>
+      <p>{t('The service will no longer be reported as vanished. It appears again when an instance registers.')}</p>
     </Confirm>
   )
   return (

@@ -51,8 +51,8 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
               of={[
                 [t('Services'), number(all.length)],
                 [t('Instances'), number(all.reduce((sum, s) => sum + s.instances, 0))],
-                [t('Degraded'), number(all.filter((s) => serviceTone(s) === 'warn').length)],
-                [t('Down'), number(all.filter((s) => serviceTone(s) === 'bad').length)],
+                [t('Degraded'), <Count n={all.filter((s) => serviceTone(s) === 'warn').length} tone="warn" />],
+                [t('Down'), <Count n={all.filter((s) => serviceTone(s) === 'bad').length} tone="bad" />],
               ]}
             />
           </div>
@@ -84,7 +84,6 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
                 { title: t('Passing'), kind: 'number', cell: (s) => <Count n={s.passing} tone="good" /> },
                 { title: t('Warning'), kind: 'number', cell: (s) => <Count n={s.warning} tone="warn" /> },
                 { title: t('Critical'), kind: 'number', cell: (s) => <Count n={s.critical} tone="bad" /> },
-                { title: t('Namespace'), cell: (s) => visible(s.namespace) },
               ]}
               empty={
                 all.length || filter ? (

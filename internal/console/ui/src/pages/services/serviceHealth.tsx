@@ -12,7 +12,7 @@ type Condition = (typeof conditions)[number]
 const tones: Record<Condition, Tone> = {
   vanished: 'bad',
   down: 'bad',
-  protected: 'bad',
+  protected: 'warn',
   partly: 'warn',
   warning: 'warn',
   serving: 'good',
@@ -28,10 +28,13 @@ function conditionOf(row: ServiceRow): Condition {
   return row.warning ? 'warning' : 'serving'
 }
 
-export const serviceTone = (row: ServiceRow) => tones[conditionOf(row)]
+/** A protected service without a healthy instance is down, although its instances get traffic. */
+export const serviceTone = (row: ServiceRow) => (row.protected && !row.passing && !row.warning ? 'bad' : tones[conditionOf(row)])
 
 /** Orders services so that the most severe condition comes first. */
-export const bySeverity = (a: ServiceRow, b: ServiceRow) => conditions.indexOf(conditionOf(a)) - conditions.indexOf(conditionOf(b))
+export const bySeverity = (a: ServiceRow, b: ServiceRow) =>
+  Number(serviceTone(b) === 'bad') - Number(serviceTone(a) === 'bad') ||
+  conditions.indexOf(conditionOf(a)) - conditions.indexOf(conditionOf(b))
 
 export function ServiceBadge({ row }: { row: ServiceRow }) {
   const words: Record<Condition, string> = {
@@ -51,7 +54,7 @@ export function ServiceBadge({ row }: { row: ServiceRow }) {
   )
 }
 
-/** Shows a number of instances, in colour unless it is zero. */
+/** Shows a number, in colour unless it is zero. */
 export function Count({ n = 0, tone }: { n?: number; tone: Tone }) {
   return n ? <strong class={`count ${tone}`}>{number(n)}</strong> : <span class="muted">0</span>
 }

@@ -97,7 +97,7 @@ test('hosts and services', async (t) => {
     await Promise.all(Array.from({ length: 50 }, (_, i) => cluster.register('many', `i${i}`, { node: `n${100 + i}` })))
     await tab.visit('hosts')
     await tab.sees('Unknown', row('broken'))
-    await tab.press('Next')
+    await tab.front.getByRole('button', { name: 'Next' }).press('Enter')
     await lists('n145', 'n146', 'n147', 'n148', 'n149')
   })
 

@@ -88,7 +88,7 @@ test('the front page', async (t) => {
     )
     await tab.sees('26 in all')
     assert.equal(await tab.page.locator('[data-severity=critical]').count(), 20)
-    await tab.press('Next')
+    await tab.front.getByRole('button', { name: 'Next' }).press('Enter')
     await entry(tab, 'service_degraded').waitFor()
     assert.equal(await tab.page.locator('[data-problem]').last().getAttribute('data-service'), 'a-degraded')
     await tab.visit('overview', { kind: 'service_degraded' })

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -200,6 +201,9 @@ func (w *hostWriter) isDue(want *hostrecord.Host, now time.Time) bool {
 }
 
 func sameProblems(a, b []hostrecord.Problem) bool {
+	if simbug.On(simbug.ProblemLingers) && len(b) == 0 {
+		return true
+	}
 	return slices.EqualFunc(a, b, func(a, b hostrecord.Problem) bool { return a.Part == b.Part && a.Text == b.Text })
 }
 

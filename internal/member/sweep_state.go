@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/simbug"
 )
 
 // sweepState is what a leader has learnt from the store. Its methods do no I/O and read no clock.
@@ -143,6 +144,9 @@ func (s *sweepState) followInstance(e mvcc.Event, writeAt func(rev int64) (journ
 // isCleanExit reports whether an instance meant to go when its lease ended. That is so if it was
 // draining. Clients of the HTTP API and of discovery.Announce also deregister by revoking a lease.
 func isCleanExit(in *discovery.Instance, how journal.How) bool {
+	if simbug.On(simbug.ExpiryLooksClean) {
+		return true
+	}
 	return in.State == discovery.StateDraining || how == journal.Revoke && (in.Owner == "http" || in.Owner == "sdk")
 }
 

@@ -16,7 +16,16 @@ const (
 	HistoryIgnored Bug = "history-ignored"
 	// an agent follows any cluster that answers at one of its endpoints
 	AgentWanders Bug = "agent-wanders"
+	// the list of problems omits lost hosts
+	LostHostUnlisted Bug = "lost-host-unlisted"
+	// the leader treats the expiry of an instance as a deregistration
+	ExpiryLooksClean Bug = "expiry-looks-clean"
+	// an agent does not remove its last problem from its host record
+	ProblemLingers Bug = "problem-lingers"
 )
 
 // Platform lists the bugs that the platform test must find.
-var Platform = []Bug{RefusalBlocksHost, ValueBlocksLink, FullStoreFreezes, HistoryIgnored, AgentWanders}
+var Platform = []Bug{
+	RefusalBlocksHost, ValueBlocksLink, FullStoreFreezes, HistoryIgnored, AgentWanders,
+	LostHostUnlisted, ExpiryLooksClean, ProblemLingers,
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/simbug"
 )
 
 const (
@@ -49,6 +50,9 @@ func (e *evaluation) checkHosts() {
 
 // checkLost reports each host by itself, unless many were lost in quick succession.
 func (e *evaluation) checkLost(lost []host) {
+	if simbug.On(simbug.LostHostUnlisted) {
+		return
+	}
 	lostAt := func(h host) time.Time { return cmp.Or(h.Lost, e.Now) } // the leader sets Lost a moment later
 	slices.SortStableFunc(lost, func(a, b host) int { return lostAt(a).Compare(lostAt(b)) })
 	vanishedOn := map[string][]catalog.ServiceName{}

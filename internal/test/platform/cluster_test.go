@@ -117,6 +117,11 @@ func (c *cluster) destroy() {
 	}
 }
 
+func (c *cluster) hasQuorum() bool {
+	running := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return !m.up.Load() })
+	return len(running) > len(c.members)/2
+}
+
 // anyMember returns one of the running members, in round-robin order.
 func (c *cluster) anyMember() *member {
 	for range c.members {
@@ -239,10 +244,20 @@ func (c *cluster) addUsers() {
 	c.addUser("reader", password, "/muster/v1/", "/muster/far/", "config/")
 	c.grant("reader", readWrite, "job-")
 	for _, h := range c.w.hosts {
-		c.addUser(h.name, h.password, "/muster/", "/skydns/", "config/")
-		for _, service := range h.services {
-			c.grant(h.name, readWrite, servicePrefixes(service)...)
-		}
+		c.addAgentUser(h)
+	}
+}
+
+func (c *cluster) addAgentUser(h *host) {
+	c.addUser(h.name, h.password, "/muster/", "/skydns/", "config/")
+	for _, service := range h.services {
+		c.grant(h.name, readWrite, servicePrefixes(service)...)
+	}
+	for _, key := range []string{"/muster/hosts/" + h.name, "/muster/v1/node/" + h.name} {
+		c.do("grant "+key, func(ctx context.Context, admin *clientv3.Client) error {
+			_, err := admin.RoleGrantPermission(ctx, h.name, key, "", readWrite)
+			return err
+		})
 	}
 }
 

@@ -20,6 +20,8 @@
 //   - Within 45 s of a fault's end, every reader returns the correct answer without marking it
 //     stale, and neither an agent's status nor the list of links shows a problem.
 //   - While an agent or the link is stuck, its status reports the problem.
+//   - Whenever the readers are checked, during a fault or after it, every running member lists
+//     exactly the expected problems and hosts, and muster_problems counts those problems.
 //   - No reader ever reports the anchor as absent, not even while the reader starts.
 //   - Fencing tokens grow across restores, and a lock that is held is not granted again.
 //   - No process prints a stack trace, or exits unless the test stops it.
@@ -27,6 +29,12 @@
 // The test treats a rendered template as stale unless the agent's status reports it as current. The
 // etcd endpoint and balance.Lookup cannot mark a result as stale. During a fault, they must return
 // an answer that was correct at some time since the fault began.
+//
+// The expected problems follow from the test's own state (problems_truth_test.go). The test
+// compares their kinds, severities and subjects, and the hosts' states and addresses. A problem is
+// optional only where it depends on timing, such as that of a link that was just cut. A member
+// without a quorum may list the problems from before the outage. Problems of the machine's disk and
+// clock are ignored.
 //
 // A check returns as soon as all readers are correct, so a slow machine only lengthens the test.
 //
@@ -47,5 +55,6 @@
 // that file. The function causes the fault. Inside world.during, it changes the expected state and
 // calls world.check. It then ends the fault, and the scenario checks recovery. Take random choices
 // only from world.rng. Set the event's slow or long field if it takes more than a few seconds. To
-// add a reader, add a probe in addProbes.
+// add a reader, add a probe in addProbes. If the fault is a problem that the members must list,
+// record it in the expected state, as host.stuck does, and derive the problem in expectedProblems.
 package platform

@@ -60,6 +60,7 @@ func stalledClient(w *world) {
 			w.local.compact()
 		}
 	}
+	w.local.call(http.MethodDelete, path+"/instances/noisy-1", "")
 	w.change()
 	w.check()
 }

@@ -31,6 +31,9 @@ func rollingRestart(w *world) {
 	for _, m := range w.local.members {
 		m.stop()
 		w.changeIn(w.local)
+		if m == w.local.members[0] {
+			w.expect("the other members list the stopped member", w.askDiagnosis)
+		}
 		w.local.start()
 	}
 }
@@ -101,12 +104,14 @@ func fullQuota(w *world) {
 		}
 		return except(err, rpctypes.ErrNoSpace)
 	})
+	w.storeFull = true
 	w.during(remoteData, func() {
 		w.setHealthy(failed, false)
 		w.check()
 		w.setDrained(drained, true)
 		w.check()
 	})
+	w.storeFull = false
 	w.local.delete("filler")
 	w.local.compact()
 	w.local.do("end the alarm", func(ctx context.Context, admin *clientv3.Client) error {

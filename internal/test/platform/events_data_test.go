@@ -53,6 +53,7 @@ func oversizedValue(w *world) {
 	const key, maxRequestBytes = "/config/oversized", 1536 << 10
 	w.logf("put %s", key)
 	w.remote.put(key, strings.Repeat("x", maxRequestBytes-200))
+	w.link.skipsKey = true
 	w.during(nobody, func() {
 		w.changeIn(w.remote)
 		w.check()
@@ -65,6 +66,7 @@ func oversizedValue(w *world) {
 		})
 		w.meanwhile()
 	})
+	w.link.skipsKey = false
 	w.remote.delete(key)
 	w.remote.compact()
 }

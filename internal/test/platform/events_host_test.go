@@ -113,10 +113,12 @@ func damagedState(w *world) {
 		w.must(os.WriteFile(file, damaged, 0o600))
 	}
 	h.start()
+	h.stuck = required
 	w.during(nobody, func() {
 		w.flip(w.webOn(h))
 		w.check()
 	})
+	h.stuck = 0
 	// The agent renames damaged files and keeps reporting them as a problem until the operator
 	// deletes them.
 	for _, file := range h.stateFiles() {
@@ -135,12 +137,14 @@ func fullDisk(w *world) {
 	w.logf("the disk of %s is full", h.name)
 	w.must(unix.Prlimit(pid, unix.RLIMIT_FSIZE, nil, &normal))
 	w.must(unix.Prlimit(pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Max: normal.Max}, nil))
+	h.stuck = required
 	w.during(func(p *probe) bool { return p.at == h.process && p.reader == templateReader }, func() {
 		w.changeKey(w.local)
 		w.flip(w.webOn(h))
 		w.check()
 		h.expectProblem("")
 	})
+	h.stuck = 0
 	w.logf("the disk of %s has room", h.name)
 	w.must(unix.Prlimit(pid, unix.RLIMIT_FSIZE, &normal, nil))
 }
@@ -165,6 +169,13 @@ func clone(w *world) {
 		}
 		return h.reports(h.name)
 	})
+	// The two agents may give the host either address, so only the problems are compared.
+	h.stuck = required
+	want := w.expectedProblems()
+	w.expect("the members list the clone", func() error {
+		return w.onEachMember(func(m *member) error { return w.compareProblems(m, want) })
+	})
+	h.stuck = 0
 	twin.kill()
 }
 
@@ -206,6 +217,7 @@ func foreignEndpoint(w *world) {
 		w.check()
 	})
 	w.local.start()
+	h.stuck = allowed // the agent may not try the foreign endpoint again
 	w.during(nobody, func() {
 		w.changeIn(w.local)
 		w.check()
@@ -216,6 +228,7 @@ func foreignEndpoint(w *world) {
 			return nil
 		})
 	})
+	h.stuck = 0
 	w.foreign.destroy()
 	h.endpoints = w.local.endpoints()
 	h.reload()

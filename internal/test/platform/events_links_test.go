@@ -42,6 +42,7 @@ func linkStale(w *world) {
 		}
 		w.changeKey(w.remote)
 		w.pause(linkStaleTime)
+		w.link.stale = true
 		w.changeIn(w.local)
 		w.check()
 		w.expect("dc list shows the problem", func() error {
@@ -55,6 +56,7 @@ func linkStale(w *world) {
 			h.expectProblem("eu")
 		}
 	})
+	w.link.stale = false
 	w.link.connect()
 }
 
@@ -82,7 +84,9 @@ func sourceRestored(w *world) {
 // the link postpones deletes. The function checks that answers are still correct, and then accepts
 // the new source with --accept-source, as the documentation describes.
 func acceptSource(w *world) {
+	w.link.holding = true
 	w.during(nobody, w.check)
+	w.link.holding = false
 	name := "accept" + strconv.Itoa(len(w.processes))
 	p := w.newProcess(name, slices.Concat(w.link.args, []string{"--accept-source"})...)
 	p.start()

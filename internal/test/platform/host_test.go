@@ -15,8 +15,6 @@ import (
 	"time"
 )
 
-const leaseTTL = 15 * time.Second
-
 // A host runs an agent, which registers one instance of each of the host's services.
 type host struct {
 	*process
@@ -24,6 +22,7 @@ type host struct {
 	addr      string
 	endpoints []string
 	password  string
+	leaseTTL  time.Duration
 	// usesPassword means that the agent logs in with its password instead of its certificate.
 	usesPassword bool
 
@@ -32,6 +31,10 @@ type host struct {
 
 	// dead means that the host is down, and its instances with it.
 	dead bool
+	// left means that the agent was drained and then stopped.
+	left bool
+	// stuck says whether a fault other than those below must be listed as a problem of the agent.
+	stuck need
 	// lockedOut means that the agent cannot write, so its healthy instances may expire.
 	lockedOut bool
 	// badFiles means that the services directory has files that cannot be loaded.
@@ -45,7 +48,7 @@ func (w *world) newHost(name string, services ...string) *host {
 	h := &host{
 		process:  w.newProcess(name, "agent", "--config="+name+"/agent.yaml"),
 		services: services, addr: w.instanceAddress(), endpoints: w.local.endpoints(),
-		password: password, usesPassword: name == "h2",
+		leaseTTL: 15 * time.Second, password: password, usesPassword: name == "h2",
 		dns: w.listenAddress(), http: w.listenAddress(), consul: w.listenAddress(), etcd: w.listenAddress(),
 	}
 	h.control = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -56,6 +59,10 @@ func (w *world) newHost(name string, services ...string) *host {
 	return h
 }
 
+// lost reports whether the cluster must consider the host lost. An agent that is locked out has a
+// failing instance, so it must let its lease end.
+func (h *host) lost() bool { return h.dead || h.lockedOut }
+
 // previous reports whether the host runs the previous release.
 func (h *host) previous() bool { return h.binary == *previousFlag }
 
@@ -65,7 +72,7 @@ func (h *host) configure(as *host) {
 	w := h.w
 	config := map[string]any{
 		"endpoints": h.endpoints, "data-dir": w.path(h.name + "/data"), "services-dir": w.path(h.name + "/services"),
-		"node-name": as.name, "node-addr": h.addr, "lease-ttl": leaseTTL.String(),
+		"node-name": as.name, "node-addr": h.addr, "lease-ttl": h.leaseTTL.String(),
 		"dns-listen": h.dns, "http-listen": h.http, "consul-listen": h.consul, "etcd-listen": h.etcd, "etcd-prefixes": "config/",
 		"cacert": w.path("tls/ca.crt"),
 	}

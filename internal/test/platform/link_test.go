@@ -18,6 +18,15 @@ import (
 type link struct {
 	*process
 
+	// servedAtCut says whether the remote service "api" had a serving instance at the last cut.
+	servedAtCut bool
+	// stale means that the link has been cut for at least linkStaleTime.
+	stale bool
+	// holding means that the source was restored or replaced, and has not been accepted yet.
+	holding bool
+	// skipsKey means that the source has a key that the link cannot copy.
+	skipsKey bool
+
 	mu         sync.Mutex
 	connected  context.Context // canceled while the proxy is disconnected
 	disconnect context.CancelFunc
@@ -53,8 +62,11 @@ func (l *link) connect() {
 
 func (l *link) cut() {
 	l.w.logf("cut the link")
+	l.servedAtCut = l.w.remoteServes()
 	l.disconnect()
 }
+
+func (l *link) isCut() bool { return l.connected.Err() != nil }
 
 func (l *link) forward(client net.Conn) {
 	defer client.Close()

@@ -82,6 +82,9 @@ var exposedBy = map[simbug.Bug]string{
 	simbug.FullStoreFreezes:  "full-quota",
 	simbug.HistoryIgnored:    "new-bootstrap",
 	simbug.AgentWanders:      "foreign-endpoint",
+	simbug.LostHostUnlisted:  "lost-host",
+	simbug.ExpiryLooksClean:  "lost-host",
+	simbug.ProblemLingers:    "bad-service-files",
 }
 
 func TestKnownBugsAreFound(t *testing.T) {

@@ -45,7 +45,8 @@ func (w *world) during(e excuse, steps func()) {
 
 // check waits for a moment at which all readers return the correct answer, and fails if there is
 // none within settleTime. A reader may return a stale result or an error only if a current fault
-// excuses it. If no fault is in effect, neither an agent nor the link may report a problem.
+// excuses it. If no fault is in effect, neither an agent nor the link may report a problem. The
+// members must list exactly the expected problems and hosts, with or without a fault.
 func (w *world) check() {
 	began := time.Now()
 	var wrong []*probe
@@ -53,6 +54,9 @@ func (w *world) check() {
 		// To save CPU while the platform converges, repeat only the probes whose answers were
 		// wrong.
 		if wrong, err = w.ask(wrong); err != nil {
+			return err
+		}
+		if err := w.askDiagnosis(); err != nil {
 			return err
 		}
 		if wrong, err = w.ask(w.probes); err != nil || len(w.excuses) > 0 {
@@ -63,6 +67,7 @@ func (w *world) check() {
 	w.pause(0)
 	if len(w.excuses) == 0 {
 		clear(w.recent)
+		w.recentProblems = nil
 	}
 	w.logf("readers are correct after %v", time.Since(began).Round(100*time.Millisecond))
 }

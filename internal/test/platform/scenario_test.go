@@ -36,7 +36,7 @@ type event struct {
 }
 
 func allEvents() []event {
-	return slices.Concat(clusterEvents(), hostEvents(), accessEvents(), dataEvents(), clientEvents(), linkEvents())
+	return slices.Concat(clusterEvents(), hostEvents(), accessEvents(), dataEvents(), clientEvents(), linkEvents(), lossEvents())
 }
 
 func eventsWhere(keep func(event) bool) []event {

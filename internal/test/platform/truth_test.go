@@ -60,8 +60,12 @@ type truth struct {
 	// recent holds, for each query, every answer that has been correct since the last check that
 	// ran while no fault was in effect.
 	recent map[query][]string
-	token  int64 // the highest fencing token so far
-	locks  int
+	// recentProblems is like recent, for the problems of services, hosts and the link.
+	recentProblems []problemSet
+	vanished       []string // the services whose last instance expired, and had no host
+	storeFull      bool
+	token          int64 // the highest fencing token so far
+	locks          int
 }
 
 func (w *world) initTruth() {
@@ -127,6 +131,7 @@ func (w *world) answers(q query) []string {
 
 // remember records the answers that are correct now. Call it before the expected state changes.
 func (w *world) remember() {
+	w.recentProblems = append(w.recentProblems, w.registryProblems())
 	for _, q := range queries {
 		w.recent[q] = append(w.recent[q], w.answers(q)...)
 	}

@@ -38,6 +38,7 @@ type world struct {
 	dir     string
 	rng     *rand.Rand
 	journal []string
+	began   time.Time // a time before the first process started
 
 	subnet    string // the first three bytes of the world's loopback addresses
 	ports     int
@@ -50,6 +51,7 @@ type world struct {
 	local, remote *cluster
 	foreign       *cluster // a third, unrelated cluster that runs only during one event
 	hosts         []*host
+	guest         *host // a further host that exists only during one event, and has no probes
 	link          *link
 	processes     []*process
 
@@ -66,6 +68,7 @@ type world struct {
 
 // start builds the world and waits until all readers return correct answers.
 func (w *world) start() {
+	w.began = time.Now().Truncate(time.Second)
 	w.serveHealth()
 	w.createCertificates()
 	w.write("password", password)
@@ -102,6 +105,14 @@ func (w *world) close() {
 		cleanup()
 	}
 	w.background.Wait()
+}
+
+// allHosts returns the hosts, including the guest.
+func (w *world) allHosts() []*host {
+	if w.guest == nil {
+		return w.hosts
+	}
+	return append(slices.Clone(w.hosts), w.guest)
 }
 
 func (w *world) onClose(cleanup func()) { w.cleanups = append(w.cleanups, cleanup) }

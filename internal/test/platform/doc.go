@@ -32,9 +32,9 @@
 //
 // The expected problems follow from the test's own state (problems_truth_test.go). The test
 // compares their kinds, severities and subjects, and the hosts' states and addresses. A problem is
-// optional only where it depends on timing, such as that of a link that was just cut. A member
-// without a quorum may list the problems from before the outage. Problems of the machine's disk and
-// clock are ignored.
+// optional only where it depends on timing, such as that of a link that was just cut or of an
+// instance that has never passed its check. A member without a quorum may list the problems from
+// before the outage. Problems of the machine's disk and clock are ignored.
 //
 // A check returns as soon as all readers are correct, so a slow machine only lengthens the test.
 //

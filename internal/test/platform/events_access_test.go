@@ -85,6 +85,12 @@ func revokedRole(w *world) {
 	})
 	w.logf("grant the role of %s", h.name)
 	w.local.addUser(h.name, h.password)
+	// Services must return by themselves. A refused host record is retried only at a reload, or
+	// after ten minutes.
+	h.recordRefused = true
+	w.check()
+	h.recordRefused = false
+	h.reload()
 }
 
 // expiredCertificate lets an agent's certificate expire and then renews it. The new certificate
@@ -97,6 +103,7 @@ func expiredCertificate(w *world) {
 		// Restart to close the open connections, which would keep working after the certificate has
 		// expired.
 		h.restart()
+		w.registersAnew(h)
 	})
 	w.logf("renew the certificate of %s", h.name)
 	w.issue(h.name, certificateTime)

@@ -56,6 +56,7 @@ func hostDeath(w *world) {
 	h.kill()
 	h.dead = true
 	w.during(nobody, w.check)
+	w.registersAnew(h)
 	h.start()
 }
 
@@ -112,6 +113,7 @@ func damagedState(w *world) {
 		w.logf("damage %s: %d bytes left", filepath.Base(file), len(damaged))
 		w.must(os.WriteFile(file, damaged, 0o600))
 	}
+	w.registersAnew(h)
 	h.start()
 	h.stuck = required
 	w.during(nobody, func() {

@@ -37,6 +37,8 @@ type host struct {
 	stuck need
 	// lockedOut means that the agent cannot write, so its healthy instances may expire.
 	lockedOut bool
+	// recordRefused means that the agent may not have written its host record since a refusal.
+	recordRefused bool
 	// badFiles means that the services directory has files that cannot be loaded.
 	badFiles bool
 	// reloadIncomplete means that the last reload found files that cannot be loaded. The agent's

@@ -3,12 +3,15 @@
 package platform
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
+	"testing"
 	"time"
 )
 
@@ -50,7 +53,9 @@ func (w *world) during(e excuse, steps func()) {
 func (w *world) check() {
 	began := time.Now()
 	var wrong []*probe
+	var last error
 	w.expect("all readers are correct", func() (err error) {
+		defer func() { last = cmp.Or(err, last) }()
 		// To save CPU while the platform converges, repeat only the probes whose answers were
 		// wrong.
 		if wrong, err = w.ask(wrong); err != nil {
@@ -65,11 +70,17 @@ func (w *world) check() {
 		return w.noProblems()
 	})
 	w.pause(0)
+	for _, i := range w.instances {
+		i.starting = i.starting && (!w.healthy(i) || i.drained || i.host.lost())
+	}
 	if len(w.excuses) == 0 {
 		clear(w.recent)
 		w.recentProblems = nil
 	}
 	w.logf("readers are correct after %v", time.Since(began).Round(100*time.Millisecond))
+	if time.Since(began) > 5*time.Second && testing.Verbose() {
+		fmt.Printf("seed %d waited %v for: %.300s\n", w.seed, time.Since(began).Round(time.Second), strings.Join(strings.Fields(fmt.Sprint(last)), " "))
+	}
 }
 
 // ask runs the probes and returns those whose answers are not acceptable.

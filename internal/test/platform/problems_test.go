@@ -38,7 +38,8 @@ func (p wireProblem) reduce() problem {
 	subject := []string{p.Service, p.DC, string(p.Prefix)}
 	switch p.Kind {
 	case "cluster":
-		subject = []string{p.trouble(), p.Member}
+		// A frozen member is silent while its connections are open, and down once they have closed.
+		subject = []string{strings.Replace(p.trouble(), "silent", "down", 1), p.Member}
 	case "host_lost":
 		subject = append([]string{p.Node}, slices.Sorted(slices.Values(p.Services))...)
 	case "agent_stuck":
@@ -51,6 +52,7 @@ func (p wireProblem) reduce() problem {
 type hostEntry struct {
 	State, Address string
 	Recorded       bool
+	mayLackRecord  bool // set only in an expected entry
 }
 
 // askDiagnosis compares the problems, metrics and hosts of every running member with the expected
@@ -154,7 +156,10 @@ func (w *world) compareHosts(m *member, want map[string]hostEntry) error {
 	for _, h := range list.Hosts {
 		got[h.Name] = h.hostEntry
 	}
-	if !maps.Equal(got, want) {
+	matches := func(got, want hostEntry) bool {
+		return got.State == want.State && got.Address == want.Address && (got.Recorded == want.Recorded || want.mayLackRecord)
+	}
+	if !maps.EqualFunc(got, want, matches) {
 		return fmt.Errorf("got the hosts %v, want %v", got, want)
 	}
 	return nil

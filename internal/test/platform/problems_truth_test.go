@@ -100,18 +100,24 @@ func (w *world) registryProblems() problemSet {
 func (w *world) remoteServes() bool { return w.serving(w.remote, "api", true) != "" }
 
 func (w *world) serviceProblems(canFailOver bool) problemSet {
+	// Instances that are starting look like a deployment, which is no problem for two minutes.
+	needFor := func(causes []*instance) need {
+		if slices.ContainsFunc(causes, func(i *instance) bool { return !i.starting }) {
+			return required
+		}
+		return allowed
+	}
 	want := problemSet{}
 	for _, service := range []string{"web", "api"} {
-		failing := w.instancesWhere(func(i *instance) bool {
-			return i.in == w.local && i.service == service && !i.host.lost() && !i.drained && !w.healthy(i)
-		})
+		all := w.instancesWhere(func(i *instance) bool { return i.in == w.local && i.service == service && !i.host.lost() })
+		failing := slices.DeleteFunc(slices.Clone(all), func(i *instance) bool { return i.drained || w.healthy(i) })
 		switch down := w.serving(w.local, service, false) == ""; {
 		case down && service == "api" && canFailOver:
-			want[warning("service_failed_over", service, "eu")] = required
+			want[warning("service_failed_over", service, "eu")] = needFor(all)
 		case down:
-			want[critical("service_down", service)] = required
+			want[critical("service_down", service)] = needFor(all)
 		case len(failing) > 0:
-			want[warning("service_degraded", service)] = required
+			want[warning("service_degraded", service)] = needFor(failing)
 		}
 	}
 	return want
@@ -133,7 +139,7 @@ func (w *world) lossOf(h *host) problem {
 // stale replica of the registry is critical while a service has failed over to it.
 func (w *world) linkProblems(services problemSet) problemSet {
 	registry, keys := warning("link_stale", "eu"), warning("link_stale", "eu", "/eu/config/")
-	inUse, failedOver := critical("link_stale", "eu"), services[warning("service_failed_over", "api", "eu")] == required
+	inUse, failedOver := critical("link_stale", "eu"), services[warning("service_failed_over", "api", "eu")] != 0
 	want := problemSet{}
 	switch l := w.link; {
 	case l.stale && failedOver:
@@ -159,7 +165,7 @@ func (w *world) linkProblems(services problemSet) problemSet {
 func (w *world) expectedHosts() map[string]hostEntry {
 	want := map[string]hostEntry{}
 	for _, h := range w.allHosts() {
-		e := hostEntry{State: "up", Address: h.addr, Recorded: !h.previous()}
+		e := hostEntry{State: "up", Address: h.addr, Recorded: !h.previous(), mayLackRecord: h.recordRefused}
 		if h.left {
 			e.State = "left"
 		} else if h.lost() {

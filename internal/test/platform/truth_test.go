@@ -47,6 +47,8 @@ type instance struct {
 	host    *host
 	addr    string
 	drained bool
+	// starting means that the instance may not have passed a check since it was registered anew.
+	starting bool
 }
 
 // The truth type holds the expected state, which the readers should return. The test never derives
@@ -182,6 +184,13 @@ func (w *world) serve(instances ...*instance) {
 		w.setDrained(i, false)
 	}
 	w.check()
+}
+
+// registersAnew records that a host's new agent may not find the registrations of its predecessor.
+func (w *world) registersAnew(h *host) {
+	for _, i := range w.instances {
+		i.starting = i.starting || i.host == h
+	}
 }
 
 // webOn returns a host's instance of the service "web".

@@ -7,8 +7,15 @@ const [keys, services, hosts, batch, rounds, limit] = [1_000_000, 10_000, 10_000
 
 const views = [
   ...['overview', 'members', 'access', 'leases', 'locks', 'elections', 'queues', 'live', 'top'],
-  ...['services', 'services?q=h5000', 'services?service=svc-5000', 'explain?name=svc-5000', 'explain?kind=key&name=/flat/500000'],
-  ...['overview?kind=host_lost', 'hosts', 'hosts?state=lost', 'hosts?q=h999', 'hosts?host=h5000', 'explain?kind=node&name=h5000'],
+  ...['services', 'services?q=host-5000', 'services?service=svc-5000', 'explain?name=svc-5000', 'explain?kind=key&name=/flat/500000'],
+  ...[
+    'overview?kind=host_lost',
+    'hosts',
+    'hosts?state=lost',
+    'hosts?q=host-999',
+    'hosts?host=host-5000',
+    'explain?kind=node&name=host-5000',
+  ],
   ...['keys', 'keys?key=/flat/500000', 'keys?folder=/tree/', 'keys?view=flat', 'keys?view=deleted', 'keys?rev=4000', 'keys?q=999999'],
 ]
 
@@ -37,9 +44,10 @@ const cluster = await Cluster.start({ flags: ['--unsafe-no-fsync'] })
 // Half of the keys are in one folder, and the others in 500.
 const put = (n) => ({ request_put: { key: base64(n % 2 ? `/tree/${n % 1000}/${n}` : `/flat/${n}`), value: base64('value') } })
 await inParallel(keys / batch, (i) => cluster.call('/v3/kv/txn', { success: Array.from({ length: batch }, (_, j) => put(i * batch + j)) }))
+await fillShop(cluster, false)
 // Each host has a record as an agent writes it. Every tenth host is lost, and another tenth runs a failing service.
 await inParallel(hosts, async (i) => {
-  const [node, addr, service] = [`h${i}`, `10.0.${i >> 8}.${i & 255}`, `svc-${i % services}`]
+  const [node, addr, service] = [`host-${i}`, `10.0.${i >> 8}.${i & 255}`, `svc-${i % services}`]
   const lease = await cluster.lease()
   const health = i % 10 === 2 ? { status: 'critical', reason: 'connection refused' } : {}
   await cluster.register(service, node, { node, addr, lease: BigInt(lease).toString(16).padStart(16, '0'), ...health })
@@ -50,7 +58,6 @@ await inParallel(hosts, async (i) => {
   )
   if (i % 10 === 1) await cluster.call('/v3/lease/revoke', { ID: lease })
 })
-await fillShop(cluster, false)
 
 const tab = await Tab.open(cluster)
 const results = {}
@@ -65,6 +72,20 @@ for (const view of views) {
   if (median > limit) process.exitCode = 1
 }
 console.table(results)
+
+// The front page must show a new problem within two seconds, however long the list is.
+await tab.visit('overview')
+const delays = []
+for (let round = 0; round < rounds; round++) {
+  const { count } = await cluster.call('/v1/inspect/problems?limit=1')
+  await cluster.register(`new-${round}`, 'one', { status: 'critical' })
+  const start = performance.now()
+  await tab.sees(`${(count + 1).toLocaleString('en')} in all`)
+  delays.push(Math.round(performance.now() - start))
+  if (round === 0) console.log(`problems: ${count}`)
+}
+console.log(`a new problem appeared after ${delays.join(', ')} ms`)
+if (Math.max(...delays) > 2000) process.exitCode = 1
 await tab.close()
 await browser.close()
 cluster.stop()

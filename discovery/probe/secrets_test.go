@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -71,5 +72,30 @@ func TestOutputHasTheBodyWithoutSecretsUnlessItIsHidden(t *testing.T) {
 			t.Errorf("got %q, want %q", got, first)
 		}
 		*hide = false
+	}
+}
+
+func TestPartsOfCredentialsAreConcealed(t *testing.T) {
+	for _, c := range []struct{ query, authorization, send, echo, want string }{
+		{send: "open sesame\n", echo: "bad request: open sesame", want: "bad request: …"},
+		{send: `{"word":"open sesame"}`, echo: `{"data":"{\"word\":\"open sesame\"}"}`, want: `{"data":"…"}`},
+		{send: `{"a":{"b":["sesame99"]}}`, echo: "got sesame99", want: "got …"},
+		{send: `{"db":"database","password": "open \"sesame"}`, echo: `database: wrong password open "sesame`, want: "database: wrong password …"},
+		{send: "user=a&api_key=sesame&x=open%20sesame99", echo: "sesame or sesame99", want: "… or …"},
+		{send: "<login><password>sesame</password></login>", echo: "login with sesame", want: "login with …"},
+		{send: "SELECT connection FROM Database", echo: "database connection refused", want: "database connection refused"},
+		{query: "authorization=Bearer%20sesame", echo: "unknown token sesame", want: "unknown token …"},
+		{query: "a=1;token=sesame", echo: "bad token sesame", want: "bad token …"},
+		{query: "a=1;token=open%2Bsesame;b=%zz", echo: "bad token open+sesame", want: "bad token …"},
+		{query: "q=is+the+database+up+sesame99", echo: "database denies sesame99", want: "database denies …"},
+		{authorization: "token ann:sesame", echo: "wrong token sesame", want: "wrong token …"},
+		{authorization: "Custom v1 id/openSesame.abcdefghijklmnopq x", echo: "openSesame, abcdefghijklmnopq", want: "…, …"},
+	} {
+		var a attempt
+		a.Target = "http://127.0.0.1/?" + c.query
+		a.Options = &discovery.CheckOptions{Send: c.send, Headers: map[string]string{"Authorization": c.authorization}}
+		if got := a.conceal(c.echo, &url.URL{}); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
 	}
 }

@@ -75,10 +75,14 @@ func Values(s string, values []string) string {
 }
 
 // Secrets returns the strings in u that [Values] should redact: the query, the fragment, and each
-// query value in both encoded and decoded form.
+// query value in both encoded and decoded form. Some servers also accept ";" between parameters.
 func Secrets(u *url.URL) []string {
 	secrets := []string{u.RawQuery, u.Fragment}
-	for pair := range strings.SplitSeq(u.RawQuery, "&") {
+	pairs := strings.Split(u.RawQuery, "&")
+	if strings.Contains(u.RawQuery, ";") {
+		pairs = append(pairs, strings.FieldsFunc(u.RawQuery, func(r rune) bool { return r == '&' || r == ';' })...)
+	}
+	for _, pair := range pairs {
 		value := pair[strings.IndexByte(pair, '=')+1:]
 		decoded, _ := url.QueryUnescape(value) // empty if invalid
 		secrets = append(secrets, value, decoded)

@@ -1,0 +1,42 @@
+package redact
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// minOpaque is the length from which a token is taken for a secret even if it has only letters.
+const minOpaque = 16
+
+var (
+	// namedSecret matches a value whose name suggests a credential, in a form, JSON, YAML or XML.
+	namedSecret = regexp.MustCompile(`(?i)(?:(?:pass|pwd|secret|token|key|auth|credential|session|signature)[\w-]*["']?\s*[:=>]|bearer )\s*` +
+		`(?:"((?:\\.|[^"\\])*)"|'([^']*)'|(?:bearer[ +]|basic[ +])?([^\s&;,<"{\[]+))`)
+	unlikeWord = regexp.MustCompile(`[0-9!#$%*@^~]|[a-z][A-Z]`)
+)
+
+// Parts returns the parts of s that may be credentials, for [Echoes]. They are the values with
+// names such as "password", and the tokens that do not look like ordinary words.
+func Parts(s string) (parts []string) {
+	decoded := layer{[]byte(s), make([]span, len(s))}.unescape().text
+	for _, text := range slices.Compact([]string{s, string(decoded)}) {
+		for _, match := range namedSecret.FindAllStringSubmatch(text, -1) {
+			parts = append(parts, match[1]+match[2]+match[3])
+		}
+		// Punctuation may be part of a secret or separate two of them, so the text is split both ways.
+		for _, token := range append(strings.FieldsFunc(text, isSeparator), strings.FieldsFunc(text, isNotAlphanumeric)...) {
+			if len(token) >= minOpaque || len(token) >= minSecret && unlikeWord.MatchString(token) {
+				parts = append(parts, token)
+			}
+		}
+	}
+	return parts
+}
+
+func isSeparator(r rune) bool {
+	return unicode.IsSpace(r) || strings.ContainsRune(`"'&;,:=<>{}[]()\`, r)
+}
+
+func isNotAlphanumeric(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }

@@ -101,8 +101,9 @@ func computeDesired(
 // A checkSummary is the combined result of an instance's checks.
 type checkSummary struct {
 	health          discovery.Health
-	failing, output string // the first check with the worst status, and its output on one line
-	maxReason       int    // the size limit for a reason that includes output
+	failing, output string          // the first check with the worst status, and its output on one line
+	maxReason       int             // the size limit for a reason that includes output
+	check           discovery.Check // the definition of the failing check
 	// unsettled is set if the failing check's last result differs from its status, so that output
 	// does not explain the status.
 	unsettled bool
@@ -165,6 +166,7 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 		t.status, t.since = h.Status, now
 	}
 	h.Reason, h.SinceUnixMS, h.Transitions = probe.Clip(reason, v.maxReason), t.since.UnixMilli(), t.transitions
+	t.reason.follow(v.check)
 	h.Reason, w.reasonDue = t.reason.limit(h, !open, v.unsettled, now)
 	w.health = &h
 }
@@ -188,9 +190,7 @@ func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord 
 // startingReason returns the text that explains why a starting instance does not receive traffic
 // yet.
 func startingReason(check, output string, several bool) string {
-	if output == "" {
-		output = "no result yet"
-	}
+	output = cmp.Or(output, noResult)
 	if several {
 		output = check + ": " + output
 	}

@@ -1,9 +1,12 @@
 package registrar
 
 import (
+	"cmp"
+	"reflect"
 	"regexp"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
@@ -13,18 +16,23 @@ import (
 // maxBodyReason is the size limit of a health reason that includes an HTTP response body.
 const maxBodyReason = 512
 
+// noResult stands in for the output of a check that has not run yet.
+const noResult = "no result yet"
+
 // describeFailure makes the check with the given ID the one that explains the instance's health.
 func (v *checkSummary) describeFailure(id string, c discovery.Check, st probe.State) {
 	output, body, _ := strings.Cut(st.Output, "\n")
-	v.failing, v.maxReason = id, discovery.MaxReason
+	v.failing, v.check, v.maxReason = id, c, discovery.MaxReason
+	// The output may still come from an earlier definition of the check, which showed the body.
+	hidden := c.Confined || c.Options != nil && c.Options.HideBody
 	// The body of a passing response is not stored: it explains no failure.
-	if c.Kind == discovery.CheckHTTP && !c.Confined && st.Last != discovery.StatusPassing && strings.TrimSpace(body) != "" {
+	if c.Kind == discovery.CheckHTTP && !hidden && st.Last != discovery.StatusPassing && strings.TrimSpace(body) != "" {
 		output, v.maxReason = output+": "+body, maxBodyReason
 	}
 	v.output = strings.Join(strings.Fields(termescape.Strip(output)), " ")
 	v.unsettled = st.Last != st.Status
 	if st.At.IsZero() { // the check has no result yet, but its output may say why
-		v.unsettled = st.Output == ""
+		v.unsettled, v.output = st.Output == "", cmp.Or(v.output, noResult)
 	}
 }
 
@@ -41,17 +49,26 @@ const (
 type reasonLimiter struct {
 	current          *discovery.Health
 	starting         bool
+	check            discovery.Check // the check that explains current
 	wording, numbers pace
 	// short is set once a full store has rejected the instance. A long reason must not keep a new
 	// status from being stored.
 	short bool
 }
 
+// follow starts over if c is not the check that the current reason came from. The new definition
+// may hide what that reason shows.
+func (l *reasonLimiter) follow(c discovery.Check) {
+	if !reflect.DeepEqual(c, l.check) {
+		*l = reasonLimiter{check: c}
+	}
+}
+
 // limit returns the reason to store for the health h. If it withholds h.Reason because of the rate
 // limit, it also returns the time at which to call it again.
 func (l *reasonLimiter) limit(h discovery.Health, starting, unsettled bool, now time.Time) (reason string, due time.Time) {
 	if !h.SameStatus(l.current) || starting != l.starting {
-		*l = reasonLimiter{current: &h, starting: starting}
+		*l = reasonLimiter{current: &h, starting: starting, check: l.check}
 	}
 	if l.short {
 		h.Reason, l.current.Reason = probe.Clip(h.Reason, discovery.MaxReason), probe.Clip(l.current.Reason, discovery.MaxReason)
@@ -60,7 +77,7 @@ func (l *reasonLimiter) limit(h discovery.Health, starting, unsettled bool, now 
 		return l.current.Reason, time.Time{}
 	}
 	p, growth, maxGap := &l.wording, time.Duration(2), maxWordingGap
-	if wordingOf(h.Reason) == wordingOf(l.current.Reason) {
+	if sameWording(h.Reason, l.current.Reason) {
 		p, growth, maxGap = &l.numbers, 4, maxNumbersGap
 	}
 	if now.Before(p.next) {
@@ -83,14 +100,25 @@ type pace struct {
 var (
 	// number matches a word that contains a digit, such as a time or a request ID.
 	number     = regexp.MustCompile(`[\w.:+-]*\d[\w.:+-]*`)
+	lastWord   = regexp.MustCompile(`[\w.:+-]*$`)
 	httpStatus = regexp.MustCompile(`\b\d{3} from `)
 )
 
-// wordingOf returns a reason without its numbers, except for the HTTP status. It ignores the end of
-// a long reason, because a longer number moves the point at which the reason is cut.
-func wordingOf(reason string) string {
-	const compared = maxBodyReason / 2
-	return httpStatus.FindString(reason) + probe.Clip(number.ReplaceAllString(reason, ""), compared)
+// sameWording reports whether two reasons differ only in numbers other than the HTTP status. A
+// longer number moves the point at which a long reason is cut, so the comparison ends at that point.
+func sameWording(a, b string) bool {
+	x, xCut := wordingOf(a)
+	y, yCut := wordingOf(b)
+	return x == y || xCut && strings.HasPrefix(y, x) || yCut && strings.HasPrefix(x, y)
+}
+
+// wordingOf returns a reason without its numbers, except for the HTTP status. If the reason may
+// have been cut, it also omits the last word, which may be the beginning of a number.
+func wordingOf(reason string) (wording string, cut bool) {
+	if cut = len(reason) > maxBodyReason-utf8.UTFMax; cut {
+		reason = lastWord.ReplaceAllString(reason, "")
+	}
+	return httpStatus.FindString(reason) + number.ReplaceAllString(reason, ""), cut
 }
 
 // keepSince returns h with the start time and the count of the stored health, if both have the same

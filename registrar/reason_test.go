@@ -103,3 +103,56 @@ func TestOnlyTrustedHTTPChecksStoreMoreThanOneLine(t *testing.T) {
 		}
 	}
 }
+
+func TestChangedCheckReplacesTheReasonAtOnce(t *testing.T) {
+	in := discovery.Instance{NS: "default", Svc: "web", ID: "a"}
+	trackers, now := map[discovery.Ref]*healthTracker{}, time.Unix(1e9, 0)
+	reason := func(hide bool, output string) string {
+		check := discovery.Check{Kind: discovery.CheckHTTP, Options: &discovery.CheckOptions{HideBody: hide}}
+		st := probe.State{Status: discovery.StatusCritical}
+		if output != "" {
+			st.Last, st.At, st.Decided, st.Output = st.Status, now, true, output
+		}
+		defs := map[discovery.Ref]definition{in.Ref(): {instance: in, checks: map[string]discovery.Check{"http": check}}}
+		states := map[probe.Key]probe.State{{Instance: in.Ref(), Check: "http"}: st}
+		return computeDesired(defs, states, map[discovery.Ref]bool{in.Ref(): true}, trackers, false, 1, now)[in.Ref()].health.Reason
+	}
+	for i, step := range []struct {
+		hide         bool
+		output, want string
+	}{
+		{false, "503\none", "http: 503: one"},
+		{false, "503\ntwo", "http: 503: two"},
+		{false, "503\nthree", "http: 503: two"},
+		{true, "503\nthree", "http: 503"}, // the result of the earlier definition
+		{false, "", "http: no result yet"},
+		{false, "503\nfour", "http: 503: four"},
+	} {
+		if got := reason(step.hide, step.output); got != step.want {
+			t.Errorf("step %d: got %q, want %q", i, got, step.want)
+		}
+	}
+}
+
+func TestWordingIsComparedUpToTheCut(t *testing.T) {
+	medium, long := strings.Repeat("all is up, ", 35), strings.Repeat("request abc1 failed, ", 40)
+	for _, c := range []struct {
+		a, b string
+		same bool
+	}{
+		{"1 " + medium + "locked", "22 " + medium + "locked", true},
+		{"1 " + medium + "locked", "2 " + medium + "full", false},
+		{"1 " + medium, "2 " + medium + "full", false},
+		{"1 " + medium + "locked " + long, "2 " + medium + "full " + long, false},
+		{"503 from web", "500 from web", false},
+	} {
+		if a, b := probe.Clip(c.a, maxBodyReason), probe.Clip(c.b, maxBodyReason); sameWording(a, b) != c.same || sameWording(b, a) != c.same {
+			t.Errorf("%q and %q: want %v", a, b, c.same)
+		}
+	}
+	for digits := 1; digits < 30; digits++ {
+		if !sameWording(probe.Clip("1 "+long, maxBodyReason), probe.Clip(strings.Repeat("2", digits)+" "+long, maxBodyReason)) {
+			t.Errorf("a number of %d digits changes the wording", digits)
+		}
+	}
+}

@@ -170,8 +170,9 @@ func (h *host) status() (s agentStatus, err error) {
 	return s, json.Unmarshal(r.body, &s)
 }
 
-// instanceState matches the status lines about failing, starting and drained instances.
-var instanceState = regexp.MustCompile(`/http is failing|its first passing check|: drain until `)
+// instanceState matches the status lines about failing, starting and drained instances, also in the
+// previous release's words.
+var instanceState = regexp.MustCompile(`/http (is failing|fails)|its first passing check|: drain until `)
 
 // problems returns the problems in the status. It omits those about the state of an instance, which
 // are not faults of the platform.

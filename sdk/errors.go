@@ -117,7 +117,8 @@ func (e *Error) Error() string {
 		}
 	}
 	b.WriteString(e.Method[strings.LastIndexByte(e.Method, '/')+1:])
-	if e.Endpoint != "" {
+	// Port 0 marks a placeholder for a connection from Config.Dial, which means nothing to a reader.
+	if e.Endpoint != "" && !strings.HasSuffix(e.Endpoint, ":0") {
 		b.WriteString(" on " + e.Endpoint)
 	}
 	b.WriteString(": " + e.Status.Message())

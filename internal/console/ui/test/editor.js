@@ -75,10 +75,20 @@ test('the editor', async (t) => {
       'a\r\nb\r\nx\nc\rd\ne\r\n',
     ],
     ['undo and redo', 'a\nb\r\nc\rd\n', ['Control+a', 'x', 'Control+z', 'Control+y', 'Control+z', 'Control+Home', 'y'], 'ya\nb\r\nc\rd\n'],
+    ['a line moved down and up', 'a\r\nb\nc\nd\n', ['Alt+ArrowDown', 'Alt+ArrowUp', 'x'], 'xa\r\nb\nc\nd\n'],
+    ['a move, undone and redone', 'a\r\nb\nc\n', ['Alt+ArrowDown', 'Control+z', 'Control+y'], 'b\r\na\nc\n'],
+    ['cut and paste', 'a\r\nb\nc\rd\n', ['Control+a', 'Control+x', 'x', 'Control+v'], 'xa\r\nb\nc\rd\n'],
+    ['a line cut and pasted', 'a\r\nb\nc\n', ['Control+x', 'ArrowDown', 'Control+v'], 'b\na\r\nc\n'],
+    ['two byte order marks', '\ufeff\ufeffa', ['x'], '\ufeff\ufeffxa'],
     ['invisible characters', 'a\u00a0\u2028\u202e\ufeff\u200b\n', ['x'], 'xa\u00a0\u2028\u202e\ufeff\u200b\n'],
   ]) {
     await t.test(`changes only the edited bytes: ${name}`, async () => assert.equal(await edited(cluster, tab, name, before, keys), after))
   }
+
+  await t.test('saves one byte order mark if pasted text brings another', async () => {
+    await tab.page.evaluate(() => navigator.clipboard.writeText('\ufeff[2]'))
+    assert.equal(await edited(cluster, tab, 'marked.json', '\ufeff[1]', ['Control+a', 'Control+v']), '\ufeff[2]')
+  })
 
   await t.test('converts to hex and back without a change, and keeps control characters out of text', async () => {
     const value = `\ufeff${family}\r\nb\n`
@@ -130,6 +140,11 @@ test('the editor', async (t) => {
     await tab.type('Value', 'a: 1\nb: 2\na: 3\n')
     await tab.sees('Invalid YAML at line 3')
     await tab.type('Value', 'a: &x !Ref b\nc: !If [*x, !Sub {d: 1}]\n<<: {e: 1}\n---\n? [f]\n: !!binary aGk=\n')
+    await tab.sees('Valid YAML', tab.front.locator('.syntax-check:not(:has(.notice))'))
+    const unindented = 'a: [\n  1,\n]\nb:\n  - c: {\n"d": [\n2]\n}\n    e: "f\ng"\n'
+    await tab.type('Value', `${unindented}h: [\n1,,\n]\n`)
+    await tab.sees('Invalid YAML at line 12, column 3')
+    await tab.type('Value', unindented)
     await tab.sees('Valid YAML', tab.front.locator('.syntax-check:not(:has(.notice))'))
     await tab.type('Value', 'a:\n  b: 1\n\tc: 2\n')
     await tab.sees('Invalid YAML at line 3')

@@ -6,7 +6,7 @@ import { search, searchKeymap } from '@codemirror/search'
 import { Compartment, EditorState, StateEffect, StateField } from '@codemirror/state'
 import { Decoration, EditorView, highlightSpecialChars, keymap, lineNumbers } from '@codemirror/view'
 import type { Draft } from '../lib/draft'
-import { exceptions } from './endings'
+import { clipboard, exceptions } from './endings'
 import { input } from './input'
 import { languages, type Mistake, type Syntax } from './syntax'
 import { theme } from './theme'
@@ -47,6 +47,7 @@ export function createEditor(host: HTMLElement, { draft, label, phrases, onChang
     doc: draft.text,
     extensions: [
       exceptions.init(() => draft.exceptions),
+      clipboard,
       input,
       keymap.of([...searchKeymap, ...historyKeymap, ...defaultKeymap]),
       history(),

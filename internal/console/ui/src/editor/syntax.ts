@@ -38,14 +38,51 @@ function offsetOfJSONError(text: string) {
   return text.length
 }
 
-export function findMistake(text: string, syntax: Syntax): Mistake | undefined {
+function findJSONMistake(text: string): Mistake | undefined {
+  // A pasted byte order mark is part of the text. A space in its place keeps the columns.
+  const source = text.replace(/^\ufeff/, ' ')
   try {
-    if (syntax === 'json') JSON.parse(text)
-    else loadAll(text, { schema })
+    JSON.parse(source)
     return undefined
-  } catch (error) {
-    if (syntax === 'json') return { syntax, ...locate(text, offsetOfJSONError(text)) }
-    if (error instanceof YAMLException) return { syntax, ...locate(text, error.mark?.position ?? 0), reason: error.reason }
-    return { syntax, line: 1, column: 1, reason: (error as Error).message }
+  } catch {
+    return { syntax: 'json', ...locate(source, offsetOfJSONError(source)) }
   }
 }
+
+function findStrictYAMLMistake(text: string): Mistake | undefined {
+  try {
+    loadAll(text, { schema })
+    return undefined
+  } catch (error) {
+    if (error instanceof YAMLException) return { syntax: 'yaml', ...locate(text, error.mark?.position ?? 0), reason: error.reason }
+    return { syntax: 'yaml', line: 1, column: 1, reason: (error as Error).message }
+  }
+}
+
+/** Indents the continuation lines of flow collections and quoted strings further than the block that contains them. */
+function indentFlows(text: string) {
+  let [indented, done] = ['', 0]
+  yaml.parse(text).iterate({
+    enter({ name, from, to }) {
+      if (!['FlowSequence', 'FlowMapping', 'QuotedLiteral'].includes(name)) return true
+      const depth = /^[ ?:-]*/.exec(text.slice(text.lastIndexOf('\n', from) + 1, from))![0].length + 1
+      indented += text.slice(done, from) + text.slice(from, to).replace(/\n(?!(---|\.\.\.)\s)/g, `\n${' '.repeat(depth)}`)
+      done = to
+      return false
+    },
+  })
+  return indented + text.slice(done)
+}
+
+/** The specification requires indentation inside brackets and quotes, but common parsers such as PyYAML and go-yaml do not. */
+function findYAMLMistake(text: string) {
+  const strict = findStrictYAMLMistake(text)
+  if (strict?.reason !== 'deficient indentation') return strict
+  const indented = indentFlows(text)
+  const mistake = findStrictYAMLMistake(indented)
+  if (!mistake) return undefined
+  const [before, after] = [text, indented].map((version) => version.split('\n')[mistake.line - 1].length)
+  return { ...mistake, column: Math.max(1, mistake.column - (after - before)) }
+}
+
+export const findMistake = (text: string, syntax: Syntax) => (syntax === 'json' ? findJSONMistake(text) : findYAMLMistake(text))

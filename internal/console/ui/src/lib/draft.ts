@@ -18,7 +18,7 @@ export type Draft = {
 const byteOrderMark = '\ufeff'
 
 export function toDraft(stored: string): Draft {
-  const mark = stored.startsWith(byteOrderMark) ? byteOrderMark : ''
+  const mark = /^\ufeff*/.exec(stored)![0]
   const breaks: Break[] = []
   const counts: Record<string, number> = { '\n': 0, '\r\n': 0, '\r': 0 }
   let removed = 0
@@ -34,7 +34,9 @@ export function toDraft(stored: string): Draft {
 
 export function fromDraft({ text, mark, ending, exceptions }: Draft) {
   let next = 0
-  return mark + text.replace(/\n/g, (_, at: number) => (exceptions[next]?.at === at ? exceptions[next++].ending : ending))
+  // Pasted text may bring its own byte order mark.
+  const start = text.startsWith(byteOrderMark) ? '' : mark
+  return start + text.replace(/\n/g, (_, at: number) => (exceptions[next]?.at === at ? exceptions[next++].ending : ending))
 }
 
 /**

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
 import { entry } from './support/incident.js'
 import { setUp, Tab } from './support/tab.js'
@@ -24,6 +25,8 @@ test('an outage, with authentication enabled', async (t) => {
       assert.equal(await banner(tab, 'no-quorum').count(), 1, href)
       assert.doesNotMatch(await tab.front.innerText(), /does not answer|timed out/, href)
     }
+    await tab.visit('queues', { queue: 'jobs', view: 'dead' })
+    await tab.sees('Dead letters cannot be read while the member has no quorum.')
     await tab.visit('keys', { key: 'greeting' })
     await tab.sees('hello')
   })
@@ -65,4 +68,23 @@ test('an outage, with authentication enabled', async (t) => {
     await banner(tab, 'unreachable').waitFor()
     assert.doesNotMatch(await tab.front.innerText(), /All is well/)
   })
+})
+
+test('a restart of the member asks for the password and keeps an unsaved edit', async (t) => {
+  const { cluster, tab } = await setUp(t, { prepare, user: 'root', at: 'keys?key=greeting' })
+  const [member] = cluster.members
+  await tab.press('Edit')
+  await tab.type('Value', 'edited')
+  // Let only the heartbeat and the login through, so that no other request ends the login first.
+  await tab.page.route(/\/v[13]\/(?!inspect\/whoami|auth\/)/, (route) => route.abort())
+  member.process.kill('SIGTERM')
+  await once(member.process, 'exit')
+  await cluster.startMember(member)
+  await tab.sees('Password', tab.page)
+  await tab.logIn('root')
+  await tab.page.unrouteAll()
+  await tab.press('Review')
+  await tab.press('Save')
+  await tab.gone('dialog')
+  await tab.sees('edited')
 })

@@ -7,5 +7,5 @@ export const reachable = signal(true)
 /** False if the member last reported that it has no leader. */
 export const quorum = signal(true)
 
-/** True if the user logged in without a quorum. Such a token reads only the inspection API and the registry. */
+/** True if the user logged in without a quorum or before a restart. Such a token reads only the inspection API and the registry. */
 export const limitedLogin = signal(false)

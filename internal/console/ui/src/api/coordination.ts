@@ -1,6 +1,8 @@
 // Changes to locks and work queues.
+import { t } from '../lib/i18n'
 import { type Bytes, encode, fromBase64, hex, type Key, keyBytes } from '../lib/text'
-import { get } from './http'
+import { quorum } from './connection'
+import { get, Refusal } from './http'
 import type { Place } from './inspect'
 import { write } from './write'
 
@@ -18,6 +20,8 @@ function deadLettersPath(queue: Key) {
 }
 
 export async function listDeadLetters(queue: Key, query: { after?: string; limit: number }, signal: AbortSignal) {
+  // Without a quorum, the member would make the request wait until it times out.
+  if (!quorum.value) throw new Refusal(t('Dead letters cannot be read while the member has no quorum.'), 503)
   const { items, next } = await get<{ items: Listed[]; next?: string }>(deadLettersPath(queue), query, signal)
   const letters = items.map((item): DeadLetter => ({ ...item, value: item.value ? encode(item.value) : fromBase64(item.value_base64) }))
   return { letters, next }

@@ -60,7 +60,7 @@ const limitedRoutes = /^GET \/(console|v1\/(inspect|services|nodes|datacenters))
 export async function send(method: string, path: string, body: unknown, signal: AbortSignal) {
   const token = getToken()
   if (token && limitedLogin.value && !limitedRoutes.test(`${method} ${path}`))
-    throw new Refusal(t('This is not available, because you logged in while the member had no quorum.'), 403)
+    throw new Refusal(t('This is not available, because you logged in while the member had no quorum or before it restarted.'), 403)
   const headers = new Headers(token ? { Authorization: token } : {})
   if (body) headers.set('Content-Type', 'application/json')
   // The URL is relative, for proxies that serve the member below a path.

@@ -1,10 +1,12 @@
 // Who uses the console, and what the member lets it offer.
 import { batch, computed, signal } from '@preact/signals'
 import { t } from '../lib/i18n'
-import { closeDialog } from '../lib/overlays'
+import { closeDialog, dialog } from '../lib/overlays'
 import { limitedLogin, quorum, reachable } from './connection'
 import { call, expired, get, hasStatus, refusal } from './http'
 import { getToken, setToken } from './token'
+
+export type KeyRange = { key: string; end?: string }
 
 type Identity = {
   users_on: boolean
@@ -13,7 +15,8 @@ type Identity = {
   roles: string[]
   quorum?: boolean
   read_only?: boolean
-  writable?: { key: string; end?: string }[]
+  readable?: KeyRange[]
+  writable?: KeyRange[]
 }
 type Settings = { mode: 'auto' | 'full' | 'read-only'; local: boolean }
 
@@ -37,12 +40,20 @@ async function whoami() {
   }
 }
 
+/** The latest token that the member accepted without limits. After a restart, the member accepts it only for reading. */
+let ordinaryToken: string | undefined
+
 export async function identify() {
-  const [identity, settings] = await Promise.all([whoami(), get<Settings>('/console/settings.json', {})])
+  const token = getToken()
+  const [identity, { mode, local }] = await Promise.all([whoami(), get<Settings>('/console/settings.json', {})])
   if (identity.users_on && !identity.user) throw refusal('', 401)
+  if (token !== getToken()) return
+  if (!identity.read_only) ordinaryToken = token
+  // Ask for the password at once if the user did not choose a limited login, or if a dialog covers the banner that offers a new one.
+  else if (identity.quorum && (token === ordinaryToken || dialog.value)) throw refusal('', 401)
   batch(() => {
     if (identity.user !== session.value?.user) closeDialog()
-    session.value = { ...identity, writable: identity.writable, ...settings }
+    session.value = { ...identity, mode, local }
     limitedLogin.value = Boolean(identity.read_only)
     expired.value = false
   })
@@ -55,8 +66,9 @@ export async function checkSession() {
   if (token !== getToken()) return
   if (expired.value) return identity.users_on ? undefined : identify()
   if (identity.users_on && !identity.user) throw refusal('', 401)
-  const current = { ...session.value, ...identity, writable: identity.writable }
-  if (session.value && JSON.stringify(current) !== JSON.stringify(session.value)) await identify()
+  if (!session.value) return
+  const { mode, local } = session.value
+  if (JSON.stringify({ ...identity, mode, local }) !== JSON.stringify(session.value)) await identify()
 }
 
 /** An ordinary login needs a quorum. Without one, the member issues a limited token. */
@@ -88,7 +100,8 @@ export function logOut() {
 export const readOnly = computed(() => {
   const { mode, local, users_on } = session.value ?? {}
   if (mode === 'read-only') return t('This console is read-only: the member runs with --console=read-only.')
-  if (limitedLogin.value) return t('This console is read-only, because you logged in while the member had no quorum.')
+  if (limitedLogin.value)
+    return t('This console is read-only, because you logged in while the member had no quorum or before it restarted.')
   if (mode === 'full' || local || users_on) return ''
   return t(
     'This console is read-only because authentication is off and you are on another host. Enable authentication, or start the member with --console=full.',

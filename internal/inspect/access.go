@@ -20,7 +20,8 @@ type identity struct {
 	Member   string   `json:"member"`
 	Quorum   bool     `json:"quorum"`
 	ReadOnly bool     `json:"read_only,omitempty"` // the caller presented a read-only token
-	// Writable is nil if the caller may write every key.
+	// Readable and Writable are nil if the caller may read or write every key.
+	Readable []keyRange `json:"readable,omitzero"`
 	Writable []keyRange `json:"writable,omitzero"`
 }
 
@@ -38,22 +39,24 @@ func (a *API) whoami(ctx context.Context, _ *query) (any, error) {
 		me.Member = explain.MemberName(v.Members, a.node.ID())
 	}
 	me.Quorum = a.node.Leader() != 0
+	if !me.Root {
+		me.Readable = allowedRanges(v.Auth, user, (*auth.Access).Readable)
+		me.Writable = allowedRanges(v.Auth, user, (*auth.Access).Writable)
+	}
 	if me.ReadOnly = access.From(ctx).ReadOnly; me.ReadOnly {
 		me.Writable = []keyRange{}
-	} else if !me.Root {
-		me.Writable = writableRanges(v.Auth, user)
 	}
 	return me, nil
 }
 
-// writableRanges returns the ranges that user may write. The result is never nil.
-func writableRanges(state *auth.State, user string) []keyRange {
+// allowedRanges returns the ranges that allowedParts reports for user. The result is never nil.
+func allowedRanges(state *auth.State, user string, allowedParts func(*auth.Access, interval.Range) []interval.Range) []keyRange {
 	ranges := []keyRange{}
 	granted, err := state.Access(user, state.Revision)
 	if err != nil {
 		return ranges // the caller is anonymous, or its certificate names no user
 	}
-	for _, part := range granted.Writable(prefix("")) {
+	for _, part := range allowedParts(granted, prefix("")) {
 		r := keyRange{Key: []byte(part.Begin()), End: []byte{}}
 		if end, bounded := part.End(); bounded {
 			r.End = []byte(end)

@@ -21,6 +21,11 @@ func TestWhoamiListsTheWritableRanges(t *testing.T) {
 	check(root, "")
 	check(m, "[]")
 	check(ann, "[]")
+	for caller, want := range map[*member]string{root: "", m: "[]", ann: `[{"key":"L3JlYWQv","end":"L3JlYWQw"}]`} {
+		if got := string(get[map[string]json.RawMessage](caller, "whoami")["readable"]); got != want {
+			t.Errorf("user %q: readable is %s, want %s", caller.user, got, want)
+		}
+	}
 	for key, end := range map[string]string{"a": "", "b": "c", "x": "\x00"} {
 		must(root.RoleGrantPermission(t.Context(), "ann", key, end, clientv3.PermissionType(clientv3.PermWrite)))
 	}

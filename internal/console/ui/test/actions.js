@@ -199,6 +199,16 @@ test('no action is offered that the roles forbid', async (t) => {
   await tab.logIn('viewer')
   assert.equal(await offered('keys', { key: '/shop/key' }), '')
   assert.equal((await cluster.call(queuePath('/shop/queue'))).ready, 1)
+
+  // The console's writes are conditional, so they also need permission to read.
+  await cluster.addUser('writer', 'writer')
+  await cluster.call('/v3/auth/role/grant', {
+    name: 'writer',
+    perm: { permType: 'WRITE', key: base64('/shop/'), range_end: base64('/shop0') },
+  })
+  await tab.press('Log out viewer', tab.page)
+  await tab.logIn('writer')
+  assert.equal(await offered('keys', { folder: '/shop/' }), '')
 })
 
 test('the command palette of a read-only console offers no new key', async (t) => {

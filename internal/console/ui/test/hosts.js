@@ -81,6 +81,8 @@ test('hosts and services', async (t) => {
     for (const [name, status] of Object.entries({ db: 'Protected', web: 'Warning', [service]: 'Vanished' }))
       await tab.sees(status, row(name))
     await lists(service, 'db', 'web')
+    await tab.type('Search by name', 'H1')
+    await lists(service)
   })
 
   await t.test('a lost host is found by its state, and keeps its services', async () => {
@@ -132,5 +134,20 @@ test('hosts and services', async (t) => {
     await grant('READWRITE', '/muster/v1/ovr-node/', '/muster/v1/ovr-node0')
     await actions.waitFor()
     assert.deepEqual(await actions.allInnerTexts(), ['Drain'])
+
+    await grant('READWRITE', '/muster/hosts/', '/muster/hosts0')
+    await grant('READWRITE', '/muster/v1/node/', '/muster/v1/node0')
+    await tab.page.reload()
+    await tab.settled()
+    assert.deepEqual(await actions.allInnerTexts(), ['Drain'])
+    await grant('READWRITE', '/muster/vanished/', '/muster/vanished0')
+    await tab.front.getByRole('button', { name: 'Forget' }).waitFor()
+  })
+
+  await t.test('a drain says so if the roles do not allow checking for other instances', async () => {
+    await cluster.call('/v3/auth/role/revoke', { role: 'viewer', key: base64('/muster/'), range_end: base64('/muster0') })
+    await tab.visit('hosts', { host: 'idle' })
+    await tab.press('Drain')
+    await tab.sees('The console could not check for other serving instances')
   })
 })

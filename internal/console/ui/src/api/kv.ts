@@ -1,5 +1,5 @@
 // Keys, through etcd's API as JSON. Bytes are base64 there, and numbers of 64 bits are strings.
-import { type Bytes, fromBase64, type Key, keyBytes, keyToBase64, toBase64 } from '../lib/text'
+import { type Bytes, fromBase64, type Key, keyBytes, keyFromBase64, keyToBase64, toBase64 } from '../lib/text'
 import { quorum } from './connection'
 import { call } from './http'
 import { write } from './write'
@@ -40,6 +40,12 @@ const range = (request: object, signal?: AbortSignal) =>
 /** Reads a key as of a revision, or now if that is 0. Null means that the key doesn't exist. */
 export const read = async (key: Key, revision: number, signal?: AbortSignal) =>
   entryOf(await range({ key: keyToBase64(key), revision }, signal))
+
+/** Reads all keys with a prefix. */
+export async function readFolder(prefix: Key, signal?: AbortSignal) {
+  const { kvs = [] } = await range(prefixRange(prefix), signal)
+  return kvs.map(({ key, value }) => ({ key: keyFromBase64(key), value: fromBase64(value) }))
+}
 
 export async function count(prefix: Key, signal?: AbortSignal) {
   const answer = await range({ ...prefixRange(prefix), count_only: true }, signal)

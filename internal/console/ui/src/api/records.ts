@@ -1,14 +1,19 @@
 // The records that keep a lost host or a vanished service visible.
-import { decode, keyFromBase64 } from '../lib/text'
+import type { Target } from '../lib/permissions'
+import { type Bytes, decode, keyFromBase64 } from '../lib/text'
 import { listKeys } from './inspect'
-import { read } from './kv'
+import { read, readFolder } from './kv'
 import { registryPrefix, servicePath } from './registry'
 import { write } from './write'
 
 const vanishedPrefix = '/muster/vanished/'
 
-/** Returns the keys that forgetting a host deletes. */
-export const hostKeys = (node: string) => [`/muster/hosts/${node}`, `${registryPrefix}node/${node}`]
+/** Returns the keys that forgetting a host reads and deletes. They include the records of the services that vanished with it. */
+export const forgetHostTargets = (node: string): Target[] => [
+  { key: `/muster/hosts/${node}`, reads: true },
+  { key: `${registryPrefix}node/${node}`, reads: true },
+  { prefix: vanishedPrefix, reads: true },
+]
 
 export const vanishedKey = (service: string) => vanishedPrefix + servicePath(service)
 
@@ -36,9 +41,17 @@ export type Vanished = { since?: string; node?: string }
 /** Returns the record of a vanished service, or null if there is none. Malformed fields are omitted. */
 export async function readVanished(service: string, signal: AbortSignal): Promise<Vanished | null> {
   const entry = await read(vanishedKey(service), 0, signal)
-  if (!entry) return null
+  return entry && parseVanished(entry.value)
+}
+
+/** Returns the host of each vanished service, by the key of its record. */
+export async function readVanishedHosts(signal: AbortSignal) {
+  return new Map((await readFolder(vanishedPrefix, signal)).map(({ key, value }) => [key, parseVanished(value).node]))
+}
+
+function parseVanished(value: Bytes): Vanished {
   try {
-    const { since, node } = JSON.parse(decode(entry.value) ?? '') as Record<string, unknown>
+    const { since, node } = JSON.parse(decode(value) ?? '') as Record<string, unknown>
     return { since: typeof since === 'string' ? since : undefined, node: typeof node === 'string' ? node : undefined }
   } catch {
     return {}

@@ -1,9 +1,12 @@
 // What the user's roles allow. The member decides; the console only avoids offering what the member would refuse.
-import { readOnly, session } from '../api/session'
+import { type KeyRange, readOnly, session } from '../api/session'
 import { type Key, keyBytes } from './text'
 
 /** What an action writes: one key, every key with a prefix, or at least one key with a prefix. */
-export type Target = { key: Key } | { prefix: Key } | { within: Key }
+export type Target = ({ key: Key } | { prefix: Key } | { within: Key }) & {
+  /** The action also reads the keys, as every conditional write does. */
+  reads?: boolean
+}
 
 /** A range of keys, with one character for each byte, so that strings compare as keys do. */
 type Range = { start: string; end: string }
@@ -30,13 +33,22 @@ function cover(ranges: Range[], wanted: Range) {
   return reached >= wanted.end
 }
 
+const decodeRange = ({ key, end }: KeyRange): Range => ({ start: atob(key), end: end ? atob(end) : noEnd })
+
+/** Returns the parts of the ranges that lie within the limits. */
+const clip = (ranges: Range[], limits: Range) =>
+  ranges
+    .map(({ start, end }) => ({ start: start > limits.start ? start : limits.start, end: end < limits.end ? end : limits.end }))
+    .filter(({ start, end }) => start < end)
+
 /** Reports whether the user may write the target through this console. */
 export function mayWrite(target: Target) {
   if (readOnly.value) return false
-  const writable = session.value?.writable
+  const { readable, writable } = session.value ?? {}
   // The member lists no ranges for the root role or when authentication is disabled.
   if (!writable) return true
-  const ranges = writable.map(({ key, end }) => ({ start: atob(key), end: end ? atob(end) : noEnd }))
   const wanted = rangeOf(target)
-  return 'within' in target ? ranges.some(({ start, end }) => start < wanted.end && end > wanted.start) : cover(ranges, wanted)
+  let ranges = clip(writable.map(decodeRange), wanted)
+  if (target.reads && readable) ranges = readable.flatMap((range) => clip(ranges, decodeRange(range)))
+  return 'within' in target ? ranges.length > 0 : cover(ranges, wanted)
 }

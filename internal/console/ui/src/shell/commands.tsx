@@ -23,7 +23,8 @@ export function commandsFor(typed: string, services: string[]): Command[] {
     { icon: 'chevron', title: 'English', run: () => (language.value = 'en') },
     { icon: 'chevron', title: '简体中文 (Chinese)', run: () => (language.value = 'zh-CN') },
   ]
-  if (mayWrite({ within: '' })) actions.push({ icon: 'plus', title: t('New key'), run: () => openDialog(<EditKey name="" seen={null} />) })
+  if (mayWrite({ within: '', reads: true }))
+    actions.push({ icon: 'plus', title: t('New key'), run: () => openDialog(<EditKey name="" seen={null} />) })
   const found = [
     ...visits.filter(({ title, icon }) => fits(title) || fits(icon)),
     ...actions.filter(({ title }) => fits(title)),

@@ -1,4 +1,4 @@
-import { forgetHost, hostKeys } from '../../api/records'
+import { forgetHost, forgetHostTargets } from '../../api/records'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { go, link, route } from '../../lib/route'
@@ -17,7 +17,7 @@ export function ForgetHostAction({ name, children = t('Forget host') }: { name: 
     </Confirm>
   )
   return (
-    <Action opens={dialog} writes={hostKeys(name).map((key) => ({ key }))}>
+    <Action opens={dialog} writes={forgetHostTargets(name)}>
       {children}
     </Action>
   )

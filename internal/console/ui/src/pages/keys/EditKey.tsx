@@ -1,6 +1,7 @@
 import { useSignal } from '@preact/signals'
 import { useLayoutEffect, useMemo } from 'preact/hooks'
 import type { Entry } from '../../api/kv'
+import { readOnly } from '../../api/session'
 import type { Mistake } from '../../editor/syntax'
 import { fromDraft, toDraft } from '../../lib/draft'
 import { t } from '../../lib/i18n'
@@ -38,7 +39,9 @@ export function EditKey({ name, seen }: { name: Key; seen: Entry | null }) {
   const syntax = format === 'json' || format === 'yaml' ? format : undefined
   const reviewed = useSignal<{ value: Bytes; mistake?: Mistake }>()
   const { submit, attempt, error } = useSubmit(() => {
-    if (!mayWrite({ key: typedKey(key.value) })) throw new Error(t('Your roles do not allow writing this key. Choose another name.'))
+    if (readOnly.value) throw new Error(readOnly.value)
+    if (!mayWrite({ key: typedKey(key.value), reads: true }))
+      throw new Error(t('Your roles do not allow writing this key. Choose another name.'))
     const { text } = draft.value
     const mistake = syntax && text && typeof module === 'object' ? module.findMistake(text, syntax) : undefined
     reviewed.value = { value: parse(fromDraft(draft.value), format), mistake }

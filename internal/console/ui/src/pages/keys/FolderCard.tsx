@@ -22,7 +22,7 @@ export function FolderCard({ folder, rev }: { folder: Key; rev: number }) {
       </a>
       {/* Without its slash, deleting "test" would delete "test2" as well. */}
       {!rev && folder.endsWith('/') && (
-        <Action writes={{ prefix: folder }} kind="danger" opens={<DeleteFolder folder={folder} />}>
+        <Action writes={{ prefix: folder, reads: true }} kind="danger" opens={<DeleteFolder folder={folder} />}>
           {t('Delete folder')}
         </Action>
       )}

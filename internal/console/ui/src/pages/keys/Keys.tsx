@@ -28,7 +28,7 @@ export function Keys() {
     ? ctl('get', [keyBytes(key)], { rev })
     : ctl('get', [keyBytes(folder ?? prefix)], { prefix: true, 'keys-only': true, rev })
   const create = (
-    <Action writes={{ within: '' }} kind="primary" opens={<EditKey name={folderOf(key ?? folder ?? prefix)} seen={null} />}>
+    <Action writes={{ within: '', reads: true }} kind="primary" opens={<EditKey name={folderOf(key ?? folder ?? prefix)} seen={null} />}>
       <Icon name="plus" />
       {t('New key')}
     </Action>

@@ -1,7 +1,7 @@
 import { useSignal } from '@preact/signals'
 import { drain, type Target } from '../../api/registry'
 import { ctl } from '../../lib/ctl'
-import { t } from '../../lib/i18n'
+import { say, t } from '../../lib/i18n'
 import { useLoad } from '../../lib/useLoad'
 import { Confirm } from '../../parts/Confirm'
 import { Field } from '../../parts/Field'
@@ -15,7 +15,8 @@ export function Drain({ target }: { target: Target }) {
   const state = useSignal('drain')
   const decision = { for: lasts.value, reason: reason.value }
   const last = useLoad((signal) => lastServing(target, signal), [target.path], { every: 2000 })
-  const stranded = last.data ?? []
+  const stranded = last.data?.services ?? []
+  const unchecked = last.error?.message ?? last.data?.gaps.map((gap) => say(gap)).join(' ')
 
   async function confirm() {
     if (last.busy) throw new Error(t('The console is still checking for other instances. Try again in a moment.'))
@@ -45,10 +46,8 @@ export function Drain({ target }: { target: Target }) {
             </Notice>
           </div>
         )}
-        {last.error && (
-          <Notice tone="warn">
-            {t('The console could not check for other serving instances: {error}', { error: last.error.message })}
-          </Notice>
+        {unchecked && (
+          <Notice tone="warn">{t('The console could not check for other serving instances: {error}', { error: unchecked })}</Notice>
         )}
       </div>
       <Field label={t('Reason')} value={reason} optional />

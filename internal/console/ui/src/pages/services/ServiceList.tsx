@@ -1,6 +1,6 @@
 import { useMemo } from 'preact/hooks'
 import { hasStatus } from '../../api/http'
-import { listVanished } from '../../api/records'
+import { listVanished, readVanishedHosts, vanishedKey } from '../../api/records'
 import { listServices, nameOf, type Summary } from '../../api/registry'
 import { number } from '../../lib/format'
 import { t } from '../../lib/i18n'
@@ -16,11 +16,11 @@ import { Table } from '../../parts/Table'
 import { bySeverity, Count, ServiceBadge, type ServiceRow, serviceTone } from './serviceHealth'
 
 /** Adds the vanished services, which the registry no longer lists, and sorts the result. */
-function toRows(listed: Summary[], vanished: Pick<Summary, 'service' | 'namespace'>[], filter: string) {
+function toRows(listed: Summary[], vanished: Pick<Summary, 'service' | 'namespace'>[], matches: (name: string) => boolean) {
   const rows = new Map<string, ServiceRow>(listed.map((row) => [nameOf(row), row]))
   for (const gone of vanished) {
     const row = rows.get(nameOf(gone))
-    if (row ? !row.instances && !row.workers : nameOf(gone).includes(filter))
+    if (row ? !row.instances && !row.workers : matches(nameOf(gone)))
       rows.set(nameOf(gone), { ...gone, instances: 0, serving: 0, vanished: true })
   }
   return [...rows.values()].sort(bySeverity)
@@ -29,7 +29,13 @@ function toRows(listed: Summary[], vanished: Pick<Summary, 'service' | 'namespac
 export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter: string; onlyTroubled: boolean }) {
   const services = useLoad((signal) => listServices(dc, signal, filter), [dc, filter], { every: dc ? 3000 : undefined, keep: true })
   const vanished = useLoad(async (signal) => (dc ? [] : listVanished(signal)), [dc], { every: 3000 })
-  const all = useMemo(() => toRows(services.data ?? [], vanished.data ?? [], filter), [services.data, vanished.data, filter])
+  const byHost = Boolean(filter && vanished.data?.length)
+  const hosts = useLoad(async (signal) => (byHost ? readVanishedHosts(signal) : undefined), [byHost], { every: 3000 })
+  const all = useMemo(() => {
+    const text = filter.trim().toLowerCase()
+    const matches = (name: string) => [name, hosts.data?.get(vanishedKey(name))].some((field) => field?.includes(text))
+    return toRows(services.data ?? [], vanished.data ?? [], matches)
+  }, [services.data, vanished.data, hosts.data, filter])
   if (hasStatus(services.error, 403)) {
     return (
       <Notice>
@@ -56,7 +62,7 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
               ]}
             />
           </div>
-          <div class="card" aria-busy={vanished.busy}>
+          <div class="card" aria-busy={vanished.busy || hosts.busy}>
             <Table
               key={filter}
               label={t('Services')}

@@ -19,17 +19,21 @@ async function countServing(services: string[], node: string, signal: AbortSigna
   return counts
 }
 
-/** Returns the services that a drain of the target would leave without a serving instance. */
+/** Returns the services that a drain of the target would leave without a serving instance, and the reasons why there may be more. */
 export async function lastServing({ kind, name }: Target, signal: AbortSignal) {
   if (kind === 'service') {
     const [service, id] = name.split('/')
     const serving = await listServing(service, signal)
-    return serving.length === 1 && serving[0].id === id ? [service] : []
+    return { services: serving.length === 1 && serving[0].id === id ? [service] : [], gaps: [] }
   }
+  const { instances, missing = [] } = await inspect('host', { name }, signal)
   const onHost = new Map<string, number>()
-  for (const { service, serving, worker } of (await inspect('host', { name }, signal)).instances) {
+  for (const { service, serving, worker } of instances) {
     if (serving && !worker) onHost.set(service, (onHost.get(service) ?? 0) + 1)
   }
   const total = await countServing([...onHost.keys()], name, signal)
-  return [...onHost].filter(([service, count]) => total.get(service) === count).map(([service]) => service)
+  return {
+    services: [...onHost].filter(([service, count]) => total.get(service) === count).map(([service]) => service),
+    gaps: missing.filter((gap) => gap.kind !== 'missing.host_records'),
+  }
 }

@@ -111,7 +111,8 @@ func (h *Host) State(leaseExists, leaseSuspect bool) State {
 	return Up
 }
 
-// Vanished records that a service lost its last instance without a deregistration.
+// Vanished records that a service lost its last instance without a deregistration. The leader
+// deletes it when the service has an instance that is past starting.
 type Vanished struct {
 	Since    time.Time `json:"since"`
 	Instance string    `json:"instance"`       // ID of the last instance

@@ -128,6 +128,29 @@ func (h history) Deleted(p string) problem.Start {
 	return h.when(last)
 }
 
+func (h history) Starting(ref discovery.Ref) problem.Start {
+	const maxRead = 100
+	var first int64
+	read := 0
+	for rec := range h.at.Versions([]byte(ref.InstanceKey())) {
+		// A tombstone cannot be decoded.
+		if in, err := discovery.DecodeInstance(ref, rec.Value()); err != nil || in.State != discovery.StateStarting {
+			break
+		}
+		if first, read = rec.ModRevision(), read+1; read == maxRead {
+			return problem.Start{Since: h.when(first).Since, AtLeast: true}
+		}
+	}
+	return h.when(first)
+}
+
+func (h history) NodeOverride(node string) []byte {
+	if rec := h.at.Get([]byte(discovery.NodeOverrideKey(node))); rec != nil {
+		return rec.Value()
+	}
+	return nil
+}
+
 // sampleDeadLetters implements [problem.Queue.Sample]. It reads a bounded number of dead letters.
 func (h history) sampleDeadLetters(keys interval.Range) (oldest problem.Start, reason string) {
 	const maxRead = 1000

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/interval"
 )
@@ -19,7 +21,7 @@ type serviceSweep struct {
 type sweptService struct {
 	rev      int64
 	since    time.Time
-	returned bool // the service has had an instance since the record was written
+	returned bool // the service has had an instance past starting since the record was written
 }
 
 type serviceLoss struct {
@@ -38,7 +40,7 @@ func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {
 		return
 	}
 	if record, err := hostrecord.Decode[hostrecord.Vanished](r.Value()); err == nil {
-		s.records[name] = &sweptService{rev: r.ModRevision(), since: notAfter(record.Since, now), returned: hasInstances(v, name)}
+		s.records[name] = &sweptService{rev: r.ModRevision(), since: notAfter(record.Since, now), returned: hasStartedInstance(v, name)}
 	}
 }
 
@@ -51,6 +53,27 @@ func instancesOf(name string) (key, end []byte) {
 func hasInstances(v *machine.View, name string) bool {
 	live, _ := v.KV.Entries(instancesOf(name))
 	return live > 0
+}
+
+func hasStartedInstance(v *machine.View, name string) (found bool) {
+	key, end := instancesOf(name)
+	// Reading the view's own revision cannot fail.
+	_ = v.KV.RangeEach(mvcc.RangeOptions{Key: key, End: end}, func(r mvcc.Record) bool {
+		found = hasStarted(r)
+		return !found
+	})
+	return found
+}
+
+// hasStarted reports whether a stored instance is past starting. An instance that is still starting
+// does not end an outage, because it may never pass its checks.
+func hasStarted(r mvcc.Record) bool {
+	_, ref, err := discovery.ParseKey(string(r.Key()))
+	if err != nil {
+		return false
+	}
+	in, err := discovery.DecodeInstance(ref, r.Value())
+	return err != nil || in.State != discovery.StateStarting
 }
 
 // plan adds the changes of the records to p. The function leftWith reports whether a host left

@@ -114,7 +114,7 @@ func (s *sweepState) followInstance(e mvcc.Event, writeAt func(rev int64) (journ
 	if e.Delete {
 		record = e.Prev
 		write, _ = writeAt(e.Rev)
-	} else if vanished := s.services.records[name]; vanished != nil && vanished.rev < e.Rev {
+	} else if vanished := s.services.records[name]; vanished != nil && vanished.rev < e.Rev && hasStarted(record) {
 		vanished.returned = true
 	}
 	delete(s.services.losses, name) // only the last change of a service's instances counts

@@ -130,6 +130,22 @@ func TestSweepRecordsOnlyServicesThatWentUnannounced(t *testing.T) {
 	})
 }
 
+func TestSweepKeepsAVanishedServiceUntilAnInstanceHasStarted(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.register("web", "h1", f.lease())
+		f.expire()
+		lease := f.keptLease()
+		f.register("web", "h1", lease, func(in *discovery.Instance) { in.State = discovery.StateStarting })
+		f.run(time.Second)
+		f.newLeader()
+		f.run(time.Second)
+		f.wantKeys(hostrecord.VanishedPrefix, "web")
+		f.register("web", "h1", lease)
+		f.run(sweepEvery)
+		f.wantKeys(hostrecord.VanishedPrefix, "")
+	})
+}
+
 func TestSweepInfersAHostOnlyWhenAllItsInstancesHaveExpired(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		lease := f.lease()

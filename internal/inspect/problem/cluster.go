@@ -42,8 +42,16 @@ func (e *evaluation) checkCluster() {
 				subject += "/" + url.PathEscape(part)
 			}
 		}
+		if name == "suspects" {
+			e.massExpiry = t.Since
+		}
 		e.add(kind, severity, subject, func() Problem {
-			return Problem{Start: t.Start, Member: args["member"], Problem: t.Problem, Cause: troubleCause(name), Remedy: t.Remedy}
+			p := Problem{Start: t.Start, Member: args["member"], Problem: t.Problem, Cause: troubleCause(name), Remedy: t.Remedy}
+			if name == "suspects" && len(e.expiredHosts) > 0 {
+				p.Nodes = hostNames(e.expiredHosts)
+				p.Cause = phrase.New("cause.suspects_lost", "nodes", p.Nodes)
+			}
+			return p
 		})
 	}
 }

@@ -38,7 +38,7 @@ func (e *evaluation) checkHosts() {
 		}
 		switch h, _ := e.Hosts.Get(entry.Name); {
 		case h.Record == nil:
-		case h.State == hostrecord.Lost:
+		case h.State == hostrecord.Lost && e.plannedAbsence(h.Name) == nil:
 			lost = append(lost, host{h.Name, h.Record})
 		case h.State == hostrecord.Up:
 			stuck = append(stuck, host{h.Name, h.Record})
@@ -48,13 +48,27 @@ func (e *evaluation) checkHosts() {
 	e.checkStuck(stuck)
 }
 
+// plannedAbsence returns a host's drain or maintenance, or nil if the caller sees none.
+func (e *evaluation) plannedAbsence(node string) *discovery.Override {
+	value := e.History.NodeOverride(node)
+	if value == nil || !e.mayReadKey(discovery.NodeOverrideKey(node)) {
+		return nil
+	}
+	if o, err := discovery.DecodeOverride(discovery.Ref{ID: node}, value); err == nil && o.Admin != "" {
+		return &o
+	}
+	return nil
+}
+
+// lostAt returns when a host was lost. The leader sets Lost a moment after the loss.
+func (e *evaluation) lostAt(h host) time.Time { return cmp.Or(h.Lost, e.Now) }
+
 // checkLost reports each host by itself, unless many were lost in quick succession.
 func (e *evaluation) checkLost(lost []host) {
 	if simbug.On(simbug.LostHostUnlisted) {
 		return
 	}
-	lostAt := func(h host) time.Time { return cmp.Or(h.Lost, e.Now) } // the leader sets Lost a moment later
-	slices.SortStableFunc(lost, func(a, b host) int { return lostAt(a).Compare(lostAt(b)) })
+	slices.SortStableFunc(lost, func(a, b host) int { return e.lostAt(a).Compare(e.lostAt(b)) })
 	vanishedOn := map[string][]catalog.ServiceName{}
 	for _, entry := range e.Vanished {
 		ns, svc, _ := strings.Cut(entry.Name, "/")
@@ -62,7 +76,7 @@ func (e *evaluation) checkLost(lost []host) {
 	}
 	for len(lost) > 0 {
 		n := 1
-		for n < len(lost) && lostAt(lost[n]).Sub(lostAt(lost[n-1])) <= lossGap {
+		for n < len(lost) && e.lostAt(lost[n]).Sub(e.lostAt(lost[n-1])) <= lossGap {
 			n++
 		}
 		if n >= manyHosts {
@@ -98,8 +112,7 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 		}
 	}
 	for name := range names {
-		svc, ns, _ := strings.Cut(name, ".")
-		switch n := (catalog.ServiceName{NS: cmp.Or(ns, discovery.DefaultNamespace), Name: svc}); {
+		switch n := splitService(name); {
 		case !e.lacksInstances(n) || !isService(n) || !e.accountsFor(group, n):
 			l.others = append(l.others, name)
 		case e.failoverTarget(e.Registry.Service(n.NS, n.Name)) != "":
@@ -107,6 +120,10 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 		default:
 			l.gone, e.explained[n] = append(l.gone, name), true
 		}
+	}
+	if len(l.gone)+len(l.remote) == 0 && e.duringMassExpiry(group[0]) && e.duringMassExpiry(group[len(group)-1]) {
+		e.expiredHosts = append(e.expiredHosts, group...)
+		return
 	}
 	severity, subject := Warning, group[0].name
 	if len(l.gone) > 0 {
@@ -116,6 +133,36 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 		subject += "+"
 	}
 	e.add(HostLost, severity, subject, func() Problem { return e.describeLoss(l) })
+}
+
+// duringMassExpiry reports whether a host was lost when the leases that are now suspect expired. The
+// cluster keeps only leases with instances as suspect, so the same failure loses an idle host.
+func (e *evaluation) duringMassExpiry(h host) bool {
+	return !e.massExpiry.IsZero() && e.lostAt(h).Sub(e.massExpiry).Abs() <= lossGap
+}
+
+// firstOutage returns when the first of the services in l.gone lost its last instance.
+func (e *evaluation) firstOutage(l loss) (first Start) {
+	lastLost := map[string]time.Time{}
+	for _, h := range l.hosts { // in the order of their loss
+		for _, name := range h.Services {
+			lastLost[name] = h.Lost
+		}
+	}
+	for _, name := range l.gone {
+		at := lastLost[name]
+		if record := e.vanishedRecord(splitService(name)); record != nil {
+			at = record.Since
+		}
+		first = first.earlier(e.recorded(at))
+	}
+	return first
+}
+
+// splitService is the inverse of [hostrecord.ServiceName].
+func splitService(name string) catalog.ServiceName {
+	svc, ns, _ := strings.Cut(name, ".")
+	return catalog.ServiceName{NS: cmp.Or(ns, discovery.DefaultNamespace), Name: svc}
 }
 
 // accountsFor reports whether the loss of the hosts explains why a service has no instance. It does
@@ -136,6 +183,9 @@ func (e *evaluation) describeLoss(l loss) Problem {
 	}
 	first := l.hosts[0]
 	p := Problem{Start: e.recorded(first.Lost), Services: slices.Concat(l.gone, l.remote, l.others)}
+	if len(l.gone) > 0 { // the entry is critical, which the earlier losses may not have been
+		p.Start = p.later(e.firstOutage(l))
+	}
 	kind, args := "problem.host_lost", []any{"services", p.Services, "gone", l.gone, "remote", l.remote}
 	if len(l.hosts) == 1 {
 		p.Node, args = first.name, append(args, "node", first.name)

@@ -51,6 +51,54 @@ func TestLostHostIsOneProblem(t *testing.T) {
 	})
 }
 
+func TestLossOfADrainedHostIsNoProblem(t *testing.T) {
+	lose := func(w *world) { w.host("h7", hostrecord.Host{Lost: ago(5), Services: []string{"web"}}) }
+	run(t, map[string]scenario{
+		"drained": {stage: func(w *world) { lose(w); w.drainHost("h7"); w.add("web/a", pass, 9) }},
+		"with the last instance": {
+			stage: func(w *world) { lose(w); w.drainHost("h7"); w.vanish("default/web", "h7", 5) },
+			ids:   "!service_vanished/web", has: []string{"set to drain: ann took it out of traffic until 2026-03-01T13:00:00Z (kernel)"},
+		},
+		"drain has ended":    {stage: func(w *world) { lose(w); w.add("web/a", pass, 9) }, ids: "host_lost/h7", has: []string{since(5)}},
+		"malformed override": {stage: func(w *world) { lose(w); w.add("web/a", pass, 9); w.overrides["h7"] = []byte("{") }, ids: "host_lost/h7"},
+		"unreadable override": {stage: func(w *world) {
+			lose(w)
+			w.drainHost("h7")
+			w.vanish("default/mail", "h8", 5)
+			w.drainHost("h8")
+			w.grants = []string{hostrecord.HostPrefix, hosts.InstancePrefix}
+		}, ids: "!host_lost/h7 !service_vanished/mail", lacks: "ann"},
+	})
+}
+
+func TestLossesWithACommonCauseAreOneProblem(t *testing.T) {
+	partition := func(w *world) {
+		w.trouble("suspects")
+		w.Troubles[0].Since = ago(3)
+		w.host("idle", hostrecord.Host{Lost: ago(3)})
+	}
+	run(t, map[string]scenario{
+		"mass expiry": {stage: partition, ids: "cluster/suspects", has: []string{`"nodes":["idle"]`, "at that time: idle."}},
+		"other times": {stage: func(w *world) {
+			partition(w)
+			w.host("before", hostrecord.Host{Lost: ago(30)})
+			w.host("after", hostrecord.Host{Lost: ago(0)})
+		}, ids: "cluster/suspects host_lost/after host_lost/before"},
+		"with a last instance": {stage: func(w *world) {
+			partition(w)
+			w.host("h7", hostrecord.Host{Lost: ago(3), Services: []string{"web"}})
+		}, ids: "!host_lost/h7 cluster/suspects"},
+		"critical since a later loss": {stage: func(w *world) {
+			for i := range manyHosts {
+				w.host(fmt.Sprint("h", i), hostrecord.Host{Lost: ago(9 - i)})
+			}
+			w.host("h7", hostrecord.Host{Lost: ago(4), Services: []string{"web"}})
+			w.host("h8", hostrecord.Host{Lost: ago(3), Services: []string{"web"}})
+			w.host("h9", hostrecord.Host{Lost: ago(2), Services: []string{"db"}})
+		}, ids: "!host_lost/h0+", has: []string{since(3)}},
+	})
+}
+
 func TestAgentsWithProblemsAreStuck(t *testing.T) {
 	problems := []hostrecord.Problem{{Part: "dns", Text: "address in use", Since: ago(2)}, {Part: "templates", Text: "bad", Since: ago(4)}}
 	run(t, map[string]scenario{

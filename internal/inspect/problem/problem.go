@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/doctor"
@@ -152,12 +153,17 @@ type State struct {
 	Queues   []Queue // the queues with dead letters that the caller may read
 }
 
-// A History says when keys changed. Its methods return the zero Start if that is unknown.
+// A History reads keys and says when they changed. A time that is unknown is the zero Start.
 type History interface {
 	// Written returns the time of the last write to an existing key.
 	Written(key string) Start
 	// Deleted returns the time of the last deletion of a key with the prefix.
 	Deleted(prefix string) Start
+	// Starting returns the time since which an instance has been starting. An agent that restarts
+	// writes the instance again, which does not change that time.
+	Starting(ref discovery.Ref) Start
+	// NodeOverride returns the current value of a node's override key, or nil.
+	NodeOverride(node string) []byte
 }
 
 // A Trouble is a problem of the cluster, with its start if that is known.
@@ -190,6 +196,10 @@ type evaluation struct {
 	explained map[catalog.ServiceName]bool
 	// remote lists, by data centre, the services whose lookups are answered from it.
 	remote map[string][]string
+	// massExpiry is when the leases that are now suspect began to expire, or zero. expiredHosts holds
+	// the lost hosts that the problem of those leases covers.
+	massExpiry   time.Time
+	expiredHosts []host
 }
 
 func (e *evaluation) add(kind Kind, severity Severity, subject string, describe func() Problem) {

@@ -34,10 +34,22 @@ type world struct {
 	policy  *discovery.Service
 	times   map[string]time.Time // of the last write to a key, or of the last deletion under a prefix
 	grants  []string             // the readable prefixes; nil allows all
+
+	overrides map[string][]byte // by node
 }
 
 func (w *world) Written(key string) Start    { return Start{Since: w.times[key]} }
 func (w *world) Deleted(prefix string) Start { return Start{Since: w.times[prefix]} }
+
+func (w *world) Starting(ref discovery.Ref) Start { return w.Written(ref.InstanceKey()) }
+
+func (w *world) NodeOverride(node string) []byte { return w.overrides[node] }
+
+// drainHost drains a host that has no instances.
+func (w *world) drainHost(node string) {
+	o := discovery.Override{Admin: discovery.AdminDrain, By: "ann", Reason: "kernel", UntilUnix: ago(-60).Unix()}
+	w.overrides[node] = o.Encode()
+}
 
 // add registers an instance, named as in "web/a", on the host h1. The result is valid until the
 // next call.
@@ -109,7 +121,7 @@ type scenario struct {
 
 func run(t *testing.T, scenarios map[string]scenario) {
 	for name, s := range scenarios {
-		w := &world{times: map[string]time.Time{}}
+		w := &world{times: map[string]time.Time{}, overrides: map[string][]byte{}}
 		s.stage(w)
 		var ids []string
 		var all []Problem

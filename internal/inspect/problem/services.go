@@ -32,8 +32,9 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 		e.remote[dc] = append(e.remote[dc], name)
 	}
 	// A deployment may replace all instances at once, so it is no problem until it takes too long.
+	// A service that had vanished is not being deployed, and stays down until an instance is healthy.
 	deploying := c.count[changing] > 0 && c.count[failing]+c.count[withdrawn]+c.count[concealed] == 0 &&
-		(dc != "" || c.healthy() == 0) && !e.stuck(c)
+		(dc != "" || c.healthy() == 0) && e.vanishedRecord(n) == nil && !e.stuck(c)
 	switch {
 	case e.explained[n]:
 	case dc != "" && !deploying:
@@ -46,13 +47,8 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 		e.add(ServiceFailedOver, Warning, name, func() Problem { return e.describeFailover(n, c, dc) })
 	case c.total() > 0 && c.healthy() == 0 && !deploying:
 		e.add(ServiceDown, Critical, name, func() Problem { return e.describeDown(name, c) })
-	case c.count[failing]+c.count[warning] > 0:
-		e.add(ServiceDegraded, Warning, name, func() Problem {
-			p := Problem{Service: name, Start: e.firstFailure(c), Problem: phrase.New("problem.service_degraded",
-				"service", name, "instances", c.total(), "critical", c.count[failing], "warning", c.count[warning])}
-			e.addCause(&p, c)
-			return p
-		})
+	case c.count[failing]+c.count[warning] > 0 || len(e.stuckStarting(c)) > 0:
+		e.add(ServiceDegraded, Warning, name, func() Problem { return e.describeDegraded(name, c) })
 	}
 }
 
@@ -71,9 +67,18 @@ func (e *evaluation) failoverTarget(v *catalog.ServiceView) string {
 
 // stuck reports whether an instance has been starting or draining for longer than Grace.
 func (e *evaluation) stuck(c *census) bool {
-	return slices.ContainsFunc(c.in(changing), func(i *catalog.InstanceView) bool {
-		began := e.began(i, changing).Since
-		return !began.IsZero() && e.Now.Sub(began) > Grace
+	return slices.ContainsFunc(c.in(changing), e.overdue)
+}
+
+func (e *evaluation) overdue(i *catalog.InstanceView) bool {
+	began := e.began(i, changing).Since
+	return !began.IsZero() && e.Now.Sub(began) > Grace
+}
+
+// stuckStarting returns the instances that have been starting for longer than Grace.
+func (e *evaluation) stuckStarting(c *census) []*catalog.InstanceView {
+	return slices.DeleteFunc(c.in(changing), func(i *catalog.InstanceView) bool {
+		return i.Instance.State != discovery.StateStarting || !e.overdue(i)
 	})
 }
 
@@ -95,6 +100,9 @@ func (e *evaluation) began(i *catalog.InstanceView, c condition) Start {
 		}
 		return e.History.Written(ref.OverrideKey())
 	case changing:
+		if i.Instance.State == discovery.StateStarting {
+			return e.History.Starting(ref)
+		}
 		return e.History.Written(ref.InstanceKey())
 	}
 	return Start{}
@@ -119,6 +127,10 @@ func (e *evaluation) firstFailure(c *census) (first Start) {
 // lastLoss returns when the service last lost a healthy instance, or the zero Start if the time is
 // unknown for some instance.
 func (e *evaluation) lastLoss(c *census) (last Start) {
+	// No instance has been healthy since the service vanished, and it may have been down before.
+	if record := e.vanishedRecord(catalog.ServiceName{NS: c.NS, Name: c.Name}); record != nil && c.total() > 0 {
+		return Start{e.recorded(record.Since).Since, true}
+	}
 	decisive := []condition{failing, withdrawn, concealed}
 	if c.count[failing]+c.count[withdrawn]+c.count[concealed] == 0 {
 		decisive = []condition{changing}
@@ -152,6 +164,24 @@ func (e *evaluation) describeDown(name string, c *census) Problem {
 	return p
 }
 
+func (e *evaluation) describeDegraded(name string, c *census) Problem {
+	p := Problem{Service: name, Start: e.firstFailure(c)}
+	kind, args := "problem.service_degraded", []any{"service", name, "instances", c.total(), "critical", c.count[failing], "warning", c.count[warning]}
+	stuck := e.stuckStarting(c)
+	for _, i := range stuck {
+		p.Start = p.earlier(e.began(i, changing))
+	}
+	if len(stuck) > 0 {
+		kind, args = kind+"_starting", append(args, "starting", len(stuck))
+	}
+	if p.Problem = phrase.New(kind, args...); len(stuck) > 0 && c.count[failing] == 0 {
+		addInstanceCause(&p, c, changing, e.latestOf(stuck, changing))
+	} else {
+		e.addCause(&p, c)
+	}
+	return p
+}
+
 func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc string) Problem {
 	name := hostrecord.ServiceName(n.NS, n.Name)
 	p := Problem{Service: name, DC: dc, Start: e.lastLoss(c), Problem: phrase.New("problem.service_failed_over",
@@ -164,7 +194,7 @@ func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc strin
 	if record := e.vanishedRecord(n); c.total() > 0 {
 		e.addCause(&p, c)
 	} else if record != nil {
-		p.Cause, p.Remedy = vanishedCause(record), phrase.New("remedy.service_absent", "service", name)
+		p.Cause, p.Remedy = e.vanishedCause(record), phrase.New("remedy.service_absent", "service", name)
 	} else {
 		p.Cause, p.Remedy = phrase.New("cause.service_absent"), phrase.New("remedy.service_absent", "service", name)
 	}
@@ -180,7 +210,11 @@ func (e *evaluation) addCause(p *Problem, c *census) {
 		order = order[1:]
 	}
 	cond := order[max(0, slices.IndexFunc(order, func(cond condition) bool { return c.count[cond] > 0 }))]
-	i := e.latest(c, cond)
+	addInstanceCause(p, c, cond, e.latest(c, cond))
+}
+
+// addInstanceCause sets the cause and the remedy from i, which is in the condition cond or is nil.
+func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.InstanceView) {
 	if i == nil {
 		p.Cause, p.Remedy = phrase.New("cause.service_absent"), phrase.New("remedy.service_absent", "service", p.Service)
 		return
@@ -201,14 +235,7 @@ func (e *evaluation) addCause(p *Problem, c *census) {
 		if onNode(i) {
 			remedy = "remedy.node_resume"
 		}
-		var until any = "?" // a record that was written by hand may lack the time and the author
-		if t := i.Override.UntilUnix; t > 0 {
-			until = time.Unix(t, 0)
-		}
-		args = append(args, "who", cmp.Or(quote(i.Override.By), "?"), "until", until)
-		if reason := quote(i.Override.Reason); reason != "" {
-			kind, args = kind+"_reason", append(args, "reason", reason)
-		}
+		kind, args = withOverride(kind, args, i.Override)
 	case cond == concealed:
 		kind, remedy = "cause.instance_concealed", "remedy.service_concealed"
 	case cond == changing && i.Instance.State == discovery.StateDraining:
@@ -228,10 +255,27 @@ func (e *evaluation) addCause(p *Problem, c *census) {
 	p.Cause, p.Remedy = phrase.New(kind, args...), phrase.New(remedy, "service", p.Service, "instance", i.Instance.ID, "node", i.Instance.Node)
 }
 
+// withOverride adds the author, end and reason of an override to the kind and arguments of a phrase.
+func withOverride(kind string, args []any, o *discovery.Override) (string, []any) {
+	var until any = "?" // a record that was written by hand may lack the time and the author
+	if o.UntilUnix > 0 {
+		until = time.Unix(o.UntilUnix, 0)
+	}
+	args = append(args, "who", cmp.Or(quote(o.By), "?"), "until", until)
+	if reason := quote(o.Reason); reason != "" {
+		return kind + "_reason", append(args, "reason", reason)
+	}
+	return kind, args
+}
+
 // latest returns the instance that entered a condition last, or nil if none is in it.
-func (e *evaluation) latest(c *census, cond condition) (last *catalog.InstanceView) {
+func (e *evaluation) latest(c *census, cond condition) *catalog.InstanceView {
+	return e.latestOf(c.in(cond), cond)
+}
+
+func (e *evaluation) latestOf(list []*catalog.InstanceView, cond condition) (last *catalog.InstanceView) {
 	var at time.Time
-	for _, i := range c.in(cond) {
+	for _, i := range list {
 		if began := e.began(i, cond).Since; last == nil || began.After(at) {
 			last, at = i, began
 		}
@@ -254,7 +298,7 @@ func (e *evaluation) checkVanished() {
 		e.add(ServiceVanished, Critical, name, func() Problem {
 			p := Problem{
 				Service: name, Start: e.recorded(entry.Record.Since), Problem: phrase.New("problem.service_vanished", "service", name),
-				Cause: vanishedCause(&entry.Record), Remedy: phrase.New("remedy.service_vanished", "service", name),
+				Cause: e.vanishedCause(&entry.Record), Remedy: phrase.New("remedy.service_vanished", "service", name),
 			}
 			if isName(entry.Record.Node) {
 				p.Node = entry.Record.Node
@@ -273,7 +317,11 @@ func (e *evaluation) vanishedRecord(n catalog.ServiceName) *hostrecord.Vanished 
 	return nil
 }
 
-func vanishedCause(r *hostrecord.Vanished) phrase.Phrase {
+func (e *evaluation) vanishedCause(r *hostrecord.Vanished) phrase.Phrase {
+	if o := e.plannedAbsence(r.Node); o != nil {
+		kind, args := withOverride("cause.host_withdrawn", []any{"instance", quote(r.Instance), "node", quote(r.Node), "admin", quote(o.Admin)}, o)
+		return phrase.New(kind, args...)
+	}
 	kind := "cause.instance_expired"
 	if r.Revoked {
 		kind = "cause.instance_revoked"

@@ -48,7 +48,11 @@ func TestServiceIsDownWithoutAHealthyInstance(t *testing.T) {
 			w.add("web/a", pass, 9).Override = (*discovery.Override)(nil).OnNode("h1", &discovery.Override{Admin: discovery.AdminMaintenance, Reason: "disk"})
 			w.times[discovery.NodeOverrideKey("h1")] = ago(3)
 		}, ids: down, has: []string{since(3), "into maintenance", "disk", "node resume h1"}},
-		"stuck starting":      {stage: func(w *world) { w.add("web/a", starting, 3) }, ids: down, has: []string{since(3), "not finished starting"}},
+		"stuck starting": {stage: func(w *world) { w.add("web/a", starting, 3) }, ids: down, has: []string{since(3), "not finished starting"}},
+		"vanished and starting": {
+			stage: func(w *world) { w.vanish("default/web", "h1", 5); w.add("web/a", starting, 0) },
+			ids:   down, has: []string{since(5) + `,"since_at_least":true`, "not finished starting"},
+		},
 		"stuck draining":      {stage: func(w *world) { w.add("web/a", draining, 3) }, ids: down, has: []string{"is draining"}},
 		"failed and starting": {stage: func(w *world) { w.add("web/a", crit, 1); w.add("web/b", starting, 0) }, ids: down, has: []string{since(1), "output of a"}},
 		"undecodable health":  {stage: func(w *world) { w.add("web/a", discovery.StatusUnknown, 1) }, ids: down, has: []string{"cannot be decoded"}},
@@ -66,6 +70,12 @@ func TestServiceIsDegradedBySomeFailures(t *testing.T) {
 			stage: func(w *world) { w.add("web/a", pass, 9); w.add("web/b", warn, 7); w.add("web/c", crit, 2) },
 			ids:   degraded, has: []string{since(7), "1 critical and 1 warning, of 3", "output of c"},
 		},
+		"stuck starting": {stage: func(w *world) {
+			w.add("web/a", pass, 9)
+			w.add("web/b", crit, 7).Instance.State = discovery.StateStarting
+			w.add("web/c", crit, 4).Instance.State = discovery.StateStarting
+			w.add("web/d", starting, 1)
+		}, ids: degraded, has: []string{since(7), "2 stuck starting, of 4", "not finished starting: output of c"}},
 		"all warn":       {stage: func(w *world) { w.add("web/a", warn, 1) }, ids: degraded, has: []string{"warns: output of a"}},
 		"beside a drain": {stage: func(w *world) { w.add("web/a", warn, 9); w.drain(w.add("web/b", crit, 9), 1) }, ids: degraded, lacks: "ann"},
 	})
@@ -75,13 +85,14 @@ func TestRoutineChangesAreNoProblem(t *testing.T) {
 	run(t, map[string]scenario{
 		"healthy":                {stage: func(w *world) { w.add("web/a", pass, 9) }},
 		"all replaced at once":   {stage: func(w *world) { w.add("web/a", draining, 1); w.add("web/b", starting, 2) }},
-		"slow beside a healthy":  {stage: func(w *world) { w.add("web/a", pass, 9); w.add("web/b", starting, 9); w.add("web/c", draining, 9) }},
+		"slow beside a healthy":  {stage: func(w *world) { w.add("web/a", pass, 9); w.add("web/b", starting, 2); w.add("web/c", draining, 9) }},
 		"drained and failing":    {stage: func(w *world) { w.add("web/a", pass, 9); w.drain(w.add("web/b", crit, 1), 2) }},
 		"starting and failing":   {stage: func(w *world) { w.add("web/a", crit, 1).Instance.State = discovery.StateStarting }},
 		"weight set":             {stage: func(w *world) { w.add("web/a", pass, 9).Override = &discovery.Override{Weight: 5} }},
 		"suspect":                {stage: func(w *world) { w.add("web/a", pass, 9).Suspect = true }},
 		"only a policy":          {stage: func(w *world) { w.policy = &discovery.Service{NS: "default", Name: "web"} }},
-		"vanished and back":      {stage: func(w *world) { w.vanish("default/web", "h1", 5); w.add("web/a", starting, 0) }},
+		"vanished and back":      {stage: func(w *world) { w.vanish("default/web", "h1", 5); w.add("web/a", pass, 0) }},
+		"drained while starting": {stage: func(w *world) { w.add("web/a", pass, 9); w.drain(w.add("web/b", starting, 9), 9) }},
 		"back as a worker":       {stage: func(w *world) { w.vanish("default/web", "h1", 5); w.add("web/a", pass, 0).Instance.Worker = true }},
 		"record with a bad name": {stage: func(w *world) { w.vanish("web; rm", "", 5); w.vanish("a/b/c", "", 5) }},
 	})

@@ -28,9 +28,16 @@ Instances without a port are not counted.`,
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := readHosts(ctx, client, "")
+			r, err := readHosts(limited, client, "")
+			if in := v.withoutQuorum(ctx, err); in != nil {
+				known, err := v.lastKnownNodes(ctx, in, all)
+				if err != nil {
+					return err
+				}
+				return p.Print(known)
+			}
 			if err := cmp.Or(err, r.instancesErr); err != nil {
 				return err
 			}

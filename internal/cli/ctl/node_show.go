@@ -32,9 +32,12 @@ reports, and its instances. Unknown values are omitted. 'explain node' shows the
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := showNode(ctx, client, args[0])
+			r, err := showNode(limited, client, args[0])
+			if in := v.withoutQuorum(ctx, err); in != nil {
+				r, err = v.lastKnownNode(ctx, in, args[0])
+			}
 			if err != nil {
 				return err
 			}

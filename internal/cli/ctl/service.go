@@ -43,9 +43,12 @@ instances never count as serving.`,
 			if _, err := v.open(ctx); err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := v.listServicesIn(ctx, dc, namespace, workers)
+			r, err := v.listServicesIn(limited, dc, namespace, workers)
+			if v.withoutQuorum(ctx, err) != nil {
+				return noQuorum(err, "explain service NAME")
+			}
 			if err != nil {
 				return err
 			}
@@ -156,9 +159,12 @@ time. -w json also shows who deregistered or resumed instances, and why.`,
 			if _, err := v.open(ctx); err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := v.showServiceIn(ctx, dc, ns, name, workers)
+			r, err := v.showServiceIn(limited, dc, ns, name, workers)
+			if v.withoutQuorum(ctx, err) != nil {
+				return noQuorum(err, "explain service "+qualifyService(args[0], namespace))
+			}
 			if err != nil {
 				return err
 			}

@@ -18,7 +18,8 @@ import (
 // withoutQuorum finds out whether a read failed with err because there is no quorum. If so, it
 // returns an inspector for a member that can still report its last known state, and otherwise nil.
 func (v *invocation) withoutQuorum(ctx context.Context, err error) *inspector {
-	if !errors.Is(err, sdk.ErrUnavailable) && !errors.Is(err, sdk.ErrNoLeader) && !errors.Is(err, context.DeadlineExceeded) {
+	noLeader := errors.Is(err, sdk.ErrNoLeader)
+	if !noLeader && !errors.Is(err, sdk.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) {
 		return nil
 	}
 	security, err := v.g.tlsConfig()
@@ -41,6 +42,9 @@ func (v *invocation) withoutQuorum(ctx context.Context, err error) *inspector {
 			return in
 		}
 	}
+	if noLeader { // an agent may need longer to find a member that responds
+		return in
+	}
 	return nil
 }
 
@@ -52,6 +56,8 @@ func noQuorum(cause error, instead string) error {
 		hint: fmt.Sprintf("'%s' and 'doctor' work without a quorum, and show the member's last known state", instead),
 	}
 }
+
+const lastKnownFailed = "the member has no quorum, and reading its last known state failed: %s"
 
 // A hostsAnswer is a response of the inspection routes "hosts" and "host".
 type hostsAnswer struct {
@@ -75,7 +81,7 @@ func (v *invocation) lastKnownNodes(ctx context.Context, in *inspector, withLeft
 	for from := ""; ; {
 		var page hostsAnswer
 		if err := in.get(ctx, "hosts", url.Values{"from": {from}, "limit": {strconv.Itoa(inspect.MaxLimit)}}, &page); err != nil {
-			return r, err
+			return r, wrapFailure(exitError, lastKnownFailed, err)
 		}
 		for _, h := range page.Hosts {
 			if withLeft || h.State != hostrecord.Left || h.Instances > 0 {
@@ -96,7 +102,7 @@ func (v *invocation) lastKnownNodes(ctx context.Context, in *inspector, withLeft
 func (v *invocation) lastKnownNode(ctx context.Context, in *inspector, name string) (nodeResult, error) {
 	var a hostsAnswer
 	if err := in.get(ctx, "host", url.Values{"name": {name}}, &a); err != nil {
-		return nodeResult{}, wrapFailure(exitError, "the member has no quorum, and reading its last known state failed: %s", err)
+		return nodeResult{}, wrapFailure(exitError, lastKnownFailed, err)
 	}
 	v.warnIfStale(a)
 	r := nodeResult{Revision: a.Rev, Host: a.Host, Instances: a.Instances, Missing: []string{}}

@@ -92,8 +92,8 @@ func hasChange(t *replica.ApplyTask) bool {
 			return true
 		}
 		// The applier reports a malformed entry.
-		for c := range machine.Commands(e.GetData()) {
-			if c.Kind == machine.AuthChange {
+		for c, err := range machine.Commands(e.GetData()) {
+			if err == nil && c.Kind == machine.AuthChange {
 				return true
 			}
 		}

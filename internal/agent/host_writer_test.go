@@ -90,7 +90,7 @@ func TestHostWriterWritesOnlyChangesAndRepairs(t *testing.T) {
 		p.wantWrites("after the records were removed", 2)
 
 		m.Replace(t, backup, restore.Options{})
-		time.Sleep(10 * time.Second) // simulated; the client reconnects
+		time.Sleep(10 * time.Second) //nolint:forbidigo // advances the fake clock until the client has reconnected
 		p.newLease()
 		p.wantWrites("after a restore", 2)
 		if h, addr := p.read("h1"); h.Lease != p.lease.ID || len(h.Problems) > 0 || !strings.Contains(addr, "10.0.0.2") {

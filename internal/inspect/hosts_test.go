@@ -31,7 +31,7 @@ func (m *member) commit(ops ...clientv3.Op) int64 {
 // awaitServing waits until the member's catalog has n serving instances on a host.
 func (m *member) awaitServing(node string, n int) {
 	m.tb.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
+	for deadline, poll := time.Now().Add(time.Minute), time.Tick(5*time.Millisecond); ; <-poll {
 		list := get[hostList](m, "hosts?search="+node).Hosts
 		if len(list) > 0 && list[0].Serving == n {
 			return

@@ -24,7 +24,7 @@ import (
 // problems, because a busy machine may have a slow or full disk.
 func (m *member) awaitProblems(want ...string) []problem.Problem {
 	m.tb.Helper()
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for deadline, poll := time.Now().Add(10*time.Second), time.Tick(5*time.Millisecond); ; <-poll {
 		found := slices.DeleteFunc(get[Problems](m, "problems").Problems, func(p problem.Problem) bool { return p.Kind == problem.Cluster })
 		if slices.EqualFunc(found, want, func(p problem.Problem, id string) bool { return p.ID == id }) {
 			return found

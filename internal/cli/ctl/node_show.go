@@ -88,8 +88,12 @@ type nodeResult struct {
 
 func (r nodeResult) json(bool) any { return r }
 
-// table returns one row for each known property of the host, and one for each instance.
 func (r nodeResult) table() (header []string, rows [][]string) {
+	return []string{"property", "value"}, r.rows()
+}
+
+// rows returns one row for each known property of the host, and one for each instance.
+func (r nodeResult) rows() (rows [][]string) {
 	add := func(label, value string) {
 		if value != "" {
 			rows = append(rows, []string{label, value})
@@ -124,20 +128,18 @@ func (r nodeResult) table() (header []string, rows [][]string) {
 	for _, gap := range r.Missing {
 		add("Missing", gap)
 	}
-	return []string{"property", "value"}, rows
+	return rows
 }
 
 func (r nodeResult) simple(t *text) {
-	_, rows := r.table()
-	for _, row := range rows {
+	for _, row := range r.rows() {
 		t.printf("%-15s%s\n", row[0]+":", row[1])
 	}
 }
 
 func (r nodeResult) fields(t *text) {
 	t.printf("\"Revision\" : %d\n", r.Revision)
-	_, rows := r.table()
-	for _, row := range rows {
+	for _, row := range r.rows() {
 		name := ""
 		for word := range strings.FieldsSeq(row[0]) {
 			name += strings.ToUpper(word[:1]) + word[1:]

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,12 +17,31 @@ import (
 
 var footprint = flag.Duration("footprint", 0, "measure the agent's memory and processor time for this long")
 
+// useSmallPages makes the test run a copy of the binary that was written one page at a time. Linux
+// caches a file in units as large as the writes that created it, and maps whole units. The resident
+// size of one binary therefore varies by 10 MiB with the way in which it was written.
+func useSmallPages(t *testing.T) {
+	built := muster
+	data, err := os.ReadFile(built)
+	must(t, err)
+	f, err := os.OpenFile(filepath.Join(t.TempDir(), "muster"), os.O_WRONLY|os.O_CREATE, 0o700)
+	must(t, err)
+	for page := range slices.Chunk(data, os.Getpagesize()) {
+		_, err = f.Write(page)
+		must(t, err)
+	}
+	must(t, f.Close())
+	muster = f.Name()
+	t.Cleanup(func() { muster = built })
+}
+
 // The agent registers 50 services with an HTTP check each, and watches 1,000 other instances. It
 // receives a DNS query and an HTTP lookup every second.
 func TestFootprint(t *testing.T) {
 	if *footprint == 0 {
 		t.Skip("run with -footprint 40s to measure")
 	}
+	useSmallPages(t)
 	c := startCluster(t, 1)
 	healthy := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer healthy.Close()

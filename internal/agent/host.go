@@ -1,12 +1,17 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/release"
 )
@@ -66,15 +71,34 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	if !p.on {
 		return nil
 	}
+	node := a.registrar.Config().Node.Name
+	if !isNodeName(node) {
+		// Such a name is accepted as long as the agent has no services.
+		note := fmt.Sprintf("not recorded: the node name %q is not a DNS label: use a name such as --node-name %s", node, suggestNodeName(node))
+		a.log.Warn("cannot write the host record", "reason", note)
+		a.report(func() partStatus { return partStatus{Name: hostPartName, Summary: note} })
+		return nil
+	}
 	p.agent = a
 	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: recordTime(time.Now())}
-	p.writer = newHostWriter(a.client, a.log, a.registrar.Config().Node.Name, a.registrar.Config().Lease.TTL)
+	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
 	a.report(p.writer.status)
 	a.serving = append(a.serving, func() {
 		a.onStop(func() error { p.stop(ctx); return nil })
 		a.spawn(ctx, p.run)
 	})
 	return nil
+}
+
+func isNodeName(name string) bool {
+	_, _, err := discovery.ParseKey(discovery.NodeOverrideKey(name))
+	return err == nil
+}
+
+// suggestNodeName returns a valid node name that resembles name.
+func suggestNodeName(name string) string {
+	words := strings.FieldsFunc(name, func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') })
+	return cmp.Or(discovery.Label(strings.Join(words, "-")), "host-1")
 }
 
 // recordTime returns t in the form that records store.
@@ -136,7 +160,7 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 	}
 	slices.Sort(services)
 	h := &p.record
-	h.Addr, h.Lease, h.Services = lease.Addr, lease.ID, slices.Compact(services)
+	h.Addr, h.Lease, h.Epoch, h.Services = lease.Addr, lease.ID, lease.Epoch, slices.Compact(services)
 	h.Problems, unconfirmed = p.problems.update(p.statuses, !lease.Failing && p.clusterResponds(), now)
 	return unconfirmed
 }
@@ -152,6 +176,13 @@ func (p *hostPart) stop(ctx context.Context) {
 	p.survey(lease, now)
 	last, status := p.record, r.Status()
 	left := status.Draining || isSidecar(p.agent.cfg) || status.Lease == 0 && len(last.Services) == 0
+	if !left && len(last.Services) > 0 {
+		var err error
+		if left, err = p.inMaintenance(ctx); errors.Is(err, context.DeadlineExceeded) {
+			p.agent.log.Warn("cannot record the shutdown in the host record", "error", err)
+			return
+		}
+	}
 	timeout := stoppedTimeout
 	if left || len(last.Services) == 0 {
 		timeout = leftTimeout
@@ -169,4 +200,17 @@ func (p *hostPart) stop(ctx context.Context) {
 		last.Stopped = recordTime(now)
 	}
 	p.writer.finish(ctx, last)
+}
+
+// inMaintenance reports whether the host is in maintenance. It asks the cluster, because the cache
+// may not have seen a maintenance that began just before the shutdown.
+func (p *hostPart) inMaintenance(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, stoppedTimeout)
+	defer cancel()
+	r, err := p.agent.client.Get(ctx, discovery.NodeOverrideKey(p.writer.node))
+	if err != nil || len(r.KVs) == 0 {
+		return false, err
+	}
+	o, err := discovery.DecodeOverride(discovery.Ref{ID: p.writer.node}, r.KVs[0].Value)
+	return err == nil && o.Admin == discovery.AdminMaintenance, err
 }

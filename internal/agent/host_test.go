@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -9,7 +10,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/sdk"
 )
 
 // hostRecord returns a node's record, which is zero if there is none.
@@ -64,6 +67,51 @@ func TestHostWithoutServicesIsRecordedAndLeaves(t *testing.T) {
 	}
 	if f.stop(); f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
 		t.Errorf("stopped:\n%s", f.registry())
+	}
+}
+
+func TestHostRecordHasTheEpochOfItsInstances(t *testing.T) {
+	f := newFixture(t)
+	f.start(withService)
+	f.awaitReady()
+	h := f.awaitRecorded()
+	r, err := f.root.Get(f.ctx, discovery.Leased()[0], sdk.WithPrefix())
+	if f.ok(err); len(r.KVs) != 1 || !strings.Contains(string(r.KVs[0].Value), fmt.Sprintf(`"epoch":%d`, h.Epoch)) {
+		t.Errorf("record %+v, registry:\n%s", h, f.registry())
+	}
+}
+
+func TestHostThatStopsInMaintenanceHasLeft(t *testing.T) {
+	f := newFixture(t)
+	for admin, wantLeft := range map[string]bool{discovery.AdminMaintenance: true, discovery.AdminDrain: false} {
+		f.start(withService)
+		f.awaitReady()
+		f.awaitRecorded()
+		_, err := discovery.SetNodeOverride(f.ctx, f.root, "h1", discovery.Override{Admin: admin}, time.Hour)
+		f.ok(err)
+		f.stop()
+		if h := f.hostRecord("h1"); h.Left.IsZero() == wantLeft || h.Stopped.IsZero() != wantLeft {
+			t.Errorf("%s: %+v", admin, h)
+		}
+	}
+}
+
+func TestHostWithAnInvalidNameIsNotRecorded(t *testing.T) {
+	f := newFixture(t)
+	f.configure("")
+	settings, err := os.ReadFile(f.path("agent.yaml"))
+	f.ok(err)
+	for name, valid := range map[string]string{"web_01": "web-01", "db.example": "db-example", "-x-": "x", "__": "host-1"} {
+		f.write("agent.yaml", strings.Replace(string(settings), "node-name: h1", "node-name: "+name, 1))
+		f.agent, err = f.open()
+		f.ok(err)
+		f.awaitReady()
+		if status := f.status(); !strings.Contains(status, "not recorded") || !strings.Contains(status, "--node-name "+valid) {
+			t.Errorf("%s:\n%s", name, status)
+		}
+		if f.stop(); f.hostRecord(name).Process != "" || f.hasAddressKey() {
+			t.Errorf("%s:\n%s", name, f.registry())
+		}
 	}
 }
 

@@ -56,7 +56,9 @@ type Host struct {
 	// Lease is the ID of the lease that the agent renews. The host is up while that lease exists.
 	Lease int64 `json:"lease,omitempty,string"`
 	// Process is a random ID of the agent's process. It reveals two agents that use one node name.
-	Process string    `json:"process,omitempty"`
+	Process string `json:"process,omitempty"`
+	// Epoch is the epoch of the process's instances. A greater one reveals a later process.
+	Epoch   uint64    `json:"epoch,omitempty"`
 	Started time.Time `json:"started,omitzero"`
 	// Joined is when the host last came up. A restart of the agent that keeps the lease does not
 	// change it.
@@ -70,7 +72,7 @@ type Host struct {
 	Inferred bool `json:"inferred,omitempty"`
 	// Stopped is when the agent shut down and left its services registered for its next process.
 	Stopped time.Time `json:"stopped,omitzero"`
-	// Left is when the agent shut down with no services registered.
+	// Left is when the agent shut down drained, in maintenance, as a sidecar or without services.
 	Left time.Time `json:"left,omitzero"`
 	// Lost is when the leader found that the lease was gone although the host had not left.
 	// LastContact is the approximate time of the lease's last renewal, and is set only with Lost.

@@ -8,6 +8,7 @@ type Lease struct {
 	Renewals int   // increases each time a lease is granted or renewed
 	Failing  bool  // the lease's renewal is overdue, because calls to the cluster fail
 	Addr     string
+	Epoch    uint64 // the epoch of the registrar's instances
 	// FormerNode is set if the host's previous process had another node name. FormerID is the lease
 	// of that process.
 	FormerNode string

@@ -16,6 +16,10 @@ import (
 // it. The agent may have been downgraded, or may have lost its permission.
 const outdatedGrace = 10 * time.Second
 
+// expirySlack is how long after its TTL a lease that still exists is assumed to have been renewed.
+// The revocation of many expired leases takes time.
+const expirySlack = time.Minute
+
 // electionSlack covers the election timeout, which a new leader adds to each lease, and the
 // intervals at which expiries are noticed.
 const electionSlack = 2500 * time.Millisecond
@@ -34,13 +38,14 @@ type hostSweep struct {
 
 type sweptHost struct {
 	hostrecord.Host
-	rev int64
+	rev  int64
+	read time.Time // when this leader first read the revision rev
 	// lease is the host's lease as last seen. It is zero if this leader has not seen the lease, or
 	// if the lease was revoked.
 	lease lease.Lease
 	// ended is when the host left or was found to be lost, even if that could not be written.
 	ended time.Time
-	// outdated is since when the host's instances have contradicted the record.
+	// outdated is since when the host's instances or its lease have contradicted the record.
 	outdated time.Time
 	// marked is set once the host's address key is known to need no mark of the loss.
 	marked bool
@@ -65,7 +70,7 @@ func (s *hostSweep) reload(v *machine.View, node string, now time.Time) {
 	if h, err := hostrecord.Decode[hostrecord.Host](r.Value()); err == nil {
 		h.Problems = nil // save the memory
 		l, _ := v.Leases.Lookup(h.Lease)
-		s.records[node] = &sweptHost{Host: h, rev: r.ModRevision(), lease: l, ended: notAfter(cmp.Or(h.Left, h.Lost), now)}
+		s.records[node] = &sweptHost{Host: h, rev: r.ModRevision(), read: now, lease: l, ended: notAfter(cmp.Or(h.Left, h.Lost), now)}
 	}
 }
 
@@ -133,6 +138,25 @@ func (h *sweptHost) isContradictedBy(i *catalog.InstanceView) bool {
 	return !leftBehind && h.ShowsRunning(i.Instance.Node, i.Instance.Owner)
 }
 
+// isSupersededBy reports whether an instance shows that a later process has adopted the lease.
+func (h *sweptHost) isSupersededBy(i *catalog.InstanceView) bool {
+	return i.Lease == h.Lease && i.Instance.Epoch > h.Epoch && i.Instance.Owner == i.Instance.Node
+}
+
+// isOutdated reports whether a process other than the record's author runs on the host. The
+// argument leased says whether the record's lease exists.
+func (h *sweptHost) isOutdated(v *machine.View, registry *catalog.Snapshot, node string, leased bool, now time.Time) bool {
+	if leased {
+		// A later process that has no instances shows only by renewing the lease.
+		ttl := time.Duration(h.lease.TTL) * time.Second
+		renewed := !h.Stopped.IsZero() && h.lease.Suspect == 0 && now.Sub(h.read)-ttl > expirySlack
+		if renewed || hasInstance(v, registry, node, h.isSupersededBy) {
+			return true
+		}
+	}
+	return h.State(leased, false) != hostrecord.Up && hasInstance(v, registry, node, h.isContradictedBy)
+}
+
 // plan adds the changes of the hosts' keys to p. It reports whether a change is waiting for
 // outdatedGrace to pass.
 func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapshot, now time.Time) (waiting bool) {
@@ -144,11 +168,10 @@ func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapsh
 			h.lease = l
 		}
 		state := h.State(leased, false)
-		if state == hostrecord.Up {
-			continue
+		if state != hostrecord.Up {
+			h.ended = cmp.Or(h.ended, recordTime(now))
 		}
-		h.ended = cmp.Or(h.ended, recordTime(now))
-		if hasInstance(v, registry, node, h.isContradictedBy) {
+		if h.isOutdated(v, registry, node, leased, now) {
 			if h.outdated = cmp.Or(h.outdated, now); h.Inferred {
 				p.add(deletes, sweepChange{key: hostrecord.HostKey(node), rev: h.rev})
 			} else if now.Sub(h.outdated) >= outdatedGrace {

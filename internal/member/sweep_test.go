@@ -215,6 +215,46 @@ func TestSweepDeletesARecordThatARunningAgentNoLongerWrites(t *testing.T) {
 	})
 }
 
+func TestSweepDeletesARecordWhoseLeaseALaterProcessHasAdopted(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		now := time.Now()
+		start := func(node string, h hostrecord.Host, epoch uint64, owner string) int64 {
+			h.Lease, h.Epoch = f.keptLease(), 5
+			f.record(node, h)
+			f.register("web", node, h.Lease, func(in *discovery.Instance) { in.Epoch, in.Owner = epoch, owner })
+			return h.Lease
+		}
+		start("killed", hostrecord.Host{}, 6, "killed")
+		start("stopped", hostrecord.Host{Stopped: now}, 6, "stopped")
+		start("left", hostrecord.Host{Left: now}, 6, "left")
+		start("running", hostrecord.Host{}, 5, "running")
+		start("shared", hostrecord.Host{}, 6, "sdk")
+		slow := start("slow", hostrecord.Host{Stopped: now}, 6, "slow")
+		f.run(outdatedGrace / 2)
+		f.wantKeys(hostrecord.HostPrefix, "killed left running shared slow stopped")
+		f.record("slow", hostrecord.Host{Lease: slow, Epoch: 6})
+		f.run(outdatedGrace)
+		f.wantKeys(hostrecord.HostPrefix, "running shared slow")
+		f.wantKeys(hostrecord.AddressPrefix, "running shared slow")
+		f.kept = nil
+		if f.expire(); !f.host("stopped").Inferred {
+			f.Errorf("a later loss: %+v", f.host("stopped"))
+		}
+	})
+}
+
+func TestSweepDeletesTheRecordOfAStoppedAgentWhoseLeaseIsRenewed(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.record("adopted", hostrecord.Host{Lease: f.keptLease(), Stopped: time.Now().Add(-time.Hour)})
+		f.record("running", hostrecord.Host{Lease: f.keptLease()})
+		f.run(sweepTTL + expirySlack)
+		f.wantKeys(hostrecord.HostPrefix, "adopted running")
+		f.run(time.Minute + 2*outdatedGrace)
+		f.wantKeys(hostrecord.HostPrefix, "running")
+		f.wantKeys(hostrecord.AddressPrefix, "running")
+	})
+}
+
 func TestSweepDeletesOldRecords(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		f.record("up", hostrecord.Host{Lease: f.keptLease()})

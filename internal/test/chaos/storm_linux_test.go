@@ -62,6 +62,11 @@ func TestStormOfFaultsInNamespaces(t *testing.T) {
 	watch := &soak{load: s.load}
 	before := make([]usage, len(s.members))
 	for i, m := range s.members {
+		// /readyz succeeds before the member has started the goroutines of its registry.
+		s.cluster.await("the registry is served", func() error {
+			_, err := m.get(s.cluster.ctx, "/v1/services")
+			return err
+		})
 		u, err := m.usage(s.cluster.ctx)
 		s.must(err)
 		before[i] = u

@@ -31,6 +31,7 @@ func startClientAgent(t *testing.T, c *Cluster) *clientAgent {
 	a := &clientAgent{etcd: freePort(t), http: freePort(t)}
 	a.args = []string{
 		"agent", "--data-dir", t.TempDir(), "--endpoints", strings.Join(c.Endpoints(), ","),
+		"--host-record=false", // the test requires that no key or lease is left in the store
 		"--etcd-listen", a.etcd, "--http-listen", a.http,
 	}
 	a.start(t)

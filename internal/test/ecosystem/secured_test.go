@@ -39,6 +39,7 @@ func (e testEndpoint) behindAgent(t *testing.T) testEndpoint {
 	e.addr = cluster.FreeAddr(t)
 	args := []string{
 		"agent", "--data-dir", "agent", "--endpoints", member, "--etcd-listen", "http://" + e.addr + ",https://" + e.addr,
+		"--host-record=false", // some clients count all keys in the store
 		"--etcd-cert-file", filepath.Join(e.pki, "m1/server.crt"), "--etcd-key-file", filepath.Join(e.pki, "m1/server.key"),
 	}
 	if e.password != "" {

@@ -24,6 +24,9 @@ type Check struct {
 	DisableRedirects, TLSSkipVerify, GRPCUseTLS, TCPUseTLS bool                `json:",omitempty"`
 	TTL, Interval, Timeout, DeregisterCriticalServiceAfter duration            `json:",omitempty"`
 	SuccessBeforePassing, FailuresBeforeCritical           uint16              `json:",omitempty"`
+
+	// HideBody keeps the response body out of an HTTP check's output. Consul has no such field.
+	HideBody bool `json:",omitempty"`
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -79,7 +82,7 @@ func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 		out.Timeout = min(out.Interval, cmp.Or(time.Duration(c.Timeout), 10*time.Second))
 	}
 	if c.HTTP != "" {
-		out.Method, out.Send, out.Redirects = c.Method, c.Body, !c.DisableRedirects
+		out.Method, out.Send, out.Redirects, out.HideBody = c.Method, c.Body, !c.DisableRedirects, c.HideBody
 		if len(c.Header) > 0 {
 			headers := map[string]string{}
 			for name, values := range c.Header {

@@ -15,8 +15,8 @@ import (
 const (
 	// minWord is the minimum length of a secret that Echoes removes where it is a whole word.
 	minWord = 3
-	// The beginning of a secret is removed if it has minCut bytes and the text is cut after them,
-	// or if it has minPart bytes.
+	// Any minPart consecutive bytes of a secret are removed. So are minCut bytes at its beginning or
+	// end, if the text shows that the rest was cut off.
 	minCut, minPart = 4, 12
 	// maxEscapeDepth is how many layers of escaping Echoes undoes, such as a URL inside JSON.
 	maxEscapeDepth = 3
@@ -27,19 +27,24 @@ var (
 	// cutOff matches what follows a value that was cut short: an ellipsis or the end of the text,
 	// possibly after an incomplete escape sequence.
 	cutOff = regexp.MustCompile(`^([%\\&][#\w]{0,7})?(\.\.\.|…| *$)`)
+	// omissions are the marks that stand for the beginning of a value.
+	omissions = []string{"...", "…", "**"}
 )
 
 // Echoes removes secrets from the response of a server that received them. Unlike [Values], it also
 // finds a secret that is escaped for URLs, JSON or HTML, encoded in base64 or hexadecimal, written
-// in another case, wrapped over lines or cut short.
+// in another case, wrapped over lines or cut at either end.
 func Echoes(text string, secrets []string) string {
 	if text == "" || len(secrets) == 0 {
 		return text
 	}
 	hidden, layers := make([]bool, len(text)), layersOf(text)
-	for _, form := range formsOf(secrets) {
-		for _, l := range layers {
+	forms := formsOf(secrets)
+	for _, l := range layers {
+		l.hideRuns(forms, hidden)
+		for _, form := range forms {
 			l.hide(form, hidden)
+			l.hideEnd(form, hidden)
 		}
 	}
 	var out strings.Builder
@@ -175,11 +180,54 @@ func (l layer) hide(secret []byte, hidden []bool) {
 		}
 		whole := n == len(secret) && (n >= minSecret || !l.continuesWord(i) && !l.continuesWord(i+n))
 		if whole || n >= minPart || n >= minCut && n < len(secret) && cutOff.Match(l.text[i+n:]) {
-			for k := l.from[i].begin; k < l.from[i+n-1].end; k++ {
-				hidden[k] = true
-			}
+			l.cover(i, i+n, hidden)
 			i += n - 1
 		}
+	}
+}
+
+// hideRuns marks every run of minPart bytes that also occurs in a secret. It takes time in
+// proportion to the length of the text plus that of the secrets.
+func (l layer) hideRuns(secrets [][]byte, hidden []bool) {
+	offsets := map[[minPart]byte][]int{}
+	for i := 0; i+minPart <= len(l.text); i++ {
+		run := [minPart]byte(l.text[i:])
+		offsets[run] = append(offsets[run], i)
+	}
+	for _, secret := range secrets {
+		for ; len(secret) >= minPart; secret = secret[1:] {
+			run := [minPart]byte(secret)
+			for _, i := range offsets[run] {
+				l.cover(i, i+minPart, hidden)
+			}
+			delete(offsets, run)
+		}
+	}
+}
+
+// hideEnd marks an end of the secret that is too short for hideRuns but follows an omission.
+func (l layer) hideEnd(secret []byte, hidden []bool) {
+	for _, omission := range omissions {
+		for i := 0; ; i++ {
+			skip := bytes.Index(l.text[i:], []byte(omission))
+			if skip < 0 {
+				break
+			}
+			i += skip
+			begin := i + len(omission)
+			for n := minCut; n < min(minPart, len(secret)); n++ {
+				if bytes.HasPrefix(l.text[begin:], secret[len(secret)-n:]) {
+					l.cover(begin, begin+n, hidden)
+				}
+			}
+		}
+	}
+}
+
+// cover marks the bytes of the original text that l.text[begin:end] comes from.
+func (l layer) cover(begin, end int, hidden []bool) {
+	for k := l.from[begin].begin; k < l.from[end-1].end; k++ {
+		hidden[k] = true
 	}
 }
 

@@ -65,3 +65,32 @@ func FuzzEchoes(f *testing.F) {
 		}
 	})
 }
+
+func TestEchoesRemovesAnyLongRunOfASecret(t *testing.T) {
+	const secret = "sk4f9a8b7c6d5e4f3a2b1c0d"
+	for begin := range len(secret) {
+		for end := begin + minPart; end <= len(secret); end++ {
+			if got := Echoes("bad key ["+secret[begin:end]+"]", []string{secret}); got != "bad key […]" {
+				t.Errorf("%q: got %q", secret[begin:end], got)
+			}
+		}
+	}
+	for text, want := range map[string]string{
+		"bad key ...9a8b7c6d5e4f3a2b1c0d": "bad key ...…",
+		"9A8B7C%36d5e\n4f3a twice":        "… twice",
+		"bad key ...2b1c0d":               "bad key ...…",
+		"bad key ****1c0d.":               "bad key ****….",
+		"request 1c0d of 9a8b7c6d5e4":     "request 1c0d of 9a8b7c6d5e4",
+	} {
+		if got := Echoes(text, []string{secret}); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func BenchmarkEchoesOfRepetitiveText(b *testing.B) {
+	text, secrets := strings.Repeat("a", 4096), []string{"b" + strings.Repeat("a", 4096)}
+	for b.Loop() {
+		Echoes(text, secrets)
+	}
+}

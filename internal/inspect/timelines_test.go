@@ -102,3 +102,32 @@ func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
 	expect(t, "service.serving instance.out(instance.drained) | instance.drained+unverified+dns_out | bound.compacted", explain(root, "web"))
 	expect(t, "false", strings.Contains(string(get[json.RawMessage](root, "explain/service?name=web")), "1970"))
 }
+
+func TestInstanceTimelineShowsTheEffectsOfOtherInstances(t *testing.T) {
+	t.Parallel()
+	const failing = `{"status":"CRITICAL"}`
+	m := startMember(t)
+	start := func(svc, policy string) (a, b discovery.Ref) {
+		a, b = discovery.Ref{NS: "default", Svc: svc, ID: "a"}, discovery.Ref{NS: "default", Svc: svc, ID: "b"}
+		m.put(discovery.ServiceKey(a.NS, svc), policy)
+		m.put(b.InstanceKey(), record)
+		m.put(a.InstanceKey(), record)
+		return a, b
+	}
+	events := func(svc string) string {
+		return strings.TrimSpace(strings.Split(kinds(get[Explanation](m, "explain/service?name="+svc+"/a")), "|")[1])
+	}
+	const begin = "service.policy+failover instance.registered+dns_in"
+	a, b := start("web", `{"failover_dcs":["eu"],"failover_below":0.9}`)
+	expect(t, begin, events("web"))
+	m.put(b.HealthKey(), failing)
+	expect(t, begin+" instance.affected+failover", events("web"))
+	m.put(a.InstanceKey(), record)
+	expect(t, begin+" instance.affected+failover instance.updated", events("web"))
+
+	a, b = start("api", `{"protect_threshold":0.4}`)
+	m.put(b.HealthKey(), failing)
+	m.put(a.HealthKey(), failing)
+	m.put(b.HealthKey(), `{"status":"PASSING"}`)
+	expect(t, "service.policy instance.registered+dns_in instance.reported+protected instance.affected+dns_out", events("api"))
+}

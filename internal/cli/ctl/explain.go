@@ -85,9 +85,13 @@ func (e explanation) simple(t *text) {
 	if len(e.Events) > 0 {
 		t.printf("\nTimeline:\n")
 	}
-	for i := range e.Events {
-		printEvent(t, &e.Events[i])
-		printDiff(t, &e.Events[i])
+	for _, event := range e.Events {
+		// The diff of a one-line value has at most three lines: the position, the old and the new.
+		if event.Kind == "key.overwritten" && len(event.Diff) > 3 {
+			event.Text = "The key was overwritten."
+		}
+		printEvent(t, &event)
+		printDiff(t, &event)
 	}
 	if len(e.Bounds) > 0 {
 		t.printf("\nLimits of this explanation:\n")

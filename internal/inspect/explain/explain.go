@@ -165,6 +165,9 @@ func (s *builder) finish() Timeline {
 	// The number of events needs its own limit, because one revision can change any number of keys.
 	const maxEvents = 2000
 	if over := len(s.Events) - maxEvents; over > 0 {
+		for over < len(s.Events)-1 && s.Events[over].Rev == 0 { // the bound needs a revision
+			over++
+		}
 		s.floor, s.cut, s.Events = s.Events[over].Rev-1, true, s.Events[over:]
 	}
 	s.addDiffs()

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/interval"
 )
 
@@ -17,6 +18,8 @@ type serviceBuilder struct {
 	subject  discovery.Ref
 	complete bool    // set if the user may read all keys that affect which instances get traffic
 	removals []Event // the events that removed an instance
+	// replayed is the service after the last replayed revision, or nil before the first one.
+	replayed *catalog.ServiceView
 }
 
 // Service returns the timeline of a service, or of one instance if ref has an ID. It fails only if
@@ -42,6 +45,7 @@ func Service(ctx context.Context, src Source, ref discovery.Ref) (Timeline, erro
 		}
 		s.replay(changes)
 	}
+	s.catchUp(now)
 	s.summarise(snap, unhealthy)
 	return s.finish(), nil
 }
@@ -182,12 +186,15 @@ func (s *serviceBuilder) replay(changes []change) {
 	policy := s.policy(at)
 	for _, c := range changes {
 		kind, ref, _ := discovery.ParseKey(c.key())
-		if ids = append(ids, ref.ID); ref.ID == "" || kind == discovery.KindNodeOverride || policy.ProtectThreshold > 0 || len(policy.Failover) > 0 {
+		if ids = append(ids, ref.ID); ref.ID == "" || kind == discovery.KindNodeOverride || couplesInstances(policy) {
 			ids = nil // any instance may be affected
 			break
 		}
 	}
-	before, after, first := s.view(earlier, ids), s.view(at, ids), len(s.Events)
+	before, after := s.view(earlier, ids), s.view(at, ids)
+	s.catchUp(before)
+	s.replayed = after
+	first := len(s.Events)
 	for _, c := range changes {
 		// Report a check without a result only if it took an instance out of DNS.
 		if e, ok := s.describe(c, after); ok && (e.Kind != "instance.unchecked" || len(s.inDNSOnlyIn(before, after)) > 0) {
@@ -196,5 +203,22 @@ func (s *serviceBuilder) replay(changes []change) {
 	}
 	if len(s.Events) > first && s.complete {
 		s.noteTraffic(&s.Events[len(s.Events)-1], before, after)
+	}
+}
+
+// couplesInstances reports whether a change to one instance can affect the traffic of another.
+func couplesInstances(p discovery.Service) bool { return p.ProtectThreshold > 0 || len(p.Failover) > 0 }
+
+// catchUp adds an event to an instance's timeline if other instances affected its traffic between
+// the last replayed revision and the state next. The timeline omits their changes, so the event has
+// no revision.
+func (s *serviceBuilder) catchUp(next *catalog.ServiceView) {
+	id, last := s.subject.ID, s.replayed
+	if id == "" || !s.complete || last == nil || !couplesInstances(last.Policy) || !inDNS(last.Instance(id)) && !inDNS(next.Instance(id)) {
+		return
+	}
+	e := Event{Phrase: phrase.New("instance.affected", "instance", id, "service", serviceName(next.NS, next.Name)), Level: warn}
+	if s.noteTraffic(&e, last, next); len(e.Notes) > 0 {
+		s.Events = append(s.Events, e)
 	}
 }

@@ -191,8 +191,10 @@ func (l layer) hide(secret []byte, hidden []bool) {
 func (l layer) hideRuns(secrets [][]byte, hidden []bool) {
 	offsets := map[[minPart]byte][]int{}
 	for i := 0; i+minPart <= len(l.text); i++ {
-		run := [minPart]byte(l.text[i:])
-		offsets[run] = append(offsets[run], i)
+		// The spaces around a word do not make it long enough.
+		if run := [minPart]byte(l.text[i:]); run[0] != ' ' && run[minPart-1] != ' ' {
+			offsets[run] = append(offsets[run], i)
+		}
 	}
 	for _, secret := range secrets {
 		for ; len(secret) >= minPart; secret = secret[1:] {

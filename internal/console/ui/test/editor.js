@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, request } from 'node:http'
 import { test } from 'node:test'
+import { until } from './support/cluster.js'
 import { setUp, Tab } from './support/tab.js'
 
 const isChunk = (sent) => sent.url().includes('/chunk-')
@@ -76,7 +77,18 @@ test('the editor', async (t) => {
     ],
     ['undo and redo', 'a\nb\r\nc\rd\n', ['Control+a', 'x', 'Control+z', 'Control+y', 'Control+z', 'Control+Home', 'y'], 'ya\nb\r\nc\rd\n'],
     ['a line moved down and up', 'a\r\nb\nc\nd\n', ['Alt+ArrowDown', 'Alt+ArrowUp', 'x'], 'xa\r\nb\nc\nd\n'],
-    ['a move, undone and redone', 'a\r\nb\nc\n', ['Alt+ArrowDown', 'Control+z', 'Control+y'], 'b\r\na\nc\n'],
+    ['a move, undone and redone', 'a\r\nb\nc\n', ['Alt+ArrowDown', 'Control+z', 'Control+y'], 'b\na\r\nc\n'],
+    ['a line moved down', 'a\nb\r\nc\nd\n', ['ArrowDown', 'Alt+ArrowDown'], 'a\nc\nb\r\nd\n'],
+    ['lines moved up', 'a\rb\r\nc\nd\n', ['ArrowDown', 'Shift+ArrowDown', 'Shift+ArrowDown', 'Alt+ArrowUp'], 'b\r\nc\na\rd\n'],
+    ['the last line moved up', 'a\nb\r\nc', ['Control+End', 'Alt+ArrowUp'], 'a\nc\r\nb'],
+    ['a line deleted', 'a\nb\r\nc\nd\n', ['ArrowDown', 'Control+Shift+k'], 'a\nc\nd\n'],
+    ['a line copied', 'a\nb\r\nc\nd\n', ['ArrowDown', 'Shift+Alt+ArrowDown'], 'a\nb\r\nb\r\nc\nd\n'],
+    [
+      'line commands, undone',
+      'a\r\nb\nc\rd\n',
+      ['ArrowDown', 'Alt+ArrowDown', 'Control+Shift+k', 'Control+z', 'Control+z', 'Control+Home', 'x'],
+      'xa\r\nb\nc\rd\n',
+    ],
     ['cut and paste', 'a\r\nb\nc\rd\n', ['Control+a', 'Control+x', 'x', 'Control+v'], 'xa\r\nb\nc\rd\n'],
     ['a line cut and pasted', 'a\r\nb\nc\n', ['Control+x', 'ArrowDown', 'Control+v'], 'b\na\r\nc\n'],
     ['two byte order marks', '\ufeff\ufeffa', ['x'], '\ufeff\ufeffxa'],
@@ -180,5 +192,54 @@ test('the editor', async (t) => {
     await openEditor(old, 'plain')
     await old.sees('The editor did not load')
     await old.close()
+  })
+})
+
+test('an unsaved edit', async (t) => {
+  const { cluster, tab } = await setUp(t, { at: 'keys' })
+  const questions = []
+  let agree = false
+  tab.page.on('dialog', (question) => {
+    questions.push(question.type())
+    return agree ? question.accept() : question.dismiss()
+  })
+
+  /** Does something that makes the browser ask a question, and waits for the question. */
+  async function asks(type, action) {
+    questions.length = 0
+    await action()
+    await until(() => questions.length)
+    assert.deepEqual(questions, [type])
+  }
+  const escape = () => tab.keys('Escape')
+
+  await t.test('is guarded after a binary value has become text', async () => {
+    await cluster.put('binary', Buffer.from([0x68, 0x69, 0xff]))
+    await openEditor(tab, 'binary')
+    await tab.type('Value', '68 69')
+    await tab.press('Text')
+    await asks('beforeunload', () => tab.page.evaluate(() => void setTimeout(() => location.reload())))
+    agree = true
+    await asks('confirm', () => tab.press('Cancel'))
+    agree = false
+    await tab.gone('dialog')
+  })
+
+  await t.test('survives repeated Escapes, and a close by the browser', async () => {
+    await cluster.put('draft', 'old')
+    await openEditor(tab, 'draft')
+    await tab.type('Value', 'new')
+    for (let i = 0; i < 3; i++) await asks('confirm', escape)
+    await tab.front.evaluate((dialog) => dialog.close())
+    await tab.sees('new', tab.page.locator('dialog[open]'))
+  })
+
+  await t.test('survives the enabling of authentication, and Escapes in the login dialog', async () => {
+    await cluster.turnUsersOn()
+    await tab.sees('Log in to continue.')
+    for (let i = 0; i < 3; i++) await asks('beforeunload', escape)
+    await tab.logIn('root')
+    await save(tab)
+    assert.equal((await cluster.get('draft')).text, 'new')
   })
 })

@@ -52,7 +52,8 @@ export async function identify() {
   // Ask for the password at once if the user did not choose a limited login, or if a dialog covers the banner that offers a new one.
   else if (identity.quorum && (token === ordinaryToken || dialog.value)) throw refusal('', 401)
   batch(() => {
-    if (identity.user !== session.value?.user) closeDialog()
+    // One user's dialog is not for another user. An edit survives when authentication is enabled or disabled.
+    if (identity.user && session.value?.user && identity.user !== session.value.user) closeDialog()
     session.value = { ...identity, mode, local }
     limitedLogin.value = Boolean(identity.read_only)
     expired.value = false

@@ -20,7 +20,7 @@ export function App() {
     return () => clearTimeout(timer)
   }, [error])
 
-  if (session.value) return <Shell key={session.value.user} />
+  if (session.value) return <Shell />
   if (!error) return null
   return (
     <main class="login stack">

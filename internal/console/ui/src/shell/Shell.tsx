@@ -1,7 +1,7 @@
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import { limitedLogin, quorum, reachable } from '../api/connection'
 import { expired } from '../api/http'
-import { logOut, readOnly } from '../api/session'
+import { logOut, readOnly, session } from '../api/session'
 import { paused } from '../lib/activity'
 import { t } from '../lib/i18n'
 import { dialog, toast } from '../lib/overlays'
@@ -20,11 +20,12 @@ export function Shell() {
   const main = useRef<HTMLElement>(null)
   const { page, params } = route.value
   const View = pages().find(({ name }) => name === page)?.View ?? NotFound
+  const { user } = session.value!
   useShortcuts()
   useLayoutEffect(() => {
     main.current!.focus()
     scrollTo(0, 0)
-  }, [page, params.service, params.host])
+  }, [page, params.service, params.host, user])
 
   return (
     <div class="shell">
@@ -37,7 +38,7 @@ export function Shell() {
         <Banner />
         {readOnly.value && !limitedLogin.value && <Notice>{readOnly.value}</Notice>}
         {paused.value && <Notice tone="warn">{t('Updates are paused: this page may be out of date.')}</Notice>}
-        <View />
+        <View key={user} />
       </main>
       {dialog.value}
       {/* The page stays in place below this dialog, so that an unsaved edit survives the end of a login. */}

@@ -3,7 +3,7 @@ import { useLayoutEffect, useMemo } from 'preact/hooks'
 import type { Entry } from '../../api/kv'
 import { readOnly } from '../../api/session'
 import type { Mistake } from '../../editor/syntax'
-import { fromDraft, toDraft } from '../../lib/draft'
+import { type Draft, fromDraft, toDraft } from '../../lib/draft'
 import { t } from '../../lib/i18n'
 import { closeDialog } from '../../lib/overlays'
 import { mayWrite } from '../../lib/permissions'
@@ -23,6 +23,16 @@ import { ValueField } from './ValueField'
 const encodingOf = (format: Format) => (format === 'hex' || format === 'base64' ? format : 'text')
 
 const draftOf = (value: Bytes, format: Format) => toDraft(encodingOf(format) === 'text' ? decode(value)! : show(value, format))
+
+/** Whether saving the draft would store this value. A draft that cannot be parsed holds no value. */
+function holds(draft: Draft, format: Format, value: Bytes) {
+  try {
+    const parsed = parse(fromDraft(draft), format)
+    return parsed.length === value.length && parsed.every((byte, i) => byte === value[i])
+  } catch {
+    return false
+  }
+}
 
 /** Edits the key that the user saw, or makes a new one if seen is null. Nothing is written before the review. */
 export function EditKey({ name, seen }: { name: Key; seen: Entry | null }) {
@@ -46,7 +56,7 @@ export function EditKey({ name, seen }: { name: Key; seen: Entry | null }) {
     const mistake = syntax && text && typeof module === 'object' ? module.findMistake(text, syntax) : undefined
     reviewed.value = { value: parse(fromDraft(draft.value), format), mistake }
   })
-  const untouched = () => fromDraft(draft.value) === fromDraft(draftOf(original, chosen.value ?? 'text'))
+  const untouched = () => holds(draft.value, chosen.value ?? 'text', original)
   const mayClose = () => untouched() || confirm(t('Discard your changes?'))
 
   useLayoutEffect(() => {

@@ -80,6 +80,17 @@ test('actions on queues and locks', async (t) => {
     assert.equal((await cluster.call(queuePath(queue))).ready, 23)
   })
 
+  await t.test('the dialog counts dead letters that arrive while it is open', async () => {
+    await addDeadLetter(cluster, 'late', 'first', 'timeout')
+    await tab.visit('queues', { queue: 'late', view: 'dead' })
+    await tab.press('Retry all')
+    await tab.sees('will be retried: 1')
+    await addDeadLetter(cluster, 'late', 'second', 'timeout')
+    await tab.sees('will be retried: 2')
+    await confirm(tab, 'Retry all')
+    assert.equal((await cluster.call(queuePath('late'))).ready, 2)
+  })
+
   await t.test('releasing a lock removes the holder that was shown, and no later one', async () => {
     const name = `-it's "a" \\lock`
     const first = await join(cluster, name)

@@ -58,6 +58,36 @@ test('hosts and services', async (t) => {
     }
   })
 
+  /** Returns the text of one kind of warning in the dialog of a page's first Drain button. */
+  async function drainWarning(kind, page, params) {
+    await tab.visit(page, params)
+    await tab.press('Drain')
+    await tab.sees('Reason')
+    await tab.settled()
+    const text = String(await tab.page.locator(`[data-warning=${kind}]`).allInnerTexts())
+    await tab.keys('Escape')
+    return text
+  }
+
+  await t.test('a drain warns about the last healthy instance of a protected service', async () => {
+    await cluster.ctl('service', 'set', 'web', '--protect-threshold=0.6')
+    await setHealth(cluster, 'web', 'web-3', 'critical', 'disk full')
+    assert.match(await drainWarning('last-instance', 'services', { service: 'web' }), /last healthy instance of web/)
+    assert.match(await drainWarning('last-instance', 'hosts', { host: 'h2' }), /: db,.*last healthy.*: web$/)
+    assert.equal(await drainWarning('last-instance', 'hosts', { host: 'h3' }), '')
+    await setHealth(cluster, 'web', 'web-3', 'passing', '')
+  })
+
+  await t.test('a drain shows the setting that it replaces', async () => {
+    await cluster.ctl('node', 'drain', 'h2', '--maintenance', '--for=72h', '--reason=new disk')
+    assert.match(await drainWarning('replaces-override', 'hosts', { host: 'h2' }), /Maintenance.*until .*\d.* new disk/s)
+    assert.equal(await drainWarning('replaces-override', 'services', { service: 'db' }), '')
+    await cluster.ctl('node', 'resume', 'h2')
+    await cluster.ctl('service', 'drain', 'db/db-2', '--for=72h', '--reason=reindex')
+    assert.match(await drainWarning('replaces-override', 'services', { service: 'db' }), /Draining.*until .*\d.* reindex/s)
+    await cluster.ctl('service', 'resume', 'db/db-2')
+  })
+
   await t.test('a host is drained, explained and resumed', async () => {
     await tab.visit('hosts', { host: 'h3' })
     await tab.press('Drain')
@@ -83,6 +113,25 @@ test('hosts and services', async (t) => {
     await lists(service, 'db', 'web')
     await tab.type('Search by name', 'H1')
     await lists(service)
+  })
+
+  await t.test('a vanished service is found by its original name', async () => {
+    await tab.type('Search by name', 'Shipping_DB')
+    await lists()
+    await tab.type('Search by name', 'Shipping_API')
+    await lists(service)
+  })
+
+  await t.test('the dialog that forgets a host names the services that vanished with it', async () => {
+    await cluster.put('/muster/vanished/shop/other', JSON.stringify({ v: 1, node: 'h10' }))
+    await tab.visit('hosts', { host: 'h1' })
+    await tab.press('Forget')
+    assert.equal(
+      await tab.page.locator('[data-warning=forgets-services]').innerText(),
+      `These vanished services will be forgotten: ${service}`,
+    )
+    await tab.keys('Escape')
+    await cluster.ctl('del', '/muster/vanished/shop/other')
   })
 
   await t.test('a lost host is found by its state, and keeps its services', async () => {

@@ -1,9 +1,9 @@
 // Changes to locks and work queues.
 import { t } from '../lib/i18n'
-import { type Bytes, encode, fromBase64, hex, type Key, keyBytes } from '../lib/text'
+import { type Bytes, encode, fromBase64, hex, type Key, keyBytes, keyFromBase64 } from '../lib/text'
 import { quorum } from './connection'
 import { get, Refusal } from './http'
-import type { Place } from './inspect'
+import { inspect, type Place } from './inspect'
 import { write } from './write'
 
 /** A dead letter. Its value may be only the beginning of the stored value, whose length is the size. */
@@ -19,7 +19,7 @@ function deadLettersPath(queue: Key) {
   return `/v1/queues/${segment.join('')}/dead`
 }
 
-export async function listDeadLetters(queue: Key, query: { after?: string; limit: number }, signal: AbortSignal) {
+async function listDeadLetters(queue: Key, query: { after?: string; limit: number }, signal: AbortSignal) {
   // Without a quorum, the member would make the request wait until it times out.
   if (!quorum.value) throw new Refusal(t('Dead letters cannot be read while the member has no quorum.'), 503)
   const { items, next } = await get<{ items: Listed[]; next?: string }>(deadLettersPath(queue), query, signal)
@@ -27,15 +27,30 @@ export async function listDeadLetters(queue: Key, query: { after?: string; limit
   return { letters, next }
 }
 
+/** Returns a page of a queue's dead letters, and their total number. */
+export async function readDeadLetters(queue: Key, query: { after?: string; limit: number }, signal: AbortSignal) {
+  const [page, { queues }] = await Promise.all([
+    listDeadLetters(queue, query, signal),
+    inspect('queues', { prefix: keyBytes(queue), limit: 1 }, signal),
+  ])
+  const counted = queues.find(({ name }) => keyFromBase64(name) === queue)?.dead ?? 0
+  return { ...page, count: Math.max(counted, page.letters.length) }
+}
+
+export const countDeadLetters = async (queue: Key, signal: AbortSignal) => (await readDeadLetters(queue, { limit: 1 }, signal)).count
+
 const retry = (queue: Key, body: object) => write<{ retried: number; more?: boolean }>('POST', `${deadLettersPath(queue)}/retry`, body)
 
 /** Retries one dead letter, and reports whether it still existed. */
 export const retryDeadLetter = async (queue: Key, id: string) => (await retry(queue, { ids: [id] })).retried > 0
 
-/** Retries all dead letters. It sends no further request once the expected number is reached, because retried items may fail again. */
-export async function retryDeadLetters(queue: Key, expected: number): Promise<void> {
-  const { retried, more } = await retry(queue, { all: true })
-  if (more && retried < expected) await retryDeadLetters(queue, expected - retried)
+/** Retries all dead letters. It counts them first and sends no request beyond that number, because retried items may fail again. */
+export async function retryDeadLetters(queue: Key) {
+  let left = await countDeadLetters(queue, new AbortController().signal)
+  while (left > 0) {
+    const { retried, more } = await retry(queue, { all: true })
+    left = more ? left - retried : 0
+  }
 }
 
 /** Deletes a holder's key, and reports whether it did. A key with the same name but another token belongs to a later holder, and stays. */

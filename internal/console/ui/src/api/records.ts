@@ -3,7 +3,7 @@ import type { Target } from '../lib/permissions'
 import { type Bytes, decode, keyFromBase64 } from '../lib/text'
 import { listKeys } from './inspect'
 import { read, readFolder } from './kv'
-import { registryPrefix, servicePath } from './registry'
+import { nameOf, registryPrefix, servicePath } from './registry'
 import { write } from './write'
 
 const vanishedPrefix = '/muster/vanished/'
@@ -47,6 +47,14 @@ export async function readVanished(service: string, signal: AbortSignal): Promis
 /** Returns the host of each vanished service, by the key of its record. */
 export async function readVanishedHosts(signal: AbortSignal) {
   return new Map((await readFolder(vanishedPrefix, signal)).map(({ key, value }) => [key, parseVanished(value).node]))
+}
+
+/** Returns the names of the services that vanished with a host. */
+export async function listVanishedWith(node: string, signal: AbortSignal) {
+  return [...(await readVanishedHosts(signal))].flatMap(([key, host]) => {
+    const [namespace, service] = key.slice(vanishedPrefix.length).split('/')
+    return host === node && service ? [nameOf({ service, namespace })] : []
+  })
 }
 
 function parseVanished(value: Bytes): Vanished {

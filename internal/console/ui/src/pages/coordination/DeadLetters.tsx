@@ -1,11 +1,10 @@
-import { type DeadLetter, listDeadLetters } from '../../api/coordination'
-import { inspect } from '../../api/inspect'
+import { type DeadLetter, readDeadLetters } from '../../api/coordination'
 import { ctl } from '../../lib/ctl'
 import { number, size, time } from '../../lib/format'
 import { t } from '../../lib/i18n'
 import { openDialog } from '../../lib/overlays'
 import { link } from '../../lib/route'
-import { decode, type Key, keyBytes, keyFromBase64, toKey, visible } from '../../lib/text'
+import { decode, type Key, keyBytes, toKey, visible } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
 import { Action } from '../../parts/Action'
@@ -24,15 +23,6 @@ const longestCell = 100
 function shorten(text: string) {
   const characters = Array.from(text)
   return visible(characters.slice(0, longestCell).join('')) + (characters.length > longestCell ? '…' : '')
-}
-
-async function loadPage(queue: Key, after: string | undefined, signal: AbortSignal) {
-  const [page, { queues }] = await Promise.all([
-    listDeadLetters(queue, { after, limit: perPage }, signal),
-    inspect('queues', { prefix: keyBytes(queue), limit: 1 }, signal),
-  ])
-  const counted = queues.find(({ name }) => keyFromBase64(name) === queue)?.dead ?? 0
-  return { ...page, count: Math.max(counted, page.letters.length) }
 }
 
 function columnsFor(queue: Key): Column<DeadLetter>[] {
@@ -62,7 +52,10 @@ function columnsFor(queue: Key): Column<DeadLetter>[] {
 /** The items of one queue that have failed too often. */
 export function DeadLetters({ queue }: { queue: Key }) {
   const cursor = useCursor<string>([queue])
-  const page = useLoad((signal) => loadPage(queue, cursor.at, signal), [queue, cursor.at], { every: 2000, keep: true })
+  const page = useLoad((signal) => readDeadLetters(queue, { after: cursor.at, limit: perPage }, signal), [queue, cursor.at], {
+    every: 2000,
+    keep: true,
+  })
   const total = page.data?.count ?? 0
   const retryAll = total > 0 && (
     <Action writes={{ prefix: `${queue}/` }} opens={<RetryAll queue={queue} count={total} />}>

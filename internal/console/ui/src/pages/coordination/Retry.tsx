@@ -1,7 +1,8 @@
-import { retryDeadLetter, retryDeadLetters } from '../../api/coordination'
+import { countDeadLetters, retryDeadLetter, retryDeadLetters } from '../../api/coordination'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { type Key, keyBytes, visible } from '../../lib/text'
+import { useLoad } from '../../lib/useLoad'
 import { Confirm } from '../../parts/Confirm'
 
 export function RetryOne({ queue, id }: { queue: Key; id: string }) {
@@ -23,14 +24,16 @@ export function RetryOne({ queue, id }: { queue: Key; id: string }) {
 }
 
 export function RetryAll({ queue, count }: { queue: Key; count: number }) {
+  const { data: current = count } = useLoad((signal) => countDeadLetters(queue, signal), [queue], { every: 1000 })
   return (
     <Confirm
       title={t('Retry all dead letters of {queue}', { queue })}
       verb={t('Retry all')}
       command={ctl('queue replay', [keyBytes(queue)])}
-      action={() => retryDeadLetters(queue, count)}
+      action={() => retryDeadLetters(queue)}
     >
-      <strong>{t('Dead letters that will be retried: {n}', { n: count })}</strong>
+      <strong>{t('Dead letters that will be retried: {n}', { n: current })}</strong>
+      <p>{t('Items that become dead letters before you confirm are retried too.')}</p>
       <p>{t('A retried item returns to the queue, and its attempts are counted from zero. Fix the cause first, or it will fail again.')}</p>
     </Confirm>
   )

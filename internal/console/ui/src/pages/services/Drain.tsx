@@ -8,6 +8,7 @@ import { Field } from '../../parts/Field'
 import { Notice } from '../../parts/Notice'
 import { Select } from '../../parts/Select'
 import { lastServing } from './lastServing'
+import { readOverride, ReplacedOverride } from './ReplacedOverride'
 
 export function Drain({ target }: { target: Target }) {
   const reason = useSignal('')
@@ -15,11 +16,13 @@ export function Drain({ target }: { target: Target }) {
   const state = useSignal('drain')
   const decision = { for: lasts.value, reason: reason.value }
   const last = useLoad((signal) => lastServing(target, signal), [target.path], { every: 2000 })
-  const stranded = last.data?.services ?? []
+  const current = useLoad((signal) => readOverride(target, signal), [target.path], { every: 2000 })
+  const busy = last.busy || current.busy
+  const { stranded = [], onlyCritical = [] } = last.data ?? {}
   const unchecked = last.error?.message ?? last.data?.gaps.map((gap) => say(gap)).join(' ')
 
   async function confirm() {
-    if (last.busy) throw new Error(t('The console is still checking for other instances. Try again in a moment.'))
+    if (busy) throw new Error(t('The console is still checking for other instances. Try again in a moment.'))
     await drain(target, { ...decision, state: state.value })
   }
 
@@ -28,16 +31,16 @@ export function Drain({ target }: { target: Target }) {
       title={t('Drain {name}', { name: target.name })}
       verb={t('Drain')}
       command={ctl(`${target.kind} drain`, [target.name], { ...decision, maintenance: state.value === 'maintenance' })}
-      danger={stranded.length > 0}
+      danger={stranded.length > 0 || onlyCritical.length > 0 || Boolean(current.data)}
       action={confirm}
     >
-      <div class="stack" aria-busy={last.busy}>
+      <div class="stack" aria-busy={busy}>
         <p>{t('It keeps running, but gets no traffic until the time is over or you resume it.')}</p>
         {stranded.length > 0 && (
           <div role="status" data-warning="last-instance">
             <Notice tone="warn">
               {target.kind === 'service'
-                ? t('This is the last serving instance of {service}. After the drain, the service has no instance that gets traffic.', {
+                ? t('This is the last serving instance of {service}. After the drain, the service has no healthy instance.', {
                     service: stranded[0],
                   })
                 : t('This host runs the last serving instances of these services, which the drain takes out of traffic: {services}', {
@@ -46,6 +49,21 @@ export function Drain({ target }: { target: Target }) {
             </Notice>
           </div>
         )}
+        {onlyCritical.length > 0 && (
+          <div role="status" data-warning="last-instance">
+            <Notice tone="warn">
+              {target.kind === 'service'
+                ? t('This is the last healthy instance of {service}. After the drain, only critical instances get traffic.', {
+                    service: onlyCritical[0],
+                  })
+                : t(
+                    'This host runs the last healthy instances of these services. After the drain, only their critical instances get traffic: {services}',
+                    { services: onlyCritical.join(', ') },
+                  )}
+            </Notice>
+          </div>
+        )}
+        <ReplacedOverride from={current} />
         {unchecked && (
           <Notice tone="warn">{t('The console could not check for other serving instances: {error}', { error: unchecked })}</Notice>
         )}

@@ -15,6 +15,9 @@ import { Notice } from '../../parts/Notice'
 import { Table } from '../../parts/Table'
 import { bySeverity, Count, ServiceBadge, type ServiceRow, serviceTone } from './serviceHealth'
 
+/** The length of a DNS label without the hash suffix. */
+const longestLabelText = 54
+
 /** Adds the vanished services, which the registry no longer lists, and sorts the result. */
 function toRows(listed: Summary[], vanished: Pick<Summary, 'service' | 'namespace'>[], matches: (name: string) => boolean) {
   const rows = new Map<string, ServiceRow>(listed.map((row) => [nameOf(row), row]))
@@ -26,6 +29,16 @@ function toRows(listed: Summary[], vanished: Pick<Summary, 'service' | 'namespac
   return [...rows.values()].sort(bySeverity)
 }
 
+/** Reports whether the text may be part of the name from which discovery.Label derived a service's label. It ignores the label's hash. */
+function resemblesOriginalName(service: string, text: string) {
+  const kept = /^([a-z0-9-]+)-[0-9a-f]{8}(\.|$)/.exec(service)?.[1]
+  const words = text
+    .normalize('NFC')
+    .match(/[a-z0-9]+/g)
+    ?.join('-')
+  return Boolean(words && kept?.includes(words.slice(0, longestLabelText).replace(/-$/, '')))
+}
+
 export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter: string; onlyTroubled: boolean }) {
   const services = useLoad((signal) => listServices(dc, signal, filter), [dc, filter], { every: dc ? 3000 : undefined, keep: true })
   const vanished = useLoad(async (signal) => (dc ? [] : listVanished(signal)), [dc], { every: 3000 })
@@ -33,7 +46,8 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
   const hosts = useLoad(async (signal) => (byHost ? readVanishedHosts(signal) : undefined), [byHost], { every: 3000 })
   const all = useMemo(() => {
     const text = filter.trim().toLowerCase()
-    const matches = (name: string) => [name, hosts.data?.get(vanishedKey(name))].some((field) => field?.includes(text))
+    const matches = (name: string) =>
+      resemblesOriginalName(name, text) || [name, hosts.data?.get(vanishedKey(name))].some((field) => field?.includes(text))
     return toRows(services.data ?? [], vanished.data ?? [], matches)
   }, [services.data, vanished.data, hosts.data, filter])
   if (hasStatus(services.error, 403)) {

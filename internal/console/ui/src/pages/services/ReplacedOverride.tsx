@@ -1,0 +1,51 @@
+import { read } from '../../api/kv'
+import type { Target } from '../../api/registry'
+import { time } from '../../lib/format'
+import { t } from '../../lib/i18n'
+import { decode, visible } from '../../lib/text'
+import type { Load } from '../../lib/useLoad'
+import { Notice } from '../../parts/Notice'
+
+type Override = { admin?: string; weight?: number; until?: number; by?: string; reason?: string }
+
+const asText = (field: unknown) => (typeof field === 'string' ? field : undefined)
+const asNumber = (field: unknown) => (typeof field === 'number' ? field : undefined)
+
+/**
+ * Returns the target's own override, or null if it has none. Malformed fields are omitted.
+ * The registry's routes do not serve here, because they also report a host's override as that of its instances.
+ */
+export async function readOverride({ overrideKey }: Target, signal: AbortSignal): Promise<Override | null> {
+  const entry = await read(overrideKey, 0, signal)
+  if (!entry) return null
+  try {
+    const { admin, weight, until_unix, by, reason } = JSON.parse(decode(entry.value) ?? '') as Record<string, unknown>
+    return { admin: asText(admin), weight: asNumber(weight), until: asNumber(until_unix), by: asText(by), reason: asText(reason) }
+  } catch {
+    return {}
+  }
+}
+
+/** Warns that a drain replaces an earlier drain, maintenance or weight, and shows it. */
+export function ReplacedOverride({ from: { data, error } }: { from: Load<Override | null> }) {
+  if (error) {
+    const text = t('The console could not check for an earlier drain, maintenance or weight: {error}', { error: error.message })
+    return <Notice tone="warn">{text}</Notice>
+  }
+  if (!data) return null
+  const { admin, weight, until = 0, by, reason } = data
+  const settings = [admin && (admin === 'maintenance' ? t('Maintenance') : t('Draining')), weight && t('Weight {n}', { n: weight })]
+  return (
+    <div role="status" data-warning="replaces-override">
+      <Notice tone="warn">
+        <p>{t('This drain replaces the current setting, including its end time and reason:')}</p>
+        <p>
+          <strong>{settings.filter(Boolean).join(', ') || t('Unknown')}</strong>
+        </p>
+        <p>
+          {t('Set by {who} until {time}.', { who: by ?? '–', time: time(1000 * until) })} {visible(reason)}
+        </p>
+      </Notice>
+    </div>
+  )
+}

@@ -19,7 +19,8 @@ import (
 // The sweep reads the store's events since its last round, and then compares what it has learnt
 // with the current view. Each write is conditional on the revision of the key that it replaces, so
 // a deposed leader does no harm. A new leader reads the recent events again. Its predecessor's
-// writes are among those events, so it knows which losses are already recorded.
+// writes are among those events, so it knows which losses are already recorded. It judges each loss
+// by the host's record as of that revision and by the later events, never by the current record.
 
 const (
 	sweepEvery = 500 * time.Millisecond

@@ -108,14 +108,10 @@ func (s *hostSweep) noteExpiry(in *discovery.Instance, l lease.Lease, at time.Ti
 
 // noteRevocation records that a lease was revoked, so its TTL says nothing about its last renewal.
 func (s *hostSweep) noteRevocation(node string, id int64) {
+	delete(s.losses, node)
 	if h := s.records[node]; h != nil && h.Lease == id {
 		h.lease = lease.Lease{}
 	}
-}
-
-func (s *hostSweep) leftWith(node string, id int64) bool {
-	h := s.records[node]
-	return h != nil && !h.Left.IsZero() && h.Lease == id
 }
 
 // hasInstance reports whether a host has an instance that matches. It ignores the instances that

@@ -26,7 +26,9 @@ type sweptService struct {
 
 type serviceLoss struct {
 	hostrecord.Vanished
+	rev   int64
 	lease int64
+	epoch uint64 // the instance's epoch, or 0 if the host's agent did not own it
 }
 
 // reload reads a service's record. A record that cannot be decoded may be from a later release, and
@@ -76,11 +78,10 @@ func hasStarted(r mvcc.Record) bool {
 	return err != nil || in.State != discovery.StateStarting
 }
 
-// plan adds the changes of the records to p. The function leftWith reports whether a host left
-// cleanly while it held the given lease.
-func (s *serviceSweep) plan(p *sweepPlan, v *machine.View, leftWith func(node string, lease int64) bool, now time.Time) {
+// plan adds the changes of the records to p.
+func (s *serviceSweep) plan(p *sweepPlan, v *machine.View, now time.Time) {
 	for name, loss := range s.losses {
-		if hasInstances(v, name) || leftWith(loss.Node, loss.lease) || now.Sub(loss.Since) >= hostrecord.Retention {
+		if hasInstances(v, name) || now.Sub(loss.Since) >= hostrecord.Retention {
 			delete(s.losses, name)
 		} else if p.hasRoom(vanishedPuts) {
 			c := changeOf(v, hostrecord.VanishedPrefix+name)

@@ -3,10 +3,12 @@ package member
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
@@ -23,6 +25,7 @@ import (
 type sweepState struct {
 	hosts    hostSweep
 	services serviceSweep
+	departed departures
 
 	rev          int64 // the last revision whose events were read
 	instancesRev int64 // the last revision that changed an instance
@@ -35,7 +38,7 @@ type sweepState struct {
 // newSweepState returns a state that knows the records in v, and will read the events after the
 // revision from.
 func newSweepState(v *machine.View, from int64, limits sweepLimits, suspectTime time.Duration, now time.Time) *sweepState {
-	s := &sweepState{rev: max(from, 1), leases: v.Leases}
+	s := &sweepState{rev: max(from, 1), leases: v.Leases, departed: departures{}}
 	s.hosts = hostSweep{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
 	s.services = serviceSweep{limit: limits.vanished, losses: map[string]serviceLoss{}}
 	s.load(v, now)
@@ -71,25 +74,23 @@ var instancePrefix = discovery.Leased()[0]
 // follow reads the events up to v's revision. The function writeAt looks up the journal.
 func (s *sweepState) follow(v *machine.View, writeAt func(rev int64) (journal.Write, bool), now time.Time) {
 	s.earlier, s.leases = s.leases, v.Leases
+	defer s.departed.prune(v, now)
 	if s.rev == v.KV.Rev() {
 		return
 	}
+	forgotten := map[string]int64{} // the revision at which each host was last forgotten
 	visit := func(e mvcc.Event) bool {
 		key := e.KV.Key()
 		switch {
 		case !hasPrefix(key, linkstate.Reserved):
 		case hasPrefix(key, instancePrefix):
 			s.changed, s.instancesRev = true, max(s.instancesRev, e.Rev)
-			s.followInstance(e, writeAt)
+			s.followInstance(v, e, writeAt)
 		case slices.ContainsFunc(sweptPrefixes, func(prefix string) bool { return hasPrefix(key, prefix) }):
 			s.changed = true
 			s.reload(v, string(key), now)
-			// A write of a record settles the earlier losses, even if the record is deleted later.
-			if node, ok := strings.CutPrefix(string(key), hostrecord.HostPrefix); ok {
-				delete(s.hosts.losses, node)
-			} else if name, ok := strings.CutPrefix(string(key), hostrecord.VanishedPrefix); ok && !e.Delete {
-				delete(s.services.losses, name)
-			}
+			write, _ := writeAt(e.Rev)
+			s.followRecord(v, e, write.Address == sweepAuthor, forgotten, now)
 		}
 		return true
 	}
@@ -98,13 +99,47 @@ func (s *sweepState) follow(v *machine.View, writeAt func(rev int64) (journal.Wr
 		_ = v.KV.Events(v.KV.CompactRev(), v.KV.Rev(), visit) // these revisions are not compacted
 	}
 	s.rev = v.KV.Rev()
+	maps.DeleteFunc(s.services.losses, func(_ string, loss serviceLoss) bool {
+		return loss.rev < forgotten[loss.Node] || s.departed.explains(loss)
+	})
+}
+
+// sweepAuthor is the address that the journal has for the writes of this member's sweep.
+var sweepAuthor = access.Part{Name: "sweep"}.String()
+
+// followRecord settles the losses that precede a change of a record, and adds the host to forgotten
+// if the change forgets it. A loss is settled once it is written, even if the record is deleted
+// later. A loss that is still unwritten is settled if someone else deletes the record.
+func (s *sweepState) followRecord(v *machine.View, e mvcc.Event, bySweep bool, forgotten map[string]int64, now time.Time) {
+	key, forgets := string(e.KV.Key()), e.Delete && !bySweep
+	if name, ok := strings.CutPrefix(key, hostrecord.VanishedPrefix); ok {
+		if !e.Delete || forgets {
+			delete(s.services.losses, name)
+		}
+		return
+	}
+	node, isHost := strings.CutPrefix(key, hostrecord.HostPrefix)
+	if isHost {
+		s.departed.follow(node, e, bySweep, now)
+	} else {
+		// The address stands for the host only if the host has no record.
+		if node = strings.TrimPrefix(key, hostrecord.AddressPrefix); !forgets {
+			return
+		}
+		if _, recorded := hostAt(v, node, e.Rev); recorded {
+			return
+		}
+	}
+	if delete(s.hosts.losses, node); forgets && node != "" {
+		forgotten[node] = e.Rev
+	}
 }
 
 func hasPrefix(key []byte, prefix string) bool {
 	return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix
 }
 
-func (s *sweepState) followInstance(e mvcc.Event, writeAt func(rev int64) (journal.Write, bool)) {
+func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(rev int64) (journal.Write, bool)) {
 	_, ref, err := discovery.ParseKey(string(e.KV.Key()))
 	if err != nil {
 		return
@@ -131,9 +166,17 @@ func (s *sweepState) followInstance(e mvcc.Event, writeAt func(rev int64) (journ
 		return
 	}
 	at := recordTime(write.Time)
-	s.services.losses[name] = serviceLoss{
-		Vanished: hostrecord.Vanished{Since: at, Instance: ref.ID, Node: in.Node, Revoked: write.How == journal.Revoke}, lease: record.Lease(),
+	loss := serviceLoss{
+		Vanished: hostrecord.Vanished{Since: at, Instance: ref.ID, Node: in.Node, Revoked: write.How == journal.Revoke}, rev: e.Rev, lease: record.Lease(),
 	}
+	if in.Owner == in.Node {
+		loss.epoch = in.Epoch
+	}
+	if h, _ := hostAt(v, in.Node, e.Rev); !h.Left.IsZero() && h.Lease == loss.lease || s.departed.explains(loss) {
+		delete(s.hosts.losses, in.Node)
+		return
+	}
+	s.services.losses[name] = loss
 	if l, _ := s.earlier.Lookup(record.Lease()); write.How == journal.Expire {
 		s.hosts.noteExpiry(&in, l, at)
 	} else {
@@ -163,7 +206,7 @@ func (s *sweepState) isDue(now time.Time) bool {
 // plan returns the changes to make. A change that is not made is planned again in the next round.
 func (s *sweepState) plan(v *machine.View, registry *catalog.Snapshot, now time.Time) *sweepPlan {
 	p := &sweepPlan{}
-	s.services.plan(p, v, s.hosts.leftWith, now)
+	s.services.plan(p, v, now)
 	waiting := s.hosts.plan(p, v, registry, now)
 	s.changed, s.due = waiting || !p.isEmpty(), now.Add(time.Minute)
 	return p

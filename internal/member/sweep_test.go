@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
@@ -315,20 +313,17 @@ func TestSweepBatchesAMassLoss(t *testing.T) {
 
 func TestSweepPostponesPutsWhileTheStoreIsFull(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
-		alarm := func(action pb.AlarmRequest_AlarmAction) {
-			f.done(pb.NewMaintenanceClient(f.client.Conn()).Alarm(f.Context(), &pb.AlarmRequest{Action: action, MemberID: f.member.ID(), Alarm: pb.AlarmType_NOSPACE}))
-		}
 		lease := f.lease()
 		f.record("h1", hostrecord.Host{Lease: lease})
 		f.register("web", "h1", lease)
 		f.record("ancient", hostrecord.Host{Left: time.Now().Add(-2 * hostrecord.Retention)})
-		alarm(pb.AlarmRequest_ACTIVATE)
+		f.setFull(true)
 		f.expire()
 		expired := time.Now()
 		f.run(10 * time.Second)
 		f.wantKeys(hostrecord.HostPrefix, "h1")
 		f.wantKeys(hostrecord.VanishedPrefix, "")
-		alarm(pb.AlarmRequest_DEACTIVATE)
+		f.setFull(false)
 		f.run(sweepEvery)
 		if f.wantKeys(hostrecord.VanishedPrefix, "web"); expired.Sub(f.host("h1").Lost).Abs() > 3*time.Second {
 			f.Errorf("lost at %v, want about %v", f.host("h1").Lost, expired)

@@ -1,0 +1,138 @@
+package member
+
+import (
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/forget"
+	"github.com/musterhq/muster/internal/hostrecord"
+)
+
+func (f *sweepFixture) forget(node string) {
+	f.Helper()
+	f.done(forget.Host(f.Context(), f.client, node))
+}
+
+func (f *sweepFixture) setFull(full bool) {
+	action := pb.AlarmRequest_DEACTIVATE
+	if full {
+		action = pb.AlarmRequest_ACTIVATE
+	}
+	f.done(pb.NewMaintenanceClient(f.client.Conn()).Alarm(f.Context(), &pb.AlarmRequest{Action: action, MemberID: f.member.ID(), Alarm: pb.AlarmType_NOSPACE}))
+}
+
+// Each case begins with the host h1, which runs the only instance of web. The leader that saw the
+// events, its successor, and a leader that finds them unread must all write the same records.
+func TestSweepJudgesALossByTheRecordsOfItsTime(t *testing.T) {
+	type step func(f *sweepFixture, lease int64)
+	var (
+		leave   step = func(f *sweepFixture, l int64) { f.record("h1", hostrecord.Host{Lease: l, Left: time.Now()}) }
+		adopt   step = func(f *sweepFixture, l int64) { f.record("h1", hostrecord.Host{Lease: l}) }
+		rejoin  step = func(f *sweepFixture, _ int64) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) }
+		drop    step = func(f *sweepFixture, _ int64) { f.forget("h1") }
+		remove  step = func(f *sweepFixture, _ int64) { f.remove(hostrecord.HostKey("h1")) }
+		expire  step = func(f *sweepFixture, _ int64) { f.expire() }
+		compact step = func(f *sweepFixture, _ int64) { f.ok(f.client.Compact(f.Context(), f.rev())) }
+		// A later process that writes no record adopts the lease.
+		downgrade step = func(f *sweepFixture, l int64) {
+			f.register("web", "h1", l, func(in *discovery.Instance) { in.Epoch = 9 })
+		}
+		// Another program registers an instance on the host, and its lease is revoked later.
+		outlive step = func(f *sweepFixture, _ int64) {
+			f.register("web", "h1", f.keptLease(), func(in *discovery.Instance) { in.ID = "other" })
+			f.expire()
+			f.ok(f.client.Revoke(f.Context(), f.kept[0]))
+			f.kept = nil
+		}
+	)
+	for name, c := range map[string]struct {
+		steps           []step
+		vanished, hosts string
+	}{
+		"left and forgotten":             {[]step{leave, expire, drop}, "", ""},
+		"left and returned":              {[]step{leave, expire, rejoin}, "", "h1"},
+		"left before a compaction":       {[]step{leave, compact, expire, rejoin}, "", "h1"},
+		"forgotten before the expiry":    {[]step{leave, drop, expire}, "", ""},
+		"returned before the expiry":     {[]step{leave, rejoin, expire}, "", "h1"},
+		"left by deleting its record":    {[]step{remove, expire}, "", ""},
+		"crashed and forgotten":          {[]step{expire, drop}, "", ""},
+		"crashed and returned":           {[]step{expire, rejoin}, "web", "h1"},
+		"crashed after a return":         {[]step{leave, adopt, expire}, "web", "h1"},
+		"crashed after a rewrite":        {[]step{remove, adopt, expire}, "web", "h1"},
+		"crashed after a downgrade":      {[]step{leave, drop, downgrade, expire}, "web", "h1"},
+		"outlived by a revoked instance": {[]step{remove, downgrade, outlive}, "web", ""},
+	} {
+		for mode, swept := range map[string]bool{"swept": true, "unswept": false} {
+			t.Run(name+"/"+mode, func(t *testing.T) {
+				testSweep(t, func(f *sweepFixture) {
+					if !swept {
+						f.sweeper.node = follower{f.sweeper.node}
+					}
+					lease := f.lease()
+					adopt(f, lease)
+					f.register("web", "h1", lease)
+					for _, step := range c.steps {
+						f.run(sweepEvery)
+						step(f, lease)
+					}
+					f.run(time.Second)
+					f.newLeader()
+					f.run(time.Second)
+					f.wantKeys(hostrecord.VanishedPrefix, c.vanished)
+					f.wantKeys(hostrecord.HostPrefix, c.hosts)
+				})
+			})
+		}
+	}
+}
+
+// A follower is a member that knows no leader, and therefore does not sweep.
+type follower struct{ sweepNode }
+
+func (follower) Leader() uint64 { return 0 }
+
+func TestSweepReportsAHostThatRanOnAfterItsRecordWasDeleted(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		lease := f.keptLease()
+		f.record("h1", hostrecord.Host{Lease: lease})
+		f.register("web", "h1", lease)
+		f.remove(hostrecord.HostKey("h1"))
+		f.run(2*sweepTTL + expirySlack)
+		f.kept = nil
+		f.expire()
+		f.wantKeys(hostrecord.VanishedPrefix, "web")
+		f.wantKeys(hostrecord.HostPrefix, "h1")
+	})
+}
+
+func TestSweepDropsThePendingLossesThatAreForgotten(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.register("again", "h0", f.lease())
+		f.expire()
+		f.register("again", "h0", f.lease(), func(in *discovery.Instance) { in.State = discovery.StateStarting })
+		for _, node := range []string{"forgotten", "kept", "outdated"} {
+			lease := f.lease()
+			f.record(node, hostrecord.Host{Lease: lease})
+			f.register(node, node, lease)
+		}
+		f.register("other", "outdated", f.keptLease()) // the sweep deletes this host's record itself
+		f.record("restricted", hostrecord.Host{})
+		f.remove(hostrecord.HostKey("restricted"))
+		f.register("restricted", "restricted", f.lease())
+		f.run(sweepEvery)
+		f.setFull(true)
+		f.run(sweepTTL + 2*outdatedGrace)
+		f.forget("forgotten")
+		f.forget("restricted")
+		f.done(forget.Service(f.Context(), f.client, "default", "again"))
+		f.setFull(false)
+		f.run(time.Second)
+		f.wantKeys(hostrecord.VanishedPrefix, "kept outdated")
+		f.wantKeys(hostrecord.HostPrefix, "h0 kept")
+		f.newLeader()
+		f.wantIdle()
+	})
+}

@@ -139,6 +139,33 @@ func TestFailoverReplacesDownAndJoinsItsCause(t *testing.T) {
 	ann.awaitProblems("service_down/web")
 }
 
+func TestServiceWithOnlyRemoteInstancesIsDownWhenTheyEnd(t *testing.T) {
+	m := startMember(t)
+	confirm := func(at time.Time) { m.put(linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: at}.Encode())) }
+	policy := discovery.Service{NS: "default", Name: "pay", Failover: []string{"eu"}}
+	op := instanceWithStatus("pay", "far", "f1", discovery.StatusPassing)[0]
+	remote := linkstate.Key("eu", string(op.KeyBytes()))
+	m.put(linkstate.NameKey, "us")
+	m.put(discovery.ServiceKey("default", "pay"), string(policy.Encode()))
+	m.put(remote, string(op.ValueBytes()))
+	confirm(time.Now())
+	m.awaitProblems("service_failed_over/pay")
+
+	m.commit(clientv3.OpDelete(remote))
+	if p := m.awaitProblems("service_down/pay")[0]; p.Severity != problem.Critical || p.Cause.Kind != "cause.failover_empty" {
+		t.Errorf("got %+v", p)
+	}
+	// A replica whose initial sync is not finished says nothing about the service.
+	confirm(time.Time{})
+	m.awaitProblems("link_stale/eu")
+	confirm(time.Now().Add(-time.Minute))
+	if p := m.awaitProblems("service_down/pay", "link_stale/eu")[0]; p.Cause.Kind != "cause.failover_unheard" {
+		t.Errorf("with a stale replica: %+v", p)
+	}
+	_, ann := m.enableUsers(discovery.Prefix)
+	ann.awaitProblems()
+}
+
 func TestSightingsForgetProblemsThatMayHaveCleared(t *testing.T) {
 	var s sightings
 	start, seen := time.Unix(1800000000, 0), []problem.Finding{{ID: "a"}}

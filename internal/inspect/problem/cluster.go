@@ -59,12 +59,10 @@ func (e *evaluation) checkCluster() {
 // troubleCause returns the observation from which a trouble was concluded.
 func troubleCause(name string) phrase.Phrase {
 	switch name {
-	case "no_quorum", "no_leader", "down", "never_started", "suspects", "versions":
+	case "no_quorum", "no_leader", "down", "silent", "peer_url", "never_started", "suspects", "versions":
 		return phrase.New("cause." + name)
 	case "corrupt", "diverged":
 		return phrase.New("cause.hashes")
-	case "silent", "peer_url":
-		return phrase.New("cause.connections")
 	case "quota", "quota_live", "quota_history", "no_space", "no_space_auto":
 		return phrase.New("cause.store_size")
 	}

@@ -117,6 +117,8 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 			l.others = append(l.others, name)
 		case e.failoverTarget(e.Registry.Service(n.NS, n.Name)) != "":
 			l.remote, e.explained[n] = append(l.remote, name), true
+		case e.failoverHidden(e.Registry.Service(n.NS, n.Name)) && e.vanishedRecord(n) != nil:
+			l.others = append(l.others, name) // the service's own entry says that it may have failed over
 		default:
 			l.gone, e.explained[n] = append(l.gone, name), true
 		}

@@ -36,6 +36,8 @@ type world struct {
 	grants  []string             // the readable prefixes; nil allows all
 
 	overrides map[string][]byte // by node
+
+	linksUnread bool // the member has not loaded the replicas of other data centres
 }
 
 func (w *world) Written(key string) Start    { return Start{Since: w.times[key]} }
@@ -100,6 +102,9 @@ func (w *world) find() []Finding {
 	if w.Registry = catalog.FromRecords(1, w.records); w.policy != nil {
 		w.Registry = w.Registry.WithPolicy(*w.policy)
 	}
+	if w.linksUnread {
+		w.Registry = w.Registry.WithLinksOf("us", nil)
+	}
 	w.Unwell = new(Index).Unwell(w.Registry)
 	w.Hosts.Registry, w.Hosts.Readable = w.Registry, w.Readable
 	w.Hosts.Lease = func(id int64) (exists, suspect bool) {
@@ -149,6 +154,8 @@ func TestClusterTroublesAreGroupedByCause(t *testing.T) {
 	run(t, map[string]scenario{
 		"one member down": {stage: func(w *world) { w.trouble("down m2") }, ids: "cluster/down/m2", has: []string{`"member":"m2"`}},
 		"lost quorum":     {stage: func(w *world) { w.trouble("no_quorum", "down m2", "down m3") }, ids: "!cluster/no_quorum"},
+		"frozen member":   {stage: func(w *world) { w.trouble("silent m2") }, ids: "cluster/silent/m2", has: []string{"probably frozen"}},
+		"wrong peer URL":  {stage: func(w *world) { w.trouble("peer_url m2") }, ids: "cluster/peer_url/m2", has: []string{"no other member has a connection"}},
 		"full store":      {stage: func(w *world) { w.trouble("no_space", "quota_live") }, ids: "!quota/store"},
 		"filling store":   {stage: func(w *world) { w.trouble("quota_history") }, ids: StoreQuotaID},
 		"order": {stage: func(w *world) {

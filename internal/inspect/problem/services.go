@@ -47,22 +47,11 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 		e.add(ServiceFailedOver, Warning, name, func() Problem { return e.describeFailover(n, c, dc) })
 	case c.total() > 0 && c.healthy() == 0 && !deploying:
 		e.add(ServiceDown, Critical, name, func() Problem { return e.describeDown(name, c) })
+	case c.total() == 0 && e.vanishedRecord(n) == nil && e.failoverExhausted(c.ServiceView):
+		e.add(ServiceDown, Critical, name, func() Problem { return e.describeExhausted(name, c.ServiceView) })
 	case c.count[failing]+c.count[warning] > 0 || len(e.stuckStarting(c)) > 0:
 		e.add(ServiceDegraded, Warning, name, func() Problem { return e.describeDegraded(name, c) })
 	}
-}
-
-// failoverTarget returns the other data centre from which the caller's lookups of a service are
-// answered, or "". The service may be nil.
-func (e *evaluation) failoverTarget(v *catalog.ServiceView) string {
-	if v == nil || len(v.Policy.Failover) == 0 {
-		return ""
-	}
-	permitted := map[string]bool{"": true}
-	for _, dc := range v.Policy.Failover {
-		permitted[dc] = e.wholeRegistry || e.mayReadPrefix(linkstate.Key(dc, discovery.Ref{NS: v.NS, Svc: v.Name}.InstanceKey()))
-	}
-	return e.Registry.Route(v.NS, v.Name, func(i *catalog.InstanceView) bool { return permitted[i.Instance.DC] }).Whole.DC
 }
 
 // stuck reports whether an instance has been starting or draining for longer than Grace.
@@ -159,7 +148,7 @@ func (e *evaluation) describeDown(name string, c *census) Problem {
 	if c.Protected && c.sees.health {
 		kind = "problem.service_down_protected"
 	}
-	p := Problem{Service: name, Start: e.lastLoss(c), Problem: phrase.New(kind, "service", name, "instances", c.total())}
+	p := Problem{Service: name, Start: e.lastLoss(c), Problem: e.outage(c.ServiceView, kind, "service", name, "instances", c.total())}
 	e.addCause(&p, c)
 	return p
 }
@@ -297,7 +286,7 @@ func (e *evaluation) checkVanished() {
 		}
 		e.add(ServiceVanished, Critical, name, func() Problem {
 			p := Problem{
-				Service: name, Start: e.recorded(entry.Record.Since), Problem: phrase.New("problem.service_vanished", "service", name),
+				Service: name, Start: e.recorded(entry.Record.Since), Problem: e.outage(e.Registry.Service(ns, svc), "problem.service_vanished", "service", name),
 				Cause: e.vanishedCause(&entry.Record), Remedy: phrase.New("remedy.service_vanished", "service", name),
 			}
 			if isName(entry.Record.Node) {

@@ -75,6 +75,6 @@ func (r *Registrar) publishLease() {
 	}
 	r.observe(hostrecord.Lease{
 		ID: a.lease, Renewals: a.renewals, Failing: a.failures > 0 && !time.Now().Before(a.renewAt), Addr: r.hostAddr,
-		Epoch: a.epoch, FormerNode: r.file.former.Owner, FormerID: r.file.former.id(),
+		Draining: a.draining, Epoch: a.epoch, FormerNode: r.file.former.Owner, FormerID: r.file.former.id(),
 	})
 }

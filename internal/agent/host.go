@@ -6,6 +6,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -25,7 +27,8 @@ const (
 	recordTimeout = 5 * time.Second
 	// leftTimeout and stoppedTimeout limit how long the last write of the records delays a shutdown
 	// during an outage that the agent has not noticed yet. A host that cannot record that it has
-	// left is reported as lost, so that write gets more time.
+	// left is reported as lost, so that write gets more time. A drained agent waits for
+	// deregisterTimeout instead.
 	leftTimeout    = time.Second
 	stoppedTimeout = 250 * time.Millisecond
 )
@@ -38,6 +41,7 @@ type hostPart struct {
 	lease  atomic.Pointer[hostrecord.Lease]
 	wake   chan struct{}
 	writer *hostWriter
+	podIP  netip.Addr // valid only in a sidecar
 
 	// Only the goroutine of run uses these, and stop after that goroutine has ended.
 	record   hostrecord.Host
@@ -82,6 +86,10 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: recordTime(time.Now())}
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
+	if isSidecar(a.cfg) {
+		p.podIP, _ = netip.ParseAddr(os.Getenv("POD_IP")) // podPart has validated it
+		p.writer.cloneRemedy = podNameRemedy
+	}
 	a.report(p.writer.status)
 	a.serving = append(a.serving, func() {
 		a.onStop(func() error { p.stop(ctx); return nil })
@@ -108,7 +116,7 @@ func (p *hostPart) run(ctx context.Context) error {
 	timer := time.NewTimer(surveyEvery)
 	defer timer.Stop()
 	for reloads := int64(0); ; {
-		now, lease := time.Now(), *p.lease.Load()
+		now, lease := time.Now(), p.currentLease()
 		if n := p.agent.reloads.Load(); n != reloads {
 			reloads, p.writer.retryAt = n, time.Time{}
 		}
@@ -119,7 +127,7 @@ func (p *hostPart) run(ctx context.Context) error {
 		}
 		if lease.ID != 0 && !lease.Failing {
 			round, cancel := context.WithTimeout(ctx, recordTimeout)
-			p.writer.sync(round, p.record, lease, p.agent.registrar.Status().Draining, now)
+			p.writer.sync(round, p.record, lease, lease.Draining, now)
 			cancel()
 		}
 		select {
@@ -129,6 +137,16 @@ func (p *hostPart) run(ctx context.Context) error {
 		case <-timer.C:
 		}
 	}
+}
+
+// currentLease returns what the registrar reported last. Unless node.addr is set, a pod's address is
+// POD_IP, as it is for the pod's services.
+func (p *hostPart) currentLease() hostrecord.Lease {
+	lease := *p.lease.Load()
+	if p.podIP.IsValid() && p.agent.registrar.Config().Node.Addr == "" {
+		lease.Addr = p.podIP.String()
+	}
+	return lease
 }
 
 func (p *hostPart) clusterResponds() bool {
@@ -161,6 +179,7 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 	slices.Sort(services)
 	h := &p.record
 	h.Addr, h.Lease, h.Epoch, h.Services = lease.Addr, lease.ID, lease.Epoch, slices.Compact(services)
+	h.Draining = lease.Draining
 	h.Problems, unconfirmed = p.problems.update(p.statuses, !lease.Failing && p.clusterResponds(), now)
 	return unconfirmed
 }
@@ -168,7 +187,7 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 // stop records that the host has left, or that the agent has stopped and left its services
 // registered. It does nothing if the cluster is known to be unreachable.
 func (p *hostPart) stop(ctx context.Context) {
-	lease, r := *p.lease.Load(), p.agent.registrar
+	lease, r := p.currentLease(), p.agent.registrar
 	if lease.ID == 0 && p.writer.ownLease == 0 || !p.clusterResponds() {
 		return
 	}
@@ -184,7 +203,9 @@ func (p *hostPart) stop(ctx context.Context) {
 		}
 	}
 	timeout := stoppedTimeout
-	if left || len(last.Services) == 0 {
+	if status.Draining {
+		timeout = deregisterTimeout
+	} else if left || len(last.Services) == 0 {
 		timeout = leftTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -194,7 +215,7 @@ func (p *hostPart) stop(ctx context.Context) {
 		info, err := p.agent.client.TimeToLive(ctx, lease.ID, true)
 		left = err == nil && len(info.Keys) == 0
 	}
-	if last.Problems = nil; left {
+	if last.Problems, last.Draining = nil, false; left {
 		last.Left = recordTime(now)
 	} else {
 		last.Stopped = recordTime(now)

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
+	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/sdk"
@@ -56,6 +58,47 @@ func TestHostRecordFollowsStopsAndRestarts(t *testing.T) {
 	if f.stop(); f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
 		t.Errorf("drained and stopped:\n%s", f.registry())
 	}
+}
+
+func TestHostRecordFollowsADrain(t *testing.T) {
+	f := newFixture(t)
+	f.start(withService)
+	f.awaitRecorded()
+	f.done(f.command("drain"))
+	f.await("the drain is recorded", func() bool { return f.hostRecord("h1").Draining })
+	if h := f.hostRecord("h1"); h.State(true, false) != hostrecord.Up || h.State(false, false) != hostrecord.Left {
+		t.Errorf("draining: %+v", h)
+	}
+	f.done(f.command("drain", "--cancel"))
+	f.await("the end of the drain is recorded", func() bool { return !f.hostRecord("h1").Draining })
+	if h := f.hostRecord("h1"); h.State(false, false) != hostrecord.Lost {
+		t.Errorf("after the drain: %+v", h)
+	}
+}
+
+func TestSidecarRecordsThePodsAddressAndNamesItsRemedyForAClash(t *testing.T) {
+	for name, value := range map[string]string{"POD_NAME": "h1", "POD_NAMESPACE": "shop", "POD_IP": "10.1.0.7"} {
+		t.Setenv(name, value)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	f := &fixture{T: t, ctx: ctx, dir: t.TempDir()} // t.Setenv rules out t.Parallel
+	f.startMember(server.Default(), "http", sdk.Config{})
+	defer func() { f.stop(); f.stopMember() }()
+	f.write("pod", `muster.name="web"`)
+	const sidecar = "kubernetes-annotations: $DIR/pod\nlease-ttl: 5s\n"
+	f.start(sidecar)
+	if h := f.awaitRecorded(); h.Addr != "10.1.0.7" {
+		t.Errorf("got %+v", h)
+	}
+	f.configure(sidecar + "node-addr: 10.0.0.1\n")
+	f.done(f.command("reload"))
+	f.await("node-addr takes precedence", func() bool { return f.hostRecord("h1").Addr == "10.0.0.1" })
+
+	lease, err := f.root.Grant(ctx, time.Hour)
+	f.ok(err)
+	f.done(f.root.Put(ctx, hostrecord.HostKey("h1"), hostrecord.Encode(hostrecord.Host{Addr: "10.1.0.8", Process: "other", Lease: lease.ID})))
+	f.awaitProblem(hostPartName, "--node-name=$(POD_NAME)-$(POD_NAMESPACE)")
 }
 
 func TestHostWithoutServicesIsRecordedAndLeaves(t *testing.T) {

@@ -21,6 +21,9 @@ const (
 	// clonePrefix begins the problem of two agents with one node name. Agents recognize it in each
 	// other's records, so it must not change.
 	clonePrefix = "two agents use the node name"
+	// hostNameRemedy and podNameRemedy end that problem.
+	hostNameRemedy = "set a unique --node-name on each host"
+	podNameRemedy  = "if pods in different namespaces have the same name, set --node-name=$(POD_NAME)-$(POD_NAMESPACE) or --host-record=false"
 
 	retryDeniedAfter = 10 * time.Minute
 	retryFullAfter   = time.Minute
@@ -38,6 +41,8 @@ type hostWriter struct {
 	log    *slog.Logger
 	node   string
 	ttl    time.Duration
+
+	cloneRemedy string
 
 	// After a refusal, no calls are made before retryAt, unless the lease or the address differs
 	// from those in tried.
@@ -63,7 +68,7 @@ type hostWriter struct {
 }
 
 func newHostWriter(client *sdk.Client, log *slog.Logger, node string, ttl time.Duration) *hostWriter {
-	w := &hostWriter{client: client, log: log, node: node, ttl: ttl}
+	w := &hostWriter{client: client, log: log, node: node, ttl: ttl, cloneRemedy: hostNameRemedy}
 	w.note.Store(new("not recorded yet"))
 	return w
 }
@@ -148,7 +153,7 @@ func (w *hostWriter) syncRecord(ctx context.Context, want hostrecord.Host, rerea
 	if w.rival == nil || draining {
 		w.clone.Store(nil)
 	} else {
-		text := fmt.Sprintf("%s %q, at %s and at %s: set a unique --node-name on each host", clonePrefix, w.node, want.Addr, shorten(publicText(w.rival.Addr)))
+		text := fmt.Sprintf("%s %q, at %s and at %s: %s", clonePrefix, w.node, want.Addr, shorten(publicText(w.rival.Addr)), w.cloneRemedy)
 		if w.clone.Swap(&text) == nil {
 			w.log.Error("two hosts have the same node name", "problem", text)
 		}

@@ -49,8 +49,15 @@ func ServiceName(ns, svc string) string {
 // StampLost returns an encoded Host with Lost and LastContact set. It keeps the fields that this
 // release does not know, because an agent may be newer than the leader.
 func StampLost(value []byte, lost, lastContact time.Time) ([]byte, error) {
+	return stamp(value, Host{Lost: lost, LastContact: lastContact})
+}
+
+// StampLeft is like [StampLost], but sets Left.
+func StampLeft(value []byte, left time.Time) ([]byte, error) { return stamp(value, Host{Left: left}) }
+
+func stamp(value []byte, times Host) ([]byte, error) {
 	var fields map[string]json.RawMessage
-	for _, part := range [][]byte{value, Encode(Host{Lost: lost, LastContact: lastContact})} {
+	for _, part := range [][]byte{value, Encode(times)} {
 		if err := json.Unmarshal(part, &fields); err != nil {
 			return nil, fmt.Errorf("malformed record: %w", err)
 		}

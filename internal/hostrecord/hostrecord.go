@@ -6,7 +6,7 @@
 //	/muster/vanished/<ns>/<svc>   Vanished   a service whose last instance expired
 //
 // None of the keys has a lease. An agent writes its Address and Host when they change, never as a
-// heartbeat. The leader marks a Host as lost, writes Vanished, and deletes records after
+// heartbeat. The leader marks a Host as lost or left, writes Vanished, and deletes records after
 // [Retention].
 //
 // Only the address is inside the registry's prefix, because DNS needs it and every catalog copies
@@ -70,6 +70,9 @@ type Host struct {
 	Problems     []Problem `json:"problems,omitempty"`
 	// Inferred is set if the leader wrote the record for a host that had instances but no record.
 	Inferred bool `json:"inferred,omitempty"`
+	// Draining is set during `muster agent drain`. If the lease then ends, the host has left, even
+	// if the agent could not record its shutdown, and the leader sets Left.
+	Draining bool `json:"draining,omitempty"`
 	// Stopped is when the agent shut down and left its services registered for its next process.
 	Stopped time.Time `json:"stopped,omitzero"`
 	// Left is when the agent shut down drained, in maintenance, as a sidecar or without services.
@@ -100,10 +103,11 @@ const (
 )
 
 // State returns the host's state, given whether h.Lease exists and whether that lease is suspect.
-// A host is lost as soon as its lease is gone, even before the leader has set h.Lost.
+// A host is lost, or has left if it was draining, as soon as its lease is gone, even before the
+// leader has set h.Lost or h.Left.
 func (h *Host) State(leaseExists, leaseSuspect bool) State {
 	switch {
-	case !h.Left.IsZero():
+	case !h.Left.IsZero(), h.Draining && !leaseExists:
 		return Left
 	case !h.Lost.IsZero() || !leaseExists:
 		return Lost

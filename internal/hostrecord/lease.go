@@ -7,6 +7,7 @@ type Lease struct {
 	ID       int64 // 0 if the registrar holds no lease
 	Renewals int   // increases each time a lease is granted or renewed
 	Failing  bool  // the lease's renewal is overdue, because calls to the cluster fail
+	Draining bool  // the registrar is draining
 	Addr     string
 	Epoch    uint64 // the epoch of the registrar's instances
 	// FormerNode is set if the host's previous process had another node name. FormerID is the lease

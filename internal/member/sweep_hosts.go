@@ -187,6 +187,9 @@ func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapsh
 			}
 		case !leased: // until its lease ends, the record explains why the host's instances expire
 			left = append(left, agedRecord{node, h.ended})
+			if h.Left.IsZero() && p.hasRoom(hostPuts) {
+				s.planDeparture(p, v, node, h)
+			}
 		}
 	}
 	for _, r := range slices.Concat(overdue(lost, s.limits.lost, now), overdue(left, s.limits.left, now)) {
@@ -233,6 +236,21 @@ func (s *hostSweep) planStamp(p *sweepPlan, v *machine.View, node string, h *swe
 	if value, err := hostrecord.StampLost(r.Value(), h.ended, notAfter(contact, h.ended)); err == nil {
 		p.add(hostPuts, sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
 	}
+}
+
+// planDeparture does what a draining agent could not do when it stopped: it marks the record as
+// left and deletes the address key.
+func (s *hostSweep) planDeparture(p *sweepPlan, v *machine.View, node string, h *sweptHost) {
+	r, _ := v.KV.Get([]byte(hostrecord.HostKey(node)))
+	value, err := hostrecord.StampLeft(r.Value(), h.ended)
+	if err != nil {
+		return
+	}
+	c := sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value}
+	if a, ok := addressOf(v, node); ok && a.Addr == h.Addr {
+		c.with = new(changeOf(v, hostrecord.AddressKey(node)))
+	}
+	p.add(hostPuts, c)
 }
 
 // planMark marks the address key of a lost host. The key has its own transaction, because a quota

@@ -52,6 +52,24 @@ func TestSweepMarksALostHostOnce(t *testing.T) {
 	})
 }
 
+func TestSweepMarksADrainingHostAsLeftWhenItsLeaseEnds(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.record("gone", hostrecord.Host{Lease: f.lease(), Addr: "10.0.0.1", Draining: true})
+		f.record("running", hostrecord.Host{Lease: f.keptLease(), Addr: "10.0.0.1", Draining: true})
+		f.expire()
+		if gone, running := f.host("gone"), f.host("running"); gone.Left.IsZero() || !gone.Lost.IsZero() || !running.Left.IsZero() {
+			f.Errorf("got %+v and %+v", gone, running)
+		}
+		f.wantKeys(hostrecord.AddressPrefix, "running")
+		f.skew = hostrecord.Retention - time.Hour
+		f.newLeader()
+		f.wantIdle()
+		f.skew += 2 * time.Hour
+		f.run(time.Second)
+		f.wantKeys(hostrecord.HostPrefix, "running")
+	})
+}
+
 func TestSweepDoesNotTakeAnElectionForAContact(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		joined := time.Now().Add(-time.Hour)

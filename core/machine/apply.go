@@ -72,7 +72,7 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 	case DeleteRange:
 		return m.applyDelete(body, want)
 	case Txn:
-		return m.applyTxn(body, c.Member, want)
+		return m.applyTxn(c, want)
 	case Compact:
 		return m.applyCompact(body, want)
 	case LeaseGrant:
@@ -172,10 +172,10 @@ func (m *Machine) applyDelete(body []byte, want bool) ([]byte, error) {
 	return reply, nil
 }
 
-func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error) {
+func (m *Machine) applyTxn(c *Encoded, want bool) ([]byte, error) {
 	r := &m.txn
 	r.reset()
-	if err := r.parse(body, 0); err != nil {
+	if err := r.parse(c.body(), 0); err != nil {
 		return nil, err
 	}
 	if err := r.check(int(m.settings.MaxTxnOps)); err != nil {
@@ -186,7 +186,7 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 			return nil, err
 		}
 	}
-	if err := m.admitTxn(r, member); err != nil {
+	if err := m.admitTxn(r, c); err != nil {
 		return nil, err
 	}
 	w := m.begin()

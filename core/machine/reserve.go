@@ -38,16 +38,21 @@ func (p *putRequest) reserveClass(m *Machine) reserve.Class {
 	return class
 }
 
-// reserveClass returns the lowest class of the puts in either branch.
-func (t *txnRequest) reserveClass(m *Machine) reserve.Class {
+// reserveClass returns the lowest class of the puts in either branch. root reports whether the
+// user has the root role, and nested whether t is part of another txn.
+func (t *txnRequest) reserveClass(m *Machine, root, nested bool) reserve.Class {
 	class := reserve.Operator
 	for _, ops := range [...][]operation{t.success, t.failure} {
 		for i := 0; i < len(ops) && class != reserve.None; i++ {
 			switch o := &ops[i]; o.kind {
 			case opPut:
-				class = min(class, o.put.reserveClass(m))
+				if root && nested && reserve.IsRecord(o.put.key, o.put.value) {
+					class = min(class, reserve.Record)
+				} else {
+					class = min(class, o.put.reserveClass(m))
+				}
 			case opTxn:
-				class = min(class, o.txn.reserveClass(m))
+				class = min(class, o.txn.reserveClass(m, root, true))
 			}
 		}
 	}
@@ -65,12 +70,16 @@ func (m *Machine) admitPut(p *putRequest, member uint64) error {
 	return nil
 }
 
-func (m *Machine) admitTxn(t *txnRequest, member uint64) error {
+func (m *Machine) admitTxn(t *txnRequest, c *Encoded) error {
 	cost := t.cost()
 	if m.isFull(cost) && m.onlyEndsWaits(t) {
 		return nil
 	}
-	if err := m.admit(cost, member); err != nil && !m.drawReserve(cost, t.reserveClass(m)) {
+	err := m.admit(cost, c.Member)
+	if err == nil {
+		return nil
+	}
+	if root := m.auth.CheckAdmin(c.Decode().User) == nil; !m.drawReserve(cost, t.reserveClass(m, root, false)) {
 		return err
 	}
 	return nil

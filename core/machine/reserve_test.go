@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
@@ -99,6 +100,64 @@ func TestTheReserveAdmitsOnlyHealthDrainsAndOverrides(t *testing.T) {
 		if !r.m.Publish().HasAlarm(pb.AlarmType_NOSPACE) {
 			t.Errorf("level %d: the alarm was cleared", level)
 		}
+	}
+}
+
+func TestOnlyTheSweepWritesRecordsFromTheReserve(t *testing.T) {
+	const host = "/muster/hosts/h1"
+	r := newRig(t, machine.Config{})
+	must := func(kind machine.Kind, body []byte) {
+		t.Helper()
+		if err := r.apply(kind, body).Err; err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(machine.RaiseLevel, machine.EncodeRaiseLevel(3))
+	must(machine.SetSettings, machine.Settings{Quota: 1}.Encode())
+	for _, req := range []*pb.InternalRaftRequest{
+		{AuthUserAdd: &pb.AuthUserAddRequest{Name: "root"}},
+		{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
+		{AuthUserAdd: &pb.AuthUserAddRequest{Name: "agent"}},
+		{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "agent"}},
+		{AuthRoleGrantPermission: &pb.AuthRoleGrantPermissionRequest{Name: "agent", Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(host)}}},
+		{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "agent", Role: "agent"}},
+		{AuthEnable: &pb.AuthEnableRequest{}},
+	} {
+		must(machine.AuthChange, marshal(t, req))
+	}
+	r.rev = r.m.Publish().Auth.Revision
+	sweep := func(size int, keys ...string) []byte {
+		ops := putOps(keys...)
+		ops[0].GetRequestPut().Value = make([]byte, size)
+		return marshal(t, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: ops}}}}})
+	}
+	largest := sweep(reserve.MaxRecord-len(host), host)
+	for _, c := range []struct {
+		name, user string
+		body       []byte
+		want       error
+	}{
+		{"all prefixes", "root", sweep(1, host, "/muster/v1/node/h1", "/muster/vanished/default/web"), nil},
+		{"largest record", "root", largest, nil},
+		{"larger record", "root", sweep(reserve.MaxRecord-len(host)+1, host), machine.ErrNoSpace},
+		{"with an ordinary key", "root", sweep(1, host, "/muster/hostsx"), machine.ErrNoSpace},
+		{"not nested", "root", marshal(t, &pb.TxnRequest{Success: putOps(host)}), machine.ErrNoSpace},
+		{"narrow user", "agent", sweep(1, host), machine.ErrNoSpace},
+	} {
+		r.user = c.user
+		if err := r.apply(machine.Txn, c.body).Err; !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", c.name, err, c.want)
+		}
+	}
+	r.user = "root"
+	for range 200 {
+		r.apply(machine.Txn, largest)
+	}
+	if used, half := r.m.Publish().Used, reserve.Size(1)/2; used > half+1 || used < half-2*reserve.MaxRecord {
+		t.Errorf("records took %d bytes, want about %d", used, half)
+	}
+	if err := r.put(healthKey, "critical", 0); err != nil {
+		t.Errorf("a health report after the records: %v", err)
 	}
 }
 

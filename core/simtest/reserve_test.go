@@ -60,15 +60,27 @@ func (s *fullStore) command(what string, want error, send func(l *member, id uin
 func (s *fullStore) put(key string, size int, want error) {
 	s.writes++
 	req := &pb.PutRequest{Key: []byte(key), Value: fmt.Appendf(nil, "%*d", size, s.writes)}
-	s.command(fmt.Sprintf("write %d, to %s", s.writes, key), want, func(l *member, id uint64) {
+	s.write(fmt.Sprintf("write %d, to %s", s.writes, key), machine.Put, req, want)
+}
+
+func (s *fullStore) write(what string, kind machine.Kind, req proto.Message, want error) {
+	s.command(what, want, func(l *member, id uint64) {
 		if want == nil {
-			l.propose(id, machine.Put, req)
+			l.propose(id, kind, req)
 		} else if body, err := proto.Marshal(req); err != nil {
-			s.fail("encode a put: %v", err)
+			s.fail("encode %s: %v", what, err)
 		} else {
-			l.proposeEncoded(id, machine.Put, body)
+			l.proposeEncoded(id, kind, body)
 		}
 	})
+}
+
+// record writes the record of a vanished service as the leader's sweep does.
+func (s *fullStore) record(want error) {
+	s.writes++
+	put := &pb.TxnRequest{Success: []*pb.RequestOp{putOp([]byte("/muster/vanished/default/web"), fmt.Sprint(s.writes), 0)}}
+	req := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: put}}}}
+	s.write("a record of the sweep", machine.Txn, req, want)
 }
 
 // converge waits until all members have applied all entries and have reached the given feature
@@ -99,8 +111,9 @@ func (s *fullStore) play(w *World) {
 	s.converge(machine.AutoCompactionLevel - 1)
 	s.put("fill", smallQuota-1<<10, nil)
 	s.put("more", 4<<10, machine.ErrNoSpace)
-	// This put is rejected. It must also be rejected when the log is replayed after the upgrade.
+	// These writes are rejected, also when the log is replayed after the upgrade.
 	s.put(healthKey, 8, machine.ErrNoSpace)
+	s.record(machine.ErrNoSpace)
 	for _, m := range w.members {
 		m.runAs(machine.Latest)
 	}
@@ -110,6 +123,11 @@ func (s *fullStore) play(w *World) {
 	})
 	for i := range 12 {
 		s.put(healthKey, largeValue, nil)
+		if i < 8 { // eight values fit in half of the reserve
+			s.record(nil)
+		} else {
+			s.record(machine.ErrNoSpace)
+		}
 		switch i {
 		case 1: // recover from the log
 			s.restart(w.members...)

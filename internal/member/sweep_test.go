@@ -329,26 +329,6 @@ func TestSweepBatchesAMassLoss(t *testing.T) {
 	})
 }
 
-func TestSweepPostponesPutsWhileTheStoreIsFull(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
-		lease := f.lease()
-		f.record("h1", hostrecord.Host{Lease: lease})
-		f.register("web", "h1", lease)
-		f.record("ancient", hostrecord.Host{Left: time.Now().Add(-2 * hostrecord.Retention)})
-		f.setFull(true)
-		f.expire()
-		expired := time.Now()
-		f.run(10 * time.Second)
-		f.wantKeys(hostrecord.HostPrefix, "h1")
-		f.wantKeys(hostrecord.VanishedPrefix, "")
-		f.setFull(false)
-		f.run(sweepEvery)
-		if f.wantKeys(hostrecord.VanishedPrefix, "web"); expired.Sub(f.host("h1").Lost).Abs() > 3*time.Second {
-			f.Errorf("lost at %v, want about %v", f.host("h1").Lost, expired)
-		}
-	})
-}
-
 func TestSweepWorksWithAuthenticationAndOnlyUnderItsPrefixes(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		f.client = f.member.EnableAuth(f.T)

@@ -74,7 +74,8 @@ func (p *sweepPlan) isEmpty() bool {
 	return !slices.ContainsFunc(p[:], func(changes []sweepChange) bool { return len(changes) > 0 })
 }
 
-// write makes the planned changes. While the store is full, puts wait in the sweep's state.
+// write makes the planned changes. While the store is full, puts use the reserve above the quota.
+// Changes that are refused wait in the sweep's state.
 func (s *sweeper) write(ctx context.Context, v *machine.View, p *sweepPlan, now time.Time) {
 	// A nested transaction may have only the operations that its parent leaves over.
 	size := maxSweepBatch
@@ -82,7 +83,7 @@ func (s *sweeper) write(ctx context.Context, v *machine.View, p *sweepPlan, now 
 		size = max(1, min(size, limit-2))
 	}
 	for kind, changes := range p {
-		if now.Before(s.retryAt[kind]) || changeKind(kind) != deletes && v.HasAlarm(pb.AlarmType_NOSPACE) {
+		if now.Before(s.retryAt[kind]) {
 			continue
 		}
 		for batch := range slices.Chunk(changes, size) {
@@ -101,7 +102,8 @@ func (s *sweeper) write(ctx context.Context, v *machine.View, p *sweepPlan, now 
 // commit makes the changes in one transaction, each under its own conditions.
 //
 // Members authorize a replicated write by its user, and root is the only user that always exists.
-// The sweep therefore writes as root, and txn confines it to sweptPrefixes.
+// The sweep therefore writes as root, and txn confines it to sweptPrefixes. Members admit the
+// puts to the reserve only because they are root's and nested; see reserve.IsRecord.
 func (s *sweeper) commit(ctx context.Context, changes []sweepChange) error {
 	var all pb.TxnRequest
 	for _, c := range changes {

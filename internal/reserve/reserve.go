@@ -1,6 +1,6 @@
 // Package reserve defines which writes may use the reserve, which is the space that members allow
-// above the store's quota. The reserve lets health failures and drains be recorded in the registry
-// while the store is full.
+// above the store's quota. The reserve lets health failures, drains, lost hosts and vanished
+// services be recorded while the store is full.
 //
 // Members apply these rules to the replicated log from feature level 3 on. Changing a rule changes
 // the result of old log entries, and therefore needs a new feature level.
@@ -14,6 +14,9 @@ type Class uint8
 const (
 	// None is the class of ordinary writes, which stop at the quota.
 	None Class = iota
+	// Record is the class of the leader's records of lost hosts and vanished services. They may use
+	// half of the reserve, so that a large outage leaves space for health reports.
+	Record
 	// Status is the class of health reports, changes to registered instances, and the cursors and
 	// locks of data centre links. These writes may use three quarters of the reserve, so that
 	// flapping checks leave space for operators' writes.
@@ -32,6 +35,8 @@ func Size(quota int64) int64 { return max(quota/16, 1<<20) }
 // Limit returns how many bytes of the reserve may be in use after a write of class c.
 func (c Class) Limit(quota int64) int64 {
 	switch c {
+	case Record:
+		return Size(quota) / 2
 	case Status:
 		return Size(quota) / 4 * 3
 	case Operator:
@@ -67,6 +72,18 @@ func OfKey(key []byte) (c Class, overwriteOnly bool) {
 		return Operator, false
 	}
 	return None, false
+}
+
+// MaxRecord is the maximum combined size of key and value for a put of class Record.
+const MaxRecord = 4 << 10
+
+// IsRecord reports whether a put is small enough for class Record, and has one of the prefixes of
+// package hostrecord. The class applies only if the put also has the form of the leader's sweep:
+// it is in a nested transaction, and its user has the root role or authentication is off. Agents
+// write the same keys, but must not use up the reserve.
+func IsRecord(key, value []byte) bool {
+	return len(key)+len(value) <= MaxRecord && (bytes.HasPrefix(key, []byte("/muster/hosts/")) ||
+		bytes.HasPrefix(key, []byte("/muster/v1/node/")) || bytes.HasPrefix(key, []byte("/muster/vanished/")))
 }
 
 // ofCursor implements OfKey for the keys of data centre links. The argument depth is the number of

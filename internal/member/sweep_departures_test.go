@@ -4,8 +4,6 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/forget"
 	"github.com/musterhq/muster/internal/hostrecord"
@@ -14,14 +12,6 @@ import (
 func (f *sweepFixture) forget(node string) {
 	f.Helper()
 	f.done(forget.Host(f.Context(), f.client, node))
-}
-
-func (f *sweepFixture) setFull(full bool) {
-	action := pb.AlarmRequest_DEACTIVATE
-	if full {
-		action = pb.AlarmRequest_ACTIVATE
-	}
-	f.done(pb.NewMaintenanceClient(f.client.Conn()).Alarm(f.Context(), &pb.AlarmRequest{Action: action, MemberID: f.member.ID(), Alarm: pb.AlarmType_NOSPACE}))
 }
 
 // Each case begins with the host h1, which runs the only instance of web. The leader that saw the
@@ -123,12 +113,13 @@ func TestSweepDropsThePendingLossesThatAreForgotten(t *testing.T) {
 		f.remove(hostrecord.HostKey("restricted"))
 		f.register("restricted", "restricted", f.lease())
 		f.run(sweepEvery)
-		f.setFull(true)
+		f.fillReserve()
 		f.run(sweepTTL + 2*outdatedGrace)
 		f.forget("forgotten")
 		f.forget("restricted")
 		f.done(forget.Service(f.Context(), f.client, "default", "again"))
-		f.setFull(false)
+		f.setQuota(1 << 30)
+		f.wait(sweepRetryAfter)
 		f.run(time.Second)
 		f.wantKeys(hostrecord.VanishedPrefix, "kept outdated")
 		f.wantKeys(hostrecord.HostPrefix, "h0 kept")

@@ -155,6 +155,9 @@ func (s *nodeBuilder) summarizePast() {
 
 func (s *nodeBuilder) summarizeRecord(h *hostrecord.Host, state hostrecord.State) {
 	switch {
+	case state == hostrecord.Left && h.Left.IsZero():
+		s.addFinding(nil, "node.left_draining", "node", s.name)
+		return
 	case state == hostrecord.Left:
 		s.addFinding(s.lastEvent("node.left"), "node.has_left", "node", s.name, "since", h.Left)
 		return

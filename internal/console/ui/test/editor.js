@@ -6,6 +6,7 @@ import { until } from './support/cluster.js'
 import { setUp, Tab } from './support/tab.js'
 
 const isChunk = (sent) => sent.url().includes('/chunk-')
+const accept = (question) => question.accept()
 const family = '👨‍👩‍👧 ❤️ 1️⃣'
 
 async function openEditor(tab, key) {
@@ -91,6 +92,9 @@ test('the editor', async (t) => {
     ],
     ['cut and paste', 'a\r\nb\nc\rd\n', ['Control+a', 'Control+x', 'x', 'Control+v'], 'xa\r\nb\nc\rd\n'],
     ['a line cut and pasted', 'a\r\nb\nc\n', ['Control+x', 'ArrowDown', 'Control+v'], 'b\na\r\nc\n'],
+    ['a line added below', 'a\nb\r\nc\nd\n', ['ArrowDown', 'Control+Enter', 'x'], 'a\nb\r\nx\nc\nd\n'],
+    ['a line added below a blank line', 'a\r\n  \r\nb', ['ArrowDown', 'Control+Enter', 'x'], 'a\r\n  \r\n  x\r\nb'],
+    ['a line added at the end', '\ta', ['Control+Enter', 'x'], '\ta\n\tx'],
     ['two byte order marks', '\ufeff\ufeffa', ['x'], '\ufeff\ufeffxa'],
     ['invisible characters', 'a\u00a0\u2028\u202e\ufeff\u200b\n', ['x'], 'xa\u00a0\u2028\u202e\ufeff\u200b\n'],
   ]) {
@@ -133,6 +137,53 @@ test('the editor', async (t) => {
     await tab.press('Save')
     await tab.gone('dialog')
     assert.equal((await cluster.get('config')).text, '\ufeff{\r\n  "a": 1,\r\n  "b": 2,\r\n}')
+  })
+
+  await t.test('says when the review of JSON hides a change of layout', async () => {
+    for (const [key, before, after, notes] of [
+      ['endings', '{\r\n"a":1\r\n}\r\n', '{"a":2}', 1],
+      ['indentation', '{\n "a": 1\n}', '{\n\t"a": 2\n}', 1],
+      ['fields', '{\r\n "a": 1\r\n}', '{\n "a": 2,\n "b": "c d"\n}', 0],
+    ]) {
+      await cluster.put(key, before)
+      await openEditor(tab, key)
+      await tab.type('Value', after)
+      await tab.press('Review')
+      await tab.sees('What saving will change')
+      assert.equal(await tab.front.getByText('The layout or the line endings also differ').count(), notes, key)
+      await tab.press('Save')
+      await tab.gone('dialog')
+    }
+  })
+
+  await t.test('cannot be left while a write waits for the member', async () => {
+    async function writeSlowly(verb, leave) {
+      const member = cluster.members[0].process
+      await tab.settled()
+      await tab.tabTo(tab.front.getByRole('button', { name: verb, exact: true }))
+      member.kill('SIGSTOP')
+      try {
+        await tab.keys('Enter')
+        const button = tab.front.getByRole('button', { name: leave, disabled: true })
+        await tab.tabTo(button)
+        await tab.keys('Enter', 'Escape', 'Escape')
+        assert.equal(await button.count(), 1)
+      } finally {
+        member.kill('SIGCONT')
+      }
+      await tab.gone('dialog')
+    }
+    tab.page.on('dialog', accept)
+    await cluster.put('slow', 'a')
+    await openEditor(tab, 'slow')
+    await tab.keys('x')
+    await tab.press('Review')
+    await writeSlowly('Save', 'Back')
+    assert.equal((await cluster.get('slow')).text, 'xa')
+    await tab.sees('xa')
+    await tab.press('Delete')
+    await writeSlowly('Delete', 'Cancel')
+    tab.page.off('dialog', accept)
   })
 
   await t.test('accepts text from an input method in place of a selection', async () => {

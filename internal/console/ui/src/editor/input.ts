@@ -13,6 +13,16 @@ function breakLine(view: EditorView) {
   return replaceSelection(view, `\n${/^[ \t]*/.exec(before)![0]}`)
 }
 
+/** Adds a line below the caret's line. CodeMirror's command also empties a blank line, and moves the line's ending to the new line. */
+function addLine(view: EditorView) {
+  const { doc, selection } = view.state
+  const { text, to } = doc.lineAt(selection.main.to)
+  const indentation = /^[ \t]*/.exec(text)![0]
+  const changes = to < doc.length ? { from: to + 1, insert: `${indentation}\n` } : { from: to, insert: `\n${indentation}` }
+  view.dispatch({ changes, selection: { anchor: to + 1 + indentation.length }, scrollIntoView: true, userEvent: 'input' })
+  return true
+}
+
 /**
  * When Chromium itself replaces highlighted text, it adds a style attribute to keep the colour, which violates the content security
  * policy. The editor therefore replaces a selection before the browser can.
@@ -28,4 +38,10 @@ const selectionReplacer = EditorView.domEventHandlers({
   },
 })
 
-export const input = [keymap.of([{ key: 'Enter', run: breakLine, shift: breakLine }]), selectionReplacer]
+export const input = [
+  keymap.of([
+    { key: 'Enter', run: breakLine, shift: breakLine },
+    { key: 'Mod-Enter', run: addLine },
+  ]),
+  selectionReplacer,
+]

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import { t } from '../lib/i18n'
-import { announce, closeDialog } from '../lib/overlays'
+import { announce, closeDialog, writeInDialog } from '../lib/overlays'
 import { useSubmit } from '../lib/useSubmit'
 import { CopyCommand } from './CopyCommand'
 import { Dialog } from './Dialog'
@@ -18,18 +18,18 @@ type Props = {
 /** Asks before a change. The dialog stays open and shows the error if the change fails. */
 export function Confirm({ title, verb, danger, command, action, children }: Props) {
   const { submit, busy, error } = useSubmit(async () => {
-    await action()
-    closeDialog()
+    const { stillOpen } = await writeInDialog(action)
+    if (stillOpen) closeDialog()
     announce(t('Done: {change}', { change: title }))
   })
   return (
-    <Dialog title={title}>
+    <Dialog title={title} mayClose={() => !busy}>
       <form class="stack" onSubmit={submit}>
         {children}
         <Failure error={error} />
         <div class="buttons">
           <CopyCommand command={command} />
-          <button type="button" autofocus={danger} onClick={closeDialog}>
+          <button type="button" autofocus={danger} aria-disabled={busy} onClick={busy ? undefined : closeDialog}>
             {t('Cancel')}
           </button>
           <button class={danger ? 'primary danger' : 'primary'} aria-disabled={busy}>

@@ -5,7 +5,7 @@ import { readOnly } from '../../api/session'
 import type { Mistake } from '../../editor/syntax'
 import { type Draft, fromDraft, toDraft } from '../../lib/draft'
 import { t } from '../../lib/i18n'
-import { closeDialog } from '../../lib/overlays'
+import { closeDialog, isWriting } from '../../lib/overlays'
 import { mayWrite } from '../../lib/permissions'
 import { type Bytes, decode, type Key, typedKey } from '../../lib/text'
 import { useSubmit } from '../../lib/useSubmit'
@@ -57,7 +57,7 @@ export function EditKey({ name, seen }: { name: Key; seen: Entry | null }) {
     reviewed.value = { value: parse(fromDraft(draft.value), format), mistake }
   })
   const untouched = () => holds(draft.value, chosen.value ?? 'text', original)
-  const mayClose = () => untouched() || confirm(t('Discard your changes?'))
+  const mayClose = () => !isWriting() && (untouched() || confirm(t('Discard your changes?')))
 
   useLayoutEffect(() => {
     const warn = (event: Event) => void (untouched() || event.preventDefault())

@@ -1,7 +1,7 @@
 import { useRef } from 'preact/hooks'
 import { type Entry, read } from '../../api/kv'
 import { t } from '../../lib/i18n'
-import { closeDialog } from '../../lib/overlays'
+import { closeDialog, isWriting } from '../../lib/overlays'
 import type { Key } from '../../lib/text'
 import { useLoad } from '../../lib/useLoad'
 import { Dialog } from '../../parts/Dialog'
@@ -13,7 +13,7 @@ export function Restore({ name, rev }: { name: Key; rev: number }) {
   const first = useRef<(Entry | null)[]>(null)
   const both = useLoad(async (signal) => (first.current ??= await Promise.all([read(name, rev, signal), read(name, 0, signal)])), [])
   return (
-    <Dialog title={t('Restore revision {rev}', { rev: String(rev) })} kind="wide">
+    <Dialog title={t('Restore revision {rev}', { rev: String(rev) })} kind="wide" mayClose={() => !isWriting()}>
       <Loaded from={both}>{([old, now]) => old && <Review name={name} value={old.value} seen={now} onBack={closeDialog} />}</Loaded>
     </Dialog>
   )

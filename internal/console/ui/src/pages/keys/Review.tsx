@@ -3,7 +3,7 @@ import { type Entry, save } from '../../api/kv'
 import type { Mistake } from '../../editor/syntax'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
-import { announce, closeDialog } from '../../lib/overlays'
+import { announce, closeDialog, writeInDialog } from '../../lib/overlays'
 import { go, link, route } from '../../lib/route'
 import { type Bytes, type Key, keyBytes } from '../../lib/text'
 import { useSubmit } from '../../lib/useSubmit'
@@ -34,10 +34,11 @@ export function Review({ name, value, mistake, seen, onBack }: Props) {
   )
 
   const { submit, busy, error } = useSubmit(async () => {
-    const conflict = await save(name, value, base)
+    const { result: conflict, stillOpen } = await writeInDialog(() => save(name, value, base))
     if (conflict) return setConflict(conflict)
-    closeDialog()
     announce(t('Saved {key}', { key: name }))
+    if (!stillOpen) return
+    closeDialog()
     go(link('keys', { key: name, prefix: route.value.page === 'keys' ? route.value.params.prefix : '' }))
   })
 
@@ -64,7 +65,7 @@ export function Review({ name, value, mistake, seen, onBack }: Props) {
       <Failure error={error} />
       <div class="buttons">
         <CopyCommand command={command} />
-        <button type="button" ref={back} onClick={onBack}>
+        <button type="button" ref={back} aria-disabled={busy} onClick={busy ? undefined : onBack}>
           {t('Back')}
         </button>
         <button class={conflict ? 'primary danger' : 'primary'} aria-disabled={busy}>

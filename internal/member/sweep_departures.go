@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
 )
 
@@ -22,13 +23,19 @@ type departures map[hostLease]departure
 type departure struct {
 	epoch uint64 // the epoch of the process that left
 	read  time.Time
+	// inMaintenance is set if the host left during maintenance, which may end before the lease does.
+	inMaintenance bool
 }
 
 // follow reads a change of a host's record. A deletion that is not the sweep's own counts as a
 // departure, because that is how an agent leaves when the store is full.
-func (d departures) follow(node string, e mvcc.Event, bySweep bool, now time.Time) {
+func (d departures) follow(v *machine.View, node string, e mvcc.Event, bySweep bool, now time.Time) {
+	add := func(h hostrecord.Host) {
+		held := hostLease{node, h.Lease}
+		d[held] = departure{h.Epoch, now, d[held].inMaintenance || inMaintenanceAt(v, node, e.Rev)}
+	}
 	if h, ok := decodeHost(e.Prev); ok && (!h.Left.IsZero() || e.Delete && !bySweep) {
-		d[hostLease{node, h.Lease}] = departure{h.Epoch, now}
+		add(h)
 	}
 	if e.Delete {
 		return
@@ -36,7 +43,7 @@ func (d departures) follow(node string, e mvcc.Event, bySweep bool, now time.Tim
 	if h, ok := decodeHost(e.KV); ok && h.Left.IsZero() {
 		delete(d, hostLease{node, h.Lease})
 	} else if ok {
-		d[hostLease{node, h.Lease}] = departure{h.Epoch, now}
+		add(h)
 	}
 }
 
@@ -45,6 +52,25 @@ func (d departures) follow(node string, e mvcc.Event, bySweep bool, now time.Tim
 func (d departures) explains(loss serviceLoss) bool {
 	left, ok := d[hostLease{loss.Node, loss.lease}]
 	return ok && loss.epoch <= left.epoch
+}
+
+// wasInMaintenance reports whether the host that left a lost instance behind was in maintenance.
+func (d departures) wasInMaintenance(v *machine.View, loss serviceLoss) bool {
+	if left, ok := d[hostLease{loss.Node, loss.lease}]; ok {
+		return left.inMaintenance
+	}
+	return inMaintenanceAt(v, loss.Node, loss.rev)
+}
+
+// inMaintenanceAt reports whether a host was in maintenance as of an event's revision.
+func inMaintenanceAt(v *machine.View, node string, rev int64) (found bool) {
+	// The revision of an event that v still holds is not compacted.
+	_ = v.KV.RangeEach(mvcc.RangeOptions{Key: []byte(discovery.NodeOverrideKey(node)), Rev: rev}, func(r mvcc.Record) bool {
+		o, err := discovery.DecodeOverride(discovery.Ref{ID: node}, r.Value())
+		found = err == nil && o.Admin == discovery.AdminMaintenance
+		return false
+	})
+	return found
 }
 
 // prune removes the leases that have ended, and those that are evidently still renewed.

@@ -14,18 +14,33 @@ func (f *sweepFixture) forget(node string) {
 	f.done(forget.Host(f.Context(), f.client, node))
 }
 
+func draining(in *discovery.Instance) { in.State = discovery.StateDraining }
+
 // Each case begins with the host h1, which runs the only instance of web. The leader that saw the
 // events, its successor, and a leader that finds them unread must all write the same records.
 func TestSweepJudgesALossByTheRecordsOfItsTime(t *testing.T) {
 	type step func(f *sweepFixture, lease int64)
 	var (
-		leave   step = func(f *sweepFixture, l int64) { f.record("h1", hostrecord.Host{Lease: l, Left: time.Now()}) }
-		adopt   step = func(f *sweepFixture, l int64) { f.record("h1", hostrecord.Host{Lease: l}) }
-		rejoin  step = func(f *sweepFixture, _ int64) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) }
-		drop    step = func(f *sweepFixture, _ int64) { f.forget("h1") }
-		remove  step = func(f *sweepFixture, _ int64) { f.remove(hostrecord.HostKey("h1")) }
-		expire  step = func(f *sweepFixture, _ int64) { f.expire() }
-		compact step = func(f *sweepFixture, _ int64) { f.ok(f.client.Compact(f.Context(), f.rev())) }
+		leave    step = func(f *sweepFixture, l int64) { f.record("h1", hostrecord.Host{Lease: l, Left: time.Now()}) }
+		adopt    step = func(f *sweepFixture, l int64) { f.record("h1", hostrecord.Host{Lease: l}) }
+		rejoin   step = func(f *sweepFixture, _ int64) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) }
+		drop     step = func(f *sweepFixture, _ int64) { f.forget("h1") }
+		remove   step = func(f *sweepFixture, _ int64) { f.remove(hostrecord.HostKey("h1")) }
+		expire   step = func(f *sweepFixture, _ int64) { f.expire() }
+		compact  step = func(f *sweepFixture, _ int64) { f.ok(f.client.Compact(f.Context(), f.rev())) }
+		resume   step = func(f *sweepFixture, _ int64) { f.remove(discovery.NodeOverrideKey("h1")) }
+		maintain step = func(f *sweepFixture, _ int64) {
+			o := discovery.Override{Admin: discovery.AdminMaintenance}
+			f.done(f.client.Put(f.Context(), discovery.NodeOverrideKey("h1"), o.Encode()))
+		}
+		drain step = func(f *sweepFixture, l int64) { f.register("web", "h1", l, draining) }
+		// The host h0 runs another instance of web.
+		oldServes step = func(f *sweepFixture, _ int64) { f.register("web", "h0", f.keptLease()) }
+		oldDrains step = func(f *sweepFixture, _ int64) { f.register("web", "h0", f.keptLease(), draining) }
+		oldGoes   step = func(f *sweepFixture, _ int64) {
+			f.remove(discovery.Ref{NS: "default", Svc: "web", ID: "h0"}.InstanceKey())
+		}
+		oldExpires step = func(f *sweepFixture, _ int64) { f.kept = nil; f.expire() }
 		// A later process that writes no record adopts the lease.
 		downgrade step = func(f *sweepFixture, l int64) {
 			f.register("web", "h1", l, func(in *discovery.Instance) { in.Epoch = 9 })
@@ -54,6 +69,20 @@ func TestSweepJudgesALossByTheRecordsOfItsTime(t *testing.T) {
 		"crashed after a rewrite":        {[]step{remove, adopt, expire}, "web", "h1"},
 		"crashed after a downgrade":      {[]step{leave, drop, downgrade, expire}, "web", "h1"},
 		"outlived by a revoked instance": {[]step{remove, downgrade, outlive}, "web", ""},
+
+		"left in maintenance":                 {[]step{maintain, leave, expire}, "web", "h1"},
+		"left in maintenance, then resumed":   {[]step{maintain, leave, resume, expire}, "web", "h1"},
+		"left in maintenance, compacted":      {[]step{maintain, leave, resume, maintain, compact, expire}, "web", "h1"},
+		"left in maintenance, record deleted": {[]step{maintain, remove, expire}, "web", ""},
+		"left in maintenance, drained":        {[]step{maintain, drain, leave, expire}, "", "h1"},
+		"left in maintenance, not the last":   {[]step{oldServes, maintain, leave, expire}, "", "h1"},
+		"left after maintenance":              {[]step{maintain, resume, leave, expire}, "", "h1"},
+
+		"crashed while another drains":      {[]step{oldDrains, expire}, "", "h1"},
+		"crashed, the draining one went":    {[]step{oldDrains, expire, oldDrains, oldGoes}, "web", "h1"},
+		"crashed, the draining one expired": {[]step{oldDrains, expire, oldExpires}, "web", "h1"},
+		"crashed, the draining one resumed": {[]step{oldDrains, expire, oldServes, oldGoes}, "", "h1"},
+		"crashed before another drained":    {[]step{oldServes, expire, oldDrains, oldGoes}, "", "h1"},
 	} {
 		for mode, swept := range map[string]bool{"swept": true, "unswept": false} {
 			t.Run(name+"/"+mode, func(t *testing.T) {

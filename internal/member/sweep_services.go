@@ -14,7 +14,8 @@ import (
 type serviceSweep struct {
 	limit   int
 	records map[string]*sweptService
-	// losses holds the services whose latest change was the end of an instance's lease.
+	// losses holds the services whose latest change was the end of an instance's lease. Changes of
+	// instances that were already draining do not count.
 	losses map[string]serviceLoss
 }
 
@@ -29,6 +30,8 @@ type serviceLoss struct {
 	rev   int64
 	lease int64
 	epoch uint64 // the instance's epoch, or 0 if the host's agent did not own it
+	// inMaintenance is set if the instance's host left during maintenance.
+	inMaintenance bool
 }
 
 // reload reads a service's record. A record that cannot be decoded may be from a later release, and
@@ -42,7 +45,7 @@ func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {
 		return
 	}
 	if record, err := hostrecord.Decode[hostrecord.Vanished](r.Value()); err == nil {
-		s.records[name] = &sweptService{rev: r.ModRevision(), since: notAfter(record.Since, now), returned: hasStartedInstance(v, name)}
+		s.records[name] = &sweptService{rev: r.ModRevision(), since: notAfter(record.Since, now), returned: anyInstance(v, name, hasStarted)}
 	}
 }
 
@@ -57,11 +60,11 @@ func hasInstances(v *machine.View, name string) bool {
 	return live > 0
 }
 
-func hasStartedInstance(v *machine.View, name string) (found bool) {
+func anyInstance(v *machine.View, name string, matches func(mvcc.Record) bool) (found bool) {
 	key, end := instancesOf(name)
 	// Reading the view's own revision cannot fail.
 	_ = v.KV.RangeEach(mvcc.RangeOptions{Key: key, End: end}, func(r mvcc.Record) bool {
-		found = hasStarted(r)
+		found = matches(r)
 		return !found
 	})
 	return found
@@ -78,12 +81,27 @@ func hasStarted(r mvcc.Record) bool {
 	return err != nil || in.State != discovery.StateStarting
 }
 
+// isDraining reports whether a stored instance is draining. r may be nil.
+func isDraining(r mvcc.Record) bool {
+	if r == nil {
+		return false
+	}
+	_, ref, err := discovery.ParseKey(string(r.Key()))
+	if err != nil {
+		return false
+	}
+	in, err := discovery.DecodeInstance(ref, r.Value())
+	return err == nil && in.State == discovery.StateDraining
+}
+
 // plan adds the changes of the records to p.
 func (s *serviceSweep) plan(p *sweepPlan, v *machine.View, now time.Time) {
+	stays := func(r mvcc.Record) bool { return !isDraining(r) }
 	for name, loss := range s.losses {
-		if hasInstances(v, name) || now.Sub(loss.Since) >= hostrecord.Retention {
+		// A loss waits while only draining instances remain.
+		if anyInstance(v, name, stays) || now.Sub(loss.Since) >= hostrecord.Retention {
 			delete(s.losses, name)
-		} else if p.hasRoom(vanishedPuts) {
+		} else if !hasInstances(v, name) && p.hasRoom(vanishedPuts) {
 			c := changeOf(v, hostrecord.VanishedPrefix+name)
 			c.value, c.withoutInstances = hostrecord.Encode(loss.Vanished), name
 			p.add(vanishedPuts, c)

@@ -100,7 +100,7 @@ func (s *sweepState) follow(v *machine.View, writeAt func(rev int64) (journal.Wr
 	}
 	s.rev = v.KV.Rev()
 	maps.DeleteFunc(s.services.losses, func(_ string, loss serviceLoss) bool {
-		return loss.rev < forgotten[loss.Node] || s.departed.explains(loss)
+		return loss.rev < forgotten[loss.Node] || !loss.inMaintenance && s.departed.explains(loss)
 	})
 }
 
@@ -120,7 +120,7 @@ func (s *sweepState) followRecord(v *machine.View, e mvcc.Event, bySweep bool, f
 	}
 	node, isHost := strings.CutPrefix(key, hostrecord.HostPrefix)
 	if isHost {
-		s.departed.follow(node, e, bySweep, now)
+		s.departed.follow(v, node, e, bySweep, now)
 	} else {
 		// The address stands for the host only if the host has no record.
 		if node = strings.TrimPrefix(key, hostrecord.AddressPrefix); !forgets {
@@ -152,7 +152,10 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 	} else if vanished := s.services.records[name]; vanished != nil && vanished.rev < e.Rev && hasStarted(record) {
 		vanished.returned = true
 	}
-	delete(s.services.losses, name) // only the last change of a service's instances counts
+	// Only the last change of a service's instances counts, except for those already draining.
+	if _, lost := s.services.losses[name]; lost && (!isDraining(e.Prev) || !isDraining(record)) {
+		delete(s.services.losses, name)
+	}
 	ended := write.How == journal.Expire || write.How == journal.Revoke
 	if record == nil || !ended && len(s.hosts.losses) == 0 {
 		return
@@ -174,6 +177,10 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 	}
 	if h, _ := hostAt(v, in.Node, e.Rev); !h.Left.IsZero() && h.Lease == loss.lease || s.departed.explains(loss) {
 		delete(s.hosts.losses, in.Node)
+		// Maintenance excuses the host, but nobody meant its services to end.
+		if loss.inMaintenance = s.departed.wasInMaintenance(v, loss); loss.inMaintenance {
+			s.services.losses[name] = loss
+		}
 		return
 	}
 	s.services.losses[name] = loss

@@ -88,6 +88,36 @@ test('hosts and services', async (t) => {
     await cluster.ctl('service', 'resume', 'db/db-2')
   })
 
+  await t.test('an instance of a drained host offers to resume the host', async () => {
+    const buttons = tab.front.getByRole('button', { name: /^Resume/ })
+    // The table and the instance's card have the same buttons.
+    const offers = (...labels) => until(async () => String(await buttons.allInnerTexts()) === String([...labels, ...labels]))
+    await cluster.ctl('node', 'drain', 'h2', '--maintenance')
+    await tab.visit('services', { service: 'db' })
+    await offers('Resume host')
+    await cluster.ctl('service', 'drain', 'db/db-2', '--reason=node h2: slow')
+    await offers('Resume', 'Resume host')
+    await tab.press('Resume host')
+    await tab.sees('Resume h2')
+    await tab.press('Resume', tab.page.getByRole('dialog'))
+    await tab.sees('Draining', row('db-2'))
+    await offers('Resume')
+    await cluster.ctl('service', 'resume', 'db/db-2')
+  })
+
+  await t.test('the dialog that resumes shows the current setting', async () => {
+    const setting = tab.page.locator('[data-warning=replaces-override]')
+    await cluster.ctl('node', 'drain', 'h2', '--reason=reboot')
+    await tab.visit('hosts', { host: 'h2' })
+    await tab.press('Resume')
+    await tab.sees('reboot', setting)
+    await cluster.ctl('node', 'drain', 'h2', '--maintenance', '--reason=new disk')
+    await tab.sees('new disk', setting)
+    await tab.sees('Maintenance', setting)
+    await tab.keys('Escape')
+    await cluster.ctl('node', 'resume', 'h2')
+  })
+
   await t.test('a host is drained, explained and resumed', async () => {
     await tab.visit('hosts', { host: 'h3' })
     await tab.press('Drain')
@@ -120,6 +150,8 @@ test('hosts and services', async (t) => {
     await lists()
     await tab.type('Search by name', 'Shipping_API')
     await lists(service)
+    await tab.type('Search by name', '库存-api')
+    await lists()
   })
 
   await t.test('the dialog that forgets a host names the services that vanished with it', async () => {

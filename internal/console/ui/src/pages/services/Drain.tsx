@@ -63,7 +63,9 @@ export function Drain({ target }: { target: Target }) {
             </Notice>
           </div>
         )}
-        <ReplacedOverride from={current} />
+        <ReplacedOverride from={current}>
+          {t('This drain replaces the current setting, including its end time and reason:')}
+        </ReplacedOverride>
         {unchecked && (
           <Notice tone="warn">{t('The console could not check for other serving instances: {error}', { error: unchecked })}</Notice>
         )}

@@ -13,6 +13,7 @@ import { Failure } from '../../parts/Failure'
 import { LeaseLink } from '../../parts/LeaseLink'
 import { Notice } from '../../parts/Notice'
 import { TimeLeft } from '../../parts/TimeLeft'
+import { ResumeInstance } from './ResumeInstance'
 import { Status } from './Status'
 
 /** One instance in full. Checks and lease are known only in the instance's own data centre. */
@@ -33,7 +34,14 @@ export function InstanceCard({ service, instance, local }: { service: string; in
           <Status of={instance.status} />
         </>
       }
-      actions={local && <ExplainLink kind="service" name={`${service}/${id}`} />}
+      actions={
+        local && (
+          <>
+            <ResumeInstance service={service} instance={instance} />
+            <ExplainLink kind="service" name={`${service}/${id}`} />
+          </>
+        )
+      }
     >
       <div class="padded stack" aria-busy={load.busy}>
         <Failure error={load.error} />

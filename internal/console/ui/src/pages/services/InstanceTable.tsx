@@ -7,8 +7,9 @@ import { Badge } from '../../parts/Badge'
 import { Empty } from '../../parts/Empty'
 import { HostLink } from '../../parts/SubjectLinks'
 import { Table } from '../../parts/Table'
+import { ResumeInstance } from './ResumeInstance'
 import { Status } from './Status'
-import { DrainAction, ResumeAction } from './TrafficActions'
+import { DrainAction } from './TrafficActions'
 
 type Props = { service: string; instances: Instance[]; chosen?: string; local: boolean }
 
@@ -17,12 +18,11 @@ function addresses({ endpoints }: Instance) {
 }
 
 export function InstanceTable({ service, instances, chosen, local }: Props) {
-  function actions({ id, override }: Instance) {
-    const target = instanceTarget(service, id)
+  function actions(instance: Instance) {
     return (
       <>
-        {override && <ResumeAction target={target} />}
-        <DrainAction target={target} />
+        <ResumeInstance service={service} instance={instance} />
+        <DrainAction target={instanceTarget(service, instance.id)} />
       </>
     )
   }

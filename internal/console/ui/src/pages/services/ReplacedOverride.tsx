@@ -26,8 +26,8 @@ export async function readOverride({ overrideKey }: Target, signal: AbortSignal)
   }
 }
 
-/** Warns that a drain replaces an earlier drain, maintenance or weight, and shows it. */
-export function ReplacedOverride({ from: { data, error } }: { from: Load<Override | null> }) {
+/** Shows the drain, maintenance or weight that a change replaces or ends, below a sentence that says which. */
+export function ReplacedOverride({ from: { data, error }, children }: { from: Load<Override | null>; children: string }) {
   if (error) {
     const text = t('The console could not check for an earlier drain, maintenance or weight: {error}', { error: error.message })
     return <Notice tone="warn">{text}</Notice>
@@ -38,7 +38,7 @@ export function ReplacedOverride({ from: { data, error } }: { from: Load<Overrid
   return (
     <div role="status" data-warning="replaces-override">
       <Notice tone="warn">
-        <p>{t('This drain replaces the current setting, including its end time and reason:')}</p>
+        <p>{children}</p>
         <p>
           <strong>{settings.filter(Boolean).join(', ') || t('Unknown')}</strong>
         </p>

@@ -31,6 +31,8 @@ function toRows(listed: Summary[], vanished: Pick<Summary, 'service' | 'namespac
 
 /** Reports whether the text may be part of the name from which discovery.Label derived a service's label. It ignores the label's hash. */
 function resemblesOriginalName(service: string, text: string) {
+  // A label keeps no other characters than ASCII, so it cannot show that the name had them.
+  if (/\P{ASCII}/u.test(text)) return false
   const kept = /^([a-z0-9-]+)-[0-9a-f]{8}(\.|$)/.exec(service)?.[1]
   const words = text
     .normalize('NFC')

@@ -77,7 +77,8 @@ type Health struct {
 	// Checks holds each check's status by its id.
 	Checks map[string]Status
 	// Reason explains why Status is not passing. It has at most [MaxReason] bytes, or 512 if it
-	// includes an HTTP response body. The registrar keeps the full check output.
+	// includes an HTTP response body or the instance is starting. The registrar keeps the full
+	// check output.
 	Reason string
 
 	unknown string
@@ -88,7 +89,8 @@ func (h *Health) KeepUnknown(old *Health) {
 	h.unknown = cmp.Or(h.unknown, old.unknown)
 }
 
-// MaxReason bounds a Health.Reason that includes no HTTP response body.
+// MaxReason bounds a Health.Reason that includes no HTTP response body, unless the instance is
+// starting.
 const MaxReason = 120
 
 // SameStatus reports whether h and o have the same Status and Checks. Only a difference in those

@@ -156,6 +156,7 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 		// drain.
 		w.instance.State = discovery.StateStarting
 		reason = startingReason(v.failing, v.output, len(h.Checks) > 1)
+		v.maxReason = max(v.maxReason, len(startingPrefix)+discovery.MaxReason)
 	} else if v.failing != "" {
 		reason = v.failing + ": " + v.output
 	}
@@ -187,6 +188,10 @@ func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord 
 	return w
 }
 
+// startingPrefix begins the reason of a starting instance. It does not count against
+// [discovery.MaxReason], because it would leave too little room for the cause.
+const startingPrefix = "waiting for the health check to pass for the first time: "
+
 // startingReason returns the text that explains why a starting instance does not receive traffic
 // yet.
 func startingReason(check, output string, several bool) string {
@@ -194,5 +199,5 @@ func startingReason(check, output string, several bool) string {
 	if several {
 		output = check + ": " + output
 	}
-	return "waiting for the health check to pass for the first time: " + output
+	return startingPrefix + output
 }

@@ -156,3 +156,14 @@ func TestWordingIsComparedUpToTheCut(t *testing.T) {
 		}
 	}
 }
+
+func TestStartingPrefixDoesNotShortenTheOutput(t *testing.T) {
+	output := strings.Repeat("x", 2*discovery.MaxReason)
+	v := checkSummary{health: discovery.Health{Status: discovery.StatusCritical}}
+	v.describeFailure("tcp", discovery.Check{Kind: discovery.CheckTCP}, probe.State{Output: output})
+	var w desiredRecord
+	new(healthTracker).apply(&w, v, false, time.Unix(1e9, 0))
+	if want := startingPrefix + output[:discovery.MaxReason]; w.health.Reason != want {
+		t.Errorf("got %q, want %q", w.health.Reason, want)
+	}
+}

@@ -3,6 +3,7 @@ package probe
 import (
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/musterhq/muster/internal/redact"
@@ -35,7 +36,20 @@ func (a *attempt) conceal(text string, last *url.URL) string {
 			secrets = append(secrets, valueSecrets(value)...)
 		}
 	}
-	return redact.Values(redact.Echoes(termescape.Strip(text), secrets), plain)
+	return redact.Echoes(termescape.Strip(text), secrets, plain...)
+}
+
+// quotedSymbol matches a symbol that is escaped in a regular expression.
+var quotedSymbol = regexp.MustCompile(`\\([[:punct:]])`)
+
+// concealedPattern returns the pattern that the response must match, without the request's secrets.
+func (a *attempt) concealedPattern(last *url.URL) string {
+	// Backslashes would keep a secret from being recognized, so they are dropped if there is one.
+	bare := termescape.Strip(quotedSymbol.ReplaceAllString(a.Options.Body, "$1"))
+	if concealed := a.conceal(bare, last); concealed != bare {
+		return concealed
+	}
+	return a.conceal(a.Options.Body, last)
 }
 
 func urlSecrets(u *url.URL) []string {

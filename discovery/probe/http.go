@@ -84,7 +84,7 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	case expected && a.matches(body):
 		status = discovery.StatusPassing
 	case expected:
-		out += fmt.Sprintf(", but the body doesn't match %q", a.Options.Body)
+		out += fmt.Sprintf(", but the body doesn't match %q", a.concealedPattern(resp.Request.URL))
 	case resp.StatusCode == http.StatusTooManyRequests:
 		status = discovery.StatusWarning
 	case len(want) > 0:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os/exec"
 	"strings"
 	"time"
@@ -68,7 +69,7 @@ func (a *attempt) udp(ctx context.Context) Result {
 	case err != nil:
 		return failed(explainTimeout(ctx, err))
 	case !a.matches(answer[:n]):
-		return failed(fmt.Errorf("the response from %s doesn't match %q", a.Target, a.Options.Body))
+		return failed(fmt.Errorf("the response from %s doesn't match %q", a.Target, a.concealedPattern(&url.URL{})))
 	}
 	return passed(a.Target + " answered")
 }

@@ -99,3 +99,28 @@ func TestPartsOfCredentialsAreConcealed(t *testing.T) {
 		}
 	}
 }
+
+func TestPatternIsConcealed(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer server.Close()
+	for pattern, want := range map[string]string{"ok open.sesame": "ok …", `ok open\.sesame`: "ok …", `^1\.\d`: `^1\.\d`} {
+		check := discovery.Check{Kind: discovery.CheckHTTP, Target: server.URL + "/?token=open.sesame", Options: &discovery.CheckOptions{Body: pattern}}
+		if got := new(Prober).Probe(t.Context(), check).Output; !strings.HasSuffix(got, fmt.Sprintf("doesn't match %q", want)) {
+			t.Errorf("%s: got %q", pattern, got)
+		}
+	}
+}
+
+func TestOverlappingHeaderValuesLeaveNoFragment(t *testing.T) {
+	for _, headers := range []map[string]string{
+		{"Cookie": "sid=Sekr3t; x=y", "Accept-Token": "Sekr3t/Pass"},
+		{"X-Key": "Sekr3t/Pass", "Accept": "Sekr3t"},
+		{"User-Agent": "Sekr3t/", "Accept": "3t/Pass"},
+	} {
+		var a attempt
+		a.Options = &discovery.CheckOptions{Headers: headers}
+		if got := a.conceal("got Sekr3t/Pass", &url.URL{}); got != "got …" {
+			t.Errorf("%v: got %q", headers, got)
+		}
+	}
+}

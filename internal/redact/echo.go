@@ -34,8 +34,11 @@ var (
 // Echoes removes secrets from the response of a server that received them. Unlike [Values], it also
 // finds a secret that is escaped for URLs, JSON or HTML, encoded in base64 or hexadecimal, written
 // in another case, wrapped over lines or cut at either end.
-func Echoes(text string, secrets []string) string {
-	if text == "" || len(secrets) == 0 {
+//
+// It also removes exact copies of the plain values, unless they are very short. Everything is
+// matched against the original text, so values that overlap leave no fragment.
+func Echoes(text string, secrets []string, plain ...string) string {
+	if text == "" || len(secrets)+len(plain) == 0 {
 		return text
 	}
 	hidden, layers := make([]bool, len(text)), layersOf(text)
@@ -45,6 +48,18 @@ func Echoes(text string, secrets []string) string {
 		for _, form := range forms {
 			l.hide(form, hidden)
 			l.hideEnd(form, hidden)
+		}
+	}
+	for _, value := range plain {
+		for i := 0; len(value) >= minSecret; i++ {
+			skip := strings.Index(text[i:], value)
+			if skip < 0 {
+				break
+			}
+			i += skip
+			for k := range len(value) {
+				hidden[i+k] = true
+			}
 		}
 	}
 	var out strings.Builder

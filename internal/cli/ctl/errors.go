@@ -232,7 +232,7 @@ const (
 	adviceLeaseNotFound = "the lease has expired, was revoked or never existed; 'lease list' shows the current leases"
 	adviceLogin         = "specify --user NAME:PASSWORD, or --user NAME to be prompted for the password"
 	adviceNoLeader      = "the cluster has no leader: more than half of the voting members must be running and connected; check them" +
-		" with 'endpoint status --cluster' and start those that are down"
+		" with 'endpoint status --cluster' and start those that are down; 'muster ctl doctor' works without a quorum, even with authentication"
 	adviceNoSpace = "the store is full: discard old revisions with 'compaction', delete keys, or raise --quota-backend-bytes; " +
 		"the NOSPACE alarm (see 'alarm list') clears automatically once there is free space; " +
 		"if the alarm was raised manually, clear it with 'alarm disarm'"

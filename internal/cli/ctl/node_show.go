@@ -56,7 +56,7 @@ func showNode(ctx context.Context, c *sdk.Client, name string) (nodeResult, erro
 		r.Missing = append(r.Missing, "you may not read the host records under "+hostrecord.HostPrefix)
 	}
 	if in.instancesErr != nil {
-		r.Missing = append(r.Missing, "you may not read all instances under "+discovery.Prefix)
+		r.Missing = append(r.Missing, "listing the instances with their health and overrides needs read permission for the whole prefix "+discovery.Prefix)
 	}
 	h, ok := in.Get(name)
 	if !ok && len(r.Missing) > 0 {

@@ -96,4 +96,11 @@ func TestHostsAreListedShownAndForgotten(t *testing.T) {
 	expect("--user ann:ann node show busy", 0, "web/busy", "you may not read the host records")
 	expect("--user ann:ann node show idle", exitError, "cannot tell")
 	expect("--user ann:ann node forget pod", exitError, "permission denied", hostrecord.HostPrefix)
+
+	for _, args := range []string{
+		"revoke-permission ann /muster/v1/", "grant-permission ann read /muster/v1/inst/", "grant-permission ann read /muster/hosts/",
+	} {
+		expect("--user root:root role "+args+" --prefix", 0)
+	}
+	expect("--user ann:ann node show busy", 0, "health and overrides needs read permission for the whole prefix /muster/v1/\n")
 }

@@ -58,7 +58,7 @@ func TestHintExplainsLostQuorum(t *testing.T) {
 			if code == 0 || strings.Contains(said, "no member answered") || strings.Contains(said, "(http or https)") {
 				t.Errorf("%s: exit code %d, %q; the error must not claim that no member answered", args, code, said)
 			}
-			for _, want := range []string{"no leader", "more than half", "'endpoint status --cluster'"} {
+			for _, want := range []string{"no leader", "more than half", "'endpoint status --cluster'", "'muster ctl doctor' works without a quorum"} {
 				if !strings.Contains(said, want) {
 					t.Errorf("%s: %q does not say %q", args, said, want)
 				}

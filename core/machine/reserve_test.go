@@ -103,7 +103,7 @@ func TestTheReserveAdmitsOnlyHealthDrainsAndOverrides(t *testing.T) {
 	}
 }
 
-func TestOnlyTheSweepWritesRecordsFromTheReserve(t *testing.T) {
+func TestOnlyTheSweepCreatesRecordsFromTheReserve(t *testing.T) {
 	const host = "/muster/hosts/h1"
 	r := newRig(t, machine.Config{})
 	must := func(kind machine.Kind, body []byte) {
@@ -137,12 +137,13 @@ func TestOnlyTheSweepWritesRecordsFromTheReserve(t *testing.T) {
 		body       []byte
 		want       error
 	}{
-		{"all prefixes", "root", sweep(1, host, "/muster/v1/node/h1", "/muster/vanished/default/web"), nil},
-		{"largest record", "root", largest, nil},
 		{"larger record", "root", sweep(reserve.MaxRecord-len(host)+1, host), machine.ErrNoSpace},
 		{"with an ordinary key", "root", sweep(1, host, "/muster/hostsx"), machine.ErrNoSpace},
 		{"not nested", "root", marshal(t, &pb.TxnRequest{Success: putOps(host)}), machine.ErrNoSpace},
 		{"narrow user", "agent", sweep(1, host), machine.ErrNoSpace},
+		{"largest record", "root", largest, nil},
+		{"all prefixes", "root", sweep(1, host, "/muster/v1/node/h1", "/muster/vanished/default/web"), nil},
+		{"an agent overwrites its record", "agent", marshal(t, &pb.TxnRequest{Success: putOps(host)}), nil},
 	} {
 		r.user = c.user
 		if err := r.apply(machine.Txn, c.body).Err; !errors.Is(err, c.want) {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -200,7 +200,17 @@ func TestHostWriterCopesWithAFullStore(t *testing.T) {
 		m := membertest.Open(t)
 		p := startWriter(t, m, "h1", "10.0.0.1")
 		p.renew()
-		p.ok(pb.NewMaintenanceClient(p.client.Conn()).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: m.ID(), Alarm: pb.AlarmType_NOSPACE}))
+		p.ok(m.Node.Propose(t.Context(), machine.SetSettings, machine.Settings{Quota: 1}.Encode(), "", 0))
+		p.want.Draining = true
+		p.renew()
+		if h, _ := p.read("h1"); !h.Draining {
+			t.Errorf("the record was not updated from the reserve: %+v", h)
+		}
+		for size := 32 << 10; size > 0; { // use up the reserve
+			if _, err := p.client.Put(t.Context(), "/muster/v1/health/default/db/a", make([]byte, size)); err != nil {
+				size /= 2
+			}
+		}
 		p.want.Services = []string{"web"}
 		p.renew()
 		index := m.View().Index

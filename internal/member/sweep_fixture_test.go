@@ -65,7 +65,7 @@ func (f *sweepFixture) wait(d time.Duration) {
 	for _, lease := range f.kept {
 		f.done(f.client.KeepAliveOnce(f.Context(), lease))
 	}
-	time.Sleep(d)
+	time.Sleep(d) //nolint:forbidigo // advances the fake clock
 }
 
 // run lets time pass while the sweep runs.

@@ -17,9 +17,9 @@ const (
 	// Record is the class of the leader's records of lost hosts and vanished services. They may use
 	// half of the reserve, so that a large outage leaves space for health reports.
 	Record
-	// Status is the class of health reports, changes to registered instances, and the cursors and
-	// locks of data centre links. These writes may use three quarters of the reserve, so that
-	// flapping checks leave space for operators' writes.
+	// Status is the class of health reports, changes to registered instances and hosts, and the
+	// cursors and locks of data centre links. These writes may use three quarters of the reserve,
+	// so that flapping checks leave space for operators' writes.
 	Status
 	// Operator is the class of overrides, their notes and their leases. They may use the whole
 	// reserve.
@@ -58,6 +58,9 @@ func OfKey(key []byte) (c Class, overwriteOnly bool) {
 		}
 		return ofCursor(path, 3)
 	}
+	if bytes.HasPrefix(key, []byte("/muster/hosts/")) {
+		return Status, true // an outdated record would confuse a lost host with one that has left
+	}
 	rest, inRegistry := bytes.CutPrefix(key, []byte("/muster/v1/"))
 	kind, _, found := bytes.Cut(rest, []byte("/"))
 	if !inRegistry || !found {
@@ -80,7 +83,7 @@ const MaxRecord = 4 << 10
 // IsRecord reports whether a put is small enough for class Record, and has one of the prefixes of
 // package hostrecord. The class applies only if the put also has the form of the leader's sweep:
 // it is in a nested transaction, and its user has the root role or authentication is off. Agents
-// write the same keys, but must not use up the reserve.
+// write the same keys, but must not create them from the reserve.
 func IsRecord(key, value []byte) bool {
 	return len(key)+len(value) <= MaxRecord && (bytes.HasPrefix(key, []byte("/muster/hosts/")) ||
 		bytes.HasPrefix(key, []byte("/muster/v1/node/")) || bytes.HasPrefix(key, []byte("/muster/vanished/")))

@@ -129,6 +129,8 @@ test('incidents with real processes', async (t) => {
   })
 
   const beforeRepairs = (await appearances()).length
+  // Once the lost host is back, its services stay listed as down until their checks pass.
+  const isStarting = ({ kind, node }, i) => i >= beforeRepairs && kind === 'service_down' && node === 'rack7'
 
   await t.test('each entry clears after the repair', () => Promise.all(incidents.map(clears)))
 
@@ -140,8 +142,6 @@ test('incidents with real processes', async (t) => {
 
   await t.test('each incident, including the lost host, was one entry from its start to its repair', async () => {
     const all = [staleLink, ...incidents]
-    // Once the lost host is back, its services stay listed as down until their checks pass.
-    const isStarting = ({ kind, node }, i) => i >= beforeRepairs && kind === 'service_down' && node === 'rack7'
     const shown = (await appearances()).filter((seen, i) => (i >= beforeIncidents && !isStarting(seen, i)) || raises(staleLink, seen))
     const names = shown.map((appeared) => all.find((incident) => raises(incident, appeared))?.name ?? appeared.text)
     assert.deepEqual(names.toSorted(), all.map(({ name }) => name).toSorted())

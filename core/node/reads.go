@@ -202,8 +202,8 @@ func (s *Stepper) Read(id uint64, deadline time.Duration) {
 // canRequestRead reports whether a ReadIndex request may be sent.
 func (s *Stepper) canRequestRead() bool { return s.leader != 0 && !s.isLeaderNotReady() }
 
-// endRead reports the outcome of a read to whoever is waiting for it: a lease renewal or a caller
-// of Read.
+// endRead reports the outcome of a read to its waiter, which is a lease renewal or a caller of
+// Read.
 func (s *Stepper) endRead(id uint64, err error) {
 	if !s.leases.readEnded(id, err) {
 		s.done(Completion{ID: id, Err: err})

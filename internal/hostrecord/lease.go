@@ -2,7 +2,7 @@ package hostrecord
 
 import "context"
 
-// A Lease is what a registrar knows that its host's record needs.
+// A Lease holds the part of a registrar's state that is needed to write the host record.
 type Lease struct {
 	ID       int64 // 0 if the registrar holds no lease
 	Renewals int   // increases each time a lease is granted or renewed

@@ -51,7 +51,7 @@ type Cursor struct {
 	// from the source is complete.
 	Heard time.Time `json:"heard,omitzero"`
 	// Replaced is the time at which the replicator detected that the source cluster was restored or
-	// created anew. Deletes are delayed while it is set.
+	// bootstrapped again. Deletes are delayed while it is set.
 	Replaced time.Time `json:"replaced,omitzero"`
 	// Error explains why the replicator makes no progress.
 	Error string `json:"error,omitempty"`

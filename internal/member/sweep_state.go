@@ -21,7 +21,8 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// sweepState is what a leader has learnt from the store. Its methods do no I/O and read no clock.
+// sweepState holds the records and pending losses that the leader has read from the store. Its
+// methods do no I/O and read no clock.
 type sweepState struct {
 	hosts    hostSweep
 	services serviceSweep

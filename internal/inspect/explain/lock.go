@@ -150,7 +150,7 @@ func judgeRelease(took, ended journal.Write) (level, kind, note string) {
 	return bad, "lock.stolen", note
 }
 
-// A relation is what the journal shows about the clients that made two writes.
+// A relation describes how the clients that made two writes are related, according to the journal.
 type relation int
 
 const (

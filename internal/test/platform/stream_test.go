@@ -78,7 +78,7 @@ func (s *stream) receive(ctx context.Context, client *http.Client, url string) e
 	}
 	defer resp.Body.Close()
 	var kind string
-	// The Age header tells whether the first event of the stream is stale.
+	// The Age header indicates whether the first event of the stream is stale.
 	staleHeader := positive(resp.Header.Get("Age"))
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {

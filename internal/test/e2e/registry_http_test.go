@@ -255,7 +255,7 @@ func TestRestartsDoNotUndoInstanceStateChanges(t *testing.T) {
 		})
 	}
 	status("not registered")
-	startSidecar(t, c, "web", "--port=http=8080")
+	agent = startSidecar(t, c, "web", "--port=http=8080", "--ttl=5m") // outlasts the test
 	status(`"status":"DRAINING","serving":false,"reason":"new disk"`)
 	awaitAnswer(t, m.DNS, webName, 0)
 	ctl("by ann: new disk", "show", "web")

@@ -21,8 +21,9 @@ type rule struct{ packages, imports, reason string }
 
 // utilities may be imported by any package. They may import only each other.
 const utilities = `
-	internal/atomicfile internal/binding internal/budget/... internal/clientenv internal/clientinfo
-	internal/ctxutil internal/dialopt internal/fairshare internal/historyid internal/hostrecord internal/httpx
+	internal/atomicfile internal/binding internal/budget/... internal/certclock internal/clientenv internal/clientinfo
+	internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/historyid
+	internal/hostrecord internal/hostrule internal/httpx internal/profile
 	internal/idleticker internal/interval internal/openapi internal/parse internal/pbwire
 	internal/redact internal/relayed internal/relaylimit internal/release internal/reserve internal/retry internal/signin
 	internal/simbug internal/socket internal/termescape internal/textfile internal/vfs
@@ -62,6 +63,7 @@ var layers = []rule{
 		core/membership core/machine core/checkpoint core/watch core/replica core/transport core/journal`, "a node knows no client API"},
 	{"core/api/v3rpc", `core/access core/authn core/node core/node/snapshot core/machine core/watch core/checkpoint core/mvcc core/lease core/auth
 		core/membership core/journal core/reqstats`, "wire formats end here"},
+	{"core/issuer/...", "core/issuer/... core/access core/auth core/machine core/membership core/node core/pki", "the issuer knows the replicated state, but no listener"},
 	{"core/api/v2http", "core/machine core/access", "the v2 API acts through the v3 services"},
 	{"core/server", "core/... internal/config", "the server assembles the core and knows no extension"},
 	{"core/door core/gateway", "core/access core/api/v3json", "these only keep old import paths valid"},
@@ -104,7 +106,7 @@ var layers = []rule{
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
 	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config
 		internal/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
-	{"internal/cli/pki", "core/pki", "the command only makes certificates"},
+	{"internal/cli/pki", "core/pki core/issuer/... sdk internal/cli/connect internal/config", "the command manages certificates and CAs"},
 	{"internal/cli/link", "sdk discovery/link internal/cli/connect internal/config internal/systemd", "the command only configures and runs links"},
 	{"internal/cli/registrar", "discovery registrar internal/agent internal/config internal/systemd internal/trustedexec", "the command runs a part of the agent"},
 	{"internal/cli", "core/server internal/agent internal/bench internal/cli/... internal/config", "the root command assembles the others"},

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/enroll"
 )
 
 // A Turnstile throttles connections whose requests were just rejected: such a connection must wait
@@ -38,6 +40,9 @@ func (t *Turnstile) Conn(c net.Conn, client Client) *Conn {
 type Client struct {
 	Secure     bool   // the connection uses TLS
 	CommonName string // the common name in the verified client certificate
+	// Key is the digest of the certificate's key if the certificate was issued to an enrolled
+	// identity, and empty otherwise.
+	Key enroll.Digest
 }
 
 // A Conn is a client connection that a Turnstile can throttle.

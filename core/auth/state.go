@@ -55,6 +55,8 @@ type State struct {
 	roles []*authpb.Role // sorted by name
 	sum   uint64         // sum of the digests of all records
 
+	enrolled enrollment
+
 	access sync.Map // cache from user name to *Access; empty in each new State
 }
 
@@ -198,7 +200,7 @@ func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authp
 
 // next returns a shallow copy of s with the next revision.
 func (s *State) next() *State {
-	return &State{Enabled: s.Enabled, Revision: s.Revision + 1, users: s.users, added: s.added, roles: s.roles, sum: s.sum}
+	return &State{Enabled: s.Enabled, Revision: s.Revision + 1, users: s.users, added: s.added, roles: s.roles, sum: s.sum, enrolled: s.enrolled}
 }
 
 func (s *State) withUser(u *authpb.User, remove bool) *State {

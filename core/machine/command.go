@@ -37,6 +37,7 @@ const (
 	BeginHistory     Kind = 21 // body: EncodeBeginHistory
 	SetQuota         Kind = 22 // body: PrefixQuota.Encode
 	RemoveQuota      Kind = 23 // body: PrefixQuota.Encode; only the prefix is used
+	Enrollment       Kind = 24 // body: auth.Change.Encode
 )
 
 // A Command is one request to change the state, as stored in the log. Its encoding is

@@ -1,0 +1,102 @@
+package enroll
+
+import "time"
+
+// Service is the gRPC service that manages enrollment. All of its methods need the root role. Each
+// takes and returns a wrapperspb.BytesValue that holds JSON.
+const Service = "musterpb.Enrollment"
+
+// A Method is a method of [Service] with its request and response types.
+type Method[Req, Resp any] string
+
+// FullName returns the name that gRPC uses for the method.
+func (m Method[Req, Resp]) FullName() string { return "/" + Service + "/" + string(m) }
+
+// The methods of [Service].
+const (
+	TokenCreate    Method[TokenRequest, TokenResponse] = "TokenCreate"
+	TokenList      Method[Empty, []Grant]              = "TokenList"
+	TokenRevoke    Method[string, Grant]               = "TokenRevoke" // takes the token's ID
+	IdentityList   Method[IdentityQuery, IdentityPage] = "IdentityList"
+	IdentityRevoke Method[string, RevokeResponse]      = "IdentityRevoke" // takes the user name
+	TrustStatus    Method[Empty, Status]               = "TrustStatus"
+	TrustAdvance   Method[AdvanceRequest, Status]      = "TrustAdvance"
+	TrustAdopt     Method[AdoptRequest, Status]        = "TrustAdopt"
+	TrustExport    Method[Empty, Keyring]              = "TrustExport"
+	TrustExported  Method[Digest, Empty]               = "TrustExported" // takes the client CA's pin
+	TrustLifetime  Method[time.Duration, Status]       = "TrustLifetime"
+)
+
+// Empty is a message without fields.
+type Empty struct{}
+
+// A TokenRequest describes a token to create.
+type TokenRequest struct {
+	Kind Kind   `json:"kind"`
+	Name string `json:"name,omitempty"`
+	Rights
+	Uses int           `json:"uses"`
+	TTL  time.Duration `json:"ttl"`
+}
+
+// A TokenResponse holds a new token, whose secret the cluster does not keep.
+type TokenResponse struct {
+	Token string `json:"token"`
+	Grant Grant  `json:"grant"`
+}
+
+// An IdentityQuery selects the identities whose user names start with Prefix and sort after After.
+type IdentityQuery struct {
+	Prefix string `json:"prefix,omitempty"`
+	After  string `json:"after,omitempty"`
+}
+
+// An IdentityPage holds identities in the order of their user names.
+type IdentityPage struct {
+	Identities []Identity `json:"identities"`
+	More       bool       `json:"more,omitempty"`
+}
+
+// A RevokeResponse describes a revoked identity.
+type RevokeResponse struct {
+	Identity Identity `json:"identity"`
+	// Token is set if the identity's token can still enroll other names.
+	Token *Grant `json:"token,omitempty"`
+}
+
+// An AdvanceRequest asks for the next phase of a rotation. It changes nothing unless the trust is
+// still at Generation, so that it is safe to repeat.
+type AdvanceRequest struct {
+	Generation uint64 `json:"generation"`
+	// SkipLagging advances although agents, links or clients lag. Members are never skipped.
+	SkipLagging bool `json:"skip_lagging,omitempty"`
+}
+
+// An AdoptRequest enables enrollment on a cluster whose certificates were issued manually.
+type AdoptRequest struct {
+	Authority Authority `json:"authority"`
+	Keys      [][]byte  `json:"keys"` // in PKCS #8 form
+}
+
+// Status describes the CAs and the progress of a rotation.
+type Status struct {
+	Trust Trust `json:"trust"`
+	// Lagging lists the first of the machines that hold up the next phase, members first.
+	Lagging      []Laggard `json:"lagging,omitempty"`
+	LaggingTotal int       `json:"lagging_total,omitempty"`
+	// Exposed lists the removed members that were given the keys of a trusted CA.
+	Exposed []string `json:"exposed,omitempty"`
+}
+
+// A Laggard is a machine that is not ready for the next phase of a rotation.
+type Laggard struct {
+	User   string `json:"user"` // for a manually issued certificate, its common name
+	Reason string `json:"reason"`
+	Member bool   `json:"member,omitempty"`
+}
+
+// A Keyring is a cluster's trust together with the private keys of its CAs, in PKCS #8 form.
+type Keyring struct {
+	Trust Trust    `json:"trust"`
+	Keys  [][]byte `json:"keys"`
+}

@@ -1,0 +1,42 @@
+package enroll
+
+// A Phase is a step of a CA rotation.
+type Phase string
+
+// The phases, in order. After Issuing, the old CAs are retired and the phase is Steady again.
+const (
+	Steady   Phase = ""         // only Trust.Current is trusted
+	Trusting Phase = "trusting" // Trust.Other is the new authority, which issues nothing yet
+	Issuing  Phase = "issuing"  // Trust.Other is the old authority, which is still trusted
+)
+
+// An Authority is a pair of CA certificates in DER form. The client CA signs the certificates of
+// both ends of client connections. The peer CA signs those that members present to each other.
+type Authority struct {
+	Client []byte `json:"client"`
+	Peer   []byte `json:"peer"`
+}
+
+// Trust is the public part of a cluster's CAs. The private keys are files on the members.
+type Trust struct {
+	// Generation starts at 1, and increases with each change of Phase.
+	Generation uint64     `json:"generation"`
+	Phase      Phase      `json:"phase,omitempty"`
+	Current    Authority  `json:"current"` // issues certificates
+	Other      *Authority `json:"other,omitempty"`
+	// Lineage holds the first client CA, followed by each later one as signed by its predecessor,
+	// up to Current. It lets a machine that was off during a rotation verify the new CA.
+	Lineage [][]byte `json:"lineage"`
+	// Lifetime is how long a new certificate is valid, in nanoseconds.
+	Lifetime int64 `json:"lifetime"`
+	// Exported is when the keys of Current were last exported, or zero.
+	Exported int64 `json:"exported,omitempty"`
+}
+
+// Trusted returns Current, followed by Other during a rotation.
+func (t *Trust) Trusted() []Authority {
+	if t.Other == nil {
+		return []Authority{t.Current}
+	}
+	return []Authority{t.Current, *t.Other}
+}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/release"
 )
@@ -76,7 +77,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 		return nil
 	}
 	node := a.registrar.Config().Node.Name
-	if !isNodeName(node) {
+	if !enroll.IsNodeName(node) {
 		// Such a name is accepted as long as the agent has no services.
 		note := fmt.Sprintf("not recorded: the node name %q is not a DNS label: use a name such as --node-name %s", node, suggestNodeName(node))
 		a.log.Warn("cannot write the host record", "reason", note)
@@ -84,7 +85,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 		return nil
 	}
 	p.agent = a
-	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: recordTime(time.Now())}
+	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: hostrecord.Time(time.Now())}
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
 	if isSidecar(a.cfg) {
 		p.podIP, _ = netip.ParseAddr(os.Getenv("POD_IP")) // podPart has validated it
@@ -98,19 +99,11 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-func isNodeName(name string) bool {
-	_, _, err := discovery.ParseKey(discovery.NodeOverrideKey(name))
-	return err == nil
-}
-
 // suggestNodeName returns a valid node name that resembles name.
 func suggestNodeName(name string) string {
 	words := strings.FieldsFunc(name, func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') })
 	return cmp.Or(discovery.Label(strings.Join(words, "-")), "host-1")
 }
-
-// recordTime returns t in the form that records store.
-func recordTime(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
 
 func (p *hostPart) run(ctx context.Context) error {
 	timer := time.NewTimer(surveyEvery)
@@ -216,9 +209,9 @@ func (p *hostPart) stop(ctx context.Context) {
 		left = err == nil && len(info.Keys) == 0
 	}
 	if last.Problems, last.Draining = nil, false; left {
-		last.Left = recordTime(now)
+		last.Left = hostrecord.Time(now)
 	} else {
-		last.Stopped = recordTime(now)
+		last.Stopped = hostrecord.Time(now)
 	}
 	p.writer.finish(ctx, last)
 }

@@ -60,7 +60,7 @@ func (t *problemTracker) update(parts []partStatus, connected bool, now time.Tim
 			}
 			p, known := t.seen[id]
 			if !known {
-				p = hostrecord.Problem{Part: part.Name, Text: shorten(text), Since: recordTime(now)}
+				p = hostrecord.Problem{Part: part.Name, Text: shorten(text), Since: hostrecord.Time(now)}
 			}
 			seen[id] = p
 			if age := now.Sub(began); age >= connectionGrace || c == causeAgent && age >= confirmAfter {

@@ -187,7 +187,7 @@ func (w *hostWriter) joined(lease int64, now time.Time) time.Time {
 	if h := &w.stored; h.Lease == lease && !h.Joined.IsZero() && h.State(true, false) == hostrecord.Up {
 		return h.Joined
 	}
-	return recordTime(now)
+	return hostrecord.Time(now)
 }
 
 // isDue reports whether want differs from the stored record, and the rate limits allow the write.
@@ -369,7 +369,7 @@ func (w *hostWriter) retireFormerName(ctx context.Context, lease hostrecord.Leas
 				return err
 			}
 		}
-		h.Left, h.Stopped, h.Lost, h.LastContact, h.Problems = recordTime(now), time.Time{}, time.Time{}, time.Time{}, nil
+		h.Left, h.Stopped, h.Lost, h.LastContact, h.Problems = hostrecord.Time(now), time.Time{}, time.Time{}, time.Time{}, nil
 		_, err = w.replace(ctx, lease.FormerNode, rev, sdk.OpPut(hostrecord.HostKey(lease.FormerNode), hostrecord.Encode(h)))
 		if err == nil || isRefusal(err) {
 			err = w.removeAfterLeaving(ctx, lease.FormerNode, rev, h.Addr, err)

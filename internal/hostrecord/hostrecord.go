@@ -42,6 +42,9 @@ func HostKey(node string) string { return HostPrefix + node }
 // VanishedKey returns the key of a service's Vanished record.
 func VanishedKey(ns, svc string) string { return VanishedPrefix + ns + "/" + svc }
 
+// Time returns t in the form that records store.
+func Time(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
+
 // An Address is the address of a host itself. The host's services may have other addresses.
 type Address struct {
 	Addr string `json:"addr"` // an IP address or a host name

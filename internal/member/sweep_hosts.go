@@ -88,7 +88,7 @@ func (s *hostSweep) lastContact(l lease.Lease, joined, expired time.Time) time.T
 	if !joined.IsZero() && joined.Before(s.elected.Add(-electionSlack)) && contact.Before(s.elected.Add(electionSlack)) {
 		return time.Time{}
 	}
-	return recordTime(contact)
+	return hostrecord.Time(contact)
 }
 
 // noteExpiry records that an instance expired with the lease l, which is zero if it is unknown.
@@ -165,7 +165,7 @@ func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapsh
 		}
 		state := h.State(leased, false)
 		if state != hostrecord.Up {
-			h.ended = cmp.Or(h.ended, recordTime(now))
+			h.ended = cmp.Or(h.ended, hostrecord.Time(now))
 		}
 		if h.isOutdated(v, registry, node, leased, now) {
 			if h.outdated = cmp.Or(h.outdated, now); h.Inferred {

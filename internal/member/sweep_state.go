@@ -169,7 +169,7 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 		delete(s.hosts.losses, in.Node)
 		return
 	}
-	at := recordTime(write.Time)
+	at := hostrecord.Time(write.Time)
 	loss := serviceLoss{
 		Vanished: hostrecord.Vanished{Since: at, Instance: ref.ID, Node: in.Node, Revoked: write.How == journal.Revoke}, rev: e.Rev, lease: record.Lease(),
 	}
@@ -219,8 +219,6 @@ func (s *sweepState) plan(v *machine.View, registry *catalog.Snapshot, now time.
 	s.changed, s.due = waiting || !p.isEmpty(), now.Add(time.Minute)
 	return p
 }
-
-func recordTime(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
 
 // An agedRecord is a record that will be deleted when it is too old, or if there are too many.
 type agedRecord struct {

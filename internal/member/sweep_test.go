@@ -23,7 +23,7 @@ func TestSweepLeavesAnUnusedStoreAlone(t *testing.T) {
 
 func TestSweepMarksALostHostOnce(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
-		began, stopped := time.Now(), recordTime(time.Now().Add(-time.Second))
+		began, stopped := time.Now(), hostrecord.Time(time.Now().Add(-time.Second))
 		f.record("crashed", hostrecord.Host{Lease: f.lease()})
 		f.record("stopped", hostrecord.Host{Lease: f.lease(), Stopped: stopped})
 		f.record("left", hostrecord.Host{Lease: f.lease(), Left: stopped})

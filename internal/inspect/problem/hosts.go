@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/simbug"
@@ -33,7 +34,7 @@ func (e *evaluation) checkHosts() {
 	for _, entry := range e.Hosts.Records {
 		// Most hosts are up and have no problems, which their record and lease alone show.
 		state := entry.Record.State(e.Hosts.Lease(entry.Record.Lease))
-		if entry.Err != nil || state != hostrecord.Lost && len(entry.Record.Problems) == 0 || !isName(entry.Name) {
+		if entry.Err != nil || state != hostrecord.Lost && len(entry.Record.Problems) == 0 || !enroll.IsNodeName(entry.Name) {
 			continue
 		}
 		switch h, _ := e.Hosts.Get(entry.Name); {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/hosts"
 	"github.com/musterhq/muster/internal/inspect/phrase"
@@ -289,7 +290,7 @@ func (e *evaluation) checkVanished() {
 				Service: name, Start: e.recorded(entry.Record.Since), Problem: e.outage(e.Registry.Service(ns, svc), "problem.service_vanished", "service", name),
 				Cause: e.vanishedCause(&entry.Record), Remedy: phrase.New("remedy.service_vanished", "service", name),
 			}
-			if isName(entry.Record.Node) {
+			if enroll.IsNodeName(entry.Record.Node) {
 				p.Node = entry.Record.Node
 			}
 			return p
@@ -330,11 +331,8 @@ func (e *evaluation) lacksInstances(n catalog.ServiceName) bool {
 	return (v == nil || len(v.Instances)+len(v.Workers) == 0) && e.visibility(n).instances
 }
 
-// isService reports whether n, which comes from a record, is a valid name of a service.
-func isService(n catalog.ServiceName) bool { return isName(n.NS) && isName(n.Name) }
-
-// isName reports whether s is a valid name of a node, namespace or service.
-func isName(s string) bool {
-	_, _, err := discovery.ParseKey(discovery.NodeOverrideKey(s))
-	return err == nil
+// isService reports whether n, which comes from a record, is a valid name of a service. Namespaces
+// and services are named like nodes.
+func isService(n catalog.ServiceName) bool {
+	return enroll.IsNodeName(n.NS) && enroll.IsNodeName(n.Name)
 }

@@ -20,7 +20,7 @@
 //     derived from it.
 //  3. Reject invalid values in Config.Validate (validate.go).
 //  4. Pass it to the member in nodeConfig (node.go), or to the services in Server.rpcConfig
-//     (server.go).
+//     (services.go).
 //
 // An etcd flag that has no effect in Muster belongs in ignoredFlags (flags_ignored.go).
 //

@@ -1,0 +1,85 @@
+package server
+
+import (
+	"io"
+	"net"
+	"net/netip"
+	"sync"
+
+	"github.com/musterhq/muster/core/pki"
+)
+
+// clientConn is an accepted connection. It counts traffic, and frees its connection slot the first
+// time that it is closed.
+type clientConn struct {
+	sniffed
+	mux    *portMux
+	host   netip.Addr
+	closed sync.Once
+}
+
+func (c *clientConn) Read(b []byte) (int, error) {
+	n, err := c.sniffed.Read(b)
+	if n > 0 {
+		c.mux.ticker.Stir()
+		c.mux.received.Add(float64(n))
+	}
+	return n, err
+}
+
+func (c *clientConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if n > 0 {
+		c.mux.sent.Add(float64(n))
+	}
+	return n, err
+}
+
+// reject sends an HTTP 400 response and gives the client time to read it.
+func (c *clientConn) reject(reason string) {
+	_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\n"+reason+"\n")
+	pki.Drain(c.Conn)
+}
+
+func (c *clientConn) Close() error {
+	err := c.Conn.Close()
+	c.closed.Do(func() { c.mux.releaseSlot(c.host) })
+	return err
+}
+
+// A connQueue is a net.Listener that accepts the connections passed to put.
+type connQueue struct {
+	addr  net.Addr
+	conns chan net.Conn
+	done  chan struct{}
+	once  sync.Once
+}
+
+func newConnQueue(addr net.Addr) *connQueue {
+	return &connQueue{addr: addr, conns: make(chan net.Conn), done: make(chan struct{})}
+}
+
+func (q *connQueue) put(c net.Conn) bool {
+	select {
+	case q.conns <- c:
+		return true
+	case <-q.done:
+		return false
+	}
+}
+
+func (q *connQueue) Accept() (net.Conn, error) {
+	select {
+	case c := <-q.conns:
+		return c, nil
+	case <-q.done:
+		return nil, net.ErrClosed
+	}
+}
+
+func (q *connQueue) Addr() net.Addr { return q.addr }
+
+func (q *connQueue) Close() error {
+	q.once.Do(func() { close(q.done) })
+	return nil
+}

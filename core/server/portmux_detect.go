@@ -1,0 +1,102 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"net"
+	"time"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/pki"
+)
+
+// A handshakeError is a failed TLS handshake with a client.
+type handshakeError struct{ error }
+
+func (e handshakeError) Unwrap() error { return e.error }
+
+var errWrongPort = errors.New("gRPC and HTTP/1 are served on separate ports: see --listen-client-http-urls")
+
+var errPlainText = errors.New("the client sent plain text to a TLS port: use https")
+
+var errTLS = errors.New("the client sent a TLS handshake to a plain text port: use http")
+
+// detectProtocol determines the protocol of c, performs the TLS handshake if needed, and attaches
+// the client's identity.
+func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn, isHTTP2 bool, err error) {
+	if isHTTP2, err = c.sniff(m.timeout); err != nil {
+		return nil, false, err
+	}
+	if wantsTLS := len(c.seen) > 0 && c.seen[0] == tlsRecord; !wantsTLS || !protos.secure {
+		if wantsTLS { // reject it, because an HTTP server would wait forever for a request line
+			c.reject("Client sent a TLS handshake to an HTTP server.")
+			return nil, false, errTLS
+		}
+		if !protos.plain {
+			if !isHTTP2 {
+				c.reject("Client sent an HTTP request to an HTTPS server.")
+			}
+			return nil, false, errPlainText
+		}
+		return m.turns.Conn(c, access.Client{}), isHTTP2, nil
+	}
+	t := tls.Server(c, m.tls)
+	if err := t.SetDeadline(time.Now().Add(m.timeout)); err != nil {
+		return nil, false, err
+	}
+	if err := t.Handshake(); err != nil {
+		pki.Drain(c.Conn)
+		return nil, false, handshakeError{pki.Explain(err)}
+	}
+	if err := t.SetDeadline(time.Time{}); err != nil {
+		return nil, false, err
+	}
+	inner := &sniffed{Conn: t}
+	if isHTTP2, err = inner.sniff(m.timeout); err != nil {
+		return nil, false, err
+	}
+	client := access.Client{Secure: true}
+	if m.useCommonName {
+		client.CommonName = pki.CommonName(t.ConnectionState())
+	}
+	return m.turns.Conn(inner, client), isHTTP2, nil
+}
+
+// A sniffed connection replays the bytes that were read to detect its protocol.
+type sniffed struct {
+	net.Conn
+	seen []byte
+}
+
+// sniff reads until the bytes either complete the HTTP/2 preface or differ from it.
+func (c *sniffed) sniff(timeout time.Duration) (isHTTP2 bool, err error) {
+	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
+		return false, err
+	}
+	buf := make([]byte, 0, len(preface))
+	for {
+		n, err := c.Conn.Read(buf[len(buf):cap(buf)])
+		buf = buf[:len(buf)+n]
+		c.seen = buf
+		if string(buf) != preface[:len(buf)] {
+			return false, c.SetReadDeadline(time.Time{})
+		}
+		if len(buf) == len(preface) {
+			return true, c.SetReadDeadline(time.Time{})
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+}
+
+func (c *sniffed) Read(b []byte) (int, error) {
+	if len(c.seen) > 0 {
+		n := copy(b, c.seen)
+		if c.seen = c.seen[n:]; len(c.seen) == 0 {
+			c.seen = nil
+		}
+		return n, nil
+	}
+	return c.Conn.Read(b)
+}

@@ -25,6 +25,9 @@ type Config struct {
 	CA string
 	// ClientAuth requires a client certificate. Setting CA has the same effect.
 	ClientAuth bool
+	// ClientOptional also accepts clients without a certificate, unless ClientAuth is set. A
+	// certificate that a client does present is still verified against CA.
+	ClientOptional bool
 	// CRL is the path of the certificate revocation list.
 	CRL string
 	// AllowedNames and AllowedHosts restrict clients by their certificate's common name, or by a
@@ -42,8 +45,11 @@ type Config struct {
 func (c *Config) Used() bool { return c.Cert != "" || c.Key != "" || c.Auto }
 
 // Demands reports whether clients must present a certificate. As in etcd, they must whenever the CA
-// field is set.
-func (c *Config) Demands() bool { return c.ClientAuth || c.CA != "" }
+// field is set, unless ClientOptional is set too.
+func (c *Config) Demands() bool { return c.ClientAuth || c.CA != "" && !c.ClientOptional }
+
+// Verifies reports whether clients are asked for a certificate, which may be optional.
+func (c *Config) Verifies() bool { return c.ClientAuth || c.CA != "" }
 
 // Validate returns an error for invalid settings. The error refers to each setting by its etcd flag
 // name, with the given prefix (such as "peer-") in front.
@@ -60,6 +66,9 @@ func (c *Config) Validate(prefix string) error {
 	}
 	if c.ClientAuth && c.CA == "" {
 		bad("client-cert-auth", "requires the CA that signs client certificates: set --%strusted-ca-file", prefix)
+	}
+	if c.ClientOptional && c.CA == "" {
+		bad("client-cert-optional", "requires the CA that signs client certificates: set --%strusted-ca-file", prefix)
 	}
 	if (len(c.AllowedNames) > 0 || len(c.AllowedHosts) > 0) && !c.Demands() {
 		bad("cert-allowed-cn", "certificate names can be checked only if client certificates are required: set --%sclient-cert-auth", prefix)

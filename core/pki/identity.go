@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/certclock"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
@@ -30,7 +32,8 @@ type Identity struct {
 // material holds the parsed contents of the TLS files.
 type material struct {
 	own, client *tls.Certificate
-	authorities *x509.CertPool // nil means the system's CAs
+	authorities *x509.CertPool      // nil means the system's CAs
+	roots       []*x509.Certificate // the certificates in authorities
 	revoked     revoked
 	server      *tls.Config
 }
@@ -96,11 +99,18 @@ func (id *Identity) current() *material {
 // needsRenewal reports whether the certificate was generated for Config.Auto and is about to
 // expire.
 func (m *material) needsRenewal() bool {
-	return m.own.Leaf.Issuer.CommonName == autoName && time.Until(m.own.Leaf.NotAfter) < time.Hour
+	return m.own.Leaf.Issuer.CommonName == autoName && m.own.Leaf.NotAfter.Sub(certclock.Now()) < time.Hour
 }
 
 // Leaf returns the current server certificate.
 func (id *Identity) Leaf() *x509.Certificate { return id.current().own.Leaf }
+
+// ClientLeaf returns the certificate that is currently presented on outgoing connections.
+func (id *Identity) ClientLeaf() *x509.Certificate { return id.current().client.Leaf }
+
+// Authorities returns the certificates of the trusted CAs, or nil if Config.CA is empty. The caller
+// must not modify the result.
+func (id *Identity) Authorities() []*x509.Certificate { return id.current().roots }
 
 // IsFor reports whether the server certificate is valid for host.
 func (id *Identity) IsFor(host string) bool { return id.Leaf().VerifyHostname(host) == nil }
@@ -126,8 +136,12 @@ func (id *Identity) load(old *material) (*material, error) {
 		}
 	}
 	if c.CA != "" {
-		if m.authorities, err = loadCertPool(c.CA); err != nil {
+		if m.roots, err = loadAuthorities(c.CA); err != nil {
 			return nil, err
+		}
+		m.authorities = x509.NewCertPool()
+		for _, root := range m.roots {
+			m.authorities.AddCert(root)
 		}
 	}
 	if c.CRL != "" {
@@ -163,16 +177,25 @@ func readPEM(file string) ([]byte, error) {
 	return b, nil
 }
 
-func loadCertPool(file string) (*x509.CertPool, error) {
-	pem, err := readPEM(file)
+// loadAuthorities reads a file of CA certificates. Like x509.CertPool.AppendCertsFromPEM, it skips
+// the blocks that it cannot parse.
+func loadAuthorities(file string) (roots []*x509.Certificate, err error) {
+	b, err := readPEM(file)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the trusted CAs: %w", err)
 	}
-	p := x509.NewCertPool()
-	if !p.AppendCertsFromPEM(pem) {
+	for block, rest := pem.Decode(b); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type != "CERTIFICATE" || len(block.Headers) > 0 {
+			continue
+		}
+		if root, err := x509.ParseCertificate(block.Bytes); err == nil {
+			roots = append(roots, root)
+		}
+	}
+	if len(roots) == 0 {
 		return nil, fmt.Errorf("trusted CA file %s: no PEM certificate found", file)
 	}
-	return p, nil
+	return roots, nil
 }
 
 func (id *Identity) baseConfig() *tls.Config {
@@ -183,14 +206,18 @@ func (id *Identity) baseConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: max(lowest, tls.VersionTLS12), MaxVersion: highest, CipherSuites: ids,
 		SessionTicketsDisabled: true, // resumption would skip the revocation check
+		Time:                   certclock.Now,
 	}
 }
 
 func (id *Identity) serverConfig(m *material) *tls.Config {
 	t := id.baseConfig()
 	t.Certificates = []tls.Certificate{*m.own}
-	if id.cfg.Demands() {
-		t.ClientAuth, t.ClientCAs = tls.RequireAndVerifyClientCert, m.authorities
+	if id.cfg.Verifies() {
+		t.ClientAuth, t.ClientCAs = tls.VerifyClientCertIfGiven, m.authorities
+		if id.cfg.Demands() {
+			t.ClientAuth = tls.RequireAndVerifyClientCert
+		}
 		t.VerifyConnection = func(s tls.ConnectionState) error { return id.verifyClient(m, s) }
 	}
 	return t
@@ -200,16 +227,17 @@ func (id *Identity) serverConfig(m *material) *tls.Config {
 // preferred first.
 func (id *Identity) Server(protocols ...string) *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS12,
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-			t := id.current().server
-			if len(protocols) > 0 {
-				t = t.Clone()
-				t.NextProtos = protocols
-			}
-			return t, nil
-		},
+		MinVersion:         tls.VersionTLS12,
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return id.Handshake(protocols...), nil },
 	}
+}
+
+// Handshake is like Server, but returns the configuration for one incoming connection. The caller
+// may modify it.
+func (id *Identity) Handshake(protocols ...string) *tls.Config {
+	t := id.current().server.Clone()
+	t.NextProtos = protocols
+	return t
 }
 
 // Client returns the configuration for one outgoing connection to host. With a self-signed

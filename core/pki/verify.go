@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -78,6 +79,9 @@ func (id *Identity) verifyClient(m *material, s tls.ConnectionState) error {
 	if len(names) == 0 && len(hosts) == 0 {
 		return nil
 	}
+	if len(s.PeerCertificates) == 0 {
+		return ErrName
+	}
 	leaf := s.PeerCertificates[0]
 	if slices.Contains(names, leaf.Subject.CommonName) ||
 		slices.ContainsFunc(hosts, func(h string) bool { return leaf.VerifyHostname(h) == nil }) {
@@ -92,6 +96,14 @@ func CommonName(s tls.ConnectionState) string {
 		return ""
 	}
 	return s.VerifiedChains[0][0].Subject.CommonName
+}
+
+// Anchored reports whether one of a connection's verified chains ends at a key of roots.
+func Anchored(chains [][]*x509.Certificate, roots []*x509.Certificate) bool {
+	return slices.ContainsFunc(chains, func(chain []*x509.Certificate) bool {
+		key := chain[len(chain)-1].RawSubjectPublicKeyInfo
+		return slices.ContainsFunc(roots, func(root *x509.Certificate) bool { return bytes.Equal(root.RawSubjectPublicKeyInfo, key) })
+	})
 }
 
 // Drain discards incoming data after a failed handshake, so that the remote side can read the TLS

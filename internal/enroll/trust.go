@@ -15,11 +15,13 @@ const (
 type Authority struct {
 	Client []byte `json:"client"`
 	Peer   []byte `json:"peer"`
+	// Exposed lists, in order, the removed members that may still have the keys of these CAs.
+	Exposed []string `json:"exposed,omitempty"`
 }
 
 // Trust is the public part of a cluster's CAs. The private keys are files on the members.
 type Trust struct {
-	// Generation starts at 1, and increases with each change of Phase.
+	// Generation starts at 1, and increases with each change other than to Exported.
 	Generation uint64     `json:"generation"`
 	Phase      Phase      `json:"phase,omitempty"`
 	Current    Authority  `json:"current"` // issues certificates

@@ -20,7 +20,7 @@ import (
 //	32    pin
 //	6     ID
 //	32    secret
-//	      kind, name and addresses, separated by spaces
+//	      kind[/purpose], name and addresses, separated by spaces
 //	4     CRC-32 of the preceding bytes, which reveals a truncated or mistyped token
 const (
 	tokenFamily = "muster"
@@ -48,6 +48,9 @@ type Token struct {
 	Kind      Kind
 	Name      string   // see Grant.Name
 	Addresses []string // the members' client ports, as host:port
+	// Purpose is the role that a link's token was created for, if any. It grants nothing; it lets a
+	// link notice that its two tokens were swapped before it spends them.
+	Purpose string
 }
 
 // NewToken returns a token with a random ID and secret.
@@ -61,7 +64,11 @@ func NewToken(pin Digest, kind Kind, name string, addresses []string) Token {
 func (t Token) Encode() string {
 	b, _ := hex.DecodeString(string(t.Pin) + t.ID) // ParseToken rejects the result if this fails
 	b = append(b, t.Secret...)
-	b = append(b, strings.Join(append([]string{string(t.Kind), t.Name}, t.Addresses...), " ")...)
+	kind := string(t.Kind)
+	if t.Purpose != "" {
+		kind += "/" + t.Purpose
+	}
+	b = append(b, strings.Join(append([]string{kind, t.Name}, t.Addresses...), " ")...)
 	b = binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(b)
 }
@@ -85,11 +92,12 @@ func ParseToken(text string) (Token, error) {
 	if crc32.ChecksumIEEE(b) != binary.BigEndian.Uint32(sum) || len(fields) < 3 {
 		return Token{}, ErrDamagedToken
 	}
+	kind, purpose, _ := strings.Cut(fields[0], "/")
 	t := Token{
 		Pin:    Digest(hex.EncodeToString(b[:sha256.Size])),
 		ID:     hex.EncodeToString(b[sha256.Size:][:idBytes]),
 		Secret: bytes.Clone(b[sha256.Size+idBytes : fixedBytes]),
-		Kind:   Kind(fields[0]), Name: fields[1], Addresses: fields[2:],
+		Kind:   Kind(kind), Name: fields[1], Addresses: fields[2:], Purpose: purpose,
 	}
 	if !t.Kind.Valid() {
 		return Token{}, ErrNewerToken

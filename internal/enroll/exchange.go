@@ -20,6 +20,9 @@ type Request struct {
 	// Token and Secret are the token's ID and secret.
 	Token  string `json:"token,omitempty"`
 	Secret []byte `json:"secret,omitempty"`
+	// Generation is the Trust.Generation that a renewing machine has. A member with a lower one
+	// either lags or was restored. It asks the quorum before it answers, and sets Confirmed.
+	Generation uint64 `json:"generation,omitempty"`
 	// Stored, if set, reports what the machine has written to its disk. The member records the
 	// report instead of issuing a certificate.
 	Stored *Stored `json:"stored,omitempty"`
@@ -40,6 +43,9 @@ type Response struct {
 	Generation  uint64   `json:"generation,omitempty"`
 	Endpoints   []string `json:"endpoints,omitempty"` // the members' client URLs
 	Rights      Rights   `json:"rights,omitzero"`
+	// Confirmed means that Generation was current after a linearizable read. A machine goes back to
+	// a lower generation only if it is set.
+	Confirmed bool `json:"confirmed,omitempty"`
 	// Member is sent only to a member that enrolls with a token.
 	Member *MemberResponse `json:"member,omitempty"`
 }

@@ -250,12 +250,14 @@ func endOverride(ctx context.Context, op Operator, key, noteKey, by, reason stri
 	return rev, revokeLease(ctx, op, old.Lease)
 }
 
-// revokeLease revokes a lease. It ignores lease 0 and leases that no longer exist.
+// revokeLease revokes the lease of a key that was replaced or deleted. It ignores lease 0 and
+// leases that no longer exist. It also ignores a refusal, because an enrolled agent and an operator
+// may not revoke each other's empty leases. Such a lease expires on its own.
 func revokeLease(ctx context.Context, op Operator, lease int64) error {
 	if lease == 0 {
 		return nil
 	}
-	if err := op.Revoke(ctx, lease); !errors.Is(err, sdk.ErrLeaseNotFound) {
+	if err := op.Revoke(ctx, lease); !errors.Is(err, sdk.ErrLeaseNotFound) && !errors.Is(err, sdk.ErrPermissionDenied) {
 		return err
 	}
 	return nil

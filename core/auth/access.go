@@ -3,6 +3,8 @@ package auth
 import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/hostrule"
 	"github.com/musterhq/muster/internal/interval"
 )
 
@@ -10,6 +12,7 @@ import (
 type Access struct {
 	all         bool
 	read, write interval.Set
+	host        *hostrule.Host // nil unless the user is an enrolled agent
 }
 
 // fullAccess is the access of root, and of all callers while authentication is disabled.
@@ -40,7 +43,7 @@ func (s *State) Access(user string, revision uint64) (*Access, error) {
 }
 
 func (s *State) accessOf(u *authpb.User) *Access {
-	if isRoot(u) {
+	if s.isAdmin(u) {
 		return fullAccess
 	}
 	var granted []*authpb.Permission
@@ -49,7 +52,30 @@ func (s *State) accessOf(u *authpb.User) *Access {
 			granted = append(granted, r.KeyPermission...)
 		}
 	}
+	switch id := s.liveIdentity(u); {
+	case id != nil && id.Kind == enroll.Member:
+		return &Access{}
+	case id != nil && id.Kind == enroll.Agent:
+		return confine(id, Granted(granted...))
+	}
 	return Granted(granted...)
+}
+
+// liveIdentity returns the identity that u stands for, or nil for an ordinary user.
+func (s *State) liveIdentity(u *authpb.User) *enroll.Identity {
+	if id := s.Identity(string(u.Name)); id != nil && id.Revoked == 0 {
+		return id
+	}
+	return nil
+}
+
+// isAdmin reports whether u has the root role. Among identities, that role counts only for clients.
+func (s *State) isAdmin(u *authpb.User) bool {
+	if !isRoot(u) {
+		return false
+	}
+	id := s.liveIdentity(u)
+	return id == nil || id.Kind == enroll.Client
 }
 
 // CheckAdmin returns an error unless the user has the root role. As in etcd, it uses the current
@@ -66,7 +92,7 @@ func (s *State) CheckAdmin(user string) error {
 	switch {
 	case u == nil:
 		return ErrUserNotFound
-	case !isRoot(u):
+	case !s.isAdmin(u):
 		return ErrPermissionDenied
 	}
 	return nil

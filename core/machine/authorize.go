@@ -13,12 +13,19 @@ import (
 // is checked against the view that serves it.
 type Permit struct {
 	access *auth.Access
-	leases interface{ Keys(id int64) [][]byte }
+	users  *auth.State
+	leases leaseTable
 	state  keyReader
 	user   string
 	level  Level
 	// Leases already checked for this txn; a check is costly if a lease has many keys.
 	checkedLeases map[int64]bool
+}
+
+// leaseTable reads leases from one state of the store.
+type leaseTable interface {
+	leaseReader
+	Keys(id int64) [][]byte
 }
 
 // keyReader reads keys from one state of the store. It is an interface because a Permit can hold an
@@ -42,13 +49,13 @@ func (b machineReader) RangeEach(o mvcc.RangeOptions, yield func(mvcc.Record) bo
 // Permit returns the permissions of a user who was authenticated at the given auth revision.
 func (v *View) Permit(user string, revision uint64) (Permit, error) {
 	a, err := v.Auth.Access(user, revision)
-	return Permit{access: a, leases: v.Leases, state: v.KV, user: user, level: v.Level}, err
+	return Permit{access: a, users: v.Auth, leases: v.Leases, state: v.KV, user: user, level: v.Level}, err
 }
 
 // PermitReads returns a Permit that only allows reading keys with the given prefix. It is for
 // in-process callers.
 func (v *View) PermitReads(prefix string) Permit {
-	return Permit{access: auth.Reads(prefix), leases: v.Leases, state: v.KV}
+	return Permit{access: auth.Reads(prefix), users: v.Auth, leases: v.Leases, state: v.KV}
 }
 
 // Read returns an error unless the user may read the whole range. Ranges and watches use it.
@@ -70,33 +77,53 @@ func (p Permit) Txn(r *pb.TxnRequest) error {
 }
 
 // ReadLease returns an error unless the user may read all keys attached to the lease.
-func (p Permit) ReadLease(id int64) error { return p.checkLease(id, p.access.Read) }
-
-// WriteLease returns an error unless the user may write all keys attached to the lease. Renewing a
-// lease, revoking it or attaching a key to it requires this permission, because those operations
-// affect how long the attached keys live.
-func (p Permit) WriteLease(id int64) error { return p.checkLease(id, p.checkWrite) }
-
-func (p Permit) checkLease(id int64, allowed func(key, end []byte) error) error {
+func (p Permit) ReadLease(id int64) error {
 	if p.access.All() || id == 0 {
 		return nil
 	}
-	for _, key := range p.leases.Keys(id) {
-		// If the key is a v2 directory, check its whole range, because its expiry also deletes its
-		// contents.
-		var end []byte
-		if r, ok := p.state.Get(key); ok {
-			end = dirEnd(key, Origin(r.Origin()))
+	return p.checkAttached(p.leases.Keys(id), p.access.Read)
+}
+
+// WriteLease returns an error unless the user may write all keys attached to the lease. Renewing a
+// lease, revoking it or attaching a key to it requires this permission, because those operations
+// affect how long the attached keys live. An enrolled agent's lease is protected even while it has
+// no keys, because it shows that the host is up.
+func (p Permit) WriteLease(id int64) error {
+	if p.access.All() || id == 0 {
+		return nil
+	}
+	if h := p.access.Host(); h != nil {
+		return p.checkHostLease(h, id)
+	}
+	keys := p.leases.Keys(id)
+	if len(keys) == 0 && p.users.IsHostLease(id) {
+		if _, exists := p.leases.Lookup(id); exists {
+			return auth.ErrPermissionDenied
 		}
-		if err := allowed(key, end); err != nil {
+	}
+	return p.checkAttached(keys, p.checkWrite)
+}
+
+func (p Permit) checkAttached(keys [][]byte, allowed func(key, end []byte) error) error {
+	for _, key := range keys {
+		if err := allowed(key, p.expiryEnd(key)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// expiryEnd returns the end of the range that is deleted when key expires. It is nil unless the key
+// is a v2 directory.
+func (p Permit) expiryEnd(key []byte) []byte {
+	if r, ok := p.state.Get(key); ok {
+		return dirEnd(key, Origin(r.Origin()))
+	}
+	return nil
+}
+
 func (p Permit) checkPut(r *putRequest) error {
-	if err := p.checkWrite(r.key, dirEnd(r.key, r.origin)); err != nil {
+	if err := p.checkTarget(r.key, dirEnd(r.key, r.origin)); err != nil {
 		return err
 	}
 	if err := p.checkMarkPut(r); err != nil {
@@ -123,7 +150,7 @@ func (p Permit) checkDelete(r *deleteRequest) error {
 			return err
 		}
 	}
-	return p.checkWrite(r.key, r.end)
+	return p.checkTarget(r.key, r.end)
 }
 
 func (p Permit) checkTxn(r *txnRequest) error {
@@ -189,7 +216,10 @@ func (m *Machine) authorizeKeys(c *Encoded) error {
 	if err != nil || access.All() {
 		return err
 	}
-	p := Permit{access: access, leases: m.leases, state: machineReader{m}, user: cmd.User, level: m.level}
+	p := Permit{access: access, users: m.auth, leases: m.leases, state: machineReader{m}, user: cmd.User, level: m.level}
+	if h := access.Host(); h != nil && c.Kind != LeaseGrant && c.Kind != LeaseRevoke {
+		return m.authorizeHost(p, h, c.Kind, cmd.Body)
+	}
 	switch c.Kind {
 	case Put:
 		var r putRequest
@@ -215,8 +245,12 @@ func (m *Machine) authorizeKeys(c *Encoded) error {
 			return err
 		}
 		return p.WriteLease(id)
-	case LeaseGrant: // a new lease has no keys
-		return nil
+	case LeaseGrant:
+		var ttl, id int64
+		if err := parseInts(cmd.Body, &ttl, &id); err != nil {
+			return err
+		}
+		return p.checkGrant(id)
 	}
 	return auth.ErrPermissionDenied
 }

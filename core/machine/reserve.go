@@ -86,7 +86,11 @@ func (m *Machine) admitTxn(t *txnRequest, c *Encoded) error {
 }
 
 func (m *Machine) admitGrant(id int64, member uint64) error {
-	if err := m.admit(leaseCost, member); err != nil && !m.drawReserve(leaseCost, reserve.OfLease(id)) {
+	class := reserve.OfLease(id)
+	if m.isReservedForHost(id) {
+		class = reserve.Operator
+	}
+	if err := m.admit(leaseCost, member); err != nil && !m.drawReserve(leaseCost, class) {
 		return err
 	}
 	return nil

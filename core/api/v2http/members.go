@@ -194,5 +194,10 @@ func (h *Handler) serveMachines(w http.ResponseWriter, q *http.Request) {
 
 // isRPCError reports whether err has the same status message as target.
 func isRPCError(err, target error) bool {
-	return err != nil && status.Convert(err).Message() == status.Convert(target).Message()
+	if err == nil {
+		return false
+	}
+	// A refusal of an enrolled agent adds its reason to etcd's message.
+	got, want := status.Convert(err), status.Convert(target)
+	return got.Message() == want.Message() || got.Code() == codes.PermissionDenied && want.Code() == codes.PermissionDenied
 }

@@ -108,6 +108,7 @@ var detailedErrors = [...]struct {
 	{machine.ErrQuotaExceeded, codes.ResourceExhausted, "etcdserver: "},
 	{machine.ErrQuotaInvalid, codes.InvalidArgument, "muster: "},
 	{machine.ErrQuotaNotFound, codes.NotFound, "muster: "},
+	{machine.ErrHostRule, codes.PermissionDenied, "etcdserver: "},
 }
 
 // Status converts err to the status that a gRPC client would receive, for use by other protocols.

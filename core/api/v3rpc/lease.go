@@ -8,12 +8,16 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/hostrule"
+	"github.com/musterhq/muster/internal/reserve"
 )
 
 // leaseServer implements etcd's Lease service. Unary methods use the generated code, and the
@@ -47,10 +51,31 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	if r.TTL > lease.MaxTTL {
 		return nil, toStatus(lease.ErrTTLTooLarge)
 	}
+	users := l.node.View().Auth
+	if a, err := users.Access(access.From(ctx).User, users.Revision); err == nil && a.Host() != nil {
+		return l.grantToHost(ctx, a.Host(), r)
+	}
 	for r.ID == 0 {
 		r.ID = l.nextID()
 	}
 	return executeInto(ctx, l.member, machine.LeaseGrant, r, new(pb.LeaseGrantResponse))
+}
+
+// grantToHost grants a lease to an enrolled agent. If the agent gave no ID, or one that only serves
+// to draw on the reserve, it gets one of its own IDs. These are few enough to collide.
+func (l *leaseServer) grantToHost(ctx context.Context, h *hostrule.Host, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	const maxAttempts = 8
+	reserved := reserve.OfLease(r.ID) != reserve.None
+	choose := r.ID == 0 || reserved
+	for attempt := 1; ; attempt++ {
+		if choose {
+			r.ID = h.LeaseID(uint64(l.nextID()), reserved)
+		}
+		resp, err := executeInto(ctx, l.member, machine.LeaseGrant, r, new(pb.LeaseGrantResponse))
+		if !choose || attempt == maxAttempts || !errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
+			return resp, err
+		}
+	}
 }
 
 func (l *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {

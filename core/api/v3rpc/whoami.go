@@ -18,7 +18,7 @@ const (
 	WhoAmIKey = "muster-whoami-bin"
 	// MayReadKey asks whether the user named in the request may read a key range. Its two values
 	// are the start and the end of the range. The answer is "true" or "false". The member answers
-	// only if the caller may read and write the whole range.
+	// only if the caller may read the whole range, and may write it too or is an enrolled agent.
 	MayReadKey = "muster-may-read-bin"
 )
 
@@ -39,7 +39,7 @@ func (a *authServer) answerAgent(ctx context.Context, named string) {
 	}
 	key, end := []byte(span[0]), []byte(span[1])
 	own, err := s.Access(caller, s.Revision)
-	if err != nil || own.Read(key, end) != nil || own.Write(key, end) != nil {
+	if err != nil || own.Read(key, end) != nil || own.Write(key, end) != nil && own.Host() == nil {
 		return
 	}
 	other, err := s.Access(named, s.Revision)

@@ -1,0 +1,117 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/hostrule"
+)
+
+// This file applies package hostrule to the requests of enrolled agents. As for other users, the
+// keys and leases of all branches of a txn are checked. The rules on stored and new records apply
+// only to the branches that are executed, so that a registrar can guard its writes with comparisons.
+// That reveals nothing, because an agent may read those records.
+
+// ErrHostRule marks an auth.ErrPermissionDenied whose text says which rule an enrolled agent broke.
+var ErrHostRule = fmt.Errorf("%w", auth.ErrPermissionDenied)
+
+// denied converts a hostrule.Refusal to an ErrHostRule, and returns other errors unchanged.
+func denied(err error) error {
+	if refusal, ok := errors.AsType[hostrule.Refusal](err); ok {
+		return fmt.Errorf("%w: %s", ErrHostRule, string(refusal))
+	}
+	return err
+}
+
+// checkTarget is checkWrite for the target of a put or a delete. For a key that the host rule
+// governs, checkHostWrites completes the check when the command is applied.
+func (p Permit) checkTarget(key, end []byte) error {
+	if h := p.access.Host(); h != nil && len(end) == 0 && h.Governs(key) {
+		return denied(h.CheckKey(key))
+	}
+	return p.checkWrite(key, end)
+}
+
+func (p Permit) stored(key []byte) (value []byte, lease int64, ok bool) {
+	r, ok := p.state.Get(key)
+	if !ok {
+		return nil, 0, false
+	}
+	return r.Value(), r.Lease(), true
+}
+
+// checkHostLease is WriteLease for an agent.
+func (p Permit) checkHostLease(h *hostrule.Host, id int64) error {
+	if _, exists := p.leases.Lookup(id); !exists {
+		return nil // the request fails, or does nothing, as it would for any user
+	}
+	return denied(h.CheckLease(p.stored, id, p.leases.Keys(id), func(key []byte) error { return p.checkWrite(key, p.expiryEnd(key)) }))
+}
+
+// checkGrant keeps the lease IDs of each agent for that agent.
+func (p Permit) checkGrant(id int64) error {
+	if h := p.access.Host(); h != nil {
+		return denied(h.CheckGrant(id))
+	}
+	if p.users.IsHostLease(id) {
+		return auth.ErrPermissionDenied
+	}
+	return nil
+}
+
+// checkHostWrites checks the records that an agent's command is about to replace and to store.
+func (m *Machine) checkHostWrites(p Permit, h *hostrule.Host, r *txnRequest) error {
+	tx := m.kv.Begin()
+	run := txnRun{state: tx}
+	run.choosePath(r)
+	tx.Commit() // only ends the transaction, which wrote nothing
+	return denied(h.CheckWrites(p.stored, run.appendWrites(nil, r)))
+}
+
+// appendWrites appends the writes of single keys on the chosen path to writes.
+func (t *txnRun) appendWrites(writes []hostrule.Write, r *txnRequest) []hostrule.Write {
+	_, ops := t.nextBranch(r)
+	for i := range ops {
+		switch o := &ops[i]; {
+		case o.kind == opPut:
+			writes = append(writes, hostrule.Write{Key: o.put.key, Value: o.put.value, Lease: o.put.lease, Inherits: o.put.ignoreValue || o.put.ignoreLease})
+		case o.kind == opDelete && len(o.del.end) == 0:
+			writes = append(writes, hostrule.Write{Key: o.del.key, Delete: true})
+		case o.kind == opTxn:
+			writes = t.appendWrites(writes, o.txn)
+		}
+	}
+	return writes
+}
+
+// authorizeHost checks an agent's Put, DeleteRange or Txn.
+func (m *Machine) authorizeHost(p Permit, h *hostrule.Host, kind Kind, body []byte) (err error) {
+	r := &m.txn
+	switch r.reset(); kind {
+	case Put:
+		r.success = append(r.success, operation{kind: opPut})
+		err = r.success[0].put.parse(body)
+	case DeleteRange:
+		r.success = append(r.success, operation{kind: opDelete})
+		err = r.success[0].del.parse(body)
+	default:
+		err = r.parse(body, 0)
+	}
+	if err == nil {
+		err = p.checkTxn(r)
+	}
+	if err == nil {
+		// The limit on the number of operations bounds the cost of the comparisons.
+		err = r.check(int(m.settings.MaxTxnOps))
+	}
+	if err != nil {
+		return err
+	}
+	return m.checkHostWrites(p, h, r)
+}
+
+// isReservedForHost reports whether id is a lease ID that an agent may be granted in a full store.
+func (m *Machine) isReservedForHost(id int64) bool {
+	return hostrule.IsReserved(id) && m.auth.IsHostLease(id)
+}

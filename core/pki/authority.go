@@ -15,9 +15,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/certclock"
 	"github.com/musterhq/muster/internal/vfs"
 )
 
@@ -81,7 +83,7 @@ func template(name string, valid time.Duration) (*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	now := time.Now()
+	now := certclock.Now()
 	return &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: name},
@@ -122,37 +124,75 @@ func (a *Authority) Issue(r Request) (*Issued, error) {
 
 // Revoke adds the certificates in the PEM files certFiles to the revocation list in file.
 func (a *Authority) Revoke(file string, certFiles ...string) error {
-	list := &x509.RevocationList{Number: big.NewInt(time.Now().UnixNano()), ThisUpdate: time.Now(), NextUpdate: a.cert.NotAfter}
-	old, err := readLists(file)
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	for _, l := range old {
-		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries, l.RevokedCertificateEntries...)
-	}
+	var serials []*big.Int
 	for _, f := range certFiles {
-		b, err := readPEM(f)
+		c, err := ReadCertificate(f)
 		if err != nil {
 			return err
 		}
-		block, _ := pem.Decode(b)
-		if block == nil {
-			return fmt.Errorf("%s: no PEM certificate found", f)
-		}
-		c, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return fmt.Errorf("%s: %w", f, err)
-		}
-		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries, x509.RevocationListEntry{
-			SerialNumber: c.SerialNumber, RevocationTime: time.Now(),
-		})
+		serials = append(serials, c.SerialNumber)
 	}
+	return a.RevokeSerials(file, serials...)
+}
+
+// RevokeSerials adds serial numbers to the revocation list in file, which it creates if necessary.
+// A number that is already listed keeps its entry.
+func (a *Authority) RevokeSerials(file string, serials ...*big.Int) error {
+	now := certclock.Now()
+	entries, err := Revocations(file)
+	if err != nil {
+		return err
+	}
+	for _, serial := range serials {
+		if !slices.ContainsFunc(entries, func(e x509.RevocationListEntry) bool { return e.SerialNumber.Cmp(serial) == 0 }) {
+			entries = append(entries, x509.RevocationListEntry{SerialNumber: serial, RevocationTime: now})
+		}
+	}
+	list := &x509.RevocationList{Number: big.NewInt(now.UnixNano()), ThisUpdate: now, NextUpdate: a.cert.NotAfter, RevokedCertificateEntries: entries}
 	der, err := x509.CreateRevocationList(rand.Reader, list, a.cert, a.key)
 	if err != nil {
 		return err
 	}
 	return writePEM(file, "X509 CRL", der, atomicfile.Options{Mode: 0o644})
 }
+
+// Revocations returns the entries of the revocation lists in file. A missing file has none.
+func Revocations(file string) (entries []x509.RevocationListEntry, err error) {
+	lists, err := readLists(file)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	for _, l := range lists {
+		entries = append(entries, l.RevokedCertificateEntries...)
+	}
+	return entries, nil
+}
+
+// ReadCertificate returns the first certificate in a PEM file.
+func ReadCertificate(file string) (*x509.Certificate, error) {
+	b, err := readPEM(file)
+	if err != nil {
+		return nil, err
+	}
+	for block, rest := pem.Decode(b); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			c, err := x509.ParseCertificate(block.Bytes)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", file, err)
+			}
+			return c, nil
+		}
+	}
+	return nil, fmt.Errorf("%s: no PEM certificate found", file)
+}
+
+// WriteCertificate durably writes a certificate in DER form to a PEM file.
+func WriteCertificate(file string, der []byte) error {
+	return writePEM(file, "CERTIFICATE", der, atomicfile.Options{Mode: 0o644})
+}
+
+// Certificate returns the issued certificate.
+func (i *Issued) Certificate() (*x509.Certificate, error) { return x509.ParseCertificate(i.der) }
 
 // Save writes the CA's certificate and key.
 func (a *Authority) Save(certFile, keyFile string) error {
@@ -175,7 +215,7 @@ func (i *Issued) save(certFile, keyFile string, exclusive bool) error {
 	if err := writePEM(keyFile, "PRIVATE KEY", key, atomicfile.Options{Mode: 0o600, Exclusive: exclusive}); err != nil {
 		return err
 	}
-	return writePEM(certFile, "CERTIFICATE", i.der, atomicfile.Options{Mode: 0o644})
+	return WriteCertificate(certFile, i.der)
 }
 
 // disk is the file system that writePEM uses. Tests replace it.

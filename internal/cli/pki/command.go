@@ -27,7 +27,11 @@ const (
 	ca, caKey         = "ca.crt", "ca.key"
 	peerCA, peerCAKey = "peer-ca.crt", "peer-ca.key"
 	revoked           = "revoked.crl"
+	// recordDir holds a copy of every issued certificate. No member or client can have this name.
+	recordDir = ".issued"
 )
+
+const defaultDir = "pki"
 
 const year = 365 * 24 * time.Hour
 
@@ -35,6 +39,7 @@ const year = 365 * 24 * time.Hour
 type options struct {
 	dir   string
 	years int
+	notes io.Writer // standard error
 }
 
 // Command returns the `muster pki` command.
@@ -43,18 +48,23 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pki",
 		Short: "Create certificates for a cluster, its members and its clients",
+		Long: `Create certificates for a cluster, its members and its clients.
+
+The commands init, issue, list and revoke manage certificates that you distribute yourself. The
+other commands manage the CAs of a cluster that issues its own certificates, such as one that was
+started with 'muster server --init'.`,
 		Example: `  muster pki init
   muster pki issue member m1 10.0.0.1 m1.example.com
   muster pki issue client anne`,
 	}
-	cmd.PersistentFlags().StringVar(&o.dir, "dir", "pki", "directory for the CAs and the certificates that they issue")
+	cmd.PersistentFlags().StringVar(&o.dir, "dir", defaultDir, "directory for the CAs and the certificates that they issue")
 	issue := &cobra.Command{Use: "issue", Short: "Issue a certificate; running members and agents reload renewed certificates automatically"}
 	issue.AddCommand(
 		o.command("member NAME HOST...", "Issue a member's certificates for the given host names and addresses", 1, cobra.MinimumNArgs(2), o.issueMember),
 		o.command("client USER", "Issue a client certificate that authenticates as USER", 1, cobra.ExactArgs(1), o.issueClient),
 	)
 	cmd.AddCommand(o.command("init", "Create the client and peer certificate authorities", 10, cobra.NoArgs, o.init), issue,
-		o.command("revoke CERTIFICATE...", "Add certificates to the revocation list for --client-crl-file and --peer-crl-file", 0, cobra.MinimumNArgs(1), o.revoke))
+		o.listCommand(), o.revokeCommand())
 	return cmd
 }
 
@@ -66,6 +76,7 @@ func (o *options) command(use, short string, years int, args cobra.PositionalArg
 		if o.years = given; years > 0 && given < 1 {
 			return fmt.Errorf("invalid --years %d: must be at least 1", given)
 		}
+		o.notes = cmd.ErrOrStderr()
 		return run(cmd.OutOrStdout(), args)
 	}}
 	if years > 0 {
@@ -102,17 +113,20 @@ func (o *options) init(out io.Writer, _ []string) error {
 }
 
 // issue writes a new certificate and key to the subdirectory dir, together with the certificate of
-// the signing CA.
+// the signing CA. It first records the new certificate and the one that it replaces.
 func (o *options) issue(authority, key, dir, file string, r pki.Request) error {
 	a, err := pki.LoadAuthority(o.path(authority), o.path(key))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("no CA found in %s: run 'muster pki init' first, or specify the CA's directory with --dir", o.dir)
+		return o.noCA()
 	}
 	if err != nil {
 		return err
 	}
 	i, err := a.Issue(r)
 	if err != nil {
+		return err
+	}
+	if err := o.record(i, o.path(dir, file+".crt")); err != nil {
 		return err
 	}
 	if err := vfs.EnsureDir(vfs.OS(), o.path(dir)); err != nil {
@@ -170,6 +184,7 @@ muster server --name %[2]s \
   --peer-cert-file %[2]s/peer.crt --peer-key-file %[2]s/peer.key --peer-trusted-ca-file %[2]s/peer-ca.crt --peer-client-cert-auth
 With several members, add --initial-cluster NAME=https://HOST:2380,... listing all of them, with the same value on each.
 `, o.path(name), name, bracketed(hosts[0]))
+	o.noteEarlier(name)
 	return nil
 }
 
@@ -190,17 +205,6 @@ func (o *options) issueClient(out io.Writer, args []string) error {
 		return err
 	}
 	fmt.Fprintf(out, "muster ctl --endpoints https://HOST:2379 --cacert %[1]s/ca.crt --cert %[1]s/client.crt --key %[1]s/client.key\n", o.path(name))
-	return nil
-}
-
-func (o *options) revoke(out io.Writer, args []string) error {
-	a, err := pki.LoadAuthority(o.path(ca), o.path(caKey))
-	if err != nil {
-		return err
-	}
-	if err := a.Revoke(o.path(revoked), args...); err != nil {
-		return err
-	}
-	fmt.Fprintf(out, "Updated %s. Copy it to the members that use it as --client-crl-file or --peer-crl-file; they reload it on the next connection.\n", o.path(revoked))
+	o.noteEarlier(name)
 	return nil
 }

@@ -77,7 +77,7 @@ interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a si
 		queueCommand(g), topicCommand(g))
 	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), quotaCommand(g), snapshotCommand(g),
 		defragCommand(g), downgradeCommand(g), doctorCommand(g), explainCommand(g), topCommand(g))
-	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g))
+	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g), tokenCommand(g), identityCommand(g))
 	add(groupServices, serviceCommand(g), nodeCommand(g), dcCommand(g), dnsCommand(g))
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))
 

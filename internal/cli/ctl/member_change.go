@@ -35,7 +35,10 @@ func memberAddCommand(g *globals) *cobra.Command {
 		Long: `Add a member and print the settings to start it with. Until it starts, it counts as a failed member,
 so add one member at a time, and add it as a learner if the cluster is small. A learner replicates
 the data but does not vote until "member promote". If the cluster had only one member, that member
-needs new start flags too; a note on stderr shows them.`,
+needs new start flags too; a note on stderr shows them.
+
+A member that enrolls with a token ('token create --for member') adds itself and does not need this
+command.`,
 		Example: `  muster ctl member add m4 --peer-urls=http://10.0.0.4:2380
   muster server --name m4 --initial-cluster-state existing --initial-cluster m1=…,m4=http://10.0.0.4:2380 …
 
@@ -61,12 +64,17 @@ needs new start flags too; a note on stderr shows them.`,
 			if err != nil {
 				return err
 			}
+			enrolled := v.issuesCertificates(ctx) // an unstarted voter may cost the quorum, so ask first
 			resp, err := call(ctx, v, pb.NewClusterClient(conn).MemberAdd, &pb.MemberAddRequest{PeerURLs: strings.Split(peerURLs, ","), IsLearner: learner})
 			if err != nil {
 				return addPeerURLHint(err, peerURLs)
 			}
 			added := memberAdded{resp, args[0], peerURLs}
-			fmt.Fprint(v.err, added.advice())
+			if enrolled {
+				v.noteMemberEnrollment(added)
+			} else {
+				fmt.Fprint(v.err, added.advice())
+			}
 			return p.Print(added)
 		}),
 	}
@@ -83,9 +91,15 @@ func memberRemoveCommand(g *globals) *cobra.Command {
 reuse the machine, delete that directory and add the member again.`,
 		Example: `  muster ctl member remove 8e9e05c52164694d`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			return v.changeMember(ctx, args, "removed from", func(ctx context.Context, c pb.ClusterClient, id uint64) (changedMembers, error) {
+			enrolled := false
+			err := v.changeMember(ctx, args, "removed from", func(ctx context.Context, c pb.ClusterClient, id uint64) (changedMembers, error) {
+				enrolled = v.issuesCertificates(ctx) // the endpoint may be the member to remove, so ask first
 				return call(ctx, v, c.MemberRemove, &pb.MemberRemoveRequest{ID: id})
 			})
+			if err == nil && enrolled {
+				v.notef(adviceRemovedMember)
+			}
+			return err
 		}),
 	}
 }

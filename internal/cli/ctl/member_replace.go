@@ -30,7 +30,7 @@ learner, prints the settings to start it with, and promotes it once it has caugh
 is removed first, unless it is still running and the new one has different peer URLs; in that case
 it is removed after the promotion. The new member must start with an empty data directory.
 
-Members started with --join replace themselves and do not need this command.`,
+Members started with --join or --enroll-file replace themselves and do not need this command.`,
 		Example: `  # m2 lost its disk: print the settings to start it with, and wait until it votes
   muster ctl member replace m2
 
@@ -70,9 +70,16 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 		urls = strings.Split(peerURLs, ",")
 	}
 	name = cmp.Or(name, old.GetName())
+	enrolled, removed := v.issuesCertificates(ctx), false
+	defer func() {
+		if enrolled && removed {
+			v.notef(adviceRemovedMember)
+		}
+	}()
 	remove := func() error {
 		return v.retryStep(ctx, "remove the old member", func() error {
 			_, err := call(ctx, v, cluster.MemberRemove, &pb.MemberRemoveRequest{ID: old.GetID()})
+			removed = err == nil
 			return err
 		})
 	}
@@ -91,13 +98,30 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 	if err != nil {
 		return err
 	}
-	if err := p.Print(memberAdded{added, name, strings.Join(urls, ",")}); err != nil {
+	settings := memberAdded{added, name, strings.Join(urls, ",")}
+	if err := p.Print(settings); err != nil {
 		return err
 	}
+	if enrolled {
+		v.noteMemberEnrollment(settings)
+	} else {
+		fmt.Fprint(v.err, "Start the new member with these settings and an empty data directory. ")
+	}
 	id := added.GetMember().GetID()
-	fmt.Fprintf(v.err, "Start the new member with these settings and an empty data directory. It is promoted once it has caught up. "+
-		"If this command exits before then, run 'member promote %x'.\n", id)
-	err = v.retryStep(ctx, "promote the new member", func() error {
+	fmt.Fprintf(v.err, "It is promoted once it has caught up. If this command exits before then, run 'member promote %x'.\n", id)
+	err = v.promoteWhenReady(ctx, cluster, id)
+	if err == nil && stays {
+		err = remove()
+	}
+	if err == nil {
+		fmt.Fprintf(v.err, "Member %x is now a voting member and has replaced %x.\n", id, old.GetID())
+	}
+	return err
+}
+
+// promoteWhenReady promotes a learner once it has caught up, and waits until it has started.
+func (v *invocation) promoteWhenReady(ctx context.Context, cluster pb.ClusterClient, id uint64) error {
+	err := v.retryStep(ctx, "promote the new member", func() error {
 		_, err := call(ctx, v, cluster.MemberPromote, &pb.MemberPromoteRequest{ID: id})
 		if err != nil && strings.HasSuffix(message(err), "can only promote a learner member") {
 			return nil // already a voter: a member started with --join promotes itself
@@ -114,12 +138,6 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 			}
 			return err
 		})
-	}
-	if err == nil && stays {
-		err = remove()
-	}
-	if err == nil {
-		fmt.Fprintf(v.err, "Member %x is now a voting member and has replaced %x.\n", id, old.GetID())
 	}
 	return err
 }

@@ -13,12 +13,12 @@ import (
 func nodeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "node",
-		Short: "List, show, drain, resume and forget hosts",
+		Short: "List, show, drain, resume, forget and revoke hosts",
 		Example: `  muster ctl node list
   muster ctl node show h12
   muster ctl node drain h12 --for 2h --reason "new kernel" --wait`,
 	}
-	cmd.AddCommand(nodeListCommand(g), nodeShowCommand(g), nodeDrainCommand(g), nodeResumeCommand(g), nodeForgetCommand(g))
+	cmd.AddCommand(nodeListCommand(g), nodeShowCommand(g), nodeDrainCommand(g), nodeResumeCommand(g), nodeForgetCommand(g), nodeRevokeCommand(g))
 	return cmd
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/hosts"
 	"github.com/musterhq/muster/sdk"
@@ -21,7 +22,8 @@ func nodeShowCommand(g *globals) *cobra.Command {
 		Use:   "show NODE",
 		Short: "Show a host's state, address, release, problems and instances",
 		Long: `Show a host's state, address, release, last contact and services, the problems that its agent
-reports, and its instances. Unknown values are omitted. 'explain node' shows the host's history.`,
+reports, and its instances. Unknown values are omitted. 'explain node' shows the host's history.
+A user with the root role also sees the identity of an enrolled host.`,
 		Example: `  muster ctl node show h12
   muster ctl node show h12 -w json`,
 		RunE: g.runWithPrinter(nodeResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
@@ -37,6 +39,8 @@ reports, and its instances. Unknown values are omitted. 'explain node' shows the
 			r, err := showNode(limited, client, args[0])
 			if in := v.withoutQuorum(ctx, err); in != nil {
 				r, err = v.lastKnownNode(ctx, in, args[0])
+			} else if err == nil {
+				r.Identity = v.hostIdentity(ctx, args[0])
 			}
 			if err != nil {
 				return err
@@ -44,6 +48,18 @@ reports, and its instances. Unknown values are omitted. 'explain node' shows the
 			return p.Print(r)
 		}),
 	}
+}
+
+// hostIdentity returns the identity of a host. It returns nil if the host is not enrolled, or if the
+// identity cannot be read, as by a user without the root role.
+func (v *invocation) hostIdentity(ctx context.Context, node string) *identityRow {
+	ctx, cancel := context.WithTimeout(ctx, optionalQueryTimeout)
+	defer cancel()
+	id, err := v.findIdentity(ctx, enroll.User(enroll.Agent, node))
+	if err != nil || id == nil {
+		return nil
+	}
+	return new(newIdentityRow(id))
 }
 
 func showNode(ctx context.Context, c *sdk.Client, name string) (nodeResult, error) {
@@ -84,6 +100,7 @@ type nodeResult struct {
 	Host      hosts.Summary    `json:"host"`
 	Instances []hosts.Instance `json:"instances"`
 	Missing   []string         `json:"missing"` // what the user may not read
+	Identity  *identityRow     `json:"identity,omitempty"`
 }
 
 func (r nodeResult) json(bool) any { return r }
@@ -108,6 +125,11 @@ func (r nodeResult) rows() (rows [][]string) {
 	add("Agent started", localTime("", h.Started))
 	add("Agent stopped", localTime("", h.Stopped))
 	add("Last contact", localTime("", h.LastContact))
+	if id := r.Identity; id != nil {
+		add("Identity", id.User+localTime(", enrolled ", id.Enrolled)+localTime(", revoked ", id.Revoked))
+		add("Rights", id.summary())
+		add("Certificate", localTime("valid until ", id.Expires))
+	}
 	if !h.Recorded {
 		add("Record", cmp.Or(h.Malformed, "not available; the host is known only through its instances"))
 	}

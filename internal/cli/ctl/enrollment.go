@@ -1,0 +1,76 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/enroll/adminclient"
+	"github.com/musterhq/muster/internal/termescape"
+)
+
+// callEnrollment calls a method of the enrollment service within --command-timeout.
+func callEnrollment[Req, Resp any](ctx context.Context, v *invocation, m enroll.Method[Req, Resp], req Req) (resp Resp, _ error) {
+	conn, err := v.conn(ctx)
+	if err != nil {
+		return resp, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
+	defer cancel()
+	resp, err = adminclient.Call(ctx, conn, m, req)
+	return resp, enrollmentError(err)
+}
+
+// enrollmentError rewords an error of the enrollment service. The result wraps err.
+func enrollmentError(err error) error {
+	switch status.Code(err) {
+	case codes.Unimplemented:
+		return &failure{
+			code: exitError, cause: err, text: "this endpoint does not support enrollment: it is an agent, or runs etcd or an older Muster release",
+			hint: "upgrade all members, and set --endpoints to a member",
+		}
+	case codes.PermissionDenied:
+		return &failure{code: exitError, cause: err, text: message(err), hint: "only a user with the root role may manage tokens, identities and CAs"}
+	case codes.InvalidArgument, codes.NotFound, codes.AlreadyExists, codes.FailedPrecondition:
+		return &failure{code: exitError, cause: err, text: statusMessage(err)}
+	default:
+		return err
+	}
+}
+
+// statusMessage returns the text that the server sent, without the status code.
+func statusMessage(err error) string {
+	if s := interface{ GRPCStatus() *status.Status }(nil); errors.As(err, &s) {
+		return s.GRPCStatus().Message()
+	}
+	return err.Error()
+}
+
+// optionalQueryTimeout limits a query whose answer only adds to a command's output.
+const optionalQueryTimeout = 2 * time.Second
+
+// issuesCertificates reports whether the cluster is known to issue its own certificates.
+func (v *invocation) issuesCertificates(ctx context.Context) bool {
+	if _, err := v.open(ctx); err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, optionalQueryTimeout)
+	defer cancel()
+	s, err := callEnrollment(ctx, v, enroll.TrustStatus, enroll.Empty{})
+	return err == nil && s.Trust.Generation > 0
+}
+
+// notef writes advice or progress to standard error.
+func (v *invocation) notef(format string, args ...any) { termescape.Fprintf(v.err, format, args...) }
+
+// fromNanos converts a time in a replicated record. It maps 0 to the zero time.
+func fromNanos(ns int64) time.Time {
+	if ns == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, ns).Truncate(time.Second).UTC()
+}

@@ -30,15 +30,15 @@ func (s *State) Access(user string, revision uint64) (*Access, error) {
 	if revision < s.Revision {
 		return nil, ErrOldRevision
 	}
-	if a, ok := s.access.Load(user); ok {
-		return a.(*Access), nil
+	if a, ok := s.cachedAccess(user); ok {
+		return a, nil
 	}
 	u := s.User(user)
 	if u == nil {
 		return nil, ErrPermissionDenied
 	}
 	a := s.accessOf(u)
-	s.access.Store(user, a)
+	s.cacheAccess(user, a)
 	return a, nil
 }
 

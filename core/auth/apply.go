@@ -2,6 +2,7 @@ package auth
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"fmt"
 	"slices"
@@ -14,6 +15,9 @@ import (
 // Apply returns the state after the auth request in r, without modifying s. It returns s itself if
 // the request changes nothing.
 func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
+	if id := s.Identity(managedUser(r)); id != nil {
+		return nil, fmt.Errorf("%w: to remove it, run 'muster ctl identity revoke %s'; to change its roles, %s", ErrIdentity, id.User(), createNamedToken(id.Kind, id.Name))
+	}
 	switch {
 	case r.AuthEnable != nil:
 		return s.enable()
@@ -39,6 +43,11 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 		return s.revokePermission(r.AuthRoleRevokePermission)
 	}
 	return nil, fmt.Errorf("%w: the request contains no change to users or roles", ErrMalformed)
+}
+
+// managedUser returns the name of the user that r changes, or "".
+func managedUser(r *pb.InternalRaftRequest) string {
+	return cmp.Or(r.AuthUserAdd.GetName(), r.AuthUserDelete.GetName(), r.AuthUserChangePassword.GetName(), r.AuthUserGrantRole.GetUser(), r.AuthUserRevokeRole.GetName())
 }
 
 // enable turns authentication on. As in etcd, it does not raise the auth revision. A request that
@@ -180,8 +189,8 @@ func (s *State) addRole(name string) (*State, error) {
 	return s.withRole(&authpb.Role{Name: []byte(name)}, false), nil
 }
 
-// deleteRole deletes a role and revokes it from all users, so that they do not inherit a later role
-// of the same name.
+// deleteRole deletes a role and revokes it from all users, identities and tokens, so that they do
+// not inherit a later role of the same name.
 func (s *State) deleteRole(name string) (*State, error) {
 	if s.Enabled && name == Root {
 		return nil, ErrInvalidManagement
@@ -191,6 +200,7 @@ func (s *State) deleteRole(name string) (*State, error) {
 		return nil, ErrRoleNotFound
 	}
 	n := s.withRole(role, true)
+	n.enrolled.removeRole(name)
 	n.users = slices.Clone(s.users)
 	for i, u := range n.users {
 		if slices.Contains(u.Roles, name) {

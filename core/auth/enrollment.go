@@ -2,17 +2,25 @@ package auth
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+
+	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/internal/enroll"
 )
 
 // enrollment holds the enrolled identities, the tokens and the CAs. Changing it does not raise the
-// auth revision, because that would reject all writes in flight and all signed tokens.
+// auth revision, because that would reject all writes in flight and all signed tokens. The exception
+// is a client that loses its key, because a client may hold a signed token.
 type enrollment struct {
 	identities []*enroll.Identity // sorted by user name; includes revoked ones
 	grants     []*enroll.Grant    // sorted by ID
 	trust      *enroll.Trust      // nil until enrollment is set up
+
+	lastNumber uint32 // the highest Identity.Number so far
+	lastSerial uint64 // the highest Grant.Serial so far
+	sum        uint64 // sum of the digests of the identities, the grants and the trust
 }
 
 // Trust returns the cluster's CAs, or nil if enrollment is not set up.
@@ -27,9 +35,7 @@ func (s *State) Identity(user string) *enroll.Identity {
 	if !ok {
 		return nil
 	}
-	i, found := slices.BinarySearchFunc(s.enrolled.identities, name, func(id *enroll.Identity, name string) int {
-		return cmp.Or(cmp.Compare(id.Kind, kind), cmp.Compare(id.Name, name))
-	})
+	i, found := s.enrolled.findIdentity(kind, name)
 	if !found {
 		return nil
 	}
@@ -42,14 +48,132 @@ func (s *State) Admits(user string, key enroll.Digest) bool {
 	return id != nil && id.Key == key && id.Revoked == 0
 }
 
+// Refuse returns the reason why Admits is false, or nil if it is true. The code is IdentityRevoked
+// if the key was revoked or replaced. It is IdentityUnknown if s has no record of the key, in which
+// case a later State may admit it.
+func (s *State) Refuse(user string, key enroll.Digest) *enroll.Refusal {
+	switch id := s.Identity(user); {
+	case s.Admits(user, key):
+		return nil
+	case id != nil && id.Revoked != 0 && id.Key == key:
+		return refuse(enroll.IdentityRevoked, "%s was revoked at %s: to enroll it again, %s", user, formatTime(id.Revoked), createNamedToken(id.Kind, id.Name))
+	case id != nil && slices.Contains(id.Former, key):
+		return refuse(enroll.IdentityRevoked, "this key of %s was revoked, and another key has enrolled under the name: to take the name back, %s", user, createNamedToken(id.Kind, id.Name))
+	}
+	kind, name, ok := enroll.ParseUser(user)
+	if !ok || enroll.CheckName(kind, name) != nil {
+		return refuse(enroll.IdentityUnknown, "%.80q is not the name of an identity: enroll with a token from 'muster ctl token create'", user)
+	}
+	return refuse(enroll.IdentityUnknown, "%s is not enrolled with this key; it was revoked, or the cluster was restored from an older backup: to enroll it again, %s", user, createNamedToken(kind, name))
+}
+
+// identityUser returns the user that stands for an identity, or nil if the identity is missing or
+// revoked. Logins and streams end when their user's password changes, so the user has a stand-in
+// that changes with each enrollment. The stand-in is not a bcrypt hash, and matches no password.
+func (s *State) identityUser(user string) *authpb.User {
+	id := s.Identity(user)
+	if id == nil || id.Revoked != 0 {
+		return nil
+	}
+	return &authpb.User{
+		Name: []byte(user), Roles: id.Roles, Options: &authpb.UserAddOptions{NoPassword: true},
+		Password: fmt.Appendf(nil, "key %s %d", id.Key, id.Enrolled),
+	}
+}
+
+// MayLogIn reports whether user may hold a login token. Of the identities, only clients may.
+func (s *State) MayLogIn(user string) bool {
+	if id := s.Identity(user); id != nil {
+		return id.Kind == enroll.Client && id.Revoked == 0
+	}
+	return s.User(user) != nil
+}
+
 // Grants returns the records of all tokens, sorted by ID.
 func (s *State) Grants() []*enroll.Grant { return s.enrolled.grants }
 
 // Grant returns the record of the token with the given ID, or nil.
 func (s *State) Grant(id string) *enroll.Grant {
-	i, found := slices.BinarySearchFunc(s.enrolled.grants, id, func(g *enroll.Grant, id string) int { return cmp.Compare(g.ID, id) })
+	i, found := s.enrolled.findGrant(id)
 	if !found {
 		return nil
 	}
 	return s.enrolled.grants[i]
+}
+
+func (e *enrollment) findIdentity(kind enroll.Kind, name string) (int, bool) {
+	return slices.BinarySearchFunc(e.identities, name, func(id *enroll.Identity, name string) int {
+		return cmp.Or(cmp.Compare(id.Kind, kind), cmp.Compare(id.Name, name))
+	})
+}
+
+func (e *enrollment) findGrant(id string) (int, bool) {
+	return slices.BinarySearchFunc(e.grants, id, func(g *enroll.Grant, id string) int { return cmp.Compare(g.ID, id) })
+}
+
+// The following methods modify e, but neither the slices nor the records that it shares with
+// earlier states.
+
+func (e *enrollment) putIdentity(id *enroll.Identity) {
+	i, found := e.findIdentity(id.Kind, id.Name)
+	e.identities = putRow(&e.sum, e.identities, i, found, id, identityDigest)
+}
+
+func (e *enrollment) putGrant(g *enroll.Grant) {
+	i, found := e.findGrant(g.ID)
+	e.grants = putRow(&e.sum, e.grants, i, found, g, grantDigest)
+}
+
+// putRow returns a copy of rows that has row at index i, and updates sum.
+func putRow[R any](sum *uint64, rows []*R, i int, overwrite bool, row *R, digest func(*R) uint64) []*R {
+	rest := rows[i:]
+	if overwrite {
+		*sum -= digest(rows[i])
+		rest = rest[1:]
+	}
+	*sum += digest(row)
+	return slices.Concat(rows[:i], []*R{row}, rest)
+}
+
+// editRows returns a copy of rows in which each row is replaced by the result of edit, or omitted
+// if that is nil. It updates sum.
+func editRows[R any](sum *uint64, rows []*R, digest func(*R) uint64, edit func(*R) *R) []*R {
+	edited := make([]*R, 0, len(rows))
+	for _, old := range rows {
+		row := edit(old)
+		if row != old {
+			*sum -= digest(old)
+		}
+		if row == nil {
+			continue
+		}
+		if row != old {
+			*sum += digest(row)
+		}
+		edited = append(edited, row)
+	}
+	return edited
+}
+
+// removeRole removes a role from all identities and tokens.
+func (e *enrollment) removeRole(role string) {
+	without := func(roles []string) []string {
+		return slices.DeleteFunc(slices.Clone(roles), func(r string) bool { return r == role })
+	}
+	e.identities = editRows(&e.sum, e.identities, identityDigest, func(old *enroll.Identity) *enroll.Identity {
+		if !slices.Contains(old.Roles, role) {
+			return old
+		}
+		id := *old
+		id.Roles = without(old.Roles)
+		return &id
+	})
+	e.grants = editRows(&e.sum, e.grants, grantDigest, func(old *enroll.Grant) *enroll.Grant {
+		if !slices.Contains(old.Roles, role) {
+			return old
+		}
+		g := *old
+		g.Roles = without(old.Roles)
+		return &g
+	})
 }

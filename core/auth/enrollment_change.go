@@ -1,7 +1,10 @@
 package auth
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/internal/enroll"
@@ -11,8 +14,8 @@ import (
 const changeVersion = 1
 
 // A Change is one change to the enrollment tables. Exactly one field is set. A member proposes
-// Redeem, Add and Report on its own behalf, and also SetTrust if the command has no user. The other
-// changes need the root role.
+// Redeem and Report on its own behalf, and also Add and SetTrust if the command has no user. The
+// other changes need the root role.
 type Change struct {
 	CreateToken *NewToken   `json:"create_token,omitempty"`
 	RevokeToken string      `json:"revoke_token,omitempty"` // the token's ID
@@ -26,7 +29,7 @@ type Change struct {
 }
 
 // A NewToken creates a token, which expires TTL after the time of its command. The fields Used, By,
-// Created, Expires and Revoked of Grant are ignored.
+// Created, Expires, Revoked and Serial of Grant are ignored.
 type NewToken struct {
 	Grant enroll.Grant  `json:"grant"`
 	TTL   time.Duration `json:"ttl"`
@@ -60,4 +63,101 @@ type TrustChange struct {
 func (c *Change) Encode() []byte {
 	b, _ := json.Marshal(c) // these types always encode
 	return append([]byte{changeVersion}, b...)
+}
+
+// ErrUnknownFormat means that a newer release encoded a change or a checkpoint's records.
+var ErrUnknownFormat = errors.New("unknown format of enrollment data")
+
+// DecodeChange decodes the result of Encode. Its error is ErrUnknownFormat or an *enroll.Refusal.
+func DecodeChange(body []byte) (*Change, error) {
+	if len(body) > 0 && body[0] != changeVersion {
+		return nil, fmt.Errorf("%w: version %d", ErrUnknownFormat, body[0])
+	}
+	c := new(Change)
+	// The decoder's error is left out, because it may quote the body.
+	if len(body) == 0 || decodeStrictly(body[1:], c) != nil || c.count() != 1 {
+		return nil, refuse(enroll.Malformed, "the request does not hold exactly one valid change to the enrollment tables")
+	}
+	return c, nil
+}
+
+// count returns the number of fields that are set.
+func (c *Change) count() (n int) {
+	for _, set := range [...]bool{c.CreateToken != nil, c.RevokeToken != "", c.Redeem != nil, c.Add != nil, c.Revoke != "", c.Report != nil, c.SetTrust != nil} {
+		if set {
+			n++
+		}
+	}
+	return n
+}
+
+// decodeStrictly decodes one JSON value, and rejects unknown fields and trailing data.
+func decodeStrictly(b []byte, into any) error {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	if err := d.Decode(into); err != nil {
+		return err
+	}
+	if d.InputOffset() != int64(len(b)) {
+		return errors.New("data follows the JSON value")
+	}
+	return nil
+}
+
+// ApplyChange returns the state after the encoded Change, without modifying s. It returns s itself
+// if nothing changes. The arguments user and now are the user and the time of the command.
+//
+// The error is ErrUnknownFormat, an error of CheckAdmin, or an *enroll.Refusal.
+func (s *State) ApplyChange(body []byte, user string, now int64) (*State, error) {
+	c, err := DecodeChange(body)
+	if err != nil {
+		return nil, err
+	}
+	own := c.Redeem != nil || c.Report != nil || user == "" && (c.Add != nil || c.SetTrust != nil)
+	if !own {
+		if err := s.CheckAdmin(user); err != nil {
+			return nil, err
+		}
+	}
+	if !s.Enabled && (c.CreateToken != nil || c.RevokeToken != "" || c.Redeem != nil) {
+		return nil, refuse(enroll.Malformed, "enrollment tokens need authentication, which is disabled in this cluster: run 'muster ctl auth enable'")
+	}
+	now = max(now, 1) // in a record, the time 0 means "never"
+	switch {
+	case c.CreateToken != nil:
+		return s.createToken(c.CreateToken, user, now)
+	case c.RevokeToken != "":
+		return s.revokeToken(c.RevokeToken, now)
+	case c.Redeem != nil:
+		return s.redeem(c.Redeem, now)
+	case c.Add != nil:
+		return s.addIdentity(c.Add, now)
+	case c.Revoke != "":
+		return s.revokeIdentity(c.Revoke, now)
+	case c.Report != nil:
+		return s.report(c.Report)
+	}
+	return s.setTrust(c.SetTrust)
+}
+
+func (s *State) setTrust(c *TrustChange) (*State, error) {
+	if err := checkTrust(&c.Trust); err != nil {
+		return nil, err
+	}
+	old, generation := s.enrolled.trust, uint64(0)
+	if old != nil {
+		generation = old.Generation
+	}
+	switch {
+	case bytes.Equal(trustFields(old), trustFields(&c.Trust)):
+		return s, nil
+	case c.Previous != generation:
+		return nil, refuse(enroll.Unavailable, "the cluster's CAs are at generation %d, not %d: run 'muster ctl pki status', and try again", generation, c.Previous)
+	case c.Trust.Generation < generation:
+		return nil, refuse(enroll.Malformed, "the generation of the CAs cannot go back from %d to %d", generation, c.Trust.Generation)
+	}
+	n := s.amend()
+	n.enrolled.trust = &c.Trust
+	n.enrolled.sum += trustDigest(&c.Trust) - trustDigest(old)
+	return n, nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -37,15 +36,19 @@ var (
 	ErrOldRevision          = errors.New("revision of auth store is old")
 	// ErrFailed is returned for both a wrong password and an unknown user.
 	ErrFailed = errors.New("authentication failed, invalid user ID or password")
+	// ErrIdentity rejects a user management request that names an enrolled identity. etcd has no
+	// such error.
+	ErrIdentity = errors.New("the name belongs to an enrolled identity, not to a user")
 	// ErrMalformed means that a request is invalid. A correct member never proposes such a request.
 	ErrMalformed = errors.New("malformed auth request")
 )
 
-// A State holds all users and roles at one revision.
+// A State holds all users, roles and enrolled identities. States that differ only in enrollment can
+// have the same revision.
 type State struct {
 	// Enabled reports whether authentication is enabled.
 	Enabled bool
-	// Revision increases with every change, starting at 1.
+	// Revision increases with every change to users or roles, starting at 1.
 	Revision uint64
 
 	users []*authpb.User // sorted by name
@@ -57,11 +60,11 @@ type State struct {
 
 	enrolled enrollment
 
-	access sync.Map // cache from user name to *Access; empty in each new State
+	access *accessCache
 }
 
 // New returns the state of a new cluster, which has no users or roles.
-func New() *State { return &State{Revision: 1} }
+func New() *State { return &State{Revision: 1, access: new(accessCache)} }
 
 // A record is a user or a role.
 type record interface {
@@ -118,15 +121,16 @@ func digest(m proto.Message) uint64 { return xxhash.Sum64(Encode(m)) }
 
 // Sum returns a digest of the whole state. It is 0 for a new cluster.
 func (s *State) Sum() uint64 {
+	sum := s.sum + s.enrolled.total()
 	if s.Revision <= 1 && !s.Enabled {
-		return s.sum
+		return sum
 	}
 	enabled := uint64(1)
 	if s.Enabled {
 		enabled = 2
 	}
 	const prime = 0x9E3779B185EBCA87
-	return s.sum + (s.Revision*prime^enabled)*prime
+	return sum + (s.Revision*prime^enabled)*prime
 }
 
 // String returns a summary that distinguishes states without revealing password hashes.
@@ -134,16 +138,19 @@ func (s *State) String() string {
 	return fmt.Sprintf("enabled %t, revision %d, %d users, %d roles, sum %016x", s.Enabled, s.Revision, len(s.users), len(s.roles), s.Sum())
 }
 
-// Users returns all users, sorted by name.
+// Users returns all users, sorted by name. It does not list enrolled identities.
 func (s *State) Users() []*authpb.User { return s.users }
 
 // Roles returns all roles, sorted by name.
 func (s *State) Roles() []*authpb.Role { return s.roles }
 
-// User returns the named user, or nil if there is none.
+// User returns the named user, or nil if there is none. An identity that is not revoked counts as a
+// user without a password.
 func (s *State) User(name string) *authpb.User {
-	u, _ := lookup(s.users, name)
-	return u
+	if u, ok := lookup(s.users, name); ok {
+		return u
+	}
+	return s.identityUser(name)
 }
 
 // Added returns the revision at which a user was added, which distinguishes the user from an
@@ -169,7 +176,7 @@ func (s *State) Role(name string) *authpb.Role {
 
 // Restore builds a State from the contents of a checkpoint.
 func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authpb.Role) *State {
-	s := &State{Enabled: enabled, Revision: max(revision, 1), users: slices.Clone(users), roles: slices.Clone(roles)}
+	s := &State{Enabled: enabled, Revision: max(revision, 1), users: slices.Clone(users), roles: slices.Clone(roles), access: new(accessCache)}
 	s.added = make([]uint64, len(users))
 	slices.SortFunc(s.users, func(a, b *authpb.User) int { return bytes.Compare(a.Name, b.Name) })
 	slices.SortFunc(s.roles, func(a, b *authpb.Role) int { return bytes.Compare(a.Name, b.Name) })
@@ -191,7 +198,7 @@ func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authp
 	if simbug.On(simbug.AccessForgotten) {
 		for _, u := range s.users {
 			if !isRoot(u) {
-				s.access.Store(string(u.Name), &Access{})
+				s.cacheAccess(string(u.Name), &Access{})
 			}
 		}
 	}
@@ -200,7 +207,16 @@ func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authp
 
 // next returns a shallow copy of s with the next revision.
 func (s *State) next() *State {
-	return &State{Enabled: s.Enabled, Revision: s.Revision + 1, users: s.users, added: s.added, roles: s.roles, sum: s.sum, enrolled: s.enrolled}
+	n := *s
+	n.Revision++
+	n.access = new(accessCache)
+	return &n
+}
+
+// amend returns a shallow copy of s with the same revision, for a change to the enrollment tables.
+func (s *State) amend() *State {
+	n := *s
+	return &n
 }
 
 func (s *State) withUser(u *authpb.User, remove bool) *State {

@@ -109,6 +109,8 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 		return m.applyRemoveQuota(body, want)
 	case AuthChange:
 		return m.applyAuth(body, want)
+	case Enrollment:
+		return m.applyEnrollment(c, want)
 	case Authenticate:
 		return m.applyAuthenticate(c, index, want)
 	}

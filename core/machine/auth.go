@@ -52,7 +52,7 @@ func (m *Machine) applyAuthenticate(c *Encoded, index uint64, want bool) ([]byte
 		return nil, auth.ErrNotEnabled
 	case login.AuthRevision != m.auth.Revision:
 		return nil, auth.ErrOldRevision
-	case m.auth.User(login.User) == nil:
+	case !m.auth.MayLogIn(login.User):
 		return nil, auth.ErrFailed
 	}
 	if m.loggedIn != nil {
@@ -86,6 +86,8 @@ type authLoader struct {
 	revision uint64
 	users    []*authpb.User
 	roles    []*authpb.Role
+	// enrollment holds the records of auth.State.EnrollmentRecords, from the bucket "muster".
+	enrollment []auth.Record
 }
 
 func (r *authLoader) readSetting(k, v []byte) (err error) {

@@ -60,6 +60,8 @@ const (
 	musterReserve  = "reserve"
 	musterRevision = "revision"
 	musterSettings = "settings"
+	// musterEnrollment is the prefix of the keys that hold auth.State.EnrollmentRecords.
+	musterEnrollment = "enrollment/"
 
 	musterFormatVersion = 1
 	// storageVersion is the etcd version that a checkpoint declares as its storage version. It is
@@ -107,6 +109,7 @@ func (v *View) Buckets() ([]Bucket, error) {
 		muster = append(muster, pair{musterLevel, be64(uint64(v.Level))})
 	}
 	muster = append(muster, v.historyPairs()...)
+	muster = append(muster, v.enrollmentPairs()...)
 	if len(v.Quotas) > 0 {
 		muster = append(muster, pair{musterQuotas, EncodeQuotas(v.Quotas...)})
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
@@ -58,11 +59,14 @@ func errorCode(err error) uint64 {
 		35: auth.ErrRoleNotGranted, 36: auth.ErrPermissionNotGiven, 37: auth.ErrPermissionNotGranted,
 		38: auth.ErrInvalidManagement, 39: auth.ErrRootUserNotExist, 40: auth.ErrRootRoleNotExist,
 		41: auth.ErrNotEnabled, 42: auth.ErrFailed, 43: auth.ErrMalformed,
-		44: ErrQuotaExceeded, 45: ErrQuotaInvalid, 46: ErrQuotaNotFound,
+		44: ErrQuotaExceeded, 45: ErrQuotaInvalid, 46: ErrQuotaNotFound, 47: auth.ErrIdentity,
 	} {
 		if known != nil && errors.Is(err, known) {
 			return uint64(code)
 		}
+	}
+	if _, refused := errors.AsType[*enroll.Refusal](err); refused {
+		return 48
 	}
 	return 255
 }

@@ -38,6 +38,7 @@ const (
 //	effectSuspect   lease ID           end of the suspicion, 0 when it is lifted
 //	effectHistory   lineage            history
 //	effectQuota     xxhash64 of prefix digest of limits and usage, 0 when removed
+//	effectEnroll    auth revision      checksum of users, roles and enrollment tables
 //	effectRestored  revision           HashKV of the snapshot that a new cluster starts from
 //	effectRestored  compact revision   number of leases
 //
@@ -62,6 +63,7 @@ const (
 	effectSuspect
 	effectHistory
 	effectQuota
+	effectEnroll
 )
 
 // fold mixes one effect into the hash. Each round is invertible in both the previous hash and the

@@ -55,6 +55,7 @@ var kinds = [...]struct {
 	BeginHistory: {"BeginHistory", HistorySince, false},
 	SetQuota:     {"SetQuota", PrefixQuotaSince, true},
 	RemoveQuota:  {"RemoveQuota", PrefixQuotaSince, true},
+	Enrollment:   {"Enrollment", EnrollmentSince, true},
 }
 
 // Client reports whether a client request can result in a command of this kind. Followers may

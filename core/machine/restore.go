@@ -11,7 +11,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
@@ -41,7 +40,7 @@ func Restore(cfg Config, src Source) (*Machine, error) {
 // RestoreAsNewCluster returns the initial state of a new cluster at index 0. The state has the
 // given members, and the keys, leases and prefix quotas of src. Each setting comes from cfg if it
 // is set there, and from src otherwise. The history ID keeps its Lineage part, and its History part
-// is cleared.
+// is cleared. Enrollment tokens that have uses left are dropped.
 //
 // The argument bump is added to the revision. If markCompacted is set, all earlier revisions are
 // marked compacted, so that clients of the old cluster cannot mistake a new revision for an old
@@ -70,6 +69,7 @@ func RestoreAsNewCluster(cfg Config, src Source, bump int64, markCompacted bool,
 	m.members, m.confState = fresh.members, fresh.confState
 	m.members.SetMaxLearners(int(m.settings.MaxLearners))
 	m.alarms, m.full, m.disputed, m.clusterVersion = nil, false, false, ""
+	m.auth = m.auth.WithoutUnspentTokens()
 	m.history.History, m.advance = 0, pendingAdvance{}
 	// The content hash stays, because the data is unchanged.
 	m.index, m.term, m.hash, m.recent = 0, 0, 0, hashLog{}
@@ -177,7 +177,9 @@ func (r *restorer) finish(cfg Config, adjust func(rev, compactRev int64) (int64,
 	} else if fresh, err := New(cfg, r.members...); err == nil {
 		m.confState = fresh.confState
 	}
-	m.auth = auth.Restore(r.auth.enabled, r.auth.revision, r.auth.users, r.auth.roles)
+	if m.auth, err = r.auth.state(); err != nil {
+		return nil, err
+	}
 	for _, a := range r.alarms {
 		m.setAlarm(a, true)
 	}
@@ -256,6 +258,10 @@ func (r *restorer) readMuster(k, v []byte) error {
 	case musterDisputed:
 		m.disputed = true
 	default:
+		if name, ok := bytes.CutPrefix(k, []byte(musterEnrollment)); ok && m.maxLevel >= EnrollmentSince {
+			r.auth.readEnrollment(name, v)
+			return nil
+		}
 		return fmt.Errorf("%w: unknown key %q", ErrNewerCheckpoint, k)
 	}
 	return nil

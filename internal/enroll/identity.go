@@ -76,6 +76,11 @@ type Identity struct {
 	// when its stored certificate expires.
 	Generation uint64 `json:"generation,omitempty"`
 	NotAfter   int64  `json:"not_after,omitempty"`
+	// Fence is the Serial of the newest token when the identity was last revoked or replaced. Tokens
+	// up to that one cannot take the name, because the previous holder may have them.
+	Fence uint64 `json:"fence,omitempty"`
+	// Former holds the most recent keys that this name had before Key, oldest first.
+	Former []Digest `json:"former,omitempty"`
 }
 
 // User returns the identity's user name.
@@ -104,4 +109,6 @@ type Grant struct {
 	Created int64  `json:"created"`
 	Expires int64  `json:"expires"`
 	Revoked int64  `json:"revoked,omitempty"`
+	// Serial numbers the cluster's tokens in the order of their creation, which clocks cannot tell.
+	Serial uint64 `json:"serial,omitempty"`
 }

@@ -1,0 +1,30 @@
+package auth
+
+import (
+	"sync"
+
+	"github.com/musterhq/muster/internal/enroll"
+)
+
+// An accessCache holds the permissions that were computed at one revision. All states of that
+// revision share it, so that an enrollment does not discard the permissions of other callers.
+type accessCache struct {
+	entries sync.Map // from user name to cachedAccess
+}
+
+type cachedAccess struct {
+	access *Access
+	// identity is the record that access was computed from, or nil for a user. The entry applies only
+	// to states that hold this record, because an identity can change within a revision.
+	identity *enroll.Identity
+}
+
+func (s *State) cachedAccess(user string) (*Access, bool) {
+	v, _ := s.access.entries.Load(user)
+	entry, ok := v.(cachedAccess)
+	return entry.access, ok && entry.identity == s.Identity(user)
+}
+
+func (s *State) cacheAccess(user string, a *Access) {
+	s.access.entries.Store(user, cachedAccess{a, s.Identity(user)})
+}

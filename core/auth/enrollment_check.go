@@ -1,0 +1,115 @@
+package auth
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/enroll"
+)
+
+// These limits affect the results of a replicated command, so changing one needs a new feature
+// level. The enrollment tables count against no quota.
+const (
+	// MaxIdentityNumber is the highest Identity.Number.
+	MaxIdentityNumber = 1<<24 - 1
+
+	maxIdentities = 100_000 // including revoked ones
+	maxTokens     = 100_000
+	maxTokenTTL   = 365 * 24 * time.Hour
+	maxTokenID    = 64 // hexadecimal digits
+	maxRoles      = 64 // of one token or identity
+	maxServices   = 256
+	maxFormerKeys = 8
+)
+
+func refuse(code enroll.Code, format string, args ...any) *enroll.Refusal {
+	return &enroll.Refusal{Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+// createToken and createNamedToken return the remedy for most refusals.
+func createToken(kind enroll.Kind) string {
+	return fmt.Sprintf("create a token with 'muster ctl token create --for %s'", kind)
+}
+
+func createNamedToken(kind enroll.Kind, name string) string {
+	return fmt.Sprintf("create a token with 'muster ctl token create --for %s --name %s'", kind, name)
+}
+
+func formatTime(t int64) string { return time.Unix(0, t).UTC().Format(time.RFC3339) }
+
+func isHex(s string) bool { return s != "" && strings.Trim(s, "0123456789abcdef") == "" }
+
+func isDigest(d enroll.Digest) bool { return len(d) == 2*sha256.Size && isHex(string(d)) }
+
+func checkKind(kind enroll.Kind) error {
+	if !kind.Valid() {
+		return refuse(enroll.Malformed, "%.20q is not a kind of identity: use member, agent, link or client", kind)
+	}
+	return nil
+}
+
+// checkIdentity returns an error unless the kind, the name and the key are well formed.
+func checkIdentity(kind enroll.Kind, name string, key enroll.Digest) error {
+	if err := checkKind(kind); err != nil {
+		return err
+	}
+	if err := enroll.CheckName(kind, name); err != nil {
+		return refuse(enroll.Malformed, "%v", err)
+	}
+	if !isDigest(key) {
+		return refuse(enroll.Malformed, "the digest of the key is not a SHA-256 hash")
+	}
+	return nil
+}
+
+// checkRights returns r with sorted lists, or an error if an identity of the kind cannot have r.
+func (s *State) checkRights(kind enroll.Kind, r enroll.Rights) (enroll.Rights, error) {
+	r.Roles = slices.Compact(slices.Sorted(slices.Values(r.Roles)))
+	r.Services = slices.Compact(slices.Sorted(slices.Values(r.Services)))
+	switch {
+	case kind == enroll.Member && len(r.Roles) > 0:
+		return r, refuse(enroll.Malformed, "a member cannot have roles: omit --role")
+	case kind != enroll.Client && slices.Contains(r.Roles, Root):
+		return r, refuse(enroll.Malformed, "agents and links cannot have the role root: use a role that grants only the keys they need")
+	case kind != enroll.Agent && len(r.Services) > 0:
+		return r, refuse(enroll.Malformed, "only agents register services: omit --services, or use --for agent")
+	case len(r.Roles) > maxRoles:
+		return r, refuse(enroll.Malformed, "%d roles are too many: combine them into at most %d", len(r.Roles), maxRoles)
+	case len(r.Services) > maxServices:
+		return r, refuse(enroll.Malformed, "%d services are too many: list at most %d, or allow a whole namespace with *.NAMESPACE", len(r.Services), maxServices)
+	}
+	for _, role := range r.Roles {
+		if role != Root && s.Role(role) == nil {
+			return r, refuse(enroll.Malformed, "the role %.80q does not exist: create it with 'muster ctl role add'", role)
+		}
+	}
+	for _, pattern := range r.Services {
+		if !isServicePattern(pattern) {
+			return r, refuse(enroll.Malformed, "%.140q does not name services: use NAMESPACE/SERVICE, NAMESPACE/* or */*, where each name is a lower-case DNS label", pattern)
+		}
+	}
+	return r, nil
+}
+
+func isServicePattern(pattern string) bool {
+	namespace, service, _ := strings.Cut(pattern, "/")
+	return pattern == "*/*" || enroll.IsNodeName(namespace) && (service == "*" || enroll.IsNodeName(service))
+}
+
+// checkTrust checks the form of t. It does not parse the certificates, because members that were
+// built with different versions of crypto/x509 could disagree about the result.
+func checkTrust(t *enroll.Trust) error {
+	rotating := t.Phase == enroll.Trusting || t.Phase == enroll.Issuing
+	switch {
+	case t.Generation == 0 || t.Lifetime <= 0:
+		return refuse(enroll.Malformed, "the CAs need a generation and a certificate lifetime")
+	case !rotating && t.Phase != enroll.Steady, rotating != (t.Other != nil):
+		return refuse(enroll.Malformed, "the CAs do not fit the rotation phase %.20q", t.Phase)
+	case len(t.Lineage) == 0, slices.ContainsFunc(t.Trusted(), func(a enroll.Authority) bool { return len(a.Client) == 0 || len(a.Peer) == 0 }):
+		return refuse(enroll.Malformed, "a CA certificate is missing")
+	}
+	return nil
+}

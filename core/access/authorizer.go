@@ -3,6 +3,8 @@ package access
 import (
 	"context"
 	"errors"
+
+	"github.com/musterhq/muster/internal/enroll"
 )
 
 // Errors defined by this package. Implementations of [Users] may return other errors.
@@ -22,6 +24,8 @@ type Credentials struct {
 	// CommonName is the common name in the verified client certificate of this connection. It is
 	// never taken from a proxy's certificate or from the server's own certificate.
 	CommonName string
+	// Key is the digest of that certificate's key if it was issued to an enrolled identity.
+	Key enroll.Digest
 	// Password is set if the call carries HTTP basic credentials. Only a [Fallback] checks it.
 	Password *Password
 }

@@ -286,7 +286,7 @@ func (r *Router) authorize(q *http.Request, row *mount, c *Conn) (context.Contex
 	given := httpx.CredentialsOf(q)
 	creds := Credentials{Token: given.Token}
 	if c != nil {
-		creds.CommonName = c.CommonName
+		creds.CommonName, creds.Key = c.CommonName, c.Key
 	}
 	outage, fallback := row.Outage, r.cfg.Authorizer.fallback
 	// A WebSocket begins with a GET request, but may then carry writes.

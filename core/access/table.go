@@ -76,6 +76,7 @@ func Methods() []Method {
 		lock        = "v3lockpb.Lock"
 		election    = "v3electionpb.Election"
 		quota       = "musterpb.Quota"
+		enrollment  = "musterpb.Enrollment"
 	)
 	return []Method{
 		{kv, "Range", Keys, Unary, true},
@@ -129,6 +130,18 @@ func Methods() []Method {
 		{quota, "QuotaSet", Admin, Unary, false},
 		{quota, "QuotaRemove", Admin, Unary, false},
 		{quota, "QuotaList", User, Unary, false},
+
+		{enrollment, "TokenCreate", Admin, Unary, false},
+		{enrollment, "TokenList", Admin, Unary, false},
+		{enrollment, "TokenRevoke", Admin, Unary, false},
+		{enrollment, "IdentityList", Admin, Unary, false},
+		{enrollment, "IdentityRevoke", Admin, Unary, false},
+		{enrollment, "TrustStatus", Admin, Unary, false},
+		{enrollment, "TrustAdvance", Admin, Unary, false},
+		{enrollment, "TrustAdopt", Admin, Unary, false},
+		{enrollment, "TrustExport", Admin, Unary, false},
+		{enrollment, "TrustExported", Admin, Unary, false},
+		{enrollment, "TrustLifetime", Admin, Unary, false},
 
 		{health, "Check", Public, Unary, true},
 		{health, "List", Public, Unary, true},

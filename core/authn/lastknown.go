@@ -33,12 +33,18 @@ func NewLastKnown(basic *Basic, hasLeader func() bool) *LastKnown {
 
 // tryCatchUp waits briefly for the latest users, and always returns nil.
 func (k *LastKnown) tryCatchUp(ctx context.Context) error {
-	if k.hasLeader() {
-		ctx, cancel := context.WithTimeout(ctx, catchUpWait)
-		defer cancel()
-		_ = k.users.cfg.CatchUp(ctx) // after a failure, the last known users apply
-	}
+	_ = k.catchUpBriefly(ctx) // after a failure, the last known users apply
 	return nil
+}
+
+// catchUpBriefly waits briefly for the latest users, and returns an error if they did not arrive.
+func (k *LastKnown) catchUpBriefly(ctx context.Context) error {
+	if !k.hasLeader() {
+		return access.ErrUnavailable
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpWait)
+	defer cancel()
+	return k.users.catchUp(ctx)
 }
 
 // Authenticate returns the caller that c identifies. It accepts the credentials that [Users] and
@@ -48,7 +54,7 @@ func (k *LastKnown) Authenticate(ctx context.Context, c access.Credentials) (acc
 	case c.Password != nil:
 		return k.basic.authenticate(ctx, Attempt(*c.Password), k.tryCatchUp)
 	case c.Token == "":
-		return k.users.Authenticate(ctx, c)
+		return k.users.byCertificate(ctx, c, k.catchUpBriefly)
 	}
 	// A saved token may also be known from the log, and is then not limited to reading.
 	caller, err := k.users.byToken(ctx, c.Token, k.tryCatchUp)

@@ -41,6 +41,7 @@ type Users struct {
 	cfg      Config
 	sessions *sessions
 	signer   *signer // nil for simple tokens
+	unknown  *unknownCertificates
 }
 
 // NewUsers returns a Users. It fails if a token option is unknown or a key cannot be read.
@@ -48,7 +49,7 @@ func NewUsers(cfg Config) (*Users, error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	u := &Users{cfg: cfg, sessions: newSessions(cmp.Or(cfg.SimpleTTL, DefaultTTL), cfg.Now)}
+	u := &Users{cfg: cfg, sessions: newSessions(cmp.Or(cfg.SimpleTTL, DefaultTTL), cfg.Now), unknown: newUnknownCertificates()}
 	kind, options, err := parseToken(cfg.Token)
 	if err == nil && kind == "jwt" {
 		u.signer, err = newSigner(options, cfg.Now)
@@ -87,10 +88,7 @@ func (u *Users) Authenticate(ctx context.Context, c access.Credentials) (access.
 	if c.Token != "" {
 		return u.byToken(ctx, c.Token, u.catchUp)
 	}
-	if c.CommonName != "" {
-		return access.Caller{User: c.CommonName, Revision: u.cfg.State().Revision}, nil
-	}
-	return access.Caller{}, nil
+	return u.byCertificate(ctx, c, u.catchUp)
 }
 
 // CheckAdmin returns an error unless the caller has the root role.
@@ -108,11 +106,13 @@ func (u *Users) CheckAdmin(c access.Caller) error {
 func (u *Users) byToken(ctx context.Context, token string, catchUp func(context.Context) error) (access.Caller, error) {
 	if u.signer != nil {
 		name, revision, ok := u.signer.parse(token)
-		switch {
+		switch state := u.cfg.State(); {
 		case !ok:
 			return access.Caller{}, ErrInvalidToken
-		case revision < u.cfg.State().Revision:
+		case revision < state.Revision:
 			return access.Caller{}, auth.ErrOldRevision
+		case state.Identity(name) != nil && revision == state.Revision && !state.MayLogIn(name):
+			return access.Caller{}, ErrInvalidToken
 		}
 		return access.Caller{User: name, Revision: revision}, nil
 	}
@@ -150,10 +150,13 @@ func (s *session) isValid(state *auth.State) bool {
 	return user != nil && string(user.Password) == s.password
 }
 
-// Issue returns a token for a user whose password was verified against the auth state s. The
-// callback must commit the token's digest and the user's name to the log, and return the index of
-// that log entry.
+// Issue returns a token for a user whose password, or a client identity whose key, was verified
+// against the auth state s. The callback must commit the token's digest and the user's name to the
+// log, and return the index of that log entry.
 func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (index uint64, err error)) (string, error) {
+	if s.Identity(name) != nil && !s.MayLogIn(name) {
+		return "", auth.ErrFailed
+	}
 	if u.signer != nil {
 		return u.signer.issue(name, s.Revision)
 	}

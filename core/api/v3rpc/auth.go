@@ -6,11 +6,14 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strconv"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -18,6 +21,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
@@ -137,6 +141,10 @@ func (a *authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*
 	s, err := a.read(ctx, anyCaller)
 	if err != nil {
 		return nil, err
+	}
+	if trust := s.Trust(); trust != nil {
+		// SetTrailer fails only if the call has already ended.
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(enroll.GenerationKey, strconv.FormatUint(trust.Generation, 10)))
 	}
 	return &pb.AuthStatusResponse{Header: a.header(), Enabled: s.Enabled, AuthRevision: s.Revision}, nil
 }

@@ -72,7 +72,7 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bo
 		}
 		ctx, err = g.authorizer.AuthorizeAs(ctx, a, caller)
 	case origin:
-		creds.CommonName = from.Conn.CommonName
+		creds.CommonName, creds.Key = from.Conn.CommonName, from.Conn.Key
 		ctx, err = authorize(g.authorizer, ctx, a, creds)
 	default:
 		ctx, err = authorize(g.authorizer, ctx, a, creds)

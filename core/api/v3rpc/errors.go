@@ -98,8 +98,8 @@ func errorTable() []translation {
 }
 
 // detailedErrors lists the errors that are sent with their own text, because the text names a key
-// prefix. A ResourceExhausted message must begin with "etcdserver: ". Only then do released SDKs
-// conclude that the write was definitely not executed.
+// prefix or an identity. A ResourceExhausted message must begin with "etcdserver: ". Only then do
+// released SDKs conclude that the write was definitely not executed.
 var detailedErrors = [...]struct {
 	ours   error
 	code   codes.Code
@@ -109,6 +109,8 @@ var detailedErrors = [...]struct {
 	{machine.ErrQuotaInvalid, codes.InvalidArgument, "muster: "},
 	{machine.ErrQuotaNotFound, codes.NotFound, "muster: "},
 	{machine.ErrHostRule, codes.PermissionDenied, "etcdserver: "},
+	{auth.ErrIdentity, codes.FailedPrecondition, "muster: "},
+	{authn.ErrCertificate, codes.Unauthenticated, "muster: "},
 }
 
 // Status converts err to the status that a gRPC client would receive, for use by other protocols.
@@ -132,6 +134,9 @@ func toStatus(err error) error {
 		if errors.Is(err, t.ours) {
 			return t.wire
 		}
+	}
+	if errors.Is(err, access.ErrUnavailable) {
+		return status.Error(codes.Unavailable, "muster: "+err.Error())
 	}
 	return status.Error(codes.Unknown, err.Error())
 }

@@ -67,7 +67,7 @@ func CheckEndpoints(getenv func(string) string, secure bool, parse func(...strin
 			return []string{list} // the error is reported when the list is used
 		}
 		for i, e := range endpoints {
-			endpoints[i] = canonical(e, secure)
+			endpoints[i] = Canonical(e, secure)
 		}
 		slices.Sort(endpoints)
 		return slices.Compact(endpoints)
@@ -78,9 +78,9 @@ func CheckEndpoints(getenv func(string) string, secure bool, parse func(...strin
 	return &Conflict{ours, etcds}
 }
 
-// canonical returns an endpoint with a scheme, a lower-case host and the shortest form of its
+// Canonical returns an endpoint with a scheme, a lower-case host and the shortest form of its
 // address. localhost becomes 127.0.0.1.
-func canonical(endpoint string, secure bool) string {
+func Canonical(endpoint string, secure bool) string {
 	scheme, addr, found := strings.Cut(endpoint, "://")
 	if !found {
 		if scheme, addr = "http", endpoint; secure {

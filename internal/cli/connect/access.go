@@ -8,10 +8,11 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/profile"
 	"github.com/musterhq/muster/sdk"
 )
 
-// Access holds the settings for connecting to a cluster. Only Endpoints is required.
+// Access holds the settings for connecting to a cluster. Only Endpoints or Profile is required.
 type Access struct {
 	Endpoints []string
 	// CA, Cert and Key are file paths. CA holds the CA certificates for verifying members, Cert the
@@ -36,6 +37,12 @@ type Access struct {
 	// Said names the flags or configuration fields that supplied CA, Cert and Key. Error messages
 	// about those files start with this text.
 	Said string
+	// Profile, if set, supplies the endpoints unless Endpoints is set, and TLS unless CA, Cert, Key or
+	// AnyCertificate is set.
+	Profile *profile.Profile
+	// Anonymous withholds the profile's certificate, so that no call can act as its identity. Setting
+	// User has the same effect.
+	Anonymous bool
 }
 
 // AddFlags defines the TLS and login flags of a daemon.
@@ -51,6 +58,12 @@ func (a *Access) AddFlags(f *pflag.FlagSet) {
 // connecting.
 func (a Access) Config() (sdk.Config, error) {
 	cfg := sdk.Config{Endpoints: a.Endpoints}
+	if a.Profile != nil {
+		a.Profile.Via(a.Endpoints...)
+		if len(a.Endpoints) == 0 {
+			cfg.Endpoints = a.Profile.Endpoints()
+		}
+	}
 	t, err := a.TLSConfig()
 	if err != nil {
 		return cfg, err
@@ -65,10 +78,19 @@ func (a Access) Config() (sdk.Config, error) {
 	return cfg, err
 }
 
+// SetsTLS reports whether a has TLS settings that take precedence over a profile.
+func (a Access) SetsTLS() bool { return a.CA+a.Cert+a.Key != "" || a.AnyCertificate }
+
 // TLSConfig returns the TLS configuration, or nil if no TLS option is set. With a nil
 // configuration, https endpoints are verified with the system's CAs.
 func (a Access) TLSConfig() (*tls.Config, error) {
-	if !a.TLS && a.CA+a.Cert+a.Key == "" && !a.AnyCertificate {
+	switch {
+	case a.SetsTLS():
+	case a.Profile != nil && (a.Anonymous || a.User != ""):
+		return a.Profile.AnonymousTLSConfig()
+	case a.Profile != nil:
+		return a.Profile.TLSConfig()
+	case !a.TLS:
 		return nil, nil
 	}
 	cfg, err := sdk.LoadTLS(a.CA, a.Cert, a.Key)

@@ -136,7 +136,7 @@ func (d disk) assemble(in enroll.Keyring) (*Keyring, error) {
 	stored := map[enroll.Digest]bool{} // one CA may serve both clients and peers
 	for _, a := range in.Trust.Trusted() {
 		for _, cert := range [][]byte{a.Client, a.Peer} {
-			ca, key, err := matchKey(cert, in.Keys)
+			ca, key, err := MatchKey(cert, in.Keys)
 			if err != nil {
 				return nil, err
 			}
@@ -151,8 +151,9 @@ func (d disk) assemble(in enroll.Keyring) (*Keyring, error) {
 	return k, nil
 }
 
-// matchKey finds the key of a CA's certificate among keys.
-func matchKey(cert []byte, keys [][]byte) (ca *pki.Authority, key []byte, err error) {
+// MatchKey finds the PKCS #8 key of a CA's DER certificate among keys. Its error wraps
+// [ErrMissingKey] if there is none.
+func MatchKey(cert []byte, keys [][]byte) (ca *pki.Authority, key []byte, err error) {
 	c, err := x509.ParseCertificate(cert)
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot parse a CA's certificate: %w", err)

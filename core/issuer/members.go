@@ -1,0 +1,198 @@
+package issuer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/certclock"
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/retry"
+)
+
+// recheckInterval bounds the time between checks of the member's files. A check notices a changed
+// clock or a deleted file.
+const recheckInterval = time.Minute
+
+// keepCertificates renews the member's certificates until ctx ends.
+func (i *Issuer) keepCertificates(ctx context.Context) {
+	backoff := retry.Jittered(time.Second, recheckInterval)
+	for {
+		i.mu.Lock()
+		replaced := i.mu.replaced
+		i.mu.Unlock()
+		var again <-chan time.Time
+		if i.Active() {
+			if due, err := i.refreshCertificates(); err != nil {
+				again = time.After(backoff.Next())
+			} else {
+				backoff.Reset()
+				again = time.After(min(due.Sub(certclock.Now()), recheckInterval))
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-replaced:
+		case <-again:
+		}
+	}
+}
+
+// refreshCertificates brings the member's files up to date with the keyring, and returns when they
+// are due again.
+func (i *Issuer) refreshCertificates() (due time.Time, err error) {
+	i.files.Lock()
+	defer i.files.Unlock()
+	ring := i.ring.Load()
+	issued, err := ring.Refresh(i.cfg.Name, i.cfg.Hosts)
+	if err != nil {
+		i.failures.Add(1)
+		err = fmt.Errorf("cannot renew this member's certificates: %w", err)
+	}
+	i.setProblem(renewing, err)
+	if err != nil {
+		return due, err
+	}
+	i.files.ring, i.files.issued = ring, issued
+	if issued.Renewed {
+		i.metrics.renewals.WithLabelValues(string(enroll.Member)).Inc()
+		i.log.Info("renewed this member's certificates", "valid-until", issued.NotAfter)
+	}
+	return issued.Renew, nil
+}
+
+// nextOwnChange returns the change that this member's identity needs in v, or nil.
+func (i *Issuer) nextOwnChange(v *machine.View) *auth.Change {
+	i.files.Lock()
+	ring, issued := i.files.ring, i.files.issued
+	i.files.Unlock()
+	// A report marks the identity as joined (see wasRemoved), so it waits for the member's name.
+	if ring == nil || !slices.ContainsFunc(v.Members, func(m membership.Member) bool { return m.ID == i.node.ID() && m.Name == i.cfg.Name }) {
+		return nil
+	}
+	user := enroll.User(enroll.Member, i.cfg.Name)
+	if !v.Auth.Admits(user, issued.Key) {
+		return &auth.Change{Add: &enroll.Identity{Kind: enroll.Member, Name: i.cfg.Name, Key: issued.Key}}
+	}
+	stored := enroll.Stored{Generation: ring.Trust().Generation, NotAfter: issued.NotAfter.UnixNano()}
+	if id := v.Auth.Identity(user); id.Generation != stored.Generation || id.NotAfter != stored.NotAfter {
+		return &auth.Change{Report: &auth.Report{User: user, Key: issued.Key, Stored: stored}}
+	}
+	return nil
+}
+
+// listSelf adds this member's identity if necessary, and reports what the member has stored.
+func (i *Issuer) listSelf(ctx context.Context) error {
+	if _, err := i.refreshCertificates(); err != nil {
+		return nil //nolint:nilerr // keepCertificates retries, and Problem reports the failure
+	}
+	if err := enroll.CheckName(enroll.Member, i.cfg.Name); err != nil {
+		return fmt.Errorf("this member cannot have an identity: %w: restart it with another --name", err)
+	}
+	if err := i.node.WaitReady(ctx); err != nil {
+		return err
+	}
+	for range 2 { // Add, then Report
+		if c := i.nextOwnChange(i.node.View()); c != nil {
+			if err := i.propose(ctx, self, c); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func inCluster(v *machine.View, name string) bool {
+	return slices.ContainsFunc(v.Members, func(m membership.Member) bool { return m.Name == name })
+}
+
+// memberIdentities returns the identities of members that are not revoked.
+func memberIdentities(v *machine.View) (live []*enroll.Identity) {
+	all := v.Auth.Identities()
+	for n := len(all); n > 0 && all[n-1].Kind == enroll.Member; n-- { // "member" is the last kind
+		if all[n-1].Revoked == 0 {
+			live = append(live, all[n-1])
+		}
+	}
+	slices.Reverse(live)
+	return live
+}
+
+// wasRemoved reports whether a member's identity has joined the cluster, and is no longer in it. A
+// member reports only after joining, and enrolling again under its name resets the report. A member
+// that is still joining, for the first time or with a new disk, therefore does not count.
+func wasRemoved(v *machine.View, id *enroll.Identity) bool {
+	return id.Generation > 0 && !inCluster(v, id.Name)
+}
+
+// removedMembers returns the identities of removed members that are not revoked yet.
+func removedMembers(v *machine.View) []*enroll.Identity {
+	return slices.DeleteFunc(memberIdentities(v), func(id *enroll.Identity) bool { return !wasRemoved(v, id) })
+}
+
+// wasRenamed reports whether the key of id belongs to a member of the cluster with another name.
+func wasRenamed(v *machine.View, id *enroll.Identity) bool {
+	return slices.ContainsFunc(memberIdentities(v), func(other *enroll.Identity) bool {
+		return other.Key == id.Key && inCluster(v, other.Name)
+	})
+}
+
+// revokeRemoved revokes the identities of removed members. If it races with a new member of the
+// same name and revokes that one's identity, listSelf adds it again.
+func (i *Issuer) revokeRemoved(ctx context.Context) error {
+	v := i.node.View()
+	for _, id := range removedMembers(v) {
+		if err := i.revokeMember(ctx, self, id); err != nil {
+			return err
+		}
+		i.log.Warn("revoked the identity of a removed member, which may still have the CA keys: erase its data directory, or run 'muster ctl pki rotate'", "user", id.User())
+	}
+	return nil
+}
+
+// revokeMember revokes the identity of a member that is not in the cluster. It first records in the
+// trust that the member had the keys, because a new member of that name replaces the identity.
+func (i *Issuer) revokeMember(ctx context.Context, by access.Caller, id *enroll.Identity) error {
+	v := i.node.View()
+	t := v.Auth.Trust()
+	recorded := !slices.ContainsFunc(t.Trusted(), func(a enroll.Authority) bool { return !slices.Contains(a.Exposed, id.Name) })
+	if !recorded && !wasRenamed(v, id) {
+		next := withExposed(*t, []string{id.Name}, func(enroll.Authority) bool { return true })
+		next.Generation++
+		if err := i.replaceTrust(ctx, by, t.Generation, next); err != nil {
+			return err
+		}
+		i.poke()
+	}
+	if !i.node.View().Auth.Admits(id.User(), id.Key) {
+		return nil
+	}
+	return i.propose(ctx, by, &auth.Change{Revoke: id.User()})
+}
+
+// maxExposed bounds Authority.Exposed. One name is enough reason to rotate.
+const maxExposed = 64
+
+// withExposed returns a copy of t in which the selected authorities list names as exposed.
+func withExposed(t enroll.Trust, names []string, selected func(enroll.Authority) bool) enroll.Trust {
+	add := func(a enroll.Authority) enroll.Authority {
+		if selected(a) && len(names) > 0 && len(a.Exposed) < maxExposed {
+			a.Exposed = sortedSet(slices.Concat(a.Exposed, names))
+		}
+		return a
+	}
+	t.Current = add(t.Current)
+	if t.Other != nil {
+		t.Other = new(add(*t.Other))
+	}
+	return t
+}
+
+// sortedSet returns the distinct elements of s in order, or nil if there are none.
+func sortedSet(s []string) []string { return slices.Compact(slices.Sorted(slices.Values(s))) }

@@ -1,0 +1,102 @@
+package issuer
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/url"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/issuer/keyring"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/enroll"
+)
+
+// maxAddresses keeps a token within enroll.MaxToken, even with the longest host names.
+const maxAddresses = 16
+
+func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.TokenRequest) (enroll.TokenResponse, error) {
+	var addresses []string
+	for _, u := range i.endpoints(v) {
+		addresses = append(addresses, net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
+	}
+	if len(addresses) == 0 {
+		return enroll.TokenResponse{}, fail(codes.FailedPrecondition, "machines enroll over TLS, but no member has an https URL in --advertise-client-urls")
+	}
+	token := enroll.NewToken(keyring.Pin(v.Auth.Trust().Current.Client), r.Kind, r.Name, addresses[:min(len(addresses), maxAddresses)])
+	grant := enroll.Grant{
+		ID: token.ID, Secret: enroll.Sum(token.Secret), Kind: r.Kind, Name: r.Name, Uses: r.Uses,
+		Rights: enroll.Rights{Roles: sortedSet(r.Roles), Services: sortedSet(r.Services)},
+	}
+	if err := i.propose(ctx, access.From(ctx), &auth.Change{CreateToken: &auth.NewToken{Grant: grant, TTL: r.TTL}}); err != nil {
+		return enroll.TokenResponse{}, err
+	}
+	i.audit(ctx, "created an enrollment token", "token", grant.ID, "kind", grant.Kind, "name", grant.Name,
+		"roles", grant.Roles, "services", grant.Services, "uses", grant.Uses, "ttl", r.TTL)
+	return enroll.TokenResponse{Token: token.Encode(), Grant: i.latestGrant(&grant)}, nil
+}
+
+func listTokens(_ context.Context, v *machine.View, _ enroll.Empty) ([]enroll.Grant, error) {
+	grants := make([]enroll.Grant, 0, len(v.Auth.Grants()))
+	for _, g := range v.Auth.Grants() {
+		grants = append(grants, withoutSecret(g))
+	}
+	return grants, nil
+}
+
+func (i *Issuer) revokeToken(ctx context.Context, v *machine.View, id string) (enroll.Grant, error) {
+	g := v.Auth.Grant(id)
+	if g == nil {
+		// The ID is not quoted, because it may be a whole token by mistake.
+		return enroll.Grant{}, refuse(enroll.TokenUnknown, "the cluster has no token with this ID: see 'muster ctl token list'")
+	}
+	if g.Revoked == 0 {
+		if err := i.propose(ctx, access.From(ctx), &auth.Change{RevokeToken: id}); err != nil {
+			return enroll.Grant{}, err
+		}
+		i.audit(ctx, "revoked an enrollment token", "token", id)
+	}
+	return i.latestGrant(g), nil
+}
+
+// latestGrant returns the record of g in the current view, or g if the record is already gone.
+func (i *Issuer) latestGrant(g *enroll.Grant) enroll.Grant {
+	return withoutSecret(cmp.Or(i.node.View().Auth.Grant(g.ID), g))
+}
+
+func withoutSecret(g *enroll.Grant) enroll.Grant {
+	listed := *g
+	listed.Secret = ""
+	return listed
+}
+
+// voters returns the voting members, with this member first.
+func (i *Issuer) voters(v *machine.View) (voters []membership.Member) {
+	for _, m := range v.Members {
+		switch {
+		case m.IsLearner:
+		case m.ID == i.node.ID():
+			voters = slices.Insert(voters, 0, m)
+		default:
+			voters = append(voters, m)
+		}
+	}
+	return voters
+}
+
+// endpoints returns the https client URLs of the voting members, with this member's first.
+func (i *Issuer) endpoints(v *machine.View) (urls []*url.URL) {
+	for _, m := range i.voters(v) {
+		for _, text := range m.ClientURLs {
+			if u, err := url.Parse(text); err == nil && u.Scheme == "https" {
+				urls = append(urls, u)
+			}
+		}
+	}
+	return urls
+}

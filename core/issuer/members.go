@@ -2,6 +2,7 @@ package issuer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -98,14 +99,33 @@ func (i *Issuer) listSelf(ctx context.Context) error {
 	if err := i.node.WaitReady(ctx); err != nil {
 		return err
 	}
-	for range 2 { // Add, then Report
-		if c := i.nextOwnChange(i.node.View()); c != nil {
-			if err := i.propose(ctx, self, c); err != nil {
-				return err
-			}
+	for range 3 { // at most a refused Add, an Add and a Report
+		c := i.nextOwnChange(i.node.View())
+		if c == nil {
+			break
+		}
+		err := i.propose(ctx, self, c)
+		if r, ok := errors.AsType[*enroll.Refusal](err); ok && r.Code == enroll.IdentityRevoked && c.Add != nil {
+			err = i.replaceKey()
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// replaceKey gives this member a new key, because a revoked one can never be listed again. It
+// happens if a member is removed, and is added again with its old keyring.
+func (i *Issuer) replaceKey() error {
+	i.files.Lock()
+	err := i.ring.Load().ReplaceMemberKey()
+	i.files.Unlock()
+	if err == nil {
+		i.log.Info("replaced this member's key, which was revoked")
+		_, err = i.refreshCertificates()
+	}
+	return err
 }
 
 func inCluster(v *machine.View, name string) bool {

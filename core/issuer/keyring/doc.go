@@ -3,7 +3,7 @@
 // # Files
 //
 //	keyring.json  the format version, the trust, and the private keys of the trusted CAs
-//	member.key    the member's private key, which never changes
+//	member.key    the member's private key, which changes only if the cluster has revoked it
 //	server.crt    its certificate for client connections, from the client CA
 //	peer.crt      its certificate for peer connections, from the peer CA
 //	ca.crt        the trusted client CAs

@@ -57,6 +57,13 @@ func (d disk) memberKey() (crypto.Signer, error) {
 	return nil, fmt.Errorf("%s is damaged: delete it, and the member creates a new key", d.path(keyFile))
 }
 
+// ReplaceMemberKey gives the member a new key. Its certificates do not match the key until the
+// next call to [Keyring.Refresh], and core/pki keeps using the old pair in the meantime.
+func (k *Keyring) ReplaceMemberKey() error {
+	_, err := k.createMemberKey()
+	return err
+}
+
 func (d disk) createMemberKey() (crypto.Signer, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

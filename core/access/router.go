@@ -40,10 +40,10 @@ type RouterConfig struct {
 	// Room returns how much of the member's capacity for pending writes is free, and the total
 	// capacity. If Room is nil, the capacity is unlimited.
 	Room func() (free, of int)
+	// Message is the maximum size of a gRPC message.
+	Message int64
 	// Carry, if set, derives a context from a request's context. In-process calls made with the
 	// derived context run with the identity of the request's caller.
-	Message int64
-	// Carry, if set, derives a context whose in-process calls use the caller's identity.
 	Carry func(context.Context) context.Context
 	// Budget bounds the memory and work of all requests. Nil means no bound.
 	Budget *budget.Budget

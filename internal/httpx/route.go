@@ -9,11 +9,10 @@ const (
 	// Undeclared is the zero value. A route must declare another access level, or it cannot be
 	// mounted.
 	Undeclared Access = iota
+	// Public routes ignore credentials.
+	Public
 	// Delegated routes accept a request unless its credentials are invalid. Their handlers make
 	// further calls on behalf of the caller, and each of those calls is authorized separately.
-	Public
-	// Delegated routes reject only invalid credentials. Their handlers act through further calls
-	// with the caller's identity, and those calls are authorized individually.
 	Delegated
 	// User routes require an authenticated user.
 	User
@@ -37,10 +36,10 @@ const (
 
 // Values for [Route.Body].
 const (
+	// SmallBody is a body limit that is enough for a few settings.
+	SmallBody = 64 << 10
 	// MessageBody allows a body as large as the JSON encoding of the largest gRPC message that the
 	// server accepts.
-	SmallBody = 64 << 10
-	// MessageBody selects the server's size limit for a gRPC message, encoded as JSON.
 	MessageBody = -1
 )
 

@@ -101,7 +101,7 @@ var layers = []rule{
 	{"internal/cli/connect", "sdk internal/config", "it turns flags into the SDK's configuration"},
 	{"internal/agent/tcpproxy", "", "the TCP proxy only moves bytes"},
 	{"internal/agent/...", `core/access core/api/v3json core/api/v3rpc core/auth core/pki core/server internal/agent/... internal/cachefile
-		internal/cli/connect internal/config internal/systemd internal/trustedexec` + clientLibraries, "the agent reaches members only as a client"},
+		internal/cli/connect internal/config internal/runtimetune internal/systemd internal/trustedexec` + clientLibraries, "the agent reaches members only as a client"},
 	{"internal/bench/...", "core/pki internal/bench/... internal/config" + clientLibraries, "benchmarks measure from outside"},
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
 	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/runtimetune"
 	"github.com/musterhq/muster/internal/systemd"
 )
 
@@ -51,6 +52,7 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 		select {
 		case <-settled:
 			debug.FreeOSMemory()
+			runtimetune.UnmapIdleCode()
 		case <-hangups:
 			_ = a.reloadAndLog() // the error is logged and shown in the status
 		case err := <-a.failed:

@@ -66,6 +66,7 @@ type agent struct {
 	// conflicts maps each instance that another registrar holds to the state that this agent tried
 	// to write.
 	conflicts map[discovery.Ref]discovery.State
+	holders   map[discovery.Ref]string // the owner of each record in conflicts
 	logged    map[discovery.Ref]string // conflicts that were already logged
 	adopted   map[discovery.Ref]bool
 	trackers  map[discovery.Ref]*healthTracker
@@ -366,6 +367,7 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 	// record is rewritten. Stop waiting if that record is no longer in the store.
 	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { _, ok := stored[ref]; return !ok })
 	a.stored, a.synced, a.conflicts = stored, true, map[discovery.Ref]discovery.State{}
+	clear(a.holders)
 	return records, nil
 }
 
@@ -432,7 +434,7 @@ func endpoints(in *discovery.Instance) string {
 func (a *agent) noteConflicts(conflicts []*discovery.ConflictError, desired map[discovery.Ref]desiredRecord) {
 	superseded := 0
 	for _, c := range conflicts {
-		a.conflicts[c.Ref] = desired[c.Ref].instance.State
+		a.conflicts[c.Ref], a.holders[c.Ref] = desired[c.Ref].instance.State, c.Owner
 		delete(a.stored, c.Ref)
 		if a.logged[c.Ref] == c.Error() {
 			continue

@@ -18,8 +18,9 @@ var (
 	errNewHistory  = errors.New("the cluster was restored or replaced")
 	errLeaseShared = errors.New("another registrar is using the same lease")
 	// errLeaseDenied occurs when the user loses write permission for one of the lease's keys.
-	// Renewing a lease, or attaching a key to it, requires that permission for all of its keys.
-	errLeaseDenied = errors.New("this user no longer has write permission for a key attached to the lease")
+	// Renewing a lease, or attaching a key to it, requires that permission for all of its keys. An
+	// enrolled agent also loses the lease that it had before it enrolled, once that lease is empty.
+	errLeaseDenied = errors.New("this user no longer has write permission for the lease, or for a key attached to it")
 )
 
 // formerLease is a lease that the agent has replaced and has yet to clean up.
@@ -273,7 +274,7 @@ func (a *agent) leave(ctx context.Context) error {
 		// one, so a revocation alone would look like a crash.
 		_ = a.store.Deregister(ctx, a.lease, sortedRefs(a.stored)...)
 	}
-	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
+	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) && !a.isRefusedAndEmpty(ctx, a.lease, err) {
 		return err
 	}
 	a.dropLease()

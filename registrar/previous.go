@@ -113,14 +113,25 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 }
 
 // revokeStranded retries revoking the old leases that could not be revoked when they were replaced
-// (a.stranded). It forgets the leases that have ended.
+// (a.stranded). It forgets the leases that have ended or have no keys left.
 func (a *agent) revokeStranded(ctx context.Context) {
 	before := len(a.stranded)
 	a.stranded = slices.DeleteFunc(a.stranded, func(lease int64) bool {
 		err := a.call(ctx, func(ctx context.Context) error { return a.store.Revoke(ctx, lease) })
-		return err == nil || errors.Is(err, sdk.ErrLeaseNotFound)
+		return err == nil || errors.Is(err, sdk.ErrLeaseNotFound) || a.isRefusedAndEmpty(ctx, lease, err)
 	})
 	if len(a.stranded) < before {
 		a.save()
 	}
+}
+
+// isRefusedAndEmpty reports whether the revocation of a lease was refused with err although the
+// lease has no keys. That happens to an enrolled agent with the lease that it had before it
+// enrolled. Such a lease can be left to expire.
+func (a *agent) isRefusedAndEmpty(ctx context.Context, lease int64, err error) bool {
+	if !errors.Is(err, sdk.ErrPermissionDenied) {
+		return false
+	}
+	keys, err := a.keysOf(ctx, lease)
+	return err == nil && len(keys) == 0
 }

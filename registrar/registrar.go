@@ -140,7 +140,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		stored: map[discovery.Ref]storedRecord{}, conflicts: map[discovery.Ref]discovery.State{}, logged: map[discovery.Ref]string{},
 		adopted: map[discovery.Ref]bool{}, trackers: map[discovery.Ref]*healthTracker{}, rejected: map[discovery.Ref]*rejection{},
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr,
-		awaits: r.Awaits, keepLease: r.observe != nil,
+		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[discovery.Ref]string{},
 	}
 	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -17,6 +18,10 @@ import (
 )
 
 const noSpaceRemedy = "compact the store or raise --quota-backend-bytes; 'muster ctl doctor' shows what uses the space"
+
+// reasonedDenial begins a member's refusal of an enrolled agent, which goes on to name the cause and
+// the remedy. No role would lift such a refusal.
+const reasonedDenial = "etcdserver: permission denied: "
 
 // rejection records that the store refused a write for one instance.
 type rejection struct {
@@ -52,6 +57,8 @@ func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
 		cause = e.Status.Message()
 	}
 	switch service := (discovery.Ref{NS: ref.NS, Svc: ref.Svc}); {
+	case errors.Is(err, sdk.ErrPermissionDenied) && strings.HasPrefix(cause, reasonedDenial):
+		cause = strings.TrimPrefix(cause, "etcdserver: ")
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		const grant = "'muster ctl role grant-permission ROLE readwrite %s --prefix'"
 		cause = fmt.Sprintf("permission denied: run "+grant+" and "+grant, service.InstanceKey(), service.HealthKey())

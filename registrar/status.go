@@ -19,6 +19,9 @@ type Status struct {
 	Registered []string `json:"registered"`
 	Pending    []string `json:"pending"`
 	Blocked    []string `json:"blocked"`
+	// Holders maps each blocked instance to the owner of its record, if that is not this node. An
+	// agent's or registrar's records have its node name as their owner.
+	Holders map[string]string `json:"holders,omitempty"`
 	// Rejected lists the instances whose last write was rejected by the store. The field Problems
 	// gives the causes.
 	Rejected []string `json:"rejected,omitempty"`
@@ -58,10 +61,17 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 			s.Registered = append(s.Registered, ref.String())
 		}
 	}
+	holders := map[string]string{}
 	for ref, offered := range a.conflicts {
 		if offered != discovery.StateStarting {
 			s.Blocked = append(s.Blocked, ref.String())
+			if holder := a.holders[ref]; holder != "" && holder != a.owner {
+				holders[ref.String()] = holder
+			}
 		}
+	}
+	if len(holders) > 0 {
+		s.Holders = holders
 	}
 	for _, ref := range sortedRefs(a.rejected) {
 		s.Rejected, s.Problems = append(s.Rejected, ref.String()), append(s.Problems, a.rejected[ref].problem)

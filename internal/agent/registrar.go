@@ -171,6 +171,10 @@ func (p *registrarPart) status() partStatus {
 	}
 	out.attribute(0, causeOther)
 	for _, name := range s.Blocked {
+		if holder, ok := s.Holders[name]; ok {
+			out.Problems = append(out.Problems, fmt.Sprintf("%s is registered by another program or host, %.63q: remove it there, or use a different instance id", name, holder))
+			continue
+		}
 		out.Problems = append(out.Problems, name+" is registered by another program or host: stop the duplicate, or use a different node name or instance id")
 	}
 	if s.Draining { // a successor may already have taken over

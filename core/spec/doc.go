@@ -19,6 +19,6 @@
 // # Omissions
 //
 // The specification does not model time (the caller passes expired leases to Expire), the cluster's
-// quota, auth or members. etcd leaves the order of equal sort keys unspecified; here they stay in
-// key order.
+// quota, members or auth, except for the rule that confines enrolled agents (see [State.HostMay]).
+// etcd leaves the order of equal sort keys unspecified; here they stay in key order.
 package spec

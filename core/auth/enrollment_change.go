@@ -14,8 +14,8 @@ import (
 const changeVersion = 1
 
 // A Change is one change to the enrollment tables. Exactly one field is set. A member proposes
-// Redeem and Report on its own behalf, and also Add and SetTrust if the command has no user. The
-// other changes need the root role.
+// Redeem and Report on its own behalf. If the command has no user, the same holds for Add, SetTrust
+// and the Revoke of a member. The other changes need the root role.
 type Change struct {
 	CreateToken *NewToken   `json:"create_token,omitempty"`
 	RevokeToken string      `json:"revoke_token,omitempty"` // the token's ID
@@ -91,6 +91,15 @@ func (c *Change) count() (n int) {
 	return n
 }
 
+// needsRoot reports whether the user of the command must have the root role.
+func (c *Change) needsRoot(user string) bool {
+	if c.Redeem != nil || c.Report != nil {
+		return false
+	}
+	revoked, _, _ := enroll.ParseUser(c.Revoke)
+	return user != "" || c.Add == nil && c.SetTrust == nil && revoked != enroll.Member
+}
+
 // decodeStrictly decodes one JSON value, and rejects unknown fields and trailing data.
 func decodeStrictly(b []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
@@ -113,8 +122,7 @@ func (s *State) ApplyChange(body []byte, user string, now int64) (*State, error)
 	if err != nil {
 		return nil, err
 	}
-	own := c.Redeem != nil || c.Report != nil || user == "" && (c.Add != nil || c.SetTrust != nil)
-	if !own {
+	if c.needsRoot(user) {
 		if err := s.CheckAdmin(user); err != nil {
 			return nil, err
 		}

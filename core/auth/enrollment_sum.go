@@ -50,7 +50,7 @@ func trustFields(t *enroll.Trust) []byte {
 	b := appendStrings(appendStrings([]byte("trust"), t.Phase), t.Lineage...)
 	b = appendNumbers(appendNumbers(b, t.Generation), t.Lifetime, t.Exported)
 	for _, a := range t.Trusted() {
-		b = appendStrings(b, a.Client, a.Peer)
+		b = appendStrings(appendStrings(b, a.Client, a.Peer), a.Exposed...)
 	}
 	return b
 }

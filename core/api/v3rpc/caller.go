@@ -129,6 +129,20 @@ func (s *streamAuth) check(state *auth.State) (access.Caller, error) {
 	return s.caller, s.err
 }
 
+// awaitCaller lets a lagging member catch up with the caller of the stream in ctx, if that caller
+// has not been authenticated yet. A view that was taken before could lack the caller's permissions.
+func awaitCaller(ctx context.Context) {
+	s, ok := ctx.Value(streamAuthKey{}).(*streamAuth)
+	if !ok {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.known {
+		_, _ = s.authenticate() // check reports the error
+	}
+}
+
 // A userSnapshot records a user's existence and password hash at one auth revision.
 type userSnapshot struct {
 	revision uint64

@@ -205,6 +205,7 @@ func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *
 		}
 		switch {
 		case req.GetCreateRequest() != nil:
+			awaitCaller(ctx)
 			err = s.withCheckedView(ctx, st, checks, func(now *machine.View) { s.create(ctx, st, now, req.GetCreateRequest(), progress) })
 		case req.GetCancelRequest() != nil:
 			err = s.withCheckedView(ctx, st, checks, func(*machine.View) { st.Cancel(req.GetCancelRequest().GetWatchId()) })

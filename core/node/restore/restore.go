@@ -73,7 +73,17 @@ type Options struct {
 	AdvanceRevision bool
 	// SkipHashCheck accepts a file whose digest is missing or wrong.
 	SkipHashCheck bool
+	// Advise, if set, is called after a successful restore with anything that the operator must
+	// check, as lines of text.
+	Advise func(text string)
 }
+
+// enrollmentAdvice describes what a restore does to a cluster that uses enrollment.
+const enrollmentAdvice = `Enrollment is as it was when this data was saved:
+  - Identities that were revoked since then are valid again. Check 'muster ctl identity list', and revoke them again.
+  - Machines that enrolled since then must enroll again.
+  - Tokens that had uses left were dropped. Create new ones with 'muster ctl token create'.
+`
 
 // Snapshot restores a snapshot file into cfg.Dir, for an initial member of a new cluster. All
 // members must be restored from the same data with the same options. Otherwise they derive
@@ -120,7 +130,11 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 	if err != nil {
 		return 0, err
 	}
-	return v.KV.Rev(), loadDataDir(ctx, &cfg, v, wal.Metadata{NodeID: self, ClusterID: clusterIDOf(clusterID, written.Digest)})
+	err = loadDataDir(ctx, &cfg, v, wal.Metadata{NodeID: self, ClusterID: clusterIDOf(clusterID, written.Digest)})
+	if err == nil && opts.Advise != nil && v.Auth.Trust() != nil {
+		opts.Advise(enrollmentAdvice)
+	}
+	return v.KV.Rev(), err
 }
 
 // clusterIDOf derives the ID of a restored cluster. The ID differs from that of the original

@@ -28,12 +28,9 @@ import (
 const scrapeInterval = 1500 * time.Millisecond
 
 func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
-	client, list, err := v.openForDiagnosis(ctx)
+	client, list, err := v.localMembers(ctx)
 	if err != nil {
 		return nil, err
-	}
-	if client != v.client {
-		defer client.Close()
 	}
 	slices.SortFunc(list.GetMembers(), func(a, b *pb.Member) int { return strings.Compare(a.GetName(), b.GetName()) })
 	e := &doctor.Exam{Now: time.Now()}
@@ -66,7 +63,6 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	wg.Wait()
 	stop()
 	writer.Wait()
-	disregardStalled(e.Members)
 	e.Strays = slices.DeleteFunc(strays, func(s doctor.Stray) bool { return s.Endpoint == "" })
 	return e, nil
 }
@@ -92,9 +88,7 @@ func (v *invocation) examineMember(ctx context.Context, client *sdk.Client, web 
 		case err != nil:
 			var probe sync.WaitGroup
 			probe.Go(func() { p.Waits = v.g.startupStatus(ctx, u) })
-			if p.Error = rootCause(err); isStalled(ctx, web, u) {
-				p.Error = stalled
-			}
+			p.Error, p.Stalled = rootCause(err), isStalled(ctx, web, u)
 			probe.Wait()
 			continue
 		case st.GetHeader().GetMemberId() != p.ID:
@@ -104,7 +98,7 @@ func (v *invocation) examineMember(ctx context.Context, client *sdk.Client, web 
 		before, ahead := v.scrapeMetrics(ctx, web, u)
 		time.Sleep(scrapeInterval)
 		then, _ := v.scrapeMetrics(ctx, web, u)
-		p.Status, p.Error, p.Ahead, p.Vitals = st, "", ahead, computeVitals(before, then)
+		p.Status, p.Error, p.Stalled, p.Ahead, p.Vitals = st, "", false, ahead, computeVitals(before, then)
 		break
 	}
 	for _, u := range slices.Concat(p.ClientURLs, p.PeerURLs) {

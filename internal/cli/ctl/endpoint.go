@@ -38,7 +38,7 @@ func (v *invocation) targets(ctx context.Context, cluster bool) (*sdk.Client, []
 	if err != nil || !cluster {
 		return c, v.g.endpoints, err
 	}
-	resp, err := call(ctx, v, pb.NewClusterClient(c.Conn()).MemberList, &pb.MemberListRequest{})
+	_, resp, err := v.localMembers(ctx)
 	if err != nil {
 		return nil, nil, wrapFailure(exitError, "failed to fetch endpoints from etcd cluster member list: %s", err)
 	}
@@ -158,14 +158,16 @@ index, applied index, errors, downgrade target and whether a downgrade is in pro
   muster ctl endpoint status --cluster -w table`,
 		Args: noArgs(g),
 		RunE: g.runWithPrinter(statusResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			client, endpoints, err := v.targets(ctx, *cluster)
+			_, endpoints, err := v.targets(ctx, *cluster)
 			if err != nil {
 				return err
 			}
 			var all statusResult
 			var failures []error
 			for _, e := range endpoints {
-				resp, err := v.status(ctx, client, e)
+				_, resp, err := callForDiagnosis(ctx, v, func(ctx context.Context, c *sdk.Client) (*pb.StatusResponse, error) {
+					return v.status(ctx, c, e)
+				})
 				if err != nil {
 					reason := message(err)
 					if waits := v.g.startupStatus(ctx, e); waits != "" {

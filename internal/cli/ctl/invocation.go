@@ -25,6 +25,9 @@ type invocation struct {
 	out, err io.Writer
 	client   *sdk.Client
 	cfg      sdk.Config // the configuration of client
+	// direct is set once a login has not finished. It sends the password with each call, which
+	// members accept for MemberList and Status only.
+	direct *sdk.Client
 	// user and password are the client's credentials.
 	user, password string
 }
@@ -44,8 +47,10 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 			}
 			err = fn(ctx, v, args)
 		}
-		if v.client != nil {
-			err = errors.Join(err, v.client.Close())
+		for _, c := range []*sdk.Client{v.client, v.direct} {
+			if c != nil {
+				err = errors.Join(err, c.Close())
+			}
 		}
 		if err != nil {
 			return report(cmd, g, err)

@@ -13,47 +13,49 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// loginWait is how long the doctor command waits for a login before it continues without one.
+// loginWait is how long a diagnostic command waits for a login before it continues without one.
 const loginWait = 2 * time.Second
 
-// openForDiagnosis returns a client that can call MemberList and Status, and the local member list
-// of some member. It works without a quorum.
+// callForDiagnosis calls request, which may use the methods MemberList and Status, and also returns
+// the client that it last passed. It works without a quorum.
 //
-// A login needs a quorum. If the login does not finish, the returned client is a second one, which
-// sends the password with each call. Members accept that for these two methods only. The caller
-// must close the client if it is not v.client.
-func (v *invocation) openForDiagnosis(ctx context.Context) (*sdk.Client, *pb.MemberListResponse, error) {
-	listMembers := func(ctx context.Context, c *sdk.Client) (*pb.MemberListResponse, error) {
-		return call(ctx, v, pb.NewClusterClient(c.Conn()).MemberList, &pb.MemberListRequest{})
-	}
+// A login needs a quorum. If the login does not finish, the request is repeated with v.direct.
+func callForDiagnosis[Resp any](
+	ctx context.Context, v *invocation, request func(context.Context, *sdk.Client) (Resp, error),
+) (_ *sdk.Client, resp Resp, _ error) {
 	client, err := v.open(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, resp, err
 	}
-	if v.user != "" {
+	if v.user != "" && v.direct == nil {
 		brief, cancel := context.WithTimeout(ctx, loginWait)
 		defer cancel()
-		list, err := listMembers(brief, client)
-		if err == nil || errors.Is(err, sdk.ErrUnauthenticated) {
-			return client, list, err
+		resp, err = request(brief, client)
+		if err == nil || errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) {
+			return client, resp, err
 		}
 		cfg := v.cfg
 		cfg.Username, cfg.Password, cfg.PasswordFrom = "", "", nil
 		cfg.Tokens = basicToken("Basic " + base64.StdEncoding.EncodeToString([]byte(v.user+":"+v.password)))
-		direct, err := sdk.Open(ctx, cfg)
-		if err != nil {
-			return nil, nil, err
-		}
-		if list, err = listMembers(ctx, direct); err == nil {
-			return direct, list, nil
-		}
-		_ = direct.Close() // the error of the call matters more
-		if !isInvalidToken(err) {
-			return nil, nil, err
+		if v.direct, err = sdk.Open(ctx, cfg); err != nil {
+			return nil, resp, err
 		}
 	}
-	list, err := listMembers(ctx, client)
-	return client, list, err
+	if v.direct != nil {
+		if resp, err = request(ctx, v.direct); !isInvalidToken(err) {
+			return v.direct, resp, err
+		}
+	}
+	resp, err = request(ctx, client)
+	return client, resp, err
+}
+
+// localMembers returns the local member list of some member, and a client that can call Status. It
+// works without a quorum.
+func (v *invocation) localMembers(ctx context.Context) (*sdk.Client, *pb.MemberListResponse, error) {
+	return callForDiagnosis(ctx, v, func(ctx context.Context, c *sdk.Client) (*pb.MemberListResponse, error) {
+		return call(ctx, v, pb.NewClusterClient(c.Conn()).MemberList, &pb.MemberListRequest{})
+	})
 }
 
 // isInvalidToken reports whether a member rejected the call's token. etcd and earlier releases do

@@ -53,12 +53,19 @@ func TestDoctorAndExplainWorkWithUsersAndWithoutAQuorum(t *testing.T) {
 	})
 	var asked sync.WaitGroup
 	for args, want := range map[string]string{
-		"--user ann:pw doctor":             "Not running: " + c.Members[1].Name,
-		"--user ann:wrong doctor":          "authentication failed",
-		"--user bob:pw doctor":             "authentication failed",
-		"--user root:secret explain key k": `k holds "v"`,
-		"--user ann:pw explain key k":      "Permission denied",
-		"--user root:wrong explain key k":  "log in",
+		"--user ann:pw doctor":                         "Not running: " + c.Members[1].Name,
+		"--user root:secret doctor":                    c.Members[1].Name + " is frozen",
+		"--user ann:pw member list --consistency s":    c.Members[1].Name,
+		"--user ann:pw member list":                    "more than half",
+		"--user ann:wrong member list --consistency s": "authentication failed",
+		"--user root:secret endpoint status":           endpoint + ", ",
+		"--user root:secret endpoint status --cluster": endpoint + ", ",
+		"--user root:wrong endpoint status":            "authentication failed",
+		"--user ann:wrong doctor":                      "authentication failed",
+		"--user bob:pw doctor":                         "authentication failed",
+		"--user root:secret explain key k":             `k holds "v"`,
+		"--user ann:pw explain key k":                  "Permission denied",
+		"--user root:wrong explain key k":              "log in",
 	} {
 		asked.Go(func() {
 			if _, said := run("--command-timeout 1s " + args); !strings.Contains(said, want) {

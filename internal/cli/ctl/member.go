@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -40,7 +41,12 @@ func memberListCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			resp, err := invoke(ctx, v, pb.NewClusterClient, pb.ClusterClient.MemberList, &pb.MemberListRequest{Linearizable: !local})
+			var resp *pb.MemberListResponse
+			if local {
+				_, resp, err = v.localMembers(ctx)
+			} else {
+				resp, err = invoke(ctx, v, pb.NewClusterClient, pb.ClusterClient.MemberList, &pb.MemberListRequest{Linearizable: true})
+			}
 			if err != nil {
 				return err
 			}
@@ -65,7 +71,7 @@ func (v *invocation) warnOfTwoClusters(ctx context.Context) {
 	var wg sync.WaitGroup
 	for i, e := range v.g.endpoints {
 		wg.Go(func() {
-			if st, err := v.status(ctx, v.client, e); err == nil {
+			if st, err := v.status(ctx, cmp.Or(v.direct, v.client), e); err == nil {
 				found[i] = doctor.TwoClusters(st)
 			}
 		})

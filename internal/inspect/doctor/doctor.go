@@ -33,6 +33,8 @@ type Member struct {
 	Status *pb.StatusResponse // nil if the member did not respond
 	Error  string             // the reason why Status is nil
 	Waits  string             // the startup status, if the member is starting
+	// Stalled is set if the member accepts connections but sends nothing.
+	Stalled bool
 	// Elsewhere is the ID of a different member that responded at this member's URL, or 0.
 	Elsewhere uint64
 	// Older is set if the member runs a release that does not support peer queries.

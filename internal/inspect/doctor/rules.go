@@ -39,12 +39,17 @@ func (e *Exam) hasLeader() bool {
 	return slices.ContainsFunc(e.Members, func(m *Member) bool { return m.Status.GetLeader() != 0 })
 }
 
-// isConnected reports whether another member has a connection to m. A hung member keeps its
-// connections open. They therefore do not count if m ignored a peer's query and there is no leader.
-func (e *Exam) isConnected(m *Member) bool {
-	if e.Inside && m.Status == nil && !m.Older && !e.hasLeader() {
-		return false
-	}
+// isConnected reports whether other members' connections to m show that it is running.
+func (e *Exam) isConnected(m *Member) bool { return e.hasConnection(m) && !e.isFrozen(m) }
+
+// isFrozen reports whether m's process exists but does not run. Such a process keeps its connections
+// open. Inside the cluster, m counts as frozen if it ignored a query and there is no leader.
+func (e *Exam) isFrozen(m *Member) bool {
+	return m.Stalled || e.Inside && m.Status == nil && !m.Older && !e.hasLeader() && e.hasConnection(m)
+}
+
+// hasConnection reports whether another member has a connection to m.
+func (e *Exam) hasConnection(m *Member) bool {
 	return slices.ContainsFunc(e.measured(), func(o *Member) bool { return o != m && slices.Contains(o.Vitals.Connected, m.ID) })
 }
 
@@ -91,6 +96,8 @@ func (e *Exam) checkAbsent(add report) {
 		case m.Status != nil || e.isConnected(m):
 		case m.Waits != "":
 			add("starting", "member", m.name(), "waits", m.Waits)
+		case e.isFrozen(m):
+			add("frozen", "member", m.name(), "urls", strings.Join(urls, ","))
 		case m.Name == "":
 			add("never_started", "member", m.name(), "urls", strings.Join(m.PeerURLs, ","))
 		default:

@@ -17,6 +17,16 @@ func TestHungMembersDoNotCountTowardsTheQuorum(t *testing.T) {
 	}
 }
 
+func TestFrozenMembersAreNotReportedAsDown(t *testing.T) {
+	stalled := on("c", func(m *Member) { m.Stalled = true })
+	rules{
+		"still connected":        {all(mute("c"), stalled), "frozen(c|client-c)"},
+		"no longer connected":    {all(down("c"), stalled), "frozen(c|client-c)"},
+		"it breaks the quorum":   {all(down("b"), mute("c"), stalled), "no_quorum(b and c|2|3) down(refused|b|client-b) frozen(c|client-c)"},
+		"inside, with no leader": {all(inside, leaderless("a"), mute("bc")), "no_quorum(b, c|2|3) frozen(b|peer-b) frozen(c|peer-c)"},
+	}.check(t)
+}
+
 func TestReleasesWithTheSameFeaturesAreNoTrouble(t *testing.T) {
 	for other, want := range map[string]string{"v0.4.0": "", "v0.4.1": "m1 runs v0.4.0, m2 runs v0.4.1"} {
 		status := &pb.StatusResponse{Leader: 1}

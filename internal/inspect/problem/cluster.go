@@ -27,7 +27,7 @@ func (e *evaluation) checkCluster() {
 	noQuorum, full := has("no_quorum"), has("no_space", "no_space_auto")
 	for _, t := range e.Troubles {
 		name, args := t.name(), t.Problem.Args
-		if noQuorum && name == "down" || full && strings.HasPrefix(name, "quota") {
+		if noQuorum && (name == "down" || name == "frozen") || full && strings.HasPrefix(name, "quota") {
 			continue // the lost quorum names the members, and the alarm covers the store's size
 		}
 		kind, severity, subject := Cluster, Warning, name
@@ -61,6 +61,8 @@ func troubleCause(name string) phrase.Phrase {
 	switch name {
 	case "no_quorum", "no_leader", "down", "silent", "peer_url", "never_started", "suspects", "versions":
 		return phrase.New("cause." + name)
+	case "frozen":
+		return phrase.New("cause.silent")
 	case "corrupt", "diverged":
 		return phrase.New("cause.hashes")
 	case "quota", "quota_live", "quota_history", "no_space", "no_space_auto":

@@ -128,6 +128,11 @@ type Vanished struct {
 	Node     string    `json:"node,omitempty"` // host of the last instance, if it named one
 	// Revoked is set if a client revoked the instance's lease. Otherwise the lease expired.
 	Revoked bool `json:"revoked,omitempty"`
+	// OriginalName, Addr and Tags are those of the last instance, so that a search still finds the
+	// service. Tags may be incomplete.
+	OriginalName string   `json:"original_name,omitempty"`
+	Addr         string   `json:"addr,omitempty"`
+	Tags         []string `json:"tags,omitempty"`
 }
 
 // A Record is one of the stored types.

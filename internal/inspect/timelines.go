@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/interval"
@@ -130,5 +131,6 @@ func (r *reader) hasService(ref discovery.Ref) bool {
 	for range r.at.Deleted(instances) {
 		return true
 	}
-	return r.at.Count(instances) > 0 || r.count(point(discovery.ServiceKey(ref.NS, ref.Svc))) > 0
+	return r.at.Count(instances) > 0 || r.count(point(discovery.ServiceKey(ref.NS, ref.Svc))) > 0 ||
+		r.at.Count(point(hostrecord.VanishedKey(ref.NS, ref.Svc))) > 0
 }

@@ -3,12 +3,15 @@ package inspect
 import (
 	"encoding/json"
 	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/inspect/hosts"
 )
 
 func TestKeyTimelineSaysWhatChanged(t *testing.T) {
@@ -98,9 +101,38 @@ func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
 	root, ann := m.enableUsers(all.InstanceKey(), all.HealthKey())
 	root.put(a.OverrideKey(), `{"admin":"drain","by":"eve"}`)
 	summary, _, _ := strings.Cut(explain(ann, "web"), " |")
-	expect(t, "service.registered instance.status(instance.reported)", summary)
+	expect(t, "service.serving_here instance.concealed", summary)
 	expect(t, "service.serving instance.out(instance.drained) | instance.drained+unverified+dns_out | bound.compacted", explain(root, "web"))
 	expect(t, "false", strings.Contains(string(get[json.RawMessage](root, "explain/service?name=web")), "1970"))
+}
+
+func TestExplanationsAndProblemsAgreeForAUserWhoMayNotReadHealth(t *testing.T) {
+	t.Parallel()
+	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
+	m.commit(putInstanceOp("h1", "web", 0))
+	m.awaitServing("h1", 1)
+	failed := m.put(a.HealthKey(), `{"status":"CRITICAL","reason":"secret"}`)
+	m.awaitServing("h1", 0)
+	root, ann := m.enableUsers(hosts.InstancePrefix)
+
+	service, node := get[Explanation](ann, "explain/service?name=web").Summary, get[Explanation](ann, "explain/node?name=h1").Summary
+	expect(t, "0 1 0 1", service[0].Args["serving"], service[0].Args["instances"], node[1].Args["serving"], node[1].Args["instances"])
+	expect(t, "instance.concealed cause.instance_concealed", service[len(service)-1].Kind, get[Problems](ann, "problems").Problems[0].Cause.Kind)
+	for _, route := range []string{"explain/service?name=web", "explain/node?name=h1", "problems"} {
+		if body := string(get[json.RawMessage](ann, route)); strings.Contains(body, "secret") || strings.Contains(body, "CRITICAL") {
+			t.Errorf("%s shows the instance's health: %s", route, body)
+		}
+	}
+	// DNS shows who gets traffic now, but not who did earlier.
+	root.put("later", "")
+	expect(t, "service.registered", get[Explanation](ann, fmt.Sprint("explain/service?name=web&rev=", failed)).Summary[0].Kind)
+}
+
+func TestVanishedServiceIsExplainedByItsOriginalName(t *testing.T) {
+	t.Parallel()
+	m := startMember(t)
+	m.put(hostrecord.VanishedKey("default", discovery.Label("库存")), string(hostrecord.Encode(hostrecord.Vanished{})))
+	expect(t, "service.known_as", get[Explanation](m, "explain/service?name="+url.QueryEscape("库存")).Summary[0].Kind)
 }
 
 func TestInstanceTimelineShowsTheEffectsOfOtherInstances(t *testing.T) {

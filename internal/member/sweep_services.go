@@ -34,6 +34,33 @@ type serviceLoss struct {
 	inMaintenance bool
 }
 
+// maxVanishedText bounds the original name and the address in a record of a vanished service, and
+// also all of its tags together. JSON may take six bytes for one, and the record must stay within
+// reserve.MaxRecord.
+const maxVanishedText = 255
+
+// describeLastInstance returns the fields of a record that come from the service's last instance.
+func describeLastInstance(in *discovery.Instance) hostrecord.Vanished {
+	r := hostrecord.Vanished{Instance: in.ID, Node: in.Node}
+	if name := in.GivenName(); name != in.Svc && len(name) <= maxVanishedText {
+		r.OriginalName = name
+	}
+	addr := in.Addr
+	if len(in.Endpoints) > 0 {
+		addr = in.Endpoints[0].Addr
+	}
+	if len(addr) <= maxVanishedText {
+		r.Addr = addr
+	}
+	size := 0
+	for _, tag := range in.Tags {
+		if size+len(tag) < maxVanishedText {
+			r.Tags, size = append(r.Tags, tag), size+len(tag)+1
+		}
+	}
+	return r
+}
+
 // reload reads a service's record. A record that cannot be decoded may be from a later release, and
 // is left alone.
 func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {

@@ -170,9 +170,8 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 		return
 	}
 	at := hostrecord.Time(write.Time)
-	loss := serviceLoss{
-		Vanished: hostrecord.Vanished{Since: at, Instance: ref.ID, Node: in.Node, Revoked: write.How == journal.Revoke}, rev: e.Rev, lease: record.Lease(),
-	}
+	loss := serviceLoss{Vanished: describeLastInstance(&in), rev: e.Rev, lease: record.Lease()}
+	loss.Since, loss.Revoked = at, write.How == journal.Revoke
 	if in.Owner == in.Node {
 		loss.epoch = in.Epoch
 	}

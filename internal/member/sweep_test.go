@@ -3,12 +3,14 @@ package member
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/reserve"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -143,6 +145,34 @@ func TestSweepRecordsOnlyServicesThatWentUnannounced(t *testing.T) {
 		f.run(sweepEvery)
 		f.wantKeys(hostrecord.VanishedPrefix, "expired-http worker")
 		f.wantKeys(hostrecord.HostPrefix, "h2 h4 h8")
+	})
+}
+
+func TestSweepRecordsHowToFindAVanishedService(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		read := func(svc string) hostrecord.Vanished {
+			return readRecord[hostrecord.Vanished](f, hostrecord.VanishedKey("default", svc))
+		}
+		long := strings.Repeat("<", discovery.MaxText) // JSON takes six bytes for each
+		f.register(discovery.Label("库存"), "h1", f.lease(), func(in *discovery.Instance) { in.OriginalName, in.Tags = "库存", []string{"a", "b"} })
+		f.register("forged", "h2", f.lease(), func(in *discovery.Instance) { in.OriginalName = "库存" })
+		f.register(discovery.Label(long), "h3", f.lease(), func(in *discovery.Instance) {
+			in.OriginalName = long
+			for i := range discovery.MaxTags {
+				in.Tags = append(in.Tags, fmt.Sprint(i, long[:60]))
+			}
+		})
+		f.expire()
+		if got := read(discovery.Label("库存")); got.OriginalName != "库存" || got.Addr != "10.0.0.1" || fmt.Sprint(got.Tags) != "[a b]" {
+			f.Errorf("got %+v", got)
+		}
+		if got := read("forged"); got.OriginalName != "" {
+			f.Errorf("the record has the original name of another service: %+v", got)
+		}
+		key := hostrecord.VanishedKey("default", discovery.Label(long))
+		if got := read(discovery.Label(long)); len(got.Tags) == 0 || !reserve.IsRecord([]byte(key), hostrecord.Encode(got)) {
+			f.Errorf("the record has no tags, or is too large for a full store: %+v", got)
+		}
 	})
 }
 

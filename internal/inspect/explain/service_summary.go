@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/interval"
 )
 
 // An unhealthy is an instance or worker that is not passing, with the write that caused that.
@@ -87,6 +88,7 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 	name := serviceName(now.NS, now.Name)
 	invalid := s.invalidInstances(now)
 	var route *catalog.Route
+	var concealed []string
 	switch traceless := len(s.removals)+len(invalid) == 0 && !s.cut; {
 	case len(now.WithWorkers())+len(s.Events) == 0 && traceless && s.get(s.At, discovery.ServiceKey(now.NS, now.Name)) == nil:
 		s.addFinding(nil, "service.unknown", "service", name)
@@ -94,6 +96,8 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 		s.addFinding(nil, "key.unknown", "key", name+"/"+s.subject.ID)
 	case s.complete:
 		route = s.summariseTraffic(name, snap)
+	case s.Catalog != nil:
+		concealed = s.summariseServing(name, now)
 	default:
 		s.addFinding(nil, "service.registered", "service", name, "instances", len(now.Instances))
 	}
@@ -101,7 +105,12 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 		s.addFinding(nil, "service.workers", "service", name, "workers", len(now.Workers))
 	}
 	for _, u := range unhealthy {
-		s.summariseUnhealthy(u, now, route)
+		if !slices.Contains(concealed, u.Instance.ID) {
+			s.summariseUnhealthy(u, now, route)
+		}
+	}
+	for _, id := range concealed {
+		s.addFinding(nil, "instance.concealed", "instance", id)
 	}
 	const maxGone = 5
 	reported := map[string]bool{}
@@ -128,6 +137,26 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 	if route != nil {
 		s.summariseDNS(name, snap, route)
 	}
+}
+
+// summariseServing counts the serving instances for a user who may read only some of the service's
+// keys, from which visible was built. As in the list of problems, whether an instance gets traffic
+// now is no secret, because DNS shows it. The result lists at most s.Limit instances that get none
+// although visible says that they do.
+func (s *serviceBuilder) summariseServing(name string, visible *catalog.ServiceView) (concealed []string) {
+	unrestricted := s.Source
+	unrestricted.Readable = func(interval.Range) bool { return true }
+	actual := (&serviceBuilder{builder: newBuilder(unrestricted), subject: s.subject}).view(s.At, nil)
+	serving := 0
+	for _, v := range actual.Instances {
+		if id := v.Instance.ID; v.Serving {
+			serving++
+		} else if s.concerns(id) && visible.Instance(id).Status.Serving() && len(concealed) < s.Limit {
+			concealed = append(concealed, id)
+		}
+	}
+	s.addFinding(nil, "service.serving_here", "service", name, "serving", serving, "instances", len(actual.Instances))
+	return concealed
 }
 
 // summariseUnhealthy adds the finding for an instance that is not passing. The route is nil if the

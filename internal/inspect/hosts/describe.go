@@ -143,6 +143,7 @@ func sanitize(record any) {
 	switch r := record.(type) {
 	case *hostrecord.Vanished:
 		r.Since, r.Instance, r.Node = encodable(r.Since), clip(r.Instance, maxName), clip(r.Node, maxName)
+		r.OriginalName, r.Addr, r.Tags = "", "", nil // only the console's search uses these
 	case *hostrecord.Host:
 		r.Addr, r.Release, r.Process = clip(r.Addr, maxName), clip(r.Release, maxName), clip(r.Process, maxName)
 		for _, t := range []*time.Time{&r.Joined, &r.Started, &r.Stopped, &r.Left, &r.Lost, &r.LastContact} {

@@ -154,6 +154,21 @@ test('hosts and services', async (t) => {
     await lists()
   })
 
+  await t.test('a vanished service is found by a name in another script, and by its last address and tags', async () => {
+    const agent = await cluster.startAgent('h9', [{ name: '订单', tags: ['Blue'], ports: { http: 8080 } }], '192.0.2.19')
+    const label = (await cluster.call('/v1/inspect/host?name=h9')).instances[0].service
+    await cluster.loseHost('h9', agent)
+    await until(() => cluster.get(`/muster/vanished/default/${label}`))
+    for (const text of ['订单', '192.0.2.19', 'blue']) {
+      await tab.type('Search by name', 'nothing')
+      await lists()
+      await tab.type('Search by name', text)
+      await lists(label)
+    }
+    await tab.sees('订单', row(label))
+    await cluster.call('/v1/nodes/h9', undefined, 'DELETE')
+  })
+
   await t.test('the dialog that forgets a host names the services that vanished with it', async () => {
     await cluster.put('/muster/vanished/shop/other', JSON.stringify({ v: 1, node: 'h10' }))
     await tab.visit('hosts', { host: 'h1' })
@@ -189,6 +204,7 @@ test('hosts and services', async (t) => {
     await cluster.put('config', 'a: 1\nb: 3\n')
     await tab.visit('explain', { kind: 'key', name: 'config' })
     assert.deepEqual(await tab.page.locator('.diff').first().locator('.good, .bad').allInnerTexts(), ['- b: 2', '+ b: 3'])
+    assert.equal(await tab.page.locator('.timeline .what > p').first().innerText(), 'The key was overwritten.')
   })
 
   await t.test('actions appear only when a role allows them', async () => {

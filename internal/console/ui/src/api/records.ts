@@ -36,7 +36,7 @@ export async function listVanished(signal: AbortSignal) {
   return found
 }
 
-export type Vanished = { since?: string; node?: string }
+export type Vanished = { since?: string; node?: string; original_name?: string; addr?: string; tags?: string[] }
 
 /** Returns the record of a vanished service, or null if there is none. Malformed fields are omitted. */
 export async function readVanished(service: string, signal: AbortSignal): Promise<Vanished | null> {
@@ -44,23 +44,31 @@ export async function readVanished(service: string, signal: AbortSignal): Promis
   return entry && parseVanished(entry.value)
 }
 
-/** Returns the host of each vanished service, by the key of its record. */
-export async function readVanishedHosts(signal: AbortSignal) {
-  return new Map((await readFolder(vanishedPrefix, signal)).map(({ key, value }) => [key, parseVanished(value).node]))
+/** Returns the records of all vanished services, by key. */
+export async function readAllVanished(signal: AbortSignal) {
+  return new Map((await readFolder(vanishedPrefix, signal)).map(({ key, value }) => [key, parseVanished(value)]))
 }
 
 /** Returns the names of the services that vanished with a host. */
 export async function listVanishedWith(node: string, signal: AbortSignal) {
-  return [...(await readVanishedHosts(signal))].flatMap(([key, host]) => {
+  return [...(await readAllVanished(signal))].flatMap(([key, record]) => {
     const [namespace, service] = key.slice(vanishedPrefix.length).split('/')
-    return host === node && service ? [nameOf({ service, namespace })] : []
+    return record.node === node && service ? [nameOf({ service, namespace })] : []
   })
 }
 
+const asText = (field: unknown) => (typeof field === 'string' ? field : undefined)
+
 function parseVanished(value: Bytes): Vanished {
   try {
-    const { since, node } = JSON.parse(decode(value) ?? '') as Record<string, unknown>
-    return { since: typeof since === 'string' ? since : undefined, node: typeof node === 'string' ? node : undefined }
+    const { since, node, original_name, addr, tags } = JSON.parse(decode(value) ?? '') as Record<string, unknown>
+    return {
+      since: asText(since),
+      node: asText(node),
+      original_name: asText(original_name),
+      addr: asText(addr),
+      tags: Array.isArray(tags) ? tags.filter((tag) => typeof tag === 'string') : undefined,
+    }
   } catch {
     return {}
   }

@@ -8,6 +8,9 @@ import { EventDiff } from './EventDiff'
 
 const icons = { info: 'info', good: 'check', warn: 'alert', bad: 'close' } as const
 
+/** Describes an event, without the values that its diff shows. */
+const sentence = (event: Event) => (event.kind === 'key.overwritten' && event.diff?.length ? t('The key was overwritten.') : say(event))
+
 export function Timeline({ events }: { events: Event[] }) {
   if (events.length === 0) return <Empty>{t('No events.')}</Empty>
   return (
@@ -22,7 +25,7 @@ export function Timeline({ events }: { events: Event[] }) {
             <Icon name={icons[event.level]} />
           </span>
           <div class="what">
-            <p>{say(event)}</p>
+            <p>{sentence(event)}</p>
             {event.notes.map((note) => (
               <p class="muted">{say(note)}</p>
             ))}

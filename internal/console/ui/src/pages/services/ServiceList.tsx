@@ -1,6 +1,6 @@
 import { useMemo } from 'preact/hooks'
 import { hasStatus } from '../../api/http'
-import { listVanished, readVanishedHosts, vanishedKey } from '../../api/records'
+import { listVanished, readAllVanished, vanishedKey } from '../../api/records'
 import { listServices, nameOf, type Summary } from '../../api/registry'
 import { number } from '../../lib/format'
 import { t } from '../../lib/i18n'
@@ -18,8 +18,14 @@ import { bySeverity, Count, ServiceBadge, type ServiceRow, serviceTone } from '.
 /** The length of a DNS label without the hash suffix. */
 const longestLabelText = 54
 
+const fold = (text: string) => text.normalize('NFC').toLowerCase()
+
 /** Adds the vanished services, which the registry no longer lists, and sorts the result. */
-function toRows(listed: Summary[], vanished: Pick<Summary, 'service' | 'namespace'>[], matches: (name: string) => boolean) {
+function toRows(
+  listed: Summary[],
+  vanished: Pick<Summary, 'service' | 'namespace' | 'original_name'>[],
+  matches: (name: string) => boolean,
+) {
   const rows = new Map<string, ServiceRow>(listed.map((row) => [nameOf(row), row]))
   for (const gone of vanished) {
     const row = rows.get(nameOf(gone))
@@ -44,14 +50,19 @@ function resemblesOriginalName(service: string, text: string) {
 export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter: string; onlyTroubled: boolean }) {
   const services = useLoad((signal) => listServices(dc, signal, filter), [dc, filter], { every: dc ? 3000 : undefined, keep: true })
   const vanished = useLoad(async (signal) => (dc ? [] : listVanished(signal)), [dc], { every: 3000 })
-  const byHost = Boolean(filter && vanished.data?.length)
-  const hosts = useLoad(async (signal) => (byHost ? readVanishedHosts(signal) : undefined), [byHost], { every: 3000 })
+  const searching = Boolean(filter && vanished.data?.length)
+  const records = useLoad(async (signal) => (searching ? readAllVanished(signal) : undefined), [searching], { every: 3000 })
   const all = useMemo(() => {
-    const text = filter.trim().toLowerCase()
-    const matches = (name: string) =>
-      resemblesOriginalName(name, text) || [name, hosts.data?.get(vanishedKey(name))].some((field) => field?.includes(text))
-    return toRows(services.data ?? [], vanished.data ?? [], matches)
-  }, [services.data, vanished.data, hosts.data, filter])
+    const text = fold(filter.trim())
+    const recordOf = (name: string) => records.data?.get(vanishedKey(name)) ?? {}
+    function matches(name: string) {
+      const { node, original_name, addr, tags = [] } = recordOf(name)
+      const fields = [name, node, original_name, addr, ...tags]
+      return fields.some((field) => field && fold(field).includes(text)) || (!original_name && resemblesOriginalName(name, text))
+    }
+    const gone = (vanished.data ?? []).map((s) => ({ ...s, original_name: recordOf(nameOf(s)).original_name }))
+    return toRows(services.data ?? [], gone, matches)
+  }, [services.data, vanished.data, records.data, filter])
   if (hasStatus(services.error, 403)) {
     return (
       <Notice>
@@ -78,7 +89,7 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
               ]}
             />
           </div>
-          <div class="card" aria-busy={vanished.busy || hosts.busy}>
+          <div class="card" aria-busy={vanished.busy || records.busy}>
             <Table
               key={filter}
               label={t('Services')}

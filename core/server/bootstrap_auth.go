@@ -50,35 +50,59 @@ func (c *Config) rootPassword() (string, error) {
 // deleted after the bootstrap. A cluster that already has keys does not count as bootstrapping,
 // because it has served clients.
 func (s *Server) bootstrapPassword() (string, error) {
-	v := s.node.View()
-	if s.cfg.InitialRootPasswordFile == "" || s.cfg.InitialClusterState != "new" || v.KV.Rev() > 1 || authBootstrapped(v.Auth) {
+	if s.cfg.InitialRootPasswordFile == "" || s.cfg.InitialClusterState != "new" || s.pastBootstrap() {
 		return "", nil
 	}
 	return s.cfg.rootPassword()
+}
+
+// pastBootstrap reports whether it is too late to create the root user. If the cluster already has
+// keys, it was bootstrapped earlier and this member has only joined it. That does not apply to
+// --init, which knows that no client has been served.
+func (s *Server) pastBootstrap() bool {
+	v := s.node.View()
+	return authBootstrapped(v.Auth) || v.KV.Rev() > 1 && !s.cfg.managed.founding
 }
 
 func authBootstrapped(users *auth.State) bool {
 	return users.Enabled || users.Revision > bootstrapAuthRevision
 }
 
-// openClientPort starts serving clients. If password is not empty, it first enables authentication.
+// openClientPort starts serving clients. It first finishes --init, or enables authentication if
+// password is not empty.
 func (s *Server) openClientPort(password string) {
-	if password != "" {
+	if password != "" || s.cfg.managed.founding {
+		bootstrap, what := s.bootstrapAuth, "initial authentication"
+		if s.cfg.managed.founding {
+			bootstrap, what = s.finishFounding, "--init"
+		}
 		s.startup.WaitsFor("waiting for the root user to be created, which requires a majority of the members")
-		if err := s.bootstrapAuth(password); err != nil {
+		if err := bootstrap(password); err != nil {
 			for _, lis := range slices.Concat(s.listeners.client, s.listeners.http) {
 				lis.Close()
 			}
-			s.failUnlessClosing("initial authentication", err)
+			if s.ctx.Err() == nil {
+				s.fail(fmt.Errorf("%s: %w", what, err))
+			}
 			return
 		}
 	}
 	s.admitClients()
+	if s.cfg.NewAdminProfile && !s.founded {
+		if err := s.writeAdminProfile(); err != nil && s.ctx.Err() == nil {
+			s.adminProfile = ""
+			s.log.Error("--new-admin-profile failed", "error", err) // the clients still need this member
+		}
+	}
+	if s.cfg.managed.saved != nil {
+		s.wg.Go(s.keepPeers)
+	}
 	close(s.clientsServed)
 }
 
 // bootstrapAuth creates the root user and enables authentication. All initial members attempt this
-// concurrently, so it returns as soon as any of them has succeeded.
+// concurrently, so it returns as soon as any of them has succeeded. With an empty password, root
+// cannot log in until it is given one.
 func (s *Server) bootstrapAuth(password string) error {
 	conn, err := s.InProcess().Conn(access.Part{Name: "founding"})
 	if err != nil {
@@ -89,9 +113,7 @@ func (s *Server) bootstrapAuth(password string) error {
 	for logged := false; ; {
 		err := s.node.ReadBarrier(s.ctx)
 		if err == nil {
-			// If the cluster already has keys, it was bootstrapped earlier and this member has only
-			// joined it.
-			if v := s.node.View(); authBootstrapped(v.Auth) || v.KV.Rev() > 1 {
+			if s.pastBootstrap() {
 				return nil
 			}
 			_, err = users.UserAdd(s.ctx, &pb.AuthUserAddRequest{Name: auth.Root, Password: password})

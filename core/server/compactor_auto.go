@@ -81,11 +81,16 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 		s.wg.Go(func() { runCompactor(s.ctx, s.node, keep, s.log) })
 	case !s.cfg.retentionSet:
 		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
-		if isAuto(s.cfg.InitialAutoCompactionRetention) && s.node.Bootstrapping() {
+		if s.cfg.recordsAutoCompaction() && s.node.Bootstrapping() && !s.cfg.managed.founding {
 			s.wg.Go(func() { s.recordAutoCompaction(s.ctx) })
 		}
 	}
 	return nil
+}
+
+// recordsAutoCompaction reports whether a new cluster gets "auto" as its default retention.
+func (c *Config) recordsAutoCompaction() bool {
+	return !c.retentionSet && isAuto(c.InitialAutoCompactionRetention)
 }
 
 // retentionInForce returns the compaction retention that this member uses when it is the leader.

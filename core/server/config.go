@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/core/api/v3json"
@@ -51,6 +52,15 @@ type Config struct {
 	// InitialRootPasswordFile, if set, bootstraps the cluster with authentication enabled. The
 	// first line of the file is the root user's password.
 	InitialRootPasswordFile string
+	// Init, if set, is the address at which to create a secure cluster; see [Config.Prepare].
+	Init string
+	// EnrollFile names a file with an enrollment token for a member. EnrollToken is the token
+	// itself, and is used if EnrollFile is empty.
+	EnrollFile, EnrollToken string
+	// AdminProfile is the name or directory of the profile that Init and NewAdminProfile write.
+	AdminProfile string
+	// NewAdminProfile replaces the administrator's key, unless AdminProfile still works.
+	NewAdminProfile bool
 	// AllowInsecure permits listeners without TLS on addresses other than loopback.
 	AllowInsecure                            bool
 	InitialCluster                           string // name=url,name=url…; default: only this member
@@ -109,6 +119,9 @@ type Config struct {
 	// EnableDistributedTracing enables the tracing of client calls. Traces configures it.
 	EnableDistributedTracing bool
 	Traces                   ops.TracesConfig
+
+	flags   *pflag.FlagSet // set by Flags.Resolve
+	managed managedState
 
 	ignoredFlagErrs []error // invalid values of ignored flags
 

@@ -10,8 +10,17 @@
 //     in reverse.
 //   - portMux shares the client port between gRPC and HTTP/1, with and without TLS. It tells them
 //     apart by the first bytes of each connection.
+//     A client that asks for enrollment during the TLS handshake reaches only core/issuer.
 //   - [InProcess] lets components mounted by Config.Background call the services without a network.
 //     A call carries the identity of the component, or of the client that the component is serving.
+//
+// # Managed members
+//
+// A member with a keyring in its data directory issues its own certificates. [Config.Prepare]
+// derives its settings from --init, a token, or the settings saved at its last start (managed.go).
+// After binding its ports, the member creates or obtains the keyring (managed_keyring.go). With
+// --init, it then sets up the cluster before it serves a client (founding.go). tlsClients and
+// tlsPeers close the connections that a revocation or a CA rotation has made unacceptable.
 //
 // # Adding a setting
 //
@@ -28,13 +37,15 @@
 //
 // Open starts all goroutines: an accept loop per listener, a short-lived one per new connection,
 // one per server, one per background task, one for automatic compaction if it is configured, and
-// two that watch the member. Close waits for them, and may be called repeatedly from any goroutine.
-// No lock is held across I/O.
+// a few that watch the member and its certificates. Close waits for them, and may be called
+// repeatedly from any goroutine. No lock is held across I/O.
 //
 // # Invariants
 //
 //   - Listeners are bound before the data directory is touched, so a port in use causes one clear
 //     error and no side effect.
+//   - While authentication is disabled, a port that asks for certificates serves no client without
+//     one, even with --client-cert-optional.
 //   - A connection counts against the connection limit from accept to close. One that sends
 //     nothing, or sends garbage, holds no other resource.
 //

@@ -28,6 +28,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	c.addListenerFlags(fs)
 	c.addTLSFlags(fs)
 	c.addJoinFlags(fs)
+	c.addManagedFlags(fs)
 	c.Founders.addFlags(fs)
 	fs.Var(config.Word(&c.InitialClusterState), "initial-cluster-state", "'new' bootstraps a cluster; 'existing' joins a running cluster (at least half of its voting members must be reachable)")
 	fs.StringVar(&c.WALDir, "wal-dir", c.WALDir, "separate directory for the write-ahead log; a symbolic link to it is created in the data directory")
@@ -90,6 +91,9 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 	lookup := config.Prefixed(env.Get, prefixes...)
 	given := map[string]bool{}
 	var errs []error
+	if f.set.Changed(enrollTokenFlag) {
+		errs = append(errs, errTokenAsFlag)
+	}
 	f.set.VisitAll(func(fl *pflag.Flag) {
 		_, value := lookup(fl.Name)
 		given[fl.Name] = fl.Changed || value != ""
@@ -109,6 +113,7 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		errs = append(errs, f.readFile(given))
 		warnings = append(warnings, f.useLegacyDataDir(given)...)
 	}
+	f.cfg.flags = f.set
 	f.cfg.retentionSet = f.Given("auto-compaction-retention")
 	f.cfg.Logged = f.ignoredFlagAttrs()
 	return append(warnings, f.ignoredFlagWarnings()...), errors.Join(errs...)

@@ -10,6 +10,7 @@ type Subject struct {
 func Subjects() []Subject {
 	return []Subject{
 		{"Member", []string{"name", "data-dir", "wal-dir", "config-file"}},
+		{"Secure setup", []string{"init", "enroll-file", "admin-profile", "new-admin-profile"}},
 		{"Addresses", []string{
 			"listen-client-urls", "advertise-client-urls", "listen-peer-urls", "initial-advertise-peer-urls", "listen-metrics-urls", "listen-client-http-urls",
 			"allow-insecure", "host-whitelist", "cors", "socket-reuse-port", "socket-reuse-address",
@@ -19,7 +20,7 @@ func Subjects() []Subject {
 			"heartbeat-interval", "election-timeout", "max-learners", "strict-reconfig-check", "force-new-cluster",
 		}},
 		{"Client TLS", []string{
-			"cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "client-cert-allowed-hostname", "client-crl-file", "auto-tls",
+			"cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "client-cert-optional", "client-cert-allowed-hostname", "client-crl-file", "auto-tls",
 			"tls-min-version", "tls-max-version", "cipher-suites", "self-signed-cert-validity",
 		}},
 		{"Peer TLS", []string{

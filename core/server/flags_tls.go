@@ -1,6 +1,7 @@
 package server
 
 import (
+
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/pki"
@@ -21,6 +22,8 @@ func (c *Config) addTLSFlags(fs *pflag.FlagSet) {
 		fs.BoolVar(&l.to.ClientAuth, l.prefix+"client-cert-auth", l.to.ClientAuth, "require a certificate from "+l.party)
 	}
 	fs.Lookup("client-cert-auth").Usage += "; with authentication enabled, its common name is the user name"
+	fs.BoolVar(&c.TLS.ClientOptional, "client-cert-optional", c.TLS.ClientOptional, "let clients present either a certificate, whose common name is the user name, or a password; "+
+		"clients without a certificate are refused while authentication is disabled, and always with --client-cert-auth")
 	fs.StringVar(&c.TLS.CRL, "client-crl-file", c.TLS.CRL, "revocation list for client certificates")
 	fs.StringVar(&c.PeerTLS.CRL, "peer-crl-file", c.PeerTLS.CRL, "revocation list for peer certificates")
 	fs.BoolVar(&c.TLS.Auto, "auto-tls", c.TLS.Auto, "serve clients with a self-signed certificate generated at each start (encryption without authentication)")

@@ -12,12 +12,15 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/reqstats"
+	"github.com/musterhq/muster/internal/certmetric"
+	"github.com/musterhq/muster/internal/enroll"
 )
 
 // Insight gives a mounted component read access to the member's state and statistics. It checks no
@@ -27,6 +30,7 @@ type Insight struct {
 
 	server  *Server
 	syncs   prometheus.Observer
+	issuer  atomic.Pointer[issuer.Issuer]
 	answers atomic.Pointer[func([]byte) []byte]
 }
 
@@ -39,6 +43,11 @@ func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instrumen
 	in.server, in.syncs = s, instruments.WALFsync
 	nc.Journal = &in.Journal
 	nc.Answer = func(question []byte) []byte {
+		if i := in.issuer.Load(); i != nil {
+			if reply, mine := i.Answer(question); mine {
+				return reply
+			}
+		}
 		if answer := in.answers.Load(); answer != nil {
 			return (*answer)(question)
 		}
@@ -96,3 +105,20 @@ func (in *Insight) Certificates() map[string]*x509.Certificate {
 	add(s.ids.peer, s.cfg.InitialAdvertisePeerURLs)
 	return found
 }
+
+// Validities returns when the member's certificates and trusted CAs expire, as its metrics do.
+func (in *Insight) Validities() []certmetric.Validity { return in.server.certificates.Validities() }
+
+// Managed reports whether the member renews its own certificate for clients, and that for peers.
+func (in *Insight) Managed() (client, peer bool) {
+	return in.server.cfg.managed.client, in.server.cfg.managed.peer
+}
+
+// TrustStatus describes the cluster's CAs and the progress of a rotation; see [issuer.Issuer.Status].
+func (in *Insight) TrustStatus(ctx context.Context) (enroll.Status, error) {
+	return in.server.issuer.Status(ctx)
+}
+
+// TrustProblem returns what keeps the member from obtaining the CA keys or from renewing its
+// certificates, or nil.
+func (in *Insight) TrustProblem() error { return in.server.issuer.Problem() }

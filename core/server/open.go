@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,6 +29,9 @@ const budgetBytes = 60 << 20
 // servers are running. The cluster may not have a leader yet; [Server.Ready] and the log line
 // "ready to serve client requests" signal readiness.
 func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
+	if err := cfg.Prepare(); err != nil {
+		return nil, err
+	}
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -38,6 +42,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		cfg.OpenNode = openNode
 	}
 	cfg.ticker = new(idleticker.Ticker)
+	if err := cfg.findAddress(ctx); err != nil {
+		return nil, err
+	}
 	if err := cfg.checkBootstrap(); err != nil {
 		if !cfg.AllowInsecure || !errors.Is(err, errNoClientAuth) {
 			return nil, err
@@ -49,7 +56,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 			cfg.Logger.Warn("these settings would be rejected for a new cluster; continuing because the cluster already exists", "reason-and-remedy", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 	}
-	for _, w := range cfg.plaintextWarnings() {
+	for _, w := range slices.Concat(cfg.managed.warnings, cfg.plaintextWarnings()) {
 		cfg.Logger.Warn(w)
 	}
 	s := &Server{cfg: cfg, log: cfg.Logger, machine: newMachineName(), clientsServed: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{})}
@@ -69,6 +76,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	s.cfg.ListenPeerURLs = boundURLs(s.cfg.ListenPeerURLs, s.listeners.peer)
 	s.cfg.ListenMetricsURLs = boundURLs(s.cfg.ListenMetricsURLs, s.listeners.metrics)
 	s.cfg.applyDefaults()
+	if err := s.provideCertificates(ctx); err != nil {
+		return nil, err
+	}
 	if s.ids, err = s.cfg.identities(); err != nil {
 		return nil, err
 	}
@@ -95,6 +105,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, fmt.Errorf("cannot register the memory budget metrics: %w", err)
 	}
 
+	if err := s.watchCertificates(registry); err != nil {
+		return nil, err
+	}
 	s.serveDuringStartup(registry, instruments)
 
 	// Create s.users before the node, because the state machine reports logins to s.users. Nothing
@@ -109,6 +122,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 	securePeers(&nc, &s.cfg, s.ids.peer)
+	if s.tlsPeers != nil {
+		s.tlsPeers.track(&nc)
+	}
 	if err := s.cfg.configureJoin(&nc); err != nil {
 		return nil, err
 	}
@@ -140,6 +156,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		if s.traces, err = ops.NewTraces(ctx, s.cfg.Traces); err != nil {
 			return nil, err
 		}
+	}
+	if err := s.newIssuer(registry); err != nil {
+		return nil, err
 	}
 	if s.rpc, err = v3rpc.NewServer(s.rpcConfig(registry)); err != nil {
 		return nil, err
@@ -186,7 +205,11 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 
 	// Start serving.
 	s.wg.Go(func() { s.failUnlessClosing("gRPC", s.rpc.Serve(s.mux.grpc)) })
-	if password == "" {
+	s.wg.Go(func() { s.issuer.Run(s.ctx) })
+	if s.tlsPeers != nil {
+		s.wg.Go(func() { s.tlsPeers.sweepPeers(s.ctx) })
+	}
+	if password == "" && !s.cfg.managed.founding && !s.cfg.NewAdminProfile {
 		s.openClientPort("")
 	} else {
 		s.wg.Go(func() { s.openClientPort(password) })

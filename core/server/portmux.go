@@ -1,7 +1,6 @@
 package server
 
 import (
-	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
@@ -37,13 +36,12 @@ const (
 // no other. gRPC connections go to grpc's own transport, which is much faster than HTTP/2 in
 // net/http. The mux terminates TLS, so both servers see plaintext.
 type portMux struct {
-	log           *slog.Logger
-	tls           *tls.Config // nil without TLS
-	useCommonName bool        // identify callers by the certificate's common name
-	turns         *access.Turnstile
-	ticker        *idleticker.Ticker
-	slots         chan struct{} // semaphore with one slot per connection
-	grpc, http    *connQueue
+	log        *slog.Logger
+	tls        *muxTLS // nil without TLS
+	turns      *access.Turnstile
+	ticker     *idleticker.Ticker
+	slots      chan struct{} // semaphore with one slot per connection
+	grpc, http *connQueue
 	// Closed once the gRPC server is ready; if nil, connections do not wait for it.
 	serving  chan struct{}
 	received prometheus.Counter
@@ -129,7 +127,14 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 		return
 	}
 	conn, isHTTP2, err := m.detectProtocol(c, protos)
+	if e, ok := conn.(enrollConn); ok {
+		e.server.Serve(m.tls.ctx, e.Conn) // c is still tracked, so portMux.close interrupts this
+		e.Close()
+		m.untrack(c)
+		return
+	}
 	if err == nil && (protos.onlyGRPC && !isHTTP2 || protos.onlyHTTP && isHTTP2) {
+		conn.Close()
 		err = errWrongPort
 	}
 	m.untrack(c)
@@ -145,7 +150,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	to := m.http
 	if isHTTP2 {
 		if !m.waitUntilServing() {
-			c.Close()
+			conn.Close()
 			return
 		}
 		to = m.grpc
@@ -153,7 +158,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 		access.LimitUnsent(c.Conn)
 	}
 	if !to.put(conn) {
-		c.Close()
+		conn.Close()
 	}
 }
 

@@ -40,26 +40,32 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 		}
 		return m.turns.Conn(c, access.Client{}), isHTTP2, nil
 	}
-	t := tls.Server(c, m.tls)
-	if err := t.SetDeadline(time.Now().Add(m.timeout)); err != nil {
-		return nil, false, err
-	}
-	if err := t.Handshake(); err != nil {
+	t, enroller, err := m.tls.handshake(c, m.timeout)
+	if err != nil {
 		pki.Drain(c.Conn)
-		return nil, false, handshakeError{pki.Explain(err)}
-	}
-	if err := t.SetDeadline(time.Time{}); err != nil {
 		return nil, false, err
+	}
+	if enroller != nil {
+		return enrollConn{t, enroller}, false, nil
 	}
 	inner := &sniffed{Conn: t}
 	if isHTTP2, err = inner.sniff(m.timeout); err != nil {
 		return nil, false, err
 	}
-	client := access.Client{Secure: true}
-	if m.useCommonName {
-		client.CommonName = pki.CommonName(t.ConnectionState())
+	state := t.ConnectionState()
+	client := m.tls.identify(state)
+	if conn = inner; m.tls.clients != nil {
+		if conn, err = m.tls.clients.add(inner, c, client, state.VerifiedChains); err != nil {
+			return nil, false, err
+		}
 	}
-	return m.turns.Conn(inner, client), isHTTP2, nil
+	return m.turns.Conn(conn, client), isHTTP2, nil
+}
+
+// An enrollConn is a connection that may be used only for the enrollment exchange.
+type enrollConn struct {
+	*tls.Conn
+	server enrollServer
 }
 
 // A sniffed connection replays the bytes that were read to detect its protocol.

@@ -28,9 +28,10 @@ func (s *Server) newMux(in *ops.Instruments) *portMux {
 	m := newPortMux(s.log, maxConns(), s.listeners.client[0].Addr(), in.ClientRecvBytes, in.ClientSentBytes)
 	m.ticker = s.cfg.ticker
 	if s.ids.client != nil {
-		// Prefer HTTP/1 for clients that offer it. grpc's transport serves only gRPC, and gRPC
-		// clients offer only HTTP/2.
-		m.tls, m.useCommonName = s.ids.client.Server("http/1.1", "h2"), s.cfg.TLS.ClientAuth
+		m.tls = &muxTLS{
+			ctx: s.ctx, id: s.ids.client, clients: s.tlsClients, enrollment: s.enrollServer,
+			useCommonName: s.cfg.TLS.ClientAuth || s.cfg.TLS.ClientOptional,
+		}
 	}
 	return m
 }
@@ -71,7 +72,7 @@ func (s *Server) listenForMetrics(h http.Handler) {
 	for i, lis := range s.listeners.metrics {
 		lis = access.MeterHeaders(s.ctx, lis, s.budget)
 		if isTLS(s.cfg.ListenMetricsURLs[i]) {
-			lis = tlsListener{lis, s.ids.client.Server("http/1.1")}
+			lis = tlsListener{Listener: lis, config: s.ids.client.Server("http/1.1")}
 		}
 		s.serveHTTP(lis, h)
 	}

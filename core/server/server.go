@@ -13,8 +13,10 @@ import (
 	"github.com/musterhq/muster/core/api/v3json"
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/certmetric"
 )
 
 // The etcd versions that this release reports. Clients parse them as plain version numbers and
@@ -36,6 +38,10 @@ type Server struct {
 	lastKnown     *authn.LastKnown
 	listeners     *listeners
 	ids           identities
+	certificates  certmetric.Collector
+	tlsClients    *tlsClients // nil unless the client port verifies certificates
+	tlsPeers      *tlsPeers   // nil unless the peer certificate is managed
+	issuer        *issuer.Issuer
 	machine       *machineName
 	accessControl *access.Authorizer
 	budget        *budget.Budget // shared by all listeners
@@ -50,6 +56,10 @@ type Server struct {
 	traces        *ops.Traces     // nil if disabled
 	http          []*http.Server
 	mounted       []<-chan struct{} // one channel per background task, closed once it is serving
+
+	// See Founded. Both are set before clientsServed is closed.
+	founded      bool
+	adminProfile string
 
 	ctx    context.Context
 	cancel context.CancelFunc

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -56,7 +57,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 			MaxFragmentBytes: maxRequest + 512<<10,
 			Logger:           s.log,
 		}),
-		Services: s.cfg.Services,
+		Services: append(slices.Clip(s.cfg.Services), s.issuer.Register),
 		ProbeKey: s.cfg.SoughtKey,
 		Version:  EtcdVersion, StorageVersion: storageVersion,
 		MaxMessageBytes:      maxRequest + 512<<10,

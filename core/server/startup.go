@@ -54,6 +54,10 @@ func (s *Server) serveDuringStartup(registry *prometheus.Registry, in *ops.Instr
 
 // admitClients switches the client port from the startup handler to the member's services.
 func (s *Server) admitClients() {
+	if clients := s.tlsClients; clients != nil {
+		clients.node.Store(&s.node)
+		s.wg.Go(func() { clients.sweepClients(s.ctx) })
+	}
 	s.startup.clients.switchTo(s.router)
 	close(s.mux.serving)
 	for i, lis := range s.listeners.client {

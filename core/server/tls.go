@@ -66,7 +66,7 @@ func securePeers(nc *node.Config, c *Config, id *pki.Identity) {
 	}
 	for i, u := range c.ListenPeerURLs {
 		if isTLS(u) {
-			nc.PeerListeners[i] = tlsListener{nc.PeerListeners[i], id.Server()}
+			nc.PeerListeners[i] = tlsListener{Listener: nc.PeerListeners[i], config: id.Server()}
 		}
 	}
 	nc.Dial = transport.DialTLS(id.Client)

@@ -77,6 +77,7 @@ func (s *tlsSide) setFlags() (flags []string) {
 		{s.prefix + "key-file", s.cfg.Key != ""},
 		{s.prefix + "auto-tls", s.cfg.Auto},
 		{s.prefix + "client-cert-auth", s.cfg.ClientAuth},
+		{s.prefix + "client-cert-optional", s.cfg.ClientOptional},
 		{s.prefix + "trusted-ca-file", s.cfg.CA != ""},
 		{cmp.Or(s.prefix, "client-") + "crl-file", s.cfg.CRL != ""},
 		{cmp.Or(s.prefix, "client-") + "cert-allowed-cn", len(s.cfg.AllowedNames) > 0},
@@ -97,12 +98,16 @@ func (c *Config) plaintextWarnings() (warnings []string) {
 		switch given := s.setFlags(); {
 		case len(s.secure) == 0 && len(given) > 0:
 			warnings = append(warnings, fmt.Sprintf("%s: no effect on %s, which does not use TLS: change the URL to https://", strings.Join(given, ", "), strings.Join(s.plain, " and ")))
-		case s.cfg.Demands():
+		case s.cfg.Verifies():
 			open := slices.DeleteFunc(s.plain, func(l string) bool {
 				return !strings.Contains(l, " http://") || strings.HasPrefix(l, "--listen-metrics-urls")
 			})
 			if len(open) > 0 {
-				warnings = append(warnings, fmt.Sprintf("--%sclient-cert-auth: no effect on %s, which accepts connections without a certificate: change the URL to https://", s.prefix, strings.Join(open, " and ")))
+				flag := s.prefix + "client-cert-auth"
+				if !s.cfg.Demands() {
+					flag = "client-cert-optional"
+				}
+				warnings = append(warnings, fmt.Sprintf("--%s: no effect on %s, which accepts connections without a certificate: change the URL to https://", flag, strings.Join(open, " and ")))
 			}
 		}
 	}
@@ -168,6 +173,8 @@ var errNoClientAuth = errors.New("--client-cert-auth: a new cluster that is reac
 
 // checkBootstrap returns errNoClientAuth if a new cluster would accept unauthenticated clients from
 // the network. --allow-insecure turns that error into a warning. Existing clusters are not checked.
+// --client-cert-optional is enough, because it requires a certificate until authentication is
+// enabled.
 func (c *Config) checkBootstrap() error {
 	if !c.FoundsNow() {
 		return nil
@@ -177,7 +184,7 @@ func (c *Config) checkBootstrap() error {
 		return err
 	}
 	urls := slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs)
-	if slices.ContainsFunc(urls, func(s string) bool { return !isLocalURL(s) && !(isTLS(s) && c.TLS.Demands()) }) {
+	if slices.ContainsFunc(urls, func(s string) bool { return !isLocalURL(s) && !(isTLS(s) && c.TLS.Verifies()) }) {
 		return errNoClientAuth
 	}
 	return nil

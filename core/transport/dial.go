@@ -113,7 +113,7 @@ func RequestJoin(ctx context.Context, raw string, urls []string, request []byte,
 // RejectConns closes every connection to the listeners until the returned function is called, so
 // that peers do not wait for a member that is still starting.
 func RejectConns(listeners []net.Listener) (stop func()) {
-	return acceptUntilStopped(listeners, func(conn net.Conn) { _ = conn.Close() })
+	return AcceptUntilStopped(listeners, func(conn net.Conn) { _ = conn.Close() })
 }
 
 // ServeInfo answers FetchInfo requests on the listeners with the bytes in info, and rejects other
@@ -137,7 +137,7 @@ func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, inf
 		}
 		return errors.Join(writeStatus(conn, statusOK, ""), sendFrame(conn, info))
 	}
-	ended := acceptUntilStopped(listeners, func(conn net.Conn) {
+	ended := AcceptUntilStopped(listeners, func(conn net.Conn) {
 		wg.Go(func() { _ = serve(conn) }) // the dialing peer sees any failure and retries
 	})
 	return func() {
@@ -147,9 +147,9 @@ func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, inf
 	}
 }
 
-// acceptUntilStopped accepts connections and passes each one to the serve callback. Calling the
+// AcceptUntilStopped accepts connections and passes each one to the serve callback. Calling the
 // returned function stops the accepting but leaves the listeners open.
-func acceptUntilStopped(listeners []net.Listener, serve func(net.Conn)) (stop func()) {
+func AcceptUntilStopped(listeners []net.Listener, serve func(net.Conn)) (stop func()) {
 	var open []interface{ SetDeadline(time.Time) error }
 	var wg sync.WaitGroup
 	for _, l := range listeners {

@@ -52,6 +52,10 @@ func Command() *cobra.Command {
 		Short: "Run a cluster member",
 		Long: `Run a member of a cluster, or a single-member cluster.
 
+To create a secure cluster, start the first member with --init ADDRESS. Start
+each further member with --enroll-file and a token from 'muster ctl token create
+--for member'. Later starts need only the same data directory.
+
 Every flag can also be set by an environment variable (such as MUSTER_DATA_DIR
 or ETCD_DATA_DIR, in that order) or in the YAML file named by --config-file.
 Flags override the environment, and the environment overrides the file.`,
@@ -79,6 +83,9 @@ Flags override the environment, and the environment overrides the file.`,
 		}
 		if AsEtcd(os.Args[0]) {
 			warnings = append(warnings, applyEtcdDefaults(&cfg, flags)...)
+		}
+		if err := cfg.Prepare(); err != nil {
+			return config.Usage(err)
 		}
 		if err := errors.Join(cfg.Validate(), parts.Validate()); err != nil {
 			return config.Usage(err)
@@ -215,6 +222,9 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 		case <-ready:
 			systemd.Notify(cfg.Logger, systemd.Ready)
 			p.Announce(cfg.Logger, r.s.HTTPURLs())
+			if founded, adminProfile := r.s.Founded(); founded {
+				printNextSteps(os.Stdout, adminProfile)
+			}
 			ready = nil
 			load.Start()
 			go systemd.Watch(opening, cfg.Logger, r.s.Alive)

@@ -1,0 +1,186 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/profile"
+)
+
+// adminName is the name of the identity in the admin profile.
+const adminName = "admin"
+
+// adminProfileDir returns the directory that --admin-profile selects.
+func (c *Config) adminProfileDir() (string, error) {
+	dir, err := profile.Dir(c.adminProfileChoice())
+	if err == nil {
+		dir, err = filepath.Abs(dir)
+	}
+	if err != nil {
+		return "", fmt.Errorf("cannot place the admin profile: %w: set --admin-profile to a directory, such as ./admin", err)
+	}
+	return dir, nil
+}
+
+func (c *Config) adminProfileChoice() string { return cmp.Or(c.AdminProfile, profile.Default) }
+
+// writeAdminProfile lists a new key as the identity client:admin, and writes its profile. It changes
+// nothing if there is a working admin profile already, and never destroys another profile.
+func (s *Server) writeAdminProfile() error {
+	if err := s.untilDone("reading the identities", s.node.ReadBarrier); err != nil {
+		return err
+	}
+	first, err := s.cfg.adminProfileDir()
+	if err != nil {
+		return err
+	}
+	dir, suffix, use := first, "", s.classifyProfile(first)
+	for n := 2; use == profileTaken; n++ {
+		if n > maxProfiles {
+			return fmt.Errorf("cannot write the admin profile, because %s is in use or unreadable: set --admin-profile to another name or directory", first)
+		}
+		suffix = "-" + strconv.Itoa(n)
+		dir = first + suffix
+		use = s.classifyProfile(dir)
+	}
+	if s.adminProfile = s.cfg.adminProfileChoice() + suffix; strings.ContainsAny(s.adminProfile, `/\`) {
+		s.adminProfile = dir
+	}
+	if saved := s.cfg.managed.saved; saved != nil {
+		saved.AdminProfile = dir
+	}
+	if suffix != "" {
+		s.log.Warn("another profile already has the admin profile's name; using a different name", "kept", first, "admin-profile", s.adminProfile, "use-with", "muster ctl --profile "+s.adminProfile)
+	}
+	switch use {
+	case profileWorks:
+		s.log.Info("keeping the admin profile, which still works", "directory", dir)
+		return nil
+	case profileObsolete:
+		aside := dir + ".old-" + time.Now().UTC().Format("20060102T150405.000Z")
+		if err := os.Rename(dir, aside); err != nil {
+			return fmt.Errorf("cannot move the previous profile aside: %w: set --admin-profile to another name or directory", err)
+		}
+		s.log.Warn("moved the previous profile for this address aside", "from", dir, "to", aside)
+	}
+	_, err = profile.Replace(dir, enroll.Client, func(key crypto.PublicKey) (resp enroll.Response, err error) {
+		err = s.untilDone("adding the administrator", func(ctx context.Context) (err error) {
+			resp, err = s.issuer.AddClient(ctx, adminName, []string{auth.Root}, key)
+			return err
+		})
+		return resp, err
+	})
+	if err != nil {
+		return fmt.Errorf("cannot write the admin profile: %w: correct that, or set --admin-profile to another directory, and start again", err)
+	}
+	s.log.Info("wrote the admin profile", "directory", dir)
+	return nil
+}
+
+// maxProfiles bounds the search for an unused name.
+const maxProfiles = 100
+
+// A profileUse says what to do with the directory that the admin profile should go to.
+type profileUse int
+
+const (
+	profileAbsent   profileUse = iota
+	profileWorks               // it is this cluster's current admin profile
+	profileRevoked             // it is a former admin profile of this cluster
+	profileObsolete            // it belongs to an earlier cluster at this member's address
+	profileTaken               // it may still be useful to someone
+)
+
+func (s *Server) classifyProfile(dir string) profileUse {
+	p, err := profile.Open(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return profileAbsent
+	}
+	if err != nil {
+		return profileTaken
+	}
+	users, admin := s.node.View().Auth, enroll.User(enroll.Client, adminName)
+	trust := users.Trust()
+	ours := trust != nil && slices.ContainsFunc(pinsOf(p), func(pin enroll.Digest) bool { return hasPin(*trust, pin) })
+	switch {
+	case users.Admits(admin, enroll.KeyOf(p.Certificate())):
+		return profileWorks
+	case ours && p.User() == admin:
+		return profileRevoked
+	case !ours && p.Kind() == enroll.Client && s.cfg.isListedIn(p):
+		return profileObsolete
+	}
+	return profileTaken
+}
+
+// isListedIn reports whether one of this member's URLs is among the endpoints of p.
+func (c *Config) isListedIn(p *profile.Profile) bool {
+	return slices.ContainsFunc(p.Endpoints(), func(u string) bool { return slices.Contains(c.AdvertiseClientURLs, u) })
+}
+
+// pinsOf returns the pins of the CAs that p trusts.
+func pinsOf(p *profile.Profile) (pins []enroll.Digest) {
+	for _, ca := range p.CAs() {
+		pins = append(pins, enroll.KeyOf(ca))
+	}
+	return pins
+}
+
+// profileTimeout bounds the member's own connections to the endpoints of a profile.
+const profileTimeout = 2 * time.Second
+
+// survivorInProfile describes a running member that the existing admin profile lists together with
+// this member's address. It returns "" if there is none.
+func (c *Config) survivorInProfile(ctx context.Context) string {
+	dir, _ := c.adminProfileDir() // Prepare has checked it
+	p, err := profile.Open(dir)
+	if err != nil || !c.isListedIn(p) {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, profileTimeout)
+	defer cancel()
+	others := exchange.Addresses(slices.DeleteFunc(slices.Clone(p.Endpoints()), func(u string) bool { return slices.Contains(c.AdvertiseClientURLs, u) }))
+	found := make([]string, len(others))
+	var probes sync.WaitGroup
+	for i, address := range others {
+		probes.Go(func() {
+			if chain, err := exchange.Probe(ctx, address); err == nil && chain.DescendsFrom(pinsOf(p)...) {
+				found[i] = fmt.Sprintf("the profile %s also lists %s, which answers", dir, address)
+				cancel()
+			}
+		})
+	}
+	probes.Wait()
+	return cmp.Or(found...)
+}
+
+// refreshAdminProfile renews the admin profile in dir if it lacks one of the endpoints. The
+// administrator can then reach the cluster while this member is down.
+func (s *Server) refreshAdminProfile(dir string, endpoints []string) {
+	if dir == "" || s.classifyProfile(dir) != profileWorks {
+		return
+	}
+	p, err := profile.Open(dir)
+	if err != nil || !slices.ContainsFunc(endpoints, func(u string) bool { return !slices.Contains(p.Endpoints(), u) }) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, profileTimeout)
+	defer cancel()
+	if err := p.Renew(ctx); err != nil {
+		s.log.Debug("cannot add the new members to the admin profile", "directory", dir, "error", err)
+	}
+}

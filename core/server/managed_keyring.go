@@ -1,0 +1,133 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/core/issuer/keyring"
+	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/vfs"
+)
+
+// provideCertificates creates or obtains the keyring if this is the member's first start, and
+// brings the managed certificates up to date. It needs no other member after the first start. The
+// listeners must be bound, and not yet served.
+func (s *Server) provideCertificates(ctx context.Context) error {
+	c := &s.cfg
+	if !c.managed.client && !c.managed.peer && c.managed.saved == nil {
+		return nil
+	}
+	// Leave a directory that the node will reject untouched.
+	if _, err := os.Stat(filepath.Join(c.DataDir, "member")); err == nil {
+		return fmt.Errorf("%s: %w", c.DataDir, node.ErrEtcdDir)
+	}
+	if _, err := os.Stat(filepath.Join(c.DataDir, datadir.Restoring)); err == nil {
+		return fmt.Errorf("%s: %w", c.DataDir, node.ErrPartialRestore)
+	}
+	dir := c.keyringDir()
+	creates := c.managed.founding && !keyring.Exists(dir)
+	if creates {
+		if err := s.checkNoSurvivors(ctx); err != nil {
+			return err
+		}
+	}
+	files, _ := keyring.MemberFiles(dir)
+	lockFile := filepath.Join(c.DataDir, datadir.Lock)
+	added := slices.DeleteFunc([]string{files.Key, dir, lockFile, c.DataDir}, func(path string) bool {
+		_, err := os.Lstat(path)
+		return !errors.Is(err, fs.ErrNotExist)
+	})
+	lock, err := lockDataDir(c.DataDir)
+	if err != nil {
+		return err
+	}
+	var k *keyring.Keyring
+	switch {
+	case c.managed.token != nil:
+		k, err = c.enroll(ctx)
+	case creates:
+		// The keyring comes last, because a directory without one counts as new.
+		if err = c.saveSettings(); err == nil {
+			k, err = keyring.Create(dir)
+		}
+	default:
+		k, err = keyring.Open(dir)
+	}
+	if err == nil {
+		err = c.issueCertificates(k)
+	}
+	err = errors.Join(err, lock.Close())
+	if refusal := new(enroll.Refusal); errors.As(err, &refusal) && refusal.Final() {
+		for _, path := range added {
+			_ = os.Remove(path) // a directory stays if something else has been put into it
+		}
+	}
+	return err
+}
+
+// lockDataDir creates and locks a data directory, so that a second process with the same directory
+// cannot change the files of a running member.
+func lockDataDir(dir string) (io.Closer, error) {
+	if err := vfs.EnsureDir(vfs.OS(), dir); err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
+	lock, err := vfs.OS().Lock(filepath.Join(dir, datadir.Lock))
+	if errors.Is(err, vfs.ErrLocked) {
+		return nil, fmt.Errorf("data directory %s is in use by another process: %w", dir, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot lock data directory %s: %w", dir, err)
+	}
+	return lock, nil
+}
+
+// enroll trades the token for the keyring. If it is interrupted, the next start repeats the request
+// with the same key, which succeeds even if the token is spent.
+func (c *Config) enroll(ctx context.Context) (*keyring.Keyring, error) {
+	key, err := keyring.MemberKey(c.keyringDir())
+	if err != nil {
+		return nil, err
+	}
+	result, err := exchange.Enroll(ctx, *c.managed.token, key, c.Name, c.Logger)
+	if err != nil {
+		return nil, fmt.Errorf("cannot enroll: %w", err)
+	}
+	// A member that returns after losing its disk is still listed itself.
+	peers := slices.DeleteFunc(result.Member.PeerURLs, func(u string) bool { return slices.Contains(c.InitialAdvertisePeerURLs, u) })
+	if len(c.Join) == 0 {
+		c.Join = peers
+	}
+	if len(c.Join) == 0 {
+		return nil, fmt.Errorf("the cluster's only peer URL, %s, is also this member's: set --initial-advertise-peer-urls", strings.Join(c.InitialAdvertisePeerURLs, ","))
+	}
+	c.managed.saved.Peers = c.Join
+	if err := c.saveSettings(); err != nil {
+		return nil, err
+	}
+	k, err := keyring.Install(c.keyringDir(), enroll.Keyring{Trust: result.Member.Trust, Keys: result.Member.Keys})
+	if err == nil {
+		c.Logger.Info("enrolled; later starts need no token", "name", c.Name, "token", c.managed.token.ID, "through", result.Address)
+	}
+	return k, err
+}
+
+// issueCertificates updates the saved settings and the certificates. A member that has data starts
+// even if that fails, because its disk may be full and its old certificates may still be valid.
+func (c *Config) issueCertificates(k *keyring.Keyring) error {
+	err := errors.Join(c.saveSettings(), k.IssueMember(c.Name, c.certificateHosts()))
+	if err != nil && c.hasData() {
+		c.Logger.Warn("cannot update the member's certificates or saved settings; continuing with the old ones", "error", err)
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,84 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/enroll"
+)
+
+// A muxTLS decides how the port mux handles TLS connections.
+type muxTLS struct {
+	ctx           context.Context // done when the member closes
+	id            *pki.Identity
+	useCommonName bool        // a manually issued certificate's common name is the user name
+	clients       *tlsClients // nil unless the port verifies certificates
+	// enrollment returns the server of the enrollment exchange. It returns nil if the member does
+	// not offer enrollment, and an error if the member does not know yet.
+	enrollment func() (enrollServer, error)
+}
+
+// An enrollServer serves the enrollment exchange. *issuer.Issuer implements it.
+type enrollServer interface {
+	TLSConfig() *tls.Config
+	Serve(context.Context, *tls.Conn)
+}
+
+// handshake performs the TLS handshake on c. If the client asks for enrollment, it also returns the
+// server that must receive the connection. Such a client's certificate has not been verified.
+func (m *muxTLS) handshake(c net.Conn, timeout time.Duration) (t *tls.Conn, enroller enrollServer, err error) {
+	t = tls.Server(c, &tls.Config{
+		MinVersion: tls.VersionTLS12,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (_ *tls.Config, err error) {
+			if slices.Contains(hello.SupportedProtos, enroll.Protocol) {
+				if enroller, err = m.enrollment(); err != nil {
+					return nil, err
+				}
+			}
+			if enroller == nil {
+				return m.ordinary(), nil
+			}
+			return enroller.TLSConfig(), nil
+		},
+	})
+	if err := t.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return nil, nil, err
+	}
+	if err := t.Handshake(); err != nil {
+		return nil, nil, handshakeError{pki.Explain(err)}
+	}
+	return t, enroller, t.SetDeadline(time.Time{})
+}
+
+// ordinary returns the configuration for a gRPC or HTTP client. A client that offers only
+// enrollment receives the alert "no application protocol".
+func (m *muxTLS) ordinary() *tls.Config {
+	// Prefer HTTP/1 for clients that offer it. grpc's transport serves only gRPC, and gRPC clients
+	// offer only HTTP/2.
+	config := m.id.Handshake("http/1.1", "h2")
+	if config.ClientAuth == tls.VerifyClientCertIfGiven && m.clients.authDisabled() {
+		// The TLS alert tells the client why it is refused.
+		config.ClientAuth = tls.RequireAndVerifyClientCert
+	}
+	return config
+}
+
+// identify describes the client of a connection. An enrolled certificate always names its identity,
+// and never does so without its key.
+func (m *muxTLS) identify(state tls.ConnectionState) access.Client {
+	client := access.Client{Secure: true}
+	if len(state.VerifiedChains) == 0 {
+		return client
+	}
+	if leaf := state.VerifiedChains[0][0]; enroll.IsEnrolled(leaf) {
+		client.CommonName, client.Key = leaf.Subject.CommonName, enroll.KeyOf(leaf)
+	} else if m.useCommonName {
+		client.CommonName = leaf.Subject.CommonName
+	}
+	return client
+}

@@ -1,0 +1,136 @@
+package server
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/profile"
+)
+
+// A rawClient is one HTTP/1 connection, which is never reopened.
+type rawClient struct {
+	net.Conn
+	responses *bufio.Reader
+}
+
+// dialTLS connects to the member's HTTP port with the given certificate, which may be empty.
+func dialTLS(t *testing.T, s *Server, cert, key string) *rawClient {
+	t.Helper()
+	config := &tls.Config{InsecureSkipVerify: true}
+	if cert != "" {
+		pair, err := tls.LoadX509KeyPair(cert, key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
+	}
+	c := tls.Client(dial(t, strings.TrimPrefix(s.HTTPURLs()[0], "https://")), config)
+	return &rawClient{c, bufio.NewReader(c)}
+}
+
+// post returns the status and body of the response, or the error that ended the connection.
+func (c *rawClient) post(path, token, body string) string {
+	c.SetDeadline(time.Now().Add(20 * time.Second))
+	fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: any.example\r\nAuthorization: %s\r\nContent-Length: %d\r\n\r\n%s", path, token, len(body), body)
+	r, err := http.ReadResponse(c.responses, nil)
+	if err != nil {
+		return "closed: " + err.Error()
+	}
+	defer r.Body.Close()
+	b, _ := io.ReadAll(r.Body)
+	return fmt.Sprintf("%d %s", r.StatusCode, b)
+}
+
+func (c *rawClient) put(token string) string { return c.post("/v3/kv/put", token, `{"key":"eA=="}`) }
+
+func requireText(t *testing.T, what, got, want string) {
+	t.Helper()
+	if !strings.Contains(got, want) {
+		t.Fatalf("%s: %s; want %q", what, got, want)
+	}
+}
+
+func TestOptionalCertificatesNeverOpenTheCluster(t *testing.T) {
+	t.Parallel()
+	cfg, _ := testConfig(t)
+	cfg.ListenClientURLs, cfg.TLS, cfg.BcryptCost = []string{"https://127.0.0.1:0"}, certificates(t), 4
+	cfg.TLS.ClientAuth, cfg.TLS.ClientOptional = false, true
+	s := openReady(t, cfg)
+	requireText(t, "no certificate, before authentication is enabled", dialTLS(t, s, "", "").put(""), "certificate required")
+
+	admin := dialTLS(t, s, cfg.TLS.Cert, cfg.TLS.Key)
+	for _, user := range []string{"root", "m1"} {
+		requireText(t, "user add", admin.post("/v3/auth/user/add", "", `{"name":"`+user+`","password":"secret"}`), "200 ")
+		requireText(t, "user grant", admin.post("/v3/auth/user/grant", "", `{"user":"`+user+`","role":"root"}`), "200 ")
+	}
+	requireText(t, "auth enable", admin.post("/v3/auth/enable", "", "{}"), "200 ")
+	requireText(t, "a certificate", admin.put(""), "200 ")
+	foreign := certificates(t)
+	requireText(t, "another CA's certificate", dialTLS(t, s, foreign.Cert, foreign.Key).put(""), "closed: ")
+
+	busy, idle := dialTLS(t, s, "", ""), dialTLS(t, s, "", "")
+	requireText(t, "no certificate and no login", idle.put(""), "user name is empty")
+	_, body, _ := strings.Cut(busy.post("/v3/auth/authenticate", "", `{"name":"root","password":"secret"}`), `"token":"`)
+	token, _, _ := strings.Cut(body, `"`)
+	requireText(t, "a login", busy.put(token), "200 ")
+
+	rev := s.node.View().KV.Rev()
+	requireText(t, "auth disable", admin.post("/v3/auth/disable", "", "{}"), "200 ")
+	requireText(t, "an open connection without a certificate", busy.put(""), "closed: ")
+	if _, err := idle.responses.ReadByte(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("an idle connection without a certificate stays open: %v", err)
+	}
+	requireText(t, "a new connection without a certificate", dialTLS(t, s, "", "").put(""), "certificate required")
+	if got := s.node.View().KV.Rev(); got != rev {
+		t.Errorf("the revision rose from %d to %d", rev, got)
+	}
+	requireText(t, "a certificate, after authentication is disabled", admin.put(""), "200 ")
+
+	admin.Close()
+	waitFor(t, func() bool { return len(s.tlsClients.leaves()) == 0 }, "closed connections to be forgotten")
+
+	_, err := exchange.Probe(t.Context(), strings.TrimPrefix(s.ClientURLs()[0], "https://"))
+	requireText(t, "enrollment on a cluster without CAs", fmt.Sprint(err), "does not offer enrollment")
+	_, metrics := get(t, s.MetricsURLs()[0]+"/metrics")
+	requireText(t, "metrics", metrics, `muster_certificate_expiry_timestamp_seconds{use="server"}`)
+	requireText(t, "metrics", metrics, `muster_certificate_expiry_timestamp_seconds{use="ca"}`)
+}
+
+func TestEnrollmentWorksWhereCertificatesAreRequired(t *testing.T) {
+	t.Parallel()
+	cfg, _ := initConfig(t)
+	cfg.TLS.ClientAuth, cfg.ListenClientHTTPURLs = true, []string{"https://127.0.0.1:0"}
+	s := openReady(t, cfg)
+	requireText(t, "no certificate", dialTLS(t, s, "", "").put(""), "certificate required")
+	p, err := profile.Open(cfg.AdminProfile)
+	if err == nil {
+		err = p.Renew(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, cert, key := p.Files()
+	requireText(t, "the admin profile", dialTLS(t, s, cert, key).put(""), "200 ")
+
+	// A client that also offers HTTP must not reach it with its unverified certificate.
+	own := certificates(t)
+	pair, err := tls.LoadX509KeyPair(own.Cert, own.Key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := tls.Client(dial(t, strings.TrimPrefix(s.HTTPURLs()[0], "https://")), &tls.Config{
+		InsecureSkipVerify: true, NextProtos: []string{"http/1.1", enroll.Protocol}, Certificates: []tls.Certificate{pair},
+	})
+	requireText(t, "HTTP on an enrollment connection", (&rawClient{c, bufio.NewReader(c)}).post("/v3/auth/status", "", "{}"), "closed: malformed HTTP")
+}

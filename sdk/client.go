@@ -56,6 +56,8 @@ type Config struct {
 	AnyCluster bool
 	// MaxMsgSize limits the size of a received message in bytes. Zero means no limit.
 	MaxMsgSize int
+
+	profile *envProfile // set by ConfigFromEnv
 }
 
 // Validate returns an error that names the first invalid field. The error matches [ErrInvalid] or
@@ -90,7 +92,8 @@ type Client struct {
 	conn *failover
 	log  *slog.Logger
 
-	revoker *revoker
+	revoker     *revoker
+	stopProfile func()
 }
 
 // Open returns a client, or an error if cfg is invalid. By default it does not block: members are
@@ -99,6 +102,9 @@ type Client struct {
 func Open(ctx context.Context, cfg Config) (*Client, error) {
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultTimeout
+	}
+	if err := cfg.settleProfile(); err != nil {
+		return nil, err
 	}
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -113,6 +119,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	c := &Client{cfg: cfg, conn: f, log: log}
 	c.revoker = newRevoker(context.WithoutCancel(ctx), c.Revoke, log)
+	c.stopProfile = c.keepProfile(context.WithoutCancel(ctx))
 	if cfg.DialTimeout > 0 {
 		ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
 		defer cancel()
@@ -127,6 +134,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 // Close ends all connections, calls and watches, and waits for the client's goroutines. Close
 // sessions first; otherwise their leases remain until they expire.
 func (c *Client) Close() error {
+	c.stopProfile()
 	c.revoker.close()
 	return c.conn.close()
 }

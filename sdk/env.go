@@ -23,6 +23,7 @@ import (
 //	MUSTERCTL_USER                      NAME or NAME:PASSWORD
 //	MUSTERCTL_PASSWORD                  the password for NAME
 //	MUSTERCTL_AUTH_JWT_TOKEN            a token in place of user and password
+//	MUSTERCTL_PROFILE                   a profile's name or path, or none; see below
 //
 // The agent's variables apply where those are unset: MUSTER_CACERT, MUSTER_CERT, MUSTER_KEY, and
 // MUSTER_USER with MUSTER_PASSWORD_FILE.
@@ -31,9 +32,16 @@ import (
 // ETCDCTL_ENDPOINTS. Certificate and password files are read again when needed. Unlike the command,
 // ConfigFromEnv neither asks for a missing password nor looks up MUSTERCTL_DISCOVERY_SRV: both are
 // errors. All errors are [ErrInvalid] and name the variable.
+//
+// A profile from `muster ctl enroll` supplies the endpoints, the CAs and a certificate, unless the
+// variables do. By default it is the user's profile "default", or else /var/lib/muster/profile. If
+// endpoints are set, a profile is used only if they belong to its cluster, which can take up to a
+// second to find out. With a user or a token, the profile's certificate is not presented. While a
+// client with this Config is open, it renews the certificate and follows CA rotations and changes
+// of membership.
 func ConfigFromEnv() (Config, error) {
 	var cfg Config
-	for _, set := range []func(*Config) error{tlsFromEnv, endpointsFromEnv, loginFromEnv} {
+	for _, set := range []func(*Config) error{tlsFromEnv, endpointsFromEnv, loginFromEnv, profileFromEnv} {
 		if err := set(&cfg); err != nil {
 			return Config{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 		}

@@ -46,6 +46,7 @@ func TestConfigFromEnv(t *testing.T) {
 				name, value, _ := strings.Cut(kv, "=")
 				t.Setenv(name, value)
 			}
+			t.Setenv("MUSTERCTL_PROFILE", "none")
 			cfg, err := ConfigFromEnv()
 			got := fmt.Sprintf("%v %s:%s plain", cfg.Endpoints, cfg.Username, cfg.Password)
 			switch {

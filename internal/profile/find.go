@@ -26,6 +26,8 @@ const (
 	// SystemDir holds the profile of a packaged member's administrator. It stands in for a missing
 	// default profile.
 	SystemDir = "/var/lib/muster/profile"
+	// systemVariable names the environment variable by which tests replace SystemDir.
+	systemVariable = "MUSTERTEST_SYSTEM_PROFILE"
 
 	// probeTimeout limits the wait for endpoints that no profile lists.
 	probeTimeout = time.Second
@@ -49,6 +51,42 @@ func Find(choice string, endpoints []string) (*Profile, error) {
 	return userPlaces().find(choice, endpoints)
 }
 
+// A Query describes the settings that compete with a profile.
+type Query struct {
+	Choice    string   // as for Find
+	Endpoints []string // as for Find
+	OwnTLS    bool     // the user has specified CAs or a certificate, or asked for no verification or no TLS
+}
+
+// Resolve returns the profile that supplies TLS, if any. It also returns the endpoints to use, if
+// they come from a profile.
+//
+// With OwnTLS, only a chosen profile applies, and only for its endpoints. Ignoring it would send the
+// request to the default endpoint, which may belong to another cluster.
+func (q Query) Resolve() (p *Profile, endpoints []string, err error) {
+	if q.OwnTLS && (q.Choice == "" || len(q.Endpoints) > 0) {
+		return nil, nil, nil
+	}
+	if p, err = Find(q.Choice, q.Endpoints); p != nil && len(q.Endpoints) == 0 {
+		endpoints = p.Endpoints()
+	}
+	if q.OwnTLS {
+		p = nil
+	}
+	return p, endpoints, err
+}
+
+// Name returns the choice that selects the profile in dir: its name if it has one, or else dir.
+func Name(dir string) string {
+	if filepath.Dir(dir) == userPlaces().user {
+		return filepath.Base(dir)
+	}
+	return dir
+}
+
+// IsDefault reports whether a profile in dir is used without being chosen.
+func IsDefault(dir string) bool { return userPlaces().isDefault(dir) }
+
 // places says where profiles are.
 type places struct {
 	user    string // holds the user's profiles; empty if unknown
@@ -57,11 +95,15 @@ type places struct {
 }
 
 func userPlaces() places {
+	system := cmp.Or(os.Getenv(systemVariable), SystemDir)
 	config, err := os.UserConfigDir()
-	if err != nil {
-		return places{userErr: err, system: SystemDir}
+	if err == nil {
+		config, err = filepath.Abs(config)
 	}
-	return places{user: filepath.Join(config, "muster", "profiles"), system: SystemDir}
+	if err != nil {
+		return places{userErr: err, system: system}
+	}
+	return places{user: filepath.Join(config, "muster", "profiles"), system: system}
 }
 
 func (in places) dir(choice string) (string, error) {

@@ -42,6 +42,8 @@ MUSTERCTL_CACERT or, if that is unset, from ETCDCTL_CACERT. Flags take precedenc
 also be set by MUSTER_ENDPOINTS. If MUSTER_ENDPOINTS and ETCDCTL_ENDPOINTS list different members,
 the command fails unless --endpoints or MUSTERCTL_ENDPOINTS is set.
 
+Without these flags, commands connect with this user's profile, if there is one; see 'profile --help'.
+
 Exit codes: 0 success, 1 failure, 2 no connection, 3 invalid input, 4 unsupported flag value, 5
 interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a signal.`,
 		Example: `  # write a key, read it and watch it
@@ -77,7 +79,7 @@ interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a si
 		queueCommand(g), topicCommand(g))
 	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), quotaCommand(g), snapshotCommand(g),
 		defragCommand(g), downgradeCommand(g), doctorCommand(g), explainCommand(g), topCommand(g))
-	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g), tokenCommand(g), identityCommand(g))
+	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g), tokenCommand(g), identityCommand(g), enrollCommand(g), profileCommand(g))
 	add(groupServices, serviceCommand(g), nodeCommand(g), dcCommand(g), dnsCommand(g))
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))
 

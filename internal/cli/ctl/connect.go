@@ -29,6 +29,9 @@ func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error)
 	if err != nil {
 		return sdk.Config{}, err
 	}
+	if endpoints, err = g.findProfile(endpoints); err != nil {
+		return sdk.Config{}, err
+	}
 	to := g.access()
 	to.Endpoints, to.Ask = endpoints, func() (string, error) { return askPassword(v) }
 	cfg, err := to.Config()
@@ -44,11 +47,12 @@ func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error)
 	return cfg, nil
 }
 
-// access returns the TLS and login settings from the flags, without the endpoints.
+// access returns the TLS and login settings from the flags and the profile, without the endpoints.
 func (g *globals) access() connect.Access {
 	a := connect.Access{
 		CA: g.cacert, Cert: g.cert, Key: g.key, Said: "--cacert, --cert and --key",
 		TLS: !g.insecureTransport, AnyCertificate: g.insecureSkipVerify, User: g.user, Password: g.password,
+		Profile: g.profile, Anonymous: g.token != "",
 	}
 	if g.discoveryDomain != "" && !g.insecureDiscovery {
 		a.ServerName = g.discoveryDomain
@@ -56,7 +60,8 @@ func (g *globals) access() connect.Access {
 	return a
 }
 
-// tlsConfig returns the TLS configuration, or nil if no flag enables TLS.
+// tlsConfig returns the TLS configuration, or nil if neither a flag nor a profile enables TLS. It
+// knows the profile only after a call of config.
 func (g *globals) tlsConfig() (*tls.Config, error) { return g.access().TLSConfig() }
 
 // resolveEndpoints returns the endpoints from --discovery-srv if it is set, and otherwise from

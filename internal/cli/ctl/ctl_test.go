@@ -9,9 +9,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	program.HideProfiles()
+	goleak.VerifyTestMain(m)
+}
 
 // execute runs the command as main does and returns its exit code.
 func execute(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer) int {

@@ -103,6 +103,9 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 		hint = g.startupHint(cmd.Context())
 	}
 	if hint == "" {
+		hint = g.profileAdvice(err)
+	}
+	if hint == "" {
 		hint = advice(err, g)
 	}
 	if hint == "" && code == exitArgs {

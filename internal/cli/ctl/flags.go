@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/profile"
 )
 
 // globals holds the flags shared by all commands.
@@ -37,6 +38,11 @@ type globals struct {
 	discoveryDomain, discoveryName string
 
 	api string
+
+	profileChoice string
+	// profile is the profile in use, or nil. It is set by config.
+	profile       *profile.Profile
+	profileSought bool
 
 	flags *pflag.FlagSet
 }
@@ -66,6 +72,8 @@ func (g *globals) register(root *cobra.Command) {
 	f.StringVarP(&g.discoveryDomain, "discovery-srv", "d", "", "domain to query for SRV records that list the members; replaces --endpoints")
 	f.StringVar(&g.discoveryName, "discovery-srv-name", "", "suffix of the SRV service name, for --discovery-srv")
 	f.StringVar(&g.api, "api", "3", "etcd API version: 3, or 2 for the legacy etcdctl v2 commands")
+	f.StringVar(&g.profileChoice, "profile", "", `profile to connect with: a name, a directory's path, or "none"; see 'profile --help'`)
+	_ = root.RegisterFlagCompletionFunc("profile", completeProfiles) // fails only if the flag does not exist
 	complete(root, "write-out", "fields", "json", "protobuf", "simple", "table")
 }
 

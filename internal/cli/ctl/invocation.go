@@ -30,6 +30,7 @@ type invocation struct {
 	direct *sdk.Client
 	// user and password are the client's credentials.
 	user, password string
+	upkeep         *upkeep // nil unless client uses a profile
 }
 
 // run adapts fn to a RunE function. It resolves the flags before calling fn, and afterwards closes
@@ -47,6 +48,7 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 			}
 			err = fn(ctx, v, args)
 		}
+		v.finishUpkeep(cmd.Context(), err == nil)
 		for _, c := range []*sdk.Client{v.client, v.direct} {
 			if c != nil {
 				err = errors.Join(err, c.Close())
@@ -103,6 +105,7 @@ func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 	if v.client, err = sdk.Open(ctx, cfg); err != nil {
 		return nil, wrapFailure(exitArgs, "", err)
 	}
+	v.startUpkeep(ctx)
 	return v.client, nil
 }
 

@@ -75,10 +75,11 @@ type Process struct {
 }
 
 // Start runs a program in dir. The program's environment consists of PATH and the variables in env.
+// It finds no profile of the developer's, unless env passes on the home directory.
 func Start(out *Output, dir string, env []string, program string, args ...string) (*Process, error) {
 	p := &Process{Cmd: exec.Command(program, args...), out: out, from: out.Len(), Done: make(chan struct{})}
 	p.Cmd.Dir = dir
-	p.Cmd.Env = append([]string{"PATH=" + os.Getenv("PATH")}, env...)
+	p.Cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), noSystemProfile + "=" + os.DevNull}, env...)
 	p.Cmd.Stdout, p.Cmd.Stderr = out, out
 	p.Cmd.SysProcAttr = WithParent()
 	p.Cmd.WaitDelay = time.Second // the program's own children may keep its output pipe open

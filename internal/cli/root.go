@@ -137,7 +137,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 		return config.Usage(err)
 	})
 	serve := server.Command()
-	root.AddCommand(serve, server.Import(), bench.Command(), link.Command(), pki.Command(), manCommand(), versionCommand())
+	root.AddCommand(serve, server.Import(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
 	root.AddCommand(agent.Command(), registrarCommand(), agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
 	checkArgs(root)
 	if len(args) > 0 && args[0] == "ctl" {
@@ -162,6 +162,13 @@ func etcdArgs(args []string) []string {
 		return args
 	}
 	return append([]string{"server"}, args...)
+}
+
+// pkiCommand returns "muster pki", which also offers the subcommands of "muster ctl pki".
+func pkiCommand() *cobra.Command {
+	cmd := pki.Command()
+	cmd.AddCommand(ctl.PKICommands()...)
+	return cmd
 }
 
 func versionCommand() *cobra.Command {

@@ -99,15 +99,16 @@ var layers = []rule{
 		"a member mounts extensions on the core and knows neither the agent nor commands",
 	},
 	{"internal/cli/connect", "sdk internal/config", "it turns flags into the SDK's configuration"},
+	{"internal/daemonid", "sdk internal/config", "an identity is kept by a client of the cluster"},
 	{"internal/agent/tcpproxy", "", "the TCP proxy only moves bytes"},
 	{"internal/agent/...", `core/access core/api/v3json core/api/v3rpc core/auth core/pki core/server internal/agent/... internal/cachefile
-		internal/cli/connect internal/config internal/runtimetune internal/systemd internal/trustedexec` + clientLibraries, "the agent reaches members only as a client"},
+		internal/cli/connect internal/config internal/daemonid internal/runtimetune internal/systemd internal/trustedexec` + clientLibraries, "the agent reaches members only as a client"},
 	{"internal/bench/...", "core/pki internal/bench/... internal/config" + clientLibraries, "benchmarks measure from outside"},
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
 	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config
 		internal/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
 	{"internal/cli/pki", "core/pki core/issuer/... sdk internal/cli/connect internal/config", "the command manages certificates and CAs"},
-	{"internal/cli/link", "sdk discovery/link internal/cli/connect internal/config internal/systemd", "the command only configures and runs links"},
+	{"internal/cli/link", "sdk discovery discovery/link internal/agent internal/cli/connect internal/config internal/daemonid internal/linkstate internal/systemd", "the command only configures and runs links"},
 	{"internal/cli/registrar", "discovery registrar internal/agent internal/config internal/systemd internal/trustedexec", "the command runs a part of the agent"},
 	{"internal/cli", "core/server internal/agent internal/bench internal/cli/... internal/config", "the root command assembles the others"},
 	{"cmd/muster", "internal/cli", "main only runs the root command"},

@@ -12,12 +12,15 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/profile"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -38,9 +41,10 @@ type credentialState struct {
 	tlsFiles string
 }
 
-// tlsDigest returns a value that changes with the contents of the client's TLS files.
-func (c *settings) tlsDigest() (digest string) {
-	for _, file := range []string{c.access.CA, c.access.Cert, c.access.Key} {
+// tlsDigest returns a value that changes with the contents of the client's TLS files. It
+// ignores an identity's files, because a renewal is no reason to drop connections.
+func (a *agent) tlsDigest() (digest string) {
+	for _, file := range []string{a.access().CA, a.access().Cert, a.access().Key} {
 		data, _ := os.ReadFile(file) // connect.Access reports unreadable files
 		digest += fmt.Sprintf("%x", sha256.Sum256(data))
 	}
@@ -50,16 +54,16 @@ func (c *settings) tlsDigest() (digest string) {
 // reloadCredentials checks the credential files, and returns a function that applies them. Only the
 // TLS files need to be applied, because an open connection would otherwise keep its old
 // certificate. The password file is reread at each login anyway.
-func (a *agent) reloadCredentials() (apply func(), err error) {
-	digest := a.cfg.tlsDigest()
-	if _, err := a.cfg.access.Config(); err != nil {
+func (a *agent) reloadCredentials(next *settings) (apply func(), err error) {
+	digest := a.tlsDigest()
+	if _, err := a.access().Config(); err != nil {
 		return nil, err
 	}
 	if err := a.cfg.callers.checkPasswordFile(); err != nil {
 		return nil, err
 	}
 	changed := digest != a.credentials.tlsFiles
-	if err := connect.CheckCertificate(a.cfg.access.Cert, time.Now()); err != nil && changed {
+	if err := connect.CheckCertificate(a.access().Cert, time.Now()); err != nil && changed {
 		return nil, err // keep the connections, which may still work
 	}
 	return func() {
@@ -67,6 +71,9 @@ func (a *agent) reloadCredentials() (apply func(), err error) {
 			a.credentials.tlsFiles = digest
 			a.client.RenewTLS()
 			a.callers.client.RenewTLS()
+		}
+		if a.identity != nil && next.enroll.stored != nil {
+			a.identity.Offer(next.enroll.stored)
 		}
 		a.callers.authCache.RecheckDefault()
 	}, nil
@@ -105,7 +112,11 @@ func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
 func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) {
 	own, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
-	r, err := pb.NewAuthClient(a.client.Conn()).AuthStatus(own, &pb.AuthStatusRequest{})
+	var trailer metadata.MD
+	r, err := pb.NewAuthClient(a.client.Conn()).AuthStatus(own, &pb.AuthStatusRequest{}, grpc.Trailer(&trailer))
+	if a.identity != nil {
+		a.identity.Observe(profile.Generation(trailer))
+	}
 	if err == nil {
 		a.credentials.failures.Store(0)
 		return r, nil
@@ -118,7 +129,7 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	// first call must have failed at the login. This detects a wrong password even if members
 	// throttle the user's logins so much that they time out.
 	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
-	if err == nil && !refused && r.Enabled && a.cfg.access.User != "" {
+	if err == nil && !refused && r.Enabled && a.access().User != "" {
 		a.credentials.failures.Add(1)
 	}
 	return r, err
@@ -134,16 +145,18 @@ func (a *agent) reportAccess() {
 }
 
 func (a *agent) accessStatus() partStatus {
-	own, cluster := a.cfg.access, a.callers.authCache.Status()
+	own, cluster := a.access(), a.callers.authCache.Status()
 	user, _, _ := strings.Cut(own.User, ":")
 	s := partStatus{Name: "access", Summary: "no user"}
 	switch {
+	case a.identity != nil:
+		s.Summary = "user " + a.identity.User()
 	case user != "":
 		s.Summary = "user " + user
 	case own.Cert != "":
 		s.Summary = "certificate " + own.Cert
 	case cluster.UsersOn && (a.cache.catalog.Load() != nil || a.registrar != nil && len(a.registrar.Services()) > 0):
-		s.addProblem(true, "the cluster has authentication enabled, and the agent has no user: set --user and --password-file, or --cert and --key")
+		s.addProblem(true, "the cluster has authentication enabled, and the agent has no user: set --user and --password-file, or --cert and --key, or --enroll-file")
 	}
 	if a.credentials.failures.Load() >= refusedAfter {
 		remedy := "correct --user and restart the agent"

@@ -15,6 +15,8 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/certmetric"
+	"github.com/musterhq/muster/internal/daemonid"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/systemd"
 	"github.com/musterhq/muster/registrar"
@@ -28,6 +30,9 @@ type agent struct {
 	log     *slog.Logger
 	metrics *prometheus.Registry
 	budget  *budget.Budget // shared by all listeners
+	// identity is nil unless the host is enrolled. It then replaces the credentials in cfg.access.
+	identity     *daemonid.Identity
+	certificates certmetric.Collector
 	// client acts as the agent's own user. It must never be used for a caller's request; use
 	// callers.client for that.
 	client  *sdk.Client
@@ -61,9 +66,12 @@ type agent struct {
 }
 
 // open creates an agent from a validated configuration and starts its parts. The agent runs until
-// close is called, even if ctx is cancelled.
+// close is called, even if ctx is cancelled. Only the wait for the first enrollment ends with ctx.
 func open(ctx context.Context, cfg *settings, log *slog.Logger) (*agent, error) {
 	a := &agent{cfg: cfg, log: log, metrics: prometheus.NewRegistry(), control: http.NewServeMux(), failed: make(chan error, 1)}
+	if err := a.openState(ctx); err != nil {
+		return nil, errors.Join(err, a.close())
+	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	a.onStop(func() error { cancel(); return nil })
 	if err := a.start(ctx); err != nil {
@@ -72,17 +80,24 @@ func open(ctx context.Context, cfg *settings, log *slog.Logger) (*agent, error) 
 	return a, nil
 }
 
-func (a *agent) start(ctx context.Context) error {
+// openState opens the data directory and the identity in it.
+func (a *agent) openState(ctx context.Context) error {
 	if a.cfg.dataDir != "" {
 		if err := a.openDataDir(); err != nil {
 			return fmt.Errorf("--data-dir: %w", err)
 		}
 		a.sockets = systemd.Inherit(a.log)
 	}
-	a.credentials.tlsFiles = a.cfg.tlsDigest()
+	return a.openIdentity(ctx)
+}
+
+func (a *agent) start(ctx context.Context) error {
+	a.credentials.tlsFiles = a.tlsDigest()
+	a.trackCertificates()
 	if err := a.connect(a.openBudget(ctx)); err != nil {
 		return err
 	}
+	a.keepIdentity(ctx)
 	a.spawn(ctx, func(ctx context.Context) error { a.callers.authCache.Run(ctx); return nil })
 	a.registrarOptions = registrar.Options{Store: registrar.NewStore(a.client), Logger: a.log}
 	for _, p := range a.cfg.parts {
@@ -104,6 +119,7 @@ func (a *agent) start(ctx context.Context) error {
 		a.log.Debug("mounted HTTP routes", "patterns", strings.Join(a.router.Patterns(), ","))
 	}
 	a.reportAccess()
+	a.reportCertificates()
 	a.sockets.ReleaseUnused()
 	for _, serve := range a.serving {
 		serve()

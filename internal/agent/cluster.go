@@ -2,8 +2,10 @@ package agent
 
 import (
 	"context"
+	"crypto/tls"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
@@ -11,9 +13,12 @@ import (
 // connect opens two clients: one for the agent's own requests, and one for the requests that it
 // makes on behalf of its callers.
 func (a *agent) connect(ctx context.Context) error {
-	store, err := a.cfg.access.Config()
+	store, err := a.access().Config()
 	if err != nil {
 		return err
+	}
+	if a.identity != nil {
+		store.TLSFrom = a.identity.TLSConfig
 	}
 	store.Logger = a.log
 	if simbug.On(simbug.AgentWanders) {
@@ -27,4 +32,21 @@ func (a *agent) connect(ctx context.Context) error {
 	a.monitorBinding(ctx)
 	a.callers, err = openCallers(ctx, a, store)
 	return err
+}
+
+// clientTLS returns the current TLS configuration for connections to members, or nil if none is set.
+func (a *agent) clientTLS() (*tls.Config, error) {
+	if a.identity != nil {
+		return a.identity.TLSConfig()
+	}
+	return a.access().TLSConfig()
+}
+
+// access returns the current endpoints, and the credentials that no identity replaces. It is safe
+// for concurrent use.
+func (a *agent) access() connect.Access {
+	if a.identity != nil {
+		return connect.Access{Endpoints: a.identity.Endpoints()}
+	}
+	return a.cfg.access
 }

@@ -5,6 +5,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/daemonid"
+	"github.com/musterhq/muster/internal/enroll/exchange"
 )
 
 // Command returns the `muster agent` command.
@@ -16,12 +18,16 @@ func Command() *cobra.Command {
 		Long: `Run the agent on every host. It keeps the host's services registered and serves DNS, HTTP and etcd clients on the configured
 addresses. It caches the registry on disk, so lookups keep working without the cluster, even after a reboot.
 
+With --enroll-file, the first start trades a token for this host's identity, whose certificate renews itself. The agent then
+needs no --endpoints or credentials, and serves DNS on 127.0.0.1:8600 unless --dns-listen is set.
+
 Every flag can also be set as an environment variable or in the configuration file: --dns-listen, MUSTER_DNS_LISTEN, dns-listen.
 Flags override environment variables, which override the file. Services are listed in the file.
 
 SIGTERM leaves the services registered, and the next process takes them over. Run 'muster agent drain --wait' before the host
 shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server'.`,
-		Example: `  muster agent --endpoints 10.0.0.1:2379 --dns-listen 127.0.0.1:8600 --http-listen 127.0.0.1:8521
+		Example: `  muster agent --enroll-file token --service web:8080/healthz
+  muster agent --endpoints 10.0.0.1:2379 --dns-listen 127.0.0.1:8600 --http-listen 127.0.0.1:8521
   muster agent --config agent.yaml
 
   # agent.yaml
@@ -31,7 +37,14 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
     - {name: web, ports: {http: 8080}, checks: [{http: /healthz}]}`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return run(cmd, func() (*settings, error) { return loadSettings(commandLine, config.Getenv) })
+			readToken := daemonid.TakeVariable(exchange.TokenVariable)
+			return run(cmd, func() (*settings, error) {
+				c, err := loadSettings(commandLine, config.Getenv)
+				if err == nil {
+					c.enroll.read = readToken
+				}
+				return c, err
+			})
 		},
 	}
 	newConfig(allParts()...).schema.flags.VisitAll(func(f *pflag.Flag) {

@@ -30,6 +30,8 @@ type settings struct {
 	maxStale time.Duration
 	access   connect.Access
 	store    registrar.StoreConfig // the file's "store" section, an alternative to the access flags
+	enroll   enrollConfig
+	node     string // the node name; set by the validation of registrarPart
 	callers  callerConfig
 	parts    []part
 	schema   *schema
@@ -46,13 +48,14 @@ func newConfig(parts ...part) *settings {
 	c := &settings{log: config.DefaultLog(), parts: parts, schema: newSchema(), untrusted: errors.New("there is no configuration file")}
 	f := c.schema.flags
 	f.StringVar(&c.file, "config", "", "configuration file (YAML)")
-	f.StringVar(&c.dataDir, "data-dir", "", "directory for the registry cache, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
+	f.StringVar(&c.dataDir, "data-dir", "", "directory for the identity, the registry cache, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
 	c.log.AddFlags(f)
 	f.StringVar(&c.zone, "dns-zone", discovery.DefaultZone, "DNS zone of the services")
 	f.DurationVar(&c.maxStale, "max-stale", 24*time.Hour, "how long to answer from the cache while the cluster is unreachable")
-	f.StringSliceVar(&c.access.Endpoints, "endpoints", nil, "members of the cluster, host:port or URL (default "+registrar.DefaultEndpoint+")")
+	f.StringSliceVar(&c.access.Endpoints, "endpoints", nil, "members of the cluster, host:port or URL (default: those of the enrolled cluster, else "+registrar.DefaultEndpoint+")")
 	c.access.AddFlags(f)
 	c.access.Said = "--cacert, --cert and --key"
+	c.enroll.declare(f)
 	c.callers.declare(f)
 	c.schema.section("store", &c.store)
 	c.schema.reloadable("log-level")
@@ -89,7 +92,7 @@ func loadSettings(commandLine assignments, getenv func(string) string) (*setting
 		return nil, err
 	}
 	c.useStore(c.store)
-	if len(c.access.Endpoints) == 0 {
+	if c.enroll.anyEndpoints = len(c.access.Endpoints) == 0; c.enroll.anyEndpoints {
 		c.access.Endpoints = []string{cmp.Or(clientenv.Endpoints(getenv), registrar.DefaultEndpoint)}
 	}
 	c.dataDir = cmp.Or(c.dataDir, defaultDataDir(getenv))
@@ -144,6 +147,9 @@ func (c *settings) validate() error {
 	}
 	if c.access.Endpoints = endpoints; len(endpoints) == 0 {
 		return errors.New("--endpoints is empty: list the members of the cluster")
+	}
+	if err := c.loadIdentity(); err != nil {
+		return err
 	}
 	errs := []error{c.callers.validate(c.access), c.log.Validate()}
 	if c.maxStale < time.Second {

@@ -94,7 +94,7 @@ func procedure[In, Out any](do func(context.Context, In) (Out, error)) http.Hand
 func (p *controlPart) status() agentStatus {
 	a := p.agent
 	s := agentStatus{
-		Node: a.registrar.Config().Node.Name, PID: os.Getpid(), Endpoints: a.cfg.access.Endpoints,
+		Node: a.registrar.Config().Node.Name, PID: os.Getpid(), Endpoints: a.access().Endpoints,
 		Listeners: append([]listener{}, a.listeners...), Parts: a.partStatuses(),
 	}
 	s.Ready = a.registrar.Status().Ready && a.checkReady(s.Parts) == nil

@@ -18,6 +18,9 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
+// defaultDNS is the DNS address of `muster dns` and of an enrolled agent.
+const defaultDNS = "127.0.0.1:8600"
+
 // hostCacheBytes limits the DNS response cache of an agent, which serves only one host.
 const hostCacheBytes = 4 << 20
 
@@ -38,7 +41,7 @@ func (p *dnsPart) flag(name string) string {
 }
 
 func (p *dnsPart) declare(s *schema) {
-	s.flags.StringVar(&p.server.Listen, "dns-listen", "", "address on which to serve DNS over UDP and TCP, such as 127.0.0.1:8600")
+	s.flags.StringVar(&p.server.Listen, "dns-listen", "", "address on which to serve DNS over UDP and TCP, such as 127.0.0.1:8600 (default: that address if the host is enrolled, else none)")
 	p.addFlags(s.flags)
 }
 
@@ -73,10 +76,23 @@ func (p *dnsPart) validate(*settings) (err error) {
 	return nil
 }
 
+// address returns the agent's DNS address, or "" if it serves no DNS. An enrolled agent uses the
+// default address if that is free; a member on the same host may be serving DNS there already.
+func (p *dnsPart) address(a *agent) string {
+	if a.identity == nil || a.cfg.schema.flags.Changed("dns-listen") {
+		return p.server.Listen
+	}
+	if err := a.checkDNS(defaultDNS); err != nil {
+		a.log.Warn("not serving DNS; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
+		return ""
+	}
+	return defaultDNS
+}
+
 func (p *dnsPart) start(ctx context.Context, a *agent) error {
 	cfg := p.server
 	if !p.standalone {
-		if cfg.Listen == "" {
+		if cfg.Listen = p.address(a); cfg.Listen == "" {
 			return nil
 		}
 		cfg.Loops, cfg.CacheBytes = 1, hostCacheBytes
@@ -166,7 +182,7 @@ docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmas
 	f := cmd.Flags()
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "client addresses of the members")
 	c.access.AddFlags(f)
-	f.StringVar(&p.server.Listen, "listen", "127.0.0.1:8600", "address on which to serve DNS over UDP and TCP")
+	f.StringVar(&p.server.Listen, "listen", defaultDNS, "address on which to serve DNS over UDP and TCP")
 	f.StringVar(&c.zone, "zone", discovery.DefaultZone, "DNS zone of the services")
 	p.addFlags(f)
 	f.AddFlag(c.schema.flags.Lookup("max-stale"))

@@ -30,6 +30,9 @@
 // request from a program on the host goes through callers.client, as that program's user
 // (callers.go). Package authcache decides which cached data a caller may read.
 //
+// An enrolled agent's own user is the identity in its data directory (identity.go). Both clients
+// present that certificate, so every call for a program carries a token, if only a placeholder.
+//
 // # Restarts
 //
 // A stopping agent leaves its services registered under its lease, which the next process finds in

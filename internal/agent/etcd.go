@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/agent/etcdproxy"
 	"github.com/musterhq/muster/internal/agent/inspectproxy"
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/certmetric"
 	"github.com/musterhq/muster/internal/cli/connect"
 )
 
@@ -68,9 +69,9 @@ func (p *etcdPart) validate(c *settings) error {
 			errs = append(errs, fmt.Errorf("--%s %q needs --%[3]scert-file and --%[3]skey-file", listen, address, prefix))
 		case strings.HasPrefix(address, "http://") && p.tls.CA != "":
 			errs = append(errs, fmt.Errorf("--%s %q would accept clients without the certificate that --%strusted-ca-file requires: use https://", listen, address, prefix))
-		case slices.ContainsFunc(c.access.Endpoints, func(e string) bool { return sameSocket(bare, e) }):
+		case slices.ContainsFunc(c.endpoints(), func(e string) bool { return sameSocket(bare, e) }):
 			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so the agent would call itself: set --endpoints to the members' addresses", listen, address))
-		case !p.asGRPCProxy && c.access.Cert != "" && p.tls.CA == "" && checkLocal(listen, bare) != nil:
+		case !p.asGRPCProxy && (c.access.Cert != "" || c.enroll.stored != nil) && p.tls.CA == "" && checkLocal(listen, bare) != nil:
 			errs = append(errs, fmt.Errorf("--%s %q would let other hosts reach the cluster without a client certificate: "+
 				"use a loopback address, or add --%strusted-ca-file", listen, address, prefix))
 		}
@@ -110,7 +111,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 		Client: a.client, Prefixes: p.prefixes, Dir: a.cfg.dataDir, MaxStale: a.cfg.maxStale, AdvertiseURL: p.advertise,
 		MaxRequestBytes: p.maxRequestBytes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Logger: a.log, Metrics: a.metrics,
 		Budget: a.budget, Logins: a.callers.gate,
-		Inspect: inspectproxy.New(inspectproxy.Config{Cluster: a.client.Conn().(binding.Conn), TLS: a.cfg.access.TLSConfig, Logins: a.callers.gate}),
+		Inspect: inspectproxy.New(inspectproxy.Config{Cluster: a.client.Conn().(binding.Conn), TLS: a.clientTLS, Logins: a.callers.gate}),
 	})
 	if err != nil {
 		return err
@@ -173,6 +174,8 @@ func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	a.certificates.Add(certmetric.Server, id.Leaf)
+	a.certificates.Add(certmetric.CA, certmetric.CAFile(p.tls.CA))
 	secure := id.Server("http/1.1", "h2")
 	current := secure.GetConfigForClient
 	secure.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {

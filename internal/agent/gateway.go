@@ -45,7 +45,7 @@ func (p *gatewayPart) start(ctx context.Context, a *agent) error {
 	} else if p.listen == "" {
 		return nil
 	}
-	members, err := p.members(ctx, a.cfg.access.Endpoints)
+	members, err := p.members(ctx, a.access().Endpoints)
 	if err != nil {
 		return err
 	}

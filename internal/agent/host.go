@@ -87,6 +87,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: hostrecord.Time(time.Now())}
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
+	p.writer.cloneRemedy = a.cloneRemedy()
 	if isSidecar(a.cfg) {
 		p.podIP, _ = netip.ParseAddr(os.Getenv("POD_IP")) // podPart has validated it
 		p.writer.cloneRemedy = podNameRemedy

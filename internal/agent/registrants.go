@@ -54,7 +54,7 @@ func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Re
 
 // checkRegistrant asks the cluster whether a user may read a prefix. It normally asks with the
 // agent's own credentials. It falls back to that user's credentials if the member runs an earlier
-// release, or if the agent's own user may not write the prefix.
+// release, or if the agent's own user may not write the prefix, as an enrolled agent never may.
 func (a *agent) checkRegistrant(ctx context.Context, user string, q authcache.Question) error {
 	var trailer metadata.MD
 	queryCtx := metadata.AppendToOutgoingContext(ctx, v3rpc.MayReadKey, q.Key, v3rpc.MayReadKey, sdk.PrefixEnd(q.Key))
@@ -68,6 +68,9 @@ func (a *agent) checkRegistrant(ctx context.Context, user string, q authcache.Qu
 		return err
 	}
 	cl, ok := a.callers.registrants.Get(user)
+	if fallback := a.callers.fallback; !ok && user == fallback.Name {
+		cl, ok = fallback, true
+	}
 	if !ok {
 		return errNoRegistrant
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registrar"
@@ -49,7 +50,11 @@ func (p *registrarPart) validate(c *settings) error {
 	if own := c.access; own.User != "" && own.PasswordFile == "" && !strings.Contains(own.User, ":") {
 		return fmt.Errorf("--user %s has no password: specify --password-file", own.User)
 	}
-	p.cfg.Store.Endpoints = c.access.Endpoints
+	name, err := c.enroll.nodeName(p.cfg.Node.Name)
+	if err != nil {
+		return err
+	}
+	p.cfg.Node.Name, p.cfg.Store.Endpoints = name, c.access.Endpoints
 	p.cfg.Lease.File = cmp.Or(p.cfg.Lease.File, c.path("lease.json"))
 	// Use the pod's name, because a pod's host name may be truncated or may be the name of the
 	// Kubernetes node.
@@ -59,8 +64,11 @@ func (p *registrarPart) validate(c *settings) error {
 	if err := p.cfg.Normalize(); err != nil {
 		return err
 	}
+	if c.node = p.cfg.Node.Name; c.enroll.stored != nil && !enroll.IsNodeName(c.node) {
+		return fmt.Errorf("cannot enroll with the node name %q, which is not a DNS label: use a name such as --node-name %s", c.node, suggestNodeName(c.node))
+	}
 	TrustFile(&p.cfg, c.untrusted)
-	err := p.cfg.Validate()
+	err = p.cfg.Validate()
 	if errors.Is(err, registrar.ErrForbidden) {
 		return errors.Join(err, c.untrusted)
 	}
@@ -88,6 +96,9 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	if err != nil {
 		return err
 	}
+	if a.identity != nil {
+		p.cfg.Store.Endpoints = a.access().Endpoints // the route to a member determines the host's address
+	}
 	options := a.registrarOptions
 	options.MayFollow = a.mayFollow
 	// Resume an earlier drain only if there is a data directory. Without one there is no control
@@ -104,7 +115,7 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 		a.serveHTTP(ctx, l, a.registrar.API())
 	}
 	if a.cfg.dataDir != "" {
-		p.clash = clashDetector{registrar: a.registrar, client: a.client, catalog: &a.cache.catalog, log: a.log, mayScan: !isSidecar(a.cfg)}
+		p.clash = clashDetector{registrar: a.registrar, client: a.client, catalog: &a.cache.catalog, log: a.log, mayScan: !isSidecar(a.cfg), remedy: a.cloneRemedy()}
 		a.spawn(ctx, p.clash.run)
 	}
 	a.report(p.status)
@@ -209,12 +220,14 @@ func (p *registrarPart) reload(next part) (func(), error) {
 	}, nil
 }
 
-// OpenRegistrar starts the agent with only the registrar enabled. It is for `muster registrar`,
-// which does its own signal handling. cfg must be valid. The callback runs after the API has
-// started to listen and before anything is registered.
-func OpenRegistrar(ctx context.Context, cfg registrar.Config, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
+// OpenRegistrar starts the agent with only the registrar and its metrics enabled. It is for
+// `muster registrar`, which does its own signal handling. cfg must be valid. The callback runs after
+// the API has started to listen and before anything is registered.
+func OpenRegistrar(ctx context.Context, cfg registrar.Config, metricsListen string, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
 	p := &registrarPart{beforeOpen: before}
-	c := newConfig(p)
+	metrics := new(metricsPart)
+	c := newConfig(metrics, p)
+	metrics.listen = metricsListen
 	p.cfg = cfg
 	c.useStore(cfg.Store)
 	c.access.Said = "store.tls"

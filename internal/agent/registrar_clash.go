@@ -36,6 +36,7 @@ type clashDetector struct {
 	// If mayScan is set, the detector may read the whole registry once. It needs to do so if the
 	// agent does not cache the registry.
 	mayScan bool
+	remedy  string
 
 	scanAt   time.Time
 	scanned  []discovery.Ref
@@ -81,7 +82,7 @@ func (d *clashDetector) check(ctx context.Context) {
 			s = suspectLease{info.Remaining, err == nil && s.remaining > 0 && info.Remaining >= s.remaining}
 		}
 		if suspects[lease] = s; s.renewed && problem == "" {
-			problem = fmt.Sprintf("another host, at %s, also uses the node name %q: set a unique --node-name on each host", remote[lease], node)
+			problem = fmt.Sprintf("another host, at %s, also uses the node name %q: %s", remote[lease], node, d.remedy)
 		}
 	}
 	d.suspects = suspects

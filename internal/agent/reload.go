@@ -51,7 +51,7 @@ func (a *agent) reload(next *settings) error {
 	if err := a.checkRemovals(next); err != nil {
 		return err
 	}
-	renew, err := a.reloadCredentials()
+	renew, err := a.reloadCredentials(next)
 	if err != nil {
 		return err
 	}

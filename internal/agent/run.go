@@ -39,6 +39,10 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 	}
 	tuneGC(cfg)
 	a, err := open(ctx, cfg, log)
+	if err != nil && ctx.Err() != nil {
+		log.Info("stopping", "cause", context.Cause(ctx), "error", err)
+		return nil
+	}
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -61,6 +62,25 @@ func (s *Store) Listen(purpose, network, address string, mode fs.FileMode) (net.
 // ListenPacket returns a UDP socket.
 func (s *Store) ListenPacket(purpose, network, address string) (net.PacketConn, error) {
 	return open(s, purpose+" udp "+address, net.FilePacketConn, func() (net.PacketConn, error) { return net.ListenPacket(network, address) })
+}
+
+// Check returns an error if a "tcp", "udp" or "unix" socket cannot be opened at the address. It
+// keeps nothing open. If the process has inherited sockets, it assumes that an address in use
+// belongs to one of them.
+func (s *Store) Check(network, address string) (err error) {
+	var socket io.Closer
+	if network == "udp" {
+		socket, err = net.ListenPacket(network, address)
+	} else {
+		socket, err = new(Store).Listen("", network, address, 0o600)
+	}
+	switch {
+	case err == nil:
+		return socket.Close()
+	case errors.Is(err, syscall.EADDRINUSE) && len(s.inherited) > 0:
+		return nil
+	}
+	return err
 }
 
 func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind func() (T, error)) (T, error) {

@@ -31,6 +31,7 @@ type storeFlags struct {
 	endpoints          []string
 	cacert, cert, key  string
 	user, passwordFile string
+	metricsListen      string
 	log                config.Log
 }
 
@@ -42,6 +43,7 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	fs.StringVar(&f.key, "key", "", "private key for --cert")
 	fs.StringVar(&f.user, "user", "", "user to authenticate as")
 	fs.StringVar(&f.passwordFile, "password-file", "", "file whose first line is the user's password")
+	fs.StringVar(&f.metricsListen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
 	f.log = config.DefaultLog()
 	f.log.AddFlags(fs)
 }
@@ -112,7 +114,7 @@ skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 			if err != nil {
 				return err
 			}
-			return serve(cmd.Context(), service{cfg: cfg, reload: read, logger: logger})
+			return serve(cmd.Context(), service{cfg: cfg, reload: read, metricsListen: store.metricsListen, logger: logger})
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (YAML)")

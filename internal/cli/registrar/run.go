@@ -72,7 +72,7 @@ listed as STARTING and gets no traffic until all of them have passed.`,
 			if err := cfg.Validate(); err != nil {
 				return config.Usage(err)
 			}
-			return serve(cmd.Context(), service{cfg: cfg, command: args, logger: logger})
+			return serve(cmd.Context(), service{cfg: cfg, command: args, metricsListen: store.metricsListen, logger: logger})
 		},
 	}
 	fs := cmd.Flags()

@@ -1,0 +1,208 @@
+package daemonid
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/certclock"
+	"github.com/musterhq/muster/internal/certmetric"
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// checkEvery is the longest interval at which Run asks whether the cluster accepts the identity.
+	checkEvery   = 10 * time.Second
+	checkTimeout = 3 * time.Second
+)
+
+// A RevokedError means that the cluster no longer accepts an identity. Its message has the remedy.
+type RevokedError struct{ error }
+
+func (e *RevokedError) Unwrap() error { return e.error }
+
+// An Identity is the profile of a running daemon. It is safe for concurrent use.
+type Identity struct {
+	*profile.Profile
+	fixed []string // the configured endpoints, if any
+	log   *slog.Logger
+
+	offer   atomic.Pointer[enroll.Token] // a token that Run has not considered yet
+	wake    chan struct{}
+	checked chan struct{} // closed after the first round of Run
+	refusal atomic.Pointer[RevokedError]
+
+	// Only the goroutine of Run uses these.
+	pending *enroll.Token // the offered token, until the cluster has answered
+	members []string      // the client URLs that the cluster last listed
+}
+
+func newIdentity(p *profile.Profile, endpoints []string, log *slog.Logger) *Identity {
+	p.Via(endpoints...)
+	return &Identity{Profile: p, fixed: endpoints, log: log, wake: make(chan struct{}, 1), checked: make(chan struct{})}
+}
+
+// Endpoints returns the configured endpoints, or else the members as of the last renewal.
+func (id *Identity) Endpoints() []string {
+	if len(id.fixed) > 0 {
+		return id.fixed
+	}
+	return id.Profile.Endpoints()
+}
+
+// AddTo reports the identity's certificate, CAs and failed renewals.
+func (id *Identity) AddTo(c *certmetric.Collector, use, caUse certmetric.Use) {
+	c.Add(use, id.Certificate)
+	c.Add(caUse, func() *x509.Certificate { return certmetric.NextCA(id.CAs(), certclock.Now()) })
+	c.AddFailures(id.Failures)
+}
+
+// Problem returns a *RevokedError, another reason why the certificate is not kept valid, or nil.
+func (id *Identity) Problem() error {
+	if refusal := id.refusal.Load(); refusal != nil {
+		return refusal
+	}
+	err := id.Profile.Problem()
+	if isRevocation(err) {
+		return &RevokedError{err}
+	}
+	return err
+}
+
+func isRevocation(err error) bool {
+	refusal, ok := errors.AsType[*enroll.Refusal](err)
+	return ok && (refusal.Code == enroll.IdentityRevoked || refusal.Code == enroll.IdentityUnknown)
+}
+
+// Offer makes Run check the identity now. If it was revoked, Run enrolls again with the token of s.
+func (id *Identity) Offer(s *Stored) {
+	if s.unusable != nil {
+		id.log.Warn("ignoring an unusable enrollment token; the existing identity needs none", "error", s.unusable)
+	}
+	if s.Token != nil && s.Token.ID != id.TokenID() {
+		id.offer.Store(new(withEndpoints(*s.Token, id.fixed)))
+	}
+	select {
+	case id.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Checked returns a channel that is closed once Run has checked the identity and tried the token.
+func (id *Identity) Checked() <-chan struct{} { return id.checked }
+
+// Run keeps the identity valid until ctx ends. The clients must use the identity's TLS
+// configuration, and the first of them must not log in as another user. Run updates their
+// endpoints, and reconnects them only after enrolling again. For generation, see
+// [profile.Profile.Keep]. Run may be called only once.
+func (id *Identity) Run(ctx context.Context, generation func(context.Context) (uint64, error), clients ...*sdk.Client) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { id.Keep(ctx, id.log, generation) })
+	markChecked := sync.OnceFunc(func() { close(id.checked) })
+	for endpoints := clients[0].Endpoints(); ctx.Err() == nil; {
+		changed := id.Changed()
+		if now := id.Endpoints(); len(id.fixed) == 0 && !slices.Equal(now, endpoints) {
+			endpoints = now
+			id.setEndpoints(clients, now)
+		}
+		if answered := id.check(ctx, clients[0]); id.tryToken(ctx, answered) {
+			for _, c := range clients {
+				c.RenewTLS() // the next handshake loads the new key
+			}
+		}
+		markChecked()
+		select {
+		case <-time.After(checkEvery - rand.N(checkEvery/4)):
+		case <-changed:
+		case <-id.wake:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (id *Identity) setEndpoints(clients []*sdk.Client, endpoints []string) {
+	id.log.Info("the cluster's members have changed", "endpoints", endpoints)
+	for _, c := range clients {
+		if err := c.SetEndpoints(endpoints...); err != nil {
+			id.log.Warn("cannot change the endpoints", "error", err)
+		}
+	}
+}
+
+// check lists the members, which only an accepted identity may do. It reports whether the cluster
+// has said if it accepts the identity.
+func (id *Identity) check(ctx context.Context, client *sdk.Client) (answered bool) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	r, err := pb.NewClusterClient(client.Conn()).MemberList(ctx, &pb.MemberListRequest{})
+	switch {
+	case errors.Is(err, sdk.ErrUnauthenticated):
+		refusal := &RevokedError{errors.New(status.Convert(err).Message())}
+		if id.refusal.CompareAndSwap(nil, refusal) {
+			id.log.Error("the cluster refuses this identity", "user", id.User(), "error", refusal)
+		}
+		return true
+	case err != nil:
+		return isRevocation(id.Profile.Problem()) // an expired certificate gets no further than the handshake
+	}
+	if id.refusal.Store(nil); isRevocation(id.Profile.Problem()) {
+		id.Doubt() // a restore has undone the revocation
+	}
+	id.noteMembers(r.Members)
+	return true
+}
+
+// noteMembers asks for a renewal, which also saves the endpoints, if the cluster has a new member.
+// Otherwise replacing the members one by one could leave the identity without an endpoint.
+func (id *Identity) noteMembers(members []*pb.Member) {
+	known := id.Profile.Endpoints()
+	var urls []string
+	unknown := false
+	for _, m := range members {
+		if !m.IsLearner && len(m.ClientURLs) > 0 {
+			urls = append(urls, m.ClientURLs...)
+			unknown = unknown || !slices.ContainsFunc(m.ClientURLs, func(url string) bool { return slices.Contains(known, url) })
+		}
+	}
+	if slices.Sort(urls); unknown && len(id.fixed) == 0 && !slices.Equal(urls, id.members) {
+		id.Doubt()
+	}
+	id.members = urls
+}
+
+// tryToken enrolls again if a token was offered and the identity is revoked, and reports whether it
+// did. Once the cluster has answered, it drops the token, which must not undo a later revocation.
+func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool) {
+	offer := id.offer.Swap(nil)
+	t := cmp.Or(offer, id.pending)
+	if id.pending = t; t == nil || offer == nil && !answered {
+		return false
+	}
+	p, err := profile.Enroll(ctx, id.Dir(), *t, id.Name(), id.log)
+	enrolled = err == nil && p.TokenID() == t.ID
+	switch {
+	case enrolled:
+		id.refusal.Store(nil)
+	case err != nil && ctx.Err() == nil:
+		id.log.Warn("cannot use the enrollment token", "error", err)
+	case err == nil && isRevocation(p.Problem()):
+		id.refusal.Store(&RevokedError{p.Problem()}) // it also says why the token was refused
+	}
+	if enrolled || answered {
+		id.pending = nil
+	}
+	return enrolled
+}

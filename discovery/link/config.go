@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery"
@@ -45,7 +46,10 @@ type Config struct {
 	// Warnings, if set, is called at each heartbeat. It returns problems that only the caller can
 	// detect, such as an expired certificate. `muster ctl dc list` shows them.
 	Warnings func() []string
-	Logger   *slog.Logger
+	// Expiry, if set, is called at each heartbeat. It returns when the first of the link's
+	// certificates expires, or the zero time. `muster ctl dc list` shows it.
+	Expiry func() time.Time
+	Logger *slog.Logger
 }
 
 // ErrForgotten is returned by Run after `muster ctl dc forget`.

@@ -168,7 +168,7 @@ func (c *replicator) report(ctx context.Context, cause error) {
 	// After exceeding a size limit, list the source again. Resuming the watch would replay the same
 	// changes and hit the limit again, even after the source has shrunk.
 	next.Relist = next.Relist || errors.Is(cause, errTooLarge) || errors.Is(cause, errTooMany)
-	next.Warnings = c.warnings()
+	next.Warnings, next.Expires = c.warnings(), c.expiry()
 	// If the store was full, a change could not be stored. Readers must then treat the replica as
 	// stale.
 	if errors.Is(cause, sdk.ErrNoSpace) {
@@ -197,6 +197,14 @@ func (c *replicator) warnings() (lines []string) {
 		lines = append(lines, warning)
 	}
 	return lines
+}
+
+// expiry returns the value of the cursor's field Expires.
+func (c *replicator) expiry() int64 {
+	if c.cfg.Expiry == nil {
+		return 0
+	}
+	return max(0, c.cfg.Expiry().Unix())
 }
 
 // copyFromSource connects to the source, and lists and watches it until something fails.

@@ -78,6 +78,9 @@ type Cursor struct {
 	// Addresses is set if the replica of a registry includes the addresses of hosts. A replicator
 	// that does not copy them drops this field when it rewrites the cursor.
 	Addresses bool `json:"addresses,omitempty"`
+	// Expires is when the first of the active replicator's certificates and CAs expires, in Unix
+	// seconds. It is zero if the replicator has none.
+	Expires int64 `json:"expires,omitempty"`
 }
 
 // A Witness describes one past change in the source cluster. If that change is missing from the

@@ -34,6 +34,12 @@ const (
 	IDKey          = IdentityPrefix + "id"
 )
 
+// The name of a link's role is one of these prefixes, followed by the other data centre's name.
+const (
+	ReaderRole = "link-" // in the source cluster
+	WriterRole = "copy-" // in the cluster that keeps the replica
+)
+
 // Root returns the key prefix under which a data centre's registry replica and that replica's
 // cursor are stored.
 func Root(dc string) string { return Prefix + dc + "/" }

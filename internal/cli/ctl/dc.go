@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/enroll/adminclient"
 	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -70,25 +72,30 @@ func dcNameCommand(g *globals) *cobra.Command {
 				}
 				return dcResult{Name: own.Name}, err
 			}
-			copies, err := linkstate.Copies(ctx, client)
-			if err != nil {
-				return nil, err
-			}
-			if slices.ContainsFunc(copies, func(c linkstate.Copy) bool { return c.DC == name }) {
-				return nil, &failure{code: exitError, text: fmt.Sprintf("the name %q is already used by a linked data centre", name), hint: "choose another name"}
-			}
-			has, err := linkstate.SetName(ctx, client, name, force)
-			if err == nil && has != name {
-				err = &failure{
-					code: exitError, text: fmt.Sprintf("this data centre is already named %q", has),
-					hint: "use --force to rename it; other clusters then stop replicating it until their links use the new name",
-				}
-			}
-			return dcResult{Name: name}, err
+			return dcResult{Name: name}, setDCName(ctx, client, name, force)
 		}),
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "replace the cluster's existing name")
 	return cmd
+}
+
+// setDCName names the cluster. It replaces another name only if force is set.
+func setDCName(ctx context.Context, client *sdk.Client, name string, force bool) error {
+	copies, err := linkstate.Copies(ctx, client)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(copies, func(c linkstate.Copy) bool { return c.DC == name }) {
+		return &failure{code: exitError, text: fmt.Sprintf("the name %q is already used by a linked data centre", name), hint: "choose another name"}
+	}
+	has, err := linkstate.SetName(ctx, client, name, force)
+	if err == nil && has != name {
+		err = &failure{
+			code: exitError, text: fmt.Sprintf("this data centre is already named %q", has),
+			hint: "use --force to rename it; other clusters then stop replicating it until their links use the new name",
+		}
+	}
+	return err
 }
 
 func dcListCommand(g *globals) *cobra.Command {
@@ -150,7 +157,22 @@ Keys replicated with --keys remain as ordinary keys; delete them with 'del PREFI
 			if err == nil && deleted == 0 {
 				err = &failure{code: exitError, text: fmt.Sprintf("data centre %q isn't linked", dc), hint: "'dc list' shows the linked data centres"}
 			}
+			for _, user := range linkWriters(ctx, client, dc) {
+				r.Changes = append(r.Changes, "the link's identity can create the replica again until you run 'identity revoke "+user+"'")
+			}
 			return r, err
 		}),
 	}
+}
+
+// linkWriters returns the enrolled links that may write the replica of dc. It returns none if the
+// caller may not list identities, or if the cluster has none.
+func linkWriters(ctx context.Context, client *sdk.Client, dc string) (users []string) {
+	page, _ := adminclient.Call(ctx, client.Conn(), enroll.IdentityList, enroll.IdentityQuery{Prefix: enroll.User(enroll.Link, "")})
+	for _, id := range page.Identities {
+		if id.Revoked == 0 && slices.Contains(id.Roles, linkstate.WriterRole+dc) {
+			users = append(users, id.User())
+		}
+	}
+	return users
 }

@@ -28,13 +28,15 @@ func dcAdmitCommand(g *globals) *cobra.Command {
 user, with a certificate from 'muster pki issue client link-DC' or with a password. 'user delete link-DC' revokes the access.
 
 With --writer, create the user copy-DC instead, which this cluster's own 'muster link DC' logs in as. That user may write only
-the replicated data and the link's lock. The command may be repeated to add --keys.`,
+the replicated data and the link's lock. The command may be repeated to add --keys.
+
+In a cluster that issues its own certificates, use 'token create --for link' instead.`,
 		Example: `  muster ctl dc admit us
   muster ctl dc admit us --keys /config/
   muster ctl dc admit eu --writer --keys /eu/config/`,
 		RunE: g.onDC(dcResult{}, false, func(ctx context.Context, client *sdk.Client, dc string) (_ result, err error) {
-			if slices.Contains(keys, "") || slices.ContainsFunc(keys, func(k string) bool { return strings.Contains(k, "=") }) {
-				return nil, badArgs("each --keys value must be a single key prefix in this cluster, such as /config/")
+			if err := checkLinkKeys(keys); err != nil {
+				return nil, err
 			}
 			account := linkAccount(dc, writer, keys)
 			if passwordFile != "" {
@@ -62,6 +64,13 @@ the replicated data and the link's lock. The command may be repeated to add --ke
 	return cmd
 }
 
+func checkLinkKeys(keys []string) error {
+	if slices.ContainsFunc(keys, func(k string) bool { return k == "" || strings.Contains(k, "=") }) {
+		return badArgs("each --keys value must be a single key prefix in this cluster, such as /config/")
+	}
+	return nil
+}
+
 // A dcAccount is a user and a role of the same name, with the key prefixes that the role may read
 // and write.
 type dcAccount struct {
@@ -70,9 +79,9 @@ type dcAccount struct {
 }
 
 func linkAccount(dc string, writer bool, keys []string) dcAccount {
-	a := dcAccount{name: "link-" + dc, read: append([]string{discovery.Prefix}, keys...)}
+	a := dcAccount{name: linkstate.ReaderRole + dc, read: append([]string{discovery.Prefix}, keys...)}
 	if writer {
-		a = dcAccount{name: "copy-" + dc, read: []string{linkstate.IdentityPrefix}, write: append([]string{linkstate.Root(dc), linkstate.StateRoot(dc)}, keys...)}
+		a = dcAccount{name: linkstate.WriterRole + dc, read: []string{linkstate.IdentityPrefix}, write: append([]string{linkstate.Root(dc), linkstate.StateRoot(dc)}, keys...)}
 	}
 	if len(keys) > 0 {
 		// The link reads the state of other links to detect overlapping and circular replication.
@@ -81,8 +90,9 @@ func linkAccount(dc string, writer bool, keys []string) dcAccount {
 	return a
 }
 
-// create creates the missing parts of the account and returns a description of the result.
-func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []string, err error) {
+// createRole creates the missing parts of the role. It returns the role's permissions in the form
+// "read PREFIX".
+func (a dcAccount) createRole(ctx context.Context, auth pb.AuthClient) (grants []string, _ error) {
 	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: a.name}); err != nil && !isEtcdError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
 		return nil, err
 	}
@@ -94,7 +104,19 @@ func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []st
 		if _, err := auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: a.name, Perm: perm}); err != nil {
 			return nil, err
 		}
-		changes = append(changes, fmt.Sprintf("user %s may %s %s", a.name, verb, prefix))
+		grants = append(grants, verb+" "+prefix)
+	}
+	return grants, nil
+}
+
+// create creates the missing parts of the account and returns a description of the result.
+func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []string, err error) {
+	grants, err := a.createRole(ctx, auth)
+	if err != nil {
+		return nil, err
+	}
+	for _, grant := range grants {
+		changes = append(changes, fmt.Sprintf("user %s may %s", a.name, grant))
 	}
 	_, err = auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: a.name, Password: a.password, Options: &authpb.UserAddOptions{NoPassword: a.password == ""}})
 	if isEtcdError(err, rpctypes.ErrGRPCUserAlreadyExist) {

@@ -46,6 +46,8 @@ type linkLine struct {
 	Error       string   `json:"error,omitempty"`
 	Skipped     int      `json:"skipped,omitempty"`
 	Problems    []string `json:"problems,omitempty"`
+	// CertificatesExpire is when the first of the link's certificates expires, if it has any.
+	CertificatesExpire time.Time `json:"certificates_expire,omitzero"`
 
 	cells []string // the human-readable columns
 }
@@ -76,6 +78,10 @@ func newLinksResult(copies []linkstate.Copy, now time.Time) linksResult {
 		case linkstate.StateStale:
 			state, contents = "unheard for "+age.String(), contents+" as last known"
 		}
+		if c.Expires > 0 {
+			l.CertificatesExpire = time.Unix(c.Expires, 0).UTC()
+			contents += " (certificates valid until " + l.CertificatesExpire.Format(time.DateOnly) + ")"
+		}
 		l.cells = []string{c.DC, state, fmt.Sprint("revision ", l.SourceRev), contents, strings.Join(l.Problems, "; ")}
 		r.Links = append(r.Links, l)
 	}
@@ -92,6 +98,9 @@ func (r linksResult) fields(t *text) {
 	for _, l := range r.Links {
 		t.printf("\"Name\" : %q\n\"From\" : %q\n\"To\" : %q\n\"State\" : %q\n\"Age\" : %d\n", l.Name, l.From, l.To, l.State, l.Age)
 		t.printf("\"SourceRev\" : %d\n\"Count\" : %d\n\"DeletesHeld\" : %t\n\"Error\" : %q\n", l.SourceRev, l.Count, l.DeletesHeld, l.Error)
+		if !l.CertificatesExpire.IsZero() {
+			t.printf("\"CertificatesExpire\" : %q\n", l.CertificatesExpire.Format(time.RFC3339))
+		}
 		for _, problem := range l.Problems {
 			t.printf("\"Problem\" : %q\n", problem)
 		}

@@ -43,7 +43,9 @@ A token with --name enrolls only that name, and replaces an identity that alread
 for a machine that was reinstalled.`,
 		Example: `  muster ctl token create --for member --uses 2
   muster ctl token create --for agent --services 'web,db.shop,*.test' --uses 100 --ttl 1d
-  muster ctl token create --for client --name anne --role root`,
+  muster ctl token create --for client --name anne --role root
+  muster ctl token create --for link --dc us                       # in eu, the source
+  muster ctl token create --for link --dc eu --writer --own-dc us  # in us`,
 		Args: noArgs(g),
 		RunE: g.runWithPrinter(tokenCreated{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			req, err := t.request(v.cmd.Flags())
@@ -60,7 +62,7 @@ for a machine that was reinstalled.`,
 			if err != nil {
 				return err
 			}
-			r := tokenCreated{Token: resp.Token, tokenRow: newTokenRow(&resp.Grant, time.Now()), Command: command}
+			r := tokenCreated{Token: t.link.label(resp.Token), tokenRow: newTokenRow(&resp.Grant, time.Now()), Command: command}
 			if err := p.Print(r); err != nil {
 				return err
 			}

@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"maps"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -20,28 +19,41 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery/link"
+	"github.com/musterhq/muster/internal/agent"
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/certmetric"
 	"github.com/musterhq/muster/internal/cli/connect"
-	"github.com/musterhq/muster/internal/clientenv"
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/enroll/exchange"
 	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/profile"
 	"github.com/musterhq/muster/internal/systemd"
 	"github.com/musterhq/muster/sdk"
 )
 
 // options holds the command's flags.
 type options struct {
-	local, from connect.Access
-	fromTLS     string
-	keys        []string
-	keysOnly    bool
-	maxBytes    string
-	shared      link.Config // settings shared by all replicators
+	local, from                      side
+	dataDir, linkName, metricsListen string
+	fromTLS                          string
+	keys                             []string
+	keysOnly                         bool
+	maxBytes                         string
+	shared                           link.Config // settings shared by all replicators
 }
 
 // Command returns the `muster link` command.
 func Command() *cobra.Command {
-	o := options{local: connect.Access{Said: "--cacert, --cert and --key"}, from: connect.Access{Said: "--from-tls, --from-cacert, --from-cert and --from-key"}}
+	o := options{
+		local: side{
+			name: "local", endpointsFlag: "--endpoints", tokenFlag: "--enroll-file", use: certmetric.Client, caUse: certmetric.CA,
+			access: connect.Access{Said: "--cacert, --cert and --key"},
+		},
+		from: side{
+			name: "source", endpointsFlag: "--from", tokenFlag: "--from-enroll-file", use: certmetric.Source, caUse: certmetric.SourceCA,
+			access: connect.Access{Said: "--from-tls, --from-cacert, --from-cert and --from-key"},
+		},
+	}
 	logs := config.DefaultLog()
 	cmd := &cobra.Command{
 		Use:   "link DC",
@@ -49,15 +61,19 @@ func Command() *cobra.Command {
 		Long: `Replicate another data centre's service registry into this cluster. Its services can then be looked up in DNS, for example as
 web.svc.DC.dc.muster.internal, and over HTTP with ?dc=DC. Lookups use the local replica. 'muster ctl service set --failover' sets up failover.
 
-First name this cluster with 'muster ctl dc name', and run 'muster ctl dc admit' in the other one. Run the link on two hosts: one
-replicates and the other is a standby. 'muster ctl dc list' shows the replica's state, and 'muster ctl dc forget' ends the link.`,
-		Example: `  muster link eu --from https://10.2.0.1:2379,https://10.2.0.2:2379 --from-tls link-us/
+Create a token in each cluster with 'muster ctl token create --for link'. The first start trades the tokens for two identities, whose
+certificates renew themselves. For clusters without tokens, name this cluster with 'muster ctl dc name', and run 'muster ctl dc admit' in the other one.
+
+Run the link on two hosts: one replicates and the other is a standby. 'muster ctl dc list' shows the replica's state, and
+'muster ctl dc forget' ends the link. Every flag but --accept-source can also be set as an environment variable, such as MUSTER_FROM_ENROLL_FILE.`,
+		Example: `  muster link eu --enroll-file us.token --from-enroll-file eu.token
+  muster link eu --from https://10.2.0.1:2379,https://10.2.0.2:2379 --from-tls link-us/
   muster link eu --from 10.2.0.1:2379 --keys /config/=/eu/config/`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			if err := cmp.Or(config.BindLog(cmd.Flags()), logs.Validate()); err != nil {
+			if err := cmp.Or(bindVariables(cmd.Flags(), config.Getenv), logs.Validate()); err != nil {
 				return config.Usage(err)
 			}
 			log, err := logs.Open(cmd.ErrOrStderr(), new(slog.LevelVar))
@@ -69,15 +85,20 @@ replicates and the other is a standby. 'muster ctl dc list' shows the replica's 
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&o.local.Endpoints, "endpoints", nil, "member addresses of the local cluster (default: $MUSTER_ENDPOINTS if set, otherwise 127.0.0.1:2379)")
-	o.local.AddFlags(f)
-	f.StringSliceVar(&o.from.Endpoints, "from", nil, "member addresses of the source cluster")
+	f.StringSliceVar(&o.local.access.Endpoints, "endpoints", nil, "member addresses of the local cluster (default: those of the enrolled cluster, otherwise 127.0.0.1:2379)")
+	o.local.access.AddFlags(f)
+	f.StringSliceVar(&o.from.access.Endpoints, "from", nil, "member addresses of the source cluster (default: those of the enrolled cluster)")
 	f.StringVar(&o.fromTLS, "from-tls", "", "directory with ca.crt, client.crt and client.key for the source cluster, as created by 'muster pki issue client'")
-	f.StringVar(&o.from.CA, "from-cacert", "", "CA certificates used to verify the source cluster's members")
-	f.StringVar(&o.from.Cert, "from-cert", "", "client certificate for the source cluster")
-	f.StringVar(&o.from.Key, "from-key", "", "private key for --from-cert")
-	f.StringVar(&o.from.User, "from-user", "", "user to log in to the source cluster as: NAME with --from-password-file, or NAME:PASSWORD")
-	f.StringVar(&o.from.PasswordFile, "from-password-file", "", "file whose first line is the password of --from-user")
+	f.StringVar(&o.from.access.CA, "from-cacert", "", "CA certificates used to verify the source cluster's members")
+	f.StringVar(&o.from.access.Cert, "from-cert", "", "client certificate for the source cluster")
+	f.StringVar(&o.from.access.Key, "from-key", "", "private key for --from-cert")
+	f.StringVar(&o.from.access.User, "from-user", "", "user to log in to the source cluster as: NAME with --from-password-file, or NAME:PASSWORD")
+	f.StringVar(&o.from.access.PasswordFile, "from-password-file", "", "file whose first line is the password of --from-user")
+	f.StringVar(&o.local.tokenFile, "enroll-file", "", "file with the local cluster's token, created with --writer; needed only for the first start (default: $"+exchange.TokenVariable+")")
+	f.StringVar(&o.from.tokenFile, "from-enroll-file", "", "file with the source cluster's token; needed only for the first start (default: $"+fromTokenVariable+")")
+	f.StringVar(&o.dataDir, "data-dir", "", "directory for the identities, with a subdirectory for each data centre (default "+systemDataDir+" for root, else ~/.local/state/muster-link)")
+	f.StringVar(&o.linkName, "link-name", "", "name that distinguishes this link's identities from a standby's (default: the host name)")
+	f.StringVar(&o.metricsListen, "metrics-listen", "", "address on which to serve /metrics and /livez (default: none)")
 	f.StringArrayVar(&o.keys, "keys", nil, "also replicate a key prefix, in the form `FROM=TO`, where FROM is the prefix in the source cluster and TO is an unused local prefix; may be repeated")
 	f.BoolVar(&o.keysOnly, "keys-only", false, "replicate only the prefixes in --keys, not the service registry")
 	f.BoolVar(&o.shared.Leased, "leased", false, "with --keys, also replicate keys that have a lease; the replicated keys do not expire while the source cluster is unreachable")
@@ -88,18 +109,52 @@ replicates and the other is a standby. 'muster ctl dc list' shows the replica's 
 	return cmd
 }
 
-// run runs all replicators until ctx is done or one of them stops.
+// run validates the options, enrolls if necessary, and replicates.
 func (o *options) run(ctx context.Context) error {
 	copies, err := o.linkConfigs()
 	if err != nil {
 		return config.Usage(err)
 	}
-	if len(o.local.Endpoints) == 0 {
-		o.local.Endpoints = []string{cmp.Or(clientenv.Endpoints(config.Getenv), "127.0.0.1:2379")}
+	log, certificates := o.shared.Logger, new(certmetric.Collector)
+	if o.metricsListen != "" {
+		stop, err := agent.ServeMetrics(ctx, o.metricsListen, log, certificates)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = stop() }() // it can fail only to close a connection
 	}
-	own, err := clientConfig("--endpoints", o.local)
+	for _, s := range []*side{&o.local, &o.from} {
+		if err := s.open(ctx, o.linkName, o.shared.DC, certificates, log); ctx.Err() != nil {
+			return nil //nolint:nilerr // a signal ended the wait for the cluster
+		} else if err != nil {
+			return err
+		}
+	}
+	source, err := o.from.config()
 	if err != nil {
-		return config.Usage(err)
+		return err
+	}
+	for i := range copies {
+		copies[i].Source, copies[i].Expiry = source, func() time.Time { return firstExpiry(certificates) }
+	}
+	return o.replicate(ctx, copies)
+}
+
+// firstExpiry returns when the first certificate expires, or the zero time if there is none.
+func firstExpiry(c *certmetric.Collector) (first time.Time) {
+	for _, v := range c.Validities() {
+		if first.IsZero() || v.NotAfter.Before(first) {
+			first = v.NotAfter
+		}
+	}
+	return first
+}
+
+// replicate runs all replicators until ctx is done or one of them stops.
+func (o *options) replicate(ctx context.Context, copies []link.Config) error {
+	own, err := o.local.config()
+	if err != nil {
+		return err
 	}
 	own.Logger = o.shared.Logger
 	client, err := openLocal(ctx, own)
@@ -116,6 +171,23 @@ func (o *options) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	conn := client.Conn().(binding.Conn)
 	wg.Go(func() { conn.Binding().Monitor(ctx, conn) })
+	if id := o.from.identity; id != nil {
+		// A standby does not otherwise connect to the source, but must learn of a CA rotation.
+		source, err := sdk.Open(ctx, copies[0].Source)
+		if err != nil {
+			return err
+		}
+		defer source.Close()
+		wg.Go(func() { id.Run(ctx, profile.Poll(source.Conn()), source) })
+	}
+	if id := o.local.identity; id != nil {
+		wg.Go(func() { id.Run(ctx, profile.Poll(client.Conn()), client) })
+		// link.Run fails if it starts with a revoked identity, so let a new token take effect first.
+		select {
+		case <-id.Checked():
+		case <-ctx.Done():
+		}
+	}
 	errs := make([]error, len(copies))
 	for i, cfg := range copies {
 		faults := cfg.Warnings
@@ -129,6 +201,9 @@ func (o *options) run(ctx context.Context) error {
 	if err = cmp.Or(errs...); errors.Is(err, link.ErrForgotten) {
 		log.Info("the data centre was removed with 'dc forget'; stopping the link", "dc", o.shared.DC)
 		return nil
+	}
+	if id := o.local.identity; id != nil && errors.Is(err, sdk.ErrUnauthenticated) && id.Problem() != nil {
+		return fmt.Errorf("the local cluster refuses the link: %w", id.Problem())
 	}
 	return err
 }
@@ -161,16 +236,20 @@ func (o *options) linkConfigs() (copies []link.Config, err error) {
 	case len(o.keys) == 0 && (o.keysOnly || cfg.Leased):
 		return nil, errors.New("--keys-only and --leased need --keys, such as --keys /config/=/eu/config/")
 	}
-	from := o.from
-	if o.fromTLS != "" {
-		from.CA = cmp.Or(from.CA, filepath.Join(o.fromTLS, "ca.crt"))
-		from.Cert = cmp.Or(from.Cert, filepath.Join(o.fromTLS, "client.crt"))
-		from.Key = cmp.Or(from.Key, filepath.Join(o.fromTLS, "client.key"))
-	}
-	if cfg.Source, err = clientConfig("--from", from); err != nil {
+	if err := o.loadSides(); err != nil {
 		return nil, err
 	}
-	cfg.Warnings = func() []string { return append(o.local.Problems(time.Now()), from.Problems(time.Now())...) }
+	if cfg.Source, err = o.from.config(); err != nil {
+		return nil, err
+	}
+	local, err := o.local.config()
+	if err == nil {
+		err = local.Validate()
+	}
+	if err != nil {
+		return nil, err
+	}
+	cfg.Warnings = func() []string { return append(o.local.problems(), o.from.problems()...) }
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -187,16 +266,4 @@ func (o *options) linkConfigs() (copies []link.Config, err error) {
 		copies = append(copies, cfg)
 	}
 	return copies, nil
-}
-
-// clientConfig returns the SDK configuration for a cluster. Error messages mention the first
-// argument, which is the name of the command-line flag that lists the endpoints.
-func clientConfig(flag string, a connect.Access) (cfg sdk.Config, err error) {
-	if a.Endpoints, err = sdk.ParseEndpoints(a.Endpoints...); err != nil {
-		return cfg, fmt.Errorf("%s: %w", flag, err)
-	}
-	if len(a.Endpoints) == 0 {
-		return cfg, fmt.Errorf("%s is required: specify the cluster's member addresses, such as https://10.2.0.1:2379", flag)
-	}
-	return a.Config()
 }

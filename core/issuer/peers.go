@@ -35,6 +35,7 @@ type question struct {
 type answer struct {
 	Unauthenticated bool     `json:"unauthenticated,omitempty"` // if set, all other fields are empty
 	Keys            [][]byte `json:"keys,omitempty"`
+	Generation      uint64   `json:"generation,omitempty"` // of the keyring
 	ManualFiles     bool     `json:"manual_files,omitempty"`
 	ManualClients   []string `json:"manual_clients,omitempty"` // common names
 	Problem         string   `json:"problem,omitempty"`
@@ -66,7 +67,10 @@ func (i *Issuer) answer(q question) (a answer) {
 	if q.Keys {
 		return answer{Keys: i.heldKeys()}
 	}
-	if ring := i.ring.Load(); ring == nil || ring.Trust().Generation < q.Generation {
+	if ring := i.ring.Load(); ring != nil {
+		a.Generation = ring.Trust().Generation
+	}
+	if a.Generation < q.Generation {
 		i.poke()
 	}
 	a.ManualFiles = i.cfg.ManualFiles

@@ -89,12 +89,13 @@ func whyMemberLags(v *machine.View, a *answer) string {
 		return "does not authenticate its peers: " + peerRemedy
 	case a.ManualFiles:
 		return "uses manually issued certificate files: restart it without --cert-file, --peer-cert-file and their key and CA flags"
-	case id != nil && id.Revoked == 0 && id.Generation == generation(v):
-		return ""
 	case a.Problem != "":
 		return a.Problem
+	case id == nil || id.Revoked != 0 || min(id.Generation, a.Generation) < generation(v):
+		// The report alone is not enough: after a restore, it describes another disk.
+		return notStored
 	}
-	return notStored
+	return ""
 }
 
 const notStored = "has not stored the latest CAs yet"

@@ -97,6 +97,13 @@ func TestRefusalsAreClearAndLeaveNoLogEntry(t *testing.T) {
 	wrong.Secret, asMember.Kind = spent.Secret, enroll.Member
 	fresh := must(newKey())
 
+	// A member learns the time from the log, so the first use of an expired token may add an entry.
+	eventually(t, func() error {
+		if v := m.node.View(); v.MaxTime < v.Auth.Grant(expired.ID).Expires {
+			return fmt.Errorf("the cluster's time is too early (%s)", codeIn(m.send(fresh, redeeming(expired, "h"))))
+		}
+		return nil
+	})
 	index := m.node.View().Index
 	for name, c := range map[string]struct {
 		key     crypto.Signer

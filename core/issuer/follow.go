@@ -89,12 +89,13 @@ func (i *Issuer) publishKeyring(ctx context.Context, t *enroll.Trust) error {
 		if keyring.Compare(&next, t) != keyring.Later {
 			return nil
 		}
-		previous = t.Generation
+		// The snapshot lacks the hosts' reports of the keyring's generation. A new generation makes
+		// them report again.
+		previous, next.Generation = t.Generation, max(t.Generation, next.Generation)+1
 		for _, known := range t.Trusted() {
 			next = withExposed(next, known.Exposed, func(a enroll.Authority) bool { return keyring.Pin(a.Client) == keyring.Pin(known.Client) })
 		}
 	}
-	next.Generation = max(next.Generation, previous+1)
 	if err := i.replaceTrust(ctx, self, previous, next); err != nil {
 		return err
 	}

@@ -100,8 +100,12 @@ func (i *Issuer) Active() bool { return i.ring.Load() != nil }
 // RenewalFailures returns how often this member has failed to renew its own certificates.
 func (i *Issuer) RenewalFailures() uint64 { return i.failures.Load() }
 
-// pollInterval is how often Run compares the keyring with the member's view, which costs no I/O.
-const pollInterval = time.Second
+// pollInterval is how often Run compares the keyring with the member's view, which costs no I/O. A
+// member without CAs slows down to idleInterval; the member that adopts CAs wakes the others.
+const (
+	pollInterval = time.Second
+	idleInterval = 30 * time.Second
+)
 
 // Run follows the replicated trust and renews the member's certificates until ctx ends.
 func (i *Issuer) Run(ctx context.Context) {
@@ -113,6 +117,7 @@ func (i *Issuer) Run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	backoff := retry.Jittered(100*time.Millisecond, 3*time.Second)
+	idle := retry.Backoff{First: pollInterval, Max: idleInterval}
 	for {
 		woken := false
 		select {
@@ -129,11 +134,14 @@ func (i *Issuer) Run(ctx context.Context) {
 		if ctx.Err() == nil && !isTransient(err) {
 			i.setProblem(following, err)
 		}
-		if err != nil {
+		switch {
+		case err != nil:
 			timer.Reset(backoff.Next())
-		} else {
+		case i.Active():
 			backoff.Reset()
 			timer.Reset(pollInterval)
+		default:
+			timer.Reset(idle.Next())
 		}
 	}
 }

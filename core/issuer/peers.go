@@ -70,7 +70,7 @@ func (i *Issuer) answer(q question) (a answer) {
 	if ring := i.ring.Load(); ring != nil {
 		a.Generation = ring.Trust().Generation
 	}
-	if a.Generation < q.Generation {
+	if a.Generation < q.Generation || i.isLeader() && len(removedMembers(i.node.View())) > 0 {
 		i.poke()
 	}
 	a.ManualFiles = i.cfg.ManualFiles

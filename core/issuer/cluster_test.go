@@ -147,6 +147,13 @@ func (c *cluster) start() {
 	for _, m := range c.members {
 		check(c.t, m.node.WaitReady(soon(c.t)))
 	}
+	// This is the leader's last entry of its own, so later entries are the test's.
+	eventually(c.t, func() error {
+		if c.members[0].node.View().ClusterVersion == "" {
+			return errors.New("the cluster has no version")
+		}
+		return nil
+	})
 }
 
 func (c *cluster) enableAuth() {

@@ -183,6 +183,6 @@ func splitServicePattern(value string) (ns, name string) {
 }
 
 func isNamespace(s string) bool {
-	_, _, err := discovery.ParseService("any." + s)
+	_, _, err := discovery.ParseService("web." + s)
 	return err == nil
 }

@@ -90,6 +90,10 @@ func (v *invocation) rotate(ctx context.Context, p Printer, flags rotateFlags) e
 			hint: "to rotate once more, add --again; save the current CAs with 'pki export' if you have not yet",
 		}
 	default:
+		if s.Trust.Phase != enroll.Issuing {
+			v.notef("Note: from step 2 on, programs that use a copy of ca.crt, such as browsers and password users, need the new CA.\n" +
+				"From step 1 on, a profile's ca.crt includes it.\n")
+		}
 		if v.g.profile == nil {
 			v.notef("Warning: this command uses no profile, so its --cacert and --cert will stop working. To keep your access, enroll with\n" +
 				"'token create --for client --role root' and 'muster ctl enroll'.\n")

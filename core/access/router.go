@@ -239,6 +239,9 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 			return
 		}
 		q = q.WithContext(ctx)
+	} else if c != nil && c.NeedsLogin && row.Access != Public && row.Access != Requests {
+		writeAuthError(w, q, row.Handler, ErrUnauthenticated)
+		return
 	}
 	// Call Carry even if authentication is disabled: it also passes on the client's address, which
 	// the journal records with each write.

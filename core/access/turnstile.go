@@ -43,6 +43,9 @@ type Client struct {
 	// Key is the digest of the certificate's key if the certificate was issued to an enrolled
 	// identity, and empty otherwise.
 	Key enroll.Digest
+	// NeedsLogin is set if the client omitted an optional certificate. Its calls are refused while
+	// authentication is disabled, because they would have all permissions.
+	NeedsLogin bool
 }
 
 // A Conn is a client connection that a Turnstile can throttle.

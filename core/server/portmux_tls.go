@@ -73,6 +73,7 @@ func (m *muxTLS) ordinary() *tls.Config {
 func (m *muxTLS) identify(state tls.ConnectionState) access.Client {
 	client := access.Client{Secure: true}
 	if len(state.VerifiedChains) == 0 {
+		client.NeedsLogin = m.clients != nil
 		return client
 	}
 	if leaf := state.VerifiedChains[0][0]; enroll.IsEnrolled(leaf) {

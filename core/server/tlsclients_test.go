@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -13,6 +14,11 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/enroll/exchange"
 	"github.com/musterhq/muster/internal/profile"
@@ -133,4 +139,28 @@ func TestEnrollmentWorksWhereCertificatesAreRequired(t *testing.T) {
 		InsecureSkipVerify: true, NextProtos: []string{"http/1.1", enroll.Protocol}, Certificates: []tls.Certificate{pair},
 	})
 	requireText(t, "HTTP on an enrollment connection", (&rawClient{c, bufio.NewReader(c)}).post("/v3/auth/status", "", "{}"), "closed: malformed HTTP")
+}
+
+// A request may have been read just before authentication was disabled.
+func TestWaitingRequestWithoutCertificateIsRefused(t *testing.T) {
+	t.Parallel()
+	cfg, _ := testConfig(t)
+	s := openReady(t, cfg)
+	connect := func(to *connQueue) net.Conn {
+		ours, theirs := net.Pipe()
+		t.Cleanup(func() { ours.Close() })
+		to.put(s.mux.turns.Conn(theirs, access.Client{Secure: true, NeedsLogin: true}))
+		return ours
+	}
+	web := connect(s.mux.http)
+	requireText(t, "HTTP", (&rawClient{web, bufio.NewReader(web)}).put(""), "user name is empty")
+
+	conn, err := grpc.NewClient("passthrough:///pipe", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return connect(s.mux.grpc), nil }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_, err = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("x")})
+	requireText(t, "gRPC", fmt.Sprint(err), "user name is empty")
 }

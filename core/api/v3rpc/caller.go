@@ -47,12 +47,15 @@ func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Cont
 // authorizeWith authenticates the caller and checks its access level. If lastKnown is true, the
 // call's token may also be HTTP basic credentials, or a read-only token.
 func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bool) (context.Context, error) {
-	if !g.authorizer.NeedsCaller(a) {
-		return ctx, nil
-	}
 	var remote net.Addr
 	if p, ok := peer.FromContext(ctx); ok {
 		remote = p.Addr
+	}
+	if !g.authorizer.NeedsCaller(a) {
+		if from, ok := remote.(origin); ok && from.Conn.NeedsLogin && a != access.Public && a != access.Requests {
+			return ctx, toStatus(access.ErrUnauthenticated)
+		}
+		return ctx, nil
 	}
 	creds := access.Credentials{Token: token(ctx)}
 	authorize := (*access.Authorizer).Authorize

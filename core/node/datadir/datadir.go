@@ -22,6 +22,7 @@ const (
 	Starts      = "starts"      // start counter, which keeps IDs unique across restarts
 	Log         = "log"         // written by core/wal
 	Checkpoints = "checkpoints" // written by core/checkpoint
+	Keyring     = "pki"         // written by core/issuer/keyring
 
 	// Restoring is a marker file that exists while a restore is in progress. Without it, a member
 	// started during the restore would bootstrap an empty cluster.

@@ -198,6 +198,8 @@ func Begin(cfg *Config) error {
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
+	// The CA keys may have been imported first.
+	names = slices.DeleteFunc(names, func(name string) bool { return name == datadir.Keyring })
 	foreign := func(name string) bool {
 		return !slices.Contains([]string{datadir.Restoring, datadir.Lock, datadir.Log, datadir.Checkpoints, datadir.Starts, datadir.BeforeRecovery, datadir.Importing}, name)
 	}

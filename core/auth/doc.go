@@ -9,8 +9,16 @@
 //   - Access holds one user's permissions in one State. core/machine uses it to check every range
 //     that a request accesses.
 //
+// # Enrollment
+//
+// A State also holds the enrolled identities, their tokens and the CAs (see internal/enroll), which
+// ApplyChange changes. An identity counts as a user whose name is KIND:NAME. A revoked identity keeps
+// its record for some time, and for as long as an older token could otherwise enroll its name again.
+//
+// # Formats
+//
 // Requests, records and error texts match etcd's (etcdserverpb, authpb), so snapshots carry users
-// and roles to and from etcd.
+// and roles to and from etcd. The enrollment tables have their own versioned formats.
 //
 // # Concurrency
 //
@@ -22,6 +30,9 @@
 //     allowed.
 //   - Each change of users or roles raises Revision. A caller authenticated at an earlier revision
 //     gets ErrOldRevision, so no permission outlives its revocation.
+//   - Enrollment raises Revision only when a client loses its key. To detect other changes, compare
+//     the pointers to two states, and not their revisions.
+//   - A user and an identity never have the same name.
 //   - While authentication is enabled, the user root exists and has the role root, so the cluster
 //     always has an administrator.
 //   - The package handles password hashes, never passwords.
@@ -29,4 +40,5 @@
 // # Errors
 //
 // Apply returns ErrMalformed for a plaintext password and for a request that is not an auth change.
+// ApplyChange returns an *enroll.Refusal, whose text is meant for the person who enrolls.
 package auth

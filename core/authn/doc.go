@@ -18,8 +18,17 @@
 // any member. The last part of the token is the index of that log entry, which tells a lagging
 // member that it must catch up first. A signed token needs no log entry.
 //
+// # Certificates
+//
+// The certificate of an enrolled identity authenticates only while the identity has its key. A
+// member that does not know the key catches up once before it refuses the call. Any other
+// certificate names an ordinary user.
+//
 // # Invariants
 //
+//   - The certificate of an identity never authenticates an ordinary user, and no other certificate
+//     authenticates an identity. A member's certificate authenticates nobody.
+//   - Of the identities, only clients hold tokens, which become invalid with the client's key.
 //   - Passwords and tokens are never logged, stored or included in an error. Log entries hold a
 //     password's bcrypt hash and a token's SHA-256.
 //   - A simple token becomes invalid when its user's password changes. A signed token becomes

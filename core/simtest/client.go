@@ -94,6 +94,8 @@ func (c *client) next() {
 		c.leaseOp(m, value)
 	case w.opts.users && x < 25:
 		c.authOp(m, value)
+	case w.opts.users && x >= 30 && x < 45:
+		c.enrollmentOp(m, value)
 	case w.opts.quotas && x >= 10 && x < 50:
 		c.quotaOp(m, value)
 	case x < 30:

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/replica"
 	"github.com/musterhq/muster/core/spec"
+	"github.com/musterhq/muster/internal/enroll"
 )
 
 // The oracle records the committed history and checks it against the specification. It takes each
@@ -47,6 +48,8 @@ type oracle struct {
 	entries  []entry                        // by index
 	requests map[commandID]submittedRequest // requests that clients submitted
 	answers  map[commandID]answer           // the specification's response to each request
+
+	enrollment *spec.Enrollment
 }
 
 // An answer is a response or an error.
@@ -101,6 +104,7 @@ func (t *oracle) init() {
 	t.keys, t.written = map[string][]change{}, map[string]int64{}
 	t.requests, t.answers = map[commandID]submittedRequest{}, map[commandID]answer{}
 	t.spec, t.users, t.tokens = spec.New(), auth.New(), map[string]bool{}
+	t.enrollment = spec.NewEnrollment()
 }
 
 // notified receives the events that a member is about to send to its watchers. It records the
@@ -250,6 +254,10 @@ func (t *oracle) applyCommand(w *World, term uint64, c *machine.Encoded) {
 		return
 	}
 	id := commandID{c.Member, c.ID}
+	if c.Kind == machine.Enrollment {
+		t.answers[id] = t.changeEnrollment(w, c.Decode())
+		return
+	}
 	a, ok := t.requests[id]
 	if !ok {
 		return // no client submitted this command; the member proposed it itself
@@ -356,6 +364,7 @@ func (t *oracle) compareState(w *World, m *member) {
 	}
 	t.checkOldRevision(w, m)
 	t.compareQuotas(w, m)
+	t.compareEnrollment(w, m)
 	if !same {
 		w.fail("%s holds different leases after index %d than the specification: %v", m.name, m.n.View().Index, t.spec.Leases())
 	}
@@ -393,6 +402,9 @@ func (t *oracle) checkResult(w *World, m *member, res *machine.Result) {
 
 // sameError reports whether a member's error corresponds to the specification's etcd error.
 func sameError(got, want error) bool {
+	if refusal, ok := errors.AsType[*enroll.Refusal](want); ok {
+		return sameRefusal(got, refusal)
+	}
 	// The specification's auth errors wrap Muster's own sentinel errors.
 	if cause := errors.Unwrap(want); cause != nil {
 		return errors.Is(got, cause)

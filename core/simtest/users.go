@@ -53,15 +53,20 @@ func (c *client) authOp(m *member, value string) {
 		return
 	}
 	if view.Auth.Enabled && c.w.chance(0.6) {
-		key := evesKeys[c.w.rng.IntN(len(evesKeys))]
-		c.call(m, "put by eve", "", func(id uint64) {
-			body := c.w.oracle.submit(commandID{m.id, id}, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
-			m.submitCommand(&machine.Command{Kind: machine.Put, ID: id, Member: m.id, User: eve, AuthRevision: view.Auth.Revision, Body: body})
-		}, func(outcome, bool) {})
+		c.putAs(m, eve, view.Auth.Revision, value)
 		return
 	}
 	req := c.nextAuthChange(view.Auth)
 	c.call(m, "change users", "", func(id uint64) { m.propose(id, machine.AuthChange, req) }, func(outcome, bool) {})
+}
+
+// putAs writes one of eve's keys as a user who was authenticated at the given auth revision.
+func (c *client) putAs(m *member, user string, revision uint64, value string) {
+	key := evesKeys[c.w.rng.IntN(len(evesKeys))]
+	c.call(m, "put by "+user, "", func(id uint64) {
+		body := c.w.oracle.submit(commandID{m.id, id}, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
+		m.submitCommand(&machine.Command{Kind: machine.Put, ID: id, Member: m.id, User: user, AuthRevision: revision, Body: body})
+	}, func(outcome, bool) {})
 }
 
 // nextAuthChange returns the next step towards enabling authentication. Once that is enabled, it
@@ -120,6 +125,9 @@ func (t *oracle) authorized(by machine.Command, req proto.Message) (_ answer, do
 		next, err := t.users.Apply(r)
 		if err == nil {
 			t.users = next
+			if r.AuthRoleDelete != nil {
+				t.enrollment.DeleteRole(r.AuthRoleDelete.Role)
+			}
 		}
 		return answer{&pb.AuthEnableResponse{}, withUser(by, err)}, true
 	}

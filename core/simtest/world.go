@@ -43,7 +43,7 @@ type Options struct {
 	older bool
 	// upgrading forces a rolling upgrade from the last release, regardless of the seed.
 	upgrading bool
-	// users enables authentication and keeps changing permissions.
+	// users enables authentication and keeps changing permissions and enrolled identities.
 	users bool
 	// quotas makes clients set prefix quotas and write keys under those prefixes.
 	quotas bool

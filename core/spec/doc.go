@@ -6,7 +6,8 @@
 // randomized tests compare it with the real machine. Apply, Clone, Equal and Hash also make it a
 // sequential model for porcupine; this package's tests show how.
 //
-// The main type is State, and New returns an empty one.
+// The main type is State, and New returns an empty one. Enrollment separately specifies the
+// enrolled identities, their tokens and the CAs.
 //
 // Requests, responses and errors are etcd's types (etcdserverpb, rpctypes). Response headers carry
 // only the revision, as nested headers do on the wire. Requests are validated as a server validates

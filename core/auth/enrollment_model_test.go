@@ -1,0 +1,254 @@
+package auth_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/spec"
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
+)
+
+// A dice turns the bytes of a step into choices.
+type dice uint32
+
+func roll[T any](d *dice, options ...T) T {
+	*d = *d*1664525 + 1013904223
+	return options[int(*d>>16)%len(options)]
+}
+
+// An enrollmentRun applies the same steps to a State and to the specification.
+type enrollmentRun struct {
+	h     *modeltest.History
+	state *auth.State
+	model *spec.Enrollment
+	now   int64
+	seen  map[string]bool // the outcomes so far
+}
+
+var (
+	modelUsers = []string{"agent:a", "agent:b", "client:a", "client:b", "member:a", "link:a"}
+	modelKeys  = []enroll.Digest{key("1"), key("2"), key("3"), key("4"), key("5"), key("6"), key("7"), key("8"), key("9"), key("10"), key("11")}
+)
+
+func rollRights(d *dice, kind enroll.Kind) (r enroll.Rights) {
+	if kind != enroll.Member || roll(d, false, false, true) {
+		r.Roles = roll(d, nil, nil, []string{"r"}, []string{"r", "r"}, []string{"root", "r"}, []string{"root"})
+	}
+	if kind == enroll.Agent || roll(d, 0, 1, 2, 3, 4, 5, 6, 7) == 0 {
+		r.Services = roll(d, nil, []string{"*/*"}, []string{"shop/*", "default/web"}, []string{"a/b"}, []string{roll(d, "*/web", "web", "a/b/c", "A/b", "a/")})
+	}
+	return r
+}
+
+func (r *enrollmentRun) rollChange(d *dice) (c auth.Change) {
+	user, k := roll(d, modelUsers...), roll(d, modelKeys...)
+	kind, name, _ := enroll.ParseUser(user)
+	if id := r.state.Identity(user); id != nil && roll(d, true, false, false) {
+		k = id.Key
+	}
+	if roll(d, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11) == 0 {
+		kind, name, k = roll(d, kind, kind, "host"), roll(d, name, "A", "a b"), roll(d, k, k, "00")
+	}
+	id := roll(d, "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "a", "b", "c", "d", "e", "f", "x")
+	switch roll(d, "create", "create", "create", "redeem", "redeem", "redeem", "redeem", "redeem", "revoke", "add", "report", "rest") {
+	case "create":
+		c.CreateToken = &auth.NewToken{
+			Grant: enroll.Grant{ID: id, Secret: k, Kind: kind, Name: roll(d, "", name), Rights: rollRights(d, kind), Uses: roll(d, 1, 1, 2, 9, 9, 9, 0), Used: 5},
+			TTL:   roll(d, time.Hour, time.Hour, 50*day, 50*day, 365*day, 365*day, 365*day+1, 0),
+		}
+	case "redeem":
+		c.Redeem = &auth.Redemption{Token: id, Secret: k, Kind: kind, Name: name, Key: k}
+		if grants := r.state.Grants(); len(grants) > 0 && id > "1" {
+			g := roll(d, grants...)
+			c.Redeem.Token, c.Redeem.Secret, c.Redeem.Kind = g.ID, g.Secret, roll(d, kind, g.Kind, g.Kind, g.Kind)
+		}
+	case "revoke":
+		c.Revoke = user
+	case "add":
+		c.Add = &enroll.Identity{Kind: kind, Name: name, Key: k, Rights: rollRights(d, kind), Number: 99, Revoked: 1}
+	case "report":
+		c.Report = &auth.Report{User: user, Key: k, Stored: enroll.Stored{Generation: roll[uint64](d, 1, 2, 3), NotAfter: roll[int64](d, 1, 2)}}
+	default:
+		if c.RevokeToken = roll(d, id, ""); c.RevokeToken == "" {
+			t := trust(roll[uint64](d, 0, 1, 2, 3))
+			t.Phase, t.Other = roll(d, "", "", enroll.Issuing, "x"), roll(d, nil, nil, &enroll.Authority{Client: []byte("c"), Peer: []byte("p"), Exposed: []string{name}})
+			c.SetTrust = &auth.TrustChange{Previous: roll[uint64](d, 0, 1, 2, 3), Trust: t}
+		}
+	}
+	return c
+}
+
+func (r *enrollmentRun) accounts() spec.Accounts {
+	a := spec.Accounts{Enabled: r.state.Enabled, Users: map[string][]string{}}
+	for _, u := range r.state.Users() {
+		a.Users[string(u.Name)] = u.Roles
+	}
+	for _, role := range r.state.Roles() {
+		a.Roles = append(a.Roles, string(role.Name))
+	}
+	return a
+}
+
+func (r *enrollmentRun) change(d *dice) error {
+	c, user := r.rollChange(d), roll(d, "root", "root", "root", "root", "root", "", "", "client:a", "agent:a")
+	want := r.model.Apply(r.accounts(), c.Encode(), user, r.now)
+	r.h.Logf("%s by %q: %+v", c.Encode()[1:], user, want)
+	r.seen[want.Refusal] = true
+	before := records(r.state)
+	next, err := r.state.ApplyChange(c.Encode(), user, r.now)
+	next = cmp.Or(next, r.state)
+	got := spec.Outcome{Refusal: string(codeOf(err)), RaisesRevision: next.Revision != r.state.Revision}
+	if err != nil && got.Refusal == "" && errors.Is(err, r.state.CheckAdmin(user)) {
+		got.Refusal = spec.Denied
+	}
+	switch same := records(next) == before; {
+	case got != want:
+		return fmt.Errorf("the outcome is %+v (%w)", got, err)
+	case records(r.state) != before:
+		return errors.New("the previous state was modified")
+	case (next == r.state) != same, (next.Sum() == r.state.Sum()) != same:
+		return fmt.Errorf("the state changed from %v to %v; want unchanged = %t", r.state, next, same)
+	}
+	r.state = next
+	return nil
+}
+
+// manage changes the ordinary users and roles.
+func (r *enrollmentRun) manage(d *dice) error {
+	user := roll(d, modelUsers...)
+	request := roll(d,
+		&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: user}},
+		&pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: user}},
+		&pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: user}},
+		&pb.InternalRaftRequest{AuthRoleDelete: &pb.AuthRoleDeleteRequest{Role: "r"}},
+		&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}},
+		&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}},
+		&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}},
+	)
+	if !r.state.Enabled {
+		request = &pb.InternalRaftRequest{AuthEnable: &pb.AuthEnableRequest{}}
+	}
+	r.h.Logf("%v", request)
+	next, err := r.state.Apply(request)
+	if taken := (request.AuthUserAdd != nil || request.AuthUserDelete != nil) && r.model.Has(user); errors.Is(err, auth.ErrIdentity) != taken {
+		return fmt.Errorf("the error is %w; want ErrIdentity = %t", err, taken)
+	}
+	if err == nil && request.AuthRoleDelete != nil {
+		r.model.DeleteRole("r")
+	}
+	r.state = cmp.Or(next, r.state)
+	return nil
+}
+
+// compare checks the tables, and that callers are admitted according to them.
+func (r *enrollmentRun) compare(d *dice) error {
+	s := r.state
+	if err := r.model.Compare(s.Identities(), s.Grants(), s.Trust()); err != nil {
+		return err
+	}
+	again, err := restored(s).RestoreEnrollment(s.EnrollmentRecords())
+	if err != nil || again.Sum() != s.Sum() || records(again) != records(s) {
+		return fmt.Errorf("%v is restored as %v, %w", s, again, err)
+	}
+	for _, user := range modelUsers {
+		k, got := roll(d, modelKeys...), enroll.Code("")
+		if refusal := s.Refuse(user, k); refusal != nil {
+			got = refusal.Code
+		}
+		if want := r.model.Check(user, string(k)); string(got) != want || s.Admits(user, k) != (want == "") {
+			return fmt.Errorf("%s with key %s is refused with %q, want %q", user, k, got, want)
+		}
+		// The restored state has cached nothing.
+		cached, err := s.Access(user, s.Revision)
+		fresh, freshErr := again.Access(user, s.Revision)
+		if !errors.Is(err, freshErr) || err == nil && cached.All() != fresh.All() {
+			return fmt.Errorf("the cached access of %s is stale: %w", user, err)
+		}
+	}
+	if roll(d, 0, 1, 2, 3, 4, 5, 6, 7) == 0 {
+		r.state = again
+	}
+	return nil
+}
+
+func (r *enrollmentRun) step(s modeltest.Step) (err error) {
+	d := dice(s[1])<<16 | dice(s[2])<<8 | dice(s[3])
+	switch {
+	case s[0] < 220:
+		err = r.change(&d)
+	case s[0] < 240:
+		err = r.manage(&d)
+	case s[0] < 255:
+		wait := roll(&d, time.Hour, time.Hour, -time.Hour, 30*day, 90*day)
+		r.h.Logf("wait %v", wait)
+		r.now += int64(wait)
+	default:
+		r.h.Logf("restore a backup")
+		r.model.Restore()
+		r.state = r.state.WithoutUnspentTokens()
+	}
+	return cmp.Or(err, r.compare(&d))
+}
+
+func TestEnrollmentChangesAsInTheModel(t *testing.T) {
+	t.Parallel()
+	seen := map[string]bool{}
+	modeltest.Check(t, modeltest.Size{Steps: 400, Runs: 8}, func(t *testing.T, h *modeltest.History) error {
+		r := &enrollmentRun{h: h, state: newCluster(t).State, model: spec.NewEnrollment(), now: start, seen: seen}
+		for s, more := h.Next(); more; s, more = h.Next() {
+			if err := r.step(s); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	missing := slices.DeleteFunc([]enroll.Code{
+		"", spec.Denied, enroll.Malformed, enroll.TokenUnknown, enroll.TokenExpired, enroll.TokenSpent, enroll.TokenRevoked,
+		enroll.TokenMismatch, enroll.NameTaken, enroll.IdentityUnknown, enroll.IdentityRevoked, enroll.Unavailable,
+	}, func(c enroll.Code) bool { return seen[string(c)] })
+	if len(seen) > 0 && len(missing) > 0 && !testing.Short() {
+		t.Errorf("no step had the outcomes %q", missing)
+	}
+}
+
+func FuzzChange(f *testing.F) {
+	c := newCluster(f)
+	g := c.token(enroll.Grant{Kind: enroll.Agent, Uses: 2})
+	c.must(redemption(g, "a", "1"))
+	for _, seed := range []auth.Change{
+		{CreateToken: &auth.NewToken{Grant: enroll.Grant{ID: "ab", Secret: key("s"), Kind: enroll.Agent, Uses: 1, Rights: enroll.Rights{Roles: []string{"r"}, Services: []string{"a/*"}}}, TTL: 1}},
+		{RevokeToken: g.ID},
+		redemption(g, "b", "2"),
+		{Add: &enroll.Identity{Kind: enroll.Client, Name: "c", Key: key("3")}},
+		{Revoke: "agent:a"},
+		{Report: &auth.Report{User: "agent:a", Key: key("1"), Stored: enroll.Stored{Generation: 1}}},
+		{SetTrust: &auth.TrustChange{Trust: trust(1)}},
+	} {
+		f.Add(seed.Encode(), "root", start)
+	}
+	before := records(c.State)
+	f.Fuzz(func(t *testing.T, body []byte, user string, now int64) {
+		next, err := c.ApplyChange(body, user, now)
+		if records(c.State) != before {
+			t.Fatal("the previous state was modified")
+		}
+		if err != nil {
+			if codeOf(err) == "" && !errors.Is(err, c.CheckAdmin(user)) && (!errors.Is(err, auth.ErrUnknownFormat) || body[0] == 1) {
+				t.Fatalf("unexpected error: %v", err)
+			}
+			return
+		}
+		// Whatever is accepted must survive a checkpoint.
+		if again, err := restored(next).RestoreEnrollment(next.EnrollmentRecords()); err != nil || again.Sum() != next.Sum() {
+			t.Fatalf("%v is restored as %v, %v", next, again, err)
+		}
+	})
+}

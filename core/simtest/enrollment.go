@@ -1,0 +1,120 @@
+package simtest
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/spec"
+	"github.com/musterhq/muster/internal/enroll"
+)
+
+// In runs with users, clients also create and redeem tokens, and revoke identities. They share a few
+// names, so that they keep taking them from each other. The identities write eve's keys.
+
+var (
+	enrolledKinds = [...]enroll.Kind{enroll.Agent, enroll.Client}
+	enrolledNames = [...]string{"a", "b"}
+)
+
+// enrollmentOp changes the enrollment tables, or writes as an identity.
+func (c *client) enrollmentOp(m *member, value string) {
+	rng, s := c.w.rng, m.n.View().Auth
+	kind, name := enrolledKinds[rng.IntN(len(enrolledKinds))], enrolledNames[rng.IntN(len(enrolledNames))]
+	user, key := enroll.User(kind, name), enroll.Sum([]byte(value))
+	if id := s.Identity(user); id != nil && c.w.chance(0.3) {
+		key = id.Key
+	}
+	var change auth.Change
+	switch x, grants := rng.IntN(20), s.Grants(); {
+	case x < 4 || len(grants) == 0:
+		g := enroll.Grant{
+			ID: fmt.Sprintf("%04x%08x", c.ops, c.id), Secret: key, Kind: kind, Uses: 1 + rng.IntN(3),
+			Rights: enroll.Rights{Roles: []string{evesRole}},
+		}
+		if c.w.chance(0.5) {
+			g.Name = name
+		}
+		change.CreateToken = &auth.NewToken{Grant: g, TTL: c.w.between(time.Second, 20*time.Second)}
+	case x < 5:
+		change.RevokeToken = grants[rng.IntN(len(grants))].ID
+	case x < 12:
+		g := grants[len(grants)-1-rng.IntN(min(len(grants), 4))]
+		change.Redeem = &auth.Redemption{Token: g.ID, Secret: g.Secret, Kind: g.Kind, Name: name, Key: key}
+	case x < 14:
+		change.Revoke = user
+	case x < 15:
+		change.Add = &enroll.Identity{Kind: kind, Name: name, Key: key}
+	case x < 16:
+		change.Report = &auth.Report{User: user, Key: key, Stored: enroll.Stored{Generation: rng.Uint64N(3), NotAfter: m.wall()}}
+	case x < 17:
+		change.SetTrust = nextTrust(s.Trust(), []byte(value))
+	default:
+		c.putAs(m, user, s.Revision, value)
+		return
+	}
+	c.call(m, "enrollment", "", func(id uint64) { m.proposeEncoded(id, machine.Enrollment, change.Encode()) }, func(outcome, bool) {})
+}
+
+// nextTrust returns a change that replaces the CAs. If old is stale, all members must refuse it.
+func nextTrust(old *enroll.Trust, ca []byte) *auth.TrustChange {
+	var previous uint64
+	if old != nil {
+		previous = old.Generation
+	}
+	return &auth.TrustChange{Previous: previous, Trust: enroll.Trust{
+		Generation: previous + 1, Current: enroll.Authority{Client: ca, Peer: ca}, Lineage: [][]byte{ca}, Lifetime: int64(time.Hour),
+	}}
+}
+
+// changeEnrollment applies an Enrollment command to the specification, and also to the auth state
+// that the oracle checks permissions with.
+func (t *oracle) changeEnrollment(w *World, c machine.Command) answer {
+	accounts := spec.Accounts{Enabled: t.users.Enabled, Users: map[string][]string{}, Roles: roleNames(t.users.Roles())}
+	for _, u := range t.users.Users() {
+		accounts.Users[string(u.Name)] = u.Roles
+	}
+	want := t.enrollment.Apply(accounts, c.Body, c.User, c.Time)
+	if next, err := t.users.ApplyChange(c.Body, c.User, c.Time); err == nil {
+		if raised := next.Revision != t.users.Revision; raised != want.RaisesRevision {
+			w.fail("%s raised the auth revision: %t, want %t", c.Body[1:], raised, want.RaisesRevision)
+		}
+		t.users = next
+	}
+	if want.Refusal != "" {
+		w.stats.Seen["enrollment refused"]++
+		return answer{err: &enroll.Refusal{Code: enroll.Code(want.Refusal), Message: want.Refusal}}
+	}
+	w.stats.Seen["enrollment accepted"]++
+	return answer{resp: &pb.AuthEnableResponse{}} // any message with only a header
+}
+
+func roleNames(roles []*authpb.Role) (names []string) {
+	for _, r := range roles {
+		names = append(names, string(r.Name))
+	}
+	return names
+}
+
+// sameRefusal reports whether got is a refusal with the code of want.
+func sameRefusal(got error, want *enroll.Refusal) bool {
+	r, ok := errors.AsType[*enroll.Refusal](got)
+	return ok && r.Code == want.Code
+}
+
+// compareEnrollment compares a member's enrollment tables with the specification. Both must have
+// applied the log up to the same index.
+func (t *oracle) compareEnrollment(w *World, m *member) {
+	if !w.opts.users {
+		return
+	}
+	s := m.n.View().Auth
+	if err := t.enrollment.Compare(s.Identities(), s.Grants(), s.Trust()); err != nil {
+		w.fail("%s after index %d: %v", m.name, m.n.View().Index, err)
+	}
+}

@@ -29,7 +29,8 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 		c.Logger.Warn(done+"; the flag was already applied at an earlier start", "to-do-it-again-delete", kept)
 		return nil
 	}
-	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, restore.Options{AdvanceRevision: true})
+	advise := func(text string) { c.Logger.Warn("--force-new-cluster: check the enrolled identities", "advice", text) }
+	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, restore.Options{AdvanceRevision: true, Advise: advise})
 	switch {
 	case errors.Is(err, node.ErrNoMember), errors.Is(err, recovery.ErrAlone):
 		c.Logger.Warn(done + "; there are no other members to drop")

@@ -56,7 +56,7 @@ before-recovery.db.`,
 				}
 				return err
 			}
-			s, revision, err := recovery.Recover(ctx, vfs.OS(), dir, restore.Options{AdvanceRevision: true})
+			s, revision, err := recovery.Recover(ctx, vfs.OS(), dir, restore.Options{AdvanceRevision: true, Advise: v.advise})
 			if err != nil {
 				return err
 			}

@@ -65,6 +65,7 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 			if v.cmd.Flags().Changed("bump-revision") || bump != machine.FallbackBump {
 				opts, bound = restore.Options{BumpRevision: int64(bump), MarkCompacted: compacted, SkipHashCheck: skipHash}, ""
 			}
+			opts.Advise = v.advise
 			rev, err := restore.Snapshot(ctx, nc, args[0], opts)
 			if err != nil {
 				return err
@@ -81,3 +82,6 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 	f.Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "maximum size of the data in bytes, including old revisions (0: the snapshot's quota, or 2 GiB for an etcd snapshot)")
 	return cmd
 }
+
+// advise prints what the operator must check after a restore.
+func (v *invocation) advise(text string) { fmt.Fprint(v.err, text) }

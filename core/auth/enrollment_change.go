@@ -65,6 +65,11 @@ func (c *Change) Encode() []byte {
 	return append([]byte{changeVersion}, b...)
 }
 
+// IsReport reports whether body is the result of Encode for a Report. It is cheaper than decoding.
+func IsReport(body []byte) bool {
+	return len(body) > 0 && body[0] == changeVersion && bytes.HasPrefix(body[1:], []byte(`{"report":{`))
+}
+
 // ErrUnknownFormat means that a newer release encoded a change or a checkpoint's records.
 var ErrUnknownFormat = errors.New("unknown format of enrollment data")
 

@@ -5,6 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/replica"
@@ -21,7 +22,8 @@ type applyGate struct {
 // apply schedules the task t. A task that contains such a change is delayed until a commit
 // index that covers the change is durable. Without the delay, the remaining member of a two-member
 // cluster could forget a removal in a crash, and then wait forever for the removed member's vote.
-// And a member that restarts without a quorum could accept a password that it knew to be replaced.
+// And a member that restarts without a quorum could accept a password that it knew to be replaced,
+// or a key that it knew to be revoked.
 func (g *applyGate) apply(t *replica.ApplyTask) {
 	change := hasChange(t)
 	if simbug.On(simbug.ForgetCommit) {
@@ -85,7 +87,8 @@ func removedMember(e *raftpb.Entry) uint64 {
 	return cc.GetChanges()[0].GetNodeId()
 }
 
-// hasChange reports whether t changes the members, the users or the roles.
+// hasChange reports whether t changes the members, the users, the roles or the enrollment tables.
+// It ignores reports, which are frequent and decide nobody's access.
 func hasChange(t *replica.ApplyTask) bool {
 	for _, e := range t.Entries {
 		if e.GetType() != raftpb.EntryType_EntryNormal {
@@ -93,7 +96,7 @@ func hasChange(t *replica.ApplyTask) bool {
 		}
 		// The applier reports a malformed entry.
 		for c, err := range machine.Commands(e.GetData()) {
-			if err == nil && c.Kind == machine.AuthChange {
+			if err == nil && (c.Kind == machine.AuthChange || c.Kind == machine.Enrollment && !auth.IsReport(c.Decode().Body)) {
 				return true
 			}
 		}

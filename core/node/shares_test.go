@@ -178,6 +178,7 @@ func TestHealthChangesAndLoginsAreUrgent(t *testing.T) {
 		{machine.LeaseGrant, nil, false},
 		{machine.LeaseRevoke, nil, true},
 		{machine.Authenticate, nil, true},
+		{machine.Enrollment, nil, true},
 	} {
 		body, err := proto.Marshal(c.request)
 		if got := isUrgent(c.kind, body); err != nil || got != c.want {
